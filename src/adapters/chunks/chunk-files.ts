@@ -167,7 +167,7 @@ class FilesOfOneThread implements OpenChunkFiles {
   }
 
   load(id: ChunkId): Uint8Array {
-    const quick = this.#openAsItIs(id);
+    const quick = this.#isOpen ? this.#openAsItIs(id) : undefined;
     if (quick !== undefined) return quick;
     const stored = this.#look(id);
     if (stored === 'missing') throw new TaskOrgError('not_found', `chunk ${id} is not on this machine`);
@@ -183,11 +183,11 @@ class FilesOfOneThread implements OpenChunkFiles {
     return this.#isOpen ? unframed(stored) : this.#sealing.open(stored);
   }
 
-  /** Its seal, or own checksum, tells whether it is whole: its digest would take as long again. Undefined: `load` finds out why. */
+  /** Its own checksum tells whether it is whole: its digest would take as long again. Undefined: `load` finds out why. */
   #openAsItIs(id: ChunkId): Uint8Array | undefined {
     const bytes = readWhole(this.#host, this.#pending.get(id)?.path ?? pathOf(this.#layout, id), this.#lent());
     try {
-      return bytes instanceof Buffer ? this.#open(bytes) : undefined;
+      return bytes instanceof Buffer ? unframed(bytes) : undefined;
     } catch {
       return undefined;
     }

@@ -159,6 +159,16 @@ describe('chunk files', () => {
     expect(Buffer.from(files.load(id)).equals(plain)).toBe(true);
   });
 
+  it('give out no other chunk under its name, though that is whole', () => {
+    const files = open();
+    const [one, other] = ['one', 'other'].map((text) => files.store(Buffer.from(text)).id) as [ChunkId, ChunkId];
+    files.flush();
+    writeFileSync(fileOf(one), readFileSync(fileOf(other)));
+    expect(() => files.load(one)).toThrow(/damaged on this machine's disk/);
+    expect(files.has(one)).toBe(false);
+    expect(Buffer.from(files.load(other)).toString()).toBe('other');
+  });
+
   it('open what an older data key sealed, and say so when the key is not there', () => {
     const [old, young] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)];
     const before = open({ dataKeys: [old] });
