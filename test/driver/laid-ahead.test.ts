@@ -97,9 +97,8 @@ it.each([
   expect(await room.local.stamp(SET)).toBeUndefined();
 });
 
-it('takes the place of what an outlived copy left there, which is kept', async () => {
-  await backUp('one');
-  const room = await bystander('target');
+/** An outlived copy has written there what is nowhere else. */
+async function leaveThere(room: DataRoom): Promise<void> {
   const volume = cluster.volume('target');
   mkdirSync(volume, { recursive: true });
   writeFileSync(join(volume, 'n'), 'nowhere else');
@@ -107,8 +106,31 @@ it('takes the place of what an outlived copy left there, which is kept', async (
   const old = { ...generation, g: generation.g - 1 };
   const stamp = { set: SET, taskId: cluster.records.task.id, parts: cluster.parts('target'), generation: old };
   await room.local.write({ ...stamp, epochId: 'e1', root: null, parent: null, settled: false });
+}
+
+it('takes the place of what an outlived copy left there, which is kept', async () => {
+  await backUp('one');
+  const room = await bystander('target');
+  await leaveThere(room);
   await layOutAhead(room, SET, never);
-  expect(describeTree(volume)).toEqual(describeTree(cluster.volume('source')));
+  expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
+  expect(await room.local.aside()).toHaveLength(1);
+});
+
+it('does not wait for the answer of a master that died while it recorded a backup of what was left there', async () => {
+  await backUp('one');
+  const room = await bystander('target');
+  await leaveThere(room);
+  const asked = Promise.withResolvers<void>();
+  const propose = (): Promise<never> => {
+    asked.resolve();
+    return new Promise(() => {});
+  };
+  const tending = tendLeftovers({ ...room, propose }, never);
+  await asked.promise;
+  await layOutAhead(room, SET, never, 'soon');
+  await tending;
+  expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
   expect(await room.local.aside()).toHaveLength(1);
 });
 

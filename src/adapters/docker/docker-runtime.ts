@@ -2,6 +2,7 @@ import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/typ
 import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
+import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type {
@@ -15,7 +16,6 @@ import type {
   StopOptions,
 } from '../../ports/runtime.ts';
 import { killTarget } from '../process/kill-target.ts';
-import { unlessAborted } from '../process/unless-aborted.ts';
 import { passSignal, untilDead, untilStopped } from './container-end.ts';
 import { execInContainer } from './container-exec.ts';
 import { hasOwnLayer, stopWithMemory, layerParts, saveMemoryOf, takeLayerBack } from './container-layer.ts';

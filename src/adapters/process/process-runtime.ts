@@ -7,6 +7,7 @@ import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/typ
 import { BOOT_LIMITS } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
+import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type {
@@ -37,7 +38,6 @@ import { type StartRoom, startCopy } from './start-copy.ts';
 import { endUnrecorded } from './unrecorded.ts';
 import { resolveUser } from './users.ts';
 import { dataParts, prepareSurroundings, setAside } from './work-directory.ts';
-import { unlessAborted } from './unless-aborted.ts';
 
 // Copies as plain processes: no engine needed. They run in sessions (and where allowed cgroups) of their own, outlive the
 // agent, and are taken up again by the next one from the records on disk.

@@ -1,5 +1,6 @@
 import { mkdirSync, statSync } from 'node:fs';
 import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
+import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KillTarget } from '../../ports/runtime.ts';
 import { type CopyCgroup, createCopyCgroup, enterCgroup, removeCgroup } from './copy-cgroup.ts';
@@ -91,7 +92,9 @@ export async function startCopy(
     if (unmet.length > 0)
       room.log.warn({ copyId, limits: unmet }, 'limits of a process copy are not enforced on this machine');
     target = targetOf(record);
-    await orAborted(register(target), signal);
+    await unlessAborted(register(target), signal);
+    // Given up just as it was registered.
+    signal.throwIfAborted();
     return { ...launched, record };
   } catch (error) {
     if (target) await killTarget(target);
@@ -118,18 +121,3 @@ const limitsOf = ({ spec }: DesiredCopy): string[] => [
   ...(spec.cpus > 0 ? ['cpus'] : []),
   ...(spec.memoryBytes > 0 ? ['memory'] : []),
 ];
-
-async function orAborted(work: Promise<void>, signal: AbortSignal): Promise<void> {
-  signal.throwIfAborted();
-  let stop: (() => void) | undefined;
-  const called = new Promise<never>((_, reject) => {
-    stop = () => reject(signal.reason as Error);
-    signal.addEventListener('abort', stop, { once: true });
-  });
-  try {
-    await Promise.race([work, called]);
-  } finally {
-    if (stop) signal.removeEventListener('abort', stop);
-  }
-  signal.throwIfAborted();
-}

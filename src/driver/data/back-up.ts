@@ -3,6 +3,7 @@ import type { LocalStamp } from '../../core/backup/start.ts';
 import { type BackupRecord, backupOf, newestBackup, partsOfDataSet, type TakenBackup } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type Generation, sameGeneration } from '../../model/generation.ts';
+import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { DataRoom } from './room.ts';
 import { takeSnapshot, type Writer } from './snapshots.ts';
 import { spreadSnapshot } from './spread.ts';
@@ -42,7 +43,7 @@ export async function backUp(
   const holders = await spreadSnapshot(room, set, taken.root, copies, signal);
   const spreadAt = clock.mono();
   const generation = writer?.generation ?? stamp.generation;
-  const backup = await record(room, heard(), { ...taken, generation, holders, at });
+  const backup = await record(room, heard(), { ...taken, generation, holders, at }, signal);
   const took = { snapshotMs: takenAt - begunAt, spreadMs: spreadAt - takenAt, recordMs: clock.mono() - spreadAt };
   const { sizeBytes, newBytes, sequence } = backup;
   log.debug({ set, sequence, sizeBytes, newBytes, ...took }, 'backup recorded');
@@ -54,6 +55,7 @@ async function record(
   room: DataRoom,
   { set, taskId, parent, epochId }: LocalStamp,
   taken: Omit<TakenBackup, 'sequence' | 'parent' | 'source'>,
+  signal: AbortSignal,
 ): Promise<BackupRecord> {
   const { peer } = room;
   const by = peer.self;
@@ -74,7 +76,8 @@ async function record(
     newBytes,
   };
   const { slot } = partsOfDataSet(set);
-  const done = await room.propose({ type: 'backup.commit', by, at, taskId, slot, set, backup });
+  // A master that dies now never answers, and somebody may wait for this data. Should it be recorded all the same, the next backup sees it.
+  const done = await unlessAborted(room.propose({ type: 'backup.commit', by, at, taskId, slot, set, backup }), signal);
   if (!done.ok)
     throw new TaskOrgError('no_quorum', `the backup of ${set} was not recorded: ${done.message}`, { retryable: true });
   if (!done.result.ok)

@@ -1,4 +1,4 @@
-import { TaskOrgError } from '../../model/errors.ts';
+import { TaskOrgError } from './errors.ts';
 
 /** Waits no longer than until `signal` aborts (TaskOrgError `aborted`); the work goes on. */
 export async function unlessAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T> {
