@@ -128,7 +128,9 @@ export function createMaster(
   }
 
   function evaluate(ctx: MasterContext, now: MonoMs): MasterEffect[] {
-    if (ctx.consensus.role !== 'leader' || !ctx.consensus.established) {
+    const isLeader = ctx.consensus.role === 'leader';
+    if (!isLeader) m.ahead.clear();
+    if (!isLeader || !ctx.consensus.established) {
       stepDown(ctx);
       return [];
     }
@@ -163,6 +165,8 @@ export function createMaster(
 
   return {
     mark(what) {
+      if (what.ahead?.node === null) m.ahead.delete(slotText(what.ahead.slot));
+      else if (what.ahead !== undefined) m.ahead.set(slotText(what.ahead.slot), what.ahead.node);
       if (term === undefined) return;
       for (const id of what.tasks ?? []) m.dirtyTasks.add(id);
       for (const id of what.nodes ?? []) m.dirtyNodes.add(id);
@@ -171,8 +175,6 @@ export function createMaster(
         m.inFlight.delete(slotText(slot));
         m.dirtyTasks.add(slot.taskId);
       }
-      if (what.ahead?.node === null) m.ahead.delete(slotText(what.ahead.slot));
-      else if (what.ahead !== undefined) m.ahead.set(slotText(what.ahead.slot), what.ahead.node);
       if (what.submissions === true) desk.mark();
       if (what.all === true) all = true;
     },

@@ -56,7 +56,7 @@ export class Memory {
     NodeId,
     { readonly text: string; readonly taskId: TaskId; readonly slot: number; readonly until: number }
   >();
-  /** Where the data of a slot that has to wait is being laid out meanwhile. */
+  /** Where the data of a slot that has to wait is being laid out meanwhile. Told from the election on, before the term begins: not cleared. */
   readonly ahead = new Map<string, NodeId>();
   readonly waiting = new Map<TaskId, { reason: string; rejections: readonly Rejection[]; slots: Set<number> }>();
   masterSince: MonoMs = monoMs(0);
@@ -89,7 +89,6 @@ export class Memory {
       drains,
       waiting,
       provisionals,
-      ahead,
     } = this;
     const all = [
       provisionals,
@@ -103,7 +102,6 @@ export class Memory {
       known,
       nodeStates,
       drains,
-      ahead,
     ];
     for (const part of [...all, waiting]) part.clear();
     this.roomFreed = false;

@@ -62,7 +62,10 @@ export function createForesight(deps: {
   }
 
   function look(): void {
-    if (peer.leader() !== peer.self) return;
+    if (peer.leader() !== peer.self) {
+      seen = new Map();
+      return;
+    }
     const now = new Map<string, SlotKey>();
     const orders: (() => void)[] = [];
     for (const node of lost()) {

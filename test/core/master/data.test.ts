@@ -50,6 +50,33 @@ test('a slot goes where its data was laid out for it, though that made the machi
   expect(next(D)).toContain('assign t.0 g3 D');
 });
 
+test('a new master that had the data laid out before its term began knows where, and forgets it with its mastery', () => {
+  const D = nodeId('D');
+  const next = (isLostBetween: boolean): string[] => {
+    const h = ranOnC();
+    h.apply([said(backup(2, 1, C, C, A, D))]);
+    const { load } = h.facts.get(D) as NodeFacts;
+    h.fact(D, { load: { ...load, cpuUsage: 1 } });
+    h.lead(null);
+    h.decide();
+    h.established = false;
+    h.lead(2);
+    h.decide();
+    h.master.mark({ ahead: { slot: { taskId: taskId('t'), slot: 0 }, node: D } });
+    h.decide();
+    if (isLostBetween) {
+      h.lead(null);
+      h.decide();
+      h.lead(3);
+    }
+    h.established = true;
+    h.status(C, 'dead');
+    return h.settle();
+  };
+  expect(next(false)).toContain('assign t.0 g3 D');
+  expect(next(true)).toContain('assign t.0 g3 A');
+});
+
 test('a task that is started again goes back to where it ran, unless an operator chose other data', () => {
   const h = ranOnC();
   h.apply([said(backup(2, 1, C, B)), said(backup(2, 2, C, B)), said(desire('t', 'stopped'))]);

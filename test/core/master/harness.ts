@@ -73,6 +73,7 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
   const match = new Map<NodeId, LogIndex>(nodes.map((id) => [id, 0 as LogIndex]));
   let now = 100_000;
   let localHealth = 0;
+  let isEstablished = true;
   let voters: NodeId[] = [self];
   let index = state.applied as number;
 
@@ -85,7 +86,7 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
     lastIndex: index as LogIndex,
     membership: { voters, outgoing: null },
     mayVote: true,
-    established: leads !== null,
+    established: leads !== null && isEstablished,
     earlierUntil: monoMs(now),
     match,
   });
@@ -110,6 +111,10 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
     match,
     get now() {
       return now;
+    },
+    /** Whether its term's first entry is committed. */
+    set established(is: boolean) {
+      isEstablished = is;
     },
     set health(score: number) {
       localHealth = score;
