@@ -18,6 +18,8 @@ export type HealthChecker = (
   signal: AbortSignal,
 ) => Promise<{ ok: boolean; output: string }>;
 
+type StopEffect = Extract<RuntimeEffect, { type: 'stop' }>;
+
 export interface RuntimeDriver {
   run(effect: RuntimeEffect): void;
   /** Deadline of every copy whose id starts with `prefix`. */
@@ -55,6 +57,8 @@ export function createRuntimeDriver(deps: {
   const copies = new Set<CopyId>(boot.registered().keys());
   const deadlines = new Map<string, MonoMs | undefined>();
   const starting = new Map<CopyId, AbortController>();
+  /** Stops in good order that are under way. Each tells whether it came to its end. */
+  const stopping = new Map<CopyId, Promise<boolean>>();
   const aborted = new AbortController();
   const running = new Set<Promise<void>>();
   const answering = new Set<'docker' | 'process'>();
@@ -179,7 +183,16 @@ export function createRuntimeDriver(deps: {
     }
   }
 
-  async function stop(effect: Extract<RuntimeEffect, { type: 'stop' }>): Promise<void> {
+  async function stop(effect: StopEffect): Promise<void> {
+    const { copyId, graceful } = effect;
+    const work = end(effect, stopping.get(copyId));
+    if (graceful) stopping.set(copyId, work);
+    await work;
+    if (stopping.get(copyId) === work) stopping.delete(copyId);
+  }
+
+  /** `inOrder`: the stop that this one cuts short, as a lease has run out. The copy counts as stopped only after that one's last backup. */
+  async function end(effect: StopEffect, inOrder: Promise<boolean> | undefined): Promise<boolean> {
     const { copyId } = effect;
     log.debug({ copyId, inOrder: effect.graceful, reason: effect.reason }, 'copy is to stop');
     starting.get(copyId)?.abort();
@@ -199,16 +212,19 @@ export function createRuntimeDriver(deps: {
         else await runtime.kill(copyId, signal);
         log.debug({ copyId, inOrder: effect.graceful }, 'copy ended');
         // Before the slot is given back: whoever takes it goes on from there.
-        await called.then(() => data?.afterStop(copyId, effect.graceful));
+        const isBackedUp = (await called) && (await inOrder);
+        if (!isBackedUp) await data?.afterStop(copyId, effect.graceful || inOrder !== undefined);
         if (keep) log.warn({ copyId }, 'the copy lost against another of its slot; what it wrote is set aside here');
       }
       copies.delete(copyId);
       boot.forget(copyId);
       log.debug({ copyId }, 'copy stopped, and its last backup recorded');
       post({ type: 'stopped', copyId });
+      return true;
     } catch (cause) {
       log.warn({ copyId, error: String(cause) }, 'copy did not stop');
       post({ type: 'stop-failed', copyId, error: toTaskOrgError(cause).message });
+      return false;
     }
   }
 

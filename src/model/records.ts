@@ -84,6 +84,8 @@ export type SlotState =
       readonly reason: string;
       /** Why it was closed: it goes there, if that is still possible. */
       readonly move?: Move;
+      /** Its machine has handed it over: the copy is gone, and all that it wrote is in the newest backup. */
+      readonly released?: true;
     }
   /** The run ended by itself and is not to be repeated. */
   | {

@@ -57,7 +57,14 @@ const SlotState = Type.Union([
     move,
     base: Type.Optional(Base),
   }),
-  Type.Object({ kind: Type.Literal('closed'), node: NodeIdSchema, at: WallSchema, reason: Type.String(), move }),
+  Type.Object({
+    kind: Type.Literal('closed'),
+    node: NodeIdSchema,
+    at: WallSchema,
+    reason: Type.String(),
+    move,
+    released: Type.Optional(Type.Literal(true)),
+  }),
   Type.Object({ kind: Type.Literal('finished'), ...ended }),
   Type.Object({ kind: Type.Literal('failed'), ...ended }),
 ]);

@@ -8,9 +8,9 @@ export const WIRE_VERSION = 1;
 /**
  * Which records and orders a peer knows, as its facts say (`wireVersion`). Peers of neighbouring versions work together: what
  * the oldest of them does not know is not used until it is gone. 1: 0.1.0. 2: provisional copies and epochs. 3: backups. 4: drills
- * and jobs. 5: patient renewals. 6: votes that say when a leader was last answered.
+ * and jobs. 5: patient renewals. 6: votes that say when a leader was last answered. 7: slots that are handed over.
  */
-export const RECORDS_VERSION = 6;
+export const RECORDS_VERSION = 7;
 /** First version that knows provisional copies (slot.drop, adoption) and epochs (cluster.recover). */
 export const KNOWS_PROVISIONAL = 2;
 /** First version that knows tasks with `backup`, data sets and their commands. */
@@ -21,6 +21,8 @@ export const KNOWS_DRILLS_AND_JOBS = 4;
 export const KNOWS_PATIENT_RENEWALS = 5;
 /** First version that reads `quietMs` in a vote. */
 export const KNOWS_QUIET_VOTES = 6;
+/** First version in which a planned move ends with `slot.release`, and a closed slot stays closed by it. */
+export const KNOWS_HAND_OVER = 7;
 
 /** Label of the key derivation for admission (HKDF-SHA256 info). */
 export const ADMISSION_LABEL = 'task-org admission v1';

@@ -1,8 +1,9 @@
+import { isToHandOver, owedAfter } from '../core/backup/hand-over.ts';
 import { type DataStamp, goesOnHere, isSameCopy } from '../core/backup/start.ts';
 import { formatCopyId } from '../core/reconcile/copy-id.ts';
 import { epochIdOf } from '../core/state/epoch-id.ts';
-import type { DesiredCopy } from '../core/reconcile/types.ts';
-import { backupOf, type ChunkId, type DataSetId, dataSetOf } from '../model/backups.ts';
+import type { CopyId, DesiredCopy } from '../core/reconcile/types.ts';
+import { backupOf, type ChunkId, type DataSetId, dataSetOf, type TakenBackup } from '../model/backups.ts';
 import { sameGeneration } from '../model/generation.ts';
 import { wallMs } from '../model/ids.ts';
 import type { Rng } from '../model/random.ts';
@@ -21,6 +22,8 @@ interface Held extends DataStamp {
 
 /** Copies that say a last word when they end. */
 const LAST_WORDS = 0.5;
+/** Planned moves whose last backup fails. */
+const FAILED_HAND_OVERS = 0.25;
 
 export class SimBackups {
   readonly #world: World;
@@ -68,6 +71,25 @@ export class SimBackups {
     if (machine.up && this.#world.faultsOn && this.#rng.next() < LAST_WORDS) this.#take(machine, held);
   }
 
+  /** After a copy has ended. `then`: at once, unless its slot is moved. */
+  handOver(machine: Machine, copyId: CopyId, then: () => void): void {
+    const { peer } = machine;
+    const owed = peer && owedAfter(peer, copyId);
+    if (peer === undefined || owed === undefined) return then();
+    if (this.#world.faultsOn && this.#rng.next() < FAILED_HAND_OVERS) return then();
+    const { set, task, slot } = owed;
+    const { generation } = slot;
+    const held = this.#held.get(`${machine.id}/${set}`);
+    const last =
+      held !== undefined && isToHandOver(peer.state(), task, slot, held) ? this.#snapshot(machine, held) : undefined;
+    const backup = last && { backup: { ...last, generation } };
+    const release = { type: 'slot.release', taskId: task.id, slot: slot.slot, generation, reason: 'moved', ...backup };
+    this.#world.propose(machine, release, (result) => {
+      if (result.ok && result.result.ok) this.#world.tally.handOvers += 1;
+      then();
+    });
+  }
+
   #later(machine: Machine, copy: DesiredCopy, held: Held): void {
     const everyMs = copy.spec.backup?.everyMs ?? 0;
     machine.after(everyMs * (0.5 + this.#rng.next()), () => {
@@ -80,18 +102,22 @@ export class SimBackups {
   }
 
   #take(machine: Machine, held: Held): void {
+    this.#snapshot(machine, held);
+    this.#commit(machine, held);
+  }
+
+  #snapshot(machine: Machine, held: Held): TakenBackup | undefined {
     // As the agent does: the last one may have been recorded though nobody heard the answer.
     if (held.root !== null && backupOf(machine.peer?.state().dataSets.get(held.set), held.root) !== undefined)
       held.parent = held.root;
     held.root = this.#world.invariants.data.snapshot(held.root);
     held.sequence += 1;
-    this.#commit(machine, held);
+    return this.#lastOf(machine, held);
   }
 
-  #commit(machine: Machine, held: Held): void {
-    const { taskId, slot, set, generation, epochId, sequence, parent, root } = held;
-    if (root === null || sequence === 0) return;
-    const backup = {
+  #lastOf(machine: Machine, { generation, epochId, sequence, parent, root }: Held): TakenBackup | undefined {
+    if (root === null || sequence === 0) return undefined;
+    return {
       root,
       generation,
       sequence,
@@ -104,6 +130,12 @@ export class SimBackups {
       sizeBytes: 1,
       newBytes: 1,
     };
+  }
+
+  #commit(machine: Machine, held: Held): void {
+    const { taskId, slot, set, root } = held;
+    const backup = this.#lastOf(machine, held);
+    if (backup === undefined) return;
     this.#world.propose(machine, { type: 'backup.commit', taskId, slot, set, backup }, (result) => {
       if (result.ok && result.result.ok) held.parent = root;
     });

@@ -262,4 +262,5 @@ function changeOne(world: World, rng: Rng, at: Machine): void {
       desired: roll < 0.6 ? 'stopped' : 'running',
       restart: roll >= 0.68,
     });
+  else world.propose(at, { type: 'slot.move', taskId, slot: 0, to: null });
 }

@@ -66,7 +66,9 @@ export class SimEngine {
         const copy = this.copies.get(effect.copyId);
         const stays = copy !== undefined && this.flaws.ignoresStop(copy.desired);
         if (copy && !stays) this.copyGone(copy);
-        this.#machine.post({ type: 'runtime', event: { type: 'stopped', copyId: effect.copyId } });
+        world.backups.handOver(this.#machine, effect.copyId, () =>
+          this.#machine.post({ type: 'runtime', event: { type: 'stopped', copyId: effect.copyId } }),
+        );
       });
     } else
       soon(5, () =>

@@ -28,6 +28,8 @@ export const NO_TALLY = {
   branches: 0,
   restores: 0,
   resumed: 0,
+  /** Planned moves that ended with their last backup. */
+  handOvers: 0,
   messages: 0,
   events: 0,
 };

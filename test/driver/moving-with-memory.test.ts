@@ -48,6 +48,7 @@ function machine(parts: readonly DataPart[]) {
   const keeper = createDataKeeper({
     peer: {
       self,
+      facts: () => new Map(),
       copies: () => [{ taskId: copy.taskId, slot: 0, generation, state }],
       state: () => ({ tasks: new Map([[copy.taskId, task]]), dataSets: new Map() }),
     },

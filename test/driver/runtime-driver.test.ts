@@ -100,3 +100,41 @@ describe('a start', () => {
     await driver.stop();
   });
 });
+
+it('a copy whose lease ends during its last backup counts as stopped only after that', async () => {
+  const posted: string[] = [];
+  const [killed, backedUp] = [vi.fn(async () => {}), Promise.withResolvers<void>()];
+  const afterStop = vi.fn(async (_copyId: string, inOrder: boolean) => (inOrder ? backedUp.promise : undefined));
+  const runtime = { kind: 'process', list: async () => [], events: async () => {}, stop: async () => {}, kill: killed };
+  const driver = createRuntimeDriver({
+    runtimes: [runtime as unknown as Runtime],
+    boot: { registered: () => new Map(), forget: () => {} } as unknown as BootLink,
+    post: (event) => void posted.push(event.type),
+    checkHealth: async () => ({ ok: true, output: '' }),
+    log: SILENT_LOG,
+    data: () => ({
+      beforeStart: vi.fn(),
+      bringsAll: vi.fn(),
+      beforeStop: async () => true,
+      takesMemory: () => false,
+      afterStop,
+    }),
+  });
+  const stop = {
+    type: 'stop',
+    copyId: 'db.0.1.1.1',
+    runtime: 'process',
+    stopSignal: 'SIGTERM',
+    graceMs: 10_000,
+  } as const;
+  for (const graceful of [true, false]) {
+    driver.run({ ...stop, graceful, reason: '', keep: false });
+    await vi.advanceTimersByTimeAsync(3_000);
+  }
+  expect(killed).toHaveBeenCalled();
+  expect(posted).toEqual(['listing']);
+  backedUp.resolve();
+  await driver.stop();
+  expect(posted).toEqual(['listing', 'stopped', 'stopped']);
+  expect(afterStop).toHaveBeenCalledTimes(1);
+});

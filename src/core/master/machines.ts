@@ -13,6 +13,8 @@ export function lookAtNode(m: Memory, ctx: MasterContext, id: NodeId, now: MonoM
   m.leadershipDirty = true;
   if (m.nodeStates.get(id) === state) return;
   m.touchSlotsOn(id);
+  // They may wait for it to hand them over.
+  for (const { taskId } of ctx.state.closedSlots.values()) m.dirtyTasks.add(taskId);
   if (peer === undefined) {
     m.nodeStates.delete(id);
     m.fleet.forget(id);

@@ -1,12 +1,12 @@
 import type { Command } from '../../model/commands.ts';
-import type { MonoMs } from '../../model/ids.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { dataOf } from '../backup/places.ts';
 import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
 import { nextGeneration } from '../state/state.ts';
 import type { Memory } from './memory.ts';
-import { close, closeCommand, type Decisions, evidenceAbout, MAX_EVIDENCE, type Wish } from './tasks.ts';
+import { close, closeCommand, type Decisions, evidenceAbout, MAX_EVIDENCE, unsavedOn, type Wish } from './tasks.ts';
 import type { MasterContext } from './types.ts';
 
 // All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
@@ -41,7 +41,7 @@ export function placeAll(m: Memory, ctx: MasterContext, { wishes, out }: Decisio
       slot: w.slot.slot,
       spec: w.task.spec,
       avoid: m.avoidance.of(w.text, now),
-      ...targetOf(w),
+      ...targetOf(w, unsavedOn(m, ctx, w.task, w.slot, now)),
       ...dataNow(m, ctx, w),
     }),
   );
@@ -66,8 +66,9 @@ function dataNow(m: Memory, ctx: MasterContext, { task, slot, text }: Wish): Pic
   return { data: ahead === undefined ? data : { ...data, ahead } };
 }
 
-/** Where an operator wants it. Before it is closed nowhere else will do; then it has to go on somewhere. */
-function targetOf({ slot: { state }, dry }: Wish): Pick<PlacementRequest, 'target'> {
+/** Where an operator wants it. Before it is closed nowhere else will do; then it has to go on somewhere that has all it wrote. */
+function targetOf({ slot: { state }, dry }: Wish, unsaved: NodeId | undefined): Pick<PlacementRequest, 'target'> {
+  if (unsaved !== undefined) return { target: { to: unsaved, from: unsaved, must: true } };
   const move = 'move' in state ? state.move : undefined;
   return move === undefined || !('node' in state) ? {} : { target: { to: move.to, from: state.node, must: dry } };
 }

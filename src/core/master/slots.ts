@@ -70,6 +70,8 @@ export interface SlotView {
   readonly released: boolean;
   /** The machine that still has the last copy of a slot with data, and is about to back up what that wrote. */
   readonly leaving: NodeId | undefined;
+  /** The machine, not lost, that has yet to hand the slot over: until then it goes on there or nowhere. */
+  readonly unsaved: NodeId | undefined;
 }
 
 /** The copy's machine says that it cannot run it (not: that its run failed): the words it gives. */
@@ -93,9 +95,18 @@ export function needOf(v: SlotView): Need {
     case 'pending':
     case 'closed': {
       const about = state.kind === 'closed' ? state.node : null;
-      const reason = state.reason || 'it has no machine';
+      let reason = state.reason || 'it has no machine';
       if (v.leaving !== undefined)
         return { kind: 'wait', reason: `${v.nameOf(v.leaving)} stops it and backs up what it wrote last (${reason})` };
+      if (v.unsaved !== undefined) {
+        const name = v.nameOf(v.unsaved);
+        reason = `${reason}, but ${name} has not backed up what it wrote last`;
+        if (v.draining(v.unsaved))
+          return {
+            kind: 'wait',
+            reason: `${reason}; it tries on, and its log says why. To go on there: task-org node undrain ${name}`,
+          };
+      }
       // An exclusive slot that ever had a generation may still have a lease of it running somewhere; a new one too, if both
       // sides of a recovery heard its submission.
       const neverHeld = state.kind === 'pending' && state.neverHeld === true;

@@ -3,6 +3,7 @@ import { formatGeneration, sameGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, monoMs, type NodeId, type TaskId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
+import { owesHandOver } from '../backup/hand-over.ts';
 import { dataOf } from '../backup/places.ts';
 import { slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
@@ -100,6 +101,7 @@ function lookAtSlot(
     nameOf: (id) => nameOf(ctx, id),
     draining: (id) => ctx.state.peers.get(id)?.availability === 'drain',
     leaving,
+    unsaved: unsavedOn(m, ctx, task, slot, now),
     released: at !== undefined && isExclusive(task.spec) && ctx.granter.isReleased(keyOf(task, slot), at),
   });
   const blocked = at === undefined ? undefined : blockedHere(facts, task, slot);
@@ -148,11 +150,23 @@ function leavingFrom(
   if (task.spec.backup === undefined || state.kind === 'assigned' || task.desired === 'stopped') return undefined;
   const node = dataOf(ctx.state, task, slot).data?.ranLast;
   if (node === undefined || m.condition(ctx, node, now).kind !== 'ok') return undefined;
-  if (state.kind === 'closed' && ctx.wall - state.at > LEAVING_MS) return undefined;
+  if (state.kind === 'closed' && (state.released || ctx.wall - state.at > LEAVING_MS)) return undefined;
   const copy = ctx.facts
     .get(node)
     ?.copies.find((c) => c.taskId === task.id && c.slot === slot.slot && sameGeneration(c.generation, generation));
   return copy === undefined || copy.state === 'finished' || copy.state === 'failed' ? undefined : node;
+}
+
+/** The machine that has yet to hand a slot over. One that is lost is not waited for: its slot goes on from the newest backup. */
+export function unsavedOn(
+  m: Memory,
+  ctx: MasterContext,
+  task: TaskRecord,
+  slot: SlotRecord,
+  now: MonoMs,
+): NodeId | undefined {
+  const node = owesHandOver(ctx.state, ctx.facts, task, slot);
+  return node === undefined || m.condition(ctx, node, now).kind === 'lost' ? undefined : node;
 }
 
 const describe = (ctx: MasterContext, { node, fact }: ProvisionalCopy): string => {

@@ -152,7 +152,10 @@ export function slotClose(c: Change, command: Of<'slot.close'>): ApplyResult {
   const { task, slot } = found;
   if (slot.state.kind !== 'assigned' || !sameGeneration(slot.generation, command.generation))
     return notOpen(slot, command.generation);
-  const { node, move } = slot.state;
+  const { node } = slot.state;
+  // Data leaves a drained machine as by a move, and has to be handed over though the drain be taken back.
+  const isDrained = task.spec.backup !== undefined && c.state.peers.get(node)?.availability === 'drain';
+  const move = slot.state.move ?? (isDrained ? { to: null } : undefined);
   const moved = move === undefined ? {} : { move };
   const after = withState(slot, { kind: 'closed', node, at: c.at, reason: command.reason, ...moved });
   change(c, task, after, {
@@ -172,7 +175,7 @@ export function slotClose(c: Change, command: Of<'slot.close'>): ApplyResult {
   return OK;
 }
 
-/** The holder gave its generation back (or its lease ran out): the slot waits for the scheduler. */
+/** The holder gave its generation back: the slot waits for the scheduler. A closed one keeps why it was closed, and where it is to go. */
 export function slotRelease(c: Change, command: Of<'slot.release'>): ApplyResult {
   const found = find(c, command);
   if (!found.ok) return found;
@@ -181,7 +184,11 @@ export function slotRelease(c: Change, command: Of<'slot.release'>): ApplyResult
   const kept = command.backup === undefined ? OK : backupWithRelease(c, task, slot, command.backup);
   if (!kept.ok) return kept;
   const node = holderOf(slot);
-  const after = withState(slot, { kind: 'pending', reason: command.reason });
+  const { state } = slot;
+  const after = withState(
+    slot,
+    state.kind === 'closed' ? { ...state, released: true } : { kind: 'pending', reason: command.reason },
+  );
   change(c, task, after, {
     slot: slot.slot,
     what: 'closed',
@@ -215,7 +222,8 @@ export function slotEnd(c: Change, command: Of<'slot.end'>): ApplyResult {
 }
 
 const current = (slot: SlotRecord, generation: Generation): boolean =>
-  (slot.state.kind === 'assigned' || slot.state.kind === 'closed') && sameGeneration(slot.generation, generation);
+  (slot.state.kind === 'assigned' || (slot.state.kind === 'closed' && !slot.state.released)) &&
+  sameGeneration(slot.generation, generation);
 
 const holderOf = (slot: SlotRecord): NodeId | null =>
   slot.state.kind === 'assigned' || slot.state.kind === 'closed' ? slot.state.node : null;

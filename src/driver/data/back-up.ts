@@ -1,6 +1,7 @@
 import { DEFAULT_COPIES } from '../../core/backup/outlook.ts';
 import type { LocalStamp } from '../../core/backup/start.ts';
 import { type BackupRecord, backupOf, newestBackup, partsOfDataSet, type TakenBackup } from '../../model/backups.ts';
+import type { Command } from '../../model/commands.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type Generation, sameGeneration } from '../../model/generation.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
@@ -11,12 +12,14 @@ import { spreadSnapshot } from './spread.ts';
 /**
  * Snapshot, spread, record: in this order, so that a record never names chunks that nobody has. Resolves with the newest backup,
  * which is the one before when nothing has changed. `generation`: as it is recorded now, where the copy bears another name.
+ * `entryOf`: what records it; not asked when nothing has changed.
  */
 export async function backUp(
   room: DataRoom,
   found: LocalStamp,
   writer: (Writer & { readonly generation: Generation }) | undefined,
   signal: AbortSignal,
+  entryOf = (backup: TakenBackup): Command => ordinaryEntry(found, backup),
 ): Promise<BackupRecord> {
   const { peer, clock, log } = room;
   const { set } = found;
@@ -43,7 +46,11 @@ export async function backUp(
   const holders = await spreadSnapshot(room, set, taken.root, copies, signal);
   const spreadAt = clock.mono();
   const generation = writer?.generation ?? stamp.generation;
-  const backup = await record(room, heard(), { ...taken, generation, holders, at }, signal);
+  const backup = numbered(room, heard(), { ...taken, generation, holders, at });
+  const recorded = commit(room, `the backup of ${set}`, entryOf(backup));
+  // A master that dies now never answers, and somebody may wait for data that no copy uses. That of a running copy is waited for: its
+  // last backup would bear the same number, and become a branch.
+  await (settled ? unlessAborted(recorded, signal) : recorded);
   const took = { snapshotMs: takenAt - begunAt, spreadMs: spreadAt - takenAt, recordMs: clock.mono() - spreadAt };
   const { sizeBytes, newBytes, sequence } = backup;
   log.debug({ set, sequence, sizeBytes, newBytes, ...took }, 'backup recorded');
@@ -51,40 +58,39 @@ export async function backUp(
   return backup;
 }
 
-async function record(
-  room: DataRoom,
-  { set, taskId, parent, epochId }: LocalStamp,
+function numbered(
+  { peer }: DataRoom,
+  { set, parent, epochId }: LocalStamp,
   taken: Omit<TakenBackup, 'sequence' | 'parent' | 'source'>,
-  signal: AbortSignal,
-): Promise<BackupRecord> {
-  const { peer } = room;
-  const by = peer.self;
+): TakenBackup {
   const newest = newestBackup(peer.state().dataSets.get(set));
   const { root, generation, files, sizeBytes, newBytes, holders, at } = taken;
   const sequence = newest !== undefined && sameGeneration(newest.generation, generation) ? newest.sequence + 1 : 1;
-  const backup: TakenBackup = {
+  return {
     root,
     generation,
     sequence,
     ...(epochId === '' ? {} : { epochId }),
     parent,
     at,
-    source: by,
+    source: peer.self,
     holders,
     files,
     sizeBytes,
     newBytes,
   };
+}
+
+function ordinaryEntry({ set, taskId }: LocalStamp, backup: TakenBackup): Command {
   const { slot } = partsOfDataSet(set);
-  // A master that dies now never answers, and somebody may wait for this data. Should it be recorded all the same, the next backup sees it.
-  const done = await unlessAborted(room.propose({ type: 'backup.commit', by, at, taskId, slot, set, backup }), signal);
-  if (!done.ok)
-    throw new TaskOrgError('no_quorum', `the backup of ${set} was not recorded: ${done.message}`, { retryable: true });
-  if (!done.result.ok)
-    throw new TaskOrgError(
-      done.result.code === 'not_found' ? 'not_found' : 'refused',
-      `the backup of ${set} was refused: ${done.result.reason}`,
-      { retryable: true },
-    );
-  return backup;
+  return { type: 'backup.commit', by: backup.source, at: backup.at, taskId, slot, set, backup };
+}
+
+/** Throws no_quorum, when it may have been recorded all the same; not_found; refused. `what`: in words, for these errors. */
+export async function commit(room: DataRoom, what: string, command: Command): Promise<void> {
+  const done = await room.propose(command);
+  if (!done.ok) throw new TaskOrgError('no_quorum', `${what} was not recorded: ${done.message}`, { retryable: true });
+  if (done.result.ok) return;
+  const code = done.result.code === 'not_found' ? 'not_found' : 'refused';
+  throw new TaskOrgError(code, `${what} was refused: ${done.result.reason}`, { retryable: true });
 }

@@ -1,3 +1,4 @@
+import { owedAfter } from '../../core/backup/hand-over.ts';
 import type { LocalStamp } from '../../core/backup/start.ts';
 import { formatCopyId } from '../../core/reconcile/copy-id.ts';
 import type { CopyId, DesiredCopy } from '../../core/reconcile/types.ts';
@@ -9,6 +10,7 @@ import type { MonoMs, WallMs } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { Runtime } from '../../ports/runtime.ts';
 import { backUp } from './back-up.ts';
+import { handOver } from './hand-over.ts';
 import { hasAllVolumes, layOutData } from './lay-out.ts';
 import { mending } from './mending.ts';
 import type { DataRoom } from './room.ts';
@@ -23,7 +25,7 @@ const FIRST_BACKUP_MS = 500;
 const BACKUP_AFTER_START_MS = 2_000;
 /** Snapshots at once on one machine: each reads its disk as fast as it can. */
 const AT_ONCE = 2;
-/** A stopped copy's last backup holds up its move no longer; what is not elsewhere by then stays here and becomes a branch. */
+/** A stopped copy's last backup takes no longer: a slot that was to move then goes on here. */
 const LAST_BACKUP_MS = 120_000;
 /** A move that was asked for begins sooner, or is given up. */
 const MEMORY_WANTED_MS = 300_000;
@@ -42,7 +44,10 @@ export interface DataKeeper {
   keepMemory(set: DataSetId): Promise<void>;
   /** Whether a copy that is being stopped is to be stopped with its memory. */
   takesMemory(copyId: CopyId): boolean;
-  /** After the copy is gone. `inOrder`: it ended by itself or by its signal; what it wrote last is backed up. Never throws. */
+  /**
+   * After the copy is gone. `inOrder`: it ended by itself or by its signal; what it wrote last is backed up. A slot that is
+   * moved is handed over, however its copy ended. Never throws.
+   */
   afterStop(copyId: CopyId, inOrder: boolean): Promise<void>;
   /** Copies that run here may have changed. */
   copiesChanged(): void;
@@ -184,14 +189,16 @@ export function createDataKeeper(room: DataRoom): DataKeeper {
     return done;
   }
 
-  /** As it was written before the start. */
+  /** As it was written before the start; written now where there is none. */
   async function stampOf({ set, copy, runtime }: RunningCopy, signal: AbortSignal): Promise<LocalStamp> {
     const stamp = await local.stamp(set);
     if (stamp !== undefined) return stamp;
     const { taskId, generation } = copy;
     const parts = await runtime.dataParts(copy, signal);
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
-    return { set, taskId, parts, generation, epochId, root: null, parent: null, settled: false };
+    const first = { set, taskId, parts, generation, epochId, root: null, parent: null, settled: false };
+    await local.write(first);
+    return first;
   }
 
   function need(set: DataSetId): Entry {
@@ -216,13 +223,19 @@ export function createDataKeeper(room: DataRoom): DataKeeper {
 
   async function afterStop(copyId: CopyId, inOrder: boolean): Promise<void> {
     const of = stopping.get(copyId);
-    if (of === undefined) return;
+    const owed = owedAfter(peer, copyId);
+    // The slot of a killed copy goes on without its last writes, unless it is moved.
+    const set = owed?.set ?? (inOrder ? of?.set : undefined);
     try {
-      if (!inOrder) return;
+      if (set === undefined) return;
       const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(LAST_BACKUP_MS)]);
-      await room.locks.urgent(of.set, signal, async (s) => backUp(room, await stampOf(of, s), undefined, s));
+      await room.locks.urgent(set, signal, async (s) => {
+        const stamp = of && (await stampOf(of, s));
+        if (owed !== undefined) await handOver(room, owed, s);
+        else if (stamp !== undefined) await backUp(room, stamp, undefined, s);
+      });
     } catch (error) {
-      log.warn({ set: of.set, error: String(error) }, 'the last backup of a stopped copy failed; its data stays here');
+      log.warn({ set, error: String(error) }, 'the last backup of a stopped copy failed; its data stays here');
     } finally {
       stopping.delete(copyId);
     }

@@ -39,7 +39,7 @@ export async function tendLeftovers(room: DataRoom, signal: AbortSignal): Promis
 }
 
 /** A copy of the slot is here in some phase, or is to come: assigned, or moved by an operator. */
-export function isInUse({ peer }: DataRoom, stamp: LocalStamp): boolean {
+export function isInUse({ peer }: DataRoom, stamp: Pick<LocalStamp, 'set' | 'taskId'>): boolean {
   const { slot } = partsOfDataSet(stamp.set);
   const held = peer.state().tasks.get(stamp.taskId)?.slots[slot]?.state;
   if (held?.kind === 'assigned' && held.node === peer.self) return true;
@@ -52,7 +52,7 @@ export function isInUse({ peer }: DataRoom, stamp: LocalStamp): boolean {
 async function tend(room: DataRoom, stamp: LocalStamp, signal: AbortSignal): Promise<void> {
   const set = room.peer.state().dataSets.get(stamp.set);
   if (wasRemoved(room, stamp)) return await removeData(room, stamp);
-  if (stamp.partial !== true && !stamp.settled) {
+  if (stamp.partial !== true && (!stamp.settled || awaitsRecord(room, stamp))) {
     await backUp(room, stamp, undefined, signal);
     return;
   }
@@ -63,6 +63,14 @@ async function tend(room: DataRoom, stamp: LocalStamp, signal: AbortSignal): Pro
   const isFollowing = stamp.settled && isStandby(room, stamp.set);
   if ((isNewest && isWanted) || isFollowing || (stamp.partial !== true && !isSavedHere(room, stamp))) return;
   await removeData(room, stamp);
+}
+
+/** Its last snapshot was taken, but reached no other machine or no master; and the records would still take it. */
+function awaitsRecord(room: DataRoom, stamp: LocalStamp): boolean {
+  if (stamp.parent === stamp.root || isSavedHere(room, stamp)) return false;
+  const { tasks, dataSets } = room.peer.state();
+  const task = tasks.get(stamp.taskId);
+  return task === undefined ? dataSets.has(stamp.set) : task.spec.backup !== undefined;
 }
 
 export const isSavedHere = ({ peer }: Pick<DataRoom, 'peer'>, stamp: LocalStamp): boolean =>

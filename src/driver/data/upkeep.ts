@@ -2,6 +2,7 @@ import { runsOn } from '../../core/backup/outlook.ts';
 import { newestBackup } from '../../model/backups.ts';
 import type { MonoMs } from '../../model/ids.ts';
 import { type CollectionDeps, collectChunks } from './collection.ts';
+import { handOverOwed } from './hand-over.ts';
 import { tendLeftovers } from './leftovers.ts';
 import { refillBackups, repairBackups } from './repair.ts';
 import type { DataRoom } from './room.ts';
@@ -86,6 +87,7 @@ export function createRounds(
   }
 
   return async (due) => {
+    await handOverOwed(room, signal);
     const keepsData = room.peer.state().dataSets.size > 0 || (await room.local.stamps()).length > 0;
     // What moves data is decided on current records only: an old holder that comes back knows nothing of its successor yet.
     if (!keepsData || !(await deps.current())) return false;

@@ -66,11 +66,12 @@ export class Records {
     const index = logIndex(this.#views.length + 1);
     const { result } = apply(this.#state, index, command);
     // Records are never changed in place, the maps that hold them are.
-    const { dataSets, tasks, openSlots, heldData } = this.#state;
+    const { dataSets, tasks, openSlots, closedSlots, heldData } = this.#state;
     const held = new Map([...heldData].map(([id, sets]) => [id, new Set(sets)]));
     this.#views.push({
       ...this.#state,
-      ...{ dataSets: new Map(dataSets), tasks: new Map(tasks), openSlots: new Map(openSlots), heldData: held },
+      ...{ dataSets: new Map(dataSets), tasks: new Map(tasks), heldData: held },
+      ...{ openSlots: new Map(openSlots), closedSlots: new Map(closedSlots) },
     });
     return { ok: true, index, result, copies: 1 };
   }

@@ -7,7 +7,7 @@ import type { Command } from '../../model/commands.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import { type NodeId, nodeId } from '../../model/ids.ts';
 import { createRng, type Rng } from '../../model/random.ts';
-import { KNOWS_BACKUPS } from '../../model/wire.ts';
+import { RECORDS_VERSION } from '../../model/wire.ts';
 import type { MemberView } from '../../core/membership/types.ts';
 import { dataSetOf } from '../../model/backups.ts';
 import { Agent, NEVER, pathOfData, type Surroundings } from './agent.ts';
@@ -263,6 +263,6 @@ export function factsOf(id: NodeId, weight: number): NodeFacts {
   const resources = { cpus: 8, memoryBytes: 1e9, diskBytes: weight * 1e9, gpus: [], devices: [] };
   const load = { cpuUsage: 0, diskUsedBytes: 0 };
   const runs = { runtimes: ['process', 'docker'], images: ['*'], canFence: true, witness: false };
-  const version = { wireVersion: KNOWS_BACKUPS };
+  const version = { wireVersion: RECORDS_VERSION };
   return { nodeId: id, name: id, labels: {}, resources, load, ...runs, ...version } as unknown as NodeFacts;
 }

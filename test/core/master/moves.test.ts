@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { Command } from '../../../src/model/commands.ts';
 import { type NodeId, nodeId, taskId, wallMs } from '../../../src/model/ids.ts';
+import { KNOWS_HAND_OVER } from '../../../src/model/wire.ts';
 import { A, B, C } from '../lease/fixtures.ts';
 import { commit, type Draft, POLICY, taken } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
@@ -10,10 +11,20 @@ import { harness } from './harness.ts';
 const D = nodeId('D');
 const said = (draft: Draft): Command => ({ ...draft, by: A, at: wallMs(0) }) as Command;
 const move = (to: NodeId | null): Command => said({ type: 'slot.move', taskId: taskId('t'), slot: 0, to });
+const release = said({
+  type: 'slot.release',
+  taskId: taskId('t'),
+  slot: 0,
+  generation: { epoch: 0, g: 2 },
+  reason: 'saved',
+});
+const mark = (availability: 'drain' | 'active'): Command =>
+  said({ type: 'peer.update', nodeId: C, patch: { availability } });
 
 /** Runs on C as generation 2, its newest backup on B. */
 function withData(onPartition: 'keep' | 'stop' = 'keep') {
   const h = harness([A, B, C, D]);
+  for (const id of [A, B, C, D]) h.fact(id, { wireVersion: KNOWS_HAND_OVER });
   for (const id of [A, B, D]) h.fact(id, { runtimes: [] });
   h.submit({ backup: POLICY, onPartition });
   h.settle();
@@ -32,7 +43,7 @@ describe('a slot with data that an operator moves', () => {
     h.copy(C, 0, 2, { state: 'stopping' });
     expect(h.at(h.now + 5_000)).toEqual([]);
     expect(h.master.waiting().get(taskId('t'))?.reason).toContain('backs up what it wrote last');
-    h.fact(C, { copies: [] });
+    h.apply([release]);
     expect(h.at(h.now + 50)).toEqual(['assign t.0 g3 D']);
   });
 
@@ -40,7 +51,7 @@ describe('a slot with data that an operator moves', () => {
     const h = withData();
     h.apply([move(null)]);
     expect(h.settle()).toEqual(['close t.0 g2']);
-    h.fact(C, { copies: [] });
+    h.apply([release]);
     expect(h.at(h.now + 50)).toEqual(['assign t.0 g3 B']);
   });
 
@@ -66,7 +77,7 @@ describe('a slot with data that an operator moves', () => {
     h.apply([move(D)]);
     h.settle();
     h.status(D, 'dead');
-    h.fact(C, { copies: [] });
+    h.apply([release]);
     expect(h.at(h.now + 50)).toEqual(['assign t.0 g3 C']);
   });
 
@@ -87,12 +98,60 @@ describe('a slot with data that an operator moves', () => {
   });
 });
 
+describe.each(['keep', 'stop'] as const)('a slot (%s) whose copy is gone, but was not handed over', (onPartition) => {
+  /** Longer than any lease. */
+  const LATER_MS = 6_000;
+  const gone = (order: Command) => {
+    const h = withData(onPartition);
+    h.apply([order]);
+    expect(h.settle()).toEqual(['close t.0 g2']);
+    h.fact(C, { copies: [] });
+    return h;
+  };
+
+  test('goes on where it was', () => {
+    const h = gone(move(D));
+    expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 C']);
+  });
+
+  test('waits while its machine is in doubt, and no longer when that is dead', () => {
+    const h = gone(move(D));
+    h.status(C, 'suspect');
+    expect(h.at(h.now + LATER_MS)).toEqual([]);
+    h.status(C, 'dead');
+    expect(h.settle()).toEqual(['assign t.0 g3 D']);
+  });
+
+  test('waits for a drained machine until that hands it over, which it does once', () => {
+    const h = gone(mark('drain'));
+    expect(h.at(h.now + 600_000)).toEqual([]);
+    expect(h.master.waiting().get(taskId('t'))?.reason).toContain('task-org node undrain node-C');
+    expect(h.apply([release, release])).toEqual([true, false]);
+    expect(h.settle()).toEqual(['assign t.0 g3 B']);
+  });
+
+  test('goes nowhere else when the drain is taken back, though its machine cannot take it at once', () => {
+    const h = gone(mark('drain'));
+    h.fact(C, { runtimes: [] });
+    h.apply([mark('active')]);
+    expect(h.at(h.now + LATER_MS)).toEqual([]);
+    h.fact(C, { runtimes: ['process'] });
+    expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 C']);
+  });
+
+  test('moves while a peer is of a version that hands nothing over', () => {
+    const h = gone(move(D));
+    h.fact(B, { wireVersion: KNOWS_HAND_OVER - 1 });
+    expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 D']);
+  });
+});
+
 test('a drained machine gives up slots with data one after the other, each with its last backup', () => {
   const h = withData();
-  h.apply([said({ type: 'peer.update', nodeId: C, patch: { availability: 'drain' } })]);
+  h.apply([mark('drain')]);
   expect(h.settle()).toEqual(['close t.0 g2']);
   expect(h.at(h.now + 5_000)).toEqual([]);
-  h.fact(C, { copies: [] });
+  h.apply([release]);
   expect(h.at(h.now + 50)).toEqual(['assign t.0 g3 B']);
 });
 
