@@ -1,5 +1,6 @@
 import { placeElsewhere } from '../../core/master/what-if.ts';
 import { dataSetOf } from '../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
@@ -13,6 +14,7 @@ const QUICK_MS = 1_000;
 /**
  * Before a move: the slot's data is laid out where it is to go while its copy still runs, which then stands still only for what changed
  * last. `to` null: on the machine that would be chosen. Returns where it lies; undefined: the move has to bring all of it.
+ * Throws disk_full when there is no room for it here or there: the copy would be stopped for nothing.
  */
 export async function bringAhead(
   { data, driver, clock, log }: ApiContext,
@@ -37,6 +39,12 @@ export async function bringAhead(
     }
     return placement.node;
   } catch (error) {
+    const { code, message, hint = `task-org backup ls ${task.spec.name}` } = toTaskOrgError(error);
+    if (code === 'disk_full')
+      throw new TaskOrgError(code, `${task.spec.name} runs on where it is, as its data cannot go along: ${message}`, {
+        hint,
+        cause: error,
+      });
     log.info({ set, on: placement.node, error: String(error) }, 'data is not laid out ahead of a move');
     return undefined;
   }

@@ -7,6 +7,7 @@ import { sameGeneration } from '../../model/generation.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord } from '../../model/records.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 import { bringAhead } from './bring-ahead.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { errors, TaskParam } from './openapi.ts';
@@ -31,6 +32,9 @@ const MoveBody = Type.Object(
         description: 'with what runs in it as it is (CRIU); where that cannot be done, it begins anew there',
       }),
     ),
+    withoutData: Type.Optional(
+      Type.Boolean({ description: 'also one whose volumes have no backup: they stay behind' }),
+    ),
     cancel: Type.Optional(Type.Boolean({ description: 'it stays where it is, if it is still there' })),
   },
   { additionalProperties: false },
@@ -51,7 +55,7 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
     async (request) => {
       const task = findTask(peer, request.params.task);
-      const { to, slot = 0, memory = false, cancel = false } = request.body;
+      const { to, slot = 0, memory = false, withoutData = false, cancel = false } = request.body;
       const record = task.slots[slot];
       const state = record?.state;
       if (record === undefined || state === undefined)
@@ -66,6 +70,7 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const move = (to: NodeId | null): Promise<Static<typeof ChangeView>> =>
         proposeOrThrow(ctx, `move of ${task.spec.name}`, { type: 'slot.move', taskId: task.id, slot, to });
       if (cancel) return await move(state.node);
+      if (!withoutData) expectDataGoesAlong(task.spec);
       const ahead = await bringAhead(ctx, task, record, target);
       // The machine that runs it is told before the move stops it there.
       if (memory) await ctx.data.keepMemory(dataSetOf(task.spec.name, slot), state.node, AbortSignal.timeout(TELL_MS));
@@ -75,6 +80,13 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
       return await move(null);
     },
   );
+}
+
+function expectDataGoesAlong({ name, volumes, backup }: TaskSpec): void {
+  if (volumes.length === 0 || backup !== undefined) return;
+  throw new TaskOrgError('refused', `${name} has no backup, so its volumes would stay behind`, {
+    hint: `task-org backup policy ${name} --every 10s first; or leave them: task-org migrate ${name} --without-data`,
+  });
 }
 
 /** Whether the slot is taken from its machine soon. */

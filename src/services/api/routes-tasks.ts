@@ -10,7 +10,7 @@ import type { TaskSpec } from '../../model/task-spec.ts';
 import { KNOWS_BACKUPS, KNOWS_DRILLS_AND_JOBS } from '../../model/wire.ts';
 import { type ApiContext, expectAllKnow, expectOk, proposeOrThrow } from './context.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
-import { stopInOrder } from './restore.ts';
+import { stopInOrder, untilGone } from './restore.ts';
 import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyView } from './schemas.ts';
 import { findTask, knowledge, type Look, look, oldestFactMs, viewDecisions, viewTask, viewWaiting } from './views.ts';
 
@@ -128,16 +128,24 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       { schema: { summary, params: TaskParam, response: { 200: ChangeView, ...errors } } },
       async (request) => {
         const task = findTask(peer, request.params.task);
-        return proposeOrThrow(ctx, `${verb} ${task.spec.name}`, {
+        const changed = await proposeOrThrow(ctx, `${verb} ${task.spec.name}`, {
           type: 'task.desire',
           taskId: task.id,
           desired,
           restart,
         });
+        // Whoever reads its data next reads its newest backup.
+        if (desired === 'stopped' && task.spec.backup !== undefined) await untilGone(ctx, task);
+        return changed;
       },
     );
   };
-  desire('stop', 'Stop a task; record and volumes stay', 'stopped', false);
+  desire(
+    'stop',
+    'Stop a task; record and volumes stay. Of one with data, the last backup is waited for',
+    'stopped',
+    false,
+  );
   desire('start', 'Run a stopped task again', 'running', false);
   desire('restart', 'Stop and start a task where it is', 'running', true);
 

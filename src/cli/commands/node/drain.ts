@@ -1,21 +1,63 @@
 import type { Command } from 'commander';
-import { examples, withClient } from '../../command.ts';
-import { print } from '../../output.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import type { NodeView, TaskDetail, TaskView } from '../../../services/api/schemas.ts';
+import type { ApiClient } from '../../client.ts';
+import { examples, whole, withClient } from '../../command.ts';
+import { MOVE_TIMEOUT_S, moveAll, type RunningCopy, runningCopies } from '../../move.ts';
+import { type Listing, print } from '../../output.ts';
+
+const pathOf = (node: string): string => `/v1/nodes/${encodeURIComponent(node)}`;
 
 export function drainCommand(node: Command): void {
-  for (const [verb, what] of [
-    ['drain', 'move its tasks away and give it nothing new'],
-    ['undrain', 'let it run tasks again'],
-  ] as const) {
-    const command = node.command(`${verb} <node...>`).description(what);
-    command.addHelpText('after', examples(`task-org node ${verb} node2`));
-    command.action(
-      withClient(command, async (client, nodes: string[]) => {
-        for (const n of nodes) {
-          await client.json('POST', `/v1/nodes/${encodeURIComponent(n)}/${verb}`);
-          print(n);
-        }
-      }),
+  const drain = node
+    .command('drain <node...>')
+    .description('move its tasks away and give it nothing new; waits for those with data')
+    .option('-d, --detach', 'do not wait, and copy no data ahead: the master moves what can be moved')
+    .option('--timeout <seconds>', 'waits so long for each to run elsewhere', whole(1), MOVE_TIMEOUT_S)
+    .addHelpText('after', examples('task-org node drain node2', 'task-org node drain --detach node2 node3'));
+  drain.action(
+    withClient(drain, async (client, nodes: string[], options: { detach?: boolean; timeout: number }) => {
+      for (const name of nodes) {
+        if (options.detach !== true) await moveData(client, name, options.timeout);
+        await client.json('POST', `${pathOf(name)}/drain`);
+        print(name);
+      }
+    }),
+  );
+  const undrain = node
+    .command('undrain <node...>')
+    .description('let it run tasks again')
+    .addHelpText('after', examples('task-org node undrain node2'));
+  undrain.action(
+    withClient(undrain, async (client, nodes: string[]) => {
+      for (const name of nodes) {
+        await client.json('POST', `${pathOf(name)}/undrain`);
+        print(name);
+      }
+    }),
+  );
+}
+
+/** Backed up or not. */
+async function hasData(client: ApiClient, { id, data }: TaskView): Promise<boolean> {
+  return data !== null || ((await client.get<TaskDetail>(`/v1/tasks/${id}`)).spec as TaskSpec).volumes.length > 0;
+}
+
+/** Before the machine counts as drained: a task whose data cannot go along can then go on there. */
+async function moveData(client: ApiClient, node: string, timeout: number): Promise<void> {
+  const { id, name } = await client.get<NodeView>(pathOf(node));
+  const { items } = await client.get<Listing<TaskView>>('/v1/tasks');
+  const copies: RunningCopy[] = [];
+  for (const copy of runningCopies(items))
+    if (copy.nodeId === id && (await hasData(client, copy.task))) copies.push(copy);
+  const failed = await moveAll(client, copies, { timeout });
+  if (failed > 0)
+    throw new TaskOrgError(
+      'refused',
+      `${name} is not drained: ${failed} of ${copies.length} copies with data did not move`,
+      {
+        hint: `mend that and try again, or drain it all the same: task-org node drain --detach ${name}`,
+      },
     );
-  }
 }

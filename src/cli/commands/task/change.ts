@@ -8,7 +8,7 @@ import { note, print, printError } from '../../output.ts';
 /** stop, start, restart, rm: each takes several tasks, goes on after an error, and says with its exit code. */
 export function changeCommands(program: Command): void {
   const verbs = [
-    ['stop', 'stop tasks; their records and volumes stay'],
+    ['stop', 'stop tasks, and wait for their last backups; records and volumes stay'],
     ['start', 'run stopped tasks again'],
     ['restart', 'stop and start tasks where they are'],
   ] as const;

@@ -1,22 +1,14 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
-import type { NodeView, TaskDetail, TaskView, WhyView } from '../../../services/api/schemas.ts';
+import type { NodeView, TaskView } from '../../../services/api/schemas.ts';
 import type { ApiClient } from '../../client.ts';
 import { examples, whole, withClient } from '../../command.ts';
-import { type Listing, note, print, printError } from '../../output.ts';
+import { MOVE_TIMEOUT_S, move, moveAll, type MoveOptions, nameOf, runningCopies } from '../../move.ts';
+import { type Listing, note, print } from '../../output.ts';
 
-const POLL_MS = 50;
-/** Copying ahead that is done by then is nothing to speak of. */
-const QUIET_MS = 2_000;
-/** So long a machine is looked for before the move is called off: another move may just be taking its room. */
-const PLACING_MS = 3_000;
-
-interface Options {
-  readonly to?: string;
+interface Options extends MoveOptions {
   readonly slot?: number;
   readonly job?: string;
-  readonly memory?: boolean;
-  readonly timeout: number;
 }
 
 export function migrateCommand(program: Command): void {
@@ -30,7 +22,8 @@ export function migrateCommand(program: Command): void {
       '--memory',
       'as they run, with what they have in memory (CRIU); where that cannot be done, they begin anew there',
     )
-    .option('--timeout <seconds>', 'waits so long for each to run there', whole(1), 300);
+    .option('--without-data', 'also tasks with backup: off, whose volumes stay behind')
+    .option('--timeout <seconds>', 'waits so long for each to run there', whole(1), MOVE_TIMEOUT_S);
   command.addHelpText(
     'after',
     examples(
@@ -47,7 +40,7 @@ export function migrateCommand(program: Command): void {
         throw new TaskOrgError('invalid_input', 'expected either tasks (and --slot), or --job', {
           hint: 'task-org migrate --help',
         });
-      if (job === undefined) for (const task of tasks) print((await migrate(client, task, slot ?? 0, options)).line);
+      if (job === undefined) for (const task of tasks) await move(client, task, slot ?? 0, options);
       else await migrateJob(client, job, options);
     }),
   );
@@ -63,78 +56,11 @@ async function migrateJob(client: ApiClient, job: string, options: Options): Pro
     });
   const { to } = options;
   const target = to === undefined ? null : (await client.get<NodeView>(`/v1/nodes/${encodeURIComponent(to)}`)).id;
-  const running = ofJob.flatMap((t) => t.slots.filter((s) => s.state === 'running').map((s) => ({ ...s, task: t })));
-  let failed = 0;
-  for (const { task, slot, nodeId, node } of running) {
-    if (nodeId === target) {
-      print(`${nameOf(task, slot)}: runs on ${node} already`);
-      continue;
-    }
-    try {
-      const { line, isElsewhere } = await migrate(client, task.id, slot, options);
-      print(line);
-      if (!isElsewhere) failed++;
-    } catch (error) {
-      failed++;
-      printError(error);
-    }
-  }
+  const running = runningCopies(ofJob);
+  for (const { task, slot, nodeId, node } of running)
+    if (nodeId === target) print(`${nameOf(task, slot)}: runs on ${node} already`);
+  const elsewhere = running.filter(({ nodeId }) => nodeId !== target);
+  const failed = await moveAll(client, elsewhere, options);
   if (running.length === 0) note(`nothing of job ${job} runs now`);
   if (failed > 0) throw new TaskOrgError('refused', `${failed} of ${running.length} copies of job ${job} did not move`);
-}
-
-const nameOf = ({ name, slots }: Pick<TaskView, 'name' | 'slots'>, slot: number): string =>
-  slots.length > 1 ? `${name}.${slot}` : name;
-
-/** Resolves with a line for people once the copy runs again: elsewhere, or where it was when no other machine takes it. */
-async function migrate(
-  client: ApiClient,
-  name: string,
-  slot: number,
-  { to, memory = false, timeout }: Pick<Options, 'to' | 'memory' | 'timeout'>,
-): Promise<{ readonly line: string; readonly isElsewhere: boolean }> {
-  const path = `/v1/tasks/${encodeURIComponent(name)}`;
-  const before = (await client.get<TaskDetail>(path)).slots[slot];
-  const told = setTimeout(() => note(`${name}: its data is copied ahead, while it runs`), QUIET_MS);
-  await client
-    .json('POST', `${path}/move`, { slot, memory, ...(to === undefined ? {} : { to }) })
-    .finally(() => clearTimeout(told));
-  const begun = Date.now();
-  let downSince: number | undefined;
-  for (;;) {
-    const task = await client.get<TaskDetail>(path);
-    const now = task.slots[slot];
-    const isOld = now?.generation === before?.generation;
-    if (now?.state === 'running' && !isOld) {
-      const downMs = (now.startedAt ?? Date.now()) - (downSince ?? Date.now());
-      const isElsewhere = now.node !== before?.node;
-      const back = isElsewhere ? '' : ' (it went on where it was)';
-      // Why a copy began anew is told with it.
-      const how = !memory ? '' : now.error === '' ? ', with its memory' : `; ${now.error}`;
-      const line = `${nameOf(task, slot)}: ${before?.node} -> ${now.node}${back}, not running for about ${Math.max(0, downMs)} ms${how}`;
-      return { line, isElsewhere };
-    }
-    if (now?.state !== 'running') downSince ??= Date.now();
-    if (isOld && now?.state === 'running' && Date.now() - begun > PLACING_MS)
-      await callOff(client, path, slot, task.name);
-    if (Date.now() - begun > timeout * 1000)
-      throw new TaskOrgError(
-        'timeout',
-        `${task.name} does not run again after ${timeout} s: ${now?.error || now?.state}`,
-        {
-          hint: `task-org why ${task.name}`,
-        },
-      );
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-  }
-}
-
-async function callOff(client: ApiClient, path: string, slot: number, name: string): Promise<void> {
-  const { rejections } = await client.get<WhyView>(`${path}/why`);
-  if (rejections.length === 0) return;
-  await client.json('POST', `${path}/move`, { slot, cancel: true });
-  for (const rejection of rejections) note(`  ${rejection}`);
-  throw new TaskOrgError('refused', `no machine takes ${name}; it goes on where it is`, {
-    hint: 'free some room, or name another machine with --to',
-  });
 }

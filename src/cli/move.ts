@@ -1,0 +1,97 @@
+import { TaskOrgError } from '../model/errors.ts';
+import type { SlotView, TaskDetail, TaskView, WhyView } from '../services/api/schemas.ts';
+import type { ApiClient } from './client.ts';
+import { note, print, printError } from './output.ts';
+
+// Planned moves, ordered and followed to their end: for `migrate` and `node drain`.
+
+export const MOVE_TIMEOUT_S = 300;
+const POLL_MS = 50;
+/** Copying ahead that is done by then is nothing to speak of. */
+const QUIET_MS = 2_000;
+/** So long a machine is looked for before the move is called off: another move may just be taking its room. */
+const PLACING_MS = 3_000;
+
+export interface MoveOptions {
+  readonly to?: string;
+  readonly memory?: boolean;
+  readonly withoutData?: boolean;
+  /** Seconds, for each copy. */
+  readonly timeout: number;
+}
+
+export type RunningCopy = SlotView & { readonly task: TaskView };
+
+export const runningCopies = (tasks: readonly TaskView[]): readonly RunningCopy[] =>
+  tasks.flatMap((task) => task.slots.filter((s) => s.state === 'running').map((s) => ({ ...s, task })));
+
+/** One after the other, and on where one does not move. Resolves with how many did not. */
+export async function moveAll(
+  client: ApiClient,
+  copies: readonly RunningCopy[],
+  options: MoveOptions,
+): Promise<number> {
+  let failed = 0;
+  for (const { task, slot } of copies)
+    await move(client, task.name, slot, options).catch((error: unknown) => {
+      failed++;
+      printError(error);
+    });
+  return failed;
+}
+
+export const nameOf = ({ name, slots }: Pick<TaskView, 'name' | 'slots'>, slot: number): string =>
+  slots.length > 1 ? `${name}.${slot}` : name;
+
+/** Prints a line for people once the copy runs elsewhere. Throws refused when it stays, or has gone on where it was. */
+export async function move(
+  client: ApiClient,
+  name: string,
+  slot: number,
+  { to, memory = false, withoutData, timeout }: MoveOptions,
+): Promise<void> {
+  const path = `/v1/tasks/${encodeURIComponent(name)}`;
+  const before = (await client.get<TaskDetail>(path)).slots[slot];
+  const told = setTimeout(() => note(`${name}: its data is copied ahead, while it runs`), QUIET_MS);
+  await client.json('POST', `${path}/move`, { slot, memory, withoutData, to }).finally(() => clearTimeout(told));
+  const begun = Date.now();
+  let downSince: number | undefined;
+  for (;;) {
+    const task = await client.get<TaskDetail>(path);
+    const now = task.slots[slot];
+    const isOld = now?.generation === before?.generation;
+    if (now?.state === 'running' && !isOld) {
+      const downMs = (now.startedAt ?? Date.now()) - (downSince ?? Date.now());
+      const down = `not running for about ${Math.max(0, downMs)} ms`;
+      if (now.node === before?.node)
+        throw new TaskOrgError('refused', `${nameOf(task, slot)} did not move: it went on at ${now.node}, ${down}`, {
+          hint: `task-org why ${task.name}`,
+        });
+      // Why a copy began anew is told with it.
+      const how = !memory ? '' : now.error === '' ? ', with its memory' : `; ${now.error}`;
+      return print(`${nameOf(task, slot)}: ${before?.node} -> ${now.node}, ${down}${how}`);
+    }
+    if (now?.state !== 'running') downSince ??= Date.now();
+    if (isOld && now?.state === 'running' && Date.now() - begun > PLACING_MS)
+      await callOff(client, path, slot, task.name);
+    if (Date.now() - begun > timeout * 1000)
+      throw new TaskOrgError(
+        'timeout',
+        `${task.name} does not run again after ${timeout} s: ${now?.error || now?.state}`,
+        {
+          hint: `task-org why ${task.name}`,
+        },
+      );
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+  }
+}
+
+async function callOff(client: ApiClient, path: string, slot: number, name: string): Promise<void> {
+  const { rejections } = await client.get<WhyView>(`${path}/why`);
+  if (rejections.length === 0) return;
+  await client.json('POST', `${path}/move`, { slot, cancel: true });
+  for (const rejection of rejections) note(`  ${rejection}`);
+  throw new TaskOrgError('refused', `no machine takes ${name}; it goes on where it is`, {
+    hint: `free some room, or name another machine: task-org migrate ${name} --to NODE`,
+  });
+}
