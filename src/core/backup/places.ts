@@ -10,7 +10,10 @@ import type { ClusterState } from '../state/types.ts';
 export function dataOf(state: ClusterState, task: TaskRecord, slot: SlotRecord): { readonly data?: DataPlaces } {
   if (task.spec.backup === undefined) return {};
   const newest = newestBackup(state.dataSets.get(dataSetOf(task.spec.name, slot.slot)));
-  return { data: { ranLast: ranLast(task, slot, newest), holders: newest?.holders ?? [] } };
+  const data = { ranLast: ranLast(task, slot, newest), holders: newest?.holders ?? [] };
+  // Moved, and nothing backed up since: the machine that it left keeps the data in place.
+  const isLeft = newest !== undefined && !newest.chosen && newest.source !== data.ranLast;
+  return { data: isLeft ? { ...data, ahead: newest.source } : data };
 }
 
 /** The machine whose own data may be used as it is: it ran the slot's last generation, and no operator chose other data since. */

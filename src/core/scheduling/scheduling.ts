@@ -67,7 +67,7 @@ function reserve(candidate: Candidate, { spec, taskId }: PlacementRequest): void
 
 /** How far the slot's data is: it lies ready, has to be laid out, or has to come from others. */
 type DataScore = 'ready' | 'ahead' | 'held' | 'elsewhere' | 'none';
-const DATA_ORDER = { none: 0, ready: 0, ahead: 0, held: 1, elsewhere: 2 } as const;
+const DATA_ORDER = { none: 0, ready: 0, ahead: 1, held: 2, elsewhere: 3 } as const;
 const DATA_WORDS = {
   none: '',
   ready: ', ran it last: its data is there',

@@ -81,6 +81,16 @@ describe('a slot with data that an operator moves', () => {
     expect(h.at(h.now + 50)).toEqual(['assign t.0 g3 C']);
   });
 
+  test('goes on where it was when the machine named dies before its first backup', () => {
+    const h = withData();
+    h.apply([move(D)]);
+    h.settle();
+    h.apply([release]);
+    expect(h.settle()).toEqual(['assign t.0 g3 D']);
+    h.status(D, 'dead');
+    expect(h.settle()).toEqual(['close t.0 g3', 'assign t.0 g4 C']);
+  });
+
   test('is not waited for when its machine dies while it is on its way', () => {
     const h = withData();
     h.apply([move(D)]);
