@@ -1,5 +1,5 @@
 import { TaskOrgError } from '../model/errors.ts';
-import type { SlotView, TaskDetail, TaskView, WhyView } from '../services/api/schemas.ts';
+import type { SlotView, TaskDetail, TaskView } from '../services/api/schemas.ts';
 import type { ApiClient } from './client.ts';
 import { note, print, printError } from './output.ts';
 
@@ -72,8 +72,7 @@ export async function move(
       return print(`${nameOf(task, slot)}: ${before?.node} -> ${now.node}, ${down}${how}`);
     }
     if (now?.state !== 'running') downSince ??= Date.now();
-    if (isOld && now?.state === 'running' && Date.now() - begun > PLACING_MS)
-      await callOff(client, path, slot, task.name);
+    if (isOld && now?.state === 'running' && Date.now() - begun > PLACING_MS) await callOff(client, path, slot, task);
     if (Date.now() - begun > timeout * 1000)
       throw new TaskOrgError(
         'timeout',
@@ -86,11 +85,13 @@ export async function move(
   }
 }
 
-async function callOff(client: ApiClient, path: string, slot: number, name: string): Promise<void> {
-  const { rejections } = await client.get<WhyView>(`${path}/why`);
-  if (rejections.length === 0) return;
+async function callOff(client: ApiClient, path: string, slot: number, { name, waiting }: TaskDetail): Promise<void> {
+  if (waiting === null || !waiting.slots.includes(slot)) return;
   await client.json('POST', `${path}/move`, { slot, cancel: true });
-  for (const rejection of rejections) note(`  ${rejection}`);
+  // That the others were not asked for is no news.
+  const reasons = waiting.rejections.filter(({ filter }) => filter !== 'target');
+  for (const { reason } of reasons) note(`  ${reason}`);
+  if (reasons.length === 0) note('  no machine that it could go to is alive and takes tasks: task-org node ls');
   throw new TaskOrgError('refused', `no machine takes ${name}; it goes on where it is`, {
     hint: `free some room, or name another machine: task-org migrate ${name} --to NODE`,
   });

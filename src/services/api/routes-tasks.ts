@@ -49,8 +49,10 @@ function makeSubmission(ctx: ApiContext, spec: TaskSpec, id: string | undefined)
 /** As it would come back from the records. */
 const stored = (spec: TaskSpec): unknown => JSON.parse(JSON.stringify(spec));
 
+/** Whether the master may be looking for a machine for it: also while it runs, and is to move. */
 const waits = (task: TaskRecord): boolean =>
-  task.desired === 'running' && task.slots.some((s) => s.state.kind === 'pending' || s.state.kind === 'closed');
+  task.desired === 'running' &&
+  task.slots.some(({ state }) => state.kind === 'pending' || state.kind === 'closed' || 'move' in state);
 
 export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;

@@ -78,6 +78,14 @@ describe('a planned move loses no write', () => {
     await cluster.cli(1, ['rm', '--force', '--volumes', name]);
   });
 
+  test('and is called off when the machine named cannot take it', async () => {
+    const from = await run('bound', 'stop', 'exit');
+    const moved = await cluster.cli(1, ['migrate', 'bound', '--to', 'node1', '--timeout', '20']);
+    expect(moved).toMatchObject({ code: 1, stderr: expect.stringContaining('no machine takes bound') });
+    expect(await nodeOf('bound')).toBe(from);
+    await cluster.cli(1, ['rm', '--force', '--volumes', 'bound']);
+  });
+
   test('by hand: what is copied out after a stop is all that was written', async () => {
     await run('slow', 'stop', 'for n in 1 2 3 4 5 6 7 8 9 10; do count; sleep 0.1; done; exit');
     const copied = `${acksOf('slow')}.n`;
