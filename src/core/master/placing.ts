@@ -1,5 +1,5 @@
 import type { Command } from '../../model/commands.ts';
-import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { MonoMs } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { dataOf } from '../backup/places.ts';
@@ -41,7 +41,7 @@ export function placeAll(m: Memory, ctx: MasterContext, { wishes, out }: Decisio
       slot: w.slot.slot,
       spec: w.task.spec,
       avoid: m.avoidance.of(w.text, now),
-      ...targetOf(w, unsavedOn(m, ctx, w.task, w.slot, now)),
+      ...targetOf(m, ctx, w, now),
       ...dataNow(m, ctx, w),
     }),
   );
@@ -66,11 +66,14 @@ function dataNow(m: Memory, ctx: MasterContext, { task, slot, text }: Wish): Pic
   return { data: ahead === undefined ? data : { ...data, ahead } };
 }
 
-/** Where an operator wants it. Before it is closed nowhere else will do; then it has to go on somewhere that has all it wrote. */
-function targetOf({ slot: { state }, dry }: Wish, unsaved: NodeId | undefined): Pick<PlacementRequest, 'target'> {
+/** Where an operator wants it. While it can run on, nowhere else will do; then it has to go on somewhere that has all it wrote. */
+function targetOf(m: Memory, ctx: MasterContext, { task, slot }: Wish, now: MonoMs): Pick<PlacementRequest, 'target'> {
+  const { state } = slot;
+  const unsaved = unsavedOn(m, ctx, task, slot, now);
   if (unsaved !== undefined) return { target: { to: unsaved, from: unsaved, must: true } };
-  const move = 'move' in state ? state.move : undefined;
-  return move === undefined || !('node' in state) ? {} : { target: { to: move.to, from: state.node, must: dry } };
+  if (!('move' in state) || state.move === undefined) return {};
+  const must = state.kind === 'assigned' && m.condition(ctx, state.node, now).kind === 'ok';
+  return { target: { to: state.move.to, from: state.node, must } };
 }
 
 function carryOut(

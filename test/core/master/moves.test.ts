@@ -175,3 +175,15 @@ test('without data a moved copy runs there before the old one has ended', () => 
   h.apply([move(to)]);
   expect(h.settle()).toEqual(['close t.0 g1', `assign t.0 g2 ${to}`]);
 });
+
+test('without data it runs on untouched while the machine named cannot take it, unless its own dies', () => {
+  const h = harness([A, B, C, D]);
+  for (const id of [A, B, D]) h.fact(id, { runtimes: [] });
+  h.submit({ constraints: [] });
+  h.settle();
+  h.fact(B, { runtimes: ['process'] });
+  h.apply([move(D)]);
+  expect(h.settle()).toEqual([]);
+  h.status(C, 'dead');
+  expect(h.settle()).toEqual(['close t.0 g1', 'assign t.0 g2 B']);
+});
