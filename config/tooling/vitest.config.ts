@@ -9,6 +9,9 @@ const MACHINES = ['adapters/docker', 'adapters/host', 'boot', 'campaign', 'contr
   (room) => `test/${room}/**/*.test.ts`,
 );
 
+/** Long runs on lab hosts: only with TASKORG_TEST_SOAK=1. */
+const SOAK = ['test/soak/**/*.test.ts'];
+
 export default defineConfig({
   root: new URL('../..', import.meta.url).pathname,
   test: {
@@ -25,7 +28,7 @@ export default defineConfig({
         test: {
           name: 'one process',
           include: ['test/**/*.test.ts'],
-          exclude: MACHINES,
+          exclude: [...MACHINES, ...SOAK],
           maxWorkers: availableParallelism(),
           sequence: { groupOrder: 0 },
         },
@@ -38,7 +41,7 @@ export default defineConfig({
         extends: true,
         test: {
           name: 'machines',
-          include: MACHINES,
+          include: process.env.TASKORG_TEST_SOAK === '1' ? [...MACHINES, ...SOAK] : MACHINES,
           exclude: CLUSTERS,
           fileParallelism: false,
           sequence: { groupOrder: 2 },

@@ -1,3 +1,4 @@
+import { RECORDS_VERSION } from '../model/wire.ts';
 import { randomBytes } from 'node:crypto';
 import { loadEpoch, saveEpoch } from '../adapters/data-dir/epoch-file.ts';
 import { recordedTerms } from '../core/lease/terms.ts';
@@ -41,7 +42,13 @@ export function createFirstRecords(deps: {
           ...recordedTerms(deps.settings.lease),
         };
         const founder = { ...deps.about(), availability: 'active' as const };
-        const command = { type: 'cluster.init' as const, by: driver.peer.self, at: clock.wall(), cluster, founder };
+        const command = {
+          type: 'cluster.init' as const,
+          by: driver.peer.self,
+          at: clock.wall(),
+          cluster: { ...cluster, version: RECORDS_VERSION },
+          founder,
+        };
         expectOk(await driver.propose(command), 'founding');
       }
       keeper.founded();

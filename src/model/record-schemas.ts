@@ -105,6 +105,7 @@ export const ClusterSchema = Type.Object(
     epoch: Epoch,
     epochId: EpochId,
     name: Str(128),
+    version: Type.Optional(Whole()),
     lease: Type.Optional(
       Type.Object({ leaseMs: Whole(), clockRateError: Type.Number({ minimum: -1, maximum: 1 }) }, CLOSED),
     ),

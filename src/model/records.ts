@@ -17,6 +17,8 @@ export interface ClusterRecord {
   /** Random id of the epoch: logs of different epochs never mix. */
   readonly epochId: string;
   readonly name: string;
+  /** The records version that every member supports (cluster-version.ts). Absent: 7. */
+  readonly version?: number;
   /** As the founder's settings have it, for good. Absent: the usual terms. */
   readonly lease?: LeaseTerms;
   /** Ids of the epochs before this one, oldest first. Absent in a cluster that was never recovered. */

@@ -1,3 +1,4 @@
+import { RECORDS_VERSION } from '../model/wire.ts';
 import { recordedTerms } from '../core/lease/terms.ts';
 import type { Rng } from '../model/random.ts';
 import type { Machine } from './machine.ts';
@@ -249,7 +250,14 @@ const recordOf = (m: Machine) => ({
 export function foundWith(world: World, first: Machine): void {
   world.propose(first, {
     type: 'cluster.init',
-    cluster: { clusterId: 'sim', epoch: 1, epochId: 'e', name: 'sim', ...recordedTerms(world.config.lease) },
+    cluster: {
+      clusterId: 'sim',
+      epoch: 1,
+      epochId: 'e',
+      name: 'sim',
+      version: RECORDS_VERSION,
+      ...recordedTerms(world.config.lease),
+    },
     founder: recordOf(first),
   });
 }
