@@ -29,6 +29,13 @@ export const RestartPolicy = Type.Object(
   },
   closed,
 );
+const healthTiming = {
+  intervalMs: Int(50, 3_600_000),
+  timeoutMs: Int(50, 600_000),
+  retries: Int(1, 1000),
+  startPeriodMs: Int(0, 3_600_000),
+};
+export type HealthCheck = Static<typeof HealthCheck>;
 export const HealthCheck = Type.Object(
   {
     check: Type.Union([
@@ -36,10 +43,7 @@ export const HealthCheck = Type.Object(
       Type.Object({ type: Type.Literal('http'), port: Int(1, 65535), path: Str(1024) }, closed),
       Type.Object({ type: Type.Literal('tcp'), port: Int(1, 65535) }, closed),
     ]),
-    intervalMs: Int(50, 3_600_000),
-    timeoutMs: Int(50, 600_000),
-    retries: Int(1, 1000),
-    startPeriodMs: Int(0, 3_600_000),
+    ...healthTiming,
   },
   closed,
 );
@@ -94,8 +98,13 @@ export const TaskSpec = Type.Object(
     replicas: Int(0, 500),
     restart: RestartPolicy,
     stopSignal: Type.String({ pattern: '^SIG[A-Z0-9+-]{2,12}$' }),
+    /** The user asked for SIGTERM. Absent: SIGTERM is only the default, and the image's STOPSIGNAL wins. */
+    stopSignalExplicit: Type.Optional(Type.Literal(true)),
     stopGraceMs: Int(0, 600_000),
+    /** Absent: the image's HEALTHCHECK, if it has one. */
     healthCheck: Type.Optional(HealthCheck),
+    /** Turns the image's HEALTHCHECK off, or overrides its timing. */
+    imageHealthCheck: Type.Optional(Type.Union([Type.Literal('off'), Type.Partial(Type.Object(healthTiming), closed)])),
     /** `stop` = exclusive (at most one copy anywhere); `keep` = available (any side revives it). */
     onPartition: Type.Union([Type.Literal('stop'), Type.Literal('keep')]),
     /** Absent: its data is not backed up and does not follow it. */

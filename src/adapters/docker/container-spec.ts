@@ -6,6 +6,7 @@ import { formatGeneration, parseGeneration } from '../../model/generation.ts';
 import { type ClusterId, type NodeId, taskId, type WallMs } from '../../model/ids.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
 import { deviceMappings } from './devices.ts';
+import { usesImageStopSignal } from '../../model/stop-signal.ts';
 
 // A copy's specification as the engine wants it, and its labels read back. Field by field: what is not named here is never
 // set, so no task gets privileged mode, a namespace of the host, a path of the host or the engine's socket.
@@ -82,7 +83,7 @@ export function containerBody(owner: Owner, copy: DesiredCopy, pins: string | un
     Env: Object.entries({ ...spec.env, ...copyEnv(copy) }).map(([name, value]) => `${name}=${value}`),
     ...(spec.workdir ? { WorkingDir: spec.workdir } : {}),
     ...(spec.user ? { User: spec.user } : {}),
-    StopSignal: spec.stopSignal,
+    ...(usesImageStopSignal(spec) ? {} : { StopSignal: spec.stopSignal }),
     Tty: false,
     OpenStdin: false,
     AttachStdout: false,

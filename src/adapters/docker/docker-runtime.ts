@@ -32,6 +32,7 @@ import { type ContainerRuntimeState, openEngine } from './engine-state.ts';
 import { ImageCheck } from './image-check.ts';
 import { StartsUnderWay } from './starts-under-way.ts';
 import { RecentIds, within } from './waiting.ts';
+import { stopSignalOf } from './stop-signal.ts';
 
 // Copies as containers of the machine's Docker Engine. The engine keeps the truth: everything is read back from labels.
 
@@ -134,7 +135,8 @@ class DockerRuntime implements Runtime {
         await this.resume(copyId);
       }
       const target = this.#state.containers.get(copyId)?.target;
-      if (options.graceMs > 0 && (await passSignal(this.#api, id, options.stopSignal, signal)))
+      const name = options.graceMs > 0 ? await stopSignalOf(this.#api, id, options.stopSignal, signal) : undefined;
+      if (name !== undefined && (await passSignal(this.#api, id, name, signal)))
         ended = await untilDead(this.#api, id, target, ownLayer, options.graceMs, signal);
     } catch (error) {
       // An engine that hangs passes no signal on: the copy is killed without it.

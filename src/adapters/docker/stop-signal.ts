@@ -1,0 +1,21 @@
+import { DEFAULT_STOP_SIGNAL } from '../../model/stop-signal.ts';
+import { type EngineApi, EngineError } from './engine-api.ts';
+
+const INSPECT_TIMEOUT_MS = 2_000;
+
+/** The signal to send. The default yields to the container's own, which the engine took from the task or its image. */
+export async function stopSignalOf(api: EngineApi, id: string, asked: string, signal: AbortSignal): Promise<string> {
+  if (asked !== DEFAULT_STOP_SIGNAL) return asked;
+  try {
+    const { Config } = await api.call<{ Config?: { StopSignal?: string } }>({
+      method: 'GET',
+      path: `/containers/${id}/json`,
+      signal,
+      timeoutMs: INSPECT_TIMEOUT_MS,
+    });
+    return Config?.StopSignal || asked;
+  } catch (error) {
+    if (error instanceof EngineError) return asked; // already removed
+    throw error;
+  }
+}
