@@ -1,4 +1,5 @@
 import { type TSchema, Type } from 'typebox';
+import { ImagePins } from './image-pin.ts';
 import { decodeCbor, encodeCbor } from './cbor.ts';
 import { COMMAND_VERSION, type Command, type CommandType } from './commands.ts';
 import { LIMITS } from './limits.ts';
@@ -81,7 +82,11 @@ export const COMMAND_SCHEMAS = {
     taskId: TaskIdSchema,
     desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),
     restart: Type.Boolean(),
+    repin: Type.Optional(
+      Type.Object({ image: TaskSpec.properties.image, pins: ImagePins }, { additionalProperties: false }),
+    ),
   }),
+  'task.pin': define('task.pin', { taskId: TaskIdSchema, specVersion: Type.Integer({ minimum: 1 }), pins: ImagePins }),
   'task.remove': define('task.remove', { taskId: TaskIdSchema, data: Type.Optional(Type.Boolean()) }),
   'slot.assign': define('slot.assign', {
     ...slot,

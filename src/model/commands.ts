@@ -1,3 +1,4 @@
+import type { ImagePin } from './image-pin.ts';
 import type { ChunkId, DataSetId, Drill, TakenBackup, VerifiedRestore } from './backups.ts';
 import type { Generation } from './generation.ts';
 import type { NodeId, TaskId, WallMs } from './ids.ts';
@@ -56,7 +57,10 @@ export type Command = CommandMeta &
         readonly taskId: TaskId;
         readonly desired: 'running' | 'stopped';
         readonly restart: boolean;
+        /** With a restart: what the tag `image` resolves to now. */
+        readonly repin?: { readonly image: string; readonly pins: ImagePin[] };
       }
+    | { readonly type: 'task.pin'; readonly taskId: TaskId; readonly specVersion: number; readonly pins: ImagePin[] }
     /** `data`: the backups of its slots go too; otherwise a later task of that name finds them. */
     | { readonly type: 'task.remove'; readonly taskId: TaskId; readonly data?: boolean }
     | {

@@ -1,3 +1,4 @@
+import { withoutPins } from './image-pin.ts';
 import type { TaskDocument } from './task-document-schema.ts';
 import type { TaskSpec } from './task-spec.ts';
 
@@ -6,7 +7,8 @@ import type { TaskSpec } from './task-spec.ts';
  * people write, whose words later releases know.
  */
 export function documentOf(spec: TaskSpec): TaskDocument {
-  const { image, command, args, workdir, user, healthCheck, backup, memoryBytes, stopGraceMs, restart, ...same } = spec;
+  const { image, command, args, workdir, user, healthCheck, backup, memoryBytes, stopGraceMs, restart, ...same } =
+    withoutPins(spec);
   const { backoffMs, backoffCapMs, ...attempts } = restart;
   return {
     ...same,

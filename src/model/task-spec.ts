@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { ImagePins } from './image-pin.ts';
 import { LIMITS } from './limits.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
@@ -80,6 +81,8 @@ export const TaskSpec = Type.Object(
     runtime: Type.Union([Type.Literal('docker'), Type.Literal('process')]),
     /** docker: the image reference. process: empty. */
     image: Str(512),
+    /** What `image` resolved to. Set by the cluster, never by a task document. */
+    imagePins: Type.Optional(ImagePins),
     /** docker: overrides the image's entrypoint when not empty. process: argv[0] and on. */
     command: Type.Array(Str(), { maxItems: 256 }),
     args: Type.Array(Str(), { maxItems: 256 }),

@@ -1,3 +1,5 @@
+import { inheritPins } from './apply-image-pins.ts';
+import { currentPins, describeVersions, replacesImage, withoutPins } from '../../model/image-pin.ts';
 import { dataSetOf } from '../../model/backups.ts';
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { type WallMs, wallMs } from '../../model/ids.ts';
@@ -82,7 +84,7 @@ function settledBefore(c: Change, submission: Submission): ApplyResult | undefin
   const { id, spec } = submission;
   const task = c.state.tasks.get(id);
   if (task !== undefined) {
-    if (wasChanged(task) || sameValue(task.spec, spec)) return OK;
+    if (wasChanged(task) || sameValue(withoutPins(task.spec), withoutPins(spec))) return OK;
     return refused('already_exists', `another task document was submitted under the id ${id}`);
   }
   const verdict = c.state.verdicts.get(id);
@@ -123,16 +125,17 @@ export const wasChanged = ({ specVersion, amended }: TaskRecord): boolean => spe
  * The spec is replaced as a whole; ended slots run again; the highest slots go when fewer are wanted. How its data is backed up and
  * which job it is of are nothing that a copy is made with: a change of these alone leaves them all as they are.
  */
-export function taskUpdate(c: Change, { taskId, spec }: Of<'task.update'>): ApplyResult {
+export function taskUpdate(c: Change, { taskId, spec: proposed }: Of<'task.update'>): ApplyResult {
   const before = c.state.tasks.get(taskId);
   if (before === undefined) return refused('not_found', `no task ${taskId}`);
+  const spec = inheritPins(before.spec, proposed);
   const bearer = c.state.taskNames.get(spec.name);
   if (bearer !== undefined && bearer !== taskId) return refused('name_in_use', `a task called ${spec.name} exists`);
   const unfit = renameFault(c, before, spec) ?? dataRoom(c.state, spec);
   if (unfit !== undefined) return unfit;
   const change = describeUpdate(before, spec);
-  const made = (s: TaskRecord['spec']): object => ({ ...s, backup: undefined, job: undefined });
-  if (sameValue(made(before.spec), made(spec))) {
+  const made = (s: TaskRecord['spec']): object => ({ ...s, backup: undefined, job: undefined, imagePins: undefined });
+  if (sameValue(made(before.spec), made(spec)) && !replacesImage(before.spec, spec)) {
     putTask(c, before, decided(c, { ...before, spec, amended: true }, forTask('updated', change)));
     addEvent(c, 'task.updated', spec.name, `task ${spec.name}: ${change}`);
     return OK;
@@ -178,7 +181,7 @@ function describeUpdate(before: TaskRecord, spec: TaskRecord['spec']): string {
 }
 
 /** Stop, start, restart. Asking for what is so already changes nothing. */
-export function taskDesire(c: Change, { taskId, desired, restart }: Of<'task.desire'>): ApplyResult {
+export function taskDesire(c: Change, { taskId, desired, restart, repin }: Of<'task.desire'>): ApplyResult {
   const before = c.state.tasks.get(taskId);
   if (before === undefined) return refused('not_found', `no task ${taskId}`);
   if (desired === 'stopped') {
@@ -197,8 +200,10 @@ export function taskDesire(c: Change, { taskId, desired, restart }: Of<'task.des
     (s): SlotRecord =>
       s.state.kind === 'pending' && s.state.reason === 'stopped' ? { ...s, state: pending(why) } : again(s, why),
   );
-  const after = { ...before, desired, slots, specVersion: before.specVersion + (restart ? 1 : 0) };
-  putTask(c, before, decided(c, after, forTask('restarted', restart ? 'restart ordered' : 'start ordered')));
+  const spec = restart && repin?.image === before.spec.image ? { ...before.spec, imagePins: repin.pins } : before.spec;
+  const image = replacesImage(before.spec, spec) ? `, with the image ${describeVersions(currentPins(spec))}` : '';
+  const after = { ...before, spec, desired, slots, specVersion: before.specVersion + (restart ? 1 : 0) };
+  putTask(c, before, decided(c, after, forTask('restarted', restart ? `restart ordered${image}` : 'start ordered')));
   addEvent(c, `task.${why}`, before.spec.name, `task ${before.spec.name} ${why}`);
   return OK;
 }

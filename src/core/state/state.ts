@@ -1,3 +1,4 @@
+import { taskPin } from './apply-image-pins.ts';
 import { decodeCommand } from '../../model/command-codec.ts';
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { assertNever, type LogIndex } from '../../model/ids.ts';
@@ -109,6 +110,8 @@ function run(c: Change, command: Command): ApplyResult {
       return taskUpdate(c, command);
     case 'task.desire':
       return taskDesire(c, command);
+    case 'task.pin':
+      return taskPin(c, command);
     case 'task.remove':
       return taskRemove(c, command);
     case 'slot.assign':

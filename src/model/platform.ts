@@ -1,0 +1,38 @@
+// Which machines can run which images. Platforms are written as in the OCI image specification: `linux/arm64`.
+
+/** Names used by Node.js and uname, and the OCI name of each. */
+const OCI_NAMES: ReadonlyMap<string, string> = new Map([
+  ['x64', 'amd64'],
+  ['x86_64', 'amd64'],
+  ['ia32', '386'],
+  ['i386', '386'],
+  ['i686', '386'],
+  ['aarch64', 'arm64'],
+  ['armv6l', 'arm'],
+  ['armv7l', 'arm'],
+  ['armv8l', 'arm'],
+  ['ppc64', 'ppc64le'],
+  ['loongarch64', 'loong64'],
+]);
+
+/** 64-bit architectures that also run the programs of their 32-bit predecessor. */
+const ALSO_RUNS: ReadonlyMap<string, string> = new Map([
+  ['amd64', '386'],
+  ['arm64', 'arm'],
+]);
+
+const ociName = (arch: string): string => OCI_NAMES.get(arch) ?? arch;
+
+/** Containers are Linux containers on every machine, so `os` is given for images only. */
+export const platformOf = (arch: string, os = 'linux'): string => `${os}/${ociName(arch)}`;
+
+/** Whether a machine of `arch` runs images of `platform` without emulation. An image that names no architecture runs anywhere. */
+export function canRun(arch: string, platform: string): boolean {
+  return [arch, ALSO_RUNS.get(ociName(arch)) ?? arch, ''].some((one) => platformOf(one) === platform);
+}
+
+/** The first of `images` that is native to `arch`, else the first that it can run. */
+export function bestFor<T extends { readonly platform: string }>(images: readonly T[], arch: string): T | undefined {
+  const native = platformOf(arch);
+  return images.find(({ platform }) => platform === native) ?? images.find(({ platform }) => canRun(arch, platform));
+}
