@@ -15,6 +15,7 @@ import { beginEpoch, prepareEpoch } from './epochs.ts';
 import { enterCluster } from './join.ts';
 import { withFounderVote } from './restore.ts';
 import { openRuntimes } from './runtimes.ts';
+import { checkDataDir } from '../adapters/data-dir/format.ts';
 
 export interface AgentAdapters {
   readonly clock: Clock;
@@ -48,6 +49,7 @@ export async function openAdapters(deps: {
   const clock = createSystemClock();
   const random = createSystemRandom();
   await prepareDataDir(dataDir);
+  await checkDataDir(dataDir);
   const privateKey = await loadIdentity(dataDir);
   const boot = await IpcBootLink.attach({ stopAllowanceMs: settings.lease.stopAllowanceMs });
   const epoch = await prepareEpoch(dataDir, log);

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { type ClusterCredentials, saveCredentials } from '../adapters/data-dir/data-dir.ts';
 import type { Libp2pTransport } from '../adapters/libp2p/transport.ts';
 import type { ClusterState } from '../core/state/types.ts';
+import { clusterVersion } from '../model/cluster-version.ts';
 
 /** Setting in the replicated records that holds the cluster secret once it was rotated. */
 export const SECRET_SETTING = 'cluster.secret';
@@ -31,6 +32,7 @@ export function createCredentialKeeper(
     current: (): ClusterCredentials => credentials,
     founded: (): void => save({ ...credentials, founding: false }),
     refresh(state: ClusterState): void {
+      options.transport.setClusterVersion(clusterVersion(state));
       options.transport.setInvitations(
         [...state.invitations.values()].map((i) => ({
           id: i.id,

@@ -7,6 +7,9 @@ import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import type { AgentDrills } from './drills.ts';
 import { recoveryOrder, rejoinOrder } from './epochs.ts';
+import { duplicateHint, markDuplicate } from '../adapters/data-dir/format.ts';
+import { UPGRADE_HINT } from '../model/cluster-version.ts';
+import type { TaskOrgError } from '../model/errors.ts';
 
 // How an agent ends without being told to stop. By its exit code boot knows whether to start another.
 
@@ -28,6 +31,8 @@ export interface Endings {
   recover(dead: readonly NodeId[]): Promise<{ readonly epoch: number }>;
   /** Ends what runs here, since the cluster runs it elsewhere by now, and then this peer for good. */
   removed(message: string): Promise<void>;
+  /** Stops for good: this peer is too old for the cluster (wrong_version) or a duplicate (already_exists). */
+  rejected(error: Pick<TaskOrgError, 'code' | 'message'>): Promise<void>;
   /** A member says that this peer is none any more. */
   struck(by: NodeId): void;
 }
@@ -90,6 +95,20 @@ export function createEndings(deps: {
       return { epoch: order.number };
     },
     removed,
+    rejected: ({ code, message }) => {
+      leaving ??= (async () => {
+        const isDuplicate = code === 'already_exists';
+        if (isDuplicate)
+          await markDuplicate(dataDir, message).catch((error: unknown) =>
+            log.warn({ error: String(error) }, 'duplicate identity not recorded'),
+          );
+        process.stderr.write(
+          `task-org-peer: ${message}\n  hint: ${isDuplicate ? duplicateHint(dataDir) : UPGRADE_HINT}\n`,
+        );
+        finish(EXIT_CONFIGURATION);
+      })();
+      return leaving;
+    },
     struck: (by) => {
       struckBy.add(by);
       // One peer alone may be behind, or lie.

@@ -9,6 +9,8 @@ export function logNotice(log: Log, notice: PeerNotice): void {
     log.info({ member: id, from, to, evidence }, 'member');
   } else if (notice.type === 'caretaker')
     log.warn({ caretaker: notice.caretaker }, notice.alone ? 'no majority in reach' : 'a majority is in reach again');
+  else if (notice.type === 'command-refused')
+    log.error({ command: notice.command, reason: notice.reason }, 'command not proposed');
   else if (notice.type === 'epoch-conflict')
     log.error(
       { peer: notice.peer, epoch: notice.epoch.id },

@@ -51,12 +51,14 @@ export async function meetOthers(deps: OthersDeps): Promise<Others> {
   const serving = createServing({ driver, exchange, images, remote, remoteData, views, waiting });
   const { admit, makeToken } = createAdmission({ driver, transport, keeper: credentials, clock, random });
   layOutAhead(deps, remoteData);
+  credentials.refresh(driver.peer.state());
   await transport.start(
     {
       onConnected: (id) => driver.post({ type: 'connected', peer: id }),
       onDisconnected: (id) => driver.post({ type: 'disconnected', peer: id }),
       onDialFailed: (id, refused) => driver.post({ type: 'dial-failed', peer: id, refused }),
       onStruck: endings.struck,
+      onRejected: (error) => void endings.rejected(error),
       onHeldOff: ({ peer: id, what, heldOffMs }) =>
         notices.post({ type: 'held-off', peer: id, what, forMs: heldOffMs, at: clock.wall() }),
       onMessage: driver.onMessage,
@@ -66,7 +68,6 @@ export async function meetOthers(deps: OthersDeps): Promise<Others> {
     },
     AbortSignal.timeout(START_TIMEOUT_MS),
   );
-  credentials.refresh(driver.peer.state());
   driver.post({ type: 'tick', lateMs: 0 });
   const openStream = streamsToAll(transport, serving.onStream);
   return { remote, remoteData, views, waiting, openStream, makeToken };

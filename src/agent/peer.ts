@@ -44,6 +44,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
   const onLeading = whenLeading(deps, () => driver);
   const onNotice = (notice: PeerNotice): void => {
     logNotice(log, notice);
+    if (notice.type === 'upgrade-required') void endings.rejected({ code: 'wrong_version', message: notice.message });
     if (notice.type === 'removed') void endings.removed(notice.message);
     if (notice.type === 'role' && notice.role === 'leader') onLeading();
     notices.post(notice);

@@ -1,4 +1,6 @@
 import type { ClusterRecord } from './records.ts';
+import { TaskOrgError } from './errors.ts';
+import { RECORDS_VERSION } from './wire.ts';
 
 // The cluster version is the highest records version that every member supports. It is replicated, and it only rises.
 
@@ -13,3 +15,21 @@ export const clusterVersion = (state: HasCluster): number => state.cluster?.vers
 
 /** Whether every member, online or not, understands the commands, fields and messages of records version `since`. */
 export const clusterSupports = (state: HasCluster, since: number): boolean => clusterVersion(state) >= since;
+
+/** The master raises the version by setting this key, so that every release can decode the entry that raises it. */
+export const VERSION_SETTING = 'cluster.version';
+
+export const UPGRADE_HINT = 'install the release that the other machines run and start it on the same data directory';
+
+/** This release cannot read a log entry or a stored record. Nothing of it was applied. */
+export class UpgradeRequired extends TaskOrgError {
+  constructor(reason: string) {
+    super('wrong_version', `upgrade this peer: ${reason}`, { hint: UPGRADE_HINT });
+  }
+}
+
+/** Throws UpgradeRequired for a cluster version above this release's. */
+export function requireSupported(version: number): void {
+  if (version > RECORDS_VERSION)
+    throw new UpgradeRequired(`it supports records version ${RECORDS_VERSION}, and the cluster is at ${version}`);
+}

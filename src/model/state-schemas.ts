@@ -74,6 +74,7 @@ const RECORDS = {
   peer: Type.Object({ ...PeerSchema.properties, admittedAt: IndexSchema }),
   invitation: InvitationSchema,
   setting: Str(4096),
+  version: Whole(),
   verdict: Type.Object({
     id: TaskIdSchema,
     verdict: Type.Union([Type.Literal('accepted'), Type.Literal('refused'), Type.Literal('removed')]),

@@ -1,4 +1,5 @@
 import type { NodeId } from '../model/ids.ts';
+import type { TaskOrgError } from '../model/errors.ts';
 
 /**
  * Messages between admitted peers. Adapters: libp2p, and a memory one for tests; both pass test/contract/transport-contract.ts.
@@ -52,6 +53,12 @@ export interface Misconduct {
   readonly heldOffMs: number;
 }
 
+export interface RejectedPeer {
+  readonly peer: NodeId;
+  readonly address: string;
+  readonly reason: string;
+}
+
 /** Channels of the framed stream. */
 export type Channel = 'membership' | 'raft' | 'lease' | 'facts' | 'control';
 export type Topic = 'tasks' | 'members' | 'log';
@@ -67,6 +74,8 @@ export interface TransportHandlers {
   onDialFailed(peer: NodeId, refused: boolean): void;
   /** A member, proven by a secret of the cluster, says that this peer is not in its allow-list: it was removed meanwhile. */
   onStruck?(by: NodeId): void;
+  /** A member refuses this peer as too old (wrong_version) or as a duplicate of a running one (already_exists). */
+  onRejected?(error: TaskOrgError): void;
   /** A member was disconnected for what it sends, and is refused for a while. */
   onHeldOff?(misconduct: Misconduct): void;
   onMessage(from: NodeId, channel: Channel, payload: Uint8Array): void;

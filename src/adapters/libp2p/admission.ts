@@ -5,6 +5,7 @@ import type { ClusterId, NodeId } from '../../model/ids.ts';
 import { ADMISSION_LABEL, errorCode } from '../../model/wire.ts';
 import type { FrameChannel } from './frame-channel.ts';
 import { FrameError } from './frame-reader.ts';
+import { decodePeerInfo, encodePeerInfo, type PeerInfo } from './peer-info.ts';
 
 // Admission: run by the dialler of a connection before any other protocol is open on it. Noise has proven the PeerIds;
 // here both ends prove that they hold the same key, from the cluster's secret (members) or an invitation (joining):
@@ -88,10 +89,13 @@ export async function proveAsDialler(
   mode: AdmissionMode,
   keys: readonly AdmissionKey[],
   parties: Parties,
-): Promise<AdmissionKey> {
+  local?: PeerInfo,
+): Promise<{ readonly key: AdmissionKey; readonly remote: PeerInfo }> {
   const diallerNonce = randomBytes(NONCE_BYTES);
   const offered = keys.slice(0, MAX_KEYS);
-  channel.write(encode({ t: 'hello', m: mode, n: diallerNonce, k: offered.map((key) => key.id) }));
+  channel.write(
+    encode({ t: 'hello', m: mode, n: diallerNonce, k: offered.map((key) => key.id), ...encodePeerInfo(local) }),
+  );
   const challenge = readMessage(await channel.read());
   throwIfRefused(challenge);
   const key = offered.find((candidate) => candidate.id === challenge.k);
@@ -104,7 +108,7 @@ export async function proveAsDialler(
     throw new TaskOrgError('not_admitted', 'the peer does not hold the key it was asked to prove');
   }
   channel.write(encode({ t: 'proof', p: proofMac(key.key, 'dialler', transcript) }));
-  return key;
+  return { key, remote: decodePeerInfo(challenge) };
 }
 
 /**
@@ -115,7 +119,8 @@ export async function proveAsListener(
   channel: FrameChannel,
   choose: (mode: AdmissionMode, keyIds: readonly string[]) => AdmissionKey | TaskOrgError,
   parties: Parties,
-): Promise<{ readonly mode: AdmissionMode; readonly key: AdmissionKey }> {
+  local?: PeerInfo,
+): Promise<{ readonly mode: AdmissionMode; readonly key: AdmissionKey; readonly remote: PeerInfo }> {
   const hello = readMessage(await channel.read());
   const mode = hello.m;
   const ids = hello.k;
@@ -131,14 +136,22 @@ export async function proveAsListener(
   }
   const listenerNonce = randomBytes(NONCE_BYTES);
   const transcript: Transcript = { ...parties, mode, keyId: key.id, diallerNonce, listenerNonce };
-  channel.write(encode({ t: 'challenge', k: key.id, n: listenerNonce, p: proofMac(key.key, 'listener', transcript) }));
+  channel.write(
+    encode({
+      t: 'challenge',
+      k: key.id,
+      n: listenerNonce,
+      p: proofMac(key.key, 'listener', transcript),
+      ...encodePeerInfo(local),
+    }),
+  );
   const proof = readMessage(await channel.read());
   throwIfRefused(proof);
   if (proof.t !== 'proof' || !sameMac(bytesField(proof, 'p', MAC_BYTES), proofMac(key.key, 'dialler', transcript))) {
     refuse(channel, 'not_admitted', 'proof does not match');
     throw new TaskOrgError('not_admitted', 'the peer does not hold the key it claims');
   }
-  return { mode, key };
+  return { mode, key, remote: decodePeerInfo(hello) };
 }
 
 /** The refusal that tells a proven member that it was removed. */
@@ -163,7 +176,8 @@ export async function agree(
     },
     (cause) => {
       settled = true;
-      refuse(channel, 'not_admitted', NOT_LISTED);
+      if (cause instanceof TaskOrgError) refuse(channel, cause.code, cause.message);
+      else refuse(channel, 'not_admitted', NOT_LISTED);
       throw cause;
     },
   );
@@ -194,10 +208,13 @@ export function refuse(channel: FrameChannel, code: string, message: string): vo
   }
 }
 
+/** The other end refused this one. */
+export class RemoteRefusal extends TaskOrgError {}
+
 export function throwIfRefused(message: Readonly<Record<string, unknown>>): void {
   if (message.t !== 'refused') return;
   const reason = typeof message.r === 'string' ? message.r.slice(0, 512) : 'no reason given';
-  throw new TaskOrgError(errorCode(message.c), reason, { retryable: message.x === true });
+  throw new RemoteRefusal(errorCode(message.c), reason, { retryable: message.x === true });
 }
 
 /** Decodes one frame into a plain map. Throws FrameError('malformed'). */

@@ -14,6 +14,7 @@ import {
   type Parties,
   proveAsDialler,
   proveAsListener,
+  RemoteRefusal,
 } from './admission.ts';
 import type { StrangerAllowance } from './allowance.ts';
 import type { Conduct } from './conduct.ts';
@@ -23,6 +24,8 @@ import { deadline } from './deadline.ts';
 import { FrameChannel } from './frame-channel.ts';
 import { FrameError } from './frame-reader.ts';
 import { decodeJoinRequest, encodeGrant } from './join-messages.ts';
+import type { MemberChecks } from './member-checks.ts';
+import type { PeerInfo } from './peer-info.ts';
 
 // Every connection starts as a stranger. It is admitted, or it is closed when its time is up. All other protocols ask
 // `admitted(connection)` first.
@@ -52,6 +55,9 @@ export interface GateLimits {
 }
 
 export interface GateHooks {
+  readonly checks: MemberChecks;
+  /** A member refuses this peer as too old (wrong_version) or as a duplicate (already_exists). */
+  onRejected(error: TaskOrgError): void;
   /** Newest first. */
   keys(): readonly AdmissionKey[];
   isKnown(peer: NodeId): boolean;
@@ -181,6 +187,7 @@ export class AdmissionGate {
     const visitor = this.#visitors.get(connection.id);
     if (!visitor) return;
     this.#visitors.delete(connection.id);
+    this.#hooks.checks.forget(visitor.connection);
     this.#unproven.delete(visitor);
     visitor.cancelDeadline();
     visitor.hold.reject(new Error('the connection has closed'));
@@ -203,9 +210,10 @@ export class AdmissionGate {
         channel,
         (mode, ids) => this.#choose(visitor, mode, ids),
         this.#parties(visitor),
+        this.#hooks.checks.local,
       );
-      if (proven.mode === 'join') await this.#join(visitor, channel, proven.key.id);
-      else await this.#settle(visitor, channel, proven.key);
+      if (proven.mode === 'join') await this.#join(visitor, channel, proven.key.id, proven.remote);
+      else await this.#settle(visitor, channel, proven.key, proven.remote);
     } catch (cause) {
       this.#refused(visitor, channel, cause);
     }
@@ -227,9 +235,10 @@ export class AdmissionGate {
         signal: AbortSignal.timeout(this.#limits.admissionMs),
       });
       channel = new FrameChannel(stream, HELLO_FRAME_BYTES);
-      const key = await proveAsDialler(channel, 'member', this.#hooks.keys(), this.#parties(visitor));
+      const { keys, checks } = this.#hooks;
+      const { key, remote } = await proveAsDialler(channel, 'member', keys(), this.#parties(visitor), checks.local);
       proven = true;
-      await this.#settle(visitor, channel, key);
+      await this.#settle(visitor, channel, key, remote);
     } catch (cause) {
       if (proven && cause instanceof TaskOrgError && cause.message === NOT_LISTED && this.#hooks.isKnown(visitor.peer))
         this.#hooks.onStruck(visitor.peer);
@@ -237,7 +246,7 @@ export class AdmissionGate {
     }
   }
 
-  async #settle(visitor: Visitor, channel: FrameChannel, key: AdmissionKey): Promise<void> {
+  async #settle(visitor: Visitor, channel: FrameChannel, key: AdmissionKey, remote: PeerInfo): Promise<void> {
     // A removed peer may still know an older secret: only the current one buys time outside the allow-list.
     if (this.#hooks.isKnown(visitor.peer)) visitor.hold.resolve();
     else if (!key.current) visitor.hold.reject(new TaskOrgError('not_admitted', NOT_LISTED));
@@ -249,7 +258,13 @@ export class AdmissionGate {
       this.#counters.add('held');
       this.#deadline(visitor, this.#limits.heldMs);
     };
-    await agree(channel, visitor.hold.promise, () => this.#accept(visitor), prolong);
+    const listed = visitor.hold.promise;
+    const allowed = this.#hooks.checks.check(visitor.connection, visitor.peer, remote)?.then(() => listed) ?? listed;
+    await agree(channel, allowed, () => this.#accept(visitor), prolong).catch((cause: unknown) => {
+      const isFinal = cause instanceof RemoteRefusal && ['wrong_version', 'already_exists'].includes(cause.code);
+      if (isFinal && key.current && this.#hooks.isKnown(visitor.peer)) this.#hooks.onRejected(cause);
+      throw cause;
+    });
     if (this.#visitors.get(visitor.connection.id) !== visitor) return;
     visitor.cancelDeadline();
     visitor.state = 'admitted';
@@ -292,7 +307,7 @@ export class AdmissionGate {
     return invitationKey(invitation.id, invitation.key, this.#cluster);
   }
 
-  async #join(visitor: Visitor, channel: FrameChannel, invitationId: string): Promise<void> {
+  async #join(visitor: Visitor, channel: FrameChannel, invitationId: string, remote: PeerInfo): Promise<void> {
     visitor.state = 'joining';
     this.#unproven.delete(visitor);
     this.#joins++;
@@ -301,6 +316,8 @@ export class AdmissionGate {
     visitor.hold.promise.catch(() => controller.abort());
     try {
       const request = decodeJoinRequest(await channel.read(), visitor.peer, invitationId);
+      const tooOld = this.#hooks.checks.checkVersion(visitor.connection, visitor.peer, remote);
+      if (tooOld) throw tooOld;
       const grant = await this.#hooks.onJoinRequest(request, controller.signal);
       channel.write(encodeGrant(grant));
       this.#counters.add('joined');

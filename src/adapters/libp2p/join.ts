@@ -15,6 +15,7 @@ import { decodeGrant, encodeJoinRequest, type JoinInfo } from './join-messages.t
 import { listenAddresses } from './listen-addresses.ts';
 import { Mdns } from './mdns.ts';
 import { type BuiltNode, createNode, startNode } from './node.ts';
+import { localPeerInfo } from './peer-info.ts';
 
 // Joining: with nothing but a token, find a member of its cluster (the token's addresses, mDNS), prove the invitation,
 // ask, and take the grant over the connection that noise encrypts and the invitation has proven at both ends.
@@ -166,7 +167,13 @@ async function ask(
       dialler: nodeId(node.libp2p.peerId.toString()),
       listener: nodeId(connection.remotePeer.toString()),
     };
-    await proveAsDialler(channel, 'join', [invitationKey(token.invitationId, token.key, token.clusterId)], parties);
+    await proveAsDialler(
+      channel,
+      'join',
+      [invitationKey(token.invitationId, token.key, token.clusterId)],
+      parties,
+      localPeerInfo(),
+    );
     channel.write(encodeJoinRequest(info));
     const answer = readMessage(await channel.read());
     throwIfRefused(answer);

@@ -8,6 +8,7 @@ import type {
   Channel,
   KnownPeer,
   Misconduct,
+  RejectedPeer,
   Topic,
   Transport,
   TransportHandlers,
@@ -31,8 +32,16 @@ import {
   TRANSPORT_LIMITS,
   type TransportLimits,
 } from './transport-options.ts';
+import { MemberChecks } from './member-checks.ts';
+
+/** How long a connected peer has to answer when another process connects with its identity. */
+const DUPLICATE_PROBE_MS = 2_000;
 
 export interface Libp2pTransport extends Transport {
+  /** Peers that do not support this records version are disconnected and refused. */
+  setClusterVersion(version: number): void;
+  /** Peers refused within the last hour as too old or as duplicates. */
+  rejected(): readonly RejectedPeer[];
   setSecrets(secrets: ClusterSecrets): void;
   /** The committed invitations; a peer that holds one of their keys may ask to join. */
   setInvitations(invitations: readonly Invitation[]): void;
@@ -54,6 +63,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
   readonly #allowance = new StrangerAllowance(this.#counters);
   readonly #book = new AddressBook();
   readonly #conduct: Conduct;
+  readonly #checks: MemberChecks;
   readonly #gate: AdmissionGate;
   readonly #links: PeerLinks;
   readonly #finder: PeerFinder;
@@ -79,9 +89,12 @@ class Libp2pTransportImpl implements Libp2pTransport {
       this.#log,
       options.budgets,
     );
+    this.#checks = new MemberChecks((peer) => this.#links.get(peer)?.ping(DUPLICATE_PROBE_MS), this.#log);
     this.#gate = new AdmissionGate(
       { clusterId: options.clusterId, self: this.self, limits: this.#limits },
       {
+        checks: this.#checks,
+        onRejected: (error) => this.#guard(() => this.#handlers?.onRejected?.(error)),
         keys: () => this.#keys,
         isKnown: (peer) => this.#book.isKnown(peer),
         onAdmitted: (connection, peer) => this.#onAdmitted(connection, peer),
@@ -251,6 +264,14 @@ class Libp2pTransportImpl implements Libp2pTransport {
 
   setInvitations(invitations: readonly Invitation[]): void {
     this.#gate.setInvitations(invitations);
+  }
+
+  setClusterVersion(version: number): void {
+    this.#checks.setClusterVersion(version);
+  }
+
+  rejected(): readonly RejectedPeer[] {
+    return this.#checks.rejected();
   }
 
   blame(peer: NodeId): void {

@@ -27,6 +27,8 @@ import { createSubmissions } from './submissions.ts';
 import { createTopology } from './topology.ts';
 import type { PeerEffect, PeerEvent, PeerOptions } from './types.ts';
 import { createWorkshop } from './workshop.ts';
+import { createControllers } from './controllers.ts';
+import { versionController } from './version-gate.ts';
 
 export type { PeerOptions } from './types.ts';
 
@@ -131,6 +133,11 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     alone: workshop.setAlone,
   });
 
+  const controllers = createControllers(hub, [versionController], {
+    context: () => ({ ...known(), self, isAlive: (id) => id === self || membership.view(id)?.status === 'alive' }),
+    propose: (commands) => proposals.propose(commands, { kind: 'master' }),
+  });
+
   const records = createRecordKeeper(
     hub,
     { office, proposals, submissions },
@@ -224,6 +231,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   }
 
   function memberChanged(change: MemberChange): void {
+    controllers.invalidate();
     caretaking.mark();
     if (change.id === leader && change.to !== 'alive') consense({ type: 'leader-lost' });
     electorate.tellHealth();
@@ -276,6 +284,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     submissions,
     reads,
     caretaking,
+    controllers,
     memberStep,
     onSnapshot,
     askCurrent,
@@ -302,18 +311,21 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     self,
     /** One event in, effects out, in order. `at`: boot-time milliseconds; `wallNow`: for records people read. */
     step(event: PeerEvent, at: MonoMs, wallNow: WallMs): PeerEffect[] {
+      if (records.halted()) return [];
       now = at;
       wall = wallNow;
       if (!started) start();
       reception.receive(event);
       errands.office(office.evaluate(known(), now));
       caretaking.evaluate();
+      controllers.evaluate();
       const effects = out;
       out = [];
-      return effects;
+      // Whatever a halted peer decided in this step rests on incomplete records.
+      return records.halted() ? effects.filter((effect) => effect.type === 'notify') : effects;
     },
     /** When the next tick is due; undefined = only when an event comes. */
-    nextWake: (): MonoMs | undefined => reception.nextWake(),
+    nextWake: (): MonoMs | undefined => (records.halted() ? undefined : reception.nextWake()),
     state: (): ClusterState => state,
     members: (): ReadonlyMap<NodeId, MemberView> => membership.members(),
     consensus: (): ConsensusView => consensus.view(),

@@ -9,6 +9,8 @@ import type { Office } from './office.ts';
 import { clientFailure, type Origin, type Requests } from './requests.ts';
 import type { ClientProposal } from './types.ts';
 import type { WorkshopEffect } from './workshop.ts';
+import { VERSION_SETTING } from '../../model/cluster-version.ts';
+import { checkProposal } from './version-gate.ts';
 
 // The way of an intent into the log and of its outcome back: from a local client, from another peer, or from the master core.
 
@@ -20,6 +22,9 @@ const MASTER_ONLY: ReadonlySet<Command['type']> = new Set([
   'cluster.init',
   'cluster.recover',
 ]);
+
+const isMasterOnly = (command: Command): boolean =>
+  MASTER_ONLY.has(command.type) || (command.type === 'setting.set' && command.key === VERSION_SETTING);
 
 export interface Proposals {
   propose(commands: readonly Command[], origin: Origin): void;
@@ -92,16 +97,31 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
       });
   }
 
-  function proposal(command: Command, origin: Origin): { readonly proposalId: number; readonly bytes: Uint8Array } {
-    const proposalId = requests.proposed(origin);
-    if (command.type === 'slot.assign') assigning.set(proposalId, command);
-    return { proposalId, bytes: encodeCommand(command) };
+  /** The encoded command, or undefined after its origin was told why it cannot be proposed. */
+  function checked(command: Command, origin: Origin): Uint8Array | undefined {
+    const bytes = encodeCommand(command);
+    const refusal = checkProposal(hub.state(), bytes);
+    if (refusal === undefined) return bytes;
+    if (origin.kind !== 'master') answer(origin, hub.state().applied, refusal, 0);
+    else
+      hub.emit({ type: 'notify', notice: { type: 'command-refused', command: command.type, reason: refusal.reason } });
+    return undefined;
   }
 
-  function propose(commands: readonly Command[], origin: Origin): void {
-    office.proposed(commands);
-    hub.consense({ type: 'propose', proposals: commands.map((command) => proposal(command, origin)) });
+  function append(batch: readonly { readonly command: Command; readonly origin: Origin }[]): void {
+    const proposals = batch.flatMap(({ command, origin }) => {
+      const bytes = checked(command, origin);
+      if (bytes === undefined) return [];
+      const proposalId = requests.proposed(origin);
+      if (command.type === 'slot.assign') assigning.set(proposalId, command);
+      office.proposed([command]);
+      return [{ proposalId, bytes }];
+    });
+    if (proposals.length > 0) hub.consense({ type: 'propose', proposals });
   }
+
+  const propose = (commands: readonly Command[], origin: Origin): void =>
+    append(commands.map((command) => ({ command, origin })));
 
   return {
     propose,
@@ -135,13 +155,11 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
       const until = later(hub, hub.config.requestTimeoutMs);
       for (const { requestId } of asked) requests.wait(requestId, until, null);
       const leader = hub.leader();
-      if (leader === hub.self) {
-        office.proposed(asked.map(({ command }) => command));
-        const batch = asked.map(({ requestId, command }) => proposal(command, { kind: 'client', requestId }));
-        hub.consense({ type: 'propose', proposals: batch });
-        return;
-      }
+      if (leader === hub.self)
+        return append(asked.map(({ requestId, command }) => ({ command, origin: { kind: 'client', requestId } })));
       for (const { requestId, command } of asked) {
+        // An older master would drop the message without an answer.
+        if (checked(command, { kind: 'client', requestId }) === undefined) continue;
         if (leader !== null) control(hub, leader, { type: 'propose', requestId, command });
         else reply(requestId, ['no-master', 'no master is known here now']);
       }
@@ -167,7 +185,7 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
       if (term !== forwardedIn) forwarded.clear();
       forwardedIn = term;
       const waiting = forwarded.get(from) ?? 0;
-      const refusal = MASTER_ONLY.has(message.command.type)
+      const refusal = isMasterOnly(message.command)
         ? 'refused'
         : hub.leader() !== hub.self
           ? 'no-master'

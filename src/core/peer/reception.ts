@@ -20,6 +20,7 @@ import type { Submissions } from './submissions.ts';
 import type { Topology } from './topology.ts';
 import type { PeerEvent } from './types.ts';
 import type { Workshop } from './workshop.ts';
+import type { Controllers } from './controllers.ts';
 
 // What reaches a peer from outside, and which of its parts is told: connections, messages, what the disk and the runtimes
 // report, what clients ask for. A tick goes to every part whose time has come.
@@ -51,6 +52,7 @@ export function createReception(
     readonly submissions: Submissions;
     readonly reads: Reads;
     readonly caretaking: Caretaking;
+    readonly controllers: Controllers;
     readonly memberStep: (event: MembershipEvent) => void;
     readonly onSnapshot: (event: Extract<PeerEvent, { type: 'snapshot-installed' }>) => void;
     /** Asks whether the records are current, where that is not known. */
@@ -71,6 +73,7 @@ export function createReception(
     const changed = facts.receive(from, message, canReply);
     if (changed.length === 0) return;
     office.mark({ facts: changed });
+    parts.controllers.invalidate();
     caretaking.mark();
     for (const id of changed) epochs.met(id, facts.all.get(id));
     if (hub.state().cluster?.parents !== undefined) electorate.tellHealth();
@@ -102,6 +105,7 @@ export function createReception(
     if (due(consensus.nextWake())) hub.consense({ type: 'tick' });
     if (due(workshop.nextWake())) errands.workshop(workshop.tick(now, hub.wall()));
     if (facts.tick()) {
+      parts.controllers.invalidate();
       office.mark({ facts: [hub.self] });
       caretaking.mark();
     }
@@ -134,6 +138,7 @@ export function createReception(
     at = earlier(at, reads.nextWake());
     at = earlier(at, caretaking.nextWake());
     at = earlier(at, epochs.nextWake());
+    at = earlier(at, parts.controllers.nextWake());
     return earlier(at, search.nextWake());
   }
 
@@ -166,6 +171,7 @@ export function createReception(
         return submissions.kept(event.id);
       case 'host-facts':
         facts.head(event.head);
+        parts.controllers.invalidate();
         return office.mark({ facts: [hub.self] });
       case 'runtime':
         return errands.workshop(workshop.runtimeEvent(event.event, hub.now(), hub.wall()));

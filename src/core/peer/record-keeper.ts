@@ -6,11 +6,14 @@ import type { Hub } from './hub.ts';
 import type { Office } from './office.ts';
 import type { Proposals } from './proposals.ts';
 import type { Submissions } from './submissions.ts';
+import { UpgradeRequired } from '../../model/cluster-version.ts';
 
 // Committed entries become records, and whoever rests on the records hears of it.
 
 export interface RecordKeeper {
   apply(entries: readonly LogEntry[]): void;
+  /** An entry of a newer release was committed: neither it nor any later one is applied. */
+  halted(): boolean;
 }
 
 export interface RecordListeners {
@@ -22,7 +25,7 @@ export interface RecordListeners {
 }
 
 const ofCredentials = (type: string): boolean =>
-  type.startsWith('invitation.') || type === 'setting.set' || type === 'peer.admit';
+  type.startsWith('invitation.') || type === 'setting.set' || type === 'peer.admit' || type === 'cluster.init';
 
 export function createRecordKeeper(
   hub: Hub,
@@ -48,14 +51,29 @@ export function createRecordKeeper(
     listeners.tasksChanged(tasks);
   }
 
+  let halted = false;
+  function applyOrHalt(index: LogEntry['index'], bytes: Uint8Array): Applied | undefined {
+    try {
+      return applyEntry(hub.state(), index, bytes, read);
+    } catch (error) {
+      if (!(error instanceof UpgradeRequired)) throw error;
+      halted = true;
+      hub.emit({ type: 'notify', notice: { type: 'upgrade-required', message: error.message } });
+      return undefined;
+    }
+  }
+
   return {
+    halted: () => halted,
     apply: (entries) => {
+      if (halted) return;
       const puts: StatePut[] = [];
       const results: Applied[] = [];
       const state = hub.state();
       for (const entry of entries) {
         if (entry.payload.kind === 'command') {
-          const applied = applyEntry(state, entry.index, entry.payload.bytes, read);
+          const applied = applyOrHalt(entry.index, entry.payload.bytes);
+          if (applied === undefined) break;
           for (const put of applied.puts) puts.push(put);
           results.push(applied);
           proposals.applied(entry.index, applied.result);

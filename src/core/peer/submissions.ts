@@ -10,6 +10,8 @@ import { control, type Hub, later } from './hub.ts';
 import { createIntake } from './intake.ts';
 import type { Office } from './office.ts';
 import { clientFailure, type Requests } from './requests.ts';
+import { encodeCommand } from '../../model/command-codec.ts';
+import { checkProposal } from './version-gate.ts';
 
 // Submissions: taken in durably, spread on the topic, offered to the master until the log holds their verdict.
 
@@ -84,9 +86,16 @@ export function createSubmissions(
     fromClient: (requestId, submission) => {
       requests.wait(requestId, later(hub, hub.config.requestTimeoutMs), submission.id);
       const waiting = intake.pending.get(submission.id);
-      if (waiting && !sameValue(waiting.spec, submission.spec)) {
+      const refusal =
+        waiting && !sameValue(waiting.spec, submission.spec)
+          ? idTaken(submission.id)
+          : checkProposal(
+              hub.state(),
+              encodeCommand({ type: 'task.submit', by: hub.self, at: hub.wall(), submission }),
+            );
+      if (refusal !== undefined) {
         requests.done(requestId);
-        const result = { ok: true as const, index: hub.state().applied, result: idTaken(submission.id), copies: 0 };
+        const result = { ok: true as const, index: hub.state().applied, result: refusal, copies: 0 };
         return hub.emit({ type: 'client-reply', requestId, result });
       }
       const outcome = takeIn(submission, hub.self);

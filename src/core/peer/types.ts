@@ -179,6 +179,10 @@ export type PeerNotice =
   | { readonly type: 'cluster-event'; readonly event: ClusterEvent }
   | { readonly type: 'tasks-changed'; readonly tasks: readonly TaskId[] }
   | { readonly type: 'removed'; readonly message: string }
+  /** This peer met a log entry of a newer release and has stopped. */
+  | { readonly type: 'upgrade-required'; readonly message: string }
+  /** A command that the master itself made failed the proposal check: a defect. */
+  | { readonly type: 'command-refused'; readonly command: string; readonly reason: string }
   | { readonly type: 'copies-changed' }
   /** Another recovery of this cluster, or one that left a majority behind, is in reach: an operator must choose. */
   | { readonly type: 'epoch-conflict'; readonly peer: NodeId; readonly epoch: EpochFact; readonly at: WallMs }

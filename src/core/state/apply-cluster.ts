@@ -11,9 +11,10 @@ import {
   putTask,
   withSlot,
 } from './change.ts';
-import { CLUSTER_KEY, invitationKey, settingKey } from './keys.ts';
+import { CLUSTER_KEY, invitationKey, settingKey, VERSION_KEY } from './keys.ts';
 import { OK, refused } from './results.ts';
 import type { ClusterState } from './types.ts';
+import { clusterVersion, VERSION_SETTING } from '../../model/cluster-version.ts';
 
 // The cluster, its peers, invitations and settings.
 
@@ -29,6 +30,7 @@ export function clusterInit(c: Change, { cluster, founder }: Of<'cluster.init'>)
     return refused('already_exists', `the cluster ${known.name} exists already`);
   c.state.cluster = cluster;
   c.puts.set(CLUSTER_KEY, cluster);
+  if (cluster.version !== undefined) c.puts.set(VERSION_KEY, cluster.version);
   if (!c.state.peers.has(founder.nodeId))
     putPeer(c, { ...founder, name: freeName(c.state, founder.name), admittedAt: c.index });
   if (known === undefined)
@@ -162,6 +164,7 @@ function deleteInvitation(c: Change, id: string): void {
 
 /** An empty value removes the setting. */
 export function settingSet(c: Change, { key, value }: Of<'setting.set'>): ApplyResult {
+  if (key === VERSION_SETTING) return raiseVersion(c, Number(value));
   if (value === '') {
     c.state.settings.delete(key);
     c.puts.set(settingKey(key), null);
@@ -171,6 +174,17 @@ export function settingSet(c: Change, { key, value }: Of<'setting.set'>): ApplyR
     return refused('limit', `${LIMITS.settings} settings stand already: remove one by setting it to nothing`);
   c.state.settings.set(key, value);
   c.puts.set(settingKey(key), value);
+  return OK;
+}
+
+/** Adds no event: a peer of version 7 that applies this entry as a plain setting must reach the same state after its upgrade. */
+function raiseVersion(c: Change, version: number): ApplyResult {
+  if (c.state.cluster === undefined || !Number.isInteger(version) || version <= clusterVersion(c.state))
+    return refused('stale', `the cluster is at version ${clusterVersion(c.state)}`);
+  c.state.cluster = { ...c.state.cluster, version };
+  c.puts.set(CLUSTER_KEY, c.state.cluster);
+  c.puts.set(VERSION_KEY, version);
+  c.peersChanged = true;
   return OK;
 }
 

@@ -7,6 +7,8 @@ import type { ClusterEvent, Decision, TaskRecord } from '../../model/records.ts'
 const pad = (n: number, width: number): string => String(n).padStart(width, '0');
 
 export const CLUSTER_KEY = 'cluster';
+/** Repeats the cluster version. Version 7 refuses a store with an unknown key, so it cannot be started on newer records. */
+export const VERSION_KEY = 'version/cluster';
 export const dataKey = (id: DataSetId): string => `data/${id}`;
 export const peerKey = (id: NodeId): string => `peer/${id}`;
 export const invitationKey = (id: string): string => `invitation/${id}`;

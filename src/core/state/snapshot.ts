@@ -24,10 +24,12 @@ import {
   type TaskMeta,
   taskKey,
   taskMeta,
+  VERSION_KEY,
   verdictKey,
 } from './keys.ts';
 import { createHash, stableText } from './stable.ts';
 import type { ClusterState, StatePut } from './types.ts';
+import { clusterVersion, requireSupported, UpgradeRequired, VERSION_SETTING } from '../../model/cluster-version.ts';
 
 // The state as durable pairs and back.
 
@@ -69,6 +71,7 @@ export function* dumpState(state: ClusterState): Generator<StatePut> {
     for (const slot of state.tasks.get(id)?.slots ?? []) yield { key: slotKey(id, slot.slot), value: slot };
   for (const id of sorted(state.tasks)) yield { key: taskKey(id), value: taskMeta(state.tasks.get(id) as TaskRecord) };
   for (const id of sorted(state.verdicts)) yield { key: verdictKey(id), value: state.verdicts.get(id) };
+  if (state.cluster?.version !== undefined) yield { key: VERSION_KEY, value: state.cluster.version };
 }
 
 const compare = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0);
@@ -124,13 +127,24 @@ export function restoreState(pairs: Iterable<StatePut>, applied: LogIndex): Clus
       case 'decision':
         append(decisions, owner, value as Decision);
         break;
+      case 'version':
+        break;
       default:
-        throw new Error(`the state holds a record of an unknown kind: ${key}`);
+        throw new UpgradeRequired(`the state holds a record of an unknown kind: ${key}`);
     }
   }
+  restoreVersion(state);
   state.events.sort((a, b) => a.index - b.index);
   for (const [id, meta] of metas) restoreTask(state, id, meta, slots.get(id) ?? [], decisions.get(id) ?? []);
   return state;
+}
+
+/** Version 7 stored the entry that raises the cluster version as a plain setting. */
+function restoreVersion(state: ClusterState): void {
+  const version = Number(state.settings.get(VERSION_SETTING));
+  state.settings.delete(VERSION_SETTING);
+  if (state.cluster !== undefined && version > clusterVersion(state)) state.cluster = { ...state.cluster, version };
+  requireSupported(clusterVersion(state));
 }
 
 function restoreTask(

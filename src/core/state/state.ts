@@ -18,6 +18,7 @@ import { taskDesire, taskRefuse, taskRemove, taskSubmit, taskUpdate } from './ap
 import { type Change, forgetVerdicts } from './change.ts';
 import { refused } from './results.ts';
 import type { Applied, ClusterState, ReadCommand } from './types.ts';
+import { readEntry } from './read-entry.ts';
 
 // The replicated state machine (Ongaro & Ousterhout 2014, section 2): the log's commands, applied in order, give every peer
 // the same state, the same results and the same durable puts. Departure: none; the rules of fencing that commands obey here
@@ -62,14 +63,14 @@ export function apply(state: ClusterState, index: LogIndex, command: Command): A
   };
 }
 
-/** Decodes the bytes of a log entry and applies them. What does not decode is applied as nothing. Never throws. */
+/** Decodes the bytes of a log entry and applies them. Throws UpgradeRequired, with the state unchanged, for a newer entry. */
 export function applyEntry(
   state: ClusterState,
   index: LogIndex,
   bytes: Uint8Array,
   read: ReadCommand = decodeCommand,
 ): Applied {
-  const decoded = read(bytes);
+  const decoded = readEntry(state, index, bytes, read);
   if (decoded.ok) return apply(state, index, decoded.command);
   if (index > state.applied) state.applied = index;
   return {

@@ -1,0 +1,92 @@
+import type { Connection } from '@libp2p/interface';
+import { FIRST_RELEASED_VERSION } from '../../model/cluster-version.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { RejectedPeer } from '../../ports/transport.ts';
+import { abortConnection } from './abort-connection.ts';
+import { ipOf } from './address-book.ts';
+import type { TransportLog } from './counters.ts';
+import { isOtherProcess, localPeerInfo, type PeerInfo, startedLater } from './peer-info.ts';
+
+// Two reasons to refuse a peer that has proven its key: it is too old for the cluster, or another machine has its identity.
+
+const MAX_REJECTED = 32;
+const REJECTED_SHOWN_MS = 3_600_000;
+
+const addressOf = (connection: Connection): string => ipOf(connection.remoteAddr.toString()) ?? 'an unknown address';
+
+export class MemberChecks {
+  readonly local = localPeerInfo();
+  readonly #responds: (peer: NodeId) => Promise<boolean> | undefined;
+  readonly #log: TransportLog;
+  readonly #accepted = new Map<Connection, { readonly peer: NodeId; readonly info: PeerInfo }>();
+  readonly #rejected = new Map<string, RejectedPeer & { readonly until: number }>();
+  #clusterVersion = FIRST_RELEASED_VERSION;
+
+  /** `responds` pings a peer over its current link; undefined where there is none. */
+  constructor(responds: (peer: NodeId) => Promise<boolean> | undefined, log: TransportLog) {
+    this.#responds = responds;
+    this.#log = log;
+  }
+
+  /** Disconnects older peers at once, before anything of the new version is sent. */
+  setClusterVersion(version: number): void {
+    this.#clusterVersion = version;
+    for (const [connection, { info }] of [...this.#accepted]) if (info.version < version) this.#close(connection);
+  }
+
+  /** The error to answer with if the peer is too old. */
+  checkVersion(connection: Connection, peer: NodeId, info: PeerInfo): TaskOrgError | undefined {
+    if (info.version >= this.#clusterVersion) {
+      this.#rejected.delete(`${peer} wrong_version`);
+      return undefined;
+    }
+    const reason = `upgrade this peer: it supports records version ${info.version}, and the cluster is at ${this.#clusterVersion}`;
+    return this.#reject(connection, peer, new TaskOrgError('wrong_version', reason));
+  }
+
+  /** Undefined if the member is accepted at once. Otherwise resolves when it is, or rejects with the error to answer with. */
+  check(connection: Connection, peer: NodeId, info: PeerInfo): Promise<void> | undefined {
+    const tooOld = this.checkVersion(connection, peer, info);
+    if (tooOld) return Promise.reject(tooOld);
+    const rival = [...this.#accepted].find(([, other]) => other.peer === peer && isOtherProcess(other.info, info));
+    if (rival === undefined) {
+      if (connection.status === 'open') this.#accepted.set(connection, { peer, info });
+      return undefined;
+    }
+    const [earlier, { info: earlierInfo }] = rival;
+    return (async () => {
+      // A connection that a power cut left open does not answer: then this is the same machine, restarted.
+      if (startedLater(info, earlierInfo) && (await this.#responds(peer))) {
+        const reason = `duplicate identity: the machine at ${addressOf(earlier)} already runs with this key (a cloned disk or a copied data directory)`;
+        throw this.#reject(connection, peer, new TaskOrgError('already_exists', reason));
+      }
+      this.#close(earlier);
+      await this.check(connection, peer, info);
+    })();
+  }
+
+  forget(connection: Connection): void {
+    this.#accepted.delete(connection);
+  }
+
+  rejected(): RejectedPeer[] {
+    return [...this.#rejected.values()]
+      .filter(({ until }) => until > performance.now())
+      .map(({ until: _, ...rest }) => rest);
+  }
+
+  #close(connection: Connection): void {
+    this.forget(connection);
+    abortConnection(connection, 'replaced, or too old for the cluster');
+  }
+
+  #reject(connection: Connection, peer: NodeId, error: TaskOrgError): TaskOrgError {
+    const key = `${peer} ${error.code}`;
+    const entry = { peer, address: addressOf(connection), reason: error.message };
+    if (!this.#rejected.delete(key)) this.#log.warn(entry, 'peer rejected');
+    this.#rejected.set(key, { ...entry, until: performance.now() + REJECTED_SHOWN_MS });
+    for (const oldest of [...this.#rejected.keys()].slice(0, -MAX_REJECTED)) this.#rejected.delete(oldest);
+    return error;
+  }
+}

@@ -1,0 +1,118 @@
+import type { Command } from '../../model/commands.ts';
+import type { NodeFacts } from '../../model/facts.ts';
+import { type MonoMs, monoMs, type NodeId, type Term, type WallMs } from '../../model/ids.ts';
+import type { MemberView } from '../membership/types.ts';
+import type { ClusterState } from '../state/types.ts';
+import { earlier, type Hub } from './hub.ts';
+
+// Leader controllers: pure, level-triggered functions from the records and observed facts to commands. They run on the established
+// leader only, in the agent and in the simulator alike.
+
+export interface ControllerContext {
+  readonly self: NodeId;
+  readonly state: ClusterState;
+  readonly members: ReadonlyMap<NodeId, MemberView>;
+  readonly facts: ReadonlyMap<NodeId, NodeFacts>;
+  readonly wall: WallMs;
+  /** True for this peer too. */
+  isAlive(id: NodeId): boolean;
+}
+
+export interface ControllerResult {
+  readonly commands?: readonly Command[];
+  /** Run again at this time even if nothing changes. */
+  readonly wakeAt?: MonoMs;
+}
+
+export type ControllerStep = (ctx: ControllerContext, now: MonoMs) => ControllerResult;
+
+export interface LeaderController {
+  readonly name: string;
+  /** Must be cheap. While it is false the controller is not run and sets no timer. */
+  isActive(state: ClusterState): boolean;
+  /**
+   * Called once per term: what the step remembers ends with the leadership. The step runs after records, membership or facts have
+   * changed, and never while commands that it returned are still unapplied. They can be lost or refused, so it must decide again.
+   */
+  create(): ControllerStep;
+}
+
+/** Changes within this time are handled by one step. */
+const MIN_INTERVAL_MS = 20;
+/** Delay after commands that did not enter the log. */
+const RETRY_MS = 500;
+
+interface Running {
+  readonly controller: LeaderController;
+  readonly step: ControllerStep;
+  dueAt: MonoMs | undefined;
+  notBefore: number;
+  /** Log index of its last command. */
+  awaits: number;
+}
+
+export interface Controllers {
+  /** Membership or facts changed. */
+  invalidate(): void;
+  evaluate(): void;
+  nextWake(): MonoMs | undefined;
+}
+
+export function createControllers(
+  hub: Hub,
+  controllers: readonly LeaderController[],
+  deps: { context(): ControllerContext; propose(commands: readonly Command[]): void },
+): Controllers {
+  let running: readonly Running[] = [];
+  let term: Term | undefined;
+  let seenIndex = -1;
+
+  const isWaiting = (one: Running): boolean => one.awaits > hub.state().applied;
+
+  function invalidate(): void {
+    for (const one of running)
+      one.dueAt = one.controller.isActive(hub.state()) ? monoMs(Math.max(hub.now(), one.notBefore)) : undefined;
+  }
+
+  function run(one: Running): void {
+    const { commands = [], wakeAt } = one.step(deps.context(), hub.now());
+    one.notBefore = hub.now() + MIN_INTERVAL_MS;
+    one.dueAt = wakeAt === undefined ? undefined : monoMs(Math.max(wakeAt, one.notBefore));
+    if (commands.length === 0) return;
+    const before = hub.consensus().lastIndex;
+    deps.propose(commands);
+    one.awaits = hub.consensus().lastIndex;
+    if (one.awaits === before) one.notBefore = hub.now() + RETRY_MS;
+    one.dueAt = monoMs(one.notBefore);
+  }
+
+  function followLeadership(): void {
+    const view = hub.leader() === hub.self ? hub.consensus() : undefined;
+    const led = view?.role === 'leader' && view.established ? view.term : undefined;
+    if (led === term) return;
+    term = led;
+    seenIndex = -1;
+    running = (led === undefined ? [] : controllers).map((controller) => ({
+      controller,
+      step: controller.create(),
+      dueAt: undefined,
+      notBefore: 0,
+      awaits: 0,
+    }));
+  }
+
+  return {
+    invalidate,
+    evaluate: () => {
+      followLeadership();
+      if (seenIndex !== hub.state().applied) invalidate();
+      seenIndex = hub.state().applied;
+      for (const one of running) if (one.dueAt !== undefined && one.dueAt <= hub.now() && !isWaiting(one)) run(one);
+    },
+    nextWake: () => {
+      let at: MonoMs | undefined;
+      for (const one of running) if (!isWaiting(one)) at = earlier(at, one.dueAt);
+      return at;
+    },
+  };
+}

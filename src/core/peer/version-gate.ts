@@ -1,0 +1,51 @@
+import { clusterVersion, VERSION_SETTING } from '../../model/cluster-version.ts';
+import { decodeCommand } from '../../model/command-codec.ts';
+import type { ApplyResult } from '../../model/commands.ts';
+import type { NodeFacts } from '../../model/facts.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { unreadableAt } from '../../model/released/commands.ts';
+import { RECORDS_VERSION } from '../../model/wire.ts';
+import type { ClusterState } from '../state/types.ts';
+import type { LeaderController } from './controllers.ts';
+
+// Nothing enters the log that a member could not apply. README.md, "Cluster version", has the argument.
+
+/** Why an encoded command may not be proposed; undefined if it may. Every proposal passes through here. */
+export function checkProposal(state: ClusterState, bytes: Uint8Array): Extract<ApplyResult, { ok: false }> | undefined {
+  const decoded = decodeCommand(bytes);
+  if (!decoded.ok) return { ok: false, code: 'refused', reason: `invalid command: ${decoded.error}` };
+  // A peer that has just joined does not know the version yet; the master checks again.
+  if (state.cluster === undefined) return undefined;
+  const version = clusterVersion(state);
+  const feature = unreadableAt(version, decoded.command);
+  if (feature === undefined) return undefined;
+  return {
+    ok: false,
+    code: 'refused',
+    reason: `'${feature}' is not supported at cluster version ${version}; upgrade every machine first (task-org cluster status lists them)`,
+  };
+}
+
+/** Members that hold the cluster version back: older ones, and offline ones, which may come back with any release. */
+export function upgradeBlockers(
+  state: ClusterState,
+  facts: ReadonlyMap<NodeId, NodeFacts>,
+  isOnline: (id: NodeId) => boolean,
+): NodeId[] {
+  if (clusterVersion(state) >= RECORDS_VERSION) return [];
+  return [...state.peers.keys()].filter((id) => !isOnline(id) || (facts.get(id)?.wireVersion ?? 0) < RECORDS_VERSION);
+}
+
+/** Raises the cluster version once every member supports this release's. */
+export const versionController: LeaderController = {
+  name: 'cluster-version',
+  isActive: (state) => state.cluster !== undefined && clusterVersion(state) < RECORDS_VERSION,
+  create: () => (ctx) => {
+    if (upgradeBlockers(ctx.state, ctx.facts, ctx.isAlive).length > 0) return {};
+    return {
+      commands: [
+        { type: 'setting.set', by: ctx.self, at: ctx.wall, key: VERSION_SETTING, value: `${RECORDS_VERSION}` },
+      ],
+    };
+  },
+};

@@ -1,0 +1,31 @@
+import { decodeCbor } from '../../model/cbor.ts';
+import { clusterVersion, requireSupported, UpgradeRequired, VERSION_SETTING } from '../../model/cluster-version.ts';
+import { COMMAND_BYTES, type DecodedCommand } from '../../model/command-codec.ts';
+import { COMMAND_VERSION } from '../../model/commands.ts';
+import type { LogIndex } from '../../model/ids.ts';
+import { isReleasedCommand, unreadableAt } from '../../model/released/commands.ts';
+import type { ClusterState, ReadCommand } from './types.ts';
+
+/**
+ * Decodes a committed entry as every other member does. Throws UpgradeRequired for a command that this release cannot read.
+ * Two kinds of entry are refused on all peers alike instead: bytes that are no command in any version, and invalid commands in a log
+ * of version 7, whose release appended them unchecked and then skipped them.
+ */
+export function readEntry(state: ClusterState, index: LogIndex, bytes: Uint8Array, read: ReadCommand): DecodedCommand {
+  const decoded = read(bytes);
+  const version = clusterVersion(state);
+  if (!decoded.ok) {
+    const raw = decodeCbor(bytes, COMMAND_BYTES);
+    const { v, type } = ((raw.ok && raw.value) || {}) as { readonly v?: unknown; readonly type?: unknown };
+    if (typeof v !== 'number' || typeof type !== 'string') return decoded;
+    if (v === COMMAND_VERSION && state.cluster !== undefined && isReleasedCommand(version, type)) return decoded;
+    throw new UpgradeRequired(`log entry ${index} is from a newer release (${decoded.error})`);
+  }
+  const { command } = decoded;
+  if (command.type === 'cluster.init') requireSupported(command.cluster.version ?? version);
+  if (command.type === 'setting.set' && command.key === VERSION_SETTING) requireSupported(Number(command.value));
+  const unsupported = state.cluster === undefined ? undefined : unreadableAt(version, command);
+  return unsupported === undefined
+    ? decoded
+    : { ok: false, error: `'${unsupported}' is invalid at version ${version}` };
+}
