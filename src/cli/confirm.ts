@@ -1,5 +1,6 @@
 import { createInterface } from 'node:readline/promises';
 import { TaskOrgError } from '../model/errors.ts';
+import { escapeText } from '../model/terminal-text.ts';
 
 /** Asks at a terminal; elsewhere nobody can answer, and `--yes` has to be given. Throws refused for no. */
 export async function confirm(question: string, yes: boolean | undefined): Promise<void> {
@@ -8,7 +9,7 @@ export async function confirm(question: string, yes: boolean | undefined): Promi
     throw new TaskOrgError('refused', 'nothing was changed: nobody is there to say yes', { hint: 'add --yes' });
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   try {
-    const answer = await terminal.question(`${question} [y/N] `);
+    const answer = await terminal.question(`${escapeText(question)} [y/N] `);
     if (!/^y(es)?$/i.test(answer.trim())) throw new TaskOrgError('refused', 'nothing was changed');
   } finally {
     terminal.close();

@@ -1,5 +1,6 @@
-import Table from 'cli-table3';
 import { TaskOrgError } from '../model/errors.ts';
+import { escapeLine, escapeText } from '../model/terminal-text.ts';
+import { formatTable } from './table.ts';
 
 // What a person sees: Docker-like tables, JSON on request, plain words. No colour, so nothing changes when piped.
 
@@ -29,26 +30,18 @@ export interface Listing<T> {
   readonly oldestFactMs?: number;
 }
 
-const NO_BORDERS = {
-  top: '',
-  'top-mid': '',
-  'top-left': '',
-  'top-right': '',
-  bottom: '',
-  'bottom-mid': '',
-  'bottom-left': '',
-  'bottom-right': '',
-  left: '',
-  'left-mid': '',
-  mid: '',
-  'mid-mid': '',
-  right: '',
-  'right-mid': '',
-  middle: '   ',
-};
+/** Most issues or warnings printed at once. */
+const MAX_LISTED = 20;
 
-export const print = (text: string): void => void process.stdout.write(`${text}\n`);
-export const note = (text: string): void => void process.stderr.write(`${text}\n`);
+export const print = (text: string): void => void process.stdout.write(`${escapeText(text)}\n`);
+export const note = (text: string): void => void process.stderr.write(`${escapeText(text)}\n`);
+
+function noteList(prefix: string, lines: readonly string[]): void {
+  for (const line of lines.slice(0, MAX_LISTED)) note(prefix + escapeLine(line));
+  if (lines.length > MAX_LISTED) note(`${prefix}and at least ${lines.length - MAX_LISTED} more`);
+}
+
+export const printWarnings = (warnings: readonly string[]): void => noteList('warning: ', warnings);
 
 const cut = (text: string, width: number | undefined): string =>
   width !== undefined && text.length > width ? `${text.slice(0, width - 1)}…` : text;
@@ -110,19 +103,8 @@ export function printList<T extends object>(
 }
 
 export function printTable<T>(columns: readonly Column<T>[], items: readonly T[], truncate = true): void {
-  const table = new Table({
-    head: columns.map((c) => c.title),
-    chars: NO_BORDERS,
-    style: { head: [], border: [], 'padding-left': 0, 'padding-right': 0 },
-  });
-  for (const row of items) table.push(columns.map((c) => (truncate ? cut(c.value(row), c.width) : c.value(row))));
-  print(
-    table
-      .toString()
-      .split('\n')
-      .map((line) => line.trimEnd())
-      .join('\n'),
-  );
+  const rows = items.map((row) => columns.map((c) => cut(escapeLine(c.value(row)), truncate ? c.width : undefined)));
+  print(formatTable([columns.map((c) => escapeLine(c.title)), ...rows]));
 }
 
 export function age(epochMs: number | null): string {
@@ -167,7 +149,10 @@ export function endWithReader(): void {
 export function printError(error: unknown): number {
   if (error instanceof TaskOrgError) {
     note(`Error: ${error.message}`);
-    for (const issue of error.details) note(`  ${issue.path === '' ? '(document)' : issue.path}: ${issue.message}`);
+    noteList(
+      '  ',
+      error.details.map((issue) => `${issue.path || '(document)'}: ${issue.message}`),
+    );
     if (error.hint) note(`Hint: ${error.hint}`);
     return error.code === 'invalid_input' ? 2 : 1;
   }

@@ -1,5 +1,6 @@
 import type { Teller } from '../export/write-export.ts';
 import { bytes, note } from './output.ts';
+import { escapeLine } from '../model/terminal-text.ts';
 
 const EVERY_MS = 250;
 
@@ -22,7 +23,7 @@ export function showProgress(quiet: boolean): Teller & { end(): void } {
     step: (text) => {
       if (quiet) return;
       end();
-      now = text;
+      now = escapeLine(text);
       atStep = moved;
       if (isTerminal) show();
       else note(text);

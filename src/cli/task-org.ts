@@ -15,6 +15,7 @@ import { scenarioCommands } from './commands/scenario/run.ts';
 import { taskCommands } from './commands/task/index.ts';
 import { volumeCommands } from './commands/volume/index.ts';
 import { endWithReader, printError } from './output.ts';
+import { escapeText } from '../model/terminal-text.ts';
 
 endWithReader();
 
@@ -24,7 +25,7 @@ const program = new Command('task-org')
   .option('--host <host>', 'peer to talk to: unix:/path/api.sock or http://host:port (TASKORG_HOST)')
   .option('--data-dir <dir>', "data directory of this machine's peer (TASKORG_DATA_DIR; default ~/.task-org)")
   .enablePositionalOptions()
-  .configureOutput({ outputError: (text, write) => write(text.replace(/^error: /, 'Error: ')) })
+  .configureOutput({ outputError: (text, write) => write(escapeText(text).replace(/^error: /, 'Error: ')) })
   .exitOverride()
   .addHelpText(
     'after',

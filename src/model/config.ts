@@ -87,7 +87,7 @@ type Values = Map<string, { readonly value: unknown; readonly origin: ConfigOrig
 
 function readFile(file: ConfigSources['file'], values: Values, issues: ConfigIssue[]): void {
   if (file === undefined) return;
-  const read = readSource(file.text, file.path.endsWith('.json') ? 'json' : 'yaml');
+  const read = readSource(file.text, file.path.endsWith('.json') ? 'json' : 'yaml', PeerConfigSchema);
   if (!read.ok) {
     for (const e of read.errors)
       issues.push({

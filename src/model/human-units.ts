@@ -1,5 +1,5 @@
 // What people write and read for amounts: '64m', '1.5s'. Sizes follow Docker: k, m, g, t are powers of 1024, with or
-// without `b` or `ib`. Durations always carry a unit, so that nobody's 10 seconds become 10 milliseconds.
+// without `b`, `i` or `ib`. Durations always carry a unit, so that nobody's 10 seconds become 10 milliseconds.
 
 const SIZE_UNITS: Readonly<Record<string, number>> = {
   '': 1,
@@ -19,14 +19,15 @@ const DURATION_UNITS: Readonly<Record<string, number>> = {
   d: 86_400_000,
 };
 
-export const SIZE_PATTERN = '^\\s*\\d{1,16}(\\.\\d{1,9})?\\s*([kmgtpKMGTP]?([iI]?[bB])?)\\s*$';
+export const SIZE_PATTERN =
+  '^\\s*(\\d{1,16}(\\.\\d{1,9})?|\\.\\d{1,9})\\s*([kmgtpKMGTP][iI]|[kmgtpKMGTP]?([iI]?[bB])?)\\s*$';
 export const DURATION_PATTERN = '^\\s*(0|(\\d{1,12}(\\.\\d{1,9})?\\s*(us|ms|s|m|h|d)\\s*)+)$';
 
 /** Bytes, from a whole number or text such as `64m`, `1.5 GiB`. Undefined when it is neither or not safe as an integer. */
 export function parseBytes(value: unknown): number | undefined {
   if (typeof value === 'number') return Number.isSafeInteger(value) && value >= 0 ? value : undefined;
-  if (typeof value !== 'string') return undefined;
-  const m = /^\s*(\d{1,16}(?:\.\d{1,9})?)\s*([kmgtp]?)(?:i?b)?\s*$/i.exec(value);
+  if (typeof value !== 'string' || value.length > 64) return undefined;
+  const m = /^\s*(\d{1,16}(?:\.\d{1,9})?|\.\d{1,9})\s*([kmgtp]?)(?:i?b|(?<=[kmgtp])i)?\s*$/i.exec(value);
   if (!m) return undefined;
   const bytes = Math.round(Number(m[1]) * (SIZE_UNITS[(m[2] ?? '').toLowerCase()] ?? Number.NaN));
   return Number.isSafeInteger(bytes) ? bytes : undefined;

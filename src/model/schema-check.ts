@@ -35,7 +35,8 @@ interface Node {
 }
 
 /** Most issues reported for one document: a wrong file should not print a book. */
-const MAX_ISSUES = 100;
+export const MAX_ISSUES = 100;
+const MAX_KEY_SHOWN = 256;
 
 /** All issues, in document order; empty when the value fits. `path` is the place of the value in its document. */
 export function checkValue(schema: TSchema, value: unknown, path = ''): FieldIssue[] {
@@ -113,7 +114,8 @@ function checkObject(schema: Node, value: Record<string, unknown>, path: string,
   const properties = schema.properties ?? {};
   const patterns = Object.entries(schema.patternProperties ?? {});
   for (const [key, item] of Object.entries(value)) {
-    const at = joinPath(path, key);
+    if (issues.length >= MAX_ISSUES) return;
+    const at = joinPath(path, key.slice(0, MAX_KEY_SHOWN));
     if (!travelsWhole(key)) {
       issues.push({ path: at, message: 'expected a name without broken characters' });
       continue;
@@ -128,7 +130,7 @@ function checkObject(schema: Node, value: Record<string, unknown>, path: string,
     else if (patterns.length > 0)
       issues.push({
         path: at,
-        message: `expected ${schema.names ?? `a name of the form ${patterns[0]?.[0]}`}, found '${key}'`,
+        message: `expected ${schema.names ?? `a name of the form ${patterns[0]?.[0]}`}, found ${describeValue(key)}`,
       });
     else if (schema.additionalProperties === false)
       issues.push({ path: at, message: unknownKey(schema, key, Object.keys(properties)) });
@@ -147,7 +149,7 @@ function checkObject(schema: Node, value: Record<string, unknown>, path: string,
 function unknownKey(schema: Node, key: string, known: readonly string[]): string {
   const alias = schema.aliases !== undefined && Object.hasOwn(schema.aliases, key) ? schema.aliases[key] : undefined;
   const hint = alias === undefined ? didYouMean(key, known) : ` (write ${alias})`;
-  return `unknown field '${key}'${hint}`;
+  return `unknown field ${describeValue(key)}${hint}`;
 }
 
 function checkString(schema: Node, value: unknown, wrong: (expected?: string) => undefined): undefined {

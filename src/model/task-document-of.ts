@@ -7,11 +7,24 @@ import type { TaskSpec } from './task-spec.ts';
  * people write, whose words later releases know.
  */
 export function documentOf(spec: TaskSpec): TaskDocument {
-  const { image, command, args, workdir, user, healthCheck, backup, memoryBytes, stopGraceMs, restart, ...same } =
-    withoutPins(spec);
+  const {
+    image,
+    command,
+    args,
+    workdir,
+    user,
+    healthCheck,
+    backup,
+    memoryBytes,
+    stopGraceMs,
+    restart,
+    allGpus,
+    ...same
+  } = withoutPins(spec);
   const { backoffMs, backoffCapMs, ...attempts } = restart;
   return {
     ...same,
+    ...(allGpus ? { gpus: 'all' as const } : {}),
     ...(image === '' ? {} : { image }),
     ...(command.length === 0 ? {} : { command }),
     ...(args.length === 0 ? {} : { args }),

@@ -1,7 +1,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { DURATION_PATTERN, SIZE_PATTERN } from './human-units.ts';
 import { LIMITS } from './limits.ts';
-import { BACKED_UP, NAME_PATTERN } from './task-spec.ts';
+import { BACKED_UP, ENV_NAME_PATTERN, NAME_PATTERN } from './task-spec.ts';
 
 // The task document as people write it. One schema: the types, the checks (schema-check.ts) and the documentation.
 
@@ -49,15 +49,16 @@ const Words = (description: string) =>
 
 const Port = Type.Union(
   [
-    Type.String({ maxLength: 64 }),
+    Type.String({ maxLength: 80 }),
     Type.Integer({ minimum: 1, maximum: 65535 }),
     Type.Object(
       {
         container: Whole(1, 65535, 'Port the task listens on.'),
         host: Type.Optional(Whole(0, 65535, 'Port of the machine; 0 or left out means a free one.')),
+        hostIp: Type.Optional(Text('Address of the machine to publish on; all by default.', { maxLength: 45 })),
         protocol: Type.Optional(OneOf(['tcp', 'udp'], 'tcp unless said otherwise.')),
       },
-      { ...closed, aliases: { target: 'container', published: 'host' } },
+      { ...closed, aliases: { target: 'container', published: 'host', host_ip: 'hostIp' } },
     ),
   ],
   { expected: "a port such as 80, '8080:80' or '8080:80/udp', or {container, host, protocol}" },
@@ -85,7 +86,7 @@ const Restart = Type.Union(
     Type.Object(
       {
         policy: Type.Optional(
-          Type.Union([OneOf(['always', 'on-failure', 'no'], ''), Type.Literal(false)], {
+          Type.Union([OneOf(['always', 'unless-stopped', 'on-failure', 'no'], ''), Type.Literal(false)], {
             description: 'always (default): after every exit; on-failure: after a non-zero exit; no: one run.',
             expected: 'one of always, on-failure, no',
           }),
@@ -218,8 +219,8 @@ export const TaskDocument = Type.Object(
     env: Type.Optional(
       Type.Union(
         [
-          Type.Record(Type.String({ pattern: '^[A-Za-z_][A-Za-z0-9_]{0,127}$' }), Scalar, {
-            names: 'a name of letters, digits and _',
+          Type.Record(Type.String({ pattern: ENV_NAME_PATTERN }), Scalar, {
+            names: 'a name of 1 to 128 characters without spaces or =',
           }),
           Strings(1000, 33_000, ''),
         ],
@@ -237,13 +238,24 @@ export const TaskDocument = Type.Object(
       }),
     ),
     cpus: Type.Optional(
-      Type.Union([Type.Number({ minimum: 0, maximum: 4096 }), Type.String({ pattern: '^\\d{1,4}(\\.\\d{1,6})?$' })], {
-        description: 'Cores; a whole number pins that many (cpuset); 0 or left out: no limit.',
-        expected: 'a number of cores from 0 to 4096',
-      }),
+      Type.Union(
+        [
+          Type.Number({ minimum: 0, maximum: 4096 }),
+          Type.String({ pattern: '^(\\d{1,4}(\\.\\d{0,6})?|\\.\\d{1,6})$' }),
+        ],
+        {
+          description: 'Cores; a whole number pins that many (cpuset); 0 or left out: no limit.',
+          expected: 'a number of cores from 0 to 4096',
+        },
+      ),
     ),
     memory: Type.Optional(Size(0, Number.MAX_SAFE_INTEGER, 'Most memory it may use; 0 or left out: no limit.')),
-    gpus: Type.Optional(Whole(0, 64, 'GPUs wanted.')),
+    gpus: Type.Optional(
+      Type.Union([Whole(0, 64, ''), Type.Literal('all')], {
+        description: 'Number of GPUs, or all of those in its machine.',
+        expected: 'a whole number from 0 to 64, or all',
+      }),
+    ),
     devices: Type.Optional(Strings(32, 128, 'Device classes the machine must have, such as fpga.')),
     nodeLabels: Type.Optional(
       Type.Record(Type.String({ pattern: '^[A-Za-z0-9][A-Za-z0-9_./-]{0,62}$' }), Scalar, {
@@ -268,6 +280,11 @@ export const TaskDocument = Type.Object(
     ),
     replicas: Type.Optional(Whole(0, 500, 'Copies wanted; 1 unless said otherwise.')),
     restart: Type.Optional(Restart),
+    autoRemove: Type.Optional(
+      Type.Boolean({
+        description: 'Remove the task when it exits or is stopped; implies restart: no. Its data stays.',
+      }),
+    ),
     stopSignal: Type.Optional(
       Type.Union([Type.String({ maxLength: 16 })], {
         description: 'Signal that asks the task to end; SIGTERM unless said otherwise.',

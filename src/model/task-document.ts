@@ -3,9 +3,12 @@ import { parseConstraint } from './constraint.ts';
 import type { FieldIssue } from './errors.ts';
 import { parseBytes, parseDurationMs } from './human-units.ts';
 import { LIMITS } from './limits.ts';
-import { checkValue, isRecord, joinPath } from './schema-check.ts';
+import { checkValue, isRecord, joinPath, MAX_ISSUES } from './schema-check.ts';
+import { coerceValue } from './schema-coerce.ts';
 import { didYouMean } from './suggest.ts';
 import { asksForBackup, readBackup } from './task-document-backup.ts';
+import { readEnv } from './task-document-env.ts';
+import { readPorts } from './task-document-ports.ts';
 import { TaskDocument } from './task-document-schema.ts';
 import { readWords } from './task-document-words.ts';
 import { NAME_PATTERN, TaskSpec } from './task-spec.ts';
@@ -41,9 +44,11 @@ const specValidator = Compile(TaskSpec);
  * Reads one task document (already parsed from YAML or JSON). `source` names where it came from and is put after each
  * message. Never throws.
  */
-export function parseTaskDocument(input: unknown, source?: string): TaskDocumentResult {
+export function parseTaskDocument(document: unknown, source?: string): TaskDocumentResult {
+  const input = coerceValue(TaskDocument, document);
   const issues = checkValue(TaskDocument, input);
-  if (isRecord(input)) {
+  // Once the list is full, the remaining fields are unchecked and cannot be read.
+  if (isRecord(input) && issues.length < MAX_ISSUES) {
     // Fields whose shape is wrong are already reported; the others are read all the same, so that all is said at once.
     const spec = readDocument(soundFields(input, issues), input, issues);
     if (issues.length === 0) {
@@ -60,7 +65,9 @@ export function parseTaskDocument(input: unknown, source?: string): TaskDocument
   }
   return {
     ok: false,
-    issues: source === undefined ? issues : issues.map((i) => ({ ...i, message: `${i.message} (${source})` })),
+    issues: issues
+      .slice(0, MAX_ISSUES)
+      .map((i) => (source === undefined ? i : { ...i, message: `${i.message} (${source})` })),
   };
 }
 
@@ -99,17 +106,17 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     image: doc.image?.trim() ?? '',
     command,
     args: readWords(doc.args, 'args', issues),
-    env: readEnv(doc.env, issues),
+    env: readEnv(doc.env, runtime, issues),
     workdir: doc.workdir ?? '',
     user: String(doc.user ?? ''),
     cpus: Number(doc.cpus ?? 0),
     memoryBytes,
-    gpus: doc.gpus ?? 0,
+    ...(doc.gpus === 'all' ? { gpus: 1, allGpus: true as const } : { gpus: doc.gpus ?? 0 }),
     devices: doc.devices ?? [],
-    ports: readPorts(doc, issues),
+    ports: readPorts(doc.ports, runtime, issues),
     volumes,
     replicas: doc.replicas ?? 1,
-    restart: readRestart(doc.restart, issues),
+    ...readExitPolicy(doc, issues),
     stopSignal: readSignal(doc.stopSignal, issues),
     stopGraceMs: parseDurationMs(doc.stopGrace ?? '10s') ?? 0,
     ...(healthCheck === undefined ? {} : { healthCheck }),
@@ -150,69 +157,6 @@ function checkWhatRuns(
         : 'a command line or a list of texts (the runtime is process)';
     issues.push({ path: 'command', message: `is required: expected ${hint}` });
   }
-}
-
-function readEnv(env: Doc['env'], issues: FieldIssue[]): Record<string, string> {
-  if (!Array.isArray(env)) return mapValues(env ?? {}, String);
-  const out: Record<string, string> = {};
-  for (const [i, line] of env.entries()) {
-    if (line === null) continue;
-    const at = line.indexOf('=');
-    const name = at < 0 ? line : line.slice(0, at);
-    const path = joinPath('env', i);
-    if (at < 0)
-      issues.push({
-        path,
-        message: `expected NAME=VALUE, found '${line}'; values of your own environment are not passed on`,
-      });
-    else if (!/^[A-Za-z_][A-Za-z0-9_]{0,127}$/.test(name))
-      issues.push({ path, message: `expected a name of letters, digits and _, found '${name}'` });
-    else if (Object.hasOwn(out, name)) issues.push({ path, message: `${name} is given twice` });
-    else out[name] = line.slice(at + 1);
-  }
-  return out;
-}
-
-function readPorts(doc: Doc, issues: FieldIssue[]): TaskSpec['ports'] {
-  const ports: TaskSpec['ports'] = [];
-  const taken = new Set<string>();
-  for (const [i, value] of (doc.ports ?? []).entries()) {
-    if (value === null) continue;
-    const path = joinPath('ports', i);
-    const port = isRecord(value)
-      ? { container: value.container, host: value.host ?? 0, protocol: value.protocol ?? ('tcp' as const) }
-      : readPort(String(value));
-    if (typeof port === 'string') {
-      issues.push({ path, message: port });
-      continue;
-    }
-    const key = port.host === 0 ? `->${port.container}/${port.protocol}` : `${port.host}/${port.protocol}`;
-    if (taken.has(key))
-      issues.push({
-        path,
-        message:
-          port.host === 0
-            ? `port ${port.container}/${port.protocol} is given twice`
-            : `host port ${key} is given twice`,
-      });
-    taken.add(key);
-    ports.push(port);
-  }
-  return ports;
-}
-
-function readPort(text: string): TaskSpec['ports'][number] | string {
-  const m = /^\s*(?:(\d{1,5}):)?(\d{1,5})(?:\/(tcp|udp))?\s*$/i.exec(text);
-  if (!m) {
-    if (/\d-\d/.test(text)) return `expected one port, found the range '${text}'; write a line for each`;
-    if ((text.match(/:/g)?.length ?? 0) > 1)
-      return `expected HOST:CONTAINER, found '${text}'; an address to bind is not supported`;
-    return `expected a port such as 80, 8080:80 or 8080:80/udp, found '${text}'`;
-  }
-  const host = Number(m[1] ?? 0);
-  const container = Number(m[2]);
-  if (host > 65535 || container < 1 || container > 65535) return `expected ports from 1 to 65535, found '${text}'`;
-  return { container, host, protocol: m[3]?.toLowerCase() === 'udp' ? 'udp' : 'tcp' };
 }
 
 function readVolumes(doc: Doc, issues: FieldIssue[]): TaskSpec['volumes'] {
@@ -262,6 +206,14 @@ function volumeProblem(volume: TaskSpec['volumes'][number]): string | undefined 
   return undefined;
 }
 
+function readExitPolicy(doc: Doc, issues: FieldIssue[]): Pick<TaskSpec, 'restart' | 'autoRemove'> {
+  if (doc.autoRemove !== true) return { restart: readRestart(doc.restart, issues) };
+  const restart = readRestart(doc.restart ?? 'no', issues);
+  if (restart.policy !== 'no')
+    issues.push({ path: 'restart', message: 'conflicts with autoRemove (--rm); leave out one of them' });
+  return { restart, autoRemove: true };
+}
+
 function readRestart(value: Doc['restart'], issues: FieldIssue[]): TaskSpec['restart'] {
   const policy = {
     policy: 'always' as TaskSpec['restart']['policy'],
@@ -269,16 +221,14 @@ function readRestart(value: Doc['restart'], issues: FieldIssue[]): TaskSpec['res
     backoffMs: 100,
     backoffCapMs: 30_000,
   };
-  if (value === undefined) return policy;
+  // A stopped task always stays stopped, so unless-stopped is the same as always.
+  if (value === undefined || value === 'unless-stopped') return policy;
   if (value === false) return { ...policy, policy: 'no' };
   if (typeof value === 'string') {
     const m = /^(always|no|on-failure)(?::(\d{1,6}))?$/.exec(value.trim());
     if (m && (m[2] === undefined || m[1] === 'on-failure'))
       return { ...policy, policy: m[1] as 'always', maxAttempts: Number(m[2] ?? 0) };
-    const hint =
-      value === 'unless-stopped'
-        ? ' (write always: a stopped task stays stopped)'
-        : didYouMean(value, ['always', 'no', 'on-failure']);
+    const hint = didYouMean(value, ['always', 'unless-stopped', 'no', 'on-failure']);
     issues.push({
       path: 'restart',
       message: `expected always, on-failure, on-failure:N or no, found '${value}'${hint}`,
@@ -289,7 +239,7 @@ function readRestart(value: Doc['restart'], issues: FieldIssue[]): TaskSpec['res
   const cap = value.backoffCap === undefined ? Math.max(30_000, backoffMs) : (parseDurationMs(value.backoffCap) ?? 0);
   if (cap < backoffMs) issues.push({ path: 'restart.backoffCap', message: 'expected at least the back-off' });
   return {
-    policy: value.policy === false ? 'no' : (value.policy ?? 'always'),
+    policy: value.policy === false ? 'no' : value.policy === 'unless-stopped' ? 'always' : (value.policy ?? 'always'),
     maxAttempts: value.maxAttempts ?? 0,
     backoffMs,
     backoffCapMs: cap,

@@ -10,9 +10,16 @@ const Str = (max = 4096) => Type.String({ maxLength: max });
 const Int = (minimum: number, maximum: number) => Type.Integer({ minimum, maximum });
 
 export const NAME_PATTERN = '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}$';
+export const ENV_NAME_PATTERN = '^[^=\\s\\u0000-\\u001f]{1,128}$';
 
 export const PortSpec = Type.Object(
-  { container: Int(1, 65535), host: Int(0, 65535), protocol: Type.Union([Type.Literal('tcp'), Type.Literal('udp')]) },
+  {
+    container: Int(1, 65535),
+    host: Int(0, 65535),
+    protocol: Type.Union([Type.Literal('tcp'), Type.Literal('udp')]),
+    /** Address of the machine to publish on. Absent: all. */
+    hostIp: Type.Optional(Str(45)),
+  },
   closed,
 );
 export const VolumeMount = Type.Object(
@@ -86,7 +93,7 @@ export const TaskSpec = Type.Object(
     /** docker: overrides the image's entrypoint when not empty. process: argv[0] and on. */
     command: Type.Array(Str(), { maxItems: 256 }),
     args: Type.Array(Str(), { maxItems: 256 }),
-    env: Type.Record(Type.String({ pattern: '^[A-Za-z_][A-Za-z0-9_]{0,127}$' }), Str(32768)),
+    env: Type.Record(Type.String({ pattern: ENV_NAME_PATTERN }), Str(32768)),
     workdir: Str(),
     user: Str(64),
     /** CPU share in cores, 0 = no limit. A whole number pins that many cores (cpuset). */
@@ -94,12 +101,16 @@ export const TaskSpec = Type.Object(
     /** Bytes, 0 = no limit. */
     memoryBytes: Int(0, Number.MAX_SAFE_INTEGER),
     gpus: Int(0, 64),
+    /** Takes every GPU of its machine; `gpus` is then 1, the minimum. */
+    allGpus: Type.Optional(Type.Literal(true)),
     /** Device classes wanted, e.g. `fpga`, as listed by the machine's facts. */
     devices: Type.Array(Str(128), { maxItems: 32 }),
     ports: Type.Array(PortSpec, { maxItems: 64 }),
     volumes: Type.Array(VolumeMount, { maxItems: 32 }),
     replicas: Int(0, 500),
     restart: RestartPolicy,
+    /** Remove the task once all replicas have exited, or when it is stopped. Its data stays. */
+    autoRemove: Type.Optional(Type.Literal(true)),
     stopSignal: Type.String({ pattern: '^SIG[A-Z0-9+-]{2,12}$' }),
     /** The user asked for SIGTERM. Absent: SIGTERM is only the default, and the image's STOPSIGNAL wins. */
     stopSignalExplicit: Type.Optional(Type.Literal(true)),

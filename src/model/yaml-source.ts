@@ -1,4 +1,7 @@
-import { type Document, isMap, isScalar, isSeq, LineCounter, parseAllDocuments } from 'yaml';
+import type { TSchema } from 'typebox';
+import { type Document, isMap, isScalar, isSeq, LineCounter } from 'yaml';
+import { coerceValue, MAX_DEPTH } from './schema-coerce.ts';
+import { parseBounded, YamlInputError, YamlValueReader } from './yaml-bounded.ts';
 
 // YAML (and JSON, which is YAML) read with the line of everything kept, so that a message can say where.
 
@@ -22,9 +25,10 @@ export type SourceResult =
 export const MAX_SOURCE_CHARS = 4 * 1024 * 1024;
 const MAX_ERRORS = 20;
 
-/** Empty documents (a trailing `---`) are left out. Aliases are followed at most 100 times, so a small file stays small. */
-export function readSource(text: string, format: 'yaml' | 'json'): SourceResult {
-  if (text.length > MAX_SOURCE_CHARS) return failure(1, 1, `is longer than ${MAX_SOURCE_CHARS / 1024 / 1024} MiB`);
+/** `schema` decides the types of scalars (see coerceValue); it is not checked here. Empty documents are left out. */
+export function readSource(source: string, format: 'yaml' | 'json', schema: TSchema = {}): SourceResult {
+  if (source.length > MAX_SOURCE_CHARS) return failure(1, 1, `is longer than ${MAX_SOURCE_CHARS / 1024 / 1024} MiB`);
+  const text = source.replace(/^\ufeff/, '');
   if (format === 'json') {
     try {
       JSON.parse(text);
@@ -33,33 +37,32 @@ export function readSource(text: string, format: 'yaml' | 'json'): SourceResult 
     }
   }
   const lines = new LineCounter();
-  const parsed = parseAllDocuments(text, {
-    lineCounter: lines,
-    prettyErrors: false,
-    version: '1.2',
-    logLevel: 'silent',
-  });
-  const documents: Document[] = 'empty' in parsed ? [] : [...parsed];
-  const errors = documents.flatMap((d) => d.errors).slice(0, MAX_ERRORS);
-  if (errors.length > 0) {
-    return {
-      ok: false,
-      errors: errors.map((e) => {
-        const { line, col } = lines.linePos(e.pos[0]);
-        return { line, column: col, message: e.message };
-      }),
-    };
-  }
+  const locate = (offset: number, message: string): SourceError => {
+    const { line, col } = lines.linePos(offset);
+    return { line, column: col, message };
+  };
+  const reader = new YamlValueReader();
+  const documents: SourceDocument[] = [];
+  const errors: SourceError[] = [];
   try {
-    return {
-      ok: true,
-      documents: documents
-        .filter((d) => !isEmpty(d))
-        .map((d) => ({ value: d.toJS() as unknown, lineOf: (path) => lineOf(d, lines, path) })),
-    };
+    for (const document of parseBounded(text, lines)) {
+      errors.push(...document.errors.slice(0, MAX_ERRORS - errors.length).map((e) => locate(e.pos[0], e.message)));
+      if (errors.length === MAX_ERRORS) break;
+      if (errors.length > 0 || isEmpty(document)) continue;
+      documents.push({
+        value: coerceValue(schema, reader.read(document)),
+        lineOf: (path) => lineOf(document, lines, path),
+      });
+    }
   } catch (error) {
-    return failure(1, 1, error instanceof Error ? error.message : String(error));
+    errors.push(
+      locate(
+        error instanceof YamlInputError ? error.offset : 0,
+        error instanceof Error ? error.message : String(error),
+      ),
+    );
   }
+  return errors.length > 0 ? { ok: false, errors } : { ok: true, documents };
 }
 
 function failure(line: number, column: number, message: string): SourceResult {
@@ -95,14 +98,17 @@ function isEmpty(doc: Document): boolean {
 function lineOf(doc: Document, lines: LineCounter, path: string): number {
   let node: unknown = doc.contents;
   let offset = startOf(node) ?? 0;
-  let segments = path.split(/[.[\]]+/).filter((s) => s !== '');
+  let segments = path
+    .split(/[.[\]]+/)
+    .filter((s) => s !== '')
+    .slice(0, MAX_DEPTH);
   while (segments.length > 0) {
     let step: { readonly at: unknown; readonly next: unknown; readonly used: number } | undefined;
     if (isMap(node)) {
       // A key may itself hold dots (labels): the longest one that exists is meant.
       for (let n = segments.length; n > 0 && step === undefined; n--) {
         const key = segments.slice(0, n).join('.');
-        const pair = node.items.find((p) => isScalar(p.key) && String(p.key.value) === key);
+        const pair = node.items.find((p) => isScalar(p.key) && p.key.source === key);
         if (pair) step = { at: pair.key, next: pair.value, used: n };
       }
     } else if (isSeq(node)) {

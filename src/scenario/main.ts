@@ -1,4 +1,4 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -9,6 +9,8 @@ import { runScenario } from './runner.ts';
 import { parseScenario, type ScenarioDocument } from './schema.ts';
 import { STAGES } from './stages.ts';
 import type { ScenarioStage, StageFactory } from './types.ts';
+import { readTextFile } from '../adapters/host/text-file.ts';
+import { escapeText } from '../model/terminal-text.ts';
 
 export const SCENARIO_USAGE = `usage: scenario run NAME|FILE... [options]
        scenario list
@@ -31,8 +33,8 @@ export interface ScenarioIo {
 
 /** The \`scenario\` command. Returns the exit code; never throws. */
 export async function scenarioMain(argv: readonly string[], io: ScenarioIo = {}): Promise<number> {
-  const out = io.out ?? ((text) => process.stdout.write(`${text}\n`));
-  const err = io.err ?? ((text) => process.stderr.write(`${text}\n`));
+  const out = io.out ?? ((text) => process.stdout.write(`${escapeText(text)}\n`));
+  const err = io.err ?? ((text) => process.stderr.write(`${escapeText(text)}\n`));
   try {
     const { values, positionals } = parseArgs({
       args: [...argv],
@@ -112,7 +114,7 @@ export function loadScenario(nameOrPath: string): ScenarioDocument {
         .map((one) => one.name)
         .join(', ')}`,
     });
-  return parseScenario(readFileSync(path, 'utf8'), path);
+  return parseScenario(readTextFile(path), path);
 }
 
 export function listScenarios(): readonly ScenarioDocument[] {
@@ -120,7 +122,7 @@ export function listScenarios(): readonly ScenarioDocument[] {
   return readdirSync(dir)
     .filter((name) => name.endsWith('.yaml'))
     .sort()
-    .map((name) => parseScenario(readFileSync(join(dir, name), 'utf8'), name));
+    .map((name) => parseScenario(readTextFile(join(dir, name)), name));
 }
 
 /** `scenarios/` beside `dist/` or `src/`. */

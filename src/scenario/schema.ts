@@ -3,6 +3,7 @@ import { type FieldIssue, TaskOrgError } from '../model/errors.ts';
 import { DURATION_PATTERN, parseDurationMs } from '../model/human-units.ts';
 import { checkValue } from '../model/schema-check.ts';
 import { readSource } from '../model/yaml-source.ts';
+import { TaskDocument } from '../model/task-document-schema.ts';
 
 // The scenario format: what people write in scenarios/*.yaml.
 
@@ -134,9 +135,15 @@ export type FaultDocument = Static<typeof Fault>;
 export type LoadDocument = Static<typeof Load>;
 export type ExpectationDocument = Static<typeof Expectations>;
 
+/** `run` holds a task document. The peer checks it, but its scalars get their types here. */
+const ScenarioWithTasks = Type.Object({
+  ...ScenarioSchema.properties,
+  load: Type.Array(Type.Object({ ...Load.properties, run: TaskDocument })),
+});
+
 /** Throws TaskOrgError('invalid_input') with the path and line of every wrong field. */
 export function parseScenario(text: string, file: string): ScenarioDocument {
-  const source = readSource(text, 'yaml');
+  const source = readSource(text, 'yaml', ScenarioWithTasks);
   if (!source.ok)
     throw invalid(
       file,

@@ -1,0 +1,62 @@
+import { closeSync, openSync, readSync } from 'node:fs';
+import { TaskOrgError } from '../../model/errors.ts';
+
+// Files that people write: bounded in size, and in UTF-8 or (with a byte order mark, as Windows saves them) UTF-16.
+
+const MAX_FILE_BYTES = 8 * 1024 * 1024;
+const READ_BYTES = 64 * 1024;
+
+/** Also reads pipes and devices. Throws invalid_input if the file is unreadable, too large or wrongly encoded. */
+export function readTextFile(path: string): string {
+  const chunks: Uint8Array[] = [];
+  let fd: number | undefined;
+  try {
+    fd = openSync(path, 'r');
+    const buffer = new Uint8Array(READ_BYTES);
+    for (let size = 0; size <= MAX_FILE_BYTES; ) {
+      const count = readSync(fd, buffer);
+      if (count === 0) break;
+      chunks.push(buffer.slice(0, count));
+      size += count;
+    }
+  } catch (cause) {
+    const { code, message } = cause as NodeJS.ErrnoException;
+    throw new TaskOrgError(
+      'invalid_input',
+      `cannot read ${path}: ${code === 'ENOENT' ? 'there is no such file' : message}`,
+      { cause },
+    );
+  } finally {
+    if (fd !== undefined) closeSync(fd);
+  }
+  return decode(Buffer.concat(chunks), path);
+}
+
+/** Like readTextFile. `name` identifies the stream in errors. */
+export async function readTextStream(stream: AsyncIterable<Uint8Array>, name: string): Promise<string> {
+  const chunks: Uint8Array[] = [];
+  let size = 0;
+  for await (const chunk of stream) {
+    chunks.push(chunk);
+    size += chunk.length;
+    if (size > MAX_FILE_BYTES) break;
+  }
+  return decode(Buffer.concat(chunks), name);
+}
+
+function decode(bytes: Buffer, name: string): string {
+  if (bytes.length > MAX_FILE_BYTES)
+    throw new TaskOrgError('invalid_input', `${name} is larger than ${MAX_FILE_BYTES / 1024 ** 2} MiB`);
+  const mark = bytes.toString('hex', 0, 2);
+  const encoding = mark === 'fffe' ? 'utf-16le' : mark === 'feff' ? 'utf-16be' : 'utf-8';
+  const text = new TextDecoder(encoding).decode(bytes);
+  const hasOwnReplacement = encoding === 'utf-8' && bytes.equals(Buffer.from(bytes.toString()));
+  // A legacy character in a comment does no harm; in a value it would be replaced silently.
+  const isDamaged = (line: string): boolean =>
+    line.includes('\0') || (!hasOwnReplacement && line.includes('\ufffd') && !line.trimStart().startsWith('#'));
+  const lines = text.split(/\r\n|\n|\r/);
+  const damaged = lines.findIndex(isDamaged);
+  if (damaged >= 0)
+    throw new TaskOrgError('invalid_input', `${name}:${damaged + 1} is not valid UTF-8 text; save the file as UTF-8`);
+  return lines.join('\n');
+}

@@ -1,0 +1,43 @@
+import type { FieldIssue } from './errors.ts';
+import { isRecord } from './schema-check.ts';
+import type { TaskSpec } from './task-spec.ts';
+
+const QUOTED = /\\[\s\S]|'[^']*'|"(?:[^"\\]|\\[\s\S])*"/g;
+const SHELL_SYNTAX = /&&|\|\||[|;<>`]|&(?=\s|$)|\$[({A-Za-z_]/;
+const PLACEHOLDER = /\$\{[A-Za-z_]\w{0,127}(?=[}:?+-])/;
+
+/** Parts of a valid document that probably do not do what the author meant. `spec` is the parsed `document`. */
+export function taskWarnings(document: unknown, spec: TaskSpec): FieldIssue[] {
+  if (!isRecord(document)) return [];
+  const warnings: FieldIssue[] = [];
+  const backup = isRecord(document.backup) ? document.backup : {};
+  const commands = {
+    command: document.command,
+    args: document.args,
+    'backup.before': backup.before,
+    'backup.after': backup.after,
+  };
+  for (const [path, line] of Object.entries(commands)) {
+    if (typeof line === 'string' && SHELL_SYNTAX.test(line.replace(QUOTED, ' ')))
+      warnings.push({
+        path,
+        message: "no shell runs this line, so operators and variables are passed as plain text; wrap it in sh -c '...'",
+      });
+  }
+  const texts: [string, string][] = [
+    ['image', spec.image],
+    ['workdir', spec.workdir],
+    ['user', spec.user],
+  ];
+  for (const field of ['env', 'labels'] as const)
+    for (const [name, value] of Object.entries(spec[field])) texts.push([`${field}.${name}`, value]);
+  for (const [path, text] of texts) {
+    const found = PLACEHOLDER.exec(text);
+    if (found)
+      warnings.push({
+        path,
+        message: `${found[0]}} is not filled in; write the value, or pipe the file through envsubst`,
+      });
+  }
+  return warnings;
+}
