@@ -52,6 +52,7 @@ export function openApi(deps: {
       configShown: () => showConfig(settings, origins),
       viewsOfPeers: views.ask,
       waiting: waiting.ask,
+      rejectedPeers: () => transport.rejected(),
       misconduct: () => transport.misconduct(),
       metrics: createMetrics({ driver, transport }),
       makeToken,

@@ -14,6 +14,7 @@ import {
 } from '../sample-messages.ts';
 import * as samples from '../samples.ts';
 import { FuzzFailure, type FuzzTarget, LIMIT_MS, sameValue, type Verdict } from '../target.ts';
+import { UpgradeRequired } from '../../model/cluster-version.ts';
 
 // What peers say to each other on channels and topics, and the commands in their log.
 
@@ -121,8 +122,12 @@ function stateMachine(): FuzzTarget {
         index = 0;
         for (const b of own) applyEntry(state, logIndex(++index), b);
       }
-      const { result } = applyEntry(state, logIndex(++index), bytes);
-      return result.ok ? 'accepted' : 'refused';
+      try {
+        return applyEntry(state, logIndex(++index), bytes).result.ok ? 'accepted' : 'refused';
+      } catch (error) {
+        if (error instanceof UpgradeRequired) return 'refused';
+        throw error;
+      }
     },
   };
 }

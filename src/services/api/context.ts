@@ -10,7 +10,7 @@ import type { Log } from '../../ports/log.ts';
 import type { DataRoom } from '../../driver/data/room.ts';
 import type { ForeignChunks } from '../../driver/data/take-in.ts';
 import type { ImageDepot } from '../../ports/images.ts';
-import type { Misconduct, Transport } from '../../ports/transport.ts';
+import type { Misconduct, RejectedPeer, Transport } from '../../ports/transport.ts';
 import type { RemoteCopies } from '../remote/remote-copies.ts';
 import type { RemoteData } from '../remote/remote-data.ts';
 import type { ChangeView } from './schemas.ts';
@@ -49,6 +49,7 @@ export interface ApiContext {
   readonly notices: NoticeBoard;
   /** Members that send more than they may, as the transport has it. */
   readonly misconduct: () => readonly Misconduct[];
+  readonly rejectedPeers: () => readonly RejectedPeer[];
   readonly metrics: () => Promise<string>;
   /** Why tasks (one, or all for null) wait for a machine, as the master knows it. */
   readonly waiting: (task: TaskId | null) => Promise<ReadonlyMap<TaskId, Waiting>>;

@@ -21,6 +21,9 @@ import {
   viewSide,
   viewUnaccounted,
 } from './views.ts';
+import { upgradeBlockers } from '../../core/peer/version-gate.ts';
+import { clusterVersion } from '../../model/cluster-version.ts';
+import { RECORDS_VERSION } from '../../model/wire.ts';
 
 export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;
@@ -48,6 +51,7 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const views = await ctx.viewsOfPeers();
       const view = peer.consensus();
       const leader = peer.leader();
+      const isOnline = (id: NodeId): boolean => id === ctx.self || peer.members().get(id)?.status === 'alive';
       const seenBy = (id: NodeId): string[] =>
         [...views].filter(([from, seen]) => from !== id && seen[id] === 'alive').map(([from]) => nodeName(peer, from));
       return {
@@ -73,6 +77,12 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
         epochId: state.cluster?.epochId ?? '',
         conflicts: viewConflicts(peer),
         unaccounted: viewUnaccounted(peer),
+        version: {
+          current: clusterVersion(state),
+          supported: RECORDS_VERSION,
+          waitingFor: upgradeBlockers(state, peer.facts(), isOnline).map((id) => nodeName(peer, id)),
+        },
+        rejected: ctx.rejectedPeers().map((one) => ({ ...one, peer: nodeName(peer, one.peer) })),
         misconduct: viewMisconduct(peer, ctx.misconduct()),
         oldestFactMs: oldestFactMs(peer, ctx.clock.mono()),
       };

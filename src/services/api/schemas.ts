@@ -104,6 +104,10 @@ export const ClusterView = Type.Object({
       waiting: Type.Record(Type.String(), Type.String()),
     }),
   ),
+  /** The records version in use, the highest that this peer supports, and the machines that must be upgraded or come online first. */
+  version: Type.Object({ current: Type.Number(), supported: Type.Number(), waitingFor: Type.Array(Type.String()) }),
+  /** Machines that this peer refused within the last hour, as too old or as a duplicate of a member. */
+  rejected: Type.Array(Type.Object({ peer: Type.String(), address: Type.String(), reason: Type.String() })),
   /** Members of whom this peer drops messages, or which it keeps away (`heldOffMs` > 0). */
   misconduct: Type.Array(
     Type.Object({ peer: Type.String(), what: Type.String(), dropped: Type.Number(), heldOffMs: Type.Number() }),

@@ -329,7 +329,7 @@ describe('bounds', () => {
 });
 
 describe('entries of the log', () => {
-  it('that cannot be read are applied as nothing', () => {
+  it('that version 7 refused as malformed are refused here too', () => {
     const state = createState();
     const at = { by: nodeId('n1'), at: wallMs(START) };
     applyEntry(state, logIndex(1), encodeCommand({ ...at, ...init } as Command));
@@ -337,7 +337,7 @@ describe('entries of the log', () => {
     const odd = [
       new Uint8Array([1, 2, 3]),
       new Uint8Array(),
-      encodeCommand({ ...at, type: 'task.explode' } as unknown as Command),
+      encodeCommand({ ...at, type: 'task.remove', taskId: 5 } as unknown as Command),
     ];
     const results = odd.map((bytes, i) => applyEntry(state, logIndex(i + 2), bytes));
     for (const r of results)

@@ -1,74 +1,140 @@
-import { existsSync } from 'node:fs';
+import { execFile } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { RECORDS_VERSION } from '../../../src/model/wire.ts';
 import { until } from '../../../src/scenario/until.ts';
-import { sleeper, TestCluster } from '../../fixtures/cluster.ts';
+import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 
-// Peers of two adjacent versions in one cluster, upgraded one by one. The earlier version is a build of its own:
-//   git worktree add /tmp/earlier COMMIT, npm ci there, and EARLIER_DIST=/tmp/earlier/dist npm test
+// A cluster of the last release is upgraded one peer at a time; each test continues from the one before.
+//   config/tooling/build-release.sh DIR && EARLIER_DIST=DIR/dist npm test -- upgrade
 
-const earlier = process.env.EARLIER_DIST;
-const LONG_MS = 60_000;
+const released = process.env.EARLIER_DIST ?? '';
 
-describe('a rolling upgrade', { timeout: 2 * LONG_MS }, () => {
-  if (earlier === undefined) {
-    test('did not run: EARLIER_DIST names no earlier build', () => expect(earlier).toBeUndefined());
-    return;
-  }
+describe.skipIf(released === '')('an upgrade from the last release', { timeout: 120_000 }, () => {
   let cluster: TestCluster;
   beforeAll(async () => {
-    expect(existsSync(join(earlier, 'agent.js'))).toBe(true);
     cluster = new TestCluster();
-    for (const node of [1, 2]) cluster.extras.set(node, { programs: earlier });
+    for (const node of [1, 2, 3, 4]) cluster.extras.set(node, { programs: released });
     await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
   });
-  afterAll(async () => {
-    await cluster?.dispose();
-  });
+  afterAll(async () => await cluster?.dispose());
 
-  const allKnow = async (name: string): Promise<void> => {
-    for (const node of [1, 2, 3])
-      await until(`node${node} knows ${name}`, LONG_MS, async () => (await cluster.task(node, name)) !== undefined);
+  const releasedCli = async (node: number, ...args: string[]) =>
+    (
+      await promisify(execFile)(process.execPath, [
+        join(released, 'task-org.js'),
+        '--data-dir',
+        cluster.dataDir(node),
+        ...args,
+      ])
+    ).stdout;
+  const exportArgs = () => [join(cluster.dir, 'export'), '--key-file', join(cluster.dir, 'key')];
+  const holder = async (of: TestCluster, at = 1) => Number((await of.untilRunning(at, 'db')).slots[0]?.node?.slice(4));
+  const rowsFile = async (of: TestCluster, at = 1) => join(of.dataDir(await holder(of, at)), 'volumes/db.0/data/rows');
+  const upgrade = async (node: number) => {
+    await cluster.stop(node);
+    cluster.extras.delete(node);
+    await cluster.restart(node);
   };
+  const withNewField = sleeper('dotted', { env: { 'discovery.type': 'single-node' } });
+  const withData = { volumes: ['data:/data'], backup: { every: '1s', copies: 2 } };
 
-  test('both versions form a cluster, and run what is asked of either', async () => {
-    for (const node of [1, 2, 3]) {
-      for (const onPartition of ['keep', 'stop'] as const) {
-        const name = `${onPartition}-${node}`;
-        await cluster.client(node).submit(sleeper(name, { onPartition, constraints: [`node.name==node${node}`] }));
-        await allKnow(name);
-        await cluster.untilRunning(node, name);
-      }
-    }
+  test('the release runs a task with data and exports it', async () => {
+    await cluster.fleet.submit(sleeper('db', withData));
+    writeFileSync(await rowsFile(cluster), 'written before the upgrade');
+    const exported = await releasedCli(1, 'backup', 'export', '--all', '--format', 'json', '--to', ...exportArgs());
+    expect(JSON.parse(exported)).toMatchObject({ tasks: 1, problems: [] });
   });
 
-  test('a peer of either version dies: its tasks run on the other', async () => {
-    await cluster.client(1).submit(sleeper('moves', { onPartition: 'keep', constraints: ['node.name!=node1'] }));
-    for (const victim of [3, 2]) {
-      await cluster.untilTask(1, 'moves', (t) => t.state === 'running', 'running');
-      await cluster.kill(victim);
-      const other = `node${victim === 3 ? 2 : 3}`;
-      await cluster.untilTask(1, 'moves', (t) => t.state === 'running' && t.slots[0]?.node === other, `on ${other}`);
-      await cluster.restart(victim);
-      await cluster.fleet.untilAlive(3);
+  test('peers of both releases run and back up what is submitted to either', async () => {
+    await upgrade(1);
+    await cluster.fleet.untilAlive(3);
+    for (const [at, on] of [
+      [1, 2],
+      [2, 1],
+    ] as const) {
+      await cluster.client(at).submit(sleeper(`on-${on}`, { ...withData, constraints: [`node.name==node${on}`] }));
+      for (const node of [1, 2, 3]) await cluster.untilRunning(node, `on-${on}`);
+      expect(await cluster.cli(at, ['backup', 'now', `on-${on}`])).toMatchObject({ code: 0 });
     }
+    for (const args of [['ps'], ['node', 'ls'], ['cluster', 'status'], ['backup', 'ls', 'db'], ['why', 'db']])
+      expect(await cluster.cli(2, args), args.join(' ')).toMatchObject({ code: 0 });
   });
 
-  test('the older ones are upgraded one by one; nothing is lost, and what ran goes on', async () => {
-    const before = (await cluster.tasks(3)).map((task) => task.name).sort();
-    for (const node of [1, 2]) {
-      await cluster.stop(node);
-      cluster.extras.delete(node);
-      await cluster.restart(node);
-      await cluster.fleet.untilAlive(3);
+  test('an offline peer of the release holds new fields back, and catches up when it returns', async () => {
+    await upgrade(2);
+    await cluster.fleet.untilAlive(3);
+    await cluster.kill(3);
+    await expect(cluster.client(1).submit(withNewField)).rejects.toThrow('not supported at cluster version 7');
+    await cluster.fleet.submit(sleeper('meanwhile'));
+    await cluster.untilRunning(1, 'meanwhile');
+    expect((await cluster.cluster(1)).version).toMatchObject({
+      current: 7,
+      waitingFor: expect.arrayContaining(['node3']),
+    });
+    await cluster.restart(3);
+    await cluster.untilRunning(3, 'meanwhile');
+    for (const node of [1, 2]) expect(cluster.peer(node).text).not.toContain('command not proposed');
+  });
+
+  test('the version rises with the last peer, and tasks and data are intact', async () => {
+    await upgrade(3);
+    for (const node of [1, 2, 3])
+      await until(
+        'the version rises',
+        WAIT_MS,
+        async () => (await cluster.cluster(node)).version.current === RECORDS_VERSION,
+      );
+    await cluster.fleet.submit(withNewField);
+    for (const name of ['on-1', 'on-2', 'meanwhile', 'dotted']) await cluster.untilRunning(3, name);
+    expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written before the upgrade');
+  });
+
+  test('the released client drives the upgraded peers', async () => {
+    await releasedCli(
+      1,
+      'run',
+      '--runtime',
+      'process',
+      '--name',
+      'hello',
+      '--wait',
+      '--',
+      'sh',
+      '-c',
+      'echo hi; exec sleep 1000',
+    );
+    expect(await releasedCli(2, 'logs', 'hello')).toContain('hi');
+    expect(await releasedCli(2, 'ps')).toMatch(/hello.*running/);
+    expect(await releasedCli(2, 'why', 'db')).toContain('assigned');
+    expect(await releasedCli(2, 'node', 'ls')).toMatch(/node3.*alive/);
+    expect(await releasedCli(2, 'cluster', 'status')).toContain('3 of 3 alive');
+    await releasedCli(1, 'backup', 'now', 'db');
+    await releasedCli(1, 'migrate', 'db');
+    expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written before the upgrade');
+    await releasedCli(1, 'rm', 'hello');
+    expect(await cluster.task(1, 'hello')).toBeUndefined();
+  });
+
+  test('the release can neither join nor open an upgraded store', async () => {
+    const joiner = await cluster.launch(4, (await releasedCli(1, 'token')).trim());
+    expect((await joiner.ended).stderr).toContain('upgrade this peer');
+    expect((await cluster.cluster(1)).peers).toHaveLength(3);
+    await cluster.kill(3);
+    cluster.extras.set(3, { programs: released });
+    await (await cluster.launch(3)).says(/record of an unknown kind/);
+    for (const node of [1, 2, 3]) await cluster.kill(node);
+  });
+
+  test('the export of the release restores into a new cluster', async () => {
+    const fresh = await TestCluster.start(2);
+    try {
+      expect(await fresh.cli(1, ['cluster', 'restore', '--from', ...exportArgs()])).toMatchObject({ code: 0 });
+      expect(readFileSync(await rowsFile(fresh), 'utf8')).toBe('written before the upgrade');
+    } finally {
+      await fresh.dispose();
     }
-    for (const node of [1, 2, 3]) {
-      const known = (await cluster.tasks(node)).map((task) => task.name).sort();
-      expect(known).toEqual(before);
-    }
-    for (const name of before) await cluster.untilRunning(3, name);
-    await cluster.client(1).submit(sleeper('after'));
-    await allKnow('after');
-    await cluster.untilRunning(1, 'after');
   });
 });

@@ -24,6 +24,7 @@ export function clusterCommands(program: Command): void {
       print(
         `quorum    ${c.quorum.ok ? 'yes' : 'NO'}: ${c.quorum.alive} of ${c.voters.length} voters in reach, ${c.quorum.needed} needed (${c.voters.join(', ')})`,
       );
+      printVersion(c);
       if (c.side)
         print(
           `side      no majority in reach for ${(c.side.sinceMs / 1000).toFixed(0)} s; ${
@@ -64,6 +65,15 @@ export function clusterCommands(program: Command): void {
       );
     }),
   );
+}
+
+/** A peer of the first release reports neither field. */
+function printVersion({ version, rejected = [] }: Partial<ClusterView>): void {
+  if (version !== undefined) {
+    const waiting = `; rises to ${version.supported} once these are upgraded and online: ${version.waitingFor.join(', ')}`;
+    print(`version   ${version.current}${version.waitingFor.length > 0 ? waiting : ''}`);
+  }
+  for (const one of rejected) print(`rejected  ${one.peer} at ${one.address}: ${one.reason}`);
 }
 
 /** `4 of 4`, `3 of 4: not by node2`, `1 of 4: node3`: the shorter list. */

@@ -1,0 +1,84 @@
+import { describe, expect, it } from 'vitest';
+import { createRecordKeeper } from '../../../src/core/peer/record-keeper.ts';
+import { checkProposal, upgradeBlockers } from '../../../src/core/peer/version-gate.ts';
+import { applyEntry, createState, dumpState, restoreState, stateDigest } from '../../../src/core/state/state.ts';
+import { clusterVersion } from '../../../src/model/cluster-version.ts';
+import { encodeCommand } from '../../../src/model/command-codec.ts';
+import { logIndex, nodeId } from '../../../src/model/ids.ts';
+import { RECORDS_VERSION } from '../../../src/model/wire.ts';
+
+const bytes = (command: object) => encodeCommand({ by: 'n1', at: 1, ...command } as never);
+const peer = (id: string) => ({
+  nodeId: id,
+  name: id,
+  addresses: [],
+  labels: {},
+  priority: 0,
+  witness: false,
+  availability: 'active',
+});
+const init = (more = {}) =>
+  bytes({
+    type: 'cluster.init',
+    cluster: { clusterId: 'c', epoch: 1, epochId: 'e', name: 'c', ...more },
+    founder: peer('n1'),
+  });
+const set = (key: string, value: unknown) => bytes({ type: 'setting.set', key, value: `${value}` });
+const raise = set('cluster.version', RECORDS_VERSION);
+
+function stateOf(...entries: Uint8Array[]) {
+  const state = createState();
+  for (const [i, entry] of entries.entries()) applyEntry(state, logIndex(i + 1), entry);
+  return state;
+}
+
+describe('the cluster version', () => {
+  it('refuses a new field until it is raised', () => {
+    expect(checkProposal(stateOf(init()), init({ version: 8 }))?.reason).toMatch(
+      /'cluster.version' is not supported at cluster version 7/,
+    );
+    expect(checkProposal(stateOf(init(), raise), init({ version: 8 }))).toBeUndefined();
+  });
+
+  it('is raised by an entry that version 7 can decode, and never lowered', () => {
+    expect(checkProposal(stateOf(init()), raise)).toBeUndefined();
+    expect(clusterVersion(stateOf(init(), raise, set('cluster.version', 7), set('cluster.version', '')))).toBe(
+      RECORDS_VERSION,
+    );
+  });
+
+  it('keeps invalid commands out of the log', () => {
+    expect(checkProposal(stateOf(init(), raise), set('not a key', 1))?.reason).toContain('invalid command');
+  });
+
+  it('waits for members that are older, offline or not heard from', () => {
+    const admit = (id: string) => bytes({ type: 'peer.admit', peer: peer(id), invitationId: null });
+    const state = stateOf(init(), admit('old'), admit('offline'), admit('silent'));
+    const versions = Object.entries({ n1: RECORDS_VERSION, old: 7, offline: RECORDS_VERSION });
+    const facts = new Map(versions.map(([id, wireVersion]) => [nodeId(id), { wireVersion } as never]));
+    expect(upgradeBlockers(state, facts, (id) => id !== 'offline')).toEqual(['old', 'offline', 'silent']);
+  });
+
+  it('gives the same state on a peer that applied the raise before its own upgrade', () => {
+    const stored = [...dumpState(stateOf(init())), { key: 'setting/cluster.version', value: `${RECORDS_VERSION}` }];
+    expect(stateDigest(restoreState(stored, logIndex(2)))).toBe(stateDigest(stateOf(init(), raise)));
+  });
+});
+
+it.each([
+  ['an unknown command', bytes({ type: 'from.the.future' })],
+  ['an unknown field', bytes({ type: 'setting.set', key: 'a', value: 'b', ttl: 1 })],
+  ['a higher cluster version', set('cluster.version', RECORDS_VERSION + 1)],
+])('a peer stops applying at %s', (_, newer) => {
+  const state = stateOf(init(), raise);
+  const effects: unknown[] = [];
+  const hub = { state: () => state, emit: (effect: unknown) => effects.push(effect) };
+  const parts = { proposals: { applied: () => {} }, submissions: { settle: () => {} } };
+  const records = createRecordKeeper(hub as never, parts as never, {} as never);
+  const entry = (index: number, command: Uint8Array) =>
+    ({ index, payload: { kind: 'command', bytes: command } }) as never;
+  records.apply([entry(3, set('before', 1)), entry(4, newer), entry(5, set('after', 1))]);
+  records.apply([entry(6, set('later', 1))]);
+  expect([state.applied, ...state.settings.keys()]).toEqual([3, 'before']);
+  expect(JSON.stringify(effects)).toContain('upgrade this peer');
+});
