@@ -49,6 +49,11 @@ export interface LeaseGranter {
    * known, so nobody's does. Idempotent.
    */
   close(key: LeaseKey, node: NodeId | null, now: MonoMs): void;
+  /**
+   * Until when closing `key` should be put off because `node` still renews it: at most `limitMs` from the first call. Not after
+   * `now` once it is closed, released or run out.
+   */
+  stoppingUntil(key: LeaseKey, node: NodeId, limitMs: number, now: MonoMs): MonoMs;
   /** Earliest time at which the slot of a closed key may be granted again; undefined when the key is not closed here. */
   mayGrantAt(key: LeaseKey): MonoMs | undefined;
   /** The holder said, with boot's proof, that this copy is dead and will not be started again under this generation. */
@@ -60,6 +65,8 @@ export interface GranterDeps {
   readonly leading: () => Term | null;
   /** Whether the master's log holds an assignment of this slot beyond the applied index. */
   readonly pendingAssign: (slot: SlotKey) => boolean;
+  /** Deadline of a lease of this slot that this machine holds without a renewal (single-machine.ts). */
+  readonly heldHereUntil?: (slot: SlotKey) => MonoMs | undefined;
   /** Told of each key newly released, so that the master core can look at the task. */
   readonly onReleased?: (key: LeaseKey, from: NodeId) => void;
   /** First read id; defaults to 1. Lets a composition share one id space with other readers. */
@@ -86,6 +93,12 @@ interface Closing {
   readonly notBefore: MonoMs;
 }
 
+/** The slot is gone, and `key` was its last assignment. Should it come back, it waits for this lease: receipts count per slot. */
+function wasScaledDown(state: ClusterState, key: LeaseKey, node: NodeId): boolean {
+  const last = state.tasks.get(key.taskId)?.decisions.findLast((d) => d.slot === key.slot && d.what === 'assigned');
+  return last?.node === node && last.generation !== null && sameGeneration(last.generation, key.generation);
+}
+
 /** Owns its maps; never keeps a reference to `state`. */
 export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): LeaseGranter {
   let waitMs = granterWaitMs(config);
@@ -105,6 +118,8 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
   const assignedHere = new Set<string>();
   /** Per slot: the highest generation closed; it and all before it are refused. */
   const closing = new Map<string, Closing>();
+  /** By lease: the end of the time that its replica has for stopping. */
+  const stopLimits = new Map<string, number>();
   /** By lease and node: in an epoch that was left, others may have held a generation of the same number. */
   const released = new Set<string>();
   const obituary = (key: LeaseKey, from: NodeId): string => `${leaseText(key)} ${from}`;
@@ -120,6 +135,7 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     received.clear();
     assignedHere.clear();
     closing.clear();
+    stopLimits.clear();
     released.clear();
     lastSeq.clear();
   };
@@ -136,6 +152,7 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     if (now - sweptAt < waitMs) return;
     sweptAt = now;
     for (const [text, at] of received) if (now - at > 2 * waitMs) received.delete(text);
+    for (const [text, at] of stopLimits) if (now - at > 2 * waitMs) stopLimits.delete(text);
     if (now - inheritedAt > 2 * waitMs) assignedHere.clear();
     for (const [text, c] of closing) {
       const slot = slotRecord(state, c.key);
@@ -149,10 +166,20 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     // Granted before a recovery by force: another may have been granted since, in the epoch that was left.
     if (key.generation.epoch < (state.cluster?.epoch ?? 0)) return false;
     const slot = slotRecord(state, key);
-    if (slot === undefined || !sameGeneration(slot.generation, key.generation) || deps.pendingAssign(key)) return false;
-    // `pending` at this very generation: its task was stopped. No master grants the slot again without closing the
+    if (deps.pendingAssign(key)) return false;
+    if (slot === undefined) return wasScaledDown(state, key, from);
+    if (!sameGeneration(slot.generation, key.generation)) return false;
+    if (slot.state.kind === 'closed') return slot.state.node === from && slot.state.released !== true;
+    // `pending` or `closed` at this very generation: it was stopped or is moved. No master grants the slot again without closing the
     // generation and waiting, so its copy may keep its lease while it stops gracefully.
     return slot.state.kind === 'pending' || (slot.state.kind === 'assigned' && slot.state.node === from);
+  };
+
+  /** When every lease of the slot that was acknowledged so far, by any master, has run out. */
+  const runsOutAt = (key: LeaseKey, now: number): number => {
+    const last = received.get(slotText(key));
+    const inherited = assignedHere.has(leaseText(key)) ? 0 : inheritedAt + waitMs;
+    return Math.max(last === undefined ? now : last + waitMs, inherited);
   };
 
   const answer = (pending: Pending, state: ClusterState): GranterEffect => {
@@ -229,17 +256,21 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
       if (term !== undefined) assignedHere.add(leaseText(key));
     },
     close(key, node, now) {
-      const text = leaseText(key);
       if (term === undefined || isClosed(key)) return;
-      const last = received.get(slotText(key));
-      const own = last === undefined ? Math.ceil(now) : last + waitMs;
-      const inherited = assignedHere.has(text) ? 0 : inheritedAt + waitMs;
-      closing.set(slotText(key), { key, node, notBefore: monoMs(Math.max(own, inherited)) });
+      stopLimits.delete(leaseText(key));
+      closing.set(slotText(key), { key, node, notBefore: monoMs(runsOutAt(key, Math.ceil(now))) });
+    },
+    stoppingUntil(key, node, limitMs, now) {
+      if (term === undefined || isClosed(key) || released.has(obituary(key, node))) return now;
+      const limit = stopLimits.get(leaseText(key)) ?? now + limitMs;
+      stopLimits.set(leaseText(key), limit);
+      return monoMs(Math.min(limit, runsOutAt(key, now)));
     },
     mayGrantAt(key) {
       const c = closing.get(slotText(key));
       if (c === undefined || !sameGeneration(c.key.generation, key.generation)) return undefined;
-      return c.node !== null && released.has(obituary(key, c.node)) ? monoMs(0) : c.notBefore;
+      if (c.node !== null && released.has(obituary(key, c.node))) return monoMs(0);
+      return monoMs(Math.max(c.notBefore, deps.heldHereUntil?.(key) ?? 0));
     },
     isReleased: (key, node) => released.has(obituary(key, node)),
   };

@@ -12,6 +12,7 @@ import { landed, type Memory, nameOf } from './memory.ts';
 import { provisionalOf, REPORT_MS } from './provisional.ts';
 import { exclusiveBar } from './recovery.ts';
 import { blockedHere, type Need, needOf, type ProvisionalCopy } from './slots.ts';
+import { closeLeaseUnlessStopping } from './stop-grace.ts';
 import type { MasterContext } from './types.ts';
 
 // From a task's record to what its slots need: commands that can be proposed at once go to `out`, slots that need a machine
@@ -89,6 +90,7 @@ function lookAtSlot(
   const leaving = leavingFrom(m, ctx, task, slot, now);
   if (leaving !== undefined) m.wakes.setEarlier(`t${task.id}`, now + LEAVING_LOOK_MS);
   if (provisional.length > 0 && now < since + REPORT_MS) m.wakes.setEarlier(`t${task.id}`, since + REPORT_MS);
+  const stopping = closeLeaseUnlessStopping(m, ctx, task, slot, now);
   const need = needOf({
     task,
     slot,
@@ -131,7 +133,9 @@ function lookAtSlot(
       m.takeOff(task, text, undefined, need.about, now, need.generation);
       break;
     case 'fence':
-      fence(m, ctx, { task, slot, text, need, dry: false }, need, now, to);
+      if (stopping)
+        m.wait(task, slot, `waits until its old replica has stopped or its lease has run out (${need.reason})`, []);
+      else fence(m, ctx, { task, slot, text, need, dry: false }, need, now, to);
       break;
     default:
       assertNever(need, 'need');
@@ -150,7 +154,8 @@ function leavingFrom(
   if (task.spec.backup === undefined || state.kind === 'assigned' || task.desired === 'stopped') return undefined;
   const node = dataOf(ctx.state, task, slot).data?.ranLast;
   if (node === undefined || m.condition(ctx, node, now).kind !== 'ok') return undefined;
-  if (state.kind === 'closed' && (state.released || ctx.wall - state.at > LEAVING_MS)) return undefined;
+  if (state.kind === 'closed' && (state.released || ctx.wall - state.at > task.spec.stopGraceMs + LEAVING_MS))
+    return undefined;
   const copy = ctx.facts
     .get(node)
     ?.copies.find((c) => c.taskId === task.id && c.slot === slot.slot && sameGeneration(c.generation, generation));
@@ -257,8 +262,9 @@ function fence(
 
 /** Closes a slot whose successor cannot be named yet. */
 export function close(m: Memory, ctx: MasterContext, w: Wish, now: MonoMs, out: Command[]): void {
-  // From this moment on no renewal is acknowledged, whatever becomes of the proposal.
-  if (isExclusive(w.task.spec)) ctx.granter.close(keyOf(w.task, w.slot), lastHolder(w.task, w.slot) ?? null, now);
+  // From this moment on no renewal is acknowledged, whatever becomes of the proposal. A planned move stops its replica first.
+  if (isExclusive(w.task.spec) && !w.dry)
+    ctx.granter.close(keyOf(w.task, w.slot), lastHolder(w.task, w.slot) ?? null, now);
   out.push(closeCommand(m, ctx, w));
   m.takeOff(w.task, w.text, undefined, undefined, now);
 }

@@ -1,0 +1,39 @@
+import type { MonoMs } from '../../model/ids.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import { isExclusive } from '../../model/task-spec.ts';
+import { lastHolder } from '../state/state.ts';
+import type { Memory } from './memory.ts';
+import type { MasterContext } from './types.ts';
+
+// An exclusive replica keeps its lease while it stops, so that it gets its whole stop grace. This only postpones closing the
+// generation: the next one is still assigned after closing and waiting, or after proof of death (../lease/README.md).
+
+/** Added to the stop grace: the order has to reach the machine, and a backup under way has to be cancelled. */
+const STOP_SLACK_MS = 15_000;
+
+/**
+ * Closes the lease of a slot that is no longer assigned, unless its replica is still stopping. Returns whether it is; the task
+ * is then looked at again in time.
+ */
+export function closeLeaseUnlessStopping(
+  m: Memory,
+  ctx: MasterContext,
+  task: TaskRecord,
+  slot: SlotRecord,
+  now: MonoMs,
+): boolean {
+  const { state, generation } = slot;
+  if (!isExclusive(task.spec) || task.desired !== 'running') return false;
+  if (state.kind !== 'closed' && state.kind !== 'pending') return false;
+  const node = lastHolder(task, slot);
+  if (node === undefined) return false;
+  const key = { taskId: task.id, slot: slot.slot, generation };
+  const canStop =
+    m.condition(ctx, node, now).kind !== 'lost' &&
+    ctx.facts.get(node)?.runtimes.includes(task.spec.runtime) !== false &&
+    generation.epoch >= (ctx.state.cluster?.epoch ?? 0);
+  const until = canStop ? ctx.granter.stoppingUntil(key, node, task.spec.stopGraceMs + STOP_SLACK_MS, now) : now;
+  if (now < until) m.wakes.setEarlier(`t${task.id}`, until);
+  else ctx.granter.close(key, node, now);
+  return now < until;
+}
