@@ -138,6 +138,7 @@ export function commands(): Command[] {
     { ...meta, type: 'slot.move', taskId: TASK, slot: 0, to: null },
     { ...meta, type: 'slot.drop', ...slot, generation: PROVISIONAL, evidence },
     { ...meta, type: 'slot.close', ...slot, evidence },
+    { ...meta, type: 'slot.incident', ...slot, kind: 'killed', count: 1 },
     { ...meta, type: 'slot.release', ...slot },
     { ...meta, type: 'slot.release', ...slot, backup },
     {

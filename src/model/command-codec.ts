@@ -2,6 +2,7 @@ import { type TSchema, Type } from 'typebox';
 import { ImagePins } from './image-pin.ts';
 import { decodeCbor, encodeCbor } from './cbor.ts';
 import { COMMAND_VERSION, type Command, type CommandType } from './commands.ts';
+import { INCIDENT_KINDS } from './incidents.ts';
 import { LIMITS } from './limits.ts';
 import {
   Addresses,
@@ -96,7 +97,7 @@ export const COMMAND_SCHEMAS = {
   }),
   'slot.move': define('slot.move', { taskId: TaskIdSchema, slot: SlotNumber, to: Null(NodeIdSchema) }),
   'slot.drop': define('slot.drop', { ...slot, evidence: Evidence }),
-  'slot.close': define('slot.close', { ...slot, evidence: Evidence }),
+  'slot.close': define('slot.close', { ...slot, evidence: Evidence, evacuate: Type.Optional(Type.Literal(true)) }),
   'slot.release': define('slot.release', { ...slot, backup: Type.Optional(BackupSchema) }),
   'slot.end': define('slot.end', {
     taskId: TaskIdSchema,
@@ -105,6 +106,11 @@ export const COMMAND_SCHEMAS = {
     outcome: Type.Union([Type.Literal('finished'), Type.Literal('failed')]),
     exitCode: ExitCode,
     error: Str(8192),
+  }),
+  'slot.incident': define('slot.incident', {
+    ...slot,
+    kind: Type.Enum(INCIDENT_KINDS),
+    count: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
   }),
   'backup.commit': define('backup.commit', {
     taskId: TaskIdSchema,

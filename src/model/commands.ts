@@ -2,6 +2,7 @@ import type { ImagePin } from './image-pin.ts';
 import type { ChunkId, DataSetId, Drill, TakenBackup, VerifiedRestore } from './backups.ts';
 import type { Generation } from './generation.ts';
 import type { NodeId, TaskId, WallMs } from './ids.ts';
+import type { Incident } from './incidents.ts';
 import type { ClusterRecord, InvitationRecord, PeerRecord, Submission, RefusalCode } from './records.ts';
 import type { TaskSpec } from './task-spec.ts';
 
@@ -85,6 +86,8 @@ export type Command = CommandMeta &
       }
     | {
         readonly type: 'slot.close';
+        /** Its machine is alive but cannot run it, and is to hand its data over. */
+        readonly evacuate?: true;
         readonly taskId: TaskId;
         readonly slot: number;
         readonly generation: Generation;
@@ -111,6 +114,8 @@ export type Command = CommandMeta &
         readonly exitCode: number | null;
         readonly error: string;
       }
+    /** Reported by the replica's machine. `count` similar incidents are summed up; `at` is when the last one happened. */
+    | (Incident & { readonly type: 'slot.incident'; readonly count: number })
     /** Its chunks are durable on `backup.holders`. Becomes the newest backup of `set`, or a branch with its reason. */
     | {
         readonly type: 'backup.commit';

@@ -1,6 +1,7 @@
 import type { DataBase } from './backups.ts';
 import type { Generation } from './generation.ts';
 import type { ClusterId, LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
+import type { IncidentKind } from './incidents.ts';
 import type { TaskSpec } from './task-spec.ts';
 
 // Replicated records: the same on every peer at the same applied index (core/state), mirrored into LevelDB.
@@ -88,6 +89,8 @@ export type SlotState =
       readonly move?: Move;
       /** Its machine has handed it over: the copy is gone, and all that it wrote is in the newest backup. */
       readonly released?: true;
+      /** Its machine cannot run it: the hand-over is awaited for a limited time only. */
+      readonly evacuate?: true;
     }
   /** The run ended by itself and is not to be repeated. */
   | {
@@ -127,6 +130,7 @@ export interface Decision {
   /** The peer that decided (the master of that term). */
   readonly by: NodeId;
   readonly what:
+    | IncidentKind
     | 'accepted'
     | 'assigned'
     | 'closed'

@@ -64,6 +64,7 @@ const SlotState = Type.Union([
     reason: Type.String(),
     move,
     released: Type.Optional(Type.Literal(true)),
+    evacuate: Type.Optional(Type.Literal(true)),
   }),
   Type.Object({ kind: Type.Literal('finished'), ...ended }),
   Type.Object({ kind: Type.Literal('failed'), ...ended }),

@@ -67,6 +67,7 @@ const commands: Command[] = [
   { ...meta, type: 'task.remove', taskId: taskId('t1') },
   { ...meta, type: 'slot.assign', ...key, node: n1, reason: 'r', evidence: ['e'] },
   { ...meta, type: 'slot.close', ...key, reason: 'r', evidence: [] },
+  { ...meta, type: 'slot.incident', ...key, reason: 'r', kind: 'killed', count: 1 },
   { ...meta, type: 'slot.release', ...key, reason: 'r' },
   { ...meta, type: 'slot.release', ...key, reason: 'moved', backup },
   { ...meta, type: 'slot.end', ...key, outcome: 'failed', exitCode: null, error: 'e' },

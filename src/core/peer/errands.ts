@@ -63,6 +63,7 @@ export function createErrands(
       else if (effect.type === 'deadline')
         hub.emit({ type: 'lease-deadline', key: effect.key, deadline: effect.deadline });
       else if (effect.type === 'facts') facts.copiesChanged();
+      else if (effect.type === 'incident') proposals.report(effect.report);
       else proposals.fromWorkshop(effect);
     }
   }

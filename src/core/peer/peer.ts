@@ -143,6 +143,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     { office, proposals, submissions },
     {
       assigned: electorate.serveDirectly,
+      incident: (report) => workshop.incidentApplied(report, now),
       ended: (c) => errands.workshop(workshop.endCommitted(c.taskId, c.slot, c.generation, now, wall)),
       peersChanged,
       tasksChanged: (tasks) => {

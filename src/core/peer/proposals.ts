@@ -35,6 +35,8 @@ export interface Proposals {
   fromClients(asked: readonly ClientProposal[]): void;
   /** A run of this machine ended for good: the master is to commit it. Repeated by reconcile until it is. */
   fromWorkshop(ended: Extract<WorkshopEffect, { type: 'end' }>): void;
+  /** Proposes without awaiting a reply: the caller repeats the command until it sees it applied. */
+  report(command: Command): void;
   fromPeer(from: NodeId, message: Extract<ControlMessage, { type: 'propose' }>): void;
   resultFromMaster(message: Extract<ControlMessage, { type: 'propose-result' }>): void;
 }
@@ -123,8 +125,15 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
   const propose = (commands: readonly Command[], origin: Origin): void =>
     append(commands.map((command) => ({ command, origin })));
 
+  function report(command: Command): void {
+    const leader = hub.leader();
+    if (leader === hub.self) propose([command], { kind: 'master' });
+    else if (leader !== null) control(hub, leader, { type: 'propose', requestId: 0, command });
+  }
+
   return {
     propose,
+    report,
     changeVoters: (voters) =>
       hub.consense({ type: 'change-voters', voters, proposalId: requests.proposed({ kind: 'master' }) }),
     onProposal: (effect) => {
@@ -165,7 +174,6 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
       }
     },
     fromWorkshop: ({ key, outcome, exitCode, error }) => {
-      const leader = hub.leader();
       const command: Command = {
         type: 'slot.end',
         by: hub.self,
@@ -177,8 +185,7 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
         exitCode,
         error,
       };
-      if (leader === hub.self) propose([command], { kind: 'master' });
-      else if (leader !== null) control(hub, leader, { type: 'propose', requestId: 0, command });
+      report(command);
     },
     fromPeer: (from, message) => {
       const { term } = hub.consensus();

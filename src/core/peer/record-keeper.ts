@@ -20,6 +20,7 @@ export interface RecordListeners {
   /** A slot was given to this node. */
   assigned(node: NodeId): void;
   ended(command: Extract<Applied['command'], { type: 'slot.end' }>): void;
+  incident(command: Extract<Applied['command'], { type: 'slot.incident' }>): void;
   peersChanged(): void;
   tasksChanged(tasks: ReadonlySet<TaskId>): void;
 }
@@ -42,6 +43,7 @@ export function createRecordKeeper(
       for (const event of events) hub.emit({ type: 'notify', notice: { type: 'cluster-event', event } });
       if (command.type === 'slot.assign' && result.ok) listeners.assigned(command.node);
       else if (command.type === 'slot.end') listeners.ended(command);
+      else if (command.type === 'slot.incident') listeners.incident(command);
     }
     if (results.some((r) => ofCredentials(r.command.type))) hub.emit({ type: 'credentials-changed' });
     submissions.settle(results);

@@ -1,3 +1,4 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
 import type { CopyFact } from '../../model/facts.ts';
 import type { Generation } from '../../model/generation.ts';
 import type { Incarnation, MonoMs, NodeId, TaskId, WallMs } from '../../model/ids.ts';
@@ -11,6 +12,7 @@ import { createReconcile } from '../reconcile/reconcile.ts';
 import type { DesiredCopy, ReconcileEffect, ReconcileEvent } from '../reconcile/types.ts';
 import type { ClusterState } from '../state/types.ts';
 import { earlier } from './hub.ts';
+import { IncidentQueue, type IncidentReport } from './incident-queue.ts';
 import { createProvisional, isSuperseded } from './provisional.ts';
 import type { PeerConfig } from './types.ts';
 
@@ -22,6 +24,7 @@ export type WorkshopEffect =
   | { readonly type: 'renew'; readonly message: RenewMessage }
   | { readonly type: 'deadline'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
   | { readonly type: 'facts' }
+  | { readonly type: 'incident'; readonly report: IncidentReport }
   | {
       readonly type: 'end';
       readonly key: LeaseKey;
@@ -45,6 +48,7 @@ export interface Workshop {
   /** No majority is in reach: what runs meanwhile may have lost when there is one again, and what it wrote is kept then. */
   setAlone(): void;
   endCommitted(task: TaskId, slot: number, generation: Generation, now: MonoMs, wall: WallMs): WorkshopEffect[];
+  incidentApplied(report: IncidentReport, now: MonoMs): void;
   tick(now: MonoMs, wall: WallMs): WorkshopEffect[];
   nextWake(): MonoMs | undefined;
   facts(): CopyFact[];
@@ -72,6 +76,10 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
   let adopted = options.adopted;
   /** Provisional copies this machine is to run, by slot: ordered, or found running after a restart of the agent. */
   const provisional = createProvisional(self);
+  const incidents = new IncidentQueue(self);
+  let records: ClusterState | undefined;
+  const isUpgraded = (): boolean => records !== undefined && clusterSupports(records, 8);
+  const canReport = (): boolean => current && isUpgraded();
   let ranAlone = false;
   let claims = '';
   let leaseKeys = '';
@@ -110,6 +118,9 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
             exitCode: effect.exitCode,
             error: effect.error,
           });
+          break;
+        case 'incident':
+          incidents.add(effect.incident, now, wall);
           break;
         case 'released':
           hold(holder.released(effect.key, now));
@@ -158,6 +169,7 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
 
   /** Everything this machine is to run, and the copies on it that lost against another of their slot. */
   function wish(state: ClusterState): void {
+    records = state;
     holder.agree(termsOf(state.cluster));
     const committed = desired(state);
     const present = reconcile.present();
@@ -179,6 +191,8 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
     adopted = [];
     work();
     while (stepped) follow();
+    const report = canReport() ? incidents.take(now) : undefined;
+    if (report !== undefined) out.push({ type: 'incident', report });
     const effects = out;
     out = [];
     return effects;
@@ -203,7 +217,12 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
         if (leader === null) current = false;
         hold(holder.master(leader, now));
       }),
-    runtimeEvent: (event, at, w) => turn(at, w, () => run(event)),
+    runtimeEvent: (event, at, w) =>
+      turn(at, w, () => {
+        // An older master would move the task without its newest data.
+        run(event.type === 'start-failed' && !isUpgraded() ? { ...event, machineFault: false } : event);
+      }),
+    incidentApplied: (report, at) => incidents.applied(report, at),
     onAck: (from, message, at, w) => turn(at, w, () => hold(holder.onAck(from, message, now))),
     provenDead: (keys, at, w) =>
       turn(at, w, () => {
@@ -229,7 +248,8 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
         hold(holder.tick(now));
         run({ type: 'tick' });
       }),
-    nextWake: () => earlier(holder.nextWake(), reconcile.nextWake()),
+    nextWake: () =>
+      earlier(earlier(holder.nextWake(), reconcile.nextWake()), canReport() ? incidents.nextWake() : undefined),
     facts: () => reconcile.facts(),
   };
 }

@@ -66,6 +66,7 @@ function decide(room: Room, c: Copy): void {
 
 /** Boot (or the guard) killed it when its lease ran out: no end of the run, so the restart policy is not asked. */
 function killedForLease(room: Room, c: Copy): void {
+  room.report(c, 'killed', 'its lease ran out');
   c.phase = 'waiting';
   c.startedMono = undefined;
   c.health = 'none';
@@ -97,6 +98,7 @@ function gone(room: Room, c: Copy): void {
 }
 
 export function stop(room: Room, c: Copy, graceful: boolean, reason: string): void {
+  if (!graceful && mayRun(c) && c.phase !== 'starting') room.report(c, 'killed', reason);
   c.phase = 'stopping';
   c.stopTries = 0;
   room.timers.delete(`h${c.id}`);
@@ -104,6 +106,7 @@ export function stop(room: Room, c: Copy, graceful: boolean, reason: string): vo
 }
 
 export function sendStop(room: Room, c: Copy, graceful: boolean, reason: string): void {
+  if (!graceful && c.graceful && c.stopsOut > 0) room.report(c, 'killed', `while it was stopping: ${reason}`);
   c.stopsOut++;
   c.stopSeen = false;
   c.graceful = graceful;
@@ -168,6 +171,7 @@ function onExit(room: Room, c: Copy, exit: Exit): void {
   const pause = backoffMs(spec.restart.backoffMs, spec.restart.backoffCapMs, c.streak);
   c.streak++;
   c.restarts++;
+  room.report(c, 'restarting', exit.error || `exited with code ${exit.exitCode ?? 'unknown'}`);
   c.error = exit.error || (exit.exitCode === 0 ? '' : `exited with code ${exit.exitCode ?? 'unknown'}; restarts`);
   waitFor(room, c, 'backoff', pause);
   room.touchSlot(c);
@@ -254,7 +258,10 @@ export function checked(room: Room, c: Copy, ok: boolean, output: string): void 
   } else {
     const starting =
       c.health === 'starting' && c.startedMono !== undefined && room.now - c.startedMono < health.startPeriodMs;
-    if (!starting) c.healthFailures++;
+    if (!starting) {
+      c.healthFailures++;
+      room.report(c, 'check-failed', output.trim() || 'the check gave no output');
+    }
     if (c.healthFailures >= health.retries) {
       const error = `unhealthy: ${c.healthFailures} checks in a row failed${output ? ` (${output.slice(0, 200)})` : ''}`;
       c.health = 'unhealthy';

@@ -19,10 +19,10 @@ import {
   started,
   stopDone,
   stopRetryAt,
-  waitFor,
   waitsFor,
 } from './decide.ts';
 import { Room, type RuntimeKind } from './room.ts';
+import { onStartFailed } from './start-failure.ts';
 import type { CopyId, DesiredCopy, ObservedCopy, PresentCopy, ReconcileEffect, ReconcileEvent } from './types.ts';
 
 // Level-triggered reconciliation of one machine, after Kubernetes' kubelet and swarmkit's agent: desired and observed state
@@ -99,6 +99,7 @@ function onEvent(room: Room, event: Exclude<ReconcileEvent, { type: 'desired' }>
     case 'lease':
       onLease(room, event.key, event.deadline);
       return;
+    case 'incident':
     case 'start-progress':
     case 'start-failed':
     case 'exited':
@@ -115,20 +116,21 @@ function onEvent(room: Room, event: Exclude<ReconcileEvent, { type: 'desired' }>
   }
 }
 
-type CopyEvent = Extract<
-  ReconcileEvent,
-  { type: 'start-progress' | 'start-failed' | 'exited' | 'stopped' | 'stop-failed' | 'health' | 'end-committed' }
->;
+type CopyEvent = Extract<ReconcileEvent, { copyId: CopyId }>;
 
 function onCopyEvent(room: Room, c: Copy, event: CopyEvent): void {
   switch (event.type) {
+    case 'incident':
+      room.report(c, event.kind, event.reason);
+      return;
     case 'start-progress':
       if (c.phase !== 'starting' || c.error === event.words) return;
       c.error = event.words;
       room.factsDirty = true;
       return;
     case 'start-failed':
-      onStartFailed(room, c, event.error, event.retryable);
+      startAnswered(room, c);
+      onStartFailed(room, c, event);
       return;
     case 'exited': {
       const exit = { exitCode: event.exitCode, error: event.error };
@@ -314,27 +316,6 @@ function onStarted(room: Room, o: ObservedCopy): void {
     c.error = o.note ?? '';
     if (early !== undefined || !o.running) ended(room, c, early ?? { exitCode: o.exitCode, error: '' });
   } else if (o.running && c.phase !== 'ended') adopt(room, c);
-}
-
-function onStartFailed(room: Room, c: Copy, error: string, retryable: boolean): void {
-  startAnswered(room, c);
-  if (c.phase === 'stopping') {
-    if (c.stopsOut === 0) stopDone(room, c);
-    return;
-  }
-  if (c.phase !== 'starting') return;
-  c.error = error;
-  c.exit = undefined;
-  if (retryable) {
-    const { startRetryMs, startRetryCapMs } = room.config;
-    waitFor(room, c, 'backoff', Math.min(startRetryCapMs, startRetryMs * 2 ** Math.min(c.startTries, 20)));
-    c.startTries++;
-  } else {
-    // Told apart from a run that failed by having no start time: the master tries another machine.
-    c.startedAt = null;
-    waitFor(room, c, 'blocked', room.config.blockedRetryMs);
-  }
-  room.touchSlot(c);
 }
 
 function onLease(room: Room, key: LeaseKey, deadline: MonoMs | undefined): void {

@@ -1,4 +1,5 @@
 import { type MonoMs, monoMs, type WallMs } from '../../model/ids.ts';
+import type { IncidentKind } from '../../model/incidents.ts';
 import { createRng, type Rng } from '../../model/random.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { createWakeQueue, type WakeQueue } from '../lease/wake-queue.ts';
@@ -83,6 +84,11 @@ export class Room {
 
   touchSlot(c: Copy): void {
     for (const s of this.bySlot.get(c.slotText) ?? []) this.touch(s);
+  }
+
+  /** Records what happened to a replica, for `why` and `events`. */
+  report(c: Copy, kind: IncidentKind, reason: string): void {
+    this.effects.push({ type: 'incident', incident: { ...c.key, kind, reason } });
   }
 
   runtimeUp(kind: RuntimeKind): boolean {

@@ -2,6 +2,7 @@ import type { DataBase } from '../../model/backups.ts';
 import type { CopyFact } from '../../model/facts.ts';
 import type { Generation } from '../../model/generation.ts';
 import type { MonoMs, TaskId, WallMs } from '../../model/ids.ts';
+import type { Incident, IncidentKind } from '../../model/incidents.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { LeaseKey } from '../lease/types.ts';
 
@@ -71,7 +72,16 @@ export type ReconcileEvent =
   | { readonly type: 'started'; readonly copy: ObservedCopy }
   /** What a start that takes long is doing, for people; told again as it goes on. */
   | { readonly type: 'start-progress'; readonly copyId: CopyId; readonly words: string }
-  | { readonly type: 'start-failed'; readonly copyId: CopyId; readonly error: string; readonly retryable: boolean }
+  | {
+      readonly type: 'start-failed';
+      readonly copyId: CopyId;
+      readonly error: string;
+      readonly retryable: boolean;
+      /** The cause lies with this machine, so another one may succeed. */
+      readonly machineFault?: boolean;
+    }
+  /** Something that the driver or the supervisor did to a replica, for `why` and `events`. */
+  | { readonly type: 'incident'; readonly copyId: CopyId; readonly kind: IncidentKind; readonly reason: string }
   | { readonly type: 'exited'; readonly copyId: CopyId; readonly exitCode: number | null; readonly error: string }
   | { readonly type: 'stopped'; readonly copyId: CopyId }
   | { readonly type: 'stop-failed'; readonly copyId: CopyId; readonly error: string }
@@ -97,6 +107,7 @@ export type ReconcileEffect =
       readonly keep: boolean;
     }
   | { readonly type: 'check-health'; readonly copyId: CopyId; readonly copy: DesiredCopy }
+  | { readonly type: 'incident'; readonly incident: Incident }
   /** The facts of this machine's copies changed (whole list). */
   | { readonly type: 'facts'; readonly copies: readonly CopyFact[] }
   /** The run of this generation ended for good: ask the master to commit slot.end; repeated until end-committed. */

@@ -93,13 +93,15 @@ function putTaskMeta(c: Change, id: TaskId, before: TaskRecord | undefined, afte
   if (!same) c.puts.set(taskKey(id), after === undefined ? null : taskMeta(after));
 }
 
-/** Newest last, and the oldest give way: what both lists hold is the end of the one and the beginning of the other. */
+/** `after` is `before` with some decisions removed and new ones appended. */
 function putDecisions(c: Change, id: TaskId, before: readonly Decision[], after: readonly Decision[]): void {
   if (before === after) return;
-  const oldest = after[0] === undefined ? -1 : before.indexOf(after[0]);
-  const gone = oldest < 0 ? before.length : oldest;
-  for (const d of before.slice(0, gone)) c.puts.set(decisionKey(id, d), null);
-  for (const d of after.slice(before.length - gone)) c.puts.set(decisionKey(id, d), d);
+  let kept = 0;
+  for (const d of before) {
+    if (d === after[kept]) kept++;
+    else c.puts.set(decisionKey(id, d), null);
+  }
+  for (const d of after.slice(kept)) c.puts.set(decisionKey(id, d), d);
 }
 
 export function indexSlot(state: ClusterState, task: TaskRecord, slot: SlotRecord | undefined): void {

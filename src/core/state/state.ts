@@ -13,6 +13,7 @@ import {
 } from './apply-cluster.ts';
 import { clusterAccount, clusterRecover } from './apply-epoch.ts';
 import { backupChoose, backupCommit, backupDrill, backupDrop, backupHolders, backupVerify } from './apply-data.ts';
+import { slotIncident } from './apply-incident.ts';
 import { slotAssign, slotClose, slotDrop, slotEnd, slotMove, slotRelease } from './apply-slots.ts';
 import { taskDesire, taskRefuse, taskRemove, taskSubmit, taskUpdate } from './apply-tasks.ts';
 import { type Change, forgetVerdicts } from './change.ts';
@@ -127,6 +128,8 @@ function run(c: Change, command: Command): ApplyResult {
       return slotRelease(c, command);
     case 'slot.end':
       return slotEnd(c, command);
+    case 'slot.incident':
+      return slotIncident(c, command);
     case 'backup.commit':
       return backupCommit(c, command);
     case 'backup.holders':

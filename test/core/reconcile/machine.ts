@@ -53,6 +53,7 @@ export function bench(config: Partial<ReconcileConfig> = {}) {
         return `end ${e.copyId} ${e.outcome} ${e.exitCode}`;
       case 'released':
         return `released ${e.key.generation.g}`;
+      case 'incident':
       case 'facts':
         return '';
     }

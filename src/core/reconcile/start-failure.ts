@@ -1,0 +1,30 @@
+import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
+import { backoffMs, type Copy } from './copy.ts';
+import { stopDone, waitFor } from './decide.ts';
+import type { Room } from './room.ts';
+import type { ReconcileEvent } from './types.ts';
+
+/** Failed starts in a row before a machine gives up. A port that was just released is free again well within these. */
+const ATTEMPTS_PER_MACHINE = 3;
+
+/** Retries a failed start here, or marks the replica as blocked so that the master tries another machine. */
+export function onStartFailed(room: Room, c: Copy, event: Extract<ReconcileEvent, { type: 'start-failed' }>): void {
+  if (c.phase === 'stopping') {
+    if (c.stopsOut === 0) stopDone(room, c);
+    return;
+  }
+  if (c.phase !== 'starting') return;
+  c.error = event.error;
+  c.exit = undefined;
+  c.startTries++;
+  room.report(c, 'start-failed', event.error);
+  const mayMove = event.machineFault === true && c.spec !== undefined && whyBoundToMachine(c.spec) === undefined;
+  if (!event.retryable || (mayMove && c.startTries >= ATTEMPTS_PER_MACHINE)) {
+    // The missing start time distinguishes it from a run that failed.
+    c.startedAt = null;
+    waitFor(room, c, 'blocked', room.config.blockedRetryMs);
+  } else {
+    waitFor(room, c, 'backoff', backoffMs(room.config.startRetryMs, room.config.startRetryCapMs, c.startTries - 1));
+  }
+  room.touchSlot(c);
+}

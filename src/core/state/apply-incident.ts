@@ -1,0 +1,33 @@
+import type { ApplyResult, Command } from '../../model/commands.ts';
+import { INCIDENTS_PER_TASK, type IncidentKind, isIncidentKind } from '../../model/incidents.ts';
+import { addEvent, type Change, decided, putTask } from './change.ts';
+import { OK, refused } from './results.ts';
+
+const VERBS: Readonly<Record<IncidentKind, string>> = {
+  killed: 'was killed',
+  frozen: 'was frozen',
+  thawed: 'was thawed',
+  restarting: 'is restarted',
+  'check-failed': 'failed a health check',
+  'start-failed': 'did not start',
+};
+
+/** Adds an incident to the task's history and the events. Old generations are accepted: a machine that was cut off reports late. */
+export function slotIncident(c: Change, command: Extract<Command, { type: 'slot.incident' }>): ApplyResult {
+  const { taskId, slot, generation, kind, count } = command;
+  const task = c.state.tasks.get(taskId);
+  if (task === undefined) return refused('not_found', `no task ${taskId}`);
+  const incidents = task.decisions.filter((d) => isIncidentKind(d.what));
+  if (incidents.some((d) => d.by === c.by && d.at === c.at && d.slot === slot && d.what === kind))
+    return refused('stale', 'the incident is already recorded');
+
+  const evicted = incidents.at(-INCIDENTS_PER_TASK);
+  const trimmed = { ...task, decisions: task.decisions.filter((d) => d !== evicted) };
+  const reason = count > 1 ? `${command.reason} (${count} times since the last report)` : command.reason;
+  putTask(c, task, decided(c, trimmed, { slot, what: kind, generation, node: c.by, reason, evidence: [] }));
+
+  const subject = task.spec.replicas > 1 ? `${task.spec.name}.${slot}` : task.spec.name;
+  const machine = c.state.peers.get(c.by)?.name ?? c.by;
+  addEvent(c, `slot.${kind}`, subject, `${subject} ${VERBS[kind]} on ${machine}: ${reason}`);
+  return OK;
+}
