@@ -47,7 +47,7 @@ export async function watchHost(options: {
 }): Promise<HostWatch> {
   const { settings } = options;
   const described = await options.metrics.describe();
-  const { resources } = described;
+  let { resources } = described;
   let images: readonly string[] = [];
   let imagesAt = Number.NEGATIVE_INFINITY;
   let stopped = false;
@@ -59,6 +59,9 @@ export async function watchHost(options: {
     try {
       const load = await options.metrics.load();
       if (performance.now() - imagesAt > IMAGES_EVERY_MS) {
+        // Devices are plugged in and out.
+        const { devices, gpus } = (await options.metrics.describe()).resources;
+        resources = { ...resources, devices, gpus };
         const answering = options.available();
         const lists = await Promise.all(
           options.runtimes

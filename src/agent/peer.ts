@@ -13,6 +13,7 @@ import { createFirstRecords } from './first-records.ts';
 import { logNotice } from './notice-log.ts';
 import { restoredPeer } from './restore.ts';
 import type { LoadedSettings } from './settings.ts';
+import { GpuReader } from '../adapters/host/devices.ts';
 
 export interface AgentPeer {
   readonly driver: PeerDriver;
@@ -74,6 +75,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
           boot: link,
           post,
           checkHealth: runHealthCheck,
+          gpuIds: async () => (await new GpuReader('/').read()).map(({ id }) => id),
           log,
           onAvailable,
           data,

@@ -1,10 +1,36 @@
 import { request } from 'node:http';
 import { connect } from 'node:net';
-import type { DesiredCopy } from '../core/reconcile/types.ts';
+import type { CopyId, DesiredCopy, ReconcileEvent } from '../core/reconcile/types.ts';
 import type { HealthChecker } from './runtime-driver.ts';
+import { toTaskOrgError } from '../model/errors.ts';
+import { unlessAborted } from '../model/unless-aborted.ts';
+import type { Runtime } from '../ports/runtime.ts';
+import { pausesOf } from './pause-watch.ts';
 
 /** Longest output of a check that is kept, characters. */
 const OUTPUT_LIMIT = 512;
+const LOOPBACK = '127.0.0.1';
+
+/** Runs one check unless a backup has paused the replica. Always answers within `timeoutMs`, and never throws. */
+export async function healthEvent(
+  check: HealthChecker,
+  runtime: Runtime,
+  { copy, copyId }: { readonly copy: DesiredCopy; readonly copyId: CopyId },
+  timeoutMs: number,
+  closing: AbortSignal,
+): Promise<ReconcileEvent> {
+  const pauses = pausesOf(runtime);
+  if (pauses.isPaused(copyId)) return { type: 'health', copyId, ok: false, output: '', pause: 'skipped' };
+  const timeout = AbortSignal.timeout(timeoutMs);
+  const signal = AbortSignal.any([closing, timeout]);
+  const { result, interrupted } = await pauses.during(copyId, () =>
+    unlessAborted(check(copy, runtime, copyId, signal), signal).catch((error: unknown) => ({
+      ok: false,
+      output: timeout.aborted ? `no answer in ${timeoutMs} ms` : toTaskOrgError(error).message,
+    })),
+  );
+  return { type: 'health', copyId, ...result, ...(interrupted ? { pause: 'interrupted' } : {}) };
+}
 
 /** Runs a task's health check once: a command inside the copy, an HTTP GET (2xx or 3xx), or a TCP connect. */
 export const runHealthCheck: HealthChecker = async (copy, runtime, copyId, signal) => {
@@ -25,8 +51,11 @@ export const runHealthCheck: HealthChecker = async (copy, runtime, copyId, signa
       output: exitCode === 0 ? '' : `exit code ${exitCode}: ${output.slice(0, OUTPUT_LIMIT).trim()}`,
     };
   }
-  const port = hostPort(copy, check.port, (await runtime.list(signal)).find((c) => c.copyId === copyId)?.ports ?? []);
-  return await checkPort(port, check.type === 'tcp' ? undefined : check.path, signal);
+  const { host, port } = (await runtime.endpoint?.(copyId, check.port, signal)) ?? {
+    host: LOOPBACK,
+    port: hostPort(copy, check.port, (await runtime.list(signal)).find((c) => c.copyId === copyId)?.ports ?? []),
+  };
+  return await checkPort(port, check.type === 'tcp' ? undefined : check.path, signal, host);
 };
 
 /** `path` undefined: a TCP connect. */
@@ -34,8 +63,9 @@ export const checkPort = (
   port: number,
   path: string | undefined,
   signal: AbortSignal,
+  host = LOOPBACK,
 ): Promise<{ ok: boolean; output: string }> =>
-  path === undefined ? tcpCheck(port, signal) : httpCheck(port, path, signal);
+  path === undefined ? tcpCheck(host, port, signal) : httpCheck(host, port, path, signal);
 
 const hostPort = (
   copy: DesiredCopy,
@@ -46,9 +76,9 @@ const hostPort = (
   copy.spec.ports.find((p) => p.container === container)?.host ??
   container;
 
-function tcpCheck(port: number, signal: AbortSignal): Promise<{ ok: boolean; output: string }> {
+function tcpCheck(host: string, port: number, signal: AbortSignal): Promise<{ ok: boolean; output: string }> {
   return new Promise((resolve) => {
-    const socket = connect({ host: '127.0.0.1', port });
+    const socket = connect({ host, port });
     const done = (ok: boolean, output: string): void => {
       socket.destroy();
       resolve({ ok, output });
@@ -59,9 +89,16 @@ function tcpCheck(port: number, signal: AbortSignal): Promise<{ ok: boolean; out
   });
 }
 
-function httpCheck(port: number, path: string, signal: AbortSignal): Promise<{ ok: boolean; output: string }> {
+function httpCheck(
+  host: string,
+  port: number,
+  path: string,
+  signal: AbortSignal,
+): Promise<{ ok: boolean; output: string }> {
   return new Promise((resolve) => {
-    const req = request({ host: '127.0.0.1', port, path, signal, agent: false }, (response) => {
+    // Servers with a list of allowed hosts do not know the container's address.
+    const headers = { host: `${LOOPBACK}:${port}` };
+    const req = request({ host, port, path, headers, signal, agent: false }, (response) => {
       response.resume();
       const status = response.statusCode ?? 0;
       resolve({ ok: status >= 200 && status < 400, output: status >= 200 && status < 400 ? '' : `HTTP ${status}` });

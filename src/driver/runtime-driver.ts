@@ -7,6 +7,8 @@ import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import type { DataKeeper } from './data/data-keeper.ts';
 import type { ImageKeeper } from './images/image-keeper.ts';
+import { healthEvent } from './health-check.ts';
+import { GpuAllocator } from './gpu-allocator.ts';
 
 // Carries out what reconciliation decides, through the runtimes, and reports what came of it.
 
@@ -42,6 +44,8 @@ export function createRuntimeDriver(deps: {
   readonly boot: BootLink;
   readonly post: (event: ReconcileEvent) => void;
   readonly checkHealth: HealthChecker;
+  /** Ids of this machine's GPUs; undefined where it has none. */
+  readonly gpuIds?: () => Promise<readonly string[]>;
   readonly log: Log;
   /** A runtime began or ceased to answer. */
   readonly onAvailable?: () => void;
@@ -64,6 +68,12 @@ export function createRuntimeDriver(deps: {
   const answering = new Set<'docker' | 'process'>();
   /** Said to be down: their own word that they are up again starts the next listing. */
   const down = new Set<'docker' | 'process'>();
+
+  const gpus = new GpuAllocator({
+    installed: deps.gpuIds ?? (async () => []),
+    replicas: async () =>
+      (await Promise.all(deps.runtimes.filter((r) => answering.has(r.kind)).map((r) => r.list(aborted.signal)))).flat(),
+  });
 
   const setAnswering = (kind: 'docker' | 'process', answers: boolean): void => {
     if (answering.has(kind) === answers) return;
@@ -126,7 +136,7 @@ export function createRuntimeDriver(deps: {
         isWhole = await bringsAll();
       }
       const observed = await runtime.start(
-        copy,
+        copy.spec.gpus > 0 ? await gpus.assign(copy) : copy,
         async (target) => {
           copies.add(copyId);
           await boot.register(copyId, isExclusive(copy.spec), [target]);
@@ -156,6 +166,7 @@ export function createRuntimeDriver(deps: {
     } finally {
       clearTimeout(timer);
       starting.delete(copyId);
+      gpus.startEnded(copyId);
     }
   }
 
@@ -232,11 +243,7 @@ export function createRuntimeDriver(deps: {
     const check = effect.copy.spec.healthCheck;
     const runtime = byKind.get(effect.copy.spec.runtime);
     if (!check || !runtime) return;
-    const signal = AbortSignal.any([aborted.signal, AbortSignal.timeout(check.timeoutMs)]);
-    const result = await deps
-      .checkHealth(effect.copy, runtime, effect.copyId, signal)
-      .catch((error: unknown) => ({ ok: false, output: toTaskOrgError(error).message }));
-    post({ type: 'health', copyId: effect.copyId, ok: result.ok, output: result.output });
+    post(await healthEvent(deps.checkHealth, runtime, effect, check.timeoutMs, aborted.signal));
   }
 
   async function listAndPost(runtime: Runtime): Promise<void> {

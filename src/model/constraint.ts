@@ -66,13 +66,18 @@ function actualOf(constraint: Constraint, node: ConstraintSubject): string | und
     case 'name':
       return node.name.toLowerCase();
     case 'os':
-      return node.os.toLowerCase();
+      // The distribution's full name matches too.
+      return node.os.toLowerCase() === wantedOf(constraint) ? wantedOf(constraint) : osFamily(node.os);
     case 'arch':
       return canonicalArch(node.arch.toLowerCase());
     case 'label':
       return Object.hasOwn(node.labels, constraint.label) ? node.labels[constraint.label]?.toLowerCase() : undefined;
   }
 }
+
+/** Docker's name for an operating system. Linux machines report their distribution, whose name need not say "Linux". */
+const osFamily = (os: string): string =>
+  /^(?:darwin|windows|freebsd|openbsd|netbsd|sunos|aix)/.exec(os.toLowerCase())?.[0] ?? 'linux';
 
 const ARCHES: Readonly<Record<string, string>> = {
   x64: 'amd64',

@@ -1,6 +1,8 @@
 import { withoutPins } from './image-pin.ts';
 import type { TaskDocument } from './task-document-schema.ts';
 import type { TaskSpec } from './task-spec.ts';
+import { usesImageStopSignal } from './stop-signal.ts';
+import { healthDocumentOf } from './task-document-health.ts';
 
 /**
  * A task document that reads as this spec again (`parseTaskDocument`), every default written out: what is kept for years is what
@@ -14,6 +16,9 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     workdir,
     user,
     healthCheck,
+    imageHealthCheck,
+    stopSignal,
+    stopSignalExplicit,
     backup,
     memoryBytes,
     stopGraceMs,
@@ -33,22 +38,9 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     memory: memoryBytes,
     stopGrace: `${stopGraceMs}ms`,
     restart: { ...attempts, backoff: `${backoffMs}ms`, backoffCap: `${backoffCapMs}ms` },
-    ...(healthCheck === undefined ? {} : { healthCheck: healthCheckOf(healthCheck) }),
+    ...(usesImageStopSignal(spec) ? {} : { stopSignal }),
+    ...healthDocumentOf(healthCheck, imageHealthCheck),
     backup: backup === undefined ? 'off' : backupOf(backup),
-  };
-}
-
-function healthCheckOf({
-  check,
-  ...often
-}: NonNullable<TaskSpec['healthCheck']>): NonNullable<TaskDocument['healthCheck']> {
-  const { type, ...what } = check;
-  return {
-    [type]: check.type === 'command' ? check.command : what,
-    interval: `${often.intervalMs}ms`,
-    timeout: `${often.timeoutMs}ms`,
-    retries: often.retries,
-    startPeriod: `${often.startPeriodMs}ms`,
   };
 }
 

@@ -110,7 +110,10 @@ const Restart = Type.Union(
 
 const HealthCheckDoc = Type.Object(
   {
-    command: Type.Optional(Words('Run inside the copy; healthy when it exits with 0.')),
+    disable: Type.Optional(Type.Boolean({ description: "Turns the image's HEALTHCHECK off." })),
+    command: Type.Optional(
+      Words('Shell text, or a list that may start with CMD or CMD-SHELL; exit code 0 is healthy.'),
+    ),
     http: Type.Optional(
       Type.Union(
         [
@@ -148,7 +151,7 @@ const HealthCheckDoc = Type.Object(
   },
   {
     ...closed,
-    description: 'One of command, http and tcp, and how often.',
+    description: "One of command, http and tcp, and its timing. Timing alone adjusts the image's HEALTHCHECK.",
     aliases: { test: 'command', start_period: 'startPeriod', cmd: 'command' },
   },
 );
@@ -256,7 +259,7 @@ export const TaskDocument = Type.Object(
         expected: 'a whole number from 0 to 64, or all',
       }),
     ),
-    devices: Type.Optional(Strings(32, 128, 'Device classes the machine must have, such as fpga.')),
+    devices: Type.Optional(Strings(32, 128, 'Devices it needs: a class such as serial, or /dev/NAME[:PATH][:rwm].')),
     nodeLabels: Type.Optional(
       Type.Record(Type.String({ pattern: '^[A-Za-z0-9][A-Za-z0-9_./-]{0,62}$' }), Scalar, {
         names: 'a label of letters, digits and _ . / -',
@@ -287,7 +290,7 @@ export const TaskDocument = Type.Object(
     ),
     stopSignal: Type.Optional(
       Type.Union([Type.String({ maxLength: 16 })], {
-        description: 'Signal that asks the task to end; SIGTERM unless said otherwise.',
+        description: "Signal that asks the task to end; by default the image's STOPSIGNAL, or SIGTERM.",
         expected: 'a signal such as SIGTERM',
       }),
     ),

@@ -12,6 +12,9 @@ import { readPorts } from './task-document-ports.ts';
 import { TaskDocument } from './task-document-schema.ts';
 import { readWords } from './task-document-words.ts';
 import { NAME_PATTERN, TaskSpec } from './task-spec.ts';
+import { readDevices } from './devices.ts';
+import { DEFAULT_STOP_SIGNAL } from './stop-signal.ts';
+import { readHealth } from './task-document-health.ts';
 
 // From the task document that people write to the TaskSpec that the cluster keeps: units resolved, defaults filled in,
 // and everything that is wrong said at once.
@@ -97,7 +100,9 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
   const hasVolumes = Array.isArray(raw.volumes) && raw.volumes.length > 0;
   const backup = readBackup(doc.backup, runtime, hasVolumes, issues);
   const command = readWords(doc.command, 'command', issues);
-  const healthCheck = doc.healthCheck === undefined ? undefined : readHealthCheck(doc.healthCheck, issues);
+  const health = readHealth(doc.healthCheck, runtime, issues);
+  const stopSignal = readSignal(doc.stopSignal, issues);
+  const overridesImage = runtime === 'docker' && doc.stopSignal !== undefined && stopSignal === DEFAULT_STOP_SIGNAL;
   const memoryBytes = parseBytes(doc.memory ?? 0) ?? 0;
   checkWhatRuns(runtime, raw, command, memoryBytes, issues);
   return {
@@ -112,14 +117,15 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     cpus: Number(doc.cpus ?? 0),
     memoryBytes,
     ...(doc.gpus === 'all' ? { gpus: 1, allGpus: true as const } : { gpus: doc.gpus ?? 0 }),
-    devices: doc.devices ?? [],
+    devices: readDevices(doc.devices, issues),
     ports: readPorts(doc.ports, runtime, issues),
     volumes,
     replicas: doc.replicas ?? 1,
     ...readExitPolicy(doc, issues),
-    stopSignal: readSignal(doc.stopSignal, issues),
+    stopSignal,
+    ...(overridesImage ? { stopSignalExplicit: true } : {}),
     stopGraceMs: parseDurationMs(doc.stopGrace ?? '10s') ?? 0,
-    ...(healthCheck === undefined ? {} : { healthCheck }),
+    ...health,
     onPartition: doc.onPartition ?? (hasVolumes || asksForBackup(raw.backup) ? 'stop' : 'keep'),
     ...(backup === undefined ? {} : { backup }),
     onNodeLoss: doc.onNodeLoss ?? 'reschedule',
@@ -256,51 +262,6 @@ function readSignal(value: string | undefined, issues: FieldIssue[]): string {
     message: `expected a signal such as SIGTERM, found '${value}'${didYouMean(name, SIGNALS)}`,
   });
   return 'SIGTERM';
-}
-
-function readHealthCheck(doc: NonNullable<Doc['healthCheck']>, issues: FieldIssue[]): TaskSpec['healthCheck'] {
-  const path = 'healthCheck';
-  const given = (['command', 'http', 'tcp'] as const).filter((k) => doc[k] !== undefined);
-  if (given.length !== 1) {
-    issues.push({
-      path,
-      message: `expected one of command, http and tcp, found ${given.length === 0 ? 'none' : given.join(' and ')}`,
-    });
-    return undefined;
-  }
-  const check = readCheck(doc, issues);
-  if (check === undefined) return undefined;
-  return {
-    check,
-    intervalMs: parseDurationMs(doc.interval ?? '10s') ?? 0,
-    timeoutMs: parseDurationMs(doc.timeout ?? '3s') ?? 0,
-    retries: doc.retries ?? 3,
-    startPeriodMs: parseDurationMs(doc.startPeriod ?? 0) ?? 0,
-  };
-}
-
-function readCheck(
-  doc: NonNullable<Doc['healthCheck']>,
-  issues: FieldIssue[],
-): NonNullable<TaskSpec['healthCheck']>['check'] | undefined {
-  if (doc.command !== undefined) {
-    const before = issues.length;
-    const command = readWords(doc.command, 'healthCheck.command', issues);
-    if (command.length === 0 && issues.length === before)
-      issues.push({ path: 'healthCheck.command', message: 'expected a command, found nothing' });
-    if (command.length > 64) issues.push({ path: 'healthCheck.command', message: 'expected at most 64 words' });
-    return { type: 'command', command };
-  }
-  if (doc.tcp !== undefined) return { type: 'tcp', port: typeof doc.tcp === 'number' ? doc.tcp : doc.tcp.port };
-  if (typeof doc.http === 'object') return { type: 'http', port: doc.http.port, path: doc.http.path ?? '/' };
-  const m = /^:?(\d{1,5})(\/\S*)?$/.exec(String(doc.http ?? ''));
-  const port = Number(m?.[1] ?? 0);
-  if (m && port >= 1 && port <= 65535) return { type: 'http', port, path: m[2] ?? '/' };
-  issues.push({
-    path: 'healthCheck.http',
-    message: `expected a port and path such as '80/health', found '${doc.http}'`,
-  });
-  return undefined;
 }
 
 function readConstraints(doc: Doc, issues: FieldIssue[]): string[] {

@@ -31,6 +31,8 @@ export interface Runtime {
   list(signal: AbortSignal): Promise<readonly ObservedCopy[]>;
   /** Events until `signal` aborts: exits as they happen (engine event stream, not polling); `down`/`up` when the engine goes and returns. */
   events(onEvent: (event: RuntimeEvent) => void, signal: AbortSignal): Promise<void>;
+  /** Where this machine reaches a TCP port of the replica. Absent where replicas share the machine's network. */
+  endpoint?(copyId: CopyId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }>;
   stats(copyId: CopyId, signal: AbortSignal): Promise<CopyStats>;
   /** Chunks of the copy's output; ends when the copy ends unless it is `follow` and the copy goes on. */
   logs(

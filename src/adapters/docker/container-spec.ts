@@ -7,6 +7,7 @@ import { type ClusterId, type NodeId, taskId, type WallMs } from '../../model/id
 import { keepsLayer } from '../../model/task-spec.ts';
 import { deviceMappings } from './devices.ts';
 import { usesImageStopSignal } from '../../model/stop-signal.ts';
+import { type ContainerBody, readHealthLabel } from './image-health.ts';
 
 // A copy's specification as the engine wants it, and its labels read back. Field by field: what is not named here is never
 // set, so no task gets privileged mode, a namespace of the host, a path of the host or the engine's socket.
@@ -22,6 +23,8 @@ export const LABEL = {
   copy: `${PREFIX}copy`,
   /** Cores the copy is pinned to, for the next agent's count. */
   cpuset: `${PREFIX}cpuset`,
+  /** Ids of the GPUs that it holds. */
+  gpus: `${PREFIX}gpus`,
   /** Volume to which its writable layer goes when it is removed. */
   layer: `${PREFIX}layer`,
 } as const;
@@ -74,7 +77,7 @@ export function ownLabels(owner: Owner): Record<string, string> {
  * Body of POST /containers/create. `pins`: cores for a whole-number CPU share, else a quota is set. `fills`: what the image has in the place
  * of a volume is put into that while it is empty.
  */
-export function containerBody(owner: Owner, copy: DesiredCopy, pins: string | undefined, fills = true): object {
+export function containerBody(owner: Owner, copy: DesiredCopy, pins: string | undefined, fills = true): ContainerBody {
   const { spec } = copy;
   return {
     Image: spec.image,
@@ -97,6 +100,7 @@ export function containerBody(owner: Owner, copy: DesiredCopy, pins: string | un
       [LABEL.generation]: formatGeneration(copy.generation),
       [LABEL.specVersion]: String(copy.specVersion),
       [LABEL.copy]: formatCopyId(copy),
+      [LABEL.gpus]: copy.gpuIds?.join(',') ?? '',
       ...(pins === undefined ? {} : { [LABEL.cpuset]: pins }),
       ...(keepsLayer(spec) ? { [LABEL.layer]: volumeName(owner, copy, LAYER_VOLUME) } : {}),
     },
@@ -135,7 +139,7 @@ function hostConfig(owner: Owner, copy: DesiredCopy, pins: string | undefined, f
       VolumeOptions: { Labels: volumeLabels(owner), NoCopy: !fills },
     })),
     LogConfig: { Type: 'json-file', Config: { 'max-size': LOG_MAX_SIZE, 'max-file': LOG_MAX_FILES } },
-    ...deviceMappings(spec),
+    ...deviceMappings(spec, copy.gpuIds),
   };
 }
 
@@ -157,10 +161,13 @@ export function readSummary(summary: ContainerSummary, startedAt: WallMs | null)
   if (!name) return undefined;
   const exit = /^Exited \((\d+)\)/.exec(summary.Status)?.[1];
   const running = isRunning(summary.State);
+  const gpus = summary.Labels[LABEL.gpus];
   return {
     ...name,
     runtime: 'docker',
     handle: summary.Id,
+    ...readHealthLabel(summary.Labels),
+    ...(gpus ? { gpuIds: gpus.split(',') } : {}),
     running,
     startedAt,
     exitCode: running || exit === undefined ? null : Number(exit),

@@ -11,6 +11,7 @@ import { begin } from './container-memory.ts';
 import { boundPorts, containerBody, containerName, isRunning, LABEL, type Owner, ownLabels } from './container-spec.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
+import { readHealthLabel, withImageHealth } from './image-health.ts';
 
 export interface StartDependencies {
   readonly api: EngineApi;
@@ -22,6 +23,17 @@ export interface StartDependencies {
   readonly untilReady: (() => Promise<void>) | undefined;
   /** Kills and removes, however long it takes. */
   readonly remove: (containerId: string) => Promise<void>;
+}
+
+/** Characters of the engine's warnings that are shown with the task. */
+const WARNING_LIMIT = 1024;
+
+interface Created {
+  readonly id: string;
+  /** Set when the replica was running already. */
+  readonly running?: ObservedCopy;
+  /** For example, about a limit that the kernel cannot enforce. */
+  readonly warning?: string;
 }
 
 interface Inspection {
@@ -65,11 +77,12 @@ export async function startContainer(
     state.containers.set(copyId, { id, target });
     await register(target);
     signal.throwIfAborted();
-    const note = await begin(api, id, beginning);
+    const { note } = await begin(api, id, beginning);
     signal.throwIfAborted();
     const observed = await learn(deps, copy, id, register);
     signal.throwIfAborted();
-    return { ...observed, ...note };
+    const notes = [note, made.warning].filter(Boolean).join('; ');
+    return notes === '' ? observed : { ...observed, note: notes };
   } catch (error) {
     // The call that was answered with an error may have run something, and the abort came while a start was under way.
     state.containers.delete(copyId);
@@ -82,20 +95,26 @@ export async function startContainer(
 }
 
 /** The abort signal is not passed on: an engine finishes what it was asked, and then we must know the container's id. */
-async function createContainer(
-  deps: StartDependencies,
-  copy: DesiredCopy,
-): Promise<{ readonly id: string; readonly running?: ObservedCopy }> {
+async function createContainer(deps: StartDependencies, copy: DesiredCopy): Promise<Created> {
   const { api, engine, owner } = deps;
   const copyId = formatCopyId(copy);
   const name = containerName(owner, copy);
   // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
   const pins = owner.isolated ? undefined : engine.pins.take(copyId, copy.spec.cpus);
   const body = containerBody(owner, copy, pins, deps.untilReady === undefined);
-  const create = (): Promise<{ Id: string }> =>
-    api.call({ method: 'POST', path: '/containers/create', query: { name }, body });
+  const create = async (): Promise<Created> => {
+    const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({
+      method: 'POST',
+      path: '/containers/create',
+      query: { name },
+      body: await withImageHealth(api, body, copy.spec),
+    });
+    if (!Warnings?.length) return { id: Id };
+    deps.log.warn({ copyId, warnings: Warnings }, 'the engine created the container with warnings');
+    return { id: Id, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
+  };
   try {
-    return { id: (await create()).Id };
+    return await create();
   } catch (error) {
     if (error instanceof EngineError && error.status === 409) {
       const old = await inspect(api, name);
@@ -111,7 +130,7 @@ async function createContainer(
       // Only what is ours may be removed: the name may have been taken by a person.
       if (old && !isOf(owner, copyId, old)) throw error;
       if (old) await deps.remove(old.Id);
-      return { id: (await create()).Id };
+      return await create();
     }
     engine.pins.release(copyId);
     throw error;
@@ -185,6 +204,7 @@ function asInspected(copy: DesiredCopy, of: Inspection): ObservedCopy {
     ...nameOf(copy),
     runtime: 'docker',
     handle: of.Id,
+    ...readHealthLabel(of.Config.Labels),
     running,
     startedAt: startedAt > 0 ? wallMs(startedAt) : null,
     exitCode: running ? null : of.State.ExitCode,

@@ -1,16 +1,9 @@
-import { readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { type DevicePath, filesOfClass, parseDevicePath } from '../../model/devices.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
+import { readDeviceFiles } from '../host/device-files.ts';
 
-/** Device files of the classes a task may ask for by one word. Others go to the engine as capabilities or CDI names. */
-const DEVICE_FILES: Readonly<Record<string, RegExp>> = {
-  fpga: /^(?:fpga|intel-fpga|xdma|xclmgmt|dfl-fme|dfl-port)[\w.-]*$/,
-  kvm: /^kvm$/,
-  tpu: /^(?:apex_|accel)\d+$/,
-  video: /^video\d+$/,
-  serial: /^tty(?:USB|ACM)\d+$/,
-  fuse: /^fuse$/,
-};
+/** AMD's compute interface, needed beside the render node. */
+const AMD_COMPUTE = '/dev/kfd';
 
 interface DeviceRequest {
   readonly Driver: string;
@@ -20,34 +13,38 @@ interface DeviceRequest {
 }
 
 /**
- * GPUs by the engine's own device drivers; a class from the list above as the device files this machine has of it;
- * `vendor.com/class=name` by CDI (engines from 25 on); anything else as a capability some driver of the engine may know
- * (if none does, the engine refuses, in words).
+ * The devices of a container's HostConfig. A path is passed on; a class becomes this machine's device files of it;
+ * `vendor.com/class=name` goes to CDI; anything else is a capability that a driver of the engine may know.
+ * Without `gpuIds` (a drill), the engine chooses the GPUs.
  */
-export function deviceMappings(spec: Pick<TaskSpec, 'gpus' | 'devices'>, deviceDir = '/dev'): object {
+export function deviceMappings(
+  spec: Pick<TaskSpec, 'gpus' | 'devices'>,
+  gpuIds: readonly string[] = [],
+  present: () => readonly string[] = readDeviceFiles,
+): object {
   const requests: DeviceRequest[] = [];
-  const files: string[] = [];
-  if (spec.gpus > 0) requests.push({ Driver: '', Count: spec.gpus, Capabilities: [['gpu']] });
-  const cdi = spec.devices.filter((d) => d.includes('='));
-  if (cdi.length > 0) requests.push({ Driver: 'cdi', DeviceIDs: cdi, Capabilities: [] });
-  for (const name of spec.devices.filter((d) => !d.includes('='))) {
-    const pattern = Object.hasOwn(DEVICE_FILES, name) ? DEVICE_FILES[name] : undefined;
-    const found = pattern ? list(deviceDir).filter((file) => pattern.test(file)) : [];
-    if (found.length > 0) files.push(...found.map((file) => join(deviceDir, file)));
-    else requests.push({ Driver: '', Count: -1, Capabilities: [[name]] });
-  }
-  return {
-    ...(requests.length > 0 ? { DeviceRequests: requests } : {}),
-    ...(files.length > 0
-      ? { Devices: files.map((path) => ({ PathOnHost: path, PathInContainer: path, CgroupPermissions: 'rwm' })) }
-      : {}),
+  const byTarget = new Map<string, DevicePath>();
+  const add = (files: readonly string[]): void => {
+    for (const host of files)
+      if (!byTarget.has(host)) byTarget.set(host, { host, container: host, permissions: 'rwm' });
   };
-}
-
-function list(dir: string): string[] {
-  try {
-    return readdirSync(dir);
-  } catch {
-    return [];
+  const renderNodes = gpuIds.filter((id) => id.startsWith('/'));
+  const nvidia = gpuIds.filter((id) => !id.startsWith('/'));
+  if (renderNodes.length > 0) add([...renderNodes, ...present().filter((file) => file === AMD_COMPUTE)]);
+  if (nvidia.length > 0) requests.push({ Driver: '', DeviceIDs: nvidia, Capabilities: [['gpu']] });
+  if (spec.gpus > 0 && gpuIds.length === 0) requests.push({ Driver: '', Count: spec.gpus, Capabilities: [['gpu']] });
+  for (const entry of spec.devices) {
+    const path = parseDevicePath(entry);
+    const files = path === undefined ? filesOfClass(entry, present()) : [];
+    if (path !== undefined) byTarget.set(path.container, path);
+    else if (files.length > 0) add(files);
+    else if (entry.includes('=')) requests.push({ Driver: 'cdi', DeviceIDs: [entry], Capabilities: [] });
+    else if (entry !== 'gpu' || spec.gpus === 0) requests.push({ Driver: '', Count: -1, Capabilities: [[entry]] });
   }
+  const Devices = [...byTarget.values()].map((d) => ({
+    PathOnHost: d.host,
+    PathInContainer: d.container,
+    CgroupPermissions: d.permissions,
+  }));
+  return { ...(requests.length > 0 ? { DeviceRequests: requests } : {}), ...(Devices.length > 0 ? { Devices } : {}) };
 }

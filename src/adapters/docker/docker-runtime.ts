@@ -33,6 +33,7 @@ import { ImageCheck } from './image-check.ts';
 import { StartsUnderWay } from './starts-under-way.ts';
 import { RecentIds, within } from './waiting.ts';
 import { stopSignalOf } from './stop-signal.ts';
+import { containerEndpoint } from './container-address.ts';
 
 // Copies as containers of the machine's Docker Engine. The engine keeps the truth: everything is read back from labels.
 
@@ -264,6 +265,10 @@ class DockerRuntime implements Runtime {
     const isPresent = (copyId: CopyId, id: string): boolean =>
       !this.#ending.has(id) && (this.#state.containers.get(copyId)?.id ?? id) === id;
     return followEvents(this.#api, this.#o, told, isPresent, AbortSignal.any([signal, this.#closing.signal]));
+  }
+
+  async endpoint(copyId: CopyId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }> {
+    return containerEndpoint(this.#api, await this.#need(copyId, signal), port, signal);
   }
 
   async stats(copyId: CopyId, signal: AbortSignal): Promise<CopyStats> {

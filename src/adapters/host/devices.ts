@@ -3,9 +3,13 @@ import { accessSync, constants } from 'node:fs';
 import { join } from 'node:path';
 import type { NodeLoad, NodeResources } from '../../model/facts.ts';
 import { list, readNumber, readText } from './sysfs.ts';
+import { classesOfFiles } from '../../model/devices.ts';
+import { readDeviceFiles } from './device-files.ts';
 
 /** nvidia-smi takes half a second of CPU on some machines: never more often than this. */
 const GPU_EVERY_MS = 15_000;
+/** The most classes and paths that facts can carry. */
+const MAX_DEVICES = 256;
 const GPU_TIMEOUT_MS = 5_000;
 const VENDORS: Readonly<Record<string, string>> = { '0x1002': 'AMD', '0x10de': 'NVIDIA', '0x8086': 'Intel' };
 /** Display adapters of virtual machines and management boards compute nothing. */
@@ -23,7 +27,11 @@ const NO_GPU = new Set([
   'vkms',
 ]);
 
-export type Gpu = NodeResources['gpus'][number] & NodeLoad['gpus'][number];
+export type Gpu = NodeResources['gpus'][number] &
+  NodeLoad['gpus'][number] & {
+    /** The index of an NVIDIA card, or the path of another card's render node. */
+    readonly id: string;
+  };
 
 /** GPUs by nvidia-smi where it is installed, else by the kernel's DRM classes. */
 export class GpuReader {
@@ -80,11 +88,12 @@ export function parseSmi(csv: string): Gpu[] {
     return text === undefined || text.trim() === '' || Number.isNaN(n) ? null : n;
   };
   const lines = csv.split('\n').filter((line) => line.trim() !== '');
-  return lines.map((line) => {
+  return lines.map((line, index) => {
     const [name = '', total, used, usage, temperature] = line.split(',').map((field) => field.trim());
     const usedMiB = number(used);
     const percent = number(usage);
     return {
+      id: String(index),
       name,
       memoryBytes: (number(total) ?? 0) * 2 ** 20,
       memoryUsedBytes: usedMiB === null ? null : usedMiB * 2 ** 20,
@@ -98,6 +107,7 @@ export function parseSmi(csv: string): Gpu[] {
 export function readDrm(root: string): Gpu[] {
   const drm = join(root, 'sys/class/drm');
   const gpus: Gpu[] = [];
+  let nvidiaCards = 0;
   for (const card of list(drm)) {
     if (!/^card\d+$/.test(card)) continue;
     const device = join(drm, card, 'device');
@@ -106,7 +116,9 @@ export function readDrm(root: string): Gpu[] {
     if (NO_GPU.has(driver)) continue;
     const vendor = readText(join(device, 'vendor')) ?? '';
     const busy = readNumber(join(device, 'gpu_busy_percent'));
+    const renderNode = list(join(device, 'drm')).find((name) => name.startsWith('renderD')) ?? card;
     gpus.push({
+      id: driver === 'nvidia' ? String(nvidiaCards++) : `/dev/dri/${renderNode}`,
       name:
         [
           VENDORS[vendor] ?? vendor,
@@ -123,8 +135,8 @@ export function readDrm(root: string): Gpu[] {
   return gpus;
 }
 
-/** Device classes that tasks may ask for, e.g. `gpu`, `fpga`, `kvm`. */
-export function readDeviceClasses(root: string, gpus: number): string[] {
+/** What tasks may ask for: classes such as `gpu` and `serial`, then paths. Built-in serial ports are the first to be left out. */
+export function readOfferedDevices(root: string, gpus: number): string[] {
   const has = (...paths: string[]): boolean => paths.some((path) => list(join(root, path)).length > 0);
   const classes: string[] = [];
   if (has('sys/class/fpga_manager', 'sys/class/fpga', 'sys/class/fpga_region')) classes.push('fpga');
@@ -132,5 +144,8 @@ export function readDeviceClasses(root: string, gpus: number): string[] {
   if (list(join(root, 'dev')).includes('kvm')) classes.push('kvm');
   if (has('sys/class/video4linux')) classes.push('camera');
   if (has('sys/class/accel')) classes.push('accelerator');
-  return classes;
+  const files = readDeviceFiles(root).sort(
+    (a, b) => Number(a.startsWith('/dev/ttyS')) - Number(b.startsWith('/dev/ttyS')),
+  );
+  return [...new Set([...classes, ...classesOfFiles(files), ...files])].slice(0, MAX_DEVICES);
 }

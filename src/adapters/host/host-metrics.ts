@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import type { NodeLoad } from '../../model/facts.ts';
 import type { HostMetrics } from '../../ports/host.ts';
 import { type CpuTimes, cpuUsage, readCgroupLimits, readCpuTimes, readFrequencyMHz, readMemory } from './cpu-memory.ts';
-import { type Gpu, GpuReader, readDeviceClasses } from './devices.ts';
+import { type Gpu, GpuReader, readOfferedDevices } from './devices.ts';
 import { readBattery, readFansRpm, readTemperatureC } from './sensors.ts';
 import { readText } from './sysfs.ts';
 
@@ -51,7 +51,7 @@ export function createHostMetrics(options: HostMetricsOptions): HostMetrics {
           memoryBytes: memory().total,
           diskBytes,
           gpus: cards.map(({ name, memoryBytes }) => ({ name, memoryBytes })),
-          devices: readDeviceClasses(root, cards.length),
+          devices: readOfferedDevices(root, cards.length),
         },
         os: osName(root),
         arch: arch(),

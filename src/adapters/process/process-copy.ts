@@ -109,7 +109,7 @@ export class ProcessCopy {
   observe(): ObservedCopy | undefined {
     const name = parseCopyId(this.copyId);
     if (!name) return undefined;
-    const { pid, startedAt, ports } = this.record;
+    const { pid, startedAt, ports, env } = this.record;
     return {
       copyId: formatCopyId(name),
       ...name,
@@ -119,6 +119,7 @@ export class ProcessCopy {
       startedAt: wallMs(startedAt),
       exitCode: this.running ? null : this.exitCode,
       ports,
+      ...(env.TASKORG_GPUS ? { gpuIds: env.TASKORG_GPUS.split(',') } : {}),
     };
   }
 }

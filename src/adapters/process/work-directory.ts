@@ -35,7 +35,13 @@ export function prepareSurroundings(
   for (const name of INHERITED) if (process.env[name] !== undefined) env[name] = process.env[name];
   for (const port of ports) env[`PORT_${port.container}`] ??= String(port.host);
   if (ports[0]) env.PORT = String(ports[0].host);
+  if (copy.gpuIds !== undefined) {
+    // The order in which nvidia-smi numbers them.
+    env.CUDA_DEVICE_ORDER = 'PCI_BUS_ID';
+    env.CUDA_VISIBLE_DEVICES = copy.gpuIds.filter((id) => !id.startsWith('/')).join(',');
+  }
   Object.assign(env, spec.env);
+  if (copy.gpuIds !== undefined) env.TASKORG_GPUS = copy.gpuIds.join(',');
   for (const volume of spec.volumes) {
     const dir = volumeDirectory(dataDir, copy, volume.name);
     makeFor(dir, user);

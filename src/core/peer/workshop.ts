@@ -160,6 +160,7 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
         specVersion: task.specVersion,
         spec: task.spec,
         exclusive: isExclusive(task.spec),
+        ...(clusterSupports(state, 8) ? {} : { ignoreImageHealth: true }),
         ...(record.state.adopted === undefined ? {} : { runsAs: record.state.adopted }),
         ...(record.state.base === undefined ? {} : { base: record.state.base }),
       });

@@ -1,7 +1,7 @@
 import type { CopyFact, CopyState } from '../../model/facts.ts';
 import { compareGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, type WallMs } from '../../model/ids.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
+import type { HealthCheck, TaskSpec } from '../../model/task-spec.ts';
 import { leaseText, slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { formatCopyId } from './copy-id.ts';
@@ -76,6 +76,9 @@ export interface Copy {
   health: CopyFact['health'];
   healthFailures: number;
   healthOut: boolean;
+  /** Failed checks that a backup interrupted, since the last one that passed. */
+  healthInterruptions: number;
+  imageHealthCheck: HealthCheck | undefined;
   error: string;
   handle: string;
   ports: CopyFact['ports'];
@@ -122,6 +125,8 @@ export function createCopy(of: DesiredCopy | ObservedCopy, runtime: 'docker' | '
     health: 'none',
     healthFailures: 0,
     healthOut: false,
+    healthInterruptions: 0,
+    imageHealthCheck: undefined,
     error: '',
     handle: '',
     ports: [],

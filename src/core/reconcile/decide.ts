@@ -1,6 +1,7 @@
 import { assertNever, monoMs } from '../../model/ids.ts';
 import { afterExit, asNamed, backoffMs, type Copy, type Exit, mayRun } from './copy.ts';
 import type { Room } from './room.ts';
+import { healthCheckOf, withHealthCheck } from './health.ts';
 
 // What to do about one copy, from what is wanted and what is known of it. Level-triggered: deciding twice does nothing
 // more the second time.
@@ -232,6 +233,7 @@ export function started(room: Room, c: Copy): void {
   c.error = '';
   c.startedMono = room.now;
   c.healthFailures = 0;
+  c.healthInterruptions = 0;
   c.healthOut = false;
   c.health = 'none';
   room.timers.delete(`p${c.id}`);
@@ -239,7 +241,7 @@ export function started(room: Room, c: Copy): void {
 }
 
 function watchHealth(room: Room, c: Copy): void {
-  const health = c.desired?.spec.healthCheck;
+  const health = healthCheckOf(c);
   if (health === undefined || c.health !== 'none') return;
   c.health = 'starting';
   room.timers.set(`h${c.id}`, room.now + health.intervalMs);
@@ -247,7 +249,7 @@ function watchHealth(room: Room, c: Copy): void {
 
 /** The answer of a health check, or `ok: false` for one that never answered. */
 export function checked(room: Room, c: Copy, ok: boolean, output: string): void {
-  const health = c.desired?.spec.healthCheck;
+  const health = healthCheckOf(c);
   c.healthOut = false;
   if (health === undefined || c.phase !== 'running') return;
   room.timers.set(`h${c.id}`, room.now + health.intervalMs);
@@ -275,7 +277,7 @@ export function checked(room: Room, c: Copy, ok: boolean, output: string): void 
 
 /** A health check is due, or the one that is out is overdue. */
 export function healthTimer(room: Room, c: Copy): void {
-  const health = c.desired?.spec.healthCheck;
+  const health = healthCheckOf(c);
   if (health === undefined || c.phase !== 'running' || c.desired === undefined) return;
   if (c.healthOut) {
     checked(room, c, false, `no answer in ${health.timeoutMs} ms`);
@@ -283,7 +285,7 @@ export function healthTimer(room: Room, c: Copy): void {
   }
   c.healthOut = true;
   room.timers.set(`h${c.id}`, room.now + health.timeoutMs + 1000);
-  room.effects.push({ type: 'check-health', copyId: c.id, copy: c.desired });
+  room.effects.push({ type: 'check-health', copyId: c.id, copy: withHealthCheck(c.desired, health) });
 }
 
 /** A listing or a late answer shows the copy running. */

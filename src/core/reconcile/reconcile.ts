@@ -24,6 +24,7 @@ import {
 import { Room, type RuntimeKind } from './room.ts';
 import { onStartFailed } from './start-failure.ts';
 import type { CopyId, DesiredCopy, ObservedCopy, PresentCopy, ReconcileEffect, ReconcileEvent } from './types.ts';
+import { retryAfterPause } from './health.ts';
 
 // Level-triggered reconciliation of one machine, after Kubernetes' kubelet and swarmkit's agent: desired and observed state
 // apart, one small state machine per copy (copy.ts), every decision from the state as it is (decide.ts). What is ours:
@@ -144,7 +145,7 @@ function onCopyEvent(room: Room, c: Copy, event: CopyEvent): void {
       onStopAnswered(room, c, event.type === 'stopped' ? '' : event.error);
       return;
     case 'health':
-      if (c.healthOut) checked(room, c, event.ok, event.output);
+      if (c.healthOut && !retryAfterPause(room, c, event)) checked(room, c, event.ok, event.output);
       return;
     case 'end-committed':
       if (c.phase !== 'ended' || c.endCommitted) return;
@@ -277,6 +278,7 @@ function onListing(room: Room, kind: RuntimeKind, copies: readonly ObservedCopy[
 function note(c: Copy, o: ObservedCopy): void {
   c.handle = o.handle;
   c.ports = o.ports;
+  c.imageHealthCheck = o.imageHealthCheck;
   c.startedAt = o.startedAt ?? c.startedAt;
 }
 

@@ -3,7 +3,7 @@ import type { CopyFact } from '../../model/facts.ts';
 import type { Generation } from '../../model/generation.ts';
 import type { MonoMs, TaskId, WallMs } from '../../model/ids.ts';
 import type { Incident, IncidentKind } from '../../model/incidents.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
+import type { HealthCheck, TaskSpec } from '../../model/task-spec.ts';
 import type { LeaseKey } from '../lease/types.ts';
 
 // Per-machine reconciliation: desired copies (from the replicated assignments of this node) against observed copies (from
@@ -22,6 +22,10 @@ export interface DesiredCopy {
   readonly exclusive: boolean;
   /** The backup its data begins with, unless this machine has newer data of it. Absent: no backup, or no data yet. */
   readonly base?: DataBase;
+  /** Set while the cluster version is too low for a task to turn its image's HEALTHCHECK off. */
+  readonly ignoreImageHealth?: true;
+  /** GPUs chosen for this start: an NVIDIA index, or the path of a render node. */
+  readonly gpuIds?: readonly string[];
 }
 
 /** Name of a copy everywhere (labels, boot's registry, directories): `TASKID.SLOT.GENERATION.SPECVERSION`. */
@@ -54,6 +58,9 @@ export interface ObservedCopy {
   readonly ports: CopyFact['ports'];
   /** Of one that was just started: how it began otherwise than was asked. */
   readonly note?: string;
+  /** The image's HEALTHCHECK with the task's timing; absent when the task replaces or disables it. */
+  readonly imageHealthCheck?: HealthCheck;
+  readonly gpuIds?: readonly string[];
 }
 
 export type ReconcileEvent =
@@ -85,7 +92,14 @@ export type ReconcileEvent =
   | { readonly type: 'exited'; readonly copyId: CopyId; readonly exitCode: number | null; readonly error: string }
   | { readonly type: 'stopped'; readonly copyId: CopyId }
   | { readonly type: 'stop-failed'; readonly copyId: CopyId; readonly error: string }
-  | { readonly type: 'health'; readonly copyId: CopyId; readonly ok: boolean; readonly output: string }
+  | {
+      readonly type: 'health';
+      readonly copyId: CopyId;
+      readonly ok: boolean;
+      readonly output: string;
+      /** A backup had paused the replica, so the check was not run; or paused it during the check. */
+      readonly pause?: 'skipped' | 'interrupted';
+    }
   /** Lease of an exclusive copy: deadline moved on, or refused/expired (undefined). */
   | { readonly type: 'lease'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
   /** The master has committed the end of this copy's run: it may be forgotten. */

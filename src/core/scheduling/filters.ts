@@ -4,6 +4,7 @@ import type { NodeId } from '../../model/ids.ts';
 import { ANY_IMAGE, normalizeImage } from '../../model/image-reference.ts';
 import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
 import type { Candidate, PlacementRequest } from './types.ts';
+import { requiredDevice } from '../../model/devices.ts';
 
 // What keeps a machine from running a slot, in the order in which it is asked (swarmkit's pipeline of filters). A filter
 // says whether it passes; its words are made only when somebody must be told.
@@ -75,7 +76,8 @@ const verb = (one: boolean, singular: string, other: string): string => (one ? s
 
 const failing = (r: Prepared, c: Candidate): Constraint | undefined =>
   r.constraints.find((x) => !matchesConstraint(x, c));
-const missingDevices = (r: Prepared, c: Candidate): string[] => r.spec.devices.filter((d) => !c.devices.includes(d));
+const missingDevices = (r: Prepared, c: Candidate): string[] =>
+  r.spec.devices.map(requiredDevice).filter((d) => !c.devices.includes(d));
 const takenPorts = (r: Prepared, c: Candidate): string[] => r.hostPorts.filter((p) => c.used.hostPorts.has(p));
 
 const avoid: Filter = {
@@ -141,11 +143,13 @@ const memory: Filter = {
   summary: (r, one) => `${verb(one, 'lacks', 'lack')} memory (${formatBytes(r.spec.memoryBytes)} wanted)`,
 };
 
+const gpusWanted = ({ spec }: Prepared, c: Candidate): number => Math.max(spec.gpus, spec.allGpus ? c.gpus : 0);
+
 const gpu: Filter = {
   name: 'gpu',
-  passes: (r, { candidate: c }) => r.spec.gpus === 0 || c.used.gpus + r.spec.gpus <= c.gpus,
-  reason: (r, { candidate: c }) => `needs ${plural(r.spec.gpus, 'GPU')}, ${free(c.gpus, c.used.gpus)} free`,
-  summary: (r, one) => `${verb(one, 'lacks', 'lack')} GPUs (${r.spec.gpus} wanted)`,
+  passes: (r, { candidate: c }) => r.spec.gpus === 0 || c.used.gpus + gpusWanted(r, c) <= c.gpus,
+  reason: (r, { candidate: c }) => `needs ${plural(gpusWanted(r, c), 'GPU')}, ${free(c.gpus, c.used.gpus)} free`,
+  summary: (r, one) => `${verb(one, 'lacks', 'lack')} GPUs (${r.spec.allGpus ? 'all' : r.spec.gpus} wanted)`,
 };
 
 const device: Filter = {

@@ -15,6 +15,7 @@ import { hasAllVolumes } from './lay-out.ts';
 import type { DataRoom } from './room.ts';
 import { bringHere } from './scratch.ts';
 import { OWN_TROUBLE } from './trial-restore.ts';
+import { withHealthCheck } from '../../core/reconcile/health.ts';
 
 // The death of a machine, rehearsed: the newest backup is laid out here, and the task started on it as a throw-away copy that
 // reaches nobody. README.md beside this file says what that proves, and what not.
@@ -127,8 +128,8 @@ async function startAndWait(
 ): Promise<number> {
   const { runtime } = sandbox;
   const copyId = formatCopyId(copy);
-  const { healthCheck, restart } = copy.spec;
-  const limitMs = START_MS + (healthCheck?.startPeriodMs ?? 0);
+  const { restart } = copy.spec;
+  const limitMs = START_MS + (copy.spec.healthCheck?.startPeriodMs ?? 0);
   const over = new AbortController();
   const within = AbortSignal.any([signal, over.signal, AbortSignal.timeout(limitMs)]);
   const ended = endOf(runtime, copyId, over.signal);
@@ -138,9 +139,13 @@ async function startAndWait(
     const took = (): number => Math.max(1, Math.round(clock.mono() - begun));
     const deadline = (begun + limitMs + BOOT_SLACK_MS) as MonoMs;
     const ready = isWhole ? Promise.resolve() : undefined;
-    await runtime.start(copy, sandboxes.registrar(copyId, deadline), within, ready);
+    const observed = await runtime.start(copy, sandboxes.registrar(copyId, deadline), within, ready);
+    const healthCheck = copy.spec.healthCheck ?? observed.imageHealthCheck;
     const startedMs = took();
-    const end = await Promise.race([untilWell(checkHealth(sandbox), runtime, copy, within), ended]);
+    const end = await Promise.race([
+      untilWell(checkHealth(sandbox), runtime, withHealthCheck(copy, healthCheck), within),
+      ended,
+    ]);
     if (end === 'well') return healthCheck === undefined ? startedMs : took();
     if (end.exitCode === 0 && restart.policy !== 'always') return took();
     const how = end.oomKilled ? 'ran out of memory' : `ended with exit code ${end.exitCode ?? 'unknown'}`;

@@ -3,6 +3,7 @@ import type { CopyId } from '../../core/reconcile/types.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { Capture, CaptureRequest, DataTrees } from '../../ports/data-trees.ts';
 import type { Runtime } from '../../ports/runtime.ts';
+import { pausesOf } from '../pause-watch.ts';
 
 /** A copy stands still no longer for its memory: then it goes on, and its data is backed up alone. */
 const MAX_STILL_MS = 20_000;
@@ -32,7 +33,7 @@ export async function captureWithMemory(
   try {
     if (runtime.saveMemory === undefined || request.parts.every((part) => part.name !== 'memory'))
       throw new TaskOrgError('refused', 'that begins with its next start');
-    await runtime.pause(copyId, inTime, true);
+    await pausesOf(runtime).pause(copyId, inTime, true);
     const path = await runtime.saveMemory(copyId, inTime);
     memory = path;
     const parts = request.parts.map((part) => (part.name === 'memory' ? { ...part, path } : part));
@@ -42,7 +43,7 @@ export async function captureWithMemory(
     lacks(inTime.aborted ? `it takes longer than ${MAX_STILL_MS / 1000} s` : toTaskOrgError(error).message);
     return data;
   } finally {
-    await runtime.resume(copyId);
+    await pausesOf(runtime).resume(copyId);
     if (memory !== undefined) await rm(memory, { recursive: true, force: true });
   }
 }

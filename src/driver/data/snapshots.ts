@@ -7,6 +7,7 @@ import type { Capture, DataPart, DataTrees } from '../../ports/data-trees.ts';
 import type { LocalData } from '../../ports/local-data.ts';
 import type { Runtime } from '../../ports/runtime.ts';
 import { captureWithMemory, type Remembering } from './memory.ts';
+import { pausesOf } from '../pause-watch.ts';
 
 // One snapshot of a slot's data on this machine, with its hooks around the pause of the copy that writes it.
 
@@ -38,8 +39,8 @@ export async function takeSnapshot(
   else {
     const { copyId, runtime, policy } = writer;
     const freeze = {
-      pause: () => runtime.pause(copyId, signal),
-      resume: () => runtime.resume(copyId),
+      pause: () => pausesOf(runtime).pause(copyId, signal),
+      resume: () => pausesOf(runtime).resume(copyId),
       maxMs: MAX_PAUSE_MS,
     };
     await runHook(writer, 'before', policy.before, signal);

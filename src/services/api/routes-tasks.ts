@@ -13,6 +13,8 @@ import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
 import { stopInOrder, untilGone } from './restore.ts';
 import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyView } from './schemas.ts';
 import { findTask, knowledge, type Look, look, oldestFactMs, viewDecisions, viewTask, viewWaiting } from './views.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { withoutExplicitSignal } from '../../model/stop-signal.ts';
 
 /** A submission nobody could settle is given up after this (protocol default). */
 export const SUBMISSION_EXPIRY_MS = 24 * 3_600_000;
@@ -26,7 +28,7 @@ function parse(ctx: ApiContext, document: unknown): TaskSpec {
       hint: 'nothing was changed; mend the fields and submit again',
     });
   expectKnown(ctx, parsed.spec);
-  return parsed.spec;
+  return clusterSupports(ctx.driver.peer.state(), 8) ? parsed.spec : withoutExplicitSignal(parsed.spec);
 }
 
 function expectKnown(ctx: ApiContext, spec: TaskSpec): void {

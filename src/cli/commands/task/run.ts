@@ -3,8 +3,9 @@ import type { SubmitView } from '../../../services/api/schemas.ts';
 import { collect, examples, pairs, whole, withClient } from '../../command.ts';
 import { print } from '../../output.ts';
 import { waitForTask } from './wait.ts';
+import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
 
-interface RunOptions {
+interface RunOptions extends HealthOptions {
   name?: string;
   runtime?: string;
   env: string[];
@@ -21,12 +22,6 @@ interface RunOptions {
   job?: string;
   stopSignal?: string;
   stopTimeout?: string;
-  healthCmd?: string;
-  healthHttp?: string;
-  healthTcp?: string;
-  healthInterval?: string;
-  healthTimeout?: string;
-  healthRetries?: string;
   backup?: string;
   onPartition?: string;
   onNodeLoss?: string;
@@ -59,14 +54,6 @@ const number = (text: string | undefined): number | string | undefined =>
 export function documentOf(words: readonly string[], o: RunOptions): Record<string, unknown> {
   const process = o.runtime === 'process';
   const [first, ...rest] = words;
-  const health =
-    o.healthCmd !== undefined
-      ? { command: o.healthCmd }
-      : o.healthHttp !== undefined
-        ? { http: o.healthHttp }
-        : o.healthTcp !== undefined
-          ? { tcp: o.healthTcp }
-          : undefined;
   const restart = /^(always|on-failure|no|unless-stopped)(?::(\d+))?$/.exec(o.restart ?? '');
   const document: Record<string, unknown> = {
     name: o.name ?? generatedName(first ?? 'task'),
@@ -99,12 +86,7 @@ export function documentOf(words: readonly string[], o: RunOptions): Record<stri
     stopSignal: o.stopSignal,
     stopGrace:
       o.stopTimeout === undefined ? undefined : /^\d+$/.test(o.stopTimeout) ? `${o.stopTimeout}s` : o.stopTimeout,
-    healthCheck: health && {
-      ...health,
-      interval: o.healthInterval,
-      timeout: o.healthTimeout,
-      retries: number(o.healthRetries),
-    },
+    healthCheck: healthDocument(o),
     backup: o.backup,
     onPartition: o.onPartition,
     onNodeLoss: o.onNodeLoss,
@@ -149,22 +131,17 @@ export function runCommand(program: Command): void {
     .option('--job <name>', 'group of tasks that it belongs to')
     .option('--stop-signal <signal>', 'signal that asks it to stop')
     .option('--stop-timeout <duration>', 'grace before it is killed')
-    .option('--health-cmd <command>', 'health check by a command')
-    .option('--health-http <port/path>', 'by an HTTP GET, e.g. 8080/healthz')
-    .option('--health-tcp <port>', 'by a TCP connect')
-    .option('--health-interval <duration>', 'between two checks')
-    .option('--health-timeout <duration>', 'a check that takes longer has failed')
-    .option('--health-retries <n>', 'failures in a row')
     .option('--backup <interval|off>', 'copies of its data elsewhere, e.g. every 5s; with volumes every 10s unless off')
     .option('--on-partition <stop|keep>', 'stop: never two copies; keep: any side revives it')
     .option('--on-node-loss <reschedule|wait>', 'when its machine dies: run elsewhere, or wait for it')
     .option('--priority <n>', 'higher first')
     .option('--gpus <n>', 'GPUs wanted')
-    .option('--device <class>', 'device class the machine must have', collect, [])
+    .option('--device <path|class>', 'device it needs, e.g. /dev/ttyUSB0 or serial', collect, [])
     .option('--id <id>', 'own submission id: the same id twice is one task')
     .option('--wait', 'return when it has run for a second, or ended')
     .option('--wait-timeout <seconds>', 'for --wait', whole(1), 60)
     .option('-d, --detach', 'as in Docker; always so');
+  addHealthOptions(command);
   command.addHelpText(
     'after',
     examples(

@@ -1,0 +1,53 @@
+import { formatCopyId } from '../core/reconcile/copy-id.ts';
+import type { CopyId, DesiredCopy, ObservedCopy } from '../core/reconcile/types.ts';
+import { TaskOrgError } from '../model/errors.ts';
+
+export interface GpuSources {
+  /** Ids of this machine's GPUs, in order of preference. */
+  readonly installed: () => Promise<readonly string[]>;
+  /** The replicas of all runtimes. */
+  readonly replicas: () => Promise<readonly Pick<ObservedCopy, 'copyId' | 'running' | 'gpuIds'>[]>;
+}
+
+/**
+ * Gives each replica GPUs of its own. Only starts in progress are remembered: what running replicas hold is read from
+ * the runtimes every time, so that nothing leaks and an agent restart loses nothing.
+ */
+export class GpuAllocator {
+  readonly #sources: GpuSources;
+  readonly #starting = new Map<CopyId, readonly string[]>();
+  #queue: Promise<unknown> = Promise.resolve();
+
+  constructor(sources: GpuSources) {
+    this.#sources = sources;
+  }
+
+  /** The replica with its `gpuIds`, reserved until `startEnded`. Throws a retryable error when too few are free. */
+  assign(copy: DesiredCopy): Promise<DesiredCopy> {
+    const assigned = this.#queue.then(() => this.#choose(copy));
+    this.#queue = assigned.catch(() => {});
+    return assigned;
+  }
+
+  startEnded(copyId: CopyId): void {
+    this.#starting.delete(copyId);
+  }
+
+  async #choose(copy: DesiredCopy): Promise<DesiredCopy> {
+    const copyId = formatCopyId(copy);
+    // Read before the listing: a start that ends during it may be missing from it.
+    const taken = [...this.#starting.values()].flat();
+    for (const other of await this.#sources.replicas())
+      if (other.running && other.copyId !== copyId) taken.push(...(other.gpuIds ?? []));
+    const installed = await this.#sources.installed();
+    const free = installed.filter((id) => !taken.includes(id));
+    const wanted = Math.max(copy.spec.gpus, copy.spec.allGpus ? installed.length : 0);
+    if (free.length < wanted)
+      throw new TaskOrgError('busy', `too few GPUs: ${wanted} wanted, ${free.length} of ${installed.length} free`, {
+        retryable: true,
+      });
+    const gpuIds = free.slice(0, wanted);
+    this.#starting.set(copyId, gpuIds);
+    return { ...copy, gpuIds };
+  }
+}
