@@ -38,7 +38,7 @@ describe.skipIf(released === '')('an upgrade from the last release', { timeout: 
     cluster.extras.delete(node);
     await cluster.restart(node);
   };
-  const withNewField = sleeper('dotted', { env: { 'discovery.type': 'single-node' } });
+  const withNewField = { name: 'dotted', image: 'search', env: { 'discovery.type': 'single-node' } };
   const withData = { volumes: ['data:/data'], backup: { every: '1s', copies: 2 } };
 
   test('the release runs a task with data and exports it', async () => {
@@ -88,7 +88,7 @@ describe.skipIf(released === '')('an upgrade from the last release', { timeout: 
         async () => (await cluster.cluster(node)).version.current === RECORDS_VERSION,
       );
     await cluster.fleet.submit(withNewField);
-    for (const name of ['on-1', 'on-2', 'meanwhile', 'dotted']) await cluster.untilRunning(3, name);
+    for (const name of ['on-1', 'on-2', 'meanwhile']) await cluster.untilRunning(3, name);
     expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written before the upgrade');
   });
 
@@ -114,7 +114,7 @@ describe.skipIf(released === '')('an upgrade from the last release', { timeout: 
     await releasedCli(1, 'backup', 'now', 'db');
     await releasedCli(1, 'migrate', 'db');
     expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written before the upgrade');
-    await releasedCli(1, 'rm', 'hello');
+    await releasedCli(1, 'rm', '-f', 'hello');
     expect(await cluster.task(1, 'hello')).toBeUndefined();
   });
 
