@@ -5,6 +5,7 @@ import { raisePriority } from './adapters/host/priority.ts';
 import { startAgent } from './agent.ts';
 import { EXIT_CONFIGURATION } from './model/boot-protocol.ts';
 import { TaskOrgError } from './model/errors.ts';
+import { escapeLine, escapeText } from './model/terminal-text.ts';
 
 // The agent's process, started by boot. Errors that a restart cannot mend end with EXIT_CONFIGURATION, so that boot gives up.
 
@@ -26,10 +27,10 @@ function report(error: unknown): number {
     process.stderr.write(`task-org-peer: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}\n`);
     return 1;
   }
-  process.stderr.write(`task-org-peer: ${error.message}\n`);
+  process.stderr.write(`task-org-peer: ${escapeText(error.message)}\n`);
   for (const issue of error.details)
-    process.stderr.write(`  ${issue.path === '' ? '' : `${issue.path}: `}${issue.message}\n`);
-  if (error.hint) process.stderr.write(`  hint: ${error.hint}\n`);
+    process.stderr.write(`  ${issue.path === '' ? '' : `${escapeLine(issue.path)}: `}${escapeLine(issue.message)}\n`);
+  if (error.hint) process.stderr.write(`  hint: ${escapeText(error.hint)}\n`);
   return FINAL.has(error.code) ? EXIT_CONFIGURATION : 1;
 }
 

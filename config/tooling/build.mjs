@@ -1,6 +1,6 @@
 // Bundles the programs into dist/. Bundling cuts the start of the agent (module load) by more than half.
 // Packages with native code or with files read at run time stay outside the bundle.
-import { chmod, mkdir, rename, rm, stat, access } from 'node:fs/promises';
+import { chmod, mkdir, rename, rm, stat, access, readFile, writeFile } from 'node:fs/promises';
 import { build } from 'esbuild';
 
 const entries = {
@@ -42,6 +42,12 @@ await build({
   process.stderr.write(`${error.message}\n`);
   process.exit(1);
 });
+// Node acts on --env-file even after the script name, unless `--` comes first. BusyBox has no `env -S` to put that in a shebang,
+// so the client starts with a line that is both shell and JavaScript. Its source map moves down by that line.
+const client = `${fresh}/task-org.js`;
+const launcher = `#!/bin/sh\n':' //; exec node -- "$0" "$@"`;
+await writeFile(client, (await readFile(client, 'utf8')).replace(/^#!.*/, () => launcher));
+await writeFile(`${client}.map`, (await readFile(`${client}.map`, 'utf8')).replace('"mappings": "', '$&;'));
 for (const name of ['task-org-peer', 'task-org']) {
   if (await stat(`${fresh}/${name}.js`).catch(() => undefined)) await chmod(`${fresh}/${name}.js`, 0o755);
 }

@@ -1,9 +1,9 @@
-import { readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { type ConfigOrigin, type PeerSettings, resolveConfig } from '../model/config.ts';
 import { TaskOrgError } from '../model/errors.ts';
+import { readTextFile } from '../adapters/host/text-file.ts';
 
 /**
  * `1`: this machine takes every lease of an exclusive copy for valid for an hour, so that neither agent nor boot nor guard ends
@@ -119,9 +119,10 @@ function parse(argv: readonly string[]) {
 
 function readConfig(path: string): string {
   try {
-    return readFileSync(path, 'utf8');
+    return readTextFile(path);
   } catch (cause) {
-    throw new TaskOrgError('invalid_input', `cannot read the settings file ${path}: ${(cause as Error).message}`, {
+    const { message } = ((cause as Error).cause ?? cause) as Error;
+    throw new TaskOrgError('invalid_input', `cannot read the settings file ${path}: ${message}`, {
       cause,
     });
   }

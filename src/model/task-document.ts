@@ -121,7 +121,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     ports: readPorts(doc.ports, runtime, issues),
     volumes,
     replicas: doc.replicas ?? 1,
-    ...readExitPolicy(doc, issues),
+    ...readExitPolicy(doc, backup !== undefined, issues),
     stopSignal,
     ...(overridesImage ? { stopSignalExplicit: true } : {}),
     stopGraceMs: parseDurationMs(doc.stopGrace ?? '10s') ?? 0,
@@ -212,11 +212,16 @@ function volumeProblem(volume: TaskSpec['volumes'][number]): string | undefined 
   return undefined;
 }
 
-function readExitPolicy(doc: Doc, issues: FieldIssue[]): Pick<TaskSpec, 'restart' | 'autoRemove'> {
+function readExitPolicy(doc: Doc, hasBackup: boolean, issues: FieldIssue[]): Pick<TaskSpec, 'restart' | 'autoRemove'> {
   if (doc.autoRemove !== true) return { restart: readRestart(doc.restart, issues) };
   const restart = readRestart(doc.restart ?? 'no', issues);
   if (restart.policy !== 'no')
     issues.push({ path: 'restart', message: 'conflicts with autoRemove (--rm); leave out one of them' });
+  if (hasBackup)
+    issues.push({
+      path: 'autoRemove',
+      message: 'would remove the task before its last backup; leave out autoRemove (--rm), or set backup to off',
+    });
   return { restart, autoRemove: true };
 }
 
@@ -283,7 +288,7 @@ function readConstraints(doc: Doc, issues: FieldIssue[]): string[] {
 }
 
 function mapValues<T>(map: Readonly<Record<string, T>>, f: (value: T) => string): Record<string, string> {
-  return Object.fromEntries(Object.entries(map).map(([k, v]) => [k, f(v)]));
+  return Object.fromEntries(Object.entries(map).map(([k, v]) => [k, typeof v === 'object' ? '' : f(v)]));
 }
 
 /** `/ports/0/host` -> `ports[0].host`. */

@@ -207,15 +207,11 @@ describe('what is refused', () => {
     ],
     ['a wrong size', { memory: '64q' }, "memory: expected a size such as 64m or 1.5g, found '64q'"],
     ['a number out of range', { replicas: 501 }, 'replicas: expected a whole number from 0 to 500, found 501'],
+    ['a reversed port range', { ports: ['2-1'] }, "ports[0]: expected a range from low to high, found '2-1'"],
     [
-      'a port range',
-      { ports: ['1-2:1-2'] },
-      "ports[0]: expected one port, found the range '1-2:1-2'; write a line for each",
-    ],
-    [
-      'an address to bind',
+      'an address to bind for a process',
       { ports: ['127.0.0.1:80:80'] },
-      "ports[0]: expected HOST:CONTAINER, found '127.0.0.1:80:80'; an address to bind is not supported",
+      'ports[0]: a process binds its own address: configure 127.0.0.1 in the program, and give only the port here',
     ],
     ['a host port twice', { ports: ['80:1', '80:2'] }, 'ports[1]: host port 80/tcp is given twice'],
     [
@@ -378,7 +374,7 @@ describe('files', () => {
     ['name: a\ncommand: x\nports:\n  - 80\n  - 80:80:80\n', 'yaml', 5, 'ports[1]', 'web.yaml:5'],
     ['name: a\ncommand: x\nenv:\n  a.b: 1\n', 'yaml', 4, 'env.a.b', "found 'a.b'"],
     ['name: a\n---\nname: b\ncommand: x\nrepliccas: 3', 'yaml', 1, 'command', 'is required'],
-    ['[{"name": "a", "command": "x"},\n {"name": "b",\n  "command": 3}]', 'json', 3, '[1].command', 'found 3'],
+    ['[{"name": "a", "command": "x"},\n {"name": "b",\n  "command": {}}]', 'json', 3, '[1].command', 'found an object'],
     ['name: a\ncommand: [x\nport: 1\n', 'yaml', 3, '', 'web.yaml:3'],
     ['{"name": "a",\n "command": }', 'json', 2, '', 'web.yaml:2, column 13'],
     ['name: a\nname: b\ncommand: x', 'yaml', 2, '', 'unique'],

@@ -117,10 +117,11 @@ const copyEnv = (copy: DesiredCopy): Record<string, string> => ({
 
 function hostConfig(owner: Owner, copy: DesiredCopy, pins: string | undefined, fills: boolean): object {
   const { spec } = copy;
-  const bindings = new Map<string, { HostPort: string }[]>();
+  const bindings = new Map<string, { HostIp?: string; HostPort: string }[]>();
   for (const p of owner.isolated ? [] : spec.ports) {
     const key = `${p.container}/${p.protocol}`;
-    bindings.set(key, [...(bindings.get(key) ?? []), { HostPort: p.host === 0 ? '' : String(p.host) }]);
+    const address = p.hostIp === undefined ? {} : { HostIp: p.hostIp };
+    bindings.set(key, [...(bindings.get(key) ?? []), { ...address, HostPort: p.host === 0 ? '' : String(p.host) }]);
   }
   return {
     // Only the agent starts copies.

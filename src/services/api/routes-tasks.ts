@@ -96,7 +96,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/tasks/:task',
     { schema: { summary: 'All that is known of a task', params: TaskParam, response: { 200: TaskDetail, ...errors } } },
     async (request) => {
-      const task = findTask(peer, request.params.task);
+      const task = findTask(peer, request.params.task, 'read');
       const l = await lookAtOne(task);
       return {
         ...viewTask(l, task),
@@ -169,7 +169,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request) => {
-      const task = findTask(peer, request.params.task);
+      const task = findTask(peer, request.params.task, 'remove');
       if (!ended(viewTask(look(peer, new Map()), task)) && request.query.force !== true) {
         throw new TaskOrgError('refused', `task ${task.spec.name} is to be running`, {
           hint: `task-org stop ${task.spec.name} first, or task-org rm -f ${task.spec.name}`,
@@ -194,7 +194,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request) => {
-      const task = findTask(peer, request.params.task);
+      const task = findTask(peer, request.params.task, 'read');
       const l = await lookAtOne(task);
       const view = viewTask(l, task);
       return {

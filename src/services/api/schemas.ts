@@ -39,7 +39,14 @@ export const SlotView = Type.Object({
   restarts: Type.Number(),
   error: Type.String(),
   handle: Type.String(),
-  ports: Type.Array(Type.Object({ container: Type.Number(), host: Type.Number(), protocol: Type.String() })),
+  ports: Type.Array(
+    Type.Object({
+      container: Type.Number(),
+      host: Type.Number(),
+      protocol: Type.String(),
+      hostIp: Type.Optional(Type.String()),
+    }),
+  ),
 });
 export type SlotView = Static<typeof SlotView>;
 

@@ -4,6 +4,7 @@ import Fastify, { type FastifyInstance } from 'fastify';
 import { type ErrorCode, TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ApiContext } from './context.ts';
+import { registerJsonParser } from './json-body.ts';
 import { compileSerializer, compileValidator } from './openapi.ts';
 import { clusterRoutes } from './routes-cluster.ts';
 import { copyRoutes } from './routes-copies.ts';
@@ -56,6 +57,7 @@ export async function createApi(ctx: ApiContext): Promise<FastifyInstance> {
       servers: [{ url: 'http://localhost' }],
     },
   });
+  registerJsonParser(app);
   app.setValidatorCompiler(compileValidator);
   app.setSerializerCompiler(compileSerializer);
   app.setErrorHandler((cause, _request, reply) => {

@@ -79,22 +79,7 @@ export function findNode(peer: Peer, text: string): NodeId {
   throw new TaskOrgError('not_found', `no node ${text}`, { hint: 'task-org node ls lists them' });
 }
 
-/** Task by id, name, or unique start or end of its id. */
-export function findTask(peer: Peer, text: string): TaskRecord {
-  const state = peer.state();
-  const named = state.taskNames.get(text);
-  const exact = state.tasks.get(text as never) ?? (named === undefined ? undefined : state.tasks.get(named));
-  if (exact) return exact;
-  if (text.length >= MIN_PART) {
-    const hits = [...state.tasks.values()].filter((t) => t.id.startsWith(text) || t.id.endsWith(text));
-    if (hits.length === 1 && hits[0]) return hits[0];
-    if (hits.length > 1)
-      throw new TaskOrgError('invalid_input', `${text} is the start or end of ${hits.length} task ids`, {
-        hint: 'give the name: task-org ps -a',
-      });
-  }
-  throw new TaskOrgError('not_found', `no task ${text}`, { hint: 'task-org ps -a lists them' });
-}
+export { findTask } from './find-task.ts';
 
 export function viewNode(peer: Peer, id: NodeId, now: MonoMs): NodeView {
   const record = peer.state().peers.get(id);
@@ -152,6 +137,16 @@ function slotState(
   }
 }
 
+function viewPort(
+  { spec }: TaskRecord,
+  port: CopyFact['ports'][number],
+): CopyFact['ports'][number] & { hostIp?: string } {
+  const hostIp = spec.ports.find(
+    (p) => p.container === port.container && p.protocol === port.protocol && (p.host === 0 || p.host === port.host),
+  )?.hostIp;
+  return { ...port, ...(hostIp === undefined ? {} : { hostIp }) };
+}
+
 export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView {
   const placed = placedCopy(l.peer, task, slot, l.copyOf, l.provisional);
   const copy = placed?.fact;
@@ -171,7 +166,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     restarts: copy?.restarts ?? 0,
     error,
     handle: copy?.handle ?? '',
-    ports: (copy?.ports ?? []).map((p) => ({ ...p })),
+    ports: (copy?.ports ?? []).map((port) => viewPort(task, port)),
   };
 }
 

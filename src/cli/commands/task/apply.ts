@@ -1,15 +1,14 @@
 import type { Command } from 'commander';
-import { TaskOrgError } from '../../../model/errors.ts';
 import type { ChangeView, SubmitView, TaskView } from '../../../services/api/schemas.ts';
 import { examples, whole, withClient } from '../../command.ts';
-import { print } from '../../output.ts';
+import { type Listing, print } from '../../output.ts';
 import { readDocuments } from './documents.ts';
 import { waitForTask } from './wait.ts';
 
 export function applyCommand(program: Command): void {
   const command = program
     .command('apply')
-    .description('make the tasks of a file so: create what is new, update what differs, start what is stopped')
+    .description('create or update tasks from a file, and start those that are stopped')
     .requiredOption('-f, --file <file>', 'YAML (one or many documents) or JSON; - for standard input')
     .option('--wait', 'return when all have run for a second, or ended')
     .option('--wait-timeout <seconds>', 'for --wait', whole(1), 60);
@@ -20,12 +19,13 @@ export function applyCommand(program: Command): void {
   command.action(
     withClient(command, async (client, options: { file: string; wait?: boolean; waitTimeout: number }) => {
       const ids: string[] = [];
-      for (const document of await readDocuments(options.file)) {
+      const documents = await readDocuments(options.file);
+      // GET /v1/tasks/NAME also matches ids, and could return an unrelated task.
+      const { items } = await client.get<Listing<TaskView>>('/v1/tasks?all=true');
+      const byName = new Map(items.map((task) => [task.name, task]));
+      for (const document of documents) {
         const name = (document as { name?: string }).name ?? '';
-        const existing = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(name)}`).catch((error: unknown) => {
-          if (error instanceof TaskOrgError && error.code === 'not_found') return undefined;
-          throw error;
-        });
+        const existing = byName.get(name);
         let done = 'created';
         if (existing) {
           done = (await client.json<ChangeView>('PUT', `/v1/tasks/${existing.id}`, document)).changed

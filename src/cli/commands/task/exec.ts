@@ -1,12 +1,14 @@
 import type { IncomingMessage } from 'node:http';
 import type { Command } from 'commander';
 import { decodeFrames, encodeFrame, errorOfFrame, FRAME } from '../../../services/remote/stream-frames.ts';
-import { collect, examples, pairs, whole, withClient } from '../../command.ts';
+import { collect, examples, whole, withClient } from '../../command.ts';
+import { resolveEnvironment } from '../../environment.ts';
 
 interface ExecFlags {
   interactive?: boolean;
   tty?: boolean;
   env: string[];
+  envFile: string[];
   user?: string;
   workdir?: string;
   slot: number;
@@ -51,7 +53,8 @@ export function execCommand(program: Command): void {
     .passThroughOptions()
     .option('-i, --interactive', 'pass standard input on')
     .option('-t, --tty', 'with a terminal')
-    .option('-e, --env <K=V>', 'environment', collect, [])
+    .option('-e, --env <NAME[=VALUE]>', 'environment variable; NAME alone passes on your own value', collect, [])
+    .option('--env-file <file>', 'read environment variables from a file', collect, [])
     .option('-u, --user <user>', 'as this user')
     .option('-w, --workdir <dir>', 'in this directory')
     .option('--slot <n>', 'which replica', whole(0), 0);
@@ -62,7 +65,7 @@ export function execCommand(program: Command): void {
       const header = Buffer.from(
         JSON.stringify({
           command: words,
-          env: pairs('--env', options.env),
+          env: resolveEnvironment(options),
           tty,
           interactive: options.interactive === true,
           user: options.user ?? '',

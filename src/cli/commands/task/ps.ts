@@ -3,8 +3,15 @@ import type { TaskView } from '../../../services/api/schemas.ts';
 import { examples, listOptions, withClient } from '../../command.ts';
 import { age, type Column, type Listing, type ListOptions, printList, shortId } from '../../output.ts';
 
+const addressPrefix = (ip: string | undefined): string =>
+  ip === undefined ? '' : ip.includes(':') ? `[${ip}]:` : `${ip}:`;
+
 const ports = (t: TaskView): string =>
-  [...new Set(t.slots.flatMap((s) => s.ports.map((p) => `${p.host}->${p.container}/${p.protocol}`)))].join(', ');
+  [
+    ...new Set(
+      t.slots.flatMap((s) => s.ports.map((p) => `${addressPrefix(p.hostIp)}${p.host}->${p.container}/${p.protocol}`)),
+    ),
+  ].join(', ');
 
 const DATA_COLUMNS: readonly Column<TaskView>[] = [
   { title: 'RECOVERY POINT', value: ({ data }) => (data === null ? '' : age(data.recoveryPointAt) || 'none yet') },

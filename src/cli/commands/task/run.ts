@@ -4,11 +4,14 @@ import { collect, examples, pairs, whole, withClient } from '../../command.ts';
 import { print } from '../../output.ts';
 import { waitForTask } from './wait.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
+import { resolveEnvironment } from '../../environment.ts';
 
 interface RunOptions extends HealthOptions {
   name?: string;
   runtime?: string;
   env: string[];
+  envFile?: string[];
+  rm?: boolean;
   publish: string[];
   volume: string[];
   cpus?: string;
@@ -61,7 +64,8 @@ export function documentOf(words: readonly string[], o: RunOptions): Record<stri
     ...(process
       ? { command: words }
       : { image: first, args: rest, command: o.entrypoint === undefined ? undefined : [o.entrypoint] }),
-    env: o.env,
+    env: Object.entries(resolveEnvironment(o)).map(([name, value]) => `${name}=${value}`),
+    autoRemove: o.rm,
     ports: o.publish,
     volumes: o.volume,
     devices: o.device,
@@ -116,15 +120,17 @@ export function runCommand(program: Command): void {
     .passThroughOptions()
     .option('--name <name>', 'name of the task')
     .option('--runtime <runtime>', 'docker or process')
-    .option('-e, --env <K=V>', 'environment', collect, [])
-    .option('-p, --publish <[host:]port[/udp]>', 'publish a port', collect, [])
+    .option('-e, --env <NAME[=VALUE]>', 'environment variable; NAME alone passes on your own value', collect, [])
+    .option('--env-file <file>', 'read environment variables from a file', collect, [])
+    .option('-p, --publish <[[ip:]host:]port[/udp]>', 'publish a port or a range of ports', collect, [])
     .option('-v, --volume <name:/path[:ro]>', 'named volume', collect, [])
     .option('--cpus <n>', 'cores; a whole number pins them')
     .option('-m, --memory <size>', 'memory, e.g. 64m')
     .option('-w, --workdir <dir>', 'working directory')
     .option('-u, --user <user>', 'user')
     .option('--entrypoint <command>', "instead of the image's")
-    .option('--restart <policy>', 'always, on-failure[:n] or no')
+    .option('--restart <policy>', 'always, unless-stopped, on-failure[:n] or no')
+    .option('--rm', 'remove the task when it exits or is stopped')
     .option('--replicas <n>', 'copies')
     .option('--constraint <expr>', 'e.g. node.labels.zone==lab', collect, [])
     .option('-l, --label <k=v>', 'label of the task', collect, [])
@@ -135,7 +141,7 @@ export function runCommand(program: Command): void {
     .option('--on-partition <stop|keep>', 'stop: never two copies; keep: any side revives it')
     .option('--on-node-loss <reschedule|wait>', 'when its machine dies: run elsewhere, or wait for it')
     .option('--priority <n>', 'higher first')
-    .option('--gpus <n>', 'GPUs wanted')
+    .option('--gpus <n|all>', 'GPUs wanted')
     .option('--device <path|class>', 'device it needs, e.g. /dev/ttyUSB0 or serial', collect, [])
     .option('--id <id>', 'own submission id: the same id twice is one task')
     .option('--wait', 'return when it has run for a second, or ended')

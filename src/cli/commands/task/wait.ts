@@ -13,7 +13,8 @@ export async function waitForVerdict(client: ApiClient, { id, name }: SubmitView
   const until = Date.now() + timeoutMs;
   for (;;) {
     const { verdict, reason } = await client.get<VerdictView>(`/v1/submissions/${encodeURIComponent(id)}`);
-    if (verdict === 'accepted') return;
+    // A removal with a reason is automatic: the task was accepted and has already run.
+    if (verdict === 'accepted' || (verdict === 'removed' && reason !== '')) return;
     if (verdict === 'refused' || verdict === 'removed')
       throw new TaskOrgError('refused', `task ${name} was ${verdict}${reason ? `: ${reason}` : ''}`);
     if (Date.now() > until)
@@ -28,8 +29,18 @@ export async function waitForVerdict(client: ApiClient, { id, name }: SubmitView
 const isSteady = (task: TaskView): boolean =>
   task.slots.every(({ startedAt }) => startedAt === null || Math.abs(Date.now() - startedAt) >= STEADY_MS);
 
+/** Whether an `autoRemove` task has run successfully. Throws if the task was removed in any other way. */
+async function finishedAndRemoved(client: ApiClient, id: string): Promise<boolean> {
+  const { verdict, reason } = await client.get<VerdictView>(`/v1/submissions/${encodeURIComponent(id)}`);
+  if (verdict !== 'removed') return false;
+  if (reason === 'finished') return true;
+  throw new TaskOrgError('runtime_failed', `task ${id} ${reason === '' ? '' : `${reason} and `}was removed`, {
+    hint: 'task-org events',
+  });
+}
+
 /** Waits until the task runs steadily (or has ended well), saying what it waits for when that changes. */
-export async function waitForTask(client: ApiClient, id: string, timeoutMs: number): Promise<TaskView> {
+export async function waitForTask(client: ApiClient, id: string, timeoutMs: number): Promise<TaskView | undefined> {
   const until = Date.now() + timeoutMs;
   let said = '';
   for (;;) {
@@ -38,6 +49,7 @@ export async function waitForTask(client: ApiClient, id: string, timeoutMs: numb
       if (error instanceof TaskOrgError && error.code === 'not_found') return undefined;
       throw error;
     });
+    if (task === undefined && (await finishedAndRemoved(client, id))) return undefined;
     if (task?.state === 'finished' || (task?.state === 'running' && isSteady(task))) return task;
     if (task?.state === 'failed')
       throw new TaskOrgError('runtime_failed', `task ${task.name} failed: ${task.error}`, {

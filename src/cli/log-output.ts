@@ -1,0 +1,11 @@
+import { escapeText } from '../model/terminal-text.ts';
+
+/** Returns a writer for a task's log. A terminal gets control characters escaped; pipes, files and `raw` get the exact bytes. */
+export function logWriter(
+  stream: { readonly isTTY?: boolean; write(data: string | Uint8Array): unknown },
+  raw: boolean,
+): (bytes: Uint8Array) => void {
+  if (raw || stream.isTTY !== true) return (bytes) => void stream.write(bytes);
+  const decoder = new TextDecoder();
+  return (bytes) => void stream.write(escapeText(decoder.decode(bytes, { stream: true }).replaceAll('\r\n', '\n')));
+}

@@ -1,0 +1,33 @@
+import type { ApplyResult, Command } from '../../model/commands.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { taskRemove } from './apply-tasks.ts';
+import { type Change, putVerdict } from './change.ts';
+
+/**
+ * Removes an `autoRemove` task in the same log entry that ended or stopped it; `result` is that command's. The outcome is kept as
+ * the reason of the submission's verdict, for clients that wait.
+ */
+export function autoRemove(
+  c: Change,
+  { taskId, by, at }: Extract<Command, { type: 'slot.end' | 'task.desire' }>,
+  result: ApplyResult,
+): ApplyResult {
+  const task = c.state.tasks.get(taskId);
+  // A task that was given backups later stays: its last backup is taken after it ends, and needs the record.
+  if (!result.ok || task?.spec.autoRemove !== true || task.spec.backup !== undefined) return result;
+  const reason = outcome(task);
+  if (reason === undefined) return result;
+  taskRemove(c, { type: 'task.remove', taskId, by, at });
+  const verdict = c.state.verdicts.get(taskId);
+  if (verdict !== undefined) putVerdict(c, { ...verdict, reason });
+  return result;
+}
+
+function outcome({ desired, slots }: TaskRecord): string | undefined {
+  if (slots.length === 0) return undefined;
+  if (desired === 'stopped') return 'stopped';
+  if (!slots.every(({ state }) => state.kind === 'finished' || state.kind === 'failed')) return undefined;
+  for (const { state } of slots)
+    if (state.kind === 'failed') return `failed with exit code ${state.exitCode ?? 'unknown'}`;
+  return 'finished';
+}
