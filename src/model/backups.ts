@@ -40,10 +40,12 @@ export interface BackupRecord {
   readonly newBytes: number;
   /** An operator put this one in place (`backup restore`, `volume promote`): data found on a machine does not outrank it. */
   readonly chosen?: true;
+  /** A manual backup: kept until it is removed. */
+  readonly pinned?: true;
 }
 
 /** A backup as the machine that took it proposes it: only an operator chooses one. */
-export type TakenBackup = Omit<BackupRecord, 'chosen'>;
+export type TakenBackup = Omit<BackupRecord, 'chosen' | 'pinned'>;
 
 /** Data that lost: written by a copy that another outranked, or newer than the last backup on a machine that came back late. */
 export interface BranchRecord extends BackupRecord {
@@ -83,7 +85,7 @@ export interface DataSetRecord {
   readonly id: DataSetId;
   /** The task that has it now, or had it last. */
   readonly taskId: TaskId;
-  /** Oldest first; as many as the task's `backup.keep`. */
+  /** Oldest first; those that the task's `backup.keep` retains, and pinned ones. */
   readonly backups: readonly BackupRecord[];
   /** Oldest first; at most LIMITS.branchesPerSet. */
   readonly branches: readonly BranchRecord[];

@@ -127,6 +127,8 @@ export const COMMAND_SCHEMAS = {
     roots: Type.Array(ChunkIdSchema, { maxItems: ROOTS }),
     all: Type.Boolean(),
   }),
+  'backup.pin': define('backup.pin', { set: DataSetIdSchema, root: ChunkIdSchema }),
+  'backup.thin': define('backup.thin', { set: DataSetIdSchema, roots: Type.Array(ChunkIdSchema, { maxItems: ROOTS }) }),
   'backup.choose': define('backup.choose', { set: DataSetIdSchema, root: ChunkIdSchema }),
   'setting.set': define('setting.set', {
     key: Type.String({ pattern: '^[A-Za-z0-9][A-Za-z0-9_./-]{0,127}$' }),

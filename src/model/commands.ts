@@ -145,6 +145,10 @@ export type Command = CommandMeta &
         readonly roots: readonly ChunkId[];
         readonly all: boolean;
       }
+    /** Keeps a backup until it is removed. */
+    | { readonly type: 'backup.pin'; readonly set: DataSetId; readonly root: ChunkId }
+    /** The proposer is short of space: removes those of `roots` that only a retention tier keeps. */
+    | { readonly type: 'backup.thin'; readonly set: DataSetId; readonly roots: readonly ChunkId[] }
     /** A kept backup or branch becomes the newest; what was the newest is kept as a branch. */
     | { readonly type: 'backup.choose'; readonly set: DataSetId; readonly root: ChunkId }
     | { readonly type: 'setting.set'; readonly key: string; readonly value: string }

@@ -45,6 +45,8 @@ export const LIMITS = {
   dataSets: 20_000,
   /** Most backups a task may ask to have kept. */
   backupsPerSet: 100,
+  /** Manual backups of one data set, kept in addition to those. */
+  pinnedBackupsPerSet: 100,
   /** Branches kept of one data set; data of one more stays where it is until some are discarded. */
   branchesPerSet: 32,
   /** Machines named as holders of one backup. */

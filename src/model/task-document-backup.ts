@@ -1,5 +1,7 @@
 import type { FieldIssue } from './errors.ts';
 import { parseDurationMs } from './human-units.ts';
+import { LIMITS } from './limits.ts';
+import { DEFAULT_TIERS } from './retention.ts';
 import type { TaskDocument } from './task-document-schema.ts';
 import { readWords } from './task-document-words.ts';
 import { BACKED_UP, type BackupPolicy } from './task-spec.ts';
@@ -34,10 +36,35 @@ export function readBackup(
   return {
     everyMs: value.every === undefined ? DEFAULT.everyMs : (parseDurationMs(value.every) ?? 0),
     copies: value.copies ?? DEFAULT.copies,
-    keep: value.keep ?? DEFAULT.keep,
+    ...readKeep(value.keep, issues),
+    ...(value.powerCutWait === undefined ? {} : { powerCutWaitMs: parseDurationMs(value.powerCutWait) ?? 0 }),
     before: readHook(value.before, 'backup.before', issues),
     after: readHook(value.after, 'backup.after', issues),
     ...(what === undefined ? {} : { what }),
+  };
+}
+
+/** Without `keep`, the API adds the default tiers: they depend on the cluster version. */
+function readKeep(value: BackupWords['keep'], issues: FieldIssue[]): Pick<BackupPolicy, 'keep' | 'tiers'> {
+  if (value === 'tiered') return { keep: DEFAULT.keep, tiers: DEFAULT_TIERS };
+  if (typeof value !== 'object') return { keep: value ?? DEFAULT.keep };
+  const { last = DEFAULT.keep, minutely = 0, hourly = 0, daily = 0, weekly = 0 } = value;
+  const total = last + minutely + hourly + daily + weekly;
+  if (total > LIMITS.backupsPerSet)
+    issues.push({
+      path: 'backup.keep',
+      message: `expected at most ${LIMITS.backupsPerSet} backups in all, found ${total}`,
+    });
+  return { keep: last, tiers: { minutely, hourly, daily, weekly } };
+}
+
+/** The inverse of `readBackup`. */
+export function backupDocumentOf({ everyMs, keep, tiers, powerCutWaitMs, ...others }: BackupPolicy): BackupWords {
+  return {
+    every: `${everyMs}ms`,
+    keep: tiers === undefined ? keep : { last: keep, ...tiers },
+    ...(powerCutWaitMs === undefined ? {} : { powerCutWait: `${powerCutWaitMs}ms` }),
+    ...others,
   };
 }
 

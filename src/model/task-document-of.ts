@@ -1,3 +1,4 @@
+import { backupDocumentOf } from './task-document-backup.ts';
 import { withoutPins } from './image-pin.ts';
 import type { TaskDocument } from './task-document-schema.ts';
 import type { TaskSpec } from './task-spec.ts';
@@ -40,10 +41,6 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     restart: { ...attempts, backoff: `${backoffMs}ms`, backoffCap: `${backoffCapMs}ms` },
     ...(usesImageStopSignal(spec) ? {} : { stopSignal }),
     ...healthDocumentOf(healthCheck, imageHealthCheck),
-    backup: backup === undefined ? 'off' : backupOf(backup),
+    backup: backup === undefined ? 'off' : backupDocumentOf(backup),
   };
-}
-
-function backupOf({ everyMs, ...others }: NonNullable<TaskSpec['backup']>): NonNullable<TaskDocument['backup']> {
-  return { every: `${everyMs}ms`, ...others };
 }

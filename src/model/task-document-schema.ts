@@ -157,6 +157,29 @@ const HealthCheckDoc = Type.Object(
 );
 
 const Part = OneOf(BACKED_UP, '');
+const Tier = (periods: string) =>
+  Type.Optional(Whole(0, LIMITS.backupsPerSet, `For how many ${periods} one backup each is kept; 0 by default.`));
+const KeepDoc = Type.Union(
+  [
+    Whole(1, LIMITS.backupsPerSet, ''),
+    Type.Literal('tiered'),
+    Type.Object(
+      {
+        last: Type.Optional(Whole(1, LIMITS.backupsPerSet, 'How many of the newest are kept; 5 by default.')),
+        minutely: Tier('minutes'),
+        hourly: Tier('hours'),
+        daily: Tier('days'),
+        weekly: Tier('weeks'),
+      },
+      closed,
+    ),
+  ],
+  {
+    description:
+      'Which automatic backups are kept. A number: only the newest ones. tiered (the default): last 5, minutely 10, hourly 24, daily 7, weekly 4.',
+    expected: `a whole number from 1 to ${LIMITS.backupsPerSet}, tiered, or {last, minutely, hourly, daily, weekly}`,
+  },
+);
 const BackupDoc = Type.Union(
   [
     Type.Literal('off'),
@@ -168,7 +191,14 @@ const BackupDoc = Type.Union(
         copies: Type.Optional(
           Whole(1, 7, 'Machines that hold it besides the one it runs on; 2 unless said otherwise.'),
         ),
-        keep: Type.Optional(Whole(1, LIMITS.backupsPerSet, 'The newest ones are kept; 5 unless said otherwise.')),
+        keep: Type.Optional(KeepDoc),
+        powerCutWait: Type.Optional(
+          Duration(
+            0,
+            86_400_000,
+            'How long to wait for the machine with the newest data after a site-wide power cut; 2m by default.',
+          ),
+        ),
         before: Type.Optional(
           Words('Run inside the copy before each backup, to flush a database, say; it must exit with 0.'),
         ),

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { ImagePins } from './image-pin.ts';
 import { LIMITS } from './limits.ts';
+import { RetentionTiers } from './retention.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
 // `parseTaskDocument` (task-document.ts) turns what a person writes (YAML/JSON, '64m', '1.5s') into this.
@@ -68,6 +69,10 @@ export const BackupPolicy = Type.Object(
     copies: Int(1, 7),
     /** Backups kept, the newest ones. */
     keep: Int(1, LIMITS.backupsPerSet),
+    /** Older backups kept in addition. Absent: none. */
+    tiers: Type.Optional(RetentionTiers),
+    /** How long to wait for the machine with the newest data after the whole cluster restarted. Absent: the default. */
+    powerCutWaitMs: Type.Optional(Int(0, 86_400_000)),
     /** Run in the copy before and after its pause (e.g. to flush a database); a failing `before` fails the backup. Empty: none. */
     before: Type.Array(Str(), { maxItems: 64 }),
     after: Type.Array(Str(), { maxItems: 64 }),

@@ -59,6 +59,8 @@ export class Memory {
   /** Where the data of a slot that has to wait is being laid out meanwhile. Told from the election on, before the term begins: not cleared. */
   readonly ahead = new Map<string, NodeId>();
   readonly waiting = new Map<TaskId, { reason: string; rejections: readonly Rejection[]; slots: Set<number> }>();
+  /** Machines that no running peer had seen when this term began, until they are back (cold-start.ts). */
+  readonly unseenNodes = new Set<NodeId>();
   masterSince: MonoMs = monoMs(0);
   readonly epochBar = createEpochBar();
   accounted = 0;

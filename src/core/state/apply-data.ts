@@ -11,12 +11,15 @@ import {
   partsOfDataSet,
   type TakenBackup,
 } from '../../model/backups.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { compareGeneration, formatGeneration, type Generation, sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import { RETENTION_VERSION } from '../../model/retention.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
+import { type Retention, retained } from '../backup/retention.ts';
 import { addEvent, type Change, deleteDataSet, putDataSet } from './change.ts';
 import { epochIdOf } from './epoch-id.ts';
 import { isOpenProvisional } from './provisional.ts';
@@ -51,7 +54,10 @@ export function backupCommit(c: Change, { taskId, slot, set, backup, laidIn }: O
   if (task !== undefined && dataSetOf(task.spec.name, slot) !== set)
     return refused('refused', `the data of slot ${slot} of task ${task.spec.name} is not called ${set}`);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}: its task and its data were removed`);
-  if (task === undefined && isLastWord(known, taskId, backup)) return addNewest(c, known.backups.length, known, backup);
+  if (task === undefined && isLastWord(known, taskId, backup)) {
+    const keep = clusterSupports(c.state, RETENTION_VERSION) ? LIMITS.backupsPerSet + 1 : known.backups.length;
+    return addNewest(c, { keep }, known, backup);
+  }
   const reason = task === undefined ? 'its task was removed before' : `task ${task.spec.name} has fewer copies now`;
   return addBranch(c, known, backup, reason);
 }
@@ -142,11 +148,13 @@ const asCommitted = (slot: SlotRecord, generation: Generation): Generation =>
   slot.grewFrom !== undefined && sameGeneration(slot.grewFrom, generation) ? slot.generation : generation;
 
 /** The last backup of a task that stops pushes none out: it may have been stopped to go on from the oldest. */
-const keepOf = ({ spec, desired }: TaskRecord): number | undefined =>
-  spec.backup && spec.backup.keep + (desired === 'running' ? 0 : 1);
+function keepOf({ spec: { backup }, desired }: TaskRecord): Retention | undefined {
+  if (backup === undefined || desired === 'running') return backup;
+  return { keep: (backup.tiers === undefined ? backup.keep : LIMITS.backupsPerSet) + 1 };
+}
 
 /** `keep` undefined: the task asks for no backup any more, and nothing gives way. */
-function addNewest(c: Change, keep: number | undefined, known: DataSetRecord, backup: BackupRecord): ApplyResult {
+function addNewest(c: Change, keep: Retention | undefined, known: DataSetRecord, backup: BackupRecord): ApplyResult {
   if (!c.state.dataSets.has(known.id) && c.state.dataSets.size >= LIMITS.dataSets) return noRoom();
   const former = newestBackup(known);
   // Data can come back to what it was: a root stands once, at its newest place.
@@ -158,8 +166,8 @@ function addNewest(c: Change, keep: number | undefined, known: DataSetRecord, ba
     if ('code' in aside) return aside;
     others = aside;
   }
-  const backups = [...others.backups, backup].slice(-(keep ?? others.backups.length + 1));
-  putDataSet(c, { ...others, backups });
+  const all = [...others.backups, find(known, backup.root)?.pinned ? { ...backup, pinned: true as const } : backup];
+  putDataSet(c, { ...others, backups: keep === undefined ? all : retained(all, keep) });
   return OK;
 }
 

@@ -13,6 +13,7 @@ import {
 } from './apply-cluster.ts';
 import { clusterAccount, clusterRecover } from './apply-epoch.ts';
 import { backupChoose, backupCommit, backupDrill, backupDrop, backupHolders, backupVerify } from './apply-data.ts';
+import { backupPin, backupThin } from './apply-retention.ts';
 import { slotIncident } from './apply-incident.ts';
 import { slotAssign, slotClose, slotDrop, slotEnd, slotMove, slotRelease } from './apply-slots.ts';
 import { taskDesire, taskRefuse, taskRemove, taskSubmit, taskUpdate } from './apply-tasks.ts';
@@ -140,6 +141,10 @@ function run(c: Change, command: Command): ApplyResult {
       return backupDrill(c, command);
     case 'backup.drop':
       return backupDrop(c, command);
+    case 'backup.pin':
+      return backupPin(c, command);
+    case 'backup.thin':
+      return backupThin(c, command);
     case 'backup.choose':
       return backupChoose(c, command);
     case 'setting.set':

@@ -87,7 +87,7 @@ function ordinaryEntry({ set, taskId }: LocalStamp, backup: TakenBackup): Comman
 }
 
 /** Throws no_quorum, when it may have been recorded all the same; not_found; refused. `what`: in words, for these errors. */
-export async function commit(room: DataRoom, what: string, command: Command): Promise<void> {
+export async function commit(room: Pick<DataRoom, 'propose'>, what: string, command: Command): Promise<void> {
   const done = await room.propose(command);
   if (!done.ok) throw new TaskOrgError('no_quorum', `${what} was not recorded: ${done.message}`, { retryable: true });
   if (done.result.ok) return;

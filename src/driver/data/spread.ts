@@ -1,5 +1,6 @@
 import { holdersFor, storeCandidates } from '../../core/backup/holders.ts';
 import { type ChunkId, type DataSetId, newestBackup } from '../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import { askedLately } from './chunk-exchange.ts';
 import type { DataRoom } from './room.ts';
@@ -27,14 +28,14 @@ export async function spreadSnapshot(
   const present = new Set(newestBackup(peer.state().dataSets.get(set))?.holders);
   const holders = new Set<NodeId>();
   const tried = new Set<NodeId>([peer.self]);
-  let failure: unknown;
+  let failure: TaskOrgError | undefined;
   const bring = async (to: NodeId): Promise<void> => {
     tried.add(to);
     try {
       await exchange.push(root, to, signal);
       holders.add(to);
     } catch (error) {
-      failure = error;
+      failure = notStored(peer.state().peers.get(to)?.name ?? to, error);
       holders.delete(to);
       if (!signal.aborted) log.warn({ set, to, error: String(error) }, 'a machine did not take the backup');
     }
@@ -61,6 +62,11 @@ export async function spreadSnapshot(
   });
   if (holders.size === 0 && failure !== undefined) throw failure;
   return [peer.self, ...holders];
+}
+
+function notStored(name: string, cause: unknown): TaskOrgError {
+  const { code, message, retryable, hint = `check ${name}: task-org node ls` } = toTaskOrgError(cause);
+  return new TaskOrgError(code, `no other machine stored the backup; ${name}: ${message}`, { retryable, hint, cause });
 }
 
 /** Resolves when the work is done, or the time is over. */

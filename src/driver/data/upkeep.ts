@@ -7,6 +7,7 @@ import { tendLeftovers } from './leftovers.ts';
 import { refillBackups, repairBackups } from './repair.ts';
 import type { DataRoom } from './room.ts';
 import { createStandbys } from './standbys.ts';
+import { createThinning } from './thinning.ts';
 import { createTrials } from './trial-restore.ts';
 
 // What the data of a machine needs that nobody waits for, one thing after another.
@@ -73,6 +74,7 @@ export function createRounds(
   signal: AbortSignal,
 ): (due: { readonly scrub: boolean; readonly collect: boolean }) => Promise<boolean> {
   const followBackups = createStandbys(room, signal);
+  const thin = createThinning(room, () => collectChunks(room, deps, signal), signal);
   let scrubbed: string | null = null;
   let damaged = 0;
 
@@ -91,6 +93,8 @@ export function createRounds(
     const keepsData = room.peer.state().dataSets.size > 0 || (await room.local.stamps()).length > 0;
     // What moves data is decided on current records only: an old holder that comes back knows nothing of its successor yet.
     if (!keepsData || !(await deps.current())) return false;
+    // First, because the other steps may fail for lack of space.
+    await thin().catch((error: unknown) => room.log.debug({ error: String(error) }, 'thinning of backups postponed'));
     await tendLeftovers(room, signal);
     await followBackups();
     await repairBackups(room, signal);

@@ -4,9 +4,12 @@ import { whatIf } from '../../core/master/what-if.ts';
 import { newestBackup, type VerifiedRestore } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { SlotNumber } from '../../model/record-schemas.ts';
+import { backupDocumentOf } from '../../model/task-document-backup.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
+import { type BackupNowOptions, backUpSlot } from './backup-now.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
+import { withDefaultRetention } from './default-retention.ts';
 import { errors, NodeParam, query, TaskDocumentBody, TaskParam } from './openapi.ts';
 import { restoreSlot } from './restore.ts';
 import { BackupView, RestoreView, TrialView, VolumeDetail, VolumeView, WhatIfView } from './schemas-data.ts';
@@ -112,7 +115,7 @@ export function dataRoutes(app: FastifyInstance, ctx: ApiContext): void {
 /** Backups now, and how they are made from now on. */
 function policyRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;
-  app.post<TaskParams & { Querystring: { slot?: number; memory?: boolean } }>(
+  app.post<TaskParams & { Querystring: BackupNowOptions & { slot?: number } }>(
     '/tasks/:task/backup',
     {
       schema: {
@@ -121,31 +124,25 @@ function policyRoutes(app: FastifyInstance, ctx: ApiContext): void {
         querystring: query({
           slot: Type.Optional(SlotNumber),
           memory: Type.Optional(Type.Boolean({ description: 'with what runs in it, of the same instant (CRIU)' })),
+          pin: Type.Optional(Type.Boolean({ description: 'keep it until it is removed, as `backup now` does' })),
         }),
-        response: { 200: Type.Object({ items: Type.Array(BackupView) }), ...errors },
+        response: {
+          200: Type.Object({ items: Type.Array(BackupView), warnings: Type.Optional(Type.Array(Type.String())) }),
+          ...errors,
+        },
       },
     },
     async (request) => {
       const { slot: only } = request.query;
       const found = findSlots(peer, request.params.task).filter(({ slot }) => only === undefined || slot === only);
       const items: BackupView[] = [];
+      const warnings: string[] = [];
       for (const slot of found) {
-        const held = slot.task?.slots[slot.slot]?.state;
-        if (slot.task !== undefined && slot.task.spec.backup === undefined)
-          throw new TaskOrgError('refused', `task ${slot.task.spec.name} has no backup`, {
-            hint: `task-org backup policy ${slot.task.spec.name} --every 10s`,
-          });
-        if (held?.kind !== 'assigned')
-          throw new TaskOrgError('refused', `${slot.id} does not run: its newest backup holds all there is`, {
-            hint: `task-org backup ls ${request.params.task}`,
-          });
-        const root = await ctx.data.backUpNow(slot.id, held.node, NEVER, request.query.memory);
-        // Committed there; this peer may be a moment behind.
-        await ctx.driver.readCurrent();
-        const now = findSlot(peer, slot.id);
-        items.push(...viewBackups(peer, now).filter((b) => b.id === root));
+        const { backup, warning } = await backUpSlot(ctx, slot, request.query);
+        items.push(backup);
+        if (warning !== undefined) warnings.push(warning);
       }
-      return { items };
+      return warnings.length === 0 ? { items } : { items, warnings };
     },
   );
 
@@ -162,7 +159,7 @@ function policyRoutes(app: FastifyInstance, ctx: ApiContext): void {
     async (request) => {
       const task = findTask(peer, request.params.task);
       const { backup: _backup, ...spec } = task.spec;
-      const backup = policyOf(task.spec, request.body);
+      const backup = policyOf(ctx, task.spec, request.body);
       return await proposeOrThrow(ctx, `backup of ${spec.name}`, {
         type: 'task.update',
         taskId: task.id,
@@ -173,12 +170,11 @@ function policyRoutes(app: FastifyInstance, ctx: ApiContext): void {
 }
 
 /** What is not said stays as it is. */
-function policyOf(spec: TaskSpec, body: unknown): TaskSpec['backup'] {
+function policyOf(ctx: ApiContext, spec: TaskSpec, body: unknown): TaskSpec['backup'] {
   const asked = (body as { backup?: unknown } | null)?.backup;
   if (asked === undefined || Object.keys(body as object).length !== 1)
     throw new TaskOrgError('invalid_input', "expected {backup: ...} with the words of a task document's backup");
-  const now = spec.backup;
-  const present = now && { ...now, every: `${now.everyMs}ms`, everyMs: undefined };
+  const present = spec.backup && backupDocumentOf(spec.backup);
   const merged = typeof asked === 'object' && asked !== null ? { ...present, ...asked } : asked;
   const parsed = parseTaskDocument({
     name: spec.name,
@@ -186,7 +182,7 @@ function policyOf(spec: TaskSpec, body: unknown): TaskSpec['backup'] {
     volumes: spec.volumes.map(({ name, path }) => `${name}:${path}`),
     backup: typeof merged === 'object' ? JSON.parse(JSON.stringify(merged)) : merged,
   });
-  if (parsed.ok) return parsed.spec.backup;
+  if (parsed.ok) return withDefaultRetention(ctx.driver.peer.state(), parsed.spec, { backup: merged }).backup;
   throw new TaskOrgError('invalid_input', 'the backup policy is not as expected', { details: parsed.issues });
 }
 

@@ -33,6 +33,7 @@ export const BackupView = Type.Object({
   task: Type.String(),
   slot: Type.Number(),
   kind: Type.String({ description: 'backup | branch' }),
+  pinned: Type.Boolean({ description: 'a manual backup: kept until it is removed' }),
   newest: Type.Boolean({ description: 'the next copy begins with it' }),
   at: Type.Number({ description: 'epoch ms: all that was written before is in it' }),
   source: Type.String({ description: 'machine that ran the task' }),

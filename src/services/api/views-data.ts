@@ -108,6 +108,7 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
       task: taskName,
       slot,
       kind: 'reason' in b ? 'branch' : 'backup',
+      pinned: b.pinned === true,
       newest: b === newestBackup(set),
       at: b.at,
       source: nodeName(peer, b.source),

@@ -4,9 +4,11 @@ import { lsCommand } from './ls.ts';
 import { nowCommand } from './now.ts';
 import { policyCommand } from './policy.ts';
 import { restoreCommand } from './restore.ts';
+import { rmCommand } from './rm.ts';
 import { verifyCommand } from './verify.ts';
 
 export function backupCommands(program: Command): void {
   const backup = program.command('backup').description("copies of tasks' data on other machines");
-  for (const add of [lsCommand, nowCommand, policyCommand, restoreCommand, verifyCommand, exportCommands]) add(backup);
+  for (const add of [lsCommand, nowCommand, policyCommand, restoreCommand, rmCommand, verifyCommand, exportCommands])
+    add(backup);
 }

@@ -19,7 +19,7 @@ export function backupColumns(options: ListOptions): Column<BackupView>[] {
     { title: 'FILES', value: (b) => String(b.files) },
     { title: 'SIZE', value: (b) => bytes(b.sizeBytes) },
     { title: 'NEW', value: (b) => bytes(b.newBytes) },
-    { title: 'REASON', value: (b) => b.reason, width: 48 },
+    { title: 'REASON', value: (b) => b.reason || (b.pinned ? 'manual, kept until removed' : ''), width: 48 },
   ];
 }
 

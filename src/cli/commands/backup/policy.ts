@@ -1,5 +1,6 @@
-import { Argument, type Command } from 'commander';
+import { Argument, type Command, InvalidArgumentError } from 'commander';
 import { LIMITS } from '../../../model/limits.ts';
+import { TIER_NAMES } from '../../../model/retention.ts';
 import type { BackupPolicy } from '../../../model/task-spec.ts';
 import type { TaskDetail } from '../../../services/api/schemas.ts';
 import { examples, whole, withClient } from '../../command.ts';
@@ -8,13 +9,27 @@ import { print } from '../../output.ts';
 interface Flags {
   readonly every?: string;
   readonly copies?: number;
-  readonly keep?: number;
+  readonly keep?: ReturnType<typeof parseKeep>;
+  readonly powerCutWait?: string;
   readonly before?: string;
   readonly after?: string;
   readonly what?: string;
 }
 
-function describe({ everyMs, copies, keep, before, after, what }: BackupPolicy): string {
+/** `backup.keep` of a task document; the peer checks the names and counts of tiers. */
+function parseKeep(text: string): number | 'tiered' | Record<string, number> {
+  if (text === 'tiered') return text;
+  if (!Number.isNaN(Number(text))) return whole(1, LIMITS.backupsPerSet)(text);
+  const tiers = text.split(',').map((pair): [string, number] => {
+    const [, name, count] = /^([a-z]+)=(\d+)$/.exec(pair.trim()) ?? [];
+    if (name === undefined)
+      throw new InvalidArgumentError('expected a number, tiered, or tiers such as last=5,hourly=24,daily=7');
+    return [name, Number(count)];
+  });
+  return Object.fromEntries(tiers);
+}
+
+function describe({ everyMs, copies, keep, tiers, powerCutWaitMs, before, after, what }: BackupPolicy): string {
   const hooks = [
     before.length > 0 ? `before: ${before.join(' ')}` : '',
     after.length > 0 ? `after: ${after.join(' ')}` : '',
@@ -23,6 +38,8 @@ function describe({ everyMs, copies, keep, before, after, what }: BackupPolicy):
     `every ${everyMs / 1000} s`,
     `copies ${copies}`,
     `keep ${keep}`,
+    ...TIER_NAMES.flatMap((name) => (tiers?.[name] ? [`${name} ${tiers[name]}`] : [])),
+    ...(powerCutWaitMs === undefined ? [] : [`power-cut wait ${powerCutWaitMs / 1000} s`]),
     ...(what === undefined ? [] : [`what: ${what.join(' and ')}`]),
   ];
   return [...words, ...hooks.filter(Boolean)].join(', ');
@@ -35,7 +52,15 @@ export function policyCommand(backup: Command): void {
     .addArgument(new Argument('[off]', 'no backups any more; those there stay').choices(['off']))
     .option('--every <duration>', 'from one backup to the next, 500ms to 1d')
     .option('--copies <n>', 'machines that hold them besides the one it runs on', whole(1, 7))
-    .option('--keep <n>', 'how many are kept', whole(1, LIMITS.backupsPerSet))
+    .option(
+      '--keep <n|tiers>',
+      'only the newest n, tiered (the default), or e.g. last=5,minutely=10,hourly=24,daily=7,weekly=4',
+      parseKeep,
+    )
+    .option(
+      '--power-cut-wait <duration>',
+      'wait for the machine with the newest data after a site-wide power cut (2m by default)',
+    )
     .option('--before <command>', 'run in the task before each backup, to flush a database, say')
     .option('--after <command>', 'run in the task after each backup')
     .option(
@@ -54,11 +79,22 @@ export function policyCommand(backup: Command): void {
   command.action(
     withClient(
       command,
-      async (client, task: string, off: string | undefined, { every, copies, keep, before, after, what }: Flags) => {
+      async (
+        client,
+        task: string,
+        off: string | undefined,
+        { every, copies, keep, powerCutWait, before, after, what }: Flags,
+      ) => {
         const path = `/v1/tasks/${encodeURIComponent(task)}`;
-        const asked = Object.entries({ every, copies, keep, before, after, what: what?.split(',') }).filter(
-          ([, value]) => value !== undefined,
-        );
+        const asked = Object.entries({
+          every,
+          copies,
+          keep,
+          powerCutWait,
+          before,
+          after,
+          what: what?.split(','),
+        }).filter(([, value]) => value !== undefined);
         if (off !== undefined || asked.length > 0)
           await client.json('PUT', `${path}/backup`, { backup: off ?? Object.fromEntries(asked) });
         const { name, spec } = await client.get<TaskDetail>(path);

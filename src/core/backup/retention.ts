@@ -1,0 +1,46 @@
+import type { BackupRecord, DataSetRecord } from '../../model/backups.ts';
+import { TIER_NAMES, type TierName } from '../../model/retention.ts';
+import type { BackupPolicy } from '../../model/task-spec.ts';
+
+// Which backups are kept. Every peer evaluates `retained` while it applies the log, so it reads no clock and no time zone, and a
+// change of its result needs a new records version.
+
+export type Retention = Pick<BackupPolicy, 'keep' | 'tiers'>;
+
+const DAY_MS = 86_400_000;
+const PERIOD_MS: Record<TierName, number> = { minutely: 60_000, hourly: 3_600_000, daily: DAY_MS, weekly: 7 * DAY_MS };
+/** 1970-01-01 was a Thursday; weeks start on Monday. */
+const FIRST_MONDAY_MS = 4 * DAY_MS;
+
+/** The backups that a policy keeps, oldest first like `backups`. Pinned ones are kept in addition, and the newest always is. */
+export function retained(backups: readonly BackupRecord[], { keep, tiers }: Retention): BackupRecord[] {
+  const automatic = backups.filter((backup) => !backup.pinned);
+  const kept = new Set(automatic.slice(-keep));
+  if (tiers !== undefined)
+    for (const name of TIER_NAMES) for (const backup of tier(automatic, PERIOD_MS[name], tiers[name])) kept.add(backup);
+  return backups.filter((backup) => backup.pinned || kept.has(backup));
+}
+
+/**
+ * The last backup of each of the `count` most recent periods that have one, and the oldest backup while there are fewer periods.
+ * Periods are ranked in commit order, so a wrong clock neither expires the history nor occupies a tier for ever.
+ */
+function tier(backups: readonly BackupRecord[], periodMs: number, count: number): BackupRecord[] {
+  const lastOf = new Map<number, BackupRecord>();
+  for (const backup of backups.toReversed()) {
+    const period = Math.floor((backup.at - FIRST_MONDAY_MS) / periodMs);
+    const known = lastOf.get(period);
+    if (known === undefined ? lastOf.size < count : backup.at > known.at) lastOf.set(period, backup);
+  }
+  return [...lastOf.values(), ...(lastOf.size < count ? backups.slice(0, 1) : [])];
+}
+
+/** Backups that may be removed to free space: those that only a tier keeps. Oldest first. */
+export function thinnable(set: DataSetRecord, policy: Retention | undefined): BackupRecord[] {
+  if (policy?.tiers === undefined) return [];
+  return set.backups.filter((backup) => !backup.pinned).slice(0, -policy.keep);
+}
+
+/** Every second one of `candidates`, so that the history gets coarser before it gets shorter. The oldest goes last. */
+export const everySecond = (candidates: readonly BackupRecord[]): BackupRecord[] =>
+  candidates.filter((_, i) => i % 2 === 1 || candidates.length === 1);

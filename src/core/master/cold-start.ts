@@ -1,0 +1,55 @@
+import { formatDuration } from '../../model/human-units.ts';
+import type { MonoMs } from '../../model/ids.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import { dataOf } from '../backup/places.ts';
+import { type Memory, nameOf } from './memory.ts';
+import type { MasterContext } from './types.ts';
+
+// After a site-wide power cut machines boot at different speeds, and the one that ran a task has writes that no backup has.
+// Facts are gossiped and kept in memory only, also those of dead machines. So a machine without facts has not been seen by any
+// running peer, which tells a cold start from an ordinary failure. Waiting only delays a placement: it cannot affect exclusivity.
+
+export const DEFAULT_POWER_CUT_WAIT_MS = 120_000;
+
+/** At the start of a term. */
+export function findUnseenNodes(m: Memory, ctx: MasterContext): void {
+  m.unseenNodes.clear();
+  for (const id of ctx.state.peers.keys()) if (id !== m.self && !ctx.facts.has(id)) m.unseenNodes.add(id);
+}
+
+/** A machine is back once it is alive and its facts are known. The two arrive in either order. */
+export function updateUnseenNodes(m: Memory, ctx: MasterContext, now: MonoMs): void {
+  for (const id of m.unseenNodes) {
+    const isBack = ctx.facts.has(id) && m.condition(ctx, id, now).kind === 'ok';
+    if (!isBack && ctx.state.peers.has(id)) continue;
+    m.unseenNodes.delete(id);
+    m.roomFreed = true;
+  }
+}
+
+/** Whether a slot waits for the machine with its newest data. If so, the reason is recorded and a wake-up is set. */
+export function awaitNewestData(
+  m: Memory,
+  ctx: MasterContext,
+  task: TaskRecord,
+  slot: SlotRecord,
+  now: MonoMs,
+): boolean {
+  const { backup, name, onNodeLoss } = task.spec;
+  const { state } = slot;
+  if (m.unseenNodes.size === 0 || backup === undefined || task.desired !== 'running') return false;
+  // A released slot was backed up in full, and `onNodeLoss: wait` waits without a limit anyway.
+  const mayFailOver = state.kind === 'assigned' ? onNodeLoss !== 'wait' : state.kind === 'closed' && !state.released;
+  // With a forced recovery the operator has decided to continue without the missing machines.
+  if (!mayFailOver || slot.generation.epoch < (ctx.state.cluster?.epoch ?? 0)) return false;
+  const node = dataOf(ctx.state, task, slot).data?.ranLast;
+  const waitMs = backup.powerCutWaitMs ?? DEFAULT_POWER_CUT_WAIT_MS;
+  const until = m.masterSince + waitMs;
+  if (node === undefined || !m.unseenNodes.has(node) || now >= until) return false;
+  const reason =
+    `waits up to ${formatDuration(waitMs)} for ${nameOf(ctx, node)}, which has its newest data and is not back since the cluster ` +
+    `restarted. To start from the last backup now: task-org backup policy ${name} --power-cut-wait 0s`;
+  m.wait(task, slot, reason, []);
+  m.wakes.setEarlier(`t${task.id}`, until);
+  return true;
+}

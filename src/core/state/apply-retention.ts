@@ -1,0 +1,34 @@
+import { type BackupRecord, backupOf } from '../../model/backups.ts';
+import type { ApplyResult, Command } from '../../model/commands.ts';
+import { LIMITS } from '../../model/limits.ts';
+import { thinnable } from '../backup/retention.ts';
+import { ownerOf } from './apply-data.ts';
+import { addEvent, type Change, putDataSet } from './change.ts';
+import { OK, refused } from './results.ts';
+
+type Of<T extends Command['type']> = Extract<Command, { type: T }>;
+
+/** Exempts a backup from retention until it is removed. */
+export function backupPin(c: Change, { set, root }: Of<'backup.pin'>): ApplyResult {
+  const known = c.state.dataSets.get(set);
+  const backup = backupOf(known, root);
+  if (known === undefined || backup === undefined) return refused('not_found', `${set} has no backup ${root}`);
+  if (backup.pinned) return OK;
+  if ([...known.backups, ...known.branches].filter((b) => b.pinned).length >= LIMITS.pinnedBackupsPerSet)
+    return refused('limit', `${set} already has ${LIMITS.pinnedBackupsPerSet} manual backups`);
+  const pin = <T extends BackupRecord>(b: T): T => (b.root === root ? { ...b, pinned: true } : b);
+  putDataSet(c, { ...known, backups: known.backups.map(pin), branches: known.branches.map(pin) });
+  return OK;
+}
+
+/** Removes backups for a machine that is short of space. Those pinned or restored since the proposal stay. */
+export function backupThin(c: Change, { set, roots, by }: Of<'backup.thin'>): ApplyResult {
+  const known = c.state.dataSets.get(set);
+  if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
+  const removed = thinnable(known, ownerOf(c.state, set)?.task.spec.backup).filter((b) => roots.includes(b.root));
+  if (removed.length === 0) return OK;
+  putDataSet(c, { ...known, backups: known.backups.filter((b) => !removed.includes(b)) });
+  const cause = `${c.state.peers.get(by)?.name ?? by} is short of space for backups (data.quota, data.keepFree)`;
+  addEvent(c, 'backup.thinned', set, `${set}: ${removed.length} of ${known.backups.length} backups removed: ${cause}`);
+  return OK;
+}
