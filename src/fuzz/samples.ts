@@ -129,6 +129,13 @@ export function commands(): Command[] {
     { ...meta, type: 'task.submit', submission: submission(spec) },
     { ...meta, type: 'task.refuse', id: TASK, reason: 'the name is in use', expiresAt: AT },
     { ...meta, type: 'task.update', taskId: TASK, spec: { ...spec, replicas: 1 } },
+    {
+      ...meta,
+      type: 'task.image-volumes',
+      taskId: TASK,
+      specVersion: 1,
+      volumes: [{ name: 'image-data-0123abcd', path: '/data', readOnly: false }],
+    },
     { ...meta, type: 'task.desire', taskId: TASK, desired: 'stopped', restart: false },
     { ...meta, type: 'task.remove', taskId: TASK },
     { ...meta, type: 'task.remove', taskId: TASK, data: true },

@@ -88,6 +88,11 @@ export const COMMAND_SCHEMAS = {
     ),
   }),
   'task.pin': define('task.pin', { taskId: TaskIdSchema, specVersion: Type.Integer({ minimum: 1 }), pins: ImagePins }),
+  'task.image-volumes': define('task.image-volumes', {
+    taskId: TaskIdSchema,
+    specVersion: Type.Integer({ minimum: 1 }),
+    volumes: TaskSpec.properties.volumes,
+  }),
   'task.remove': define('task.remove', { taskId: TaskIdSchema, data: Type.Optional(Type.Boolean()) }),
   'slot.assign': define('slot.assign', {
     ...slot,

@@ -62,6 +62,12 @@ export type Command = CommandMeta &
         readonly repin?: { readonly image: string; readonly pins: ImagePin[] };
       }
     | { readonly type: 'task.pin'; readonly taskId: TaskId; readonly specVersion: number; readonly pins: ImagePin[] }
+    | {
+        readonly type: 'task.image-volumes';
+        readonly taskId: TaskId;
+        readonly specVersion: number;
+        readonly volumes: TaskSpec['volumes'];
+      }
     /** `data`: the backups of its slots go too; otherwise a later task of that name finds them. */
     | { readonly type: 'task.remove'; readonly taskId: TaskId; readonly data?: boolean }
     | {

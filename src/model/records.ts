@@ -155,6 +155,8 @@ export interface TaskRecord {
   readonly specVersion: number;
   /** The document was changed since it was accepted in a way that raises no version: copies go on as they are. */
   readonly amended?: true;
+  /** Adopted from the image's VOLUME paths, as reported by a machine that ran it. Absent: none. */
+  readonly imageVolumes?: TaskSpec['volumes'];
   readonly desired: 'running' | 'stopped';
   readonly acceptedAt: WallMs;
   readonly acceptedIndex: LogIndex;

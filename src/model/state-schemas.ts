@@ -104,6 +104,7 @@ const RECORDS = {
     spec: TaskSpec,
     specVersion: Whole(),
     amended: Type.Optional(Type.Literal(true)),
+    imageVolumes: Type.Optional(TaskSpec.properties.volumes),
     desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),
     acceptedAt: WallSchema,
     acceptedIndex: IndexSchema,

@@ -89,7 +89,10 @@ function putTaskName(state: ClusterState, before: TaskRecord | undefined, after:
 
 function putTaskMeta(c: Change, id: TaskId, before: TaskRecord | undefined, after: TaskRecord | undefined): void {
   const same =
-    before?.spec === after?.spec && before?.specVersion === after?.specVersion && before?.desired === after?.desired;
+    before?.spec === after?.spec &&
+    before?.imageVolumes === after?.imageVolumes &&
+    before?.specVersion === after?.specVersion &&
+    before?.desired === after?.desired;
   if (!same) c.puts.set(taskKey(id), after === undefined ? null : taskMeta(after));
 }
 

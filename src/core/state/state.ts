@@ -13,6 +13,7 @@ import {
 } from './apply-cluster.ts';
 import { clusterAccount, clusterRecover } from './apply-epoch.ts';
 import { backupChoose, backupCommit, backupDrill, backupDrop, backupHolders, backupVerify } from './apply-data.ts';
+import { taskImageVolumes } from './apply-image-volumes.ts';
 import { backupPin, backupThin } from './apply-retention.ts';
 import { slotIncident } from './apply-incident.ts';
 import { slotAssign, slotClose, slotDrop, slotEnd, slotMove, slotRelease } from './apply-slots.ts';
@@ -111,6 +112,8 @@ function run(c: Change, command: Command): ApplyResult {
       return taskRefuse(c, command);
     case 'task.update':
       return taskUpdate(c, command);
+    case 'task.image-volumes':
+      return taskImageVolumes(c, command);
     case 'task.desire':
       return taskDesire(c, command);
     case 'task.pin':

@@ -1,0 +1,24 @@
+import type { TaskRecord } from './records.ts';
+import type { TaskSpec } from './task-spec.ts';
+
+// Paths that an image declares with VOLUME and that the task mounts nothing at. They are adopted as volumes of the task.
+
+/** With 32 declared volumes and a writable layer, this stays well below the 64 parts of a snapshot. */
+export const MAX_IMAGE_VOLUMES = 16;
+/** The records version from which image volumes are recorded and backed up. Older peers cannot restore such a backup. */
+export const KNOWS_IMAGE_VOLUMES = 8;
+
+export type Volume = TaskSpec['volumes'][number];
+
+/** Whether a part of a snapshot is named like an image volume: `volume/image-PATH-HASH`. */
+export const isImageVolumePart = (part: string): boolean => /^volume\/image-[A-Za-z0-9-]*-[0-9a-f]{8}$/.test(part);
+
+/** Declared volumes, then those adopted from the image. The latter are known once a replica has run. */
+export const volumesOf = ({ spec, imageVolumes = [] }: Pick<TaskRecord, 'spec' | 'imageVolumes'>): Volume[] => [
+  ...spec.volumes,
+  ...imageVolumes.filter(({ path }) => !spec.volumes.some((declared) => declared.path === path)),
+];
+
+/** Mount paths whose data exists on one machine only, because the task has no backup. */
+export const unprotectedPaths = (task: TaskRecord): string[] =>
+  task.spec.backup === undefined ? volumesOf(task).map(({ path }) => path) : [];

@@ -1,0 +1,19 @@
+import type { TaskRecord } from '../../model/records.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+
+const TASKS_NAMED = 3;
+
+/** In Docker, containers that name the same volume share it. Here they do not, which must not come as a surprise. */
+export function reusedVolumeWarnings(tasks: Iterable<Pick<TaskRecord, 'spec'>>, spec: TaskSpec): string[] {
+  if (spec.volumes.length === 0) return [];
+  const users = new Map(spec.volumes.map(({ name }) => [name, new Set<string>()]));
+  for (const { spec: other } of tasks)
+    if (other.name !== spec.name) for (const { name } of other.volumes) users.get(name)?.add(other.name);
+  return [...users]
+    .filter(([, names]) => names.size > 0)
+    .map(([volume, names]) => {
+      const more = names.size > TASKS_NAMED ? ` and ${names.size - TASKS_NAMED} more` : '';
+      const others = `${[...names].slice(0, TASKS_NAMED).join(', ')}${more}`;
+      return `volumes are per task: ${spec.name} gets its own volume '${volume}' and does not share it with ${others}`;
+    });
+}
