@@ -209,7 +209,7 @@ export function taskDesire(c: Change, { taskId, desired, restart, repin }: Of<'t
 }
 
 /** Nothing of the task stays but the verdict on its id, and its data unless that is to go too. */
-export function taskRemove(c: Change, { taskId, data }: Of<'task.remove'>): ApplyResult {
+export function taskRemove(c: Change, { taskId, data }: Of<'task.remove'>, reason = ''): ApplyResult {
   const before = c.state.tasks.get(taskId);
   const verdict = c.state.verdicts.get(taskId);
   if (before === undefined) return verdict?.verdict === 'removed' ? OK : refused('not_found', `no task ${taskId}`);
@@ -220,7 +220,7 @@ export function taskRemove(c: Change, { taskId, data }: Of<'task.remove'>): Appl
     verdict: 'removed',
     code: null,
     index: c.index,
-    reason: '',
+    reason,
     forgetAt: verdict?.forgetAt ?? c.at,
   });
   addEvent(c, 'task.removed', before.spec.name, `task ${before.spec.name} removed${data ? ', with its data' : ''}`);

@@ -1,7 +1,7 @@
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { taskRemove } from './apply-tasks.ts';
-import { type Change, putVerdict } from './change.ts';
+import type { Change } from './change.ts';
 
 /**
  * Removes an `autoRemove` task in the same log entry that ended or stopped it; `result` is that command's. The outcome is kept as
@@ -17,9 +17,7 @@ export function autoRemove(
   if (!result.ok || task?.spec.autoRemove !== true || task.spec.backup !== undefined) return result;
   const reason = outcome(task);
   if (reason === undefined) return result;
-  taskRemove(c, { type: 'task.remove', taskId, by, at });
-  const verdict = c.state.verdicts.get(taskId);
-  if (verdict !== undefined) putVerdict(c, { ...verdict, reason });
+  taskRemove(c, { type: 'task.remove', taskId, by, at }, reason);
   return result;
 }
 

@@ -22,6 +22,7 @@ import { type Change, forgetVerdicts } from './change.ts';
 import { refused } from './results.ts';
 import type { Applied, ClusterState, ReadCommand } from './types.ts';
 import { readEntry } from './read-entry.ts';
+import { autoRemove } from './auto-remove.ts';
 
 // The replicated state machine (Ongaro & Ousterhout 2014, section 2): the log's commands, applied in order, give every peer
 // the same state, the same results and the same durable puts. Departure: none; the rules of fencing that commands obey here
@@ -115,7 +116,7 @@ function run(c: Change, command: Command): ApplyResult {
     case 'task.image-volumes':
       return taskImageVolumes(c, command);
     case 'task.desire':
-      return taskDesire(c, command);
+      return autoRemove(c, command, taskDesire(c, command));
     case 'task.pin':
       return taskPin(c, command);
     case 'task.remove':
@@ -131,7 +132,7 @@ function run(c: Change, command: Command): ApplyResult {
     case 'slot.release':
       return slotRelease(c, command);
     case 'slot.end':
-      return slotEnd(c, command);
+      return autoRemove(c, command, slotEnd(c, command));
     case 'slot.incident':
       return slotIncident(c, command);
     case 'backup.commit':

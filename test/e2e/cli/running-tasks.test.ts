@@ -86,3 +86,25 @@ describe('running tasks', () => {
     following.kill();
   });
 });
+
+describe('input', () => {
+  it('--rm removes a task that finishes, fails or is stopped', async () => {
+    const run = ['run', '--rm', '--wait', '--name', 'once', '--runtime', 'process', '--'];
+    await ok(2, ...run, 'true');
+    expect(await cli(2, ...run, 'sh', '-c', 'exit 3')).toMatchObject({
+      code: 1,
+      err: expect.stringContaining('code 3'),
+    });
+    await ok(1, ...run, 'sleep', '300');
+    await ok(1, 'stop', 'once');
+    expect(await ok(1, 'ps', '-a')).not.toContain('once');
+  });
+
+  it('apply leaves alone a task whose id starts with the name; the API keeps numbers as typed', async () => {
+    const body = '{"name":"nightly","command":["true"],"replicas":0,"env":{"V":1.10}}';
+    await cluster().http(1, 'POST', '/v1/tasks?id=backup-2026', body);
+    const stdin = 'name: backup\ncommand: sleep 7\nreplicas: 0';
+    expect(await cluster().cli(1, ['apply', '-f', '-'], { stdin })).toMatchObject({ out: 'backup created\n' });
+    expect(JSON.parse((await cluster().http(1, 'GET', '/v1/tasks/nightly')).body).spec.env).toEqual({ V: '1.10' });
+  });
+});

@@ -1,0 +1,28 @@
+import { expect, it } from 'vitest';
+import type { Peer } from '../../src/core/peer/peer.ts';
+import { findTask } from '../../src/services/api/find-task.ts';
+import { findSlots } from '../../src/services/api/views-data.ts';
+
+const ids = Object.entries({ nightly: 'backup-2026-12-25', web: `bafyrei${'a'.repeat(52)}`, other: 'web' });
+const state = {
+  taskNames: new Map(ids),
+  tasks: new Map(ids.map(([name, id]) => [id, { id, spec: { name }, slots: [{ slot: 0 }] }])),
+  dataSets: new Map([['backup.0', { id: 'backup.0' }]]),
+};
+const peer = { state: () => state } as unknown as Peer;
+
+it('takes part of a chosen id only for reading, or as ps shows it', () => {
+  expect(() => findTask(peer, 'backup')).toThrow('no task backup');
+  expect(findTask(peer, 'backup', 'read').spec.name).toBe('nightly');
+  expect(findTask(peer, 'p-2026-12-25').spec.name).toBe('nightly');
+  expect(findTask(peer, 'bafyreia', 'remove').spec.name).toBe('web');
+});
+
+it('does not choose between a name and an id when removing', () => {
+  expect(() => findTask(peer, 'web', 'remove')).toThrow('the id of task other');
+});
+
+it('finds data by name before any id, also that of a removed task', () => {
+  expect(findSlots(peer, 'backup')).toMatchObject([{ id: 'backup.0' }]);
+  expect(findSlots(peer, 'web')).toMatchObject([{ id: 'web.0' }]);
+});
