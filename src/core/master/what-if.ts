@@ -1,3 +1,4 @@
+import { volumesOf } from '../../model/image-volumes.ts';
 import { copiesHeld, type DataDistance, recoveryMs } from '../backup/outlook.ts';
 import { dataOf } from '../backup/places.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
@@ -139,8 +140,8 @@ function dataLeft(
   { task, slot }: Victim,
   isLeft: (id: NodeId) => boolean,
 ): { readonly kind: Loss['data']; readonly stuck: boolean } {
-  const { backup, volumes, name } = task.spec;
-  if (backup === undefined) return { kind: volumes.length > 0 ? 'only-there' : 'none', stuck: false };
+  const { backup, name } = task.spec;
+  if (backup === undefined) return { kind: volumesOf(task).length > 0 ? 'only-there' : 'none', stuck: false };
   const newest = newestBackup(state.dataSets.get(dataSetOf(name, slot.slot)));
   if (newest === undefined) return { kind: 'only-there', stuck: false };
   return copiesHeld(newest, isLeft, null) > 0

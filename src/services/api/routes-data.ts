@@ -3,6 +3,7 @@ import { Type } from 'typebox';
 import { whatIf } from '../../core/master/what-if.ts';
 import { newestBackup, type VerifiedRestore } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { volumesOf } from '../../model/image-volumes.ts';
 import { SlotNumber } from '../../model/record-schemas.ts';
 import { backupDocumentOf } from '../../model/task-document-backup.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
@@ -160,6 +161,15 @@ function policyRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const task = findTask(peer, request.params.task);
       const { backup: _backup, ...spec } = task.spec;
       const backup = policyOf(ctx, task.spec, request.body);
+      if (
+        spec.runtime === 'docker' &&
+        backup !== undefined &&
+        backup.what === undefined &&
+        volumesOf(task).length === 0
+      )
+        throw new TaskOrgError('invalid_input', `backup: ${spec.name} has no volume to back up`, {
+          hint: "add volumes: ['data:/data'], or use --what layer; an image's own volumes are known once the task has run",
+        });
       return await proposeOrThrow(ctx, `backup of ${spec.name}`, {
         type: 'task.update',
         taskId: task.id,

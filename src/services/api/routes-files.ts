@@ -5,7 +5,9 @@ import { bringHere } from '../../driver/data/scratch.ts';
 import { layInData } from '../../driver/data/lay-in.ts';
 import type { BackupRecord } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { keepsLayer, type TaskSpec } from '../../model/task-spec.ts';
+import { volumesOf } from '../../model/image-volumes.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { keepsLayer } from '../../model/task-spec.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import { packFiles } from '../archive/pack.ts';
 import { unpackFiles, whatIsAt } from '../archive/unpack.ts';
@@ -71,7 +73,7 @@ export function fileRoutes(app: FastifyInstance, ctx: ApiContext): void {
     async (request, reply) => {
       const slot = findSlot(peer, request.params.volume);
       const backup = findBackup(slot, request.query.backup);
-      const path = request.query.path === undefined ? '' : inBackup(slot.task?.spec, request.query.path);
+      const path = request.query.path === undefined ? '' : inBackup(slot.task, request.query.path);
       const signal = whileWaited(reply);
       await bringHere(room, backup, signal);
       const items = room.trees.walk(backup.root, path, signal)[Symbol.asyncIterator]();
@@ -125,7 +127,7 @@ async function putFiles(
       hint: `task-org stop ${name}; for a running one: task-org exec -i ${name} tar x`,
     });
   await untilGone(ctx, task);
-  const path = at === undefined ? undefined : inBackup(task.spec, at);
+  const path = at === undefined ? undefined : inBackup(task, at);
   const change = (parts: readonly DataPart[], dir: string): Promise<void> =>
     path === undefined ? replaceAll(source, parts, dir, signal) : putAt(source, parts, path, signal);
   const laid = await layInData(ctx.data.room, task, slot, { onNewest: path !== undefined, change }, signal);
@@ -138,18 +140,21 @@ const noSuchFile = (id: string, path: string, { root }: BackupRecord): TaskOrgEr
   });
 
 /** `/data/file` of a volume mounted at `/data` is `volume/NAME/file`; outside of volumes, what a container changed is in its layer. */
-export function inBackup(spec: TaskSpec | undefined, text: string): string {
+export function inBackup(task: TaskRecord | undefined, text: string): string {
   const names = text.split('/').filter((name) => name !== '' && name !== '.');
   if (names.includes('..')) throw new TaskOrgError('invalid_input', `${text}: expected a path without ..`);
   const path = names.join('/');
   if (!text.startsWith('/')) return path;
-  const mounts = (spec?.volumes ?? []).map((v) => ({ ...v, at: v.path.split('/').filter(Boolean).join('/') }));
+  const mounts = (task === undefined ? [] : volumesOf(task)).map((v) => ({
+    ...v,
+    at: v.path.split('/').filter(Boolean).join('/'),
+  }));
   const over = mounts
     .filter(({ at }) => path === at || path.startsWith(`${at}/`))
     .sort((a, b) => b.at.length - a.at.length);
   const [volume] = over;
   if (volume !== undefined) return `volume/${volume.name}${path.slice(volume.at.length)}`;
-  if (spec !== undefined && keepsLayer(spec)) return path === '' ? 'layer' : `layer/${path}`;
+  if (task !== undefined && keepsLayer(task.spec)) return path === '' ? 'layer' : `layer/${path}`;
   throw new TaskOrgError('invalid_input', `${text} is in no volume of the task`, {
     hint: `volumes: ${mounts.map((v) => v.path).join(', ') || 'none'}; of a process task's work directory: work/FILE`,
   });

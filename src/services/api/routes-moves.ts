@@ -5,6 +5,7 @@ import { dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
+import { volumesOf } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
@@ -70,7 +71,7 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const move = (to: NodeId | null): Promise<Static<typeof ChangeView>> =>
         proposeOrThrow(ctx, `move of ${task.spec.name}`, { type: 'slot.move', taskId: task.id, slot, to });
       if (cancel) return await move(state.node);
-      if (!withoutData) expectDataGoesAlong(task.spec);
+      if (!withoutData) expectDataGoesAlong({ ...task.spec, volumes: volumesOf(task) });
       const ahead = await bringAhead(ctx, task, record, target);
       // The machine that runs it is told before the move stops it there.
       if (memory) await ctx.data.keepMemory(dataSetOf(task.spec.name, slot), state.node, AbortSignal.timeout(TELL_MS));

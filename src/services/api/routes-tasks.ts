@@ -15,6 +15,7 @@ import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyV
 import { findTask, knowledge, type Look, look, oldestFactMs, viewDecisions, viewTask, viewWaiting } from './views.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { withoutExplicitSignal } from '../../model/stop-signal.ts';
+import { reusedVolumeWarnings } from './volume-warnings.ts';
 
 /** A submission nobody could settle is given up after this (protocol default). */
 export const SUBMISSION_EXPIRY_MS = 24 * 3_600_000;
@@ -242,7 +243,14 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
     async (request) => {
       const submission = makeSubmission(ctx, parse(ctx, request.body), request.query.id);
       const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
-      return { id: submission.id, name: submission.spec.name, status: 'accepted', index };
+      const warnings = reusedVolumeWarnings(ctx.driver.peer.state().tasks.values(), submission.spec);
+      return {
+        id: submission.id,
+        name: submission.spec.name,
+        status: 'accepted',
+        index,
+        ...(warnings.length > 0 ? { warnings } : {}),
+      };
     },
   );
   app.post<{ Querystring: { id?: string } }>(

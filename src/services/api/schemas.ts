@@ -69,6 +69,12 @@ export const TaskView = Type.Object({
   labels: Type.Record(Type.String(), Type.String()),
   slots: Type.Array(SlotView),
   data: Nullable(TaskDataView),
+  imageVolumes: Type.Optional(
+    Type.Array(Type.Object({ name: Type.String(), path: Type.String() }), {
+      description: "adopted from the image's VOLUME paths",
+    }),
+  ),
+  unprotected: Type.Optional(Type.Array(Type.String(), { description: 'paths of volumes that are not backed up' })),
 });
 export type TaskView = Static<typeof TaskView>;
 
@@ -207,6 +213,7 @@ export const SubmitView = Type.Object({
   id: Type.String(),
   name: Type.String(),
   status: Type.String({ description: 'accepted | published' }),
+  warnings: Type.Optional(Type.Array(Type.String())),
   index: Type.Number(),
 });
 export type SubmitView = Static<typeof SubmitView>;

@@ -14,6 +14,7 @@ import {
 } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { formatGeneration } from '../../model/generation.ts';
+import { volumesOf } from '../../model/image-volumes.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
 import { isThere, type LastLooks, viewSlotData } from './task-data.ts';
@@ -39,8 +40,8 @@ function slotData(peer: Peer, id: DataSetId): SlotData {
 /** Data sets, and slots of living tasks that have data but no backup yet. */
 export function allSlotData(peer: Peer): SlotData[] {
   const ids = new Set(peer.state().dataSets.keys());
-  for (const { spec, slots } of peer.state().tasks.values())
-    if (spec.backup !== undefined || spec.volumes.length > 0)
+  for (const { spec, slots, imageVolumes } of peer.state().tasks.values())
+    if (spec.backup !== undefined || spec.volumes.length > 0 || imageVolumes !== undefined)
       for (const { slot } of slots) ids.add(dataSetOf(spec.name, slot));
   const byName = new Intl.Collator('en', { numeric: true });
   return [...ids].sort(byName.compare).map((id) => slotData(peer, id));
@@ -134,7 +135,7 @@ export function viewVolume(peer: Peer, looks: LastLooks, { id, set, task, slot }
     task: partsOfDataSet(id).taskName,
     slot,
     removed: task === undefined,
-    volumes: (task?.spec.volumes ?? []).map(({ name, path }) => ({ name, path })),
+    volumes: (task === undefined ? [] : volumesOf(task)).map(({ name, path }) => ({ name, path })),
     node: held?.kind === 'assigned' ? nodeName(peer, held.node) : null,
     files: newest?.files ?? 0,
     sizeBytes: newest?.sizeBytes ?? 0,

@@ -5,6 +5,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { CopyFact } from '../../model/facts.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, type NodeId, type TaskId } from '../../model/ids.ts';
+import { unprotectedPaths } from '../../model/image-volumes.ts';
 import type { ClusterEvent, SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { Misconduct } from '../../ports/transport.ts';
 import { placedCopy, provisionalCopies } from '../placed-copy.ts';
@@ -203,6 +204,8 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     labels: { ...task.spec.labels },
     slots,
     data: viewTaskData(l.peer, l.looks, task),
+    imageVolumes: (task.imageVolumes ?? []).map(({ name, path }) => ({ name, path })),
+    unprotected: unprotectedPaths(task),
   };
 }
 

@@ -40,7 +40,8 @@ export function drainCommand(node: Command): void {
 }
 
 /** Backed up or not. */
-async function hasData(client: ApiClient, { id, data }: TaskView): Promise<boolean> {
+async function hasData(client: ApiClient, { id, data, imageVolumes = [] }: TaskView): Promise<boolean> {
+  if (imageVolumes.length > 0) return true;
   return data !== null || ((await client.get<TaskDetail>(`/v1/tasks/${id}`)).spec as TaskSpec).volumes.length > 0;
 }
 

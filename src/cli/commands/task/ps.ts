@@ -23,6 +23,12 @@ const DATA_COLUMNS: readonly Column<TaskView>[] = [
   },
 ];
 
+const UNPROTECTED: Column<TaskView> = {
+  title: 'UNPROTECTED',
+  value: (t) => t.unprotected?.join(', ') ?? '',
+  width: 36,
+};
+
 export function psCommand(program: Command): void {
   const command = listOptions(
     program.command('ps').description('list tasks').option('-a, --all', 'also stopped and ended ones'),
@@ -57,6 +63,7 @@ export function psCommand(program: Command): void {
           { title: 'STARTED', value: (t) => age(t.startedAt) },
           { title: 'GENERATION', value: (t) => t.generation },
           ...(listing.items.some((t) => t.data !== null) ? DATA_COLUMNS : []),
+          ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
           { title: 'PORTS', value: ports, width: 30 },
           { title: 'ERROR', value: (t) => t.error, width: 48 },
         ],

@@ -1,7 +1,8 @@
 import type { Command } from 'commander';
 import type { SubmitView } from '../../../services/api/schemas.ts';
 import { collect, examples, pairs, whole, withClient } from '../../command.ts';
-import { print } from '../../output.ts';
+import { note, print } from '../../output.ts';
+import { noteImageVolumes } from './volume-notes.ts';
 import { waitForTask } from './wait.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
 import { resolveEnvironment } from '../../environment.ts';
@@ -164,7 +165,8 @@ export function runCommand(program: Command): void {
         documentOf(words, options),
       );
       print(submitted.id);
-      if (options.wait) await waitForTask(client, submitted.id, options.waitTimeout * 1000);
+      for (const warning of submitted.warnings ?? []) note(`warning: ${warning}`);
+      if (options.wait) noteImageVolumes(await waitForTask(client, submitted.id, options.waitTimeout * 1000));
     }),
   );
 }
