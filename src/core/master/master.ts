@@ -2,6 +2,7 @@ import { type MonoMs, monoMs, type NodeId, type TaskId, type Term } from '../../
 import type { ClusterRecord } from '../../model/records.ts';
 import { slotText } from '../lease/keys.ts';
 import { place } from '../scheduling/scheduling.ts';
+import { findUnseenNodes, updateUnseenNodes } from './cold-start.ts';
 import { DEFAULT_MASTER_CONFIG, type MasterConfig } from './config.ts';
 import { createLeadership } from './leadership.ts';
 import { lookAtFacts, lookAtNode, stepDrain } from './machines.ts';
@@ -57,6 +58,7 @@ export function createMaster(
     forgetAll();
     term = ctx.consensus.term;
     m.masterSince = now;
+    findUnseenNodes(m, ctx);
     all = true;
     leadership.begin(self, now);
     ctx.granter.becameMaster(term, ctx.consensus.earlierUntil, now);
@@ -73,6 +75,7 @@ export function createMaster(
   function collect(ctx: MasterContext, now: MonoMs): void {
     if (all) markAll(ctx);
     all = false;
+    updateUnseenNodes(m, ctx, now);
     for (const name of m.wakes.due(now)) {
       if (name.startsWith('n')) m.dirtyNodes.add(name.slice(1) as NodeId);
       else if (name.startsWith('t')) m.dirtyTasks.add(name.slice(1) as TaskId);

@@ -8,6 +8,7 @@ import { dataOf } from '../backup/places.ts';
 import { slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { lastHolder, nextGeneration } from '../state/state.ts';
+import { awaitNewestData } from './cold-start.ts';
 import { landed, type Memory, nameOf } from './memory.ts';
 import { provisionalOf, REPORT_MS } from './provisional.ts';
 import { exclusiveBar } from './recovery.ts';
@@ -87,6 +88,7 @@ function lookAtSlot(
   const facts = at === undefined ? undefined : ctx.facts.get(at);
   const since = at === undefined ? m.masterSince : Math.max(m.masterSince, ctx.members.get(at)?.since ?? 0);
   const provisional = provisionalOf(m, ctx, task, slot, now);
+  if (provisional.length === 0 && awaitNewestData(m, ctx, task, slot, now)) return;
   const leaving = leavingFrom(m, ctx, task, slot, now);
   if (leaving !== undefined) m.wakes.setEarlier(`t${task.id}`, now + LEAVING_LOOK_MS);
   if (provisional.length > 0 && now < since + REPORT_MS) m.wakes.setEarlier(`t${task.id}`, since + REPORT_MS);

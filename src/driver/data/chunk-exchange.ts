@@ -264,7 +264,10 @@ export function createChunkExchange(deps: {
 
   async function servePut(stream: ByteStream, signal: AbortSignal): Promise<void> {
     try {
-      await takeChunks(store, framesIn(stream), signal);
+      // Leaving the stream's own iterator early would abort it with a generic error, before the sender hears the real one.
+      const chunks = stream.source[Symbol.asyncIterator]();
+      const source = { [Symbol.asyncIterator]: () => ({ next: () => chunks.next() }) };
+      await takeChunks(store, framesIn({ source }), signal);
       await stream.write(frame(new Uint8Array(0)));
       await stream.end();
       // Whoever has the data is the first choice for the copy, should its machine die.

@@ -278,7 +278,11 @@ export function createDataKeeper(room: DataRoom): DataKeeper {
       // One under way may have looked before the caller's last write.
       while (entry.work !== undefined) await entry.work.done.catch(() => {});
       log.debug({ set, generation: formatGeneration(entry.of.copy.generation) }, 'a backup was asked for');
-      const backup = await begin(entry, memory || undefined);
+      const backup = await begin(entry, memory || undefined).catch((cause: unknown) => {
+        if (entries.get(set) === entry && !closing.signal.aborted) throw cause;
+        const why = closing.signal.aborted ? 'the peer is shutting down' : 'the task stopped or moved';
+        throw new TaskOrgError('busy', `interrupted because ${why}`, { retryable: true, cause });
+      });
       if (memory && entry.look.error !== '') throw new TaskOrgError('refused', entry.look.error);
       return backup;
     },

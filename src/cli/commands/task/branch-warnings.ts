@@ -1,0 +1,15 @@
+import type { TaskView } from '../../../services/api/schemas.ts';
+import { note } from '../../output.ts';
+
+const MAX_WARNINGS = 10;
+
+/** Names the tasks that have writes in a branch, which their current data lacks. */
+export function warnOfBranches(tasks: readonly TaskView[]): void {
+  const branched = tasks.filter(({ data }) => data !== null && data.branches > 0);
+  for (const { name, data } of branched.slice(0, MAX_WARNINGS)) {
+    const branches = data?.branches === 1 ? 'a branch' : `${data?.branches} branches`;
+    note(`warning: writes of ${name} were set aside as ${branches}; see task-org volume branches ${name}`);
+  }
+  if (branched.length > MAX_WARNINGS)
+    note(`warning: ${branched.length} tasks have branches; see task-org volume branches`);
+}

@@ -1,0 +1,70 @@
+import { expect, test } from 'vitest';
+import { DEFAULT_POWER_CUT_WAIT_MS } from '../../../src/core/master/cold-start.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import type { BackupPolicy } from '../../../src/model/task-spec.ts';
+import { A, B, C } from '../lease/fixtures.ts';
+import { POLICY } from '../state/fixtures.ts';
+import { harness, nodeFacts } from './harness.ts';
+
+type Harness = ReturnType<typeof harness>;
+
+/** A task whose machine, C, has just died. */
+function lostOnC(backup: BackupPolicy | undefined): Harness {
+  const h = harness([A, B, C]);
+  for (const id of [A, B]) h.fact(id, { runtimes: [] });
+  h.submit({ ...(backup && { backup }), onPartition: 'stop' });
+  h.settle();
+  h.fact(A, { runtimes: ['process'] });
+  h.status(C, 'dead');
+  return h;
+}
+
+function restartWithoutC(h: Harness): Harness {
+  h.lead(null);
+  h.facts.delete(C);
+  h.lead(2);
+  h.settle();
+  return h;
+}
+
+test('after a power cut a task waits for the machine with its newest data, and stays there', () => {
+  const h = restartWithoutC(lostOnC(POLICY));
+  expect(h.at(h.now + 60_000)).toEqual([]);
+  expect(h.master.waiting().get(taskId('t'))?.reason).toContain('has its newest data');
+  h.fact(C, nodeFacts(C));
+  expect(h.settle()).toEqual([]);
+  h.status(C, 'alive');
+  expect(h.at(h.now + 1000)).toEqual([]);
+  expect(h.master.waiting().size).toBe(0);
+  h.status(C, 'dead');
+  expect(h.settle()).toEqual(['close t.0 g2']);
+});
+
+test('it also waits when its machine lost power a moment before the others', () => {
+  const h = lostOnC(POLICY);
+  expect(h.settle()).toEqual(['close t.0 g2']);
+  restartWithoutC(h);
+  h.status(C, 'alive');
+  expect(h.at(h.now + 30_000)).toEqual([]);
+  h.fact(C, nodeFacts(C));
+  expect([...h.settle(), ...h.at(h.now + 10_000)]).toEqual(['assign t.0 g3 C']);
+});
+
+test.each([
+  [DEFAULT_POWER_CUT_WAIT_MS, POLICY],
+  [30_000, { ...POLICY, powerCutWaitMs: 30_000 }],
+])('it fails over after %i ms', (waitMs, policy) => {
+  const h = restartWithoutC(lostOnC(policy));
+  expect(h.at(h.now + waitMs - 1)).toEqual([]);
+  expect([...h.at(h.now + 1), ...h.at(h.now + 10_000)]).toEqual(['close t.0 g2', 'assign t.0 g3 A']);
+});
+
+test.each([undefined, { ...POLICY, powerCutWaitMs: 0 }])('it does not wait with backup %j', (policy) => {
+  expect(restartWithoutC(lostOnC(policy)).where()).toMatch(/^closed/);
+});
+
+test('a new leader does not wait after an ordinary failure', () => {
+  const h = lostOnC(POLICY);
+  h.lead(2);
+  expect(h.settle()).toEqual(['close t.0 g2']);
+});

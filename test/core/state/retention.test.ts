@@ -1,0 +1,182 @@
+import { describe, expect, it } from 'vitest';
+import { retained } from '../../../src/core/backup/retention.ts';
+import { createThinning } from '../../../src/driver/data/thinning.ts';
+import { type BackupRecord, dataSetOf } from '../../../src/model/backups.ts';
+import { wallMs } from '../../../src/model/ids.ts';
+import { LIMITS } from '../../../src/model/limits.ts';
+import { DEFAULT_TIERS } from '../../../src/model/retention.ts';
+import { documentOf } from '../../../src/model/task-document-of.ts';
+import { parseTaskDocument } from '../../../src/model/task-document.ts';
+import type { BackupPolicy } from '../../../src/model/task-spec.ts';
+import { withDefaultRetention } from '../../../src/services/api/default-retention.ts';
+import { code, G, of, roots, type Story } from './data-story.ts';
+import {
+  admit,
+  assign,
+  choose,
+  commit,
+  type Draft,
+  desire,
+  discard,
+  init,
+  POLICY,
+  remove,
+  rootOf,
+  story,
+  submit,
+  taken,
+} from './fixtures.ts';
+
+const MINUTE = 60_000;
+const HOUR = 60 * MINUTE;
+const DAY = 24 * HOUR;
+const MONDAY = Date.parse('2026-06-01T00:00Z');
+const SET = dataSetOf('t1', 0);
+const TIERED = { ...POLICY, keep: 2, tiers: DEFAULT_TIERS };
+const init8 = (init.type === 'cluster.init' && { ...init, cluster: { ...init.cluster, version: 8 } }) as Draft;
+
+const pin = (root: number): Draft => ({ type: 'backup.pin', set: SET, root: rootOf(root) });
+/** One backup a minute. */
+function backUp(s: Story, from: number, to: number): void {
+  for (let n = from; n <= to; n++) s.run(commit('t1', 0, taken(n, G, n, { at: wallMs(MONDAY + n * MINUTE) })));
+}
+function taskWith(backup: BackupPolicy, backups: number): Story {
+  const s = story(init8, admit('n2'), submit('t1', { backup, onPartition: 'stop' }), assign('t1', 0, G, 'n1'));
+  backUp(s, 1, backups);
+  return s;
+}
+
+describe('tiers', () => {
+  const every = (stepMs: number, count: number, from = MONDAY) =>
+    Array.from({ length: count }, (_, i) => from + i * stepMs);
+  function keptOf(times: readonly number[]): number[] {
+    let kept: BackupRecord[] = [];
+    for (const [i, at] of times.entries())
+      kept = retained([...kept, taken(i, G, i, { at: wallMs(at) })], { keep: 5, tiers: DEFAULT_TIERS });
+    return kept.map(({ at }) => at);
+  }
+
+  it('keep the last backup of each minute, hour, day and week', () => {
+    const end = MONDAY + 42 * DAY;
+    const last = end - 10_000;
+    const times = [...every(HOUR, 42 * 24 - 1, MONDAY + HOUR - 10_000), ...every(10_000, 360, end - HOUR)];
+    const expected = [
+      every(-10_000, 5, last),
+      every(-MINUTE, 10, last),
+      every(-HOUR, 24, last),
+      every(-DAY, 7, last),
+      every(-7 * DAY, 4, last),
+    ];
+    expect(new Set(keptOf(times))).toEqual(new Set(expected.flat()));
+  });
+  it('keep the first backup of a young task', () => {
+    expect(keptOf(every(10_000, 500))[0]).toBe(MONDAY);
+  });
+  it('survive a clock that is a year ahead for a while', () => {
+    const later = every(MINUTE, 10, MONDAY + 3 * DAY);
+    const kept = keptOf([...every(DAY, 3), ...every(MINUTE, 30, MONDAY + 365 * DAY), ...later]);
+    expect(kept).toEqual(expect.arrayContaining([...every(DAY, 3), ...later]));
+  });
+  it.each([desire('t1', 'stopped'), remove('t1')])('lose nothing to the final backup after $type', (command) => {
+    const s = taskWith(TIERED, 20);
+    const before = roots(s).backups ?? [];
+    s.run(command);
+    backUp(s, 21, 21);
+    expect(roots(s).backups).toEqual([...before, rootOf(21)]);
+  });
+});
+
+describe('backup.keep', () => {
+  const task = { name: 'db', image: 'db', volumes: ['data:/data'] };
+  function specOf(document: unknown, cluster = init8) {
+    const parsed = parseTaskDocument(document);
+    if (!parsed.ok) throw new Error(JSON.stringify(parsed.issues));
+    return withDefaultRetention(story(cluster).state, parsed.spec, document);
+  }
+
+  it.each([
+    [{}, 5, DEFAULT_TIERS],
+    [{ keep: 'tiered', powerCutWait: '10m' }, 5, DEFAULT_TIERS],
+    [{ keep: 5 }, 5, undefined],
+    [{ keep: { last: 2, daily: 30 } }, 2, { minutely: 0, hourly: 0, daily: 30, weekly: 0 }],
+  ])('%j is read, and survives an export', (backup, keep, tiers) => {
+    const spec = specOf({ ...task, backup });
+    expect([spec.backup?.keep, spec.backup?.tiers]).toEqual([keep, tiers]);
+    expect(specOf(documentOf(spec))).toEqual(spec);
+  });
+  it('has no default tiers until every peer supports them', () => {
+    expect(specOf(task, init).backup).not.toHaveProperty('tiers');
+  });
+  it.each([0, 'all', { monthly: 1 }, { last: 0 }, { daily: 60, hourly: 60 }])('%j is refused', (keep) => {
+    expect(() => specOf({ ...task, backup: { keep } })).toThrow('backup.keep');
+  });
+});
+
+describe('a manual backup', () => {
+  it('is kept beside `keep` others until it is removed', () => {
+    const s = taskWith(POLICY, 2);
+    s.run(pin(2));
+    backUp(s, 3, 9);
+    expect(roots(s).backups).toEqual(of(2, 7, 8, 9));
+    s.run(discard('t1', 0, [2]));
+    expect(roots(s).backups).toEqual(of(7, 8, 9));
+  });
+  it('stays manual when the data returns to it, and when it is restored', () => {
+    const s = taskWith(POLICY, 2);
+    s.run(pin(1));
+    s.run(commit('t1', 0, taken(1, G, 3, { parent: rootOf(2) })));
+    for (const command of [desire('t1', 'stopped'), choose('t1', 0, 2), choose('t1', 0, 1)]) s.run(command);
+    expect(s.state.dataSets.get(SET)?.backups.at(-1)).toMatchObject({ root: rootOf(1), pinned: true, chosen: true });
+  });
+  it('beyond the limit displaces no other', () => {
+    const s = taskWith(POLICY, 0);
+    for (let n = 1; n <= LIMITS.pinnedBackupsPerSet + 1; n++) {
+      backUp(s, n, n);
+      expect(code(s.run(pin(n)))).toBe(n > LIMITS.pinnedBackupsPerSet ? 'limit' : 'ok');
+    }
+    expect(roots(s).backups).toHaveLength(LIMITS.pinnedBackupsPerSet + 1);
+  });
+});
+
+describe('thinning', () => {
+  /** An hour of upkeep on a store in which each backup takes 10 bytes until it is collected. */
+  async function thinned(s: Story, { quotaBytes = 1000, garbageBytes = 0, freeBytes = 10_000 }) {
+    const liveBytes = (): number => 10 * (roots(s).backups?.length ?? 0);
+    const ballastBytes = 500;
+    let usedBytes = liveBytes() + garbageBytes;
+    let now = 0;
+    const roomBytes = (): number => Math.max(0, Math.min(quotaBytes - usedBytes, freeBytes - ballastBytes));
+    const deps = {
+      peer: { self: 'n1', state: () => s.state },
+      clock: { mono: () => now, wall: () => now },
+      propose: async (command: Draft) => ({ ok: true, result: s.run(command).result }),
+      store: { usage: async () => ({ usedBytes, freeBytes, ballastBytes, roomBytes: roomBytes() }) },
+    } as unknown as Parameters<typeof createThinning>[0];
+    const collect = async (): Promise<void> => {
+      usedBytes = liveBytes();
+    };
+    const thin = createThinning(deps, collect, new AbortController().signal);
+    for (; now < HOUR; now += MINUTE) await thin();
+    return roots(s).backups;
+  }
+
+  it('makes the history coarser until there is room, and says so', async () => {
+    const s = taskWith(TIERED, 10);
+    expect(await thinned(s, { quotaBytes: 100 })).toEqual(of(1, 3, 5, 7, 9, 10));
+    expect(JSON.stringify(s.state.events)).toContain('4 of 10 backups removed');
+  });
+  it('spares manual backups and the last ones', async () => {
+    const s = taskWith(TIERED, 10);
+    s.run(pin(4));
+    expect(await thinned(s, { quotaBytes: 10 })).toEqual(of(4, 9, 10));
+    s.run({ type: 'backup.thin', set: SET, roots: of(4, 9, 10) });
+    expect(roots(s).backups).toEqual(of(4, 9, 10));
+  });
+  it.each([
+    ['collecting garbage is enough', TIERED, { garbageBytes: 900 }],
+    ['other files fill the disk', TIERED, { freeBytes: 0 }],
+    ['keep is a number', { ...POLICY, keep: 10 }, { quotaBytes: 10 }],
+  ])('removes nothing when %s', async (_when, policy, store) => {
+    expect(await thinned(taskWith(policy, 10), store)).toHaveLength(10);
+  });
+});
