@@ -44,6 +44,14 @@ async function expectWhole(on: DataMachine): Promise<void> {
   expect(describeTree(target)).toEqual(describeTree(source));
 }
 
+it('a holder that reaches its quota in the middle of a transfer says so', async () => {
+  const full = machines.add('full', { quotaBytes: 100_000 });
+  machines.older.add(full.id);
+  writeFileSync(join(source, 'large'), randomBytes(16_000_000));
+  const large = await a.trees.capture({ set: 'db.0', parts: part(source), previous: root }, never);
+  await expect(a.exchange.push(large.root, full.id, never)).rejects.toMatchObject({ code: 'disk_full' });
+});
+
 describe('a chunk that is flipped', () => {
   it('in flight from one holder comes from another; from all of them nobody takes it', async () => {
     await a.exchange.push(root, b.id, never);

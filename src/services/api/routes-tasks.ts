@@ -9,6 +9,8 @@ import { parseTaskDocument } from '../../model/task-document.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { KNOWS_BACKUPS, KNOWS_DRILLS_AND_JOBS } from '../../model/wire.ts';
 import { type ApiContext, expectAllKnow, expectOk, proposeOrThrow } from './context.ts';
+import { withDefaultRetention } from './default-retention.ts';
+import { isThere } from './task-data.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
 import { stopInOrder, untilGone } from './restore.ts';
 import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyView } from './schemas.ts';
@@ -29,7 +31,9 @@ function parse(ctx: ApiContext, document: unknown): TaskSpec {
       hint: 'nothing was changed; mend the fields and submit again',
     });
   expectKnown(ctx, parsed.spec);
-  return clusterSupports(ctx.driver.peer.state(), 8) ? parsed.spec : withoutExplicitSignal(parsed.spec);
+  return clusterSupports(ctx.driver.peer.state(), 8)
+    ? withDefaultRetention(ctx.driver.peer.state(), parsed.spec, document)
+    : withoutExplicitSignal(parsed.spec);
 }
 
 function expectKnown(ctx: ApiContext, spec: TaskSpec): void {
@@ -53,9 +57,15 @@ function makeSubmission(ctx: ApiContext, spec: TaskSpec, id: string | undefined)
 const stored = (spec: TaskSpec): unknown => JSON.parse(JSON.stringify(spec));
 
 /** Whether the master may be looking for a machine for it: also while it runs, and is to move. */
-const waits = (task: TaskRecord): boolean =>
+const waits = (ctx: ApiContext, task: TaskRecord): boolean =>
   task.desired === 'running' &&
-  task.slots.some(({ state }) => state.kind === 'pending' || state.kind === 'closed' || 'move' in state);
+  task.slots.some(
+    ({ state }) =>
+      state.kind === 'pending' ||
+      state.kind === 'closed' ||
+      'move' in state ||
+      (state.kind === 'assigned' && !isThere(ctx.driver.peer)(state.node)),
+  );
 
 export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;
@@ -64,7 +74,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const lookAtOne = async (task: TaskRecord): Promise<Look> =>
     look(
       peer,
-      waits(task) ? await ctx.waiting(task.id) : new Map(),
+      waits(ctx, task) ? await ctx.waiting(task.id) : new Map(),
       task.spec.backup === undefined ? new Map() : await ctx.data.looks(),
     );
 
@@ -80,7 +90,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request) => {
-      const waiting = [...peer.state().tasks.values()].some(waits) ? ctx.waiting(null) : new Map();
+      const waiting = [...peer.state().tasks.values()].some((task) => waits(ctx, task)) ? ctx.waiting(null) : new Map();
       const l = look(peer, await waiting, await ctx.data.looks());
       const items = [...peer.state().tasks.values()].map((t) => viewTask(l, t));
       return {

@@ -130,7 +130,10 @@ function slotState(
     case 'assigned': {
       const member = slot.state.node === peer.self ? 'alive' : peer.members().get(slot.state.node)?.status;
       if (member === 'dead' || member === 'left')
-        return { state: 'lost', error: `${nodeName(peer, slot.state.node)} is ${member}` };
+        return {
+          state: 'lost',
+          error: named(peer, l.waiting.get(task.id)?.reason ?? `${nodeName(peer, slot.state.node)} is ${member}`),
+        };
       return copy ? { state: copy.state, error: copy.error } : { state: 'assigned', error: '' };
     }
     default:

@@ -60,7 +60,9 @@ describe('the data of a task', { timeout: 180_000 }, () => {
 
   it('is backed up by another policy without a restart', async () => {
     const before = await task();
-    expect(await ok('backup', 'policy', 'notes', '--copies', '1')).toBe('notes: every 3600 s, copies 1, keep 5\n');
+    expect(await ok('backup', 'policy', 'notes', '--copies', '1')).toBe(
+      'notes: every 3600 s, copies 1, keep 5, minutely 10, hourly 24, daily 7, weekly 4\n',
+    );
     expect(await refused('backup', 'policy', 'notes', '--every', '1ms')).toContain('backup.every');
     await write('again');
     const after = await task();
@@ -72,11 +74,12 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     await write('two');
     const [newest, former] = await backups();
     expect(await refused('backup', 'restore', 'notes', String(former?.id))).toContain('--yes');
-    await ok('backup', 'restore', 'notes', String(former?.id).slice(-12), '--yes');
+    await ok('backup', 'restore', 'notes', '--at', new Date(Number(newest?.at) - 1).toISOString(), '--yes');
     await ok('apply', '--wait', '-f', await documentOf('notes'));
     expect(await list()).toBe('again');
     const branches = await rows<BackupView>('volume', 'branches', 'notes');
     expect(branches.map((b) => b.id)).toEqual([newest?.id]);
+    expect(await ok('ps')).toMatch(/SET ASIDE.*1 branch/s);
     expect(await ok('volume', 'diff', 'notes')).toBe('~ volume/data/list  6B -> 4B\n');
     await ok('volume', 'promote', 'notes', String(newest?.id), '--yes');
     await ok('apply', '--wait', '-f', await documentOf('notes'));
@@ -84,6 +87,20 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     const [left] = await rows<BackupView>('volume', 'branches', 'notes');
     expect(await ok('volume', 'discard', 'notes', String(left?.id), '--yes')).toBe(`${left?.id}\n`);
     expect(await refused('volume', 'diff', 'notes')).toContain('no branches');
+  });
+
+  it('keeps manual backups until they are removed, and says why one fails', async () => {
+    const [newest, older] = (await backups()).filter((b) => b.pinned).map((b) => b.id);
+    expect(await refused('backup', 'rm', '-y', 'notes', String(older), String(newest))).toContain(
+      'nothing was removed',
+    );
+    await ok('backup', 'rm', '-y', 'notes', String(older).slice(-12));
+    expect((await backups()).map((b) => b.id)).not.toContain(older);
+    expect(
+      await ok('backup', 'policy', 'notes', '--keep', 'last=2,daily=3', '--power-cut-wait', '0s', '--before', 'false'),
+    ).toContain('keep 2, daily 3, power-cut wait 0 s');
+    expect(await refused('backup', 'now', 'notes')).toMatch(/notes\.0 on node\d: .*before command exited with 1/);
+    await ok('apply', '-f', await documentOf('notes'));
   });
 
   it('is restored on trial, and everybody sees how that went', async () => {

@@ -19,6 +19,8 @@ export async function backUpNow(client: ApiClient, tasks: readonly string[], mem
     const { items, warnings = [] } = await client.json<{ items: BackupView[]; warnings?: string[] }>('POST', path);
     for (const b of items)
       print(`${b.set} ${shortId(b.id)}, ${b.files} files, ${bytes(b.sizeBytes)}, on ${b.holders.join(', ')}`);
+    if (items.some((b) => b.pinned === undefined))
+      warnings.push('this backup will expire: upgrade the peer to keep manual backups');
     for (const warning of warnings) note(`warning: ${warning}`);
   }
 }

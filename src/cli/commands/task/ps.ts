@@ -1,7 +1,8 @@
 import type { Command } from 'commander';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { examples, listOptions, withClient } from '../../command.ts';
-import { age, type Column, type Listing, type ListOptions, printList, shortId } from '../../output.ts';
+import { age, applyFilters, type Column, type Listing, type ListOptions, printList, shortId } from '../../output.ts';
+import { warnOfBranches } from './branch-warnings.ts';
 
 const addressPrefix = (ip: string | undefined): string =>
   ip === undefined ? '' : ip.includes(':') ? `[${ip}]:` : `${ip}:`;
@@ -27,6 +28,11 @@ const UNPROTECTED: Column<TaskView> = {
   title: 'UNPROTECTED',
   value: (t) => t.unprotected?.join(', ') ?? '',
   width: 36,
+};
+
+const BRANCH_COLUMN: Column<TaskView> = {
+  title: 'SET ASIDE',
+  value: ({ data }) => (data?.branches ? `${data.branches} branch${data.branches === 1 ? '' : 'es'}` : ''),
 };
 
 export function psCommand(program: Command): void {
@@ -64,12 +70,14 @@ export function psCommand(program: Command): void {
           { title: 'GENERATION', value: (t) => t.generation },
           ...(listing.items.some((t) => t.data !== null) ? DATA_COLUMNS : []),
           ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
+          ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),
           { title: 'PORTS', value: ports, width: 30 },
           { title: 'ERROR', value: (t) => t.error, width: 48 },
         ],
         (t) => t.id,
         options,
       );
+      if (!options.quiet && options.format !== 'json') warnOfBranches(applyFilters(listing.items, options.filter));
     }),
   );
 }
