@@ -1,0 +1,55 @@
+import { expect, test } from 'vitest';
+import { healthEvent } from '../../src/driver/health-check.ts';
+import { pausesOf } from '../../src/driver/pause-watch.ts';
+import type { HealthChecker } from '../../src/driver/runtime-driver.ts';
+import type { HealthCheck } from '../../src/model/task-spec.ts';
+import type { Runtime } from '../../src/ports/runtime.ts';
+import { bench, observed, wanted } from '../core/reconcile/machine.ts';
+
+const imageHealthCheck: HealthCheck = {
+  check: { type: 'tcp', port: 1 },
+  intervalMs: 100,
+  timeoutMs: 50,
+  retries: 1,
+  startPeriodMs: 0,
+};
+const { signal } = new AbortController();
+const fails: HealthChecker = async () => ({ ok: false, output: 'refused' });
+
+/** A restarted agent that finds a container whose image has a check. */
+function running(copy = wanted(1)) {
+  const b = bench();
+  const { copyId } = observed(copy);
+  const runtime = { pause: async () => {}, resume: async () => {} } as unknown as Runtime;
+  b.listing([observed(copy, { imageHealthCheck })]);
+  b.desired([copy]);
+  const check = async (checker: HealthChecker): Promise<string | undefined> => {
+    expect(b.until(b.now + 100)).toEqual([`check-health ${copyId}`]);
+    b.run(await healthEvent(checker, runtime, { copy, copyId }, 50, signal));
+    return b.fact()?.health;
+  };
+  return { b, copyId, check, pauses: pausesOf(runtime) };
+}
+
+test('a pause of any length is no failure', async () => {
+  const { copyId, check, pauses } = running();
+  await pauses.pause(copyId, signal);
+  for (let i = 0; i < 20; i++) expect(await check(fails)).toBe('starting');
+  await pauses.resume(copyId);
+  expect(await check(fails)).toBe('unhealthy');
+});
+
+test('an interrupted check is retried, but constant backups do not hide a hung replica', async () => {
+  const { copyId, check, pauses } = running();
+  const hangs: HealthChecker = async () => {
+    await pauses.pause(copyId, signal);
+    await pauses.resume(copyId);
+    return new Promise(() => {});
+  };
+  for (const health of ['starting', 'starting', 'starting', 'unhealthy']) expect(await check(hangs)).toBe(health);
+});
+
+test("the image's check is not run until the cluster is upgraded", () => {
+  const { b } = running({ ...wanted(1), ignoreImageHealth: true });
+  expect(b.until(b.now + 1000)).toEqual([]);
+});
