@@ -78,7 +78,7 @@ describe('values as people type them', () => {
       config: { name: '007', labels: { rack: '3', ssd: 'true' } },
     });
     const text =
-      'name: s\ntopology: {peers: 3}\nload: [{at: 0s, run: {name: a, env: {V: 1.10}}}]\nfaults: []\nexpect: {}';
+      'name: s\ndescription: d\ntopology: {peers: 3, runtime: process}\nload: [{at: 0s, run: {name: a, env: {V: 1.10}}}]\nfaults: []\nexpectations: {}';
     expect(parseScenario(text, 's.yaml').load[0]?.run).toMatchObject({ env: { V: '1.10' } });
   });
 });

@@ -50,18 +50,20 @@ export function allSlotData(peer: Peer): SlotData[] {
 /** Of a task (name, id, part of an id; also a removed one's name), all slots; of `TASK.SLOT`, that one. Throws not_found. */
 export function findSlots(peer: Peer, text: string): SlotData[] {
   const state = peer.state();
-  let missing: unknown;
-  try {
-    const task = findTask(peer, text);
-    return task.slots.map((s) => slotData(peer, dataSetOf(task.spec.name, s.slot)));
-  } catch (error) {
-    missing = error;
-  }
+  const slotsOf = (task: TaskRecord): SlotData[] =>
+    task.slots.map((s) => slotData(peer, dataSetOf(task.spec.name, s.slot)));
+  // Data is kept by name, so every exact name wins over a task id.
+  const namedId = state.taskNames.get(text);
+  if (namedId !== undefined) return slotsOf(findTask(peer, namedId));
   const one = slotData(peer, text as DataSetId);
   if (one.set !== undefined || one.task !== undefined) return [one];
   const removed = dataSetsOf(state, text).map((set) => slotData(peer, set.id));
   if (removed.length > 0) return removed;
-  if (missing instanceof TaskOrgError && missing.code !== 'not_found') throw missing;
+  try {
+    return slotsOf(findTask(peer, text));
+  } catch (error) {
+    if (!(error instanceof TaskOrgError) || error.code !== 'not_found') throw error;
+  }
   throw new TaskOrgError('not_found', `no task ${text}, and no data of one`, { hint: 'task-org volume ls lists them' });
 }
 
