@@ -2,9 +2,11 @@ import { flushCompileCache } from 'node:module';
 import { setFlagsFromString } from 'node:v8';
 import { answerInterfacesAtOnce } from './adapters/host/interfaces.ts';
 import { raisePriority } from './adapters/host/priority.ts';
+import { reasonOfStop } from './agent/departure.ts';
 import { startAgent } from './agent.ts';
 import { EXIT_CONFIGURATION } from './model/boot-protocol.ts';
 import { TaskOrgError } from './model/errors.ts';
+import type { Maintenance } from './model/records.ts';
 import { escapeLine, escapeText } from './model/terminal-text.ts';
 
 // The agent's process, started by boot. Errors that a restart cannot mend end with EXIT_CONFIGURATION, so that boot gives up.
@@ -21,6 +23,9 @@ const FINAL = new Set([
   'no_runtime',
   'wrong_version',
 ]);
+
+/** Closing connections and stores takes no longer than this. */
+const CLOSE_TIMEOUT_MS = 15_000;
 
 function report(error: unknown): number {
   if (!(error instanceof TaskOrgError)) {
@@ -48,9 +53,14 @@ try {
   const agent = await startAgent(process.argv.slice(2), process.env);
   // Else it would be written when the process ends, and one that is killed leaves nothing to its successor.
   flushCompileCache();
-  const end = (): void => void agent.stop();
-  process.once('SIGTERM', end);
-  process.once('SIGINT', end);
+  const end = async (kind: Maintenance): Promise<void> => {
+    await agent.depart(kind);
+    setTimeout(() => process.kill(process.pid, 'SIGKILL'), CLOSE_TIMEOUT_MS).unref();
+    await agent.stop();
+  };
+  process.once('SIGTERM', () => void reasonOfStop(process.env).then(end));
+  process.once('SIGINT', () => void end('restart'));
+  process.on('SIGUSR2', () => void end('shutdown'));
   const code = await agent.finished;
   // After a fault nothing more may be said or acknowledged: the others find out as they do of any death.
   if (code === 0) await Promise.race([agent.stop(), new Promise((resolve) => setTimeout(resolve, 5000).unref())]);

@@ -1,6 +1,7 @@
 import { hostname } from 'node:os';
 import { openAdapters } from './agent/adapters.ts';
 import { openApi } from './agent/api.ts';
+import { depart } from './agent/departure.ts';
 import { createEndings } from './agent/endings.ts';
 import { type Holdings, openHoldings } from './agent/holdings.ts';
 import { tellHostFacts } from './agent/host-facts.ts';
@@ -9,6 +10,7 @@ import { createAgentLog } from './agent/log.ts';
 import { meetOthers } from './agent/others.ts';
 import { createAgentPeer } from './agent/peer.ts';
 import { loadSettings, NO_ENFORCEMENT } from './agent/settings.ts';
+import type { Maintenance } from './model/records.ts';
 import { createNoticeBoard } from './services/api/context.ts';
 
 // Composition root of the agent: builds the parts, starts them, stops them. No rule of the system is decided here.
@@ -17,6 +19,8 @@ export interface Agent {
   readonly apiSocket: string;
   /** Resolves with the process's exit code when the agent has stopped, by order or by fault. */
   readonly finished: Promise<number>;
+  /** Prepares the cluster and the tasks for `stop`. */
+  depart(kind: Maintenance): Promise<void>;
   stop(): Promise<void>;
 }
 
@@ -76,5 +80,10 @@ export async function startAgent(
     })();
     return stopping;
   };
-  return { apiSocket: api.socketPath, finished: endings.finished, stop };
+  return {
+    apiSocket: api.socketPath,
+    finished: endings.finished,
+    depart: (kind) => depart(peer.driver, kind, log),
+    stop,
+  };
 }

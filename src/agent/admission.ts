@@ -1,6 +1,7 @@
 import type { PeerDriver } from '../driver/peer-driver.ts';
 import { wallMs } from '../model/ids.ts';
 import { encodeToken } from '../model/token.ts';
+import type { BootLink } from '../ports/boot.ts';
 import type { Clock, RandomSource } from '../ports/clock.ts';
 import type { JoinGrant, JoinRequest, Transport } from '../ports/transport.ts';
 import { expectOk } from '../services/api/context.ts';
@@ -8,14 +9,28 @@ import type { CredentialKeeper } from './credentials.ts';
 
 // How a machine comes into the cluster through this peer: a token for people, and the admission that it is good for.
 
+const BARRIER_ID = 'admission-barrier';
+
 export interface Admission {
   makeToken(options: { readonly expiresMs: number; readonly uses: number }): Promise<string>;
   admit(request: JoinRequest): Promise<JoinGrant>;
 }
 
+/**
+ * Resolves once the supervisor and its guard have every deadline sent so far. The supervisor takes messages in order and answers a
+ * registration when all is written down, so an empty one serves as a barrier.
+ */
+async function confirmDeadlines(boot: BootLink): Promise<void> {
+  if ([...boot.registered().values()].every((deadline) => deadline === undefined)) return;
+  // Sends the deadlines that are still batched.
+  boot.forget(BARRIER_ID);
+  await boot.register(BARRIER_ID, false, []).finally(() => boot.forget(BARRIER_ID));
+}
+
 export function createAdmission(deps: {
   readonly driver: PeerDriver;
   readonly transport: Transport;
+  readonly boot: BootLink;
   readonly keeper: CredentialKeeper;
   readonly clock: Clock;
   readonly random: RandomSource;
@@ -57,6 +72,8 @@ export function createAdmission(deps: {
         await driver.propose({ type: 'peer.admit', by: self, at: clock.wall(), peer, invitationId }),
         `admission of ${name}`,
       );
+      // A machine that was alone must be fenced again before another gets the secret (core/lease/README.md, "One machine").
+      await confirmDeadlines(deps.boot);
       const now = keeper.current();
       const { voters } = driver.peer.consensus().membership;
       const known = driver.peer.topology.peers().filter((p) => p.id !== from);

@@ -49,7 +49,14 @@ export async function meetOthers(deps: OthersDeps): Promise<Others> {
   const waiting = createWaitingTasks({ peer, transport });
   const { exchange } = data;
   const serving = createServing({ driver, exchange, images, remote, remoteData, views, waiting });
-  const { admit, makeToken } = createAdmission({ driver, transport, keeper: credentials, clock, random });
+  const { admit, makeToken } = createAdmission({
+    boot: deps.adapters.boots.link,
+    driver,
+    transport,
+    keeper: credentials,
+    clock,
+    random,
+  });
   layOutAhead(deps, remoteData);
   credentials.refresh(driver.peer.state());
   await transport.start(

@@ -41,6 +41,7 @@ Options:
   --no-mdns              do not look for peers on the LAN
   --log-level LEVEL      error | warn | info | debug
   --set key=value        any other setting (task-org config show lists them)
+  --shutdown             stop the running peer's tasks gracefully, back them up, then stop that peer
   --after-stop           for service managers, after the peer has ended: puts in order what it left (config/systemd)
   --version, --help
 

@@ -35,6 +35,7 @@ export class AgentProcess {
   #quick = 0;
   #timer: NodeJS.Timeout | undefined;
   #stopping = false;
+  #shuttingDown = false;
   #finished = false;
   starts = 0;
 
@@ -123,7 +124,10 @@ export class AgentProcess {
 
   /** Passes the wish to stop on; SIGKILL after the grace, or at once when it is asked a second time. */
   stop(signal: NodeJS.Signals): void {
-    const again = this.#stopping;
+    // A shutdown may take minutes. Asking for it again, or the machine's own SIGTERM meanwhile, must not cut it short.
+    if (this.#shuttingDown && signal !== 'SIGINT') return;
+    this.#shuttingDown = signal === 'SIGUSR2';
+    const again = this.#stopping && !this.#shuttingDown;
     this.#stopping = true;
     clearTimeout(this.#timer);
     if (!this.up) {

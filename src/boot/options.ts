@@ -61,7 +61,7 @@ export function parseBootArguments(argv: readonly string[]): BootOptions {
     agentNodeArgs,
     probePort: number('--probe-port', 0, 65_535),
     probeHost: values.get('--probe-host') ?? '',
-    stopGraceMs: number('--stop-grace-ms', 15_000, 600_000),
+    stopGraceMs: number('--stop-grace-ms', 600_000, 600_000),
     silenceMs: number('--silence-ms', 30_000, 3_600_000),
   };
 }

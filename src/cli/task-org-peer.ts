@@ -52,6 +52,11 @@ if (argv.includes('--after-stop')) {
   process.exit(afterStop(dataDir(), createBootLog()));
 }
 
+if (argv.includes('--shutdown')) {
+  const { shutDown } = await import('../boot/shutdown.ts');
+  process.exit(await shutDown(dataDir(), (line) => process.stderr.write(`task-org-peer: ${line}\n`)));
+}
+
 const agentArgs = argv.filter(
   (a, i) => a !== '--data-dir' && !a.startsWith('--data-dir=') && argv[i - 1] !== '--data-dir',
 );

@@ -69,6 +69,7 @@ export const COMMAND_SCHEMAS = {
         labels: Type.Optional(Labels),
         priority: Type.Optional(PeerSchema.properties.priority),
         availability: Type.Optional(Availability),
+        maintenance: Type.Optional(Type.Union([Type.Literal('restart'), Type.Literal('shutdown'), Type.Null()])),
       },
       CLOSED,
     ),

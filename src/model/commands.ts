@@ -3,7 +3,7 @@ import type { ChunkId, DataSetId, Drill, TakenBackup, VerifiedRestore } from './
 import type { Generation } from './generation.ts';
 import type { NodeId, TaskId, WallMs } from './ids.ts';
 import type { Incident } from './incidents.ts';
-import type { ClusterRecord, InvitationRecord, PeerRecord, Submission, RefusalCode } from './records.ts';
+import type { ClusterRecord, InvitationRecord, Maintenance, PeerRecord, Submission, RefusalCode } from './records.ts';
 import type { TaskSpec } from './task-spec.ts';
 
 // Intents: what stands in the replicated log. Encoded as dag-cbor {v: 1, ...command}. Applied by core/state, the same on
@@ -45,7 +45,10 @@ export type Command = CommandMeta &
     | {
         readonly type: 'peer.update';
         readonly nodeId: NodeId;
-        readonly patch: Partial<Pick<PeerRecord, 'name' | 'addresses' | 'labels' | 'priority' | 'availability'>>;
+        readonly patch: Partial<Pick<PeerRecord, 'name' | 'addresses' | 'labels' | 'priority' | 'availability'>> & {
+          /** Null clears it. */
+          readonly maintenance?: Maintenance | null;
+        };
       }
     | { readonly type: 'peer.remove'; readonly nodeId: NodeId }
     | { readonly type: 'invitation.add'; readonly invitation: InvitationRecord }

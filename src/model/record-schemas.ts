@@ -134,6 +134,7 @@ export const PeerSchema = Type.Object(
     priority: Type.Integer({ minimum: -1_000_000, maximum: 1_000_000 }),
     witness: Type.Boolean(),
     availability: Availability,
+    maintenance: Type.Optional(Type.Union([Type.Literal('restart'), Type.Literal('shutdown')])),
   },
   CLOSED,
 );

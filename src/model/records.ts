@@ -31,6 +31,9 @@ export interface ClusterRecord {
   readonly unsettled?: { readonly machines: readonly NodeId[]; readonly accounted: readonly NodeId[] };
 }
 
+/** Why a peer stops. `restart`: its tasks stay and wait for it. `shutdown`: its machine goes off, and it stops them first. */
+export type Maintenance = 'restart' | 'shutdown';
+
 /** An admitted peer: the allow-list. */
 export interface PeerRecord {
   readonly nodeId: NodeId;
@@ -41,6 +44,8 @@ export interface PeerRecord {
   readonly witness: boolean;
   /** `drain`: keeps what it must finish moving, gets nothing new. */
   readonly availability: 'active' | 'drain';
+  /** Announced by the peer before it stops, and cleared by it when it is back. Since version 8. */
+  readonly maintenance?: Maintenance;
   readonly admittedAt: LogIndex;
 }
 
@@ -79,7 +84,7 @@ export type SlotState =
       /** The newest backup at that moment. Absent: the task has no backup, or there is no data yet. */
       readonly base?: DataBase;
     }
-  /** Closed by the master: renewals are refused; may be granted again once the lease has run out. */
+  /** Closed by the master: renewed only while its replica stops; may be granted again once the lease has run out. */
   | {
       readonly kind: 'closed';
       readonly node: NodeId;

@@ -1,3 +1,4 @@
+import { NO_DEADLINE } from '../core/lease/single-machine.ts';
 import type { LeaseKey, RenewAckMessage } from '../core/lease/types.ts';
 import type { Peer, PeerOptions } from '../core/peer/peer.ts';
 import type { PeerEvent } from '../core/peer/types.ts';
@@ -82,6 +83,7 @@ export class Machine {
   }
   /** The first instant of the world at which this machine's clock shows `at`. */
   worldTimeOf(at: number): number {
+    if (at > NO_DEADLINE / 2) return at;
     let t = this.#clockFrom + at / this.#rate;
     while ((t - this.#clockFrom) * this.#rate < at) t += 1e-6;
     return t;

@@ -23,6 +23,8 @@ export interface VoterCandidate {
   /** Its log is at most CATCH_UP_ENTRIES behind the leader's. */
   readonly caughtUp: boolean;
   readonly availability: 'active' | 'drain';
+  /** It has announced a restart or a shutdown. */
+  readonly stopping?: boolean;
   /**
    * Its log was lost (`ConsensusView.logLost`), or it came from another epoch: as a voter it must leave the set before it may come
    * back, and it votes again only once it has received the committed change that lets it in.
@@ -53,6 +55,8 @@ const majority = (n: number): number => Math.floor(n / 2) + 1;
  */
 export function chooseVoters(q: VoterQuestion): NodeId[] | null {
   const { admitted, current, now } = q;
+  const successor = successorOfOnlyVoter(q);
+  if (successor !== undefined) return [successor];
   const isCurrent = (m: VoterCandidate): boolean => current.includes(m.id);
   const gone = (m: VoterCandidate): boolean => !m.healthy && now - m.since >= VOTER_STABLE_MS;
   const lost = (m: VoterCandidate): boolean => m.logLost === true && isCurrent(m);
@@ -62,7 +66,7 @@ export function chooseVoters(q: VoterQuestion): NodeId[] | null {
   const growing = target > current.filter((id) => admitted.some((m) => m.id === id)).length;
   const steadyMs = growing ? VOTER_GROW_MS : VOTER_STABLE_MS;
   const newcomer = (m: VoterCandidate): boolean =>
-    m.healthy && m.caughtUp && m.availability === 'active' && now - m.since >= steadyMs;
+    m.healthy && m.caughtUp && m.stopping !== true && m.availability === 'active' && now - m.since >= steadyMs;
 
   /** Lower is better; undefined = not to be chosen. */
   const standing = (m: VoterCandidate): number | undefined => {
@@ -95,6 +99,16 @@ export function chooseVoters(q: VoterQuestion): NodeId[] | null {
   if (current.filter(well).length < majority(current.length)) return null;
   if (next.filter(well).length < majority(next.length)) return null;
   return [...current.filter((id) => next.includes(id)), ...next.filter((id) => !current.includes(id))];
+}
+
+/** The only voter is about to stop, which would leave the cluster without a master: any peer that stays is better. */
+function successorOfOnlyVoter({ admitted, current }: VoterQuestion): NodeId | undefined {
+  if (current.length !== 1 || admitted.find((m) => m.id === current[0])?.stopping !== true) return undefined;
+  const able = admitted.filter((m) => m.healthy && m.caughtUp && m.stopping !== true && m.logLost !== true);
+  return pick(
+    able.map((m) => ({ m, s: m.availability === 'active' ? 0 : 1 })),
+    1,
+  )[0]?.id;
 }
 
 /** Greedy: best standing, then the zone with fewest chosen so far, then rank, then id. */

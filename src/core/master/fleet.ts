@@ -20,6 +20,9 @@ export type Condition =
       readonly removed: boolean;
     };
 
+/** The tasks of a peer that announced a restart wait this long for it. */
+export const RESTART_WAIT_MS = 45_000;
+
 export function conditionOf(
   node: NodeId,
   self: NodeId,
@@ -32,6 +35,10 @@ export function conditionOf(
   if (peer === undefined) return { kind: 'lost', why: 'was removed from the cluster', removed: true };
   if (node === self) return { kind: 'ok' };
   const member = ctx.members.get(node);
+  if (peer.maintenance === 'restart' && member?.status !== 'alive') {
+    const backBy = monoMs((member?.since ?? masterSince) + RESTART_WAIT_MS);
+    if (now < backBy) return { kind: 'unsure', until: backBy };
+  }
   const until = monoMs((member?.since ?? masterSince) + agentDownMs);
   switch (member?.status) {
     case 'alive':
@@ -168,7 +175,7 @@ export function createFleet(): Fleet {
       const peer = ctx.state.peers.get(node);
       if (facts === undefined || peer === undefined) return undefined;
       if (peer.availability !== 'active' || peer.witness || facts.witness) return undefined;
-      if (!isOfEpoch(ctx, node)) return undefined;
+      if (peer.maintenance !== undefined || !isOfEpoch(ctx, node)) return undefined;
       const { used, copiesOf } = fresh(node);
       return {
         id: node,

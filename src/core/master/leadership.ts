@@ -88,6 +88,7 @@ export function createLeadership(config: MasterConfig): Leadership {
         since,
         caughtUp: caughtUp(ctx, self, peer.nodeId),
         availability: peer.availability,
+        stopping: peer.maintenance !== undefined,
         logLost: logLost?.has(peer.nodeId) === true,
       });
     }
@@ -106,6 +107,7 @@ export function createLeadership(config: MasterConfig): Leadership {
     const able = ctx.consensus.membership.voters.filter(
       (id) =>
         ctx.state.peers.has(id) &&
+        ctx.state.peers.get(id)?.maintenance === undefined &&
         alive(ctx, self, id) &&
         caughtUp(ctx, self, id) &&
         ctx.consensus.logLost?.has(id) !== true,

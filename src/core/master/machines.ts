@@ -9,7 +9,7 @@ export function lookAtNode(m: Memory, ctx: MasterContext, id: NodeId, now: MonoM
   const condition = m.condition(ctx, id, now);
   if (condition.kind === 'unsure' && condition.until !== undefined) m.wakes.set(`n${id}`, condition.until);
   const peer = ctx.state.peers.get(id);
-  const state = `${condition.kind} ${peer?.availability} ${peer?.witness} ${JSON.stringify(peer?.labels)}`;
+  const state = `${condition.kind} ${peer?.availability} ${peer?.maintenance} ${peer?.witness} ${JSON.stringify(peer?.labels)}`;
   m.leadershipDirty = true;
   if (m.nodeStates.get(id) === state) return;
   m.touchSlotsOn(id);

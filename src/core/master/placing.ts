@@ -6,6 +6,7 @@ import { dataOf } from '../backup/places.ts';
 import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
 import { nextGeneration } from '../state/state.ts';
 import type { Memory } from './memory.ts';
+import { GIVEN_UP } from './slots.ts';
 import { close, closeCommand, type Decisions, evidenceAbout, MAX_EVIDENCE, unsavedOn, type Wish } from './tasks.ts';
 import type { MasterContext } from './types.ts';
 
@@ -71,6 +72,10 @@ function targetOf(m: Memory, ctx: MasterContext, { task, slot }: Wish, now: Mono
   const { state } = slot;
   const unsaved = unsavedOn(m, ctx, task, slot, now);
   if (unsaved !== undefined) return { target: { to: unsaved, from: unsaved, must: true } };
+  // A task that waited for its machine through a reboot starts there again.
+  const hasWaited = state.kind === 'closed' && task.spec.onNodeLoss === 'wait' && state.reason.endsWith(GIVEN_UP);
+  if (hasWaited && state.move === undefined && ctx.state.peers.get(state.node)?.availability === 'active')
+    return { target: { to: state.node, from: state.node, must: true } };
   if (!('move' in state) || state.move === undefined) return {};
   const must = state.kind === 'assigned' && m.condition(ctx, state.node, now).kind === 'ok';
   return { target: { to: state.move.to, from: state.node, must } };

@@ -49,6 +49,9 @@ export interface ProvisionalCopy {
   readonly fact: CopyFact;
 }
 
+/** Ends the reason of a slot that was closed because its machine released the lease, as it does after a reboot. */
+export const GIVEN_UP = 'gave it up, proven dead';
+
 const NOTHING: Need = { kind: 'nothing' };
 
 export interface SlotView {
@@ -136,7 +139,7 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
   if (v.provisional.length > 0 && condition.kind === 'ok') return settleProvisional(v, node, name);
   if (exclusive && v.slot.generation.epoch < v.epoch)
     return move('it was granted before the cluster was recovered by force', 'always');
-  if (exclusive && v.released) return move(`${name} gave it up, proven dead`, 'always');
+  if (exclusive && v.released) return move(`${name} ${GIVEN_UP}`, 'always');
   if (condition.kind === 'unsure') return NOTHING;
   const blocked = blockedHere(v.facts, v.task, v.slot);
   if (blocked !== undefined) return move(`${name} cannot run it: ${blocked}`, 'if-placeable');

@@ -103,7 +103,7 @@ function lookAtSlot(
     settled: now >= since + REPORT_MS,
     condition: (id) => m.condition(ctx, id, now),
     nameOf: (id) => nameOf(ctx, id),
-    draining: (id) => ctx.state.peers.get(id)?.availability === 'drain',
+    draining: (id) => isDrainedFrom(ctx, task, id),
     leaving,
     unsaved: unsavedOn(m, ctx, task, slot, now),
     released: at !== undefined && isExclusive(task.spec) && ctx.granter.isReleased(keyOf(task, slot), at),
@@ -142,6 +142,15 @@ function lookAtSlot(
     default:
       assertNever(need, 'need');
   }
+}
+
+/** A machine that shuts down stops its replicas itself. Those that need neither a lease nor a last backup need not wait for that. */
+function isDrainedFrom(ctx: MasterContext, { spec }: TaskRecord, node: NodeId): boolean {
+  const peer = ctx.state.peers.get(node);
+  if (peer?.availability === 'drain') return true;
+  return (
+    peer?.maintenance === 'shutdown' && !isExclusive(spec) && spec.backup === undefined && spec.onNodeLoss !== 'wait'
+  );
 }
 
 /** Set while the last copy of a slot with data is on its way out of a machine that is there. Bounded: it may never say that it is gone. */

@@ -6,7 +6,7 @@ import type { ConsensusView } from '../consensus/types.ts';
 import { createLeaseGranter, type GranterEffect } from '../lease/granter.ts';
 import { slotText } from '../lease/keys.ts';
 import { termsOf } from '../lease/terms.ts';
-import type { RenewAckMessage, RenewMessage } from '../lease/types.ts';
+import type { RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
 import { createMaster } from '../master/master.ts';
 import type { MasterMark, Waiting } from '../master/types.ts';
 import type { MemberChange, MemberView } from '../membership/types.ts';
@@ -54,7 +54,12 @@ export interface Office {
 }
 
 /** `ledTerm`: the term this peer leads by consensus now, or null. */
-export function createOffice(self: NodeId, config: PeerConfig, ledTerm: () => Term | null): Office {
+export function createOffice(
+  self: NodeId,
+  config: PeerConfig,
+  ledTerm: () => Term | null,
+  heldHereUntil: (slot: SlotKey) => MonoMs | undefined,
+): Office {
   /** Assignments in the log and not yet applied, by slot. Only this term's: an established leader has applied all others. */
   const assigning = new Map<string, number>();
   const evidence = new Map<NodeId, readonly string[]>();
@@ -66,6 +71,7 @@ export function createOffice(self: NodeId, config: PeerConfig, ledTerm: () => Te
   const granter = createLeaseGranter(config.lease, {
     leading: () => ledTerm(),
     pendingAssign: (slot) => assigning.has(slotText(slot)),
+    heldHereUntil,
     onReleased: (key) => void released.add(key.taskId),
   });
   const master = createMaster({ agentDownMs: config.membership.agentDownMs }, self, { place });

@@ -7,6 +7,7 @@ import type { MemberChange, MembershipEvent, MemberView } from '../membership/ty
 import { createState, restoreState } from '../state/state.ts';
 import type { ClusterState } from '../state/types.ts';
 import { createCaretaking } from './caretaking.ts';
+import { createDeparture } from './departure.ts';
 import { raftMessageFor } from './earlier-versions.ts';
 import { createElectorate } from './electorate.ts';
 import { createEpochs } from './epochs.ts';
@@ -97,13 +98,19 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     memberStep,
   });
   const requests = createRequests();
-  const office = createOffice(self, config, () => (consensus.view().role === 'leader' ? consensus.view().term : null));
+  const office = createOffice(
+    self,
+    config,
+    () => (consensus.view().role === 'leader' ? consensus.view().term : null),
+    (slot) => workshop.heldUntil(slot),
+  );
   const workshop = createWorkshop({
     self,
     config,
     seed: `${options.seed}/workshop`,
     incarnation: options.incarnation,
     adopted: options.adoptedLeases,
+    isOnlyVoter: () => electorate.voting().every((id) => id === self),
   });
   const errands: Errands = createErrands(hub, () => ({ office, workshop, proposals, reads, facts }));
   const facts = createFactsDesk(hub, options.incarnation, {
@@ -136,6 +143,15 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   const controllers = createControllers(hub, [versionController], {
     context: () => ({ ...known(), self, isAlive: (id) => id === self || membership.view(id)?.status === 'alive' }),
     propose: (commands) => proposals.propose(commands, { kind: 'master' }),
+  });
+
+  const departure = createDeparture(hub, {
+    proposals,
+    isCurrent: workshop.current,
+    isAlive: (id) => membership.view(id)?.status === 'alive',
+    facts: () => facts.all,
+    replicas: workshop.facts,
+    stopReplicas: () => errands.workshop(workshop.shutDown(state, now, wall)),
   });
 
   const records = createRecordKeeper(
@@ -241,6 +257,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   // ---- records ---------------------------------------------------------------------------------------------------------
 
   function peersChanged(): void {
+    errands.workshop(workshop.recordsChanged(state, new Set(), now, wall));
     if (state.peers.size > 0 && !state.peers.has(self)) {
       // A joiner applies records older than its own admission; only after it was once listed does absence mean removal.
       if (topology.listed())
@@ -285,6 +302,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     submissions,
     reads,
     caretaking,
+    departure,
     controllers,
     memberStep,
     onSnapshot,
@@ -319,6 +337,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       reception.receive(event);
       errands.office(office.evaluate(known(), now));
       caretaking.evaluate();
+      departure.evaluate();
       controllers.evaluate();
       const effects = out;
       out = [];
@@ -336,6 +355,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     factsAt: (id: NodeId): MonoMs | undefined => facts.heardAt(id),
     pending: () => submissions.pending,
     leader: (): NodeId | null => leader,
+    isReadyToLeave: departure.isReady,
     waiting: () => office.waiting(),
     copies: () => workshop.facts(),
     /** Goes onto entries and snapshots served to neighbours. */

@@ -5,6 +5,7 @@ import type { Consensus } from '../consensus/consensus.ts';
 import type { Membership } from '../membership/membership.ts';
 import type { MembershipEvent } from '../membership/types.ts';
 import type { Caretaking } from './caretaking.ts';
+import type { Departure } from './departure.ts';
 import type { Electorate } from './electorate.ts';
 import type { Epochs } from './epochs.ts';
 import type { Errands } from './errands.ts';
@@ -53,6 +54,7 @@ export function createReception(
     readonly reads: Reads;
     readonly caretaking: Caretaking;
     readonly controllers: Controllers;
+    readonly departure: Departure;
     readonly memberStep: (event: MembershipEvent) => void;
     readonly onSnapshot: (event: Extract<PeerEvent, { type: 'snapshot-installed' }>) => void;
     /** Asks whether the records are current, where that is not known. */
@@ -139,6 +141,7 @@ export function createReception(
     at = earlier(at, caretaking.nextWake());
     at = earlier(at, epochs.nextWake());
     at = earlier(at, parts.controllers.nextWake());
+    at = earlier(at, parts.departure.nextWake());
     return earlier(at, search.nextWake());
   }
 
@@ -195,6 +198,8 @@ export function createReception(
         return reads.fromClient(event.requestId);
       case 'rejoin':
         return epochs.ordered(event.epochId);
+      case 'depart':
+        return parts.departure.begin(event.kind);
       case 'leave':
         memberStep({ type: 'leave' });
         return hub.consense({ type: 'step-down', reason: 'leaving' });

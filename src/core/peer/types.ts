@@ -2,7 +2,7 @@ import type { ApplyResult, Command } from '../../model/commands.ts';
 import type { EpochFact, NodeFacts } from '../../model/facts.ts';
 import type { Incarnation, LogIndex, MonoMs, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
 import type { ControlMessage, FactsMessage } from '../../model/peer-messages.ts';
-import type { ClusterEvent, Submission } from '../../model/records.ts';
+import type { ClusterEvent, Maintenance, Submission } from '../../model/records.ts';
 import type {
   ConsensusConfig,
   ConsensusRestore,
@@ -116,6 +116,8 @@ export type PeerEvent =
   /** What clients asked for in one turn of the event loop: appended, sent and made durable together. */
   | { readonly type: 'client-proposals'; readonly proposals: readonly ClientProposal[] }
   | { readonly type: 'client-read'; readonly requestId: number }
+  /** Prepares a clean stop; `leave` follows once the peer `isReadyToLeave`. */
+  | { readonly type: 'depart'; readonly kind: Maintenance }
   | { readonly type: 'leave' }
   /** An operator gives up the epoch of this peer for another one in reach. */
   | { readonly type: 'rejoin'; readonly epochId: string };

@@ -6,8 +6,9 @@ import { isExclusive } from '../../model/task-spec.ts';
 import type { Orders } from '../caretaker/types.ts';
 import { createLeaseHolder, type HolderEffect } from '../lease/holder.ts';
 import { leaseText } from '../lease/keys.ts';
+import { withSingleMachineLeases } from '../lease/single-machine.ts';
 import { termsOf } from '../lease/terms.ts';
-import type { LeaseKey, RenewAckMessage, RenewMessage } from '../lease/types.ts';
+import type { LeaseKey, RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
 import { createReconcile } from '../reconcile/reconcile.ts';
 import type { DesiredCopy, ReconcileEffect, ReconcileEvent } from '../reconcile/types.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -49,6 +50,10 @@ export interface Workshop {
   setAlone(): void;
   endCommitted(task: TaskId, slot: number, generation: Generation, now: MonoMs, wall: WallMs): WorkshopEffect[];
   incidentApplied(report: IncidentReport, now: MonoMs): void;
+  /** Stops every replica gracefully, and starts none from now on. */
+  shutDown(state: ClusterState, now: MonoMs, wall: WallMs): WorkshopEffect[];
+  /** See lease/single-machine.ts. */
+  heldUntil(slot: SlotKey): MonoMs | undefined;
   tick(now: MonoMs, wall: WallMs): WorkshopEffect[];
   nextWake(): MonoMs | undefined;
   facts(): CopyFact[];
@@ -62,6 +67,7 @@ export interface WorkshopOptions {
   readonly config: PeerConfig;
   readonly seed: string;
   readonly incarnation: Incarnation;
+  readonly isOnlyVoter: () => boolean;
   /** Deadlines boot kept over a restart of the agent. */
   readonly adopted: readonly { readonly key: LeaseKey; readonly deadline: MonoMs }[];
 }
@@ -69,7 +75,13 @@ export interface WorkshopOptions {
 export function createWorkshop(options: WorkshopOptions): Workshop {
   const { self } = options;
   const reconcile = createReconcile({}, options.seed);
-  const holder = createLeaseHolder(options.config.lease, { firstSeq: options.incarnation * SEQS_PER_INCARNATION });
+  const holder = withSingleMachineLeases(
+    createLeaseHolder(options.config.lease, { firstSeq: options.incarnation * SEQS_PER_INCARNATION }),
+    { self, config: options.config.lease, isOnlyVoter: options.isOnlyVoter },
+  );
+  let isShuttingDown = false;
+  /** Leases that a shutdown does not give back, because their tasks wait for this machine (`onNodeLoss: wait`). */
+  let staying: ReadonlySet<string> = new Set();
   let mine: ReadonlySet<TaskId> = new Set();
   let current = false;
   let wasCurrent = false;
@@ -123,7 +135,7 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
           incidents.add(effect.incident, now, wall);
           break;
         case 'released':
-          hold(holder.released(effect.key, now));
+          if (!staying.has(leaseText(effect.key))) hold(holder.released(effect.key, now));
           break;
       }
     }
@@ -181,7 +193,10 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
       lost.push(...present.filter((c) => !kept.has(leaseText(c)) && isSuperseded(state, c)).map((c) => c.copyId));
       ranAlone = false;
     }
-    run({ type: 'desired', copies: [...committed, ...copies], current, lost });
+    if (isShuttingDown) {
+      staying = new Set(committed.filter((c) => c.spec.onNodeLoss === 'wait').map(leaseText));
+      run({ type: 'desired', copies: [], current: true, lost });
+    } else run({ type: 'desired', copies: [...committed, ...copies], current, lost });
   }
 
   /** Every entry point: sets the time, does its work, returns what came of it. */
@@ -202,6 +217,7 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
   return {
     recordsChanged: (state, tasks, at, w) =>
       turn(at, w, () => {
+        hold(holder.recordsChanged(state, now));
         const assigned = new Set([...(state.assignments.get(self)?.values() ?? [])].map((a) => a.taskId));
         const touched = tasks === 'all' || [...tasks].some((t) => mine.has(t) || assigned.has(t));
         if (touched) wish(state);
@@ -213,6 +229,12 @@ export function createWorkshop(options: WorkshopOptions): Workshop {
         wish(state);
       }),
     current: () => current,
+    shutDown: (state, at, w) =>
+      turn(at, w, () => {
+        isShuttingDown = true;
+        wish(state);
+      }),
+    heldUntil: holder.heldUntil,
     setLeader: (leader, at, w) =>
       turn(at, w, () => {
         if (leader === null) current = false;

@@ -66,14 +66,23 @@ function useInvitation(c: Change, id: string): ApplyResult {
   return OK;
 }
 
+const MAINTENANCE_EVENTS = {
+  restart: 'stops its peer; its tasks wait for it to restart',
+  shutdown: 'shuts down and stops its tasks',
+  returned: 'is back',
+};
+
 export function peerUpdate(c: Change, { nodeId, patch }: Of<'peer.update'>): ApplyResult {
   const known = c.state.peers.get(nodeId);
   if (known === undefined) return refused('not_found', `no peer ${nodeId}`);
   // Admission finds a free name by itself; a person who chooses one is told that it is taken.
   const bearer = patch.name === undefined ? undefined : c.state.peerNames.get(patch.name);
   if (bearer !== undefined && bearer !== nodeId) return refused('name_in_use', `another peer is called ${patch.name}`);
+  const { maintenance: announced, ...kept } = known;
+  const maintenance = patch.maintenance === undefined ? announced : (patch.maintenance ?? undefined);
   const record: PeerRecord = {
-    ...known,
+    ...kept,
+    ...(maintenance === undefined ? {} : { maintenance }),
     name: patch.name ?? known.name,
     addresses: patch.addresses ?? known.addresses,
     labels: patch.labels ?? known.labels,
@@ -88,7 +97,11 @@ export function peerUpdate(c: Change, { nodeId, patch }: Of<'peer.update'>): App
       record.name,
       `${record.name} is now ${record.availability === 'drain' ? 'drained: it gets nothing new' : 'active'}`,
     );
-  else if (patch.addresses === undefined || Object.keys(patch).length > 1)
+  else if (patch.maintenance !== undefined) {
+    const what = maintenance ?? 'returned';
+    if (maintenance !== announced)
+      addEvent(c, `peer.${what}`, record.name, `${record.name} ${MAINTENANCE_EVENTS[what]}`);
+  } else if (patch.addresses === undefined || Object.keys(patch).length > 1)
     addEvent(c, 'peer.updated', record.name, `${record.name}: ${Object.keys(patch).join(', ')} changed`);
   return OK;
 }

@@ -69,7 +69,7 @@ describe('granter: acknowledge only after a quorum round begun after receipt', (
   test.each([
     ['another node holds it', stateWith(5, B), () => false],
     ['another generation is open', stateWith(6), () => false],
-    ['it is closed', clusterState([task('t', exclusive, [{ g: 5, state: closedOn(A) }])]), () => false],
+    ['it is closed on another node', clusterState([task('t', exclusive, [{ g: 5, state: closedOn(B) }])]), () => false],
     ['the task is gone', clusterState(), () => false],
     ['a later assignment stands in the log', stateWith(5), () => true],
   ])('refuses when %s', (_why, state, pendingAssign) => {

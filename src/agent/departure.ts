@@ -1,0 +1,27 @@
+import { execFile } from 'node:child_process';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { PeerDriver } from '../driver/peer-driver.ts';
+import type { Maintenance } from '../model/records.ts';
+import type { Log } from '../ports/log.ts';
+
+const POLL_MS = 20;
+const SYSTEMCTL_TIMEOUT_MS = 3000;
+
+/** What SIGTERM means. systemd sends it for a restart of the service and for a shutdown of the machine alike. */
+export async function reasonOfStop(env: NodeJS.ProcessEnv): Promise<Maintenance> {
+  // Set for every process of a unit (systemd.exec(5)).
+  if (env.INVOCATION_ID === undefined) return 'restart';
+  return await new Promise((resolve) => {
+    // Its exit code is not 0 for any state but `running`.
+    execFile('systemctl', ['is-system-running'], { env, timeout: SYSTEMCTL_TIMEOUT_MS }, (_error, state) =>
+      resolve(state.trim() === 'stopping' ? 'shutdown' : 'restart'),
+    );
+  });
+}
+
+/** Resolves when the peer may leave. The core limits how long that takes (core/peer/departure.ts). */
+export async function depart(driver: PeerDriver, kind: Maintenance, log: Log): Promise<void> {
+  log.info({}, kind === 'shutdown' ? 'shutting down: stopping and backing up tasks' : 'stopping the peer; tasks stay');
+  driver.post({ type: 'depart', kind });
+  while (!driver.peer.isReadyToLeave()) await sleep(POLL_MS);
+}

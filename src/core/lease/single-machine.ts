@@ -1,0 +1,80 @@
+import { sameGeneration } from '../../model/generation.ts';
+import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
+import type { ClusterState } from '../state/types.ts';
+import type { HolderEffect, LeaseHolder } from './holder.ts';
+import { holderLeaseMs, leaseText, slotRecord, slotText } from './keys.ts';
+import { asHolder, termsOf } from './terms.ts';
+import type { LeaseConfig, LeaseKey, SlotKey } from './types.ts';
+
+// The only machine of a cluster has no rival, so its leases do not expire. README.md ("One machine") has the safety argument.
+
+/** Deadline of a lease that does not expire: three thousand years of uptime, and still a valid time for the supervisor. */
+export const NO_DEADLINE = monoMs(1e14);
+
+export interface SingleMachineHolder extends LeaseHolder {
+  /** Call after every change of peers or slots, before the master decides anything from it. */
+  recordsChanged(state: ClusterState, now: MonoMs): HolderEffect[];
+  /** The deadline that replaced NO_DEADLINE for this slot. No renewal told the granter of it. */
+  heldUntil(slot: SlotKey): MonoMs | undefined;
+}
+
+interface Options {
+  readonly self: NodeId;
+  readonly config: LeaseConfig;
+  readonly isOnlyVoter: () => boolean;
+}
+
+function hasNoRival(state: ClusterState | undefined, self: NodeId, key: LeaseKey): boolean {
+  if (state?.peers.size !== 1 || state.cluster?.unsettled !== undefined) return false;
+  const slot = slotRecord(state, key);
+  return slot?.state.kind === 'assigned' && slot.state.node === self && sameGeneration(slot.generation, key.generation);
+}
+
+/** `inner` goes on renewing every lease; its deadlines are hidden for as long as a lease is unlimited. */
+export function withSingleMachineLeases(inner: LeaseHolder, options: Options): SingleMachineHolder {
+  const { self, config } = options;
+  const unlimited = new Map<string, LeaseKey>();
+  const limitedUntil = new Map<string, MonoMs>();
+  let state: ClusterState | undefined;
+
+  const visible = (effects: HolderEffect[]): HolderEffect[] =>
+    unlimited.size === 0 ? effects : effects.filter((e) => e.type !== 'lease' || !unlimited.has(leaseText(e.key)));
+
+  function extend(key: LeaseKey, reason: 'granted' | 'adopted'): HolderEffect {
+    unlimited.set(leaseText(key), key);
+    return { type: 'lease', key, deadline: NO_DEADLINE, reason };
+  }
+
+  /** From here on it is an ordinary lease, as if renewed now. */
+  function limit(key: LeaseKey, now: MonoMs): HolderEffect[] {
+    if (!unlimited.has(leaseText(key))) return [];
+    const deadline = monoMs(Math.floor(now) + holderLeaseMs(asHolder(config, termsOf(state?.cluster))));
+    const others = visible(inner.adopt(key, deadline, now));
+    unlimited.delete(leaseText(key));
+    limitedUntil.set(slotText(key), deadline);
+    return [{ type: 'lease', key, deadline, reason: 'renewed' }, ...others];
+  }
+
+  return {
+    ...inner,
+    desired: (keys, now) => visible(inner.desired(keys, now)),
+    master: (node, now) => visible(inner.master(node, now)),
+    tick: (now) => visible(inner.tick(now)),
+    released: (key, now) => [...limit(key, now), ...visible(inner.released(key, now))],
+    adopt: (key, deadline, now) =>
+      deadline >= NO_DEADLINE ? [extend(key, 'adopted')] : visible(inner.adopt(key, deadline, now)),
+    onAck: (from, message, now) =>
+      visible(inner.onAck(from, message, now)).map((effect) => {
+        if (from !== self || effect.type !== 'lease') return effect;
+        const isAcknowledged = effect.reason === 'granted' || effect.reason === 'renewed';
+        const isAlone = hasNoRival(state, self, effect.key) && options.isOnlyVoter();
+        return isAcknowledged && isAlone ? extend(effect.key, 'granted') : effect;
+      }),
+    recordsChanged(latest, now) {
+      state = latest;
+      for (const [slot, until] of limitedUntil) if (until < now) limitedUntil.delete(slot);
+      return [...unlimited.values()].flatMap((key) => (hasNoRival(state, self, key) ? [] : limit(key, now)));
+    },
+    heldUntil: (slot) => limitedUntil.get(slotText(slot)),
+  };
+}

@@ -1,0 +1,111 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
+import type { Command } from '../../model/commands.ts';
+import type { CopyFact, NodeFacts } from '../../model/facts.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { Maintenance } from '../../model/records.ts';
+import { control, type Hub, later } from './hub.ts';
+import type { Proposals } from './proposals.ts';
+
+// A clean stop of this peer: announce it in the records, let the only vote pass to another machine, and for a shutdown stop
+// every replica. Each step has a time limit, and none is needed for safety: a peer that ends at any point has simply failed.
+// The announcement only delays failover, the vote moves by joint consensus, and leases are enforced throughout.
+
+/** For the announcement and the change of voters together. */
+const ANNOUNCE_MS = 5000;
+/** Without a master there is nobody to tell; an election takes less than this. */
+const NO_MASTER_MS = 1500;
+/** Added to the longest stop grace: longer than a last backup may take. */
+const LAST_BACKUP_MS = 135_000;
+const RETRY_MS = 500;
+
+export interface Departure {
+  /** A shutdown replaces a restart that is under way; anything else is ignored. */
+  begin(kind: Maintenance): void;
+  /** After every event. */
+  evaluate(): void;
+  nextWake(): MonoMs | undefined;
+  /** The peer may leave and its process end. */
+  isReady(): boolean;
+}
+
+interface Parts {
+  readonly proposals: Pick<Proposals, 'propose'>;
+  readonly isCurrent: () => boolean;
+  readonly isAlive: (node: NodeId) => boolean;
+  readonly facts: () => ReadonlyMap<NodeId, NodeFacts>;
+  readonly replicas: () => readonly CopyFact[];
+  readonly stopReplicas: () => void;
+}
+
+const isActive = ({ state }: CopyFact): boolean => state === 'starting' || state === 'running' || state === 'stopping';
+
+/** Whether the cluster can do without this peer's vote, or nobody is there to take it. */
+function isVoteSettled(hub: Hub, parts: Parts): boolean {
+  const { voters, outgoing } = hub.consensus().membership;
+  if (outgoing !== null) return false;
+  if (!voters.includes(hub.self)) return hub.leader() !== hub.self;
+  const peers = [...hub.state().peers.values()];
+  return voters.length > 1 || !peers.some((peer) => peer.maintenance === undefined && parts.isAlive(peer.nodeId));
+}
+
+/** Machines that shut down together wait for each other: leases and last backups need a majority until the last is done. */
+function activeReplicas(hub: Hub, parts: Parts): CopyFact[] {
+  const others = [...hub.state().peers.values()]
+    .filter(({ nodeId, maintenance }) => nodeId !== hub.self && maintenance === 'shutdown' && parts.isAlive(nodeId))
+    .flatMap(({ nodeId }) => parts.facts().get(nodeId)?.copies ?? []);
+  return [...parts.replicas(), ...others].filter(isActive);
+}
+
+export function createDeparture(hub: Hub, parts: Parts): Departure {
+  let kind: Maintenance | undefined;
+  let phase: 'staying' | 'announcing' | 'stopping' | 'ready' = 'staying';
+  let since = 0;
+  let proposedAt = Number.NEGATIVE_INFINITY;
+  let longestGraceMs = 0;
+  let wakeAt: MonoMs | undefined;
+
+  /** Makes this peer's record say `kind`, and returns whether it does. This also clears what an earlier run announced. */
+  function announce(): boolean {
+    const record = hub.state().peers.get(hub.self);
+    if (record === undefined || record.maintenance === kind) return true;
+    const leader = hub.leader();
+    if (leader === null || !parts.isCurrent() || hub.now() < proposedAt + RETRY_MS) return false;
+    proposedAt = hub.now();
+    const patch = { maintenance: kind ?? null };
+    const command: Command = { type: 'peer.update', by: hub.self, at: hub.wall(), nodeId: hub.self, patch };
+    if (leader === hub.self) parts.proposals.propose([command], { kind: 'master' });
+    else control(hub, leader, { type: 'propose', requestId: 0, command });
+    return false;
+  }
+
+  function evaluate(): void {
+    const isSupported = clusterSupports(hub.state(), 8);
+    const isAnnounced = !isSupported || announce();
+    if (phase === 'announcing') {
+      const isLate = hub.now() >= since + (hub.leader() === null ? NO_MASTER_MS : ANNOUNCE_MS);
+      if (!isSupported || isLate || (isAnnounced && isVoteSettled(hub, parts))) {
+        phase = kind === 'shutdown' ? 'stopping' : 'ready';
+        if (phase === 'stopping') parts.stopReplicas();
+      }
+    }
+    if (phase === 'stopping') {
+      const active = activeReplicas(hub, parts);
+      for (const { taskId } of active)
+        longestGraceMs = Math.max(longestGraceMs, hub.state().tasks.get(taskId)?.spec.stopGraceMs ?? 0);
+      if (active.length === 0 || hub.now() >= since + longestGraceMs + LAST_BACKUP_MS) phase = 'ready';
+    }
+    wakeAt = !isAnnounced || phase === 'announcing' || phase === 'stopping' ? later(hub, RETRY_MS) : undefined;
+  }
+
+  return {
+    begin(wanted) {
+      if (kind === wanted || kind === 'shutdown') return;
+      kind = wanted;
+      phase = 'announcing';
+      since = hub.now();
+    },
+    evaluate,
+    nextWake: () => wakeAt,
+    isReady: () => phase === 'ready',
+  };
+}
