@@ -68,7 +68,7 @@ export async function openAdapters(deps: {
   const contents = await beginEpoch(self, dataDir, epoch, store, founded);
   const boots = createBoots(boot, self, credentials);
   const fresh = loaded.consensus.snapshot.index === 0 && loaded.consensus.entries.length === 0;
-  const runtimes = await openRuntimes({ settings, dataDir, clusterId, nodeId: self, fresh, log });
+  const runtimes = await openRuntimes({ settings, dataDir, clusterId, nodeId: self, fresh, arbiter: boot, log });
   const keeper = createCredentialKeeper(
     { dataDir, transport, onFailure: deps.onUnsaved, onSecrets: boots.useSecrets },
     credentials,

@@ -3,6 +3,7 @@ import { createProcessRuntime } from '../adapters/process/process-runtime.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import { TaskOrgError, toTaskOrgError } from '../model/errors.ts';
 import type { ClusterId, NodeId } from '../model/ids.ts';
+import type { PauseArbiter } from '../ports/boot.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 
@@ -21,12 +22,13 @@ export async function openRuntimes(o: {
   readonly nodeId: NodeId;
   /** First start of this peer. */
   readonly fresh: boolean;
+  readonly arbiter: PauseArbiter | undefined;
   readonly log: Log;
 }): Promise<Runtime[]> {
   const kind = o.settings.witness ? 'none' : o.settings.runtime;
   const runtimes: Runtime[] = [];
   if (kind === 'docker' || kind === 'auto' || kind === 'both') {
-    const docker = createDockerRuntime({ clusterId: o.clusterId, nodeId: o.nodeId, log: o.log });
+    const docker = createDockerRuntime({ arbiter: o.arbiter, clusterId: o.clusterId, nodeId: o.nodeId, log: o.log });
     const answer = await docker.info(AbortSignal.timeout(ENGINE_ANSWER_MS)).catch(toTaskOrgError);
     if (answer instanceof TaskOrgError && o.fresh && kind !== 'auto') {
       await docker.close();
@@ -40,6 +42,14 @@ export async function openRuntimes(o: {
     runtimes.push(docker);
   }
   if (kind === 'process' || kind === 'auto' || kind === 'both')
-    runtimes.push(createProcessRuntime({ dataDir: o.dataDir, clusterId: o.clusterId, nodeId: o.nodeId, log: o.log }));
+    runtimes.push(
+      createProcessRuntime({
+        arbiter: o.arbiter,
+        dataDir: o.dataDir,
+        clusterId: o.clusterId,
+        nodeId: o.nodeId,
+        log: o.log,
+      }),
+    );
   return runtimes;
 }

@@ -51,6 +51,8 @@ export function parseAgentMessage(v: unknown): AgentToBoot | undefined {
       return ok(isText(v.clusterId, 128) && isText(v.nodeId, 128) && isList(v.keys, BOOT_LIMITS.probeKeys, isId));
     case 'register':
       return ok(isNumber(v.seq) && isRegistration(v));
+    case 'pause':
+      return ok(isNumber(v.seq) && isId(v.copyId) && (v.by === null || v.by === 'freezer' || v.by === 'engine'));
     case 'deadline':
       return ok(isList(v.deadlines, BOOT_LIMITS.copies, isPair));
     case 'forget':

@@ -1,13 +1,15 @@
 import { BOOT_TIME_ERROR_MS } from '../adapters/clock/boot-time.ts';
 import type { KillTarget } from '../model/boot-protocol.ts';
 import type { Log } from '../ports/log.ts';
-import type { Copy, Registry } from './registry.ts';
+import { type Copy, mayFreeze, type Registry } from './registry.ts';
 
 /** Timers stand still while the machine sleeps and boot time does not: so boot looks at least this often. */
 const LONGEST_WAIT_MS = 100;
 const RETRY_MS = 20;
 /** A copy proven dead is looked after until it is forgotten: a start may have been pending in the engine. */
 const SWEEP_AGAIN_MS = 250;
+/** A thaw is repeated for this long: the guard may still be acting on the deadline from before the renewal. */
+const THAW_AGAIN_MS = 5_000;
 
 export interface EnforcerDependencies {
   readonly registry: Registry;
@@ -15,19 +17,26 @@ export interface EnforcerDependencies {
   readonly nowMs: () => number;
   /** Kills; true when nothing is left. */
   readonly kill: (target: KillTarget) => Promise<boolean>;
+  /** False when the target cannot be frozen. */
+  readonly freeze: (target: KillTarget) => boolean;
+  readonly thaw: (target: KillTarget) => void;
   /** Every process of the copy is reaped. */
   readonly onKilled: (copyId: string, atMs: number) => void;
   readonly log: Log;
 }
 
 /**
- * Kills exclusive copies so that they are dead by their lease's deadline: begins at deadline - S on a clock rounded against
- * them, whatever the agent does. What it has begun to kill stays condemned until it is registered anew.
+ * Fences exclusive replicas at deadline - S, on a clock rounded against them, whatever the agent does: freezes them until
+ * their lease is renewed, and kills those that cannot be frozen.
+ * What it has begun to kill stays condemned until it is registered anew.
  */
 export class Enforcer {
   readonly #deps: EnforcerDependencies;
   /** Copies being swept, with the kill in hand. */
   readonly #sweeping = new Map<string, Promise<unknown>>();
+  readonly #frozen = new Set<string>();
+  /** Recently thawed replicas, and until when the thaw is repeated. */
+  readonly #thawing = new Map<string, number>();
   #timer: NodeJS.Timeout | undefined;
   #stopped = false;
 
@@ -41,16 +50,63 @@ export class Enforcer {
     clearTimeout(this.#timer);
     this.#timer = undefined;
     const { registry } = this.#deps;
-    const now = this.#deps.nowMs() + BOOT_TIME_ERROR_MS;
-    let next = Number.POSITIVE_INFINITY;
+    for (const ids of [this.#frozen, this.#thawing])
+      for (const copyId of ids.keys()) if (registry.get(copyId)?.condemned !== false) ids.delete(copyId);
+    const now = this.#now();
+    let waitMs = Number.POSITIVE_INFINITY;
     for (const copy of registry.all()) {
-      const killAt = registry.killAtMs(copy);
-      if (killAt === undefined || this.#sweeping.has(copy.copyId)) continue;
-      if (killAt <= now) void this.#sweep(copy);
-      else next = Math.min(next, killAt);
+      const fenceAt = registry.fenceAtMs(copy);
+      if (fenceAt === undefined || this.#sweeping.has(copy.copyId)) continue;
+      if (!this.#isDue(copy, now)) this.#lift(copy, now);
+      else if (!this.#freeze(copy) && fenceAt <= now) void this.#sweep(copy);
+      waitMs = Math.min(waitMs, LONGEST_WAIT_MS, fenceAt > now ? fenceAt - now : LONGEST_WAIT_MS);
     }
-    if (next < Number.POSITIVE_INFINITY)
-      this.#timer = setTimeout(() => this.look(), Math.min(LONGEST_WAIT_MS, Math.max(1, next - now)));
+    if (waitMs < Number.POSITIVE_INFINITY) this.#timer = setTimeout(() => this.look(), Math.max(1, waitMs));
+  }
+
+  /** Whether the replica must not run now. */
+  isFenced(copy: Copy): boolean {
+    return (copy.exclusive && copy.deadlineMs === null) || this.#isDue(copy, this.#now());
+  }
+
+  /** The only place that thaws a live replica: not while it is fenced, and not while a backup has it paused. */
+  thawIfAllowed(copyId: string): void {
+    const copy = this.#deps.registry.get(copyId);
+    if (copy === undefined || copy.pausedBy || this.isFenced(copy)) return;
+    for (const target of copy.targets) this.#deps.thaw(target);
+    // This process may have stalled between the check and the thaw.
+    if (this.isFenced(copy)) this.#freeze(copy);
+  }
+
+  #now(): number {
+    return this.#deps.nowMs() + BOOT_TIME_ERROR_MS;
+  }
+
+  /** A renewal counts only once the guard has it too: otherwise one would freeze what the other thaws. */
+  #isDue(copy: Copy, now: number): boolean {
+    const { registry } = this.#deps;
+    const fenceAt = registry.fenceAtMs(copy);
+    return fenceAt !== undefined && Math.min(fenceAt, registry.publishedFenceAtMs(copy.copyId) ?? fenceAt) <= now;
+  }
+
+  /** Repeated at every look, in case another program has thawed the cgroup. */
+  #freeze(copy: Copy): boolean {
+    const { copyId, deadlineMs } = copy;
+    if (!mayFreeze(copy) || !copy.targets.every(this.#deps.freeze)) return false;
+    if (!this.#frozen.has(copyId)) this.#deps.log.warn({ copyId, deadlineMs }, 'lease expired: replica frozen');
+    this.#frozen.add(copyId);
+    return true;
+  }
+
+  #lift({ copyId, deadlineMs }: Copy, now: number): void {
+    if (deadlineMs !== null && this.#frozen.delete(copyId)) {
+      this.#deps.log.info({ copyId, deadlineMs }, 'lease renewed: replica thawed');
+      this.#thawing.set(copyId, now + THAW_AGAIN_MS);
+    }
+    const until = this.#thawing.get(copyId);
+    if (until === undefined) return;
+    if (until <= now) this.#thawing.delete(copyId);
+    this.thawIfAllowed(copyId);
   }
 
   async #sweep(due: Copy): Promise<void> {

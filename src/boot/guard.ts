@@ -5,11 +5,12 @@ import type { KillTarget } from '../model/boot-protocol.ts';
 import type { Log } from '../ports/log.ts';
 import { killNamed, nameProcess, readProcessFile, writeProcessFile } from './process-file.ts';
 
-// The guard: a shell script in a session of its own that kills exclusive copies at their deadline should boot be killed (or
+// The guard: a shell script in a session of its own that fences exclusive copies at their deadline should boot be killed (or
 // stopped) itself. While there is nothing to watch it sleeps in a read from boot's pipe and costs nothing; otherwise it
 // looks every fifth of the stop allowance, without starting another process but `sleep`.
 //
-// Its file: first line `COUNT DUE PERIOD`, then one line for each thing to kill: `DUE p PGID STARTTICKS` or `DUE c DIR`.
+// Its file: first line `COUNT DUE PERIOD`, then one line for each thing to kill: `DUE p PGID STARTTICKS` or `DUE c DIR`,
+// and for each cgroup to freeze: `DUE f DIR`. The guard never lifts a fence.
 // DUE is in hundredths of a second since the machine started, as /proc/uptime shows them.
 
 /** The guard comes this share of the stop allowance after boot, so that it acts only when boot does not. */
@@ -17,7 +18,7 @@ const GUARD_DELAY = 0.4;
 const RESTART_DELAY_MS = 1000;
 
 export const GUARD_SCRIPT = `#!/bin/sh
-# Kills exclusive copies of task-org at their deadline when their supervisor cannot. usage: guard.sh FILE BOOTPID BOOTTICKS
+# Fences exclusive copies of task-org at their deadline when their supervisor cannot. usage: guard.sh FILE BOOTPID BOOTTICKS
 file=$1 boot=$2 ticks=$3
 trap '' HUP INT TERM QUIT PIPE
 
@@ -61,7 +62,14 @@ killcgroup() {
   killprocs "$1"
   [ -e "$1/freezer.state" ] && echo THAWED 2>/dev/null >"$1/freezer.state"
 }
-# Kills what is due; $left=1 when something was alive, $waiting=1 when something is not due yet.
+freezecgroup() {
+  if [ -e "$1/cgroup.freeze" ]; then
+    echo 1 2>/dev/null >"$1/cgroup.freeze"
+  else
+    [ -e "$1/freezer.state" ] && echo FROZEN 2>/dev/null >"$1/freezer.state"
+  fi || killcgroup "$1"
+}
+# Fences what is due; $left=1 when something to kill was alive, $waiting=1 when something is not due yet.
 enforce() {
   left=0 waiting=0
   {
@@ -71,6 +79,8 @@ enforce() {
         waiting=1
       elif [ "$kind" = p ]; then
         killgroup "$what" "$rest"
+      elif [ "$kind" = f ]; then
+        freezecgroup "$what\${rest:+ $rest}"
       else
         killcgroup "$what\${rest:+ $rest}"
       fi
@@ -105,16 +115,22 @@ done
 
 /** Text of the guard's file. Times are rounded against the copies. */
 export function guardFile(
-  copies: readonly { readonly targets: readonly KillTarget[]; readonly killAtMs: number }[],
+  copies: readonly {
+    readonly targets: readonly KillTarget[];
+    readonly killAtMs: number;
+    /** For each target, the cgroup to freeze instead of killing it. */
+    readonly freezers?: readonly (string | undefined)[];
+  }[],
   stopAllowanceMs: number,
 ): string {
   const lines: string[] = [];
   let earliest = Number.POSITIVE_INFINITY;
-  for (const { targets, killAtMs } of copies) {
+  for (const { targets, killAtMs, freezers } of copies) {
     const due = Math.max(0, Math.floor((killAtMs + GUARD_DELAY * stopAllowanceMs) / 10) - 1);
     earliest = Math.min(earliest, due);
-    for (const target of targets) {
-      if (target.type === 'process-group') lines.push(`${due} p ${target.pgid} ${target.startTicks}`);
+    for (const [i, target] of targets.entries()) {
+      if (freezers?.[i] !== undefined) lines.push(`${due} f ${freezers[i]}`);
+      else if (target.type === 'process-group') lines.push(`${due} p ${target.pgid} ${target.startTicks}`);
       else for (const path of target.paths) lines.push(`${due} c ${path}`);
     }
   }
@@ -176,7 +192,7 @@ export class Guard {
     if (this.running) this.#child?.stdin?.write('\n');
   }
 
-  /** Lets go of the guard: it ends by itself as soon as its file holds nothing to kill, and not before. */
+  /** Lets go of the guard: it ends by itself as soon as its file holds nothing left to fence, and not before. */
   release(): void {
     this.#stopped = true;
     clearTimeout(this.#timer);

@@ -1,11 +1,13 @@
 import { readFileSync } from 'node:fs';
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { freezerOf } from '../adapters/process/fence-target.ts';
 import {
   BOOT_GRACE_MS,
   BOOT_LIMITS,
   DEFAULT_STOP_ALLOWANCE_MS,
   type KillTarget,
+  type PausedBy,
   type RegisteredCopy,
 } from '../model/boot-protocol.ts';
 import { isRegistration, isStopAllowance, isTime } from './agent-messages.ts';
@@ -15,7 +17,17 @@ export interface Copy extends RegisteredCopy {
   readonly registeredAtMs: number;
   /** Killing has begun; no later deadline takes that back. */
   readonly condemned: boolean;
+  readonly disposable?: boolean;
+  readonly pausedBy?: PausedBy;
 }
+
+/** Whether freezing is a sufficient fence. It is not while the engine has the replica paused: its unpause would lift the fence. */
+export const mayFreeze = (copy: Copy): boolean =>
+  !copy.condemned &&
+  copy.disposable !== true &&
+  copy.pausedBy !== 'engine' &&
+  copy.deadlineMs !== null &&
+  copy.targets.length > 0;
 
 export interface StoredRegistry {
   readonly bootId: string;
@@ -55,7 +67,7 @@ function isCopy(v: unknown): v is Copy {
 
 /**
  * The copies on this machine, in memory and in two small files: `registry.json` for the next boot, `guard` for the guard
- * (a line for each thing to kill). The files serve other processes of this boot of the machine, so they are not fsynced.
+ * (a line for each thing to fence). The files serve other processes of this boot of the machine, so they are not fsynced.
  */
 export class Registry {
   readonly #copies = new Map<string, Copy>();
@@ -64,16 +76,19 @@ export class Registry {
   #stopAllowanceMs = DEFAULT_STOP_ALLOWANCE_MS;
   #writing: Promise<void> | undefined;
   #next: Promise<void> | undefined;
-  #watchedOnDisk = 0;
+  /** Fence times as the guard's file has them. */
+  #published = new Map<string, number>();
+  /** Called just before and just after `publishedFenceAtMs` changes. */
+  onPublish: () => void = () => undefined;
   /** Called when the guard's file has gained its first line: the guard sleeps until it is told. */
   onWatch: () => void = () => undefined;
 
-  /** Takes over what an earlier boot left in `dir`, if the machine was not started anew since. */
-  constructor(dir: string, bootId: string) {
+  /** Takes over what an earlier boot left in `formerDir` or `dir`, if the machine was not started anew since. */
+  constructor(dir: string, bootId: string, formerDir = dir) {
     this.#dir = dir;
     this.#bootId = bootId;
-    const stored = readStored(dir);
-    if (stored === undefined || stored.bootId !== bootId || bootId === '') return;
+    const stored = [formerDir, dir].map(readStored).find((found) => found?.bootId === bootId);
+    if (stored === undefined || bootId === '') return;
     this.#stopAllowanceMs = stored.stopAllowanceMs;
     for (const copy of stored.copies) this.#copies.set(copy.copyId, copy);
   }
@@ -99,6 +114,7 @@ export class Registry {
       readonly exclusive: boolean;
       readonly targets: readonly KillTarget[];
       readonly deadlineMs: number | null;
+      readonly disposable: boolean;
     },
     nowMs: number,
   ): string | undefined {
@@ -108,7 +124,7 @@ export class Registry {
     return undefined;
   }
 
-  update(copyId: string, change: Partial<Pick<Copy, 'deadlineMs' | 'killedAtMs' | 'condemned'>>): void {
+  update(copyId: string, change: Partial<Pick<Copy, 'deadlineMs' | 'killedAtMs' | 'condemned' | 'pausedBy'>>): void {
     const copy = this.#copies.get(copyId);
     if (copy !== undefined) this.#copies.set(copyId, { ...copy, ...change });
   }
@@ -117,8 +133,13 @@ export class Registry {
     this.#copies.delete(copyId);
   }
 
-  /** When killing this copy has to begin; undefined = never by time. */
-  killAtMs(copy: Copy): number | undefined {
+  /** The fence time that the guard goes by. It lags behind a renewal until that is written. */
+  publishedFenceAtMs(copyId: string): number | undefined {
+    return this.#published.get(copyId);
+  }
+
+  /** When this copy has to be frozen or killed; undefined = never by time. */
+  fenceAtMs(copy: Copy): number | undefined {
     if (copy.condemned) return Number.NEGATIVE_INFINITY;
     if (!copy.exclusive) return undefined;
     return copy.deadlineMs === null ? copy.registeredAtMs + BOOT_GRACE_MS : copy.deadlineMs - this.#stopAllowanceMs;
@@ -149,11 +170,13 @@ export class Registry {
   async #write(): Promise<void> {
     const copies = [...this.#copies.values()];
     const json = JSON.stringify({ bootId: this.#bootId, stopAllowanceMs: this.#stopAllowanceMs, copies });
-    const watched = this.watched();
-    const guard = guardFile(
-      watched.map((copy) => ({ targets: copy.targets, killAtMs: this.killAtMs(copy) ?? 0 })),
-      this.#stopAllowanceMs,
-    );
+    const watched = this.watched().map((copy) => ({
+      copyId: copy.copyId,
+      targets: copy.targets,
+      killAtMs: this.fenceAtMs(copy) ?? 0,
+      freezers: mayFreeze(copy) ? copy.targets.map(freezerOf) : [],
+    }));
+    const guard = guardFile(watched, this.#stopAllowanceMs);
     // The guard's first: should the disk be full for the other, what must die still dies.
     for (const [name, content] of [
       ['guard', guard],
@@ -162,8 +185,10 @@ export class Registry {
       await writeFile(join(this.#dir, `${name}.new`), content, { mode: 0o600 });
       await rename(join(this.#dir, `${name}.new`), join(this.#dir, name));
       if (name !== 'guard') continue;
-      if (this.#watchedOnDisk === 0 && watched.length > 0) this.onWatch();
-      this.#watchedOnDisk = watched.length;
+      if (this.#published.size === 0 && watched.length > 0) this.onWatch();
+      this.onPublish();
+      this.#published = new Map(watched.map((copy) => [copy.copyId, copy.killAtMs]));
+      this.onPublish();
     }
   }
 }

@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import type { Log } from '../ports/log.ts';
 import { Guard } from './guard.ts';
+import { openLeaseDir } from './lease-dir.ts';
 import { isRunning, killNamed, readProcessFile } from './process-file.ts';
 
 // Under a service manager (config/systemd): it hears that boot is alive, and has what a dead boot left behind put in order.
@@ -46,10 +47,12 @@ export function afterStop(dataDir: string, log: Log): number {
     const left = readProcessFile(join(run, name));
     if (killNamed(left)) log.warn({ pid: left?.pid, file: name }, 'killed what an ended peer had left behind');
   }
-  const guard = readProcessFile(join(run, 'guard.pid'));
-  if (guard === undefined || isRunning(guard)) return 0;
-  const next = new Guard(run, log);
-  next.start();
-  next.release();
+  for (const dir of new Set([run, openLeaseDir(dataDir)])) {
+    const guard = readProcessFile(join(dir, 'guard.pid'));
+    if (guard === undefined || isRunning(guard)) continue;
+    const next = new Guard(dir, log);
+    next.start();
+    next.release();
+  }
   return 0;
 }

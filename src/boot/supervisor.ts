@@ -1,6 +1,8 @@
-import { accessSync, constants, existsSync, mkdirSync } from 'node:fs';
+import { accessSync, constants, existsSync, mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { type BootTime, openBootTime } from '../adapters/clock/boot-time.ts';
+import { fenceTarget } from '../adapters/process/fence-target.ts';
+import { thaw } from '../adapters/process/freeze-target.ts';
 import { killTarget } from '../adapters/process/kill-target.ts';
 import { bootId } from '../adapters/process/proc-fs.ts';
 import {
@@ -18,6 +20,7 @@ import { AgentProcess } from './agent-process.ts';
 import { AgentWatch } from './agent-watch.ts';
 import { Enforcer } from './enforcer.ts';
 import { Guard } from './guard.ts';
+import { openLeaseDir, retireLeaseFiles } from './lease-dir.ts';
 import type { BootOptions } from './options.ts';
 import { ProbeResponder } from './probe-responder.ts';
 import { killNamed, lockDataDir, readProcessFile } from './process-file.ts';
@@ -53,8 +56,8 @@ function cannotUse(dataDir: string, error: unknown): TaskOrgError {
 }
 
 /**
- * Boot: keeps the agent running, kills exclusive copies at their deadline, answers other machines' probes. Holds nothing
- * that a new boot could not take over from `DATA-DIR/run`.
+ * Boot: keeps the agent running, fences exclusive copies at their deadline, answers other machines' probes. Holds nothing
+ * that a new boot could not take over from its files.
  */
 export class Supervisor {
   readonly #options: BootOptions;
@@ -69,6 +72,7 @@ export class Supervisor {
   readonly #probes: ProbeResponder;
   readonly #unlock: () => void;
   readonly #runDir: string;
+  readonly #leaseDir: string;
   #testDone: (result: SelfTestResult) => void = () => undefined;
   readonly #tested: Promise<SelfTestResult>;
   #finish: (code: number) => void = () => undefined;
@@ -92,8 +96,11 @@ export class Supervisor {
     this.finished = new Promise((resolve) => {
       this.#finish = resolve;
     });
-    this.#registry = new Registry(this.#runDir, this.#bootId);
-    this.#guard = new Guard(this.#runDir, log);
+    this.#leaseDir = openLeaseDir(options.dataDir);
+    // Version 0.1 kept the registry in the data directory.
+    this.#registry = new Registry(this.#leaseDir, this.#bootId, this.#runDir);
+    this.#registry.onPublish = () => this.#enforcer.look();
+    this.#guard = new Guard(this.#leaseDir, log);
     this.#registry.onWatch = () => this.#guard.wake();
     this.#agent = new AgentProcess({
       options,
@@ -112,6 +119,8 @@ export class Supervisor {
       registry: this.#registry,
       nowMs: () => this.#time.nowMs(),
       kill: (target) => killTarget(target),
+      freeze: fenceTarget,
+      thaw,
       onKilled: (copyId, atMs) => this.#onKilled(copyId, atMs),
       log,
     });
@@ -124,8 +133,9 @@ export class Supervisor {
     const orphan = readProcessFile(join(this.#runDir, 'agent.pid'));
     if (killNamed(orphan)) this.#log.warn({ agentPid: orphan?.pid }, 'killed the agent of an earlier boot');
     this.#enforcer.look();
-    await this.#save();
+    const saved = (await this.#save()) === undefined;
     this.#guard.start();
+    if (saved && this.#leaseDir !== this.#runDir) retireLeaseFiles(this.#runDir);
     await this.#probes.start(probePort, probeHost);
     // The agent takes longer to load than the test to run.
     this.#agent.start();
@@ -139,12 +149,14 @@ export class Supervisor {
     this.#agent.stop(signal);
   }
 
-  /** After `finished`. Exclusive copies that still run are left to the guard, which kills them at their deadline. */
+  /** After `finished`. Exclusive copies that still run are left to the guard, which fences them at their deadline. */
   async close(): Promise<void> {
     this.#watch.close();
     this.#enforcer.stop();
     await this.#save();
     this.#guard.release();
+    if (this.#leaseDir !== this.#runDir && this.#registry.all().next().done)
+      rmSync(this.#leaseDir, { recursive: true, force: true });
     this.#probes.close();
     this.#time.close();
     this.#unlock();
@@ -189,6 +201,8 @@ export class Supervisor {
     switch (message.type) {
       case 'attach':
         registry.stopAllowanceMs = message.stopAllowanceMs;
+        // A backup's pause ends with the agent that took it.
+        for (const { copyId, pausedBy } of registry.all()) if (pausedBy === 'freezer') this.#endPause(copyId);
         void this.#save();
         void this.#hello();
         return;
@@ -201,6 +215,9 @@ export class Supervisor {
         return;
       case 'register':
         void this.#register(message);
+        return;
+      case 'pause':
+        void this.#pause(message);
         return;
       case 'deadline':
         for (const [copyId, deadlineMs] of message.deadlines) {
@@ -233,10 +250,32 @@ export class Supervisor {
     });
   }
 
+  #endPause(copyId: string): void {
+    this.#registry.update(copyId, { pausedBy: null });
+    this.#enforcer.thawIfAllowed(copyId);
+  }
+
+  async #pause({ seq, copyId, by }: Extract<AgentToBoot, { type: 'pause' }>): Promise<void> {
+    const copy = this.#registry.get(copyId);
+    let error: string | undefined;
+    if (by === null) this.#endPause(copyId);
+    else if (by === 'engine' && copy !== undefined && this.#enforcer.isFenced(copy))
+      error = 'it is frozen until its lease is renewed';
+    else {
+      this.#registry.update(copyId, { pausedBy: by });
+      // The guard must also know that freezing is no fence for now.
+      if (by === 'engine') error = await this.#save();
+    }
+    this.#send({ type: 'registered', seq, error: error ?? null });
+  }
+
   async #register(message: Extract<AgentToBoot, { type: 'register' }>): Promise<void> {
     const { seq, copyId, exclusive, targets, deadlineMs } = message;
     let error = exclusive && !this.#guard.running ? 'the guard does not run' : undefined;
-    error ??= this.#registry.register({ copyId, exclusive, targets, deadlineMs }, this.#time.nowMs());
+    error ??= this.#registry.register(
+      { copyId, exclusive, targets, deadlineMs, disposable: message.disposable === true },
+      this.#time.nowMs(),
+    );
     // Killing that had begun under the same name ends before the new copy may come.
     await this.#enforcer.killing(copyId);
     error ??= await this.#save();

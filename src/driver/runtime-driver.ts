@@ -303,8 +303,9 @@ export function createRuntimeDriver(deps: {
       else track(checkHealth(effect));
     },
     deadline: (prefix, deadline) => {
-      if (deadline === undefined) deadlines.delete(prefix);
-      else deadlines.set(prefix, deadline);
+      // The supervisor fences at the deadline that it already has.
+      if (deadline === undefined) return void deadlines.delete(prefix);
+      deadlines.set(prefix, deadline);
       for (const copyId of copies) if (copyId.startsWith(prefix)) boot.deadline(copyId, deadline);
     },
     runtime: (kind) => byKind.get(kind),

@@ -110,7 +110,7 @@ export function createSandboxes(deps: {
     },
     registrar: (copyId, deadline) => async (how) => {
       const id = BOOT_PREFIX + copyId;
-      await boot.register(id, true, [how]);
+      await boot.register(id, true, [how], true);
       boot.deadline(id, deadline);
     },
     stop: async () => {

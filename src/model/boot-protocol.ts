@@ -1,7 +1,7 @@
 // Words between a peer's two processes, the agent and its supervisor `boot`, over the IPC channel of the child process. Boot
 // outlives agents: it keeps the registry of copies and gives it back to the next agent. Both run the same version.
 
-export const BOOT_PROTOCOL_VERSION = 1;
+export const BOOT_PROTOCOL_VERSION = 2;
 
 export const BOOT_LIMITS = {
   /** Copies registered at a time. */
@@ -30,10 +30,10 @@ export type KillTarget =
 /** A copy as boot keeps it. Times are milliseconds since the machine started (suspend counted). */
 export interface RegisteredCopy {
   readonly copyId: string;
-  /** Killed at its deadline; others are only kept in mind. */
+  /** Fenced at its deadline; others are only kept in mind. */
   readonly exclusive: boolean;
   readonly targets: readonly KillTarget[];
-  /** The lease ends then: boot begins to kill `stopAllowanceMs` before. null: none yet (see BOOT_GRACE_MS), or not exclusive. */
+  /** The lease ends then: boot fences it `stopAllowanceMs` before. null: none yet (see BOOT_GRACE_MS), or not exclusive. */
   readonly deadlineMs: number | null;
   /** Every process was reaped then; null = may live. */
   readonly killedAtMs: number | null;
@@ -52,6 +52,9 @@ export interface SelfTestResult {
   readonly cgroup: boolean;
 }
 
+/** Who holds a replica paused for a backup: the agent through the cgroup freezer, the container engine, or nobody. */
+export type PausedBy = 'freezer' | 'engine' | null;
+
 export type AgentToBoot =
   /** First words of every agent; answered by `hello`. `stopAllowanceMs`: S, the time a kill may take. */
   | { readonly type: 'attach'; readonly stopAllowanceMs: number }
@@ -65,8 +68,12 @@ export type AgentToBoot =
       readonly exclusive: boolean;
       readonly targets: readonly KillTarget[];
       readonly deadlineMs: number | null;
+      /** Kill it at its deadline instead of freezing it. */
+      readonly disposable?: boolean;
     }
-  /** null: kill now. */
+  /** Begins or ends a backup's pause; answered by `registered`. The end thaws the replica unless it is fenced. */
+  | { readonly type: 'pause'; readonly seq: number; readonly copyId: string; readonly by: PausedBy }
+  /** A valid deadline thaws a fenced replica. null: kill now. */
   | { readonly type: 'deadline'; readonly deadlines: readonly (readonly [copyId: string, deadlineMs: number | null])[] }
   | { readonly type: 'forget'; readonly copyIds: readonly string[] }
   /** Answers `ping`. */

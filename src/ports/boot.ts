@@ -1,11 +1,12 @@
 import type { CopyId } from '../core/reconcile/types.ts';
+import type { PausedBy } from '../model/boot-protocol.ts';
 import type { MonoMs, NodeId } from '../model/ids.ts';
 import type { KillTarget } from './runtime.ts';
 
-/** The agent's line to its supervisor, which kills exclusive copies at their deadline whatever happens to the agent. */
+/** The agent's line to its supervisor, which fences exclusive copies at their deadline whatever happens to the agent. */
 export interface BootLink {
-  /** Resolves when boot holds the copy durably enough to kill it: only then may the copy be created. */
-  register(copyId: CopyId, exclusive: boolean, targets: readonly KillTarget[]): Promise<void>;
+  /** Resolves when boot holds the copy durably enough to kill it: only then may the copy be created. `disposable`: killed at its deadline, not frozen. */
+  register(copyId: CopyId, exclusive: boolean, targets: readonly KillTarget[], disposable?: boolean): Promise<void>;
   /** `undefined`: kill now. */
   deadline(copyId: CopyId, deadline: MonoMs | undefined): void;
   forget(copyId: CopyId): void;
@@ -13,6 +14,11 @@ export interface BootLink {
   onKilled(callback: (copyId: CopyId) => void): void;
   /** Copies registered now with their deadlines (kept over restarts of the agent). */
   registered(): ReadonlyMap<CopyId, MonoMs | undefined>;
+}
+
+/** The supervisor as the only one who thaws: neither a pause nor a fence may lift the other. */
+export interface PauseArbiter extends Pick<BootLink, 'registered'> {
+  pause(copyId: CopyId, by: PausedBy): Promise<void>;
 }
 
 /** Probes other machines' boot over authenticated UDP. */

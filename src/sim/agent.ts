@@ -256,7 +256,8 @@ export class SimAgent {
       case 'runtime':
         return engine.run(effect.effect);
       case 'lease-deadline':
-        if (effect.deadline === undefined) return machine.boot.drop(effect.key);
+        // The supervisor fences at the deadline that it already has.
+        if (effect.deadline === undefined) return;
         return machine.boot.set(effect.key, this.#renewals.counted(this.#event, effect.deadline));
       case 'fetch-entries':
         return world.network.fetchEntries(machine, effect.from, effect.to, effect.peers);

@@ -6,8 +6,8 @@ import { InvariantBroken } from './broken.ts';
 import type { RunInterval } from './invariants.ts';
 import type { Machine } from './machine.ts';
 
-// Boot as far as leases go: it knows every exclusive copy's deadline and kills so that the copy is dead by then, agent alive
-// or not. A kill takes up to the stop allowance here, so that nothing rests on its being quick.
+// Boot as far as leases go: it knows every exclusive copy's deadline and freezes the copy by then, agent alive or not;
+// a renewal thaws it. Some copies cannot be frozen and are killed. Either takes up to the stop allowance here, so that nothing rests on its being quick.
 
 export interface RunningCopy {
   readonly desired: DesiredCopy;
@@ -28,16 +28,24 @@ interface Lease {
   /** On the machine's own clock. */
   deadline: number;
   armed: boolean;
+  /** Kept past its deadline, for a frozen replica. */
+  expired: boolean;
 }
 
 /** Boot's first tick after a thaw comes within this. */
 const FIRST_TICK_MS = 20;
+/** Share of fences that fall back to a kill: no freezer, or paused by the engine. */
+const UNFREEZABLE = 0.15;
+/** Longest pause of a backup. */
+const PAUSE_MS = 2000;
 /** Rounding of clocks. */
 const EPSILON_MS = 0.02;
 
 export class SimBoot {
   readonly #machine: Machine;
   readonly #leases = new Map<string, Lease>();
+
+  unfreezableShare = UNFREEZABLE;
 
   constructor(machine: Machine) {
     this.#machine = machine;
@@ -46,6 +54,9 @@ export class SimBoot {
   /** What an agent that starts may adopt. */
   kept(): { key: LeaseKey; deadline: MonoMs }[] {
     const forever = this.#machine.world.has('eternal-adoption');
+    for (const [name, lease] of this.#leases)
+      if (lease.expired && this.#copies(name).length === 0) this.#leases.delete(name);
+    if (this.#machine.world.has('restart-thaws')) for (const name of this.#leases.keys()) this.#thaw(name);
     return [...this.#leases.values()].map((l) => ({
       key: l.key,
       deadline: monoMs(forever ? this.#machine.now() + 3_600_000 : l.deadline),
@@ -54,7 +65,7 @@ export class SimBoot {
   /** World time until which copies under `key` may live; undefined: no lease. */
   until(key: LeaseKey): number | undefined {
     const lease = this.#leases.get(leaseName(key));
-    return lease && this.#machine.worldTimeOf(lease.deadline);
+    return lease === undefined || lease.expired ? undefined : this.#machine.worldTimeOf(lease.deadline);
   }
   powerOff(): void {
     this.#leases.clear();
@@ -62,16 +73,56 @@ export class SimBoot {
 
   set(key: LeaseKey, deadline: number): void {
     const name = leaseName(key);
-    const lease = this.#leases.get(name) ?? { key, deadline, armed: false };
+    // A shorter deadline needs a timer of its own.
+    if (deadline < (this.#leases.get(name)?.deadline ?? deadline)) this.#leases.delete(name);
+    const lease = this.#leases.get(name) ?? { key, deadline, armed: false, expired: false };
+    const { world } = this.#machine;
+    if (lease.expired && deadline - world.config.lease.stopAllowanceMs <= this.#machine.now()) return;
+    lease.expired = false;
     lease.deadline = deadline;
     this.#leases.set(name, lease);
     const until = this.#machine.worldTimeOf(deadline);
     for (const copy of this.#copies(name)) if (copy.interval) copy.interval.until = until;
     this.#machine.world.invariants.granted(this.#machine.id, key, this.#machine.world.now, until);
+    if (!world.has('never-thaws')) this.#thaw(name);
     this.#arm(name, lease);
   }
 
-  /** The agent says that there is no lease any more. */
+  #thaw(name: string): void {
+    const { world } = this.#machine;
+    for (const { interval, condemned } of this.#copies(name)) {
+      if (interval?.fenced !== true || condemned) continue;
+      world.tally.thaws += 1;
+      world.invariants.fenceLifted(interval);
+    }
+  }
+
+  /** The runtime is about to kill a copy. */
+  beforeKill(copy: RunningCopy): void {
+    if (this.#machine.world.has('thaw-before-kill')) this.#thaw(copy.leaseName);
+  }
+
+  #fence(name: string, lease: Lease, deadline: number): void {
+    const machine = this.#machine;
+    const { world, boots, rng } = machine;
+    if (rng.next() < this.unfreezableShare || world.has('boot-kills-neighbours')) {
+      this.#leases.delete(name);
+      return this.#kill(lease.key, deadline);
+    }
+    const expiredAt = lease.deadline;
+    const takes = rng.next() * (rng.next() < 0.2 ? world.config.lease.stopAllowanceMs : 5);
+    machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
+      if (machine.boots !== boots || lease.deadline !== expiredAt) return;
+      for (const { interval } of this.#copies(name)) {
+        if (interval === undefined || interval.fenced === true) continue;
+        world.tally.fences += 1;
+        world.invariants.fenced(interval);
+      }
+      if (world.has('unpause-lifts-fence')) machine.after(rng.next() * PAUSE_MS, () => this.#thaw(name));
+    });
+  }
+
+  /** The agent orders a kill. */
   drop(key: LeaseKey): void {
     const name = leaseName(key);
     const lease = this.#leases.get(name);
@@ -106,8 +157,9 @@ export class SimBoot {
     const look = (): void => {
       if (machine.boots !== boots || this.#leases.get(name) !== lease) return;
       if (killAt() > world.now) return machine.at(killAt(), tick);
-      this.#leases.delete(name);
-      if (this.#copies(name).length === 0 && !world.has('boot-kills-neighbours')) return;
+      lease.armed = false;
+      lease.expired = true;
+      if (this.#copies(name).length === 0 && !world.has('boot-kills-neighbours')) return void this.#leases.delete(name);
       const deadline = machine.worldTimeOf(lease.deadline);
       world.tally.leaseExpiries += 1;
       world.at(Math.max(world.now, deadline) + 0.01, () => {
@@ -118,7 +170,7 @@ export class SimBoot {
               `${name} lives on ${machine.id} at ${world.now}, its lease ended at ${copy.interval.until}`,
             );
       });
-      if (!world.has('boot-asleep')) this.#kill(lease.key, deadline);
+      if (!world.has('boot-asleep')) this.#fence(name, lease, deadline);
     };
     // After a thaw the machine's copies may run for a moment before boot's own timer does.
     const tick = (): void =>

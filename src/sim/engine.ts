@@ -64,6 +64,7 @@ export class SimEngine {
     } else if (effect.type === 'stop') {
       soon(effect.graceful ? 20 + this.#machine.rng.next() * Math.min(effect.graceMs, 500) : this.#killMs(), () => {
         const copy = this.copies.get(effect.copyId);
+        if (copy) this.#machine.boot.beforeKill(copy);
         const stays = copy !== undefined && this.flaws.ignoresStop(copy.desired);
         if (copy && !stays) this.copyGone(copy);
         world.backups.handOver(this.#machine, effect.copyId, () =>

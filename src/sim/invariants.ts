@@ -20,6 +20,8 @@ export interface RunInterval {
   /** End of the lease it runs under. */
   until: number;
   to: number | undefined;
+  /** Frozen by its supervisor. */
+  fenced?: boolean;
   /** Its machine stands still; it stood still until then. */
   frozen?: boolean;
   thawedAt?: number | undefined;
@@ -44,6 +46,8 @@ export class Invariants implements Bystander {
   readonly #told: [LogRules, TaskId, string][] = [];
   /** Live copies of exclusive slots. */
   readonly #live = new Map<string, Set<RunInterval>>();
+  /** Replicas that were frozen when another of their slot started. */
+  readonly #overtaken = new WeakSet<RunInterval>();
   exclusiveRuns = 0;
   /** Exclusive copies that ran on for a moment when their frozen machine thawed, and for how long in all. */
   thawed = 0;
@@ -131,6 +135,7 @@ export class Invariants implements Bystander {
   /** It does not run, or only since its machine thawed: the documented exception, measured apart. */
   excused(run: RunInterval, now: number): boolean {
     if (run.until > now) return false;
+    if (run.fenced === true) return true;
     if (run.frozen === true) return true;
     return run.thawedAt !== undefined && run.until <= run.thawedAt && now <= run.thawedAt + THAW_MS;
   }
@@ -141,7 +146,7 @@ export class Invariants implements Bystander {
   }
   #endsSoon(run: RunInterval, thawedAt: number): void {
     this.#world.after(thawedAt + THAW_MS - this.#world.now, () => {
-      if (run.to === undefined && run.frozen !== true && run.until < this.#world.now)
+      if (run.to === undefined && run.frozen !== true && run.fenced !== true && run.until < this.#world.now)
         throw new InvariantBroken(
           'exclusive run inside its lease',
           `${run.slot} on ${run.node} runs on after its machine thawed; its lease ended at ${run.until}`,
@@ -182,6 +187,7 @@ export class Invariants implements Bystander {
         `${run.slot} runs on ${other.node} (generation ${formatGeneration(other.generation)}) and on ${run.node} (${formatGeneration(run.generation)}) at ${run.from}`,
       );
     }
+    if (!late) for (const other of live) this.#overtaken.add(other);
     live.add(run);
     this.#live.set(run.slot, live);
     this.exclusiveRuns += 1;
@@ -191,6 +197,23 @@ export class Invariants implements Bystander {
     const live = this.#live.get(run.slot);
     live?.delete(run);
     if (live?.size === 0) this.#live.delete(run.slot);
+    if (run.fenced !== true) this.#stoppedRunning(run, at);
+  }
+  fenced(run: RunInterval): void {
+    this.#stoppedRunning(run, this.#world.now);
+    run.fenced = true;
+  }
+  /** A replica is thawed only under a lease, and never after a successor has run, even one that has ended since. */
+  fenceLifted(run: RunInterval): void {
+    const { now } = this.#world;
+    const what = `${run.slot} ${formatGeneration(run.generation)} is thawed on ${run.node} at ${now}`;
+    if (run.until <= now)
+      throw new InvariantBroken('exclusive run inside its lease', `${what}, its lease ended at ${run.until}`);
+    if (this.#overtaken.has(run))
+      throw new InvariantBroken('exclusive runs once', `${what}, after its successor started`);
+    run.fenced = false;
+  }
+  #stoppedRunning(run: RunInterval, at: number): void {
     const thawedAt = run.thawedAt;
     if (thawedAt !== undefined && run.until <= thawedAt) {
       this.thawed += 1;

@@ -47,7 +47,8 @@ function notRunning(world: World, peer: Peer): string | undefined {
           c.desired.taskId === task.id &&
           c.desired.slot === slot.slot &&
           sameGeneration(c.desired.generation, slot.state.adopted ?? slot.generation) &&
-          !c.condemned
+          !c.condemned &&
+          c.interval?.fenced !== true
         )
           runs = true;
       if (!runs) {

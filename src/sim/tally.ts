@@ -17,6 +17,9 @@ export const NO_TALLY = {
   snapshots: 0,
   falseDeaths: 0,
   leaseExpiries: 0,
+  /** Replicas frozen at the end of their lease, and thawed by a renewal. */
+  fences: 0,
+  thaws: 0,
   revivals: 0,
   /** Times a machine became caretaker of a side without a majority; copies such sides started, and what became of them. */
   caretakers: 0,

@@ -8,8 +8,10 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { openBootTime } from '../../src/adapters/clock/boot-time.ts';
 import { cgroupMounts } from '../../src/adapters/process/cgroup-fs.ts';
+import { killTarget } from '../../src/adapters/process/kill-target.ts';
 import { listProcesses, readProcStat } from '../../src/adapters/process/proc-fs.ts';
 import { GUARD_SCRIPT } from '../../src/boot/guard.ts';
+import { openLeaseDir } from '../../src/boot/lease-dir.ts';
 import type { KillTarget } from '../../src/model/boot-protocol.ts';
 import type { FakeAgentCommand } from '../fixtures/fake-agent.ts';
 
@@ -103,8 +105,8 @@ export class BootBed {
   }
 
   /** A process with a child of its own, in its own group. `ended` resolves to the boot time of its end. */
-  victim(): { pid: number; target: KillTarget; ended: Promise<number> } {
-    const child = spawn('/bin/sh', ['-c', 'sleep 1000 & exec sleep 1000'], { detached: true, stdio: 'ignore' });
+  victim(script = 'sleep 1000 & exec sleep 1000'): { pid: number; target: KillTarget; ended: Promise<number> } {
+    const child = spawn('/bin/sh', ['-c', script], { detached: true, stdio: 'ignore' });
     this.#children.push(child);
     const pid = child.pid as number;
     const ended = new Promise<number>((resolve) => child.once('exit', () => resolve(this.time.nowMs())));
@@ -112,8 +114,11 @@ export class BootBed {
   }
 
   /** A process in a cgroup of its own; undefined where this user may make none. */
-  cgroupVictim(name: string): { target: KillTarget; ended: Promise<number> } | undefined {
-    const mount = cgroupMounts().find((m) => m.v2 || m.controllers.includes('freezer'));
+  cgroupVictim(
+    name: string,
+    mount = cgroupMounts().find((m) => m.v2 || m.controllers.includes('freezer')),
+    script?: string,
+  ): { target: KillTarget; ended: Promise<number> } | undefined {
     const dir = join(mount?.dir ?? '/nonexistent', name);
     try {
       mkdirSync(join(dir, 'below'), { recursive: true });
@@ -121,7 +126,7 @@ export class BootBed {
       return undefined;
     }
     this.#cgroups.push(join(dir, 'below'), dir);
-    const victim = this.victim();
+    const victim = this.victim(script);
     writeFileSync(join(dir, 'below', 'cgroup.procs'), String(victim.pid));
     return { target: { type: 'cgroup', paths: [dir, join(dir, 'missing')] }, ended: victim.ended };
   }
@@ -159,6 +164,7 @@ export class BootBed {
   }
 
   async dispose(): Promise<void> {
+    if (this.#cgroups.length > 0) await killTarget({ type: 'cgroup', paths: this.#cgroups });
     for (const child of this.#children) {
       if (child.exitCode !== null || child.signalCode !== null) continue;
       const ended = once(child, 'exit');
@@ -170,6 +176,7 @@ export class BootBed {
     this.#socket?.destroy();
     this.#server.close();
     this.time.close();
+    rmSync(openLeaseDir(this.dataDir), { recursive: true, force: true, maxRetries: 5 });
     rmSync(this.dataDir, { recursive: true, force: true, maxRetries: 5 });
   }
 }

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { guardFile } from '../../src/boot/guard.ts';
+import { openLeaseDir } from '../../src/boot/lease-dir.ts';
 import { parseBootArguments } from '../../src/boot/options.ts';
 import type { KillTarget, SelfTestResult } from '../../src/model/boot-protocol.ts';
 import { until } from '../../src/scenario/until.ts';
@@ -15,7 +16,12 @@ beforeEach(async () => {
   bed = await new BootBed().listen();
 });
 afterEach(() => bed.dispose());
-const pidIn = (name: string): number => Number(readFileSync(join(bed.dataDir, 'run', name), 'utf8').split(' ')[0]);
+const pidIn = (name: string): number =>
+  Number(
+    readFileSync(join(name === 'guard.pid' ? openLeaseDir(bed.dataDir) : join(bed.dataDir, 'run'), name), 'utf8').split(
+      ' ',
+    )[0],
+  );
 
 describe('boot and its agent', () => {
   it('starts the agent again when it is killed, and gives the registry back', async () => {

@@ -7,12 +7,13 @@ import {
   BOOT_PROTOCOL_VERSION,
   type BootToAgent,
   type KillTarget,
+  type PausedBy,
   type RegisteredCopy,
   type SelfTestResult,
 } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { MonoMs } from '../../model/ids.ts';
-import type { BootLink } from '../../ports/boot.ts';
+import type { BootLink, PauseArbiter } from '../../ports/boot.ts';
 
 const HELLO_TIMEOUT_MS = 5_000;
 const REGISTER_TIMEOUT_MS = 2_000;
@@ -70,7 +71,7 @@ const isFromBoot = (message: unknown): message is BootToAgent =>
   words.Check(message) || (hello.Check(message) && message.version !== BOOT_PROTOCOL_VERSION);
 
 /** The agent's end of the line to boot, over the IPC channel it was started with. */
-export class IpcBootLink implements BootLink {
+export class IpcBootLink implements BootLink, PauseArbiter {
   readonly #channel: IpcChannel;
   readonly #registered = new Map<CopyId, MonoMs | undefined>();
   readonly #killed = new Set<CopyId>();
@@ -131,7 +132,25 @@ export class IpcBootLink implements BootLink {
     this.#send({ type: 'identity', clusterId, nodeId, keys: keys.map((key) => Buffer.from(key).toString('base64')) });
   }
 
-  register(copyId: CopyId, exclusive: boolean, targets: readonly KillTarget[]): Promise<void> {
+  register(copyId: CopyId, exclusive: boolean, targets: readonly KillTarget[], disposable = false): Promise<void> {
+    this.#killed.delete(copyId);
+    this.#registered.set(copyId, this.#registered.get(copyId));
+    return this.#request(copyId, (seq) => ({
+      type: 'register',
+      seq,
+      copyId,
+      exclusive,
+      targets,
+      deadlineMs: null,
+      disposable,
+    }));
+  }
+
+  pause(copyId: CopyId, by: PausedBy): Promise<void> {
+    return this.#request(copyId, (seq) => ({ type: 'pause', seq, copyId, by }));
+  }
+
+  #request(copyId: CopyId, message: (seq: number) => AgentToBoot): Promise<void> {
     const seq = ++this.#sequence;
     return new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
@@ -143,9 +162,7 @@ export class IpcBootLink implements BootLink {
         );
       }, REGISTER_TIMEOUT_MS);
       this.#waiting.set(seq, { resolve, reject, timer });
-      this.#killed.delete(copyId);
-      this.#registered.set(copyId, this.#registered.get(copyId));
-      this.#send({ type: 'register', seq, copyId, exclusive, targets, deadlineMs: null });
+      this.#send(message(seq));
     });
   }
 

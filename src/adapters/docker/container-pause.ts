@@ -1,6 +1,7 @@
 import type { CopyId } from '../../core/reconcile/types.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
-import { freeze, thaw } from '../process/freeze-target.ts';
+import type { PauseArbiter } from '../../ports/boot.ts';
+import { BackupPauses } from '../process/backup-pauses.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 
 interface Paused {
@@ -14,30 +15,43 @@ interface Paused {
  */
 export class ContainerPauses {
   readonly #api: EngineApi;
+  readonly #pauses: BackupPauses;
   /** Of this agent. */
   readonly #by = new Map<CopyId, 'engine' | 'freezer'>();
 
-  constructor(api: EngineApi) {
+  constructor(api: EngineApi, arbiter: PauseArbiter | undefined) {
+    this.#pauses = new BackupPauses(arbiter);
     this.#api = api;
   }
 
   async pause(copyId: CopyId, { id, target }: Paused, signal: AbortSignal, forMemory: boolean): Promise<void> {
+    if (forMemory) await this.allowEnginePause(copyId);
     this.#by.set(copyId, forMemory ? 'engine' : 'freezer');
     if (forMemory) await this.#api.call({ method: 'POST', path: `/containers/${id}/pause`, signal });
-    else await freeze(target);
+    else await this.#pauses.pause(copyId, target);
+  }
+
+  /** Rejects while the container is fenced. */
+  allowEnginePause(copyId: CopyId): Promise<void> {
+    return this.#pauses.allowEnginePause(copyId);
   }
 
   async resume(copyId: CopyId, { id, target }: Paused): Promise<void> {
     if (this.#by.get(copyId) === 'engine') await this.#unpause(id);
-    else thaw(target);
     this.#by.delete(copyId);
+    await this.#pauses.resume(copyId, target);
   }
 
   /** An agent that died while it took a snapshot left its copy paused, one way or the other. */
   async resumeLeft(copyId: CopyId, { id, target }: Paused, state: string): Promise<void> {
     if (this.#by.has(copyId)) return;
-    thaw(target);
-    if (state === 'paused') await this.#unpause(id);
+    // The engine's unpause would lift a fence, so it needs the supervisor's consent.
+    if (state === 'paused')
+      await this.allowEnginePause(copyId).then(
+        () => this.#unpause(id),
+        () => {},
+      );
+    await this.#pauses.resume(copyId, target);
   }
 
   /** No error when it is not paused, or gone. */

@@ -3,6 +3,7 @@ import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
+import type { PauseArbiter } from '../../ports/boot.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type {
@@ -15,6 +16,7 @@ import type {
   RuntimeInfo,
   StopOptions,
 } from '../../ports/runtime.ts';
+import { isFrozen } from '../process/fence-target.ts';
 import { killTarget } from '../process/kill-target.ts';
 import { passSignal, untilDead, untilStopped } from './container-end.ts';
 import { execInContainer } from './container-exec.ts';
@@ -50,6 +52,8 @@ export interface DockerRuntimeOptions {
   readonly isolated?: boolean;
   /** Undefined: DOCKER_HOST, or the default socket. */
   readonly socketPath?: string;
+  /** The supervisor, where it fences this runtime's replicas by freezing. */
+  readonly arbiter?: PauseArbiter | undefined;
   readonly log: Log;
 }
 
@@ -81,7 +85,7 @@ class DockerRuntime implements Runtime {
     this.#o = options;
     this.#api = api;
     this.#images = new ImageCheck(api);
-    this.#pauses = new ContainerPauses(api);
+    this.#pauses = new ContainerPauses(api, options.arbiter);
     this.#removals = new ContainerRemovals(api, this.#closing.signal);
     this.#starting = new StartsUnderWay({
       api,
@@ -132,6 +136,7 @@ class DockerRuntime implements Runtime {
     let ended = false;
     try {
       if (options.memory) {
+        await this.#pauses.allowEnginePause(copyId);
         if (await stopWithMemory(this.#api, id, signal)) return await this.kill(copyId, signal);
         await this.resume(copyId);
       }
@@ -143,6 +148,7 @@ class DockerRuntime implements Runtime {
       // An engine that hangs passes no signal on: the copy is killed without it.
       if (signal.aborted || !(error instanceof TaskOrgError && error.code === 'no_runtime')) throw error;
     }
+    if (!ended) await this.#killIfFrozen(copyId, id);
     // A layer that is kept goes home, and needs no container.
     if (options.keep && !(await takeLayerBack(this.#api, id))) await this.#setAside(id, copyId, signal);
     else if (!ended) await this.kill(copyId, signal);
@@ -195,8 +201,16 @@ class DockerRuntime implements Runtime {
     const id = await this.#find(copyId, signal);
     if (id === undefined) return;
     this.#ending.add(id);
+    await this.#killIfFrozen(copyId, id);
     await this.#do(`kill of ${copyId}`, this.#removals.remove(id, signal));
     this.#forget(copyId);
+  }
+
+  /** The engine would signal only the first process and then thaw, which lets the others run for a moment. */
+  async #killIfFrozen(copyId: CopyId, id: string): Promise<void> {
+    const target = this.#state.containers.get(copyId)?.target;
+    if (target !== undefined && isFrozen(target) && !(await killTarget(target)))
+      throw new TaskOrgError('runtime_failed', `the frozen container ${id} could not be killed`, { retryable: true });
   }
 
   #forget(copyId: CopyId): void {

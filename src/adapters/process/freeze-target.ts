@@ -13,7 +13,10 @@ const LOOK_MS = 1;
 const FREEZE_TIMEOUT_MS = 1_000;
 
 /** Resolves when nothing of the copy runs. Rejects with `busy`, resumed, when that takes too long. */
-export async function freeze(target: KillTarget): Promise<void> {
+export async function freeze(
+  target: KillTarget,
+  resume: () => Promise<void> | void = () => thaw(target),
+): Promise<void> {
   if (target.type === 'process-group') {
     process.kill(-target.pgid, 'SIGSTOP');
     return;
@@ -25,7 +28,7 @@ export async function freeze(target: KillTarget): Promise<void> {
   const until = performance.now() + FREEZE_TIMEOUT_MS;
   while (!group.frozen()) {
     if (performance.now() > until) {
-      thaw(target);
+      await resume();
       throw new TaskOrgError('busy', 'the copy could not be paused: one of its processes waits in the kernel', {
         retryable: true,
       });

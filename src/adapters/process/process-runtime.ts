@@ -8,6 +8,7 @@ import { BOOT_LIMITS } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
+import type { PauseArbiter } from '../../ports/boot.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type {
@@ -21,13 +22,13 @@ import type {
   RuntimeInfo,
   StopOptions,
 } from '../../ports/runtime.ts';
+import { BackupPauses } from './backup-pauses.ts';
 import { cgroupMounts } from './cgroup-fs.ts';
 import { findCommand } from './command-path.ts';
 import { copyCgroups, removeCgroup, removeParentCgroup } from './copy-cgroup.ts';
 import { type ReadLogsOptions, readCopyLogs } from './copy-logs.ts';
 import { readRecord, recordDirectories } from './copy-record.ts';
 import { CpuPins, usableCores } from './cpu-pins.ts';
-import { freeze, thaw } from './freeze-target.ts';
 import { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
 import { commandPid, noteExit, readExit, signalNumber } from './launcher.ts';
@@ -61,6 +62,8 @@ export interface ProcessRuntimeOptions {
   readonly nodeId: NodeId;
   /** For a sandbox: each copy has a network of its own. */
   readonly isolated?: boolean;
+  /** The supervisor, where it fences this runtime's replicas by freezing. */
+  readonly arbiter?: PauseArbiter | undefined;
   readonly log: Log;
 }
 
@@ -73,6 +76,7 @@ class ProcessRuntime implements Runtime {
   readonly kind = 'process';
   readonly #o: ProcessRuntimeOptions;
   readonly #copiesDir: string;
+  readonly #pauses: BackupPauses;
   readonly #room: StartRoom;
   readonly #copies = new Map<CopyId, ProcessCopy>();
   readonly #starting = new Map<CopyId, { observed: Promise<ObservedCopy>; called: AbortController }>();
@@ -84,6 +88,7 @@ class ProcessRuntime implements Runtime {
 
   constructor(options: ProcessRuntimeOptions) {
     this.#o = options;
+    this.#pauses = new BackupPauses(options.arbiter);
     this.#copiesDir = join(options.dataDir, 'copies');
     const { isolated = false } = options;
     this.#room = {
@@ -313,12 +318,12 @@ class ProcessRuntime implements Runtime {
   async pause(copyId: CopyId): Promise<void> {
     const copy = await this.#find(copyId);
     if (!copy.running) throw new TaskOrgError('not_found', `${copyId} is not running`);
-    await freeze(copy.target);
+    await this.#pauses.pause(copyId, copy.target);
   }
 
   async resume(copyId: CopyId): Promise<void> {
     const copy = this.#copies.get(copyId);
-    if (copy?.running) thaw(copy.target);
+    if (copy?.running) await this.#pauses.resume(copyId, copy.target);
   }
 
   async images(): Promise<readonly string[]> {
@@ -357,7 +362,10 @@ class ProcessRuntime implements Runtime {
       if (alive && copy.record.pins !== '') pins.restore(copyId, copy.record.pins);
       if (alive) ports.restore(copyId, copy.record.ports);
       // An agent that died while it took a snapshot left the copy paused.
-      if (alive) thaw(copy.target);
+      if (alive)
+        await this.#pauses
+          .resume(copyId, copy.target)
+          .catch((error: unknown) => log.warn({ copyId, error: String(error) }, 'resume was not confirmed'));
       if (alive) copy.watchExit(() => void this.#over(copy));
       else ending.push(this.#over(copy));
     }

@@ -54,6 +54,8 @@ export interface LeaseGranter {
    * `now` once it is closed, released or run out.
    */
   stoppingUntil(key: LeaseKey, node: NodeId, limitMs: number, now: MonoMs): MonoMs;
+  /** When the lease of `key` will have expired unless it is renewed. Closes nothing. */
+  expiresAt(key: LeaseKey, now: MonoMs): MonoMs;
   /** Earliest time at which the slot of a closed key may be granted again; undefined when the key is not closed here. */
   mayGrantAt(key: LeaseKey): MonoMs | undefined;
   /** The holder said, with boot's proof, that this copy is dead and will not be started again under this generation. */
@@ -266,6 +268,7 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
       stopLimits.set(leaseText(key), limit);
       return monoMs(Math.min(limit, runsOutAt(key, now)));
     },
+    expiresAt: (key, now) => monoMs(runsOutAt(key, now)),
     mayGrantAt(key) {
       const c = closing.get(slotText(key));
       if (c === undefined || !sameGeneration(c.key.generation, key.generation)) return undefined;

@@ -17,7 +17,7 @@ const PATIENT_RENEWALS = 3;
 
 export type HolderEffect =
   | { readonly type: 'send'; readonly to: NodeId; readonly message: RenewMessage }
-  /** To reconcile and to boot. `undefined`: stop now (kill), `reason` says why. */
+  /** To reconcile and to boot. `undefined`: it has expired, and the supervisor fences the replica. */
   | {
       readonly type: 'lease';
       readonly key: LeaseKey;
@@ -222,7 +222,9 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     },
     adopt(key, deadline, now) {
       const effects = expire(now);
-      if (now >= deadline - config.stopAllowanceMs) return effects;
+      // Expired: it grants nothing, but tells reconciliation that the supervisor has the replica fenced.
+      if (now >= deadline - config.stopAllowanceMs)
+        return [...effects, { type: 'lease', key, deadline, reason: 'adopted' }];
       const text = leaseText(key);
       const e = entries.get(text) ?? {
         key,

@@ -9,6 +9,7 @@ import { slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { lastHolder, nextGeneration } from '../state/state.ts';
 import { awaitNewestData } from './cold-start.ts';
+import { mayCloseAt } from './close-delay.ts';
 import { landed, type Memory, nameOf } from './memory.ts';
 import { provisionalOf, REPORT_MS } from './provisional.ts';
 import { exclusiveBar } from './recovery.ts';
@@ -249,7 +250,7 @@ function fence(
 ): void {
   if (need.close) {
     if (need.only === 'if-placeable') wish(m, { ...w, dry: true }, to);
-    else close(m, ctx, w, now, to.out);
+    else closeWhenDue(m, ctx, w, now, to.out);
     return;
   }
   const bar = exclusiveBar(ctx);
@@ -269,6 +270,16 @@ function fence(
   }
   m.wakes.setEarlier(`t${w.task.id}`, at);
   m.wait(w.task, w.slot, `waits until the lease of its old copy has run out (${need.reason})`, []);
+}
+
+function closeWhenDue(m: Memory, ctx: MasterContext, w: Wish, now: MonoMs, out: Command[]): void {
+  const at = w.need.about === null ? now : mayCloseAt(m, ctx, keyOf(w.task, w.slot), w.need.about, now);
+  if (now >= at) {
+    close(m, ctx, w, now, out);
+    return;
+  }
+  m.wakes.setEarlier(`t${w.task.id}`, at);
+  m.wait(w.task, w.slot, `waits until the lease of its old copy has run out (${w.need.reason})`, []);
 }
 
 /** Closes a slot whose successor cannot be named yet. */

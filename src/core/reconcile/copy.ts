@@ -53,6 +53,8 @@ export interface Copy {
   present: boolean;
   /** It lost against another copy of its slot: to be stopped, and what it wrote is to be kept. */
   lost: boolean;
+  /** Fenced by the supervisor until its lease is renewed. */
+  frozen: boolean;
   startOut: boolean;
   /** Stops out and not answered: a kill may follow a graceful stop, and each is answered. */
   stopsOut: number;
@@ -107,6 +109,7 @@ export function createCopy(of: DesiredCopy | ObservedCopy, runtime: 'docker' | '
     phase: 'waiting',
     present: false,
     lost: false,
+    frozen: false,
     startOut: false,
     stopsOut: 0,
     stopSeen: false,
@@ -188,6 +191,8 @@ function stateOf(c: Copy): CopyState {
   }
 }
 
+const FROZEN_NOTE = 'frozen: its lease expired; it resumes when the master renews it';
+
 export function factOf(c: Copy, waitsFor: string): CopyFact {
   return {
     taskId: c.key.taskId,
@@ -198,7 +203,7 @@ export function factOf(c: Copy, waitsFor: string): CopyFact {
     startedAt: c.startedAt,
     exitCode: c.exit?.exitCode ?? null,
     restarts: c.restarts,
-    error: c.error || (c.phase === 'waiting' ? waitsFor : ''),
+    error: (c.frozen ? FROZEN_NOTE : c.error) || (c.phase === 'waiting' ? waitsFor : ''),
     handle: c.handle,
     ports: c.ports,
   };

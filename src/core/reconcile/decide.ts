@@ -1,5 +1,6 @@
 import { assertNever, monoMs } from '../../model/ids.ts';
 import { afterExit, asNamed, backoffMs, type Copy, type Exit, mayRun } from './copy.ts';
+import { setFrozen } from './freezing.ts';
 import type { Room } from './room.ts';
 import { healthCheckOf, withHealthCheck } from './health.ts';
 
@@ -23,6 +24,9 @@ export function settle(room: Room): void {
 function decide(room: Room, c: Copy): void {
   const unwanted = c.desired === undefined && (room.current || c.lost || room.superseded(c));
   const fenceless = c.exclusive === true && !room.leaseValid(c);
+  const alive = c.phase === 'running' || c.phase === 'lost';
+  setFrozen(room, c, fenceless && alive && !unwanted && room.supervised.has(c.keyText));
+  if (c.frozen) return;
   switch (c.phase) {
     case 'starting':
     case 'running':

@@ -200,7 +200,7 @@ function onDesired(room: Room, event: Extract<ReconcileEvent, { type: 'desired' 
     c.exclusive = d.exclusive;
     // Only leases are given back for good. (Found here without a record, it was taken for one that had a lease.)
     if (!d.exclusive) room.released.delete(c.keyText);
-    if (first && d.exclusive && !room.leases.has(c.keyText)) room.inherited.add(c.keyText);
+    if (first && d.exclusive && !room.leaseValid(c)) room.inherited.add(c.keyText);
   }
   for (const c of room.copies.values()) {
     if (c.desired === undefined || wanted.has(c.id)) continue;
@@ -326,6 +326,7 @@ function onLease(room: Room, key: LeaseKey, deadline: MonoMs | undefined): void 
     room.leases.delete(keyText);
     room.timers.delete(`l${keyText}`);
   } else {
+    room.supervised.add(keyText);
     room.leases.set(keyText, { deadline, slotText: slotText(key) });
     room.timers.set(`l${keyText}`, deadline - room.config.stopAllowanceMs);
   }

@@ -27,6 +27,8 @@ export class Room {
   readonly leases = new Map<string, { readonly deadline: MonoMs; readonly slotText: string }>();
   /** Exclusive keys of the first desired set, until their runtime's first listing shows whether a copy of them exists. */
   readonly inherited = new Set<string>();
+  /** Keys whose deadline the supervisor holds, expired or not: it fences their replicas. Others without a lease are killed. */
+  readonly supervised = new Set<string>();
   readonly released = new Map<string, LeaseKey>();
   readonly timers: WakeQueue = createWakeQueue();
   readonly dirty = new Set<Copy>();
@@ -128,6 +130,7 @@ export class Room {
       this.timers.delete(`r${old}`);
     }
     this.leases.delete(keyText);
+    this.supervised.delete(keyText);
     this.timers.delete(`l${keyText}`);
     this.effects.push({ type: 'released', key });
     this.timers.set(`r${keyText}`, this.now + this.config.releaseRepeatMs);

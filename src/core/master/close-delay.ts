@@ -1,0 +1,36 @@
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { LeaseKey } from '../lease/types.ts';
+import type { Memory } from './memory.ts';
+import type { MasterContext } from './types.ts';
+
+// Closing a generation is final: its replica is killed even if its machine is back a moment later. These delays avoid that
+// after a short outage. Safety does not depend on them.
+
+/** How often a master that sees no majority checks again. */
+const RECHECK_MS = 250;
+
+/**
+ * When an exclusive slot on a machine that seems dead may be closed: once its lease has expired (no successor could start
+ * sooner anyway), and one lease after this master regained its majority (after an outage of the whole network, machines
+ * reconnect seconds apart). Two leases at most, so that a flapping voter cannot prevent failover.
+ */
+export function mayCloseAt(m: Memory, ctx: MasterContext, key: LeaseKey, node: NodeId, now: MonoMs): number {
+  const member = ctx.members.get(node);
+  if (member?.status !== 'dead' || !ctx.state.peers.has(node) || ctx.granter.isReleased(key, node)) return now;
+  const { waitMs } = ctx.granter;
+  const since = majoritySince(m.self, ctx);
+  const reconnectedBy = since === undefined ? now + RECHECK_MS : since + waitMs;
+  const latest = Math.max(member.since, m.masterSince) + 2 * waitMs;
+  return Math.min(latest, Math.max(ctx.granter.expiresAt(key, now), reconnectedBy));
+}
+
+/** Since when a majority of the voters has been alive in this peer's view. Undefined if it is not. */
+function majoritySince(self: NodeId, ctx: MasterContext): number | undefined {
+  const { voters } = ctx.consensus.membership;
+  const aliveSince = voters.flatMap((id) => {
+    if (id === self) return [Number.NEGATIVE_INFINITY];
+    const member = ctx.members.get(id);
+    return member?.status === 'alive' ? [member.since] : [];
+  });
+  return aliveSince.sort((a, b) => a - b)[Math.floor(voters.length / 2)];
+}

@@ -1,0 +1,19 @@
+import { type Copy, mayRun } from './copy.ts';
+import type { Room } from './room.ts';
+
+// The supervisor freezes a running replica whose lease has expired and thaws it at the next renewal. Reconciliation only
+// tracks that state. See ../lease/README.md for the safety argument.
+
+/** Records whether the replica is frozen. A frozen replica cannot answer health checks, so they are suspended. */
+export function setFrozen(room: Room, c: Copy, frozen: boolean): void {
+  if (c.frozen === frozen) return;
+  c.frozen = frozen;
+  if (frozen) room.report(c, 'frozen', 'its lease expired: no master renewed it in time');
+  else if (room.leaseValid(c) && mayRun(c)) room.report(c, 'thawed', 'the master renewed its lease');
+  c.healthOut = false;
+  c.healthFailures = 0;
+  // Checks restart, as for an adopted replica, once it runs again.
+  c.health = 'none';
+  room.timers.delete(`h${c.id}`);
+  room.factsDirty = true;
+}
