@@ -56,7 +56,7 @@ export async function startAgent(
     notices,
     log,
     data: () => holdings?.data.keeper,
-    images: () => holdings?.images.keeper,
+    images: () => holdings?.images.tasks,
     onAvailable: onHostChanged,
   });
   await peer.driver.ready;

@@ -1,6 +1,7 @@
 import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
+import type { DrillTools } from '../driver/data/drill.ts';
 import { openChunkStore } from '../adapters/chunks/chunk-store.ts';
 import { steadyTime } from '../adapters/chunks/steady-time.ts';
 import { directListen } from '../adapters/direct/direct-server.ts';
@@ -43,7 +44,7 @@ export async function openData(deps: {
   readonly transport: Transport;
   readonly runtime: (kind: 'docker' | 'process') => Runtime | undefined;
   readonly boot: BootLink;
-  readonly bringImage: (reference: string, signal: AbortSignal) => Promise<void>;
+  readonly bringImage: DrillTools['bringImage'];
   readonly clock: Clock;
   readonly log: Log;
 }): Promise<AgentData> {

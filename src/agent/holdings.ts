@@ -35,7 +35,7 @@ export async function openHoldings(deps: {
     driver,
     transport,
     boot: boots.link,
-    bringImage: (reference, signal) => images.keeper.bring(reference, signal),
+    bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
     runtime: copies.runtime,
     clock,
     log,

@@ -2,7 +2,7 @@ import type { PeerNotice } from '../core/peer/types.ts';
 import { parseCopyId } from '../core/reconcile/copy-id.ts';
 import type { DataKeeper } from '../driver/data/data-keeper.ts';
 import { runHealthCheck } from '../driver/health-check.ts';
-import type { ImageKeeper } from '../driver/images/image-keeper.ts';
+import type { TaskImages } from '../driver/images/task-images.ts';
 import { createPeerDriver, type PeerDriver } from '../driver/peer-driver.ts';
 import { createRuntimeDriver, type RuntimeDriver } from '../driver/runtime-driver.ts';
 import type { Log } from '../ports/log.ts';
@@ -31,7 +31,7 @@ interface AgentPeerDeps {
   readonly log: Log;
   /** Undefined until they are opened: they need the peer. */
   readonly data: () => DataKeeper | undefined;
-  readonly images: () => ImageKeeper | undefined;
+  readonly images: () => TaskImages | undefined;
   /** A runtime began or ceased to answer. */
   readonly onAvailable: () => void;
 }

@@ -6,7 +6,7 @@ import type { BootLink } from '../ports/boot.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import type { DataKeeper } from './data/data-keeper.ts';
-import type { ImageKeeper } from './images/image-keeper.ts';
+import { type ImageSource, prepareImage } from './images/prepare-image.ts';
 import { healthEvent } from './health-check.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
 
@@ -36,8 +36,6 @@ const START_TIMEOUT_MS = 300_000;
 const STOP_SLACK_MS = 15_000;
 const MEMORY_SAVED_MS = 120_000;
 const RELIST_MS = 500;
-/** Percent of an image. */
-const PROGRESS_STEP = 10;
 
 export function createRuntimeDriver(deps: {
   readonly runtimes: readonly Runtime[];
@@ -54,7 +52,7 @@ export function createRuntimeDriver(deps: {
     | Pick<DataKeeper, 'beforeStart' | 'bringsAll' | 'beforeStop' | 'takesMemory' | 'afterStop'>
     | undefined;
   /** Brings images that are not here; undefined where they have to be. */
-  readonly images?: () => Pick<ImageKeeper, 'bring'> | undefined;
+  readonly images?: () => ImageSource | undefined;
 }): RuntimeDriver {
   const { boot, post, log } = deps;
   const byKind = new Map(deps.runtimes.map((r) => [r.kind, r]));
@@ -90,7 +88,8 @@ export function createRuntimeDriver(deps: {
   const prefixOf = (copyId: CopyId): string => copyId.slice(0, copyId.lastIndexOf('.') + 1);
 
   async function start(effect: Extract<RuntimeEffect, { type: 'start' }>): Promise<void> {
-    const { copyId, copy } = effect;
+    const { copyId } = effect;
+    let { copy } = effect;
     log.debug({ copyId }, 'copy is to start');
     const runtime = byKind.get(copy.spec.runtime);
     if (!runtime)
@@ -106,7 +105,10 @@ export function createRuntimeDriver(deps: {
     let ready: Promise<void> | undefined;
     let timer: NodeJS.Timeout | undefined;
     try {
-      if (copy.spec.runtime === 'docker') await bringImage(copyId, copy, runtime, calledOff);
+      if (copy.spec.runtime === 'docker')
+        copy = await prepareImage(deps.images?.(), runtime, copy, calledOff, (words) =>
+          post({ type: 'start-progress', copyId, words }),
+        );
       const late = new AbortController();
       const signal = AbortSignal.any([calledOff, late.signal]);
       const layOut = async (): Promise<void> => {
@@ -167,30 +169,6 @@ export function createRuntimeDriver(deps: {
       clearTimeout(timer);
       starting.delete(copyId);
       gpus.startEnded(copyId);
-    }
-  }
-
-  /** As long as it takes: an image may be large. */
-  async function bringImage(copyId: CopyId, copy: DesiredCopy, runtime: Runtime, signal: AbortSignal): Promise<void> {
-    const images = deps.images?.();
-    if (images === undefined) return;
-    try {
-      await runtime.prepare(copy, AbortSignal.any([signal, AbortSignal.timeout(START_TIMEOUT_MS)]));
-    } catch (error) {
-      if (toTaskOrgError(error).code !== 'image_missing') throw error;
-      let told = -PROGRESS_STEP;
-      const tell = (words: string, percent: number): void => {
-        // Each change travels to all machines.
-        if (percent > 0 && percent < 100 && percent < told + PROGRESS_STEP) return;
-        told = percent;
-        post({ type: 'start-progress', copyId, words });
-      };
-      await images.bring(copy.spec.image, signal, tell).catch((cause: unknown) => {
-        const { code, message, hint } = toTaskOrgError(cause);
-        // Waiting here helps nobody: another machine may have room.
-        if (code !== 'disk_full') throw cause;
-        throw new TaskOrgError('image_missing', message, { cause, ...(hint === undefined ? {} : { hint }) });
-      });
     }
   }
 

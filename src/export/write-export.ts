@@ -229,7 +229,15 @@ async function exportImages({ client, copier, last, problems, teller }: Work, ta
   const { items } = await client.get<{ items: ImageView[] }>('/v1/images');
   const images: ExportedImage[] = [];
   for (const name of wanted) {
-    const found = items.find(({ image }) => image === name);
+    const row = items.find(({ image }) => image === name);
+    const users = new Set(tasks.filter(({ image }) => image === name).map((task) => task.name));
+    // The version that wrote the data, whatever the tag names by now.
+    const [pinned, ...others] = row?.pinned?.filter((one) => one.tasks.some((task) => users.has(task))) ?? [];
+    for (const other of others.filter(({ platform }) => platform === pinned?.platform))
+      problems.push(
+        `image ${name}: the version that ${other.tasks.join(', ')} runs is not in the export, which holds one per tag`,
+      );
+    const found = pinned ?? row;
     const known = last?.images.find((image) => image.name === name);
     const isSame = found === undefined || found.id === '' || found.id === known?.id;
     if (known !== undefined && isSame && (await copier.has(known.whole))) {
@@ -238,7 +246,11 @@ async function exportImages({ client, copier, last, problems, teller }: Work, ta
     }
     try {
       teller.step(`image ${name}`);
-      images.push({ name, id: found?.id ?? '', ...copyOf(await copier.image(name, found?.nodes ?? [])) });
+      images.push({
+        name,
+        id: found?.id ?? '',
+        ...copyOf(await copier.image(pinned?.reference ?? name, found?.nodes ?? [])),
+      });
     } catch (error) {
       const { code, message } = toTaskOrgError(error);
       if (code === 'disk_full' || code === 'store_failed') throw error;

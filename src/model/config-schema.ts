@@ -137,8 +137,8 @@ export const PeerConfigSchema = section('One peer of task-org.', {
   images: section('Images of containers. They travel between the machines of the cluster.', {
     registry: oneOf(
       ['never', 'fallback'],
-      'never',
-      'fallback: an image that no machine has is pulled from the registry that its name says.',
+      'fallback',
+      'fallback: an image that no machine has is pulled from its registry, with the credentials of docker login. never: no registry is contacted.',
     ),
   }),
   reserved: section('Kept free of tasks for the machine itself.', {

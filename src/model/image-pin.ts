@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { shortImageId } from './image-reference.ts';
 import { bestFor, canRun } from './platform.ts';
 
 // A tag can name different images on different machines. A task therefore records which image its tag resolved to, per platform.
@@ -78,8 +79,6 @@ export function replacesImage(before: HasImage, after: HasImage): boolean {
 export function withoutPins<T extends HasImage>({ imagePins: _, ...document }: T): Omit<T, 'imagePins'> {
   return document;
 }
-
-export const shortImageId = (id: string): string => id.replace(/^sha256:/, '').slice(0, 12);
 
 /** `3f1c0a9be2d4 (linux/amd64)` */
 export const describeVersions = (versions: readonly ImageVersion[]): string =>

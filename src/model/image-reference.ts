@@ -12,5 +12,24 @@ export function normalizeImage(reference: string): string {
   return last.includes(':') ? name : `${name}:latest`;
 }
 
+export const DOCKER_HUB = 'docker.io';
+
+/** The normalised name without its tag or digest. */
+export const repositoryOf = (reference: string): string =>
+  normalizeImage(reference)
+    .replace(/@.*$/, '')
+    .replace(/:[^/]*$/, '');
+
+/** Host and port of the registry that the reference names. */
+export function registryOf(reference: string): string {
+  const [host = '', ...path] = normalizeImage(reference).split('/');
+  return path.length > 0 && (/[.:A-Z]/.test(host) || host === 'localhost') ? host : DOCKER_HUB;
+}
+
+/** False for a digest or an image id, which cannot be given to another image. */
+export const isTag = (reference: string): boolean => !/@|^sha256:|^[0-9a-f]{12,64}$/.test(reference);
+
 /** Told among a machine's images: it may pull what no machine of the cluster has. */
 export const ANY_IMAGE = '*';
+
+export const shortImageId = (id: string): string => id.replace(/^sha256:/, '').slice(0, 12);

@@ -36,3 +36,13 @@ export function bestFor<T extends { readonly platform: string }>(images: readonl
   const native = platformOf(arch);
   return images.find(({ platform }) => platform === native) ?? images.find(({ platform }) => canRun(arch, platform));
 }
+
+/** The platform that an image's configuration names. One that cannot be parsed names none; the engine will refuse it. */
+export function platformInConfig(config: Uint8Array): string {
+  try {
+    const { architecture, os } = JSON.parse(new TextDecoder().decode(config)) as { architecture?: string; os?: string };
+    return platformOf(architecture ?? '', os || 'linux');
+  } catch {
+    return platformOf('');
+  }
+}

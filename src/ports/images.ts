@@ -75,8 +75,8 @@ export interface ImageDepot extends DirectChunks {
     blocks: ComingBlocks,
     signal: AbortSignal,
   ): Promise<void>;
-  /** From the registry that the reference names, by the engine. */
-  pull(reference: string, signal: AbortSignal): Promise<void>;
+  /** From the registry that the reference names, with the credentials of `docker login`. Throws image_missing. */
+  pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void): Promise<void>;
   has(blocks: readonly ChunkId[], signal: AbortSignal): Promise<readonly boolean[]>;
   /** Throws invalid_input when bytes are not those of their id, disk_full. */
   accept(blocks: readonly StoredBytes[], signal: AbortSignal): Promise<void>;

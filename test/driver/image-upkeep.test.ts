@@ -28,6 +28,7 @@ function seenBy(self: string, machines: Readonly<Record<string, Machine>>): Peer
         nodeId,
         images: images ?? [],
         runtimes: ['docker'],
+        arch: 'x64',
         witness: false,
         resources: { diskBytes: 100 * GIB },
         load: { diskUsedBytes: usedBytes ?? 0 },
@@ -43,9 +44,12 @@ describe('an image of a running task', () => {
     expect(imagesOnlyHere(seenBy('a', { a: has, b: has, c: {} }))).toEqual([]);
     expect(imagesOnlyHere(seenBy('a', { a: has, b: { ...has, status: 'dead' }, c: {} }))).toEqual(['shop:latest']);
   });
-  it('goes to one machine that has room and takes tasks', () => {
+  it('goes to one machine that can run it, has room and takes tasks', () => {
     const all = { a: has, b: { usedBytes: 79 * GIB }, c: { availability: 'drain' }, d: { status: 'suspect' }, e: {} };
-    expect(secondHolder(seenBy('a', all), 'shop:latest', GIB)).toBe('e');
-    expect(secondHolder(seenBy('a', { a: has, b: { usedBytes: 79 * GIB } }), 'shop:latest', GIB)).toBeUndefined();
+    expect(secondHolder(seenBy('a', all), 'shop:latest', GIB, 'linux/amd64')).toBe('e');
+    expect(secondHolder(seenBy('a', all), 'shop:latest', GIB, 'linux/arm64')).toBeUndefined();
+    expect(
+      secondHolder(seenBy('a', { a: has, b: { usedBytes: 79 * GIB } }), 'shop:latest', GIB, 'linux/amd64'),
+    ).toBeUndefined();
   });
 });

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { imageFor } from '../../model/image-pin.ts';
 import { formatCopyId } from '../../core/reconcile/copy-id.ts';
 import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
 import { dataSetOf } from '../../model/backups.ts';
@@ -80,7 +81,7 @@ export function ownLabels(owner: Owner): Record<string, string> {
 export function containerBody(owner: Owner, copy: DesiredCopy, pins: string | undefined, fills = true): ContainerBody {
   const { spec } = copy;
   return {
-    Image: spec.image,
+    Image: imageFor(spec, process.arch),
     ...(spec.command.length > 0 ? { Entrypoint: spec.command } : {}),
     ...(spec.args.length > 0 ? { Cmd: spec.args } : {}),
     Env: Object.entries({ ...spec.env, ...copyEnv(copy) }).map(([name, value]) => `${name}=${value}`),

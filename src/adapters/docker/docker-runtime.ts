@@ -1,3 +1,4 @@
+import { imageFor } from '../../model/image-pin.ts';
 import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
 import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -114,7 +115,7 @@ class DockerRuntime implements Runtime {
   }
 
   async prepare(copy: DesiredCopy, signal: AbortSignal): Promise<void> {
-    await this.#images.need(copy.spec.image, signal);
+    await this.#images.need(imageFor(copy.spec, process.arch), signal);
   }
 
   start(

@@ -19,6 +19,8 @@ export interface Call {
   readonly path: string;
   readonly query?: Query;
   readonly body?: object;
+  /** Sent as X-Registry-Auth. */
+  readonly registryAuth?: object | undefined;
   readonly signal?: AbortSignal;
   readonly timeoutMs?: number;
 }
@@ -39,6 +41,7 @@ interface Dial {
   options: { _query: Query; _body: object };
   abortSignal: AbortSignal;
   statusCodes: Record<number, true | string>;
+  authconfig: object | undefined;
   isStream?: boolean;
   hijack?: boolean;
   openStdin?: boolean;
@@ -123,6 +126,7 @@ export class EngineApi {
           options: { _query: call.query ?? {}, _body: call.body ?? {} },
           abortSignal: signal,
           statusCodes: SUCCESS,
+          authconfig: call.registryAuth,
           ...how,
         },
         done,

@@ -1,3 +1,4 @@
+import { imageFor } from '../../model/image-pin.ts';
 import { formatCopyId } from '../../core/reconcile/copy-id.ts';
 import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
 import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
@@ -104,7 +105,7 @@ export class StartsUnderWay {
         signal,
       );
     } catch (error) {
-      images.forget(copy.spec.image);
+      images.forget(imageFor(copy.spec, process.arch));
       if (signal.aborted)
         throw new TaskOrgError('aborted', `start of ${copyId} was called off`, { cause: error, retryable: true });
       throw runtimeFailed(error, `start of ${copy.spec.name}`);

@@ -1,3 +1,4 @@
+import { withoutPins } from '../../model/image-pin.ts';
 import type { ApplyResult } from '../../model/commands.ts';
 import { logIndex, type MonoMs, type NodeId, type TaskId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
@@ -55,7 +56,8 @@ export function createSubmissions(
   function settledResult(submission: Submission, outcome: 'settled' | 'expired'): ApplyResult {
     if (outcome === 'expired') return { ok: false, code: 'refused', reason: 'the submission has expired' };
     const task = hub.state().tasks.get(submission.id);
-    if (task && !wasChanged(task) && !sameValue(task.spec, submission.spec)) return idTaken(submission.id);
+    if (task && !wasChanged(task) && !sameValue(withoutPins(task.spec), withoutPins(submission.spec)))
+      return idTaken(submission.id);
     const verdict = hub.state().verdicts.get(submission.id);
     return verdict && verdict.verdict !== 'accepted'
       ? { ok: false, code: verdict.code ?? 'refused', reason: verdict.reason || verdict.verdict }
@@ -87,7 +89,7 @@ export function createSubmissions(
       requests.wait(requestId, later(hub, hub.config.requestTimeoutMs), submission.id);
       const waiting = intake.pending.get(submission.id);
       const refusal =
-        waiting && !sameValue(waiting.spec, submission.spec)
+        waiting && !sameValue(withoutPins(waiting.spec), withoutPins(submission.spec))
           ? idTaken(submission.id)
           : checkProposal(
               hub.state(),

@@ -1,3 +1,4 @@
+import { canGetImage, platformFilter } from './image-filters.ts';
 import { type Constraint, matchesConstraint, parseConstraint } from '../../model/constraint.ts';
 import { formatBytes } from '../../model/human-units.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -121,8 +122,7 @@ const fence: Filter = {
 
 const image: Filter = {
   name: 'image',
-  passes: (r, m) =>
-    r.spec.runtime !== 'docker' || m.images.has(r.image) || m.inReach.has(r.image) || m.images.has(ANY_IMAGE),
+  passes: (r, m) => r.spec.runtime !== 'docker' || canGetImage(r, m),
   reason: (r) => `has no image ${r.spec.image}, and no other machine has it`,
   summary: (r, one) =>
     `${verb(one, 'lacks', 'lack')} the image ${r.spec.image}, which no machine has (docker load it on any one)`,
@@ -172,6 +172,7 @@ export const FILTERS: readonly Filter[] = [
   constraint,
   runtime,
   fence,
+  platformFilter,
   image,
   cpu,
   memory,

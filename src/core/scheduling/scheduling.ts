@@ -1,3 +1,4 @@
+import { wantedImage } from './image-filters.ts';
 import type { NodeId } from '../../model/ids.ts';
 import {
   FILTERS,
@@ -111,7 +112,7 @@ function scoreOf({ request, spec, image }: Prepared, { candidate: c, images }: M
     offTarget: isTarget(request, c.id) ? 0 : 1,
     ofTask: c.copiesOf.get(request.taskId) ?? 0,
     data: dataScore(request, c.id),
-    imageMissing: spec.runtime === 'docker' && !images.has(image) ? 1 : 0,
+    imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, c.arch)) ? 1 : 0,
     share: Math.floor(share / SHARE_STEP + 1e-9),
     load: Math.floor(c.load / LOAD_STEP),
     copies: c.used.copies,

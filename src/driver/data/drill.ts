@@ -35,7 +35,7 @@ const LAST_CHARACTERS = 400;
 export interface DrillTools {
   readonly sandboxes: Sandboxes;
   readonly checkHealth: (sandbox: Sandbox) => HealthChecker;
-  readonly bringImage: (reference: string, signal: AbortSignal) => Promise<void>;
+  readonly bringImage: (spec: DesiredCopy['spec'], signal: AbortSignal) => Promise<void>;
 }
 
 /** Rehearses the start of a slot's next copy on this machine, and records how it went. Throws when it could not be tried here. */
@@ -90,7 +90,7 @@ async function bringImage(tools: DrillTools, { runtime }: Sandbox, copy: Desired
     await runtime.prepare(copy, signal);
   } catch (error) {
     if (toTaskOrgError(error).code !== 'image_missing') throw error;
-    await tools.bringImage(copy.spec.image, signal);
+    await tools.bringImage(copy.spec, signal);
   }
 }
 

@@ -1,3 +1,6 @@
+import { isPinnedReference } from '../../model/image-pin.ts';
+import { canRun, platformInConfig } from '../../model/platform.ts';
+import { wrongPlatform } from './image-tags.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { normalizeImage } from '../../model/image-reference.ts';
@@ -24,8 +27,6 @@ import {
 
 /** Nobody waits longer for an image, whatever its size. */
 const TRANSFER_MS = 3_600_000;
-/** A registry out of reach must not hold up a start for long. */
-const PULL_MS = 600_000;
 /** A percentage travels to whoever asked for the image, on another machine maybe: no oftener than people can read. */
 const TELL_MS = 250;
 /** Images whose blocks are here at once. */
@@ -188,6 +189,8 @@ export function createImageKeeper(deps: {
     const begun = clock.mono();
     const { image: wanted, blocks, others } = await exchange.describe(image, holder, signal);
     const describedAt = clock.mono();
+    const platform = platformInConfig(wanted.config);
+    if (!canRun(process.arch, platform)) throw wrongPlatform(image, [{ platform }], process.arch);
     const present = await depot.prepare(wanted, signal);
     const skipped = countBlocks(wanted.layers.slice(0, present));
     const total = countBlocks(wanted.layers) - skipped;
@@ -247,9 +250,9 @@ export function createImageKeeper(deps: {
         if (toTaskOrgError(error).code === 'disk_full') break;
       }
     }
-    if (deps.registry === 'fallback' && toTaskOrgError(failure).code !== 'disk_full') {
+    if (deps.registry === 'fallback' && !isPinnedReference(image) && toTaskOrgError(failure).code !== 'disk_full') {
       tell('pulling image from its registry', 0);
-      return await depot.pull(image, AbortSignal.any([signal, AbortSignal.timeout(PULL_MS)]));
+      return await depot.pull(image, signal, (percent) => tell(`pulling image ${percent} %`, percent));
     }
     if (failure !== undefined) throw failure;
     throw new TaskOrgError('image_missing', `no machine in reach has the image ${image}`, {

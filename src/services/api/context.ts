@@ -1,3 +1,5 @@
+import type { ImageTags } from '../../driver/images/image-tags.ts';
+import type { TaskImages } from '../../driver/images/task-images.ts';
 import type { Waiting } from '../../core/master/types.ts';
 import type { ClientResult, PeerNotice } from '../../core/peer/types.ts';
 import type { ImageOrders } from '../../driver/images/image-orders.ts';
@@ -23,7 +25,7 @@ export interface ApiContext {
   readonly driver: PeerDriver;
   readonly remote: RemoteCopies;
   readonly data: RemoteData & { readonly room: DataRoom };
-  readonly images: ImageOrders;
+  readonly images: ImageOrders & Pick<ImageTags, 'push'> & Pick<TaskImages, 'resolve'>;
   /** Newest first. */
   readonly dataKeys: readonly Uint8Array[];
   /** As the transport's, also to this peer itself. */

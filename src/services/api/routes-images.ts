@@ -1,7 +1,7 @@
 import type { FastifyInstance } from 'fastify';
-import { type Static, Type } from 'typebox';
+import { Type } from 'typebox';
+import { ImageView, viewImages } from './views-images.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
-import { normalizeImage } from '../../model/image-reference.ts';
 import type { ApiContext } from './context.ts';
 import { errors } from './openapi.ts';
 import { listOf } from './schemas.ts';
@@ -9,14 +9,7 @@ import { findNode, knowledge, nodeName, oldestFactMs } from './views.ts';
 
 const MAX_NODES = 64;
 
-export const ImageView = Type.Object({
-  image: Type.String(),
-  id: Type.String({ description: 'of one of the engines; those that keep images in containerd name them differently' }),
-  sizeBytes: Type.Number(),
-  nodes: Type.Array(Type.String(), { description: 'machines that have it' }),
-  tasks: Type.Array(Type.String(), { description: 'tasks that use it' }),
-});
-export type ImageView = Static<typeof ImageView>;
+export type { ImageView };
 
 /** One line of the answer to `POST /images/bring`. The last one of each machine says `there` or `failed`. */
 export interface BringLine {
@@ -33,26 +26,12 @@ export function imageRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/images',
     { schema: { summary: 'Images of all machines', response: { 200: listOf(ImageView), ...errors } } },
     async () => {
-      const found = new Map<string, { id: string; sizeBytes: number; nodes: string[] }>();
-      for (const [node, images] of await ctx.images.list(new AbortController().signal))
-        for (const { id, references, sizeBytes } of images)
-          for (const reference of references) {
-            const name = normalizeImage(reference);
-            const known = found.get(name) ?? { id, sizeBytes, nodes: [] };
-            known.nodes.push(nodeName(peer, node));
-            found.set(name, known);
-          }
-      const users = new Map<string, string[]>();
-      for (const { spec } of peer.state().tasks.values()) {
-        if (spec.runtime !== 'docker') continue;
-        const name = normalizeImage(spec.image);
-        users.set(name, [...(users.get(name) ?? []), spec.name]);
-        // One that is wanted and that nobody has is shown, too.
-        if (!found.has(name)) found.set(name, { id: '', sizeBytes: 0, nodes: [] });
-      }
-      const items = [...found]
-        .map(([image, { nodes, ...rest }]) => ({ image, ...rest, nodes: nodes.sort(), tasks: users.get(image) ?? [] }))
-        .sort((a, b) => (a.image < b.image ? -1 : 1));
+      const lists = await ctx.images.list(new AbortController().signal);
+      const specs = [...peer.state().tasks.values()].map(({ spec }) => spec);
+      const items = viewImages(
+        [...lists].map(([node, images]) => [nodeName(peer, node), images]),
+        specs,
+      );
       return { items, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, ctx.clock.mono()) };
     },
   );
@@ -92,7 +71,7 @@ export function imageRoutes(app: FastifyInstance, ctx: ApiContext): void {
           const node = nodeName(peer, id);
           let last = -1;
           try {
-            await ctx.images.bring(
+            const remark = await ctx.images.push(
               image,
               id,
               (words, percent) => {
@@ -102,7 +81,7 @@ export function imageRoutes(app: FastifyInstance, ctx: ApiContext): void {
               },
               gone.signal,
             );
-            line({ node, state: 'there', words: `${image} is there`, percent: 100 });
+            line({ node, state: 'there', words: `${image} is there${remark && ` (${remark})`}`, percent: 100 });
           } catch (cause) {
             const { message, hint } = toTaskOrgError(cause);
             line({ node, state: 'failed', words: hint ? `${message} (${hint})` : message, percent: 0 });

@@ -130,7 +130,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
     async (request) => {
       const task = findTask(peer, request.params.task);
-      const spec = parse(ctx, request.body);
+      const spec = await ctx.images.resolve(parse(ctx, request.body), task.spec);
       if (isDeepStrictEqual(stored(spec), stored(task.spec)))
         return { index: peer.state().applied, copies: 0, changed: false };
       return proposeOrThrow(ctx, `task ${task.spec.name}`, { type: 'task.update', taskId: task.id, spec });
@@ -143,11 +143,13 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       { schema: { summary, params: TaskParam, response: { 200: ChangeView, ...errors } } },
       async (request) => {
         const task = findTask(peer, request.params.task);
+        const pins = restart ? (await ctx.images.resolve(task.spec, task.spec)).imagePins : undefined;
         const changed = await proposeOrThrow(ctx, `${verb} ${task.spec.name}`, {
           type: 'task.desire',
           taskId: task.id,
           desired,
           restart,
+          ...(pins && { repin: { image: task.spec.image, pins } }),
         });
         // Whoever reads its data next reads its newest backup.
         if (desired === 'stopped' && task.spec.backup !== undefined) await untilGone(ctx, task);
@@ -251,7 +253,7 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/tasks',
     { schema: { summary: "Submit a task and wait for the master's verdict", ...schema } },
     async (request) => {
-      const submission = makeSubmission(ctx, parse(ctx, request.body), request.query.id);
+      const submission = makeSubmission(ctx, await ctx.images.resolve(parse(ctx, request.body)), request.query.id);
       const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
       const warnings = reusedVolumeWarnings(ctx.driver.peer.state().tasks.values(), submission.spec);
       return {

@@ -1,3 +1,4 @@
+import { pullImage } from './registry.ts';
 import type { ChunkId } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { StoredBytes } from '../../../ports/chunk-store.ts';
@@ -128,8 +129,8 @@ class DepotOnWorker implements ImageDepot {
     await this.#worker.call('name', { key, blocks: [] }, signal);
   }
 
-  pull(reference: string, signal: AbortSignal): Promise<void> {
-    return this.#worker.call('pull', reference, signal);
+  pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void): Promise<void> {
+    return pullImage(this.#api, reference, signal, onPercent);
   }
 
   has(blocks: readonly ChunkId[], signal: AbortSignal): Promise<readonly boolean[]> {

@@ -280,15 +280,6 @@ export class ImageDuties {
     this.#nextBlocks = Promise.withResolvers();
   }
 
-  async pull(reference: string, signal: AbortSignal): Promise<void> {
-    const call = { method: 'POST', path: '/images/create', query: { fromImage: reference }, signal } as const;
-    const progress = await this.#engine(`pull of ${reference}`, this.#api.stream(call));
-    let text = '';
-    for await (const piece of progress.setEncoding('utf8')) text = (text + piece).slice(-64 * 1024);
-    if (text.includes('"errorDetail"'))
-      throw new TaskOrgError('image_missing', `the registry gave no ${reference}: ${messageIn(text)}`);
-  }
-
   has(ids: readonly ChunkId[]): readonly boolean[] {
     return ids.map((id) => this.#files.has(id));
   }

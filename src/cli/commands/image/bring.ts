@@ -12,7 +12,7 @@ interface Options {
 export function bringCommands(image: Command): void {
   const push = image
     .command('push <image> <node...>')
-    .description('bring an image to machines, from those that have it')
+    .description('copy the newest build of an image to machines that lack it or have another one')
     .addOption(formatOption('text, or json (one object a line, as it goes on)'));
   push.addHelpText('after', examples('task-org image push shop:3 node2 node3'));
   push.action(
@@ -22,7 +22,7 @@ export function bringCommands(image: Command): void {
   );
   const pull = image
     .command('pull <image>')
-    .description("bring an image to this peer's machine, from those that have it")
+    .description("copy the newest build of an image to this peer's machine, or pull it if no machine has one")
     .addOption(formatOption('text, or json (one object a line, as it goes on)'));
   pull.addHelpText('after', examples('task-org image pull shop:3'));
   pull.action(

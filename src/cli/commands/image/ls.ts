@@ -1,7 +1,13 @@
 import type { Command } from 'commander';
+import { shortImageId } from '../../../model/image-reference.ts';
 import type { ImageView } from '../../../services/api/routes-images.ts';
 import { examples, listOptions, withClient } from '../../command.ts';
 import { bytes, type Listing, type ListOptions, printList } from '../../output.ts';
+
+const pinnedVersions = ({ pinned = [] }: ImageView): string =>
+  pinned
+    .map(({ id, platform, nodes }) => `${shortImageId(id)} ${platform} on ${nodes.join(', ') || 'none'}`)
+    .join('; ');
 
 export function lsCommand(image: Command): void {
   const command = listOptions(image.command('ls').description('list images, who has them and who uses them'));
@@ -15,6 +21,7 @@ export function lsCommand(image: Command): void {
           { title: 'SIZE', value: (i) => (i.nodes.length === 0 ? '' : bytes(i.sizeBytes)) },
           { title: 'MACHINES', value: (i) => i.nodes.join(', ') || 'none', width: 48 },
           { title: 'USED BY', value: (i) => i.tasks.join(', '), width: 40 },
+          { title: 'PINNED', value: pinnedVersions, width: 72 },
         ],
         (i) => i.image,
         options,

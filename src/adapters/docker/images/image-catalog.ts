@@ -1,0 +1,90 @@
+import { hash } from 'node:crypto';
+import type { ImageVersion } from '../../../model/image-pin.ts';
+import { normalizeImage, repositoryOf } from '../../../model/image-reference.ts';
+import { platformOf } from '../../../model/platform.ts';
+import type { ImageCatalog } from '../../../ports/image-catalog.ts';
+import { LABEL } from '../container-spec.ts';
+import { type Call, EngineApi, runtimeFailed } from '../engine-api.ts';
+import { imagePath, inspectImage } from './engine-images.ts';
+import { registryPlatforms } from './registry.ts';
+
+export interface ImageDetails {
+  readonly Id: string;
+  readonly Os?: string;
+  readonly Architecture?: string;
+  readonly Created?: string;
+  readonly RepoDigests?: readonly string[] | null;
+  readonly RootFS?: { readonly Layers?: readonly string[] };
+  readonly Config?: object | null;
+}
+
+/** The settings that affect a container. Fingerprints are stored in tasks: changing this list would orphan their pins. */
+const SETTINGS = [
+  'User',
+  'ExposedPorts',
+  'Env',
+  'Entrypoint',
+  'Cmd',
+  'Volumes',
+  'WorkingDir',
+  'Labels',
+  'StopSignal',
+  'Healthcheck',
+];
+
+/** Engine versions differ in key order, and in whether an unset field is absent, null or empty. */
+function canonical(setting: unknown): unknown {
+  if (!setting) return null;
+  if (typeof setting !== 'object') return setting;
+  const entries = Array.isArray(setting)
+    ? setting
+    : Object.entries(setting)
+        .filter(([, value]) => value !== 0 && value !== null)
+        .sort(([a], [b]) => (a < b ? -1 : 1));
+  return entries.length === 0 ? null : entries;
+}
+
+export function versionOf(reference: string, image: ImageDetails): ImageVersion {
+  const platform = platformOf(image.Architecture ?? '', image.Os || 'linux');
+  const config = new Map(Object.entries(image.Config ?? {}));
+  const content = [platform, image.RootFS?.Layers ?? [], SETTINGS.map((key) => canonical(config.get(key)))];
+  const repoDigest = reference.includes('@')
+    ? reference
+    : image.RepoDigests?.find((one) => repositoryOf(one) === repositoryOf(reference));
+  return {
+    platform: platform.slice(0, 64),
+    id: image.Id,
+    fingerprint: hash('sha256', JSON.stringify(content)).slice(0, 32),
+    builtAt: Math.max(0, Date.parse(image.Created ?? '') || 0),
+    ...(repoDigest === undefined ? {} : { repoDigest }),
+  };
+}
+
+/** `socketPath` undefined: DOCKER_HOST, or the default socket. */
+export function createImageCatalog(socketPath?: string): ImageCatalog {
+  const api = new EngineApi(socketPath);
+  const call = <T>(what: string, request: Call): Promise<T> =>
+    api.call<T>(request).catch((error: unknown) => Promise.reject(runtimeFailed(error, what)));
+  const identify: ImageCatalog['identify'] = async (reference, signal) => {
+    const image = await inspectImage(api, reference, signal);
+    return image && versionOf(reference, image);
+  };
+  return {
+    identify,
+    runningImage: async (taskId, specVersion, signal) => {
+      const filters = JSON.stringify({ label: [`${LABEL.task}=${taskId}`, `${LABEL.specVersion}=${specVersion}`] });
+      const request = { method: 'GET', path: '/containers/json', query: { filters }, signal } as const;
+      const [container] = await call<{ ImageID: string }[]>('containers', request);
+      return container && (await identify(container.ImageID, signal));
+    },
+    tag: async (image, as, signal) => {
+      const repo = repositoryOf(as);
+      const query = { repo, tag: normalizeImage(as).slice(repo.length + 1) };
+      await call(`tagging ${as}`, { method: 'POST', path: `${imagePath(image)}/tag`, query, signal });
+    },
+    untag: async (reference, signal) => {
+      await call(`removing ${reference}`, { method: 'DELETE', path: imagePath(reference), signal });
+    },
+    registryPlatforms: (reference, signal) => registryPlatforms(api, reference, signal),
+  };
+}

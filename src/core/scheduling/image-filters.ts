@@ -1,0 +1,32 @@
+import { currentPins, pinFor, pinnedReference, registrySourceFor } from '../../model/image-pin.ts';
+import { ANY_IMAGE } from '../../model/image-reference.ts';
+import { platformOf } from '../../model/platform.ts';
+import type { Filter, Machine, Prepared } from './filters.ts';
+
+const builtFor = ({ spec }: Prepared): string =>
+  currentPins(spec)
+    .map(({ platform }) => platform)
+    .join(', ');
+
+/** The name under which the machine would have the task's image. */
+export function wantedImage({ spec, image }: Pick<Prepared, 'spec' | 'image'>, arch: string): string {
+  const pin = spec.imagePins && pinFor(spec, arch);
+  return pin === undefined ? image : pinnedReference(spec.image, pin);
+}
+
+export const platformFilter: Filter = {
+  name: 'platform',
+  passes: ({ spec }, { candidate: { arch }, images }) =>
+    spec.imagePins === undefined ||
+    pinFor(spec, arch) !== undefined ||
+    (images.has(ANY_IMAGE) && registrySourceFor(spec, arch) !== undefined),
+  reason: (r, { candidate }) => `is ${platformOf(candidate.arch)}, and ${r.spec.image} is built for ${builtFor(r)}`,
+  summary: (r) => `cannot run ${r.spec.image}, which is built for ${builtFor(r)}`,
+};
+
+/** The plain tag counts too, as it may name the pinned version. The machine checks that before it starts anything. */
+export function canGetImage(r: Prepared, { candidate: { arch }, images, inReach }: Machine): boolean {
+  if (inReach.has(r.image) || inReach.has(wantedImage(r, arch))) return true;
+  const pin = pinFor(r.spec, arch);
+  return images.has(ANY_IMAGE) && (pin === undefined || pin.repoDigest !== undefined);
+}
