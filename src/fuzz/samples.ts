@@ -182,6 +182,8 @@ export function commands(): Command[] {
       set: SET,
       drilled: { root: ROOTS[0], at: backup.at, by: N0, sizeBytes: 7, restoreMs: 3, startMs: 9, error: 'exit code 1' },
     },
+    { ...meta, type: 'backup.pin', set: SET, root: ROOTS[0] },
+    { ...meta, type: 'backup.thin', set: SET, roots: [...ROOTS] },
     { ...meta, type: 'backup.drop', set: SET, roots: [...ROOTS], all: false },
     { ...meta, type: 'backup.drop', set: SET, roots: [], all: true },
   ];

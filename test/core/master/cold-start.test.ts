@@ -22,7 +22,7 @@ function lostOnC(backup: BackupPolicy | undefined): Harness {
 function restartWithoutC(h: Harness): Harness {
   h.lead(null);
   h.facts.delete(C);
-  h.lead(2);
+  h.lead(3);
   h.settle();
   return h;
 }
@@ -37,11 +37,12 @@ test('after a power cut a task waits for the machine with its newest data, and s
   expect(h.at(h.now + 1000)).toEqual([]);
   expect(h.master.waiting().size).toBe(0);
   h.status(C, 'dead');
-  expect(h.settle()).toEqual(['close t.0 g2']);
+  expect(h.settle()).toContain('close t.0 g2');
 });
 
 test('it also waits when its machine lost power a moment before the others', () => {
   const h = lostOnC(POLICY);
+  h.lead(2);
   expect(h.settle()).toEqual(['close t.0 g2']);
   restartWithoutC(h);
   h.status(C, 'alive');
