@@ -7,6 +7,7 @@ import { backupOf, type ChunkId, type DataSetId, dataSetOf, type TakenBackup } f
 import { sameGeneration } from '../model/generation.ts';
 import { wallMs } from '../model/ids.ts';
 import type { Rng } from '../model/random.ts';
+import { HandOverRule } from './hand-over-rule.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
 
@@ -28,12 +29,15 @@ const FAILED_HAND_OVERS = 0.25;
 export class SimBackups {
   readonly #world: World;
   readonly #rng: Rng;
+  readonly #rule: HandOverRule;
   /** `MACHINE/SET` */
   readonly #held = new Map<string, Held>();
 
   constructor(world: World) {
     this.#world = world;
     this.#rng = world.rngFor('backups');
+    this.#rule = new HandOverRule(world);
+    world.invariants.onCommitted = (command, state) => this.#rule.committed(command, state);
   }
 
   starts(machine: Machine, copy: DesiredCopy): void {
@@ -62,12 +66,14 @@ export class SimBackups {
       sequence: isSame ? old.sequence : 0,
     };
     this.#held.set(key, held);
+    this.#rule.started(machine.id, copy);
     this.#later(machine, copy, held);
   }
 
   ends(machine: Machine, copy: DesiredCopy): void {
     const held = this.#held.get(`${machine.id}/${dataSetOf(copy.spec.name, copy.slot)}`);
     if (held === undefined || !sameGeneration(held.generation, copy.generation)) return;
+    this.#rule.ended(machine.id, copy);
     if (machine.up && this.#world.faultsOn && this.#rng.next() < LAST_WORDS) this.#take(machine, held);
   }
 
@@ -82,7 +88,7 @@ export class SimBackups {
     const held = this.#held.get(`${machine.id}/${set}`);
     const last =
       held !== undefined && isToHandOver(peer.state(), task, slot, held) ? this.#snapshot(machine, held) : undefined;
-    const backup = last && { backup: { ...last, generation } };
+    const backup = last && !this.#world.has('hand-over-without-backup') && { backup: { ...last, generation } };
     const release = { type: 'slot.release', taskId: task.id, slot: slot.slot, generation, reason: 'moved', ...backup };
     this.#world.propose(machine, release, (result) => {
       if (result.ok && result.result.ok) this.#world.tally.handOvers += 1;
@@ -112,6 +118,7 @@ export class SimBackups {
       held.parent = held.root;
     held.root = this.#world.invariants.data.snapshot(held.root);
     held.sequence += 1;
+    this.#rule.snapshotTaken(machine.id, held, held.root);
     return this.#lastOf(machine, held);
   }
 

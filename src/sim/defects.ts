@@ -82,6 +82,7 @@ export const DEFECTS = {
   'undead-provisional': 'a provisional copy is said to be stopped, and runs on',
   'loses-adopted': 'a copy ends when it is adopted, and nobody is told',
   // data
+  'hand-over-without-backup': 'a moved slot is handed over without its last backup',
   'clings-to-data': 'a copy goes on with whatever data lies on its machine',
 } as const;
 export type Defect = keyof typeof DEFECTS;

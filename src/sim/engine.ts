@@ -17,6 +17,8 @@ const SLOW_KILL_MS = 2000;
 export class SimEngine {
   readonly #machine: Machine;
   up = true;
+  /** How long a graceful stop takes; undefined: a random part of a second. */
+  stopMs: number | undefined;
   /** Survive the agent, not the machine. */
   readonly copies = new Map<CopyId, RunningCopy>();
   readonly flaws: EngineFlaws;
@@ -62,15 +64,20 @@ export class SimEngine {
       if (happens !== undefined) world.after(10, happens);
       soon(world.startMs(this.#machine), () => this.#started(effect.copyId, effect.copy, life));
     } else if (effect.type === 'stop') {
-      soon(effect.graceful ? 20 + this.#machine.rng.next() * Math.min(effect.graceMs, 500) : this.#killMs(), () => {
-        const copy = this.copies.get(effect.copyId);
-        if (copy) this.#machine.boot.beforeKill(copy);
-        const stays = copy !== undefined && this.flaws.ignoresStop(copy.desired);
-        if (copy && !stays) this.copyGone(copy);
-        world.backups.handOver(this.#machine, effect.copyId, () =>
-          this.#machine.post({ type: 'runtime', event: { type: 'stopped', copyId: effect.copyId } }),
-        );
-      });
+      soon(
+        effect.graceful
+          ? (this.stopMs ?? 20 + this.#machine.rng.next() * Math.min(effect.graceMs, 500))
+          : this.#killMs(),
+        () => {
+          const copy = this.copies.get(effect.copyId);
+          if (copy) this.#machine.boot.beforeKill(copy);
+          const stays = copy !== undefined && this.flaws.ignoresStop(copy.desired);
+          if (copy && !stays) this.copyGone(copy);
+          world.backups.handOver(this.#machine, effect.copyId, () =>
+            this.#machine.post({ type: 'runtime', event: { type: 'stopped', copyId: effect.copyId } }),
+          );
+        },
+      );
     } else
       soon(5, () =>
         this.#machine.post({ type: 'runtime', event: { type: 'health', copyId: effect.copyId, ok: true, output: '' } }),

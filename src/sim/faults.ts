@@ -1,6 +1,7 @@
 import { RECORDS_VERSION } from '../model/wire.ts';
 import { recordedTerms } from '../core/lease/terms.ts';
 import type { Rng } from '../model/random.ts';
+import { stopCleanly } from './clean-stop.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
 
@@ -166,6 +167,8 @@ const drain: Fault = (world, rng, victim) => {
   setAvailability(world, rng, victim, 'drain');
   world.after(rng.int(3000, 20_000), () => setAvailability(world, rng, victim, 'active'));
 };
+const cleanStop: Fault = (_world, rng, victim) =>
+  stopCleanly(victim, rng.next() < 0.5 ? 'restart' : 'shutdown', rng.int(500, 20_000));
 const join: Fault = (world, _rng, _victim, limits) => {
   if (limits.joining <= world.tally.joins) return;
   world.tally.joins += 1;
@@ -196,6 +199,7 @@ const FAULTS = {
   engine: [40, engine],
   drain: [60, drain],
   join: [30, join],
+  cleanStop: [50, cleanStop],
 } as const satisfies Record<string, readonly [number, Fault]>;
 export type FaultName = keyof typeof FAULTS;
 /** So much more often come those that are asked for. */

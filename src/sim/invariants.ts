@@ -1,6 +1,8 @@
 import type { LogEntry } from '../core/consensus/types.ts';
 import type { LeaseKey } from '../core/lease/types.ts';
 import type { DesiredCopy } from '../core/reconcile/types.ts';
+import type { ClusterState } from '../core/state/types.ts';
+import type { Command } from '../model/commands.ts';
 import { compareGeneration, formatGeneration, type Generation } from '../model/generation.ts';
 import type { NodeId, TaskId } from '../model/ids.ts';
 import { isExclusive } from '../model/task-spec.ts';
@@ -48,6 +50,8 @@ export class Invariants implements Bystander {
   readonly #live = new Map<string, Set<RunInterval>>();
   /** Replicas that were frozen when another of their slot started. */
   readonly #overtaken = new WeakSet<RunInterval>();
+  /** Told of every command that took effect. */
+  onCommitted: (command: Command, state: ClusterState) => void = () => {};
   exclusiveRuns = 0;
   /** Exclusive copies that ran on for a moment when their frozen machine thawed, and for how long in all. */
   thawed = 0;
@@ -74,8 +78,9 @@ export class Invariants implements Bystander {
   recovered(from: string, to: string, survivor: NodeId, entries: readonly LogEntry[], snapshotIndex: number): void {
     this.#logs.set(to, this.log(from).recovered(survivor, entries, snapshotIndex));
   }
-  applied(command: Parameters<Bystander['applied']>[0], ok: boolean): void {
+  applied(command: Parameters<Bystander['applied']>[0], ok: boolean, state: ClusterState): void {
     if (!ok) return;
+    this.onCommitted(command as Command, state);
     if (command.type === 'task.submit') this.accepted += 1;
     else if (command.type === 'slot.drop') this.drops += 1;
     else if (command.type === 'slot.assign' && command.adopts !== undefined) this.adoptions += 1;

@@ -19,7 +19,7 @@ interface Durable {
 /** Told of what is committed for the first time, by whoever applies it first. */
 export interface Bystander {
   readonly data: DataHistory;
-  applied(command: ReturnType<typeof applyEntry>['command'], ok: boolean): void;
+  applied(command: ReturnType<typeof applyEntry>['command'], ok: boolean, state: ClusterState): void;
   /** An exclusive slot. */
   assigned(slot: string, generation: Generation): void;
 }
@@ -160,7 +160,7 @@ export class LogRules {
     this.#data.committed(state, dataSets, this.#replays);
     if (command.type === 'task.submit') this.#settled.add(command.submission.id);
     if (command.type === 'task.refuse') this.#settled.add(command.id);
-    if (!this.#replays) this.#bystander.applied(command, result.ok);
+    if (!this.#replays) this.#bystander.applied(command, result.ok, state);
     if (!result.ok) return;
     if (command.type === 'task.submit') this.#accepted.set(command.submission.id, command.submission.spec.name);
     else if (command.type === 'task.remove') this.#removed.add(command.taskId);
