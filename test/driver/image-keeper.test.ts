@@ -263,6 +263,15 @@ describe('an image that is not here', () => {
     await setImmediate();
   });
 
+  it('is not copied to an architecture that cannot run it', async () => {
+    const source = new FakeDepot().has1('app:1');
+    const config = new TextEncoder().encode('{"os":"linux","architecture":"mips64"}');
+    source.engine.set('app:1', { ...(source.engine.get('app:1') as PackedImage), config });
+    const [, target] = await start([source, new FakeDepot()]);
+    await expect(target?.keeper.bring('app:1', SIGNAL)).rejects.toThrow('built for linux/mips64');
+    expect(source.given).toBe(0);
+  });
+
   it('is asked of a registry only where that is allowed', async () => {
     const never = await start([new FakeDepot(), new FakeDepot()]);
     await expect(never[0]?.keeper.bring('app:1', SIGNAL)).rejects.toMatchObject({ code: 'image_missing' });
@@ -272,6 +281,7 @@ describe('an image that is not here', () => {
     }
     const allowed = await start([new FakeDepot(), new FakeDepot()], 'fallback');
     await allowed[0]?.keeper.bring('app', SIGNAL);
+    await expect(allowed[0]?.keeper.bring('task-org.invalid/app:1', SIGNAL)).rejects.toThrow('no machine');
     expect(allowed[0]?.depot.pulled).toEqual(['app:latest']);
   });
 });

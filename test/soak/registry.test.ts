@@ -13,7 +13,7 @@ import type { HostLab } from '../../src/scenario/hosts/types.ts';
 import { until } from '../../src/scenario/until.ts';
 import { withEnvironment } from '../fixtures/environment.ts';
 
-// Needs Debian's docker-registry and apache2-utils. The registry listens on the loopback of host 1; lab hosts have no route out.
+// Needs Docker 24, and Debian's docker-registry and apache2-utils. The registry listens on the loopback of host 1; lab hosts have no route out.
 
 const REGISTRY = '127.0.0.1:5000';
 const WAIT_MS = 45_000;
@@ -82,6 +82,8 @@ describe.skipIf(process.env.TASKORG_TEST_DOCKER !== '1')(
         prefix: 'toregt',
         subnet: '10.87.0.0/24',
         docker: true,
+        // The two stores give one image different ids.
+        imageStore: (host) => (host === 2 ? 'containerd' : 'overlay2'),
       });
       fleet = fleetOnHosts(lab);
       await lab.up();
@@ -113,20 +115,17 @@ describe.skipIf(process.env.TASKORG_TEST_DOCKER !== '1')(
         .poll(() => errorOf('shop'), { timeout: WAIT_MS, interval: 250 })
         .toContain(`docker login ${REGISTRY}`);
       await logIn('.docker');
-      const first = await runningImage(1, 'shop');
+      await runningImage(1, 'shop');
+      const pinnedOn = async (host: number) => (await docker(host, 'images', '-q', 'task-org.invalid/shop')).trim();
       // Host 2 cannot reach the registry.
-      await until(
-        'a second machine has it',
-        WAIT_MS,
-        async () => (await lab.exec(2, ['docker', 'inspect', first])).code === 0,
-      );
+      await until('a second machine has it', WAIT_MS, async () => (await pinnedOn(2)) !== '');
       await cli(['stop', 'shop']);
       await until(
         'it is gone',
         WAIT_MS,
         async () => (await docker(1, 'ps', '-aqf', 'name=taskorg-shop')).trim() === '',
       );
-      for (const host of [1, 2]) await docker(host, 'rmi', '-f', first);
+      for (const host of [1, 2]) await docker(host, 'rmi', '-f', await pinnedOn(host));
       await publish('shop', 'two');
       await cli(['start', 'shop']);
       expect(await envOf(1, await runningImage(1, 'shop'))).toContain('VERSION=one');
@@ -167,6 +166,7 @@ describe.skipIf(process.env.TASKORG_TEST_DOCKER !== '1')(
       expect(await envOf(1, await runningImage(1, 'app', second))).toContain('VERSION=c');
       expect(await cli(['image', 'push', image, 'node1'])).toContain('replaces');
       expect(await envOf(1, image)).toContain('VERSION=c');
+      expect(await cli(['image', 'push', image, 'node1', 'node2'])).not.toContain('replaces');
     });
 
     it('neither places nor copies an image of another architecture', async () => {

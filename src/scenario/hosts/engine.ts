@@ -32,7 +32,9 @@ export class LabEngine {
   /** Resolves when the engine answers a ping. Returns epoch ms of that. */
   async start(host: number): Promise<number> {
     const { run, log, home } = this.#lab.paths(host);
-    const config = this.#options.imageStore === 'containerd' ? IN_CONTAINERD : { 'storage-driver': 'overlay2' };
+    const { imageStore } = this.#options;
+    const store = typeof imageStore === 'function' ? imageStore(host) : imageStore;
+    const config = store === 'containerd' ? IN_CONTAINERD : { 'storage-driver': 'overlay2' };
     writeFileSync(join(home, CONFIG), JSON.stringify(config));
     for (const left of ['docker.pid', 'docker.sock', 'docker/containerd/containerd.pid'])
       rmSync(join(run, left), { force: true });

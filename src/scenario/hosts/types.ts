@@ -16,7 +16,7 @@ export interface HostLabOptions {
   /** More arguments for dockerd, e.g. `--experimental`. */
   readonly engineArgs?: readonly string[];
   /** Where the engines keep images. Default: overlay2. The other needs Docker 24 or later. */
-  readonly imageStore?: 'overlay2' | 'containerd';
+  readonly imageStore?: 'overlay2' | 'containerd' | ((host: number) => 'overlay2' | 'containerd');
   /** Copy-on-write directories of each host, kept over kill and start. Default /etc and /var/lib. */
   readonly privateDirs?: readonly string[];
 }

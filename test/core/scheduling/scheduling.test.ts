@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { pinned } from '../../fixtures/image-versions.ts';
 import { parseConstraint, place } from '../../../src/core/scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../../../src/core/scheduling/types.ts';
 import { matchesConstraint } from '../../../src/model/constraint.ts';
@@ -56,6 +57,18 @@ describe('filters', () => {
       'cannot guarantee to stop a copy in time (its self-test failed), which onPartition: stop needs',
     ],
     ['image', { ...docker, image: 'redis' }, {}, 'has no image redis, and no other machine has it'],
+    [
+      'platform',
+      { ...docker, imagePins: [pinned(1)] },
+      { arch: 'arm64', images: ['*', 'nginx:1.27'] },
+      'is linux/arm64, and nginx:1.27 is built for linux/amd64',
+    ],
+    [
+      'image',
+      { ...docker, imagePins: [pinned(1)] },
+      { images: ['*'] },
+      'has no image nginx:1.27, and no other machine has it',
+    ],
     ['cpu', { cpus: 4 }, used({ cpus: 2.5 }), 'needs 4 cores, 1.5 free'],
     ['memory', { memoryBytes: 2 * GIB }, used({ memoryBytes: 7 * GIB }), 'needs 2 GiB of memory, 1 GiB free'],
     ['gpu', { gpus: 1 }, {}, 'needs 1 GPU, 0 free'],
