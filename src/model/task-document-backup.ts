@@ -26,12 +26,6 @@ export function readBackup(
   if (value === undefined) return hasVolumes ? DEFAULT : undefined;
   if (value === 'off' || value === false) return undefined;
   const what = typeof value === 'object' ? readWhat(value.what, runtime, issues) : undefined;
-  if (runtime === 'docker' && !hasVolumes && what === undefined)
-    issues.push({
-      path: 'backup',
-      message:
-        "expected volumes too: of a container, what is in its volumes is backed up (volumes: ['data:/data']), and with backup: {what: layer} what it changed in its own file system",
-    });
   if (typeof value !== 'object') return { ...DEFAULT, everyMs: parseDurationMs(value) ?? 0 };
   return {
     everyMs: value.every === undefined ? DEFAULT.everyMs : (parseDurationMs(value.every) ?? 0),

@@ -1,5 +1,6 @@
 import type { CopyId, DesiredCopy, ObservedCopy } from '../core/reconcile/types.ts';
 import type { KillTarget } from '../model/boot-protocol.ts';
+import type { Volume } from '../model/image-volumes.ts';
 import type { DataPart } from './data-trees.ts';
 
 export type { KillTarget };
@@ -46,6 +47,10 @@ export interface Runtime {
    * directory. Throws runtime_failed where this process may not reach them.
    */
   dataParts(copy: DesiredCopy, signal: AbortSignal): Promise<readonly DataPart[]>;
+  /** Volumes adopted from the VOLUME paths of the image, or of the container `handle`; undefined when that is not here. */
+  imageVolumes?(copy: DesiredCopy, signal: AbortSignal, handle?: string): Promise<Volume[] | undefined>;
+  /** Like `dataParts`, for those volumes and for the `retained` parts, which the image need not declare. */
+  imageVolumeParts?(copy: DesiredCopy, retained: readonly string[], signal: AbortSignal): Promise<readonly DataPart[]>;
   /**
    * Halts every process of a running copy until `resume`, so that its data stands still. An agent that starts resumes what it finds
    * paused. `forMemory`: `saveMemory` follows.

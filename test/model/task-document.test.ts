@@ -56,10 +56,11 @@ describe('backup', () => {
     ['a mistyped field', { backup: { copeis: 1 } }, "backup.copeis: unknown field 'copeis' (did you mean copies?)"],
     ['a hook that never ends', { backup: { before: "a 'b" } }, 'backup.before: expected a command line'],
   ])('refuses %s', (_name, doc, message) => expect(issues({ ...base, ...doc })[0]).toContain(message));
-  it('of a container needs volumes', () =>
-    expect(issues({ name: 'web', image: 'nginx', backup: '5s' })).toEqual([
-      "backup: expected volumes too: of a container, what is in its volumes is backed up (volumes: ['data:/data']), and with backup: {what: layer} what it changed in its own file system",
-    ]));
+  it('of a container without volumes is for those of its image', () =>
+    expect(spec({ name: 'db', image: 'redis', backup: '5s' })).toMatchObject({
+      backup: { everyMs: 5000 },
+      onPartition: 'stop',
+    }));
   it('of a container, with its writable layer', () => {
     const web = { name: 'web', image: 'nginx' };
     const both = { ...policy, what: ['volumes', 'layer'] };
@@ -70,7 +71,6 @@ describe('backup', () => {
     }
     expect(spec({ ...web, backup: { what: 'memory' } }).backup?.what).toEqual(['volumes', 'layer', 'memory']);
     expect(spec({ ...web, volumes, backup: { what: 'volumes' } }).backup).toEqual(policy);
-    expect(issues({ ...web, backup: { what: 'volumes' } })[0]).toContain('backup: expected volumes too');
     expect(issues({ ...web, backup: { what: ['leyer'] } })[0]).toContain('backup.what');
     expect(issues({ ...base, backup: { what: 'layer' } })[0]).toContain('backup.what: expected no layer');
   });

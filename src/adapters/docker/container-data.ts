@@ -27,7 +27,17 @@ export async function volumeDirectory(
   name: string,
   signal: AbortSignal,
 ): Promise<string> {
-  const body = { Name: volumeName(owner, copy, name), Labels: volumeLabels(owner) };
+  return await engineVolumeDirectory(api, owner, volumeName(owner, copy, name), signal);
+}
+
+/** Creates the volume that the engine knows as `name` if it is missing, and returns its directory. */
+export async function engineVolumeDirectory(
+  api: EngineApi,
+  owner: Owner,
+  name: string,
+  signal: AbortSignal,
+): Promise<string> {
+  const body = { Name: name, Labels: volumeLabels(owner) };
   const made = await api.call<{ Mountpoint: string }>({ method: 'POST', path: '/volumes/create', body, signal });
   try {
     accessSync(made.Mountpoint, constants.R_OK | constants.W_OK | constants.X_OK);

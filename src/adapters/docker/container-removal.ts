@@ -23,14 +23,14 @@ export class ContainerRemovals {
     return this.#underWay.has(id);
   }
 
-  /** SIGKILL and removal; no error when it is gone or going. Named volumes stay, and a writable layer that is kept. */
+  /** SIGKILL and removal; no error when it is gone or going. Volumes stay, and a writable layer that is kept. */
   async remove(id: string, signal?: AbortSignal): Promise<void> {
     await takeLayerBack(this.#api, id);
     try {
       await this.#api.call({
         method: 'DELETE',
         path: `/containers/${id}`,
-        query: { force: true, v: true }, // anonymous volumes of the image go, named ones stay
+        query: { force: true }, // without `v`: an anonymous volume holds the task's data (image-volumes.ts)
         ...(signal ? { signal } : {}),
       });
     } catch (error) {

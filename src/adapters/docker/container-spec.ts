@@ -34,6 +34,12 @@ const LOG_MAX_SIZE = '10m';
 const LOG_MAX_FILES = '2';
 const NANO = 1e9;
 
+/** The engine's volume `source`, at a VOLUME path of the image. */
+export interface ImageMount {
+  readonly source: string;
+  readonly path: string;
+}
+
 export interface Owner {
   readonly clusterId: ClusterId;
   readonly nodeId: NodeId;
@@ -78,7 +84,13 @@ export function ownLabels(owner: Owner): Record<string, string> {
  * Body of POST /containers/create. `pins`: cores for a whole-number CPU share, else a quota is set. `fills`: what the image has in the place
  * of a volume is put into that while it is empty.
  */
-export function containerBody(owner: Owner, copy: DesiredCopy, pins: string | undefined, fills = true): ContainerBody {
+export function containerBody(
+  owner: Owner,
+  copy: DesiredCopy,
+  pins: string | undefined,
+  fills = true,
+  imageMounts: readonly ImageMount[] = [],
+): ContainerBody {
   const { spec } = copy;
   return {
     Image: imageFor(spec, process.arch),
@@ -105,7 +117,7 @@ export function containerBody(owner: Owner, copy: DesiredCopy, pins: string | un
       ...(pins === undefined ? {} : { [LABEL.cpuset]: pins }),
       ...(keepsLayer(spec) ? { [LABEL.layer]: volumeName(owner, copy, LAYER_VOLUME) } : {}),
     },
-    HostConfig: hostConfig(owner, copy, pins, fills),
+    HostConfig: hostConfig(owner, copy, pins, fills, imageMounts),
   };
 }
 
@@ -116,8 +128,15 @@ const copyEnv = (copy: DesiredCopy): Record<string, string> => ({
   TASKORG_GENERATION: formatGeneration(copy.generation),
 });
 
-function hostConfig(owner: Owner, copy: DesiredCopy, pins: string | undefined, fills: boolean): object {
+function hostConfig(
+  owner: Owner,
+  copy: DesiredCopy,
+  pins: string | undefined,
+  fills: boolean,
+  imageMounts: readonly ImageMount[],
+): object {
   const { spec } = copy;
+  const declared = spec.volumes.map((v) => ({ ...v, source: volumeName(owner, copy, v.name) }));
   const bindings = new Map<string, { HostIp?: string; HostPort: string }[]>();
   for (const p of owner.isolated ? [] : spec.ports) {
     const key = `${p.container}/${p.protocol}`;
@@ -133,9 +152,9 @@ function hostConfig(owner: Owner, copy: DesiredCopy, pins: string | undefined, f
     ...(pins !== undefined ? { CpusetCpus: pins } : spec.cpus > 0 ? { NanoCpus: Math.round(spec.cpus * NANO) } : {}),
     // As much swap as memory would let a task have twice its limit.
     ...(spec.memoryBytes > 0 ? { Memory: spec.memoryBytes, MemorySwap: spec.memoryBytes } : {}),
-    Mounts: spec.volumes.map((v) => ({
+    Mounts: [...declared, ...imageMounts.map((v) => ({ ...v, readOnly: false }))].map((v) => ({
       Type: 'volume',
-      Source: volumeName(owner, copy, v.name),
+      Source: v.source,
       Target: v.path,
       ReadOnly: v.readOnly,
       VolumeOptions: { Labels: volumeLabels(owner), NoCopy: !fills },
@@ -152,6 +171,7 @@ export interface ContainerSummary {
   readonly Labels: Readonly<Record<string, string>>;
   readonly State: string;
   readonly Status: string;
+  readonly Mounts?: readonly { readonly Name?: string; readonly Destination: string }[] | null;
   readonly Ports?:
     | readonly { readonly PrivatePort: number; readonly PublicPort?: number; readonly Type: string }[]
     | null;

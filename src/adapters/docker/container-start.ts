@@ -8,7 +8,16 @@ import type { Log } from '../../ports/log.ts';
 import { targetStands } from './container-cgroup.ts';
 import { giveLayer } from './container-layer.ts';
 import { begin } from './container-memory.ts';
-import { boundPorts, containerBody, containerName, isRunning, LABEL, type Owner, ownLabels } from './container-spec.ts';
+import {
+  boundPorts,
+  containerBody,
+  containerName,
+  type ImageMount,
+  isRunning,
+  LABEL,
+  type Owner,
+  ownLabels,
+} from './container-spec.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import { readHealthLabel, withImageHealth } from './image-health.ts';
@@ -19,6 +28,7 @@ export interface StartDependencies {
   readonly owner: Owner;
   readonly state: ContainerRuntimeState;
   readonly log: Log;
+  readonly imageMounts: readonly ImageMount[];
   /** Resolves when the copy's data is in place. Undefined: it is, and the engine may fill what is empty. */
   readonly untilReady: (() => Promise<void>) | undefined;
   /** Kills and removes, however long it takes. */
@@ -101,7 +111,7 @@ async function createContainer(deps: StartDependencies, copy: DesiredCopy): Prom
   const name = containerName(owner, copy);
   // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
   const pins = owner.isolated ? undefined : engine.pins.take(copyId, copy.spec.cpus);
-  const body = containerBody(owner, copy, pins, deps.untilReady === undefined);
+  const body = containerBody(owner, copy, pins, deps.untilReady === undefined, deps.imageMounts);
   const create = async (): Promise<Created> => {
     const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({
       method: 'POST',

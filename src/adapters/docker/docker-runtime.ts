@@ -33,6 +33,7 @@ import { ContainerPauses } from './container-pause.ts';
 import { followEvents } from './engine-events.ts';
 import { type ContainerRuntimeState, openEngine } from './engine-state.ts';
 import { ImageCheck } from './image-check.ts';
+import { ImageVolumes } from './image-volumes.ts';
 import { StartsUnderWay } from './starts-under-way.ts';
 import { RecentIds, within } from './waiting.ts';
 import { stopSignalOf } from './stop-signal.ts';
@@ -74,6 +75,7 @@ class DockerRuntime implements Runtime {
   readonly #state: ContainerRuntimeState = { containers: new Map(), startedAt: new Map(), ended: new Map() };
   readonly #cpu = new Map<CopyId, CpuSample>();
   readonly #images: ImageCheck;
+  readonly #imageVolumes: ImageVolumes;
   readonly #removals: ContainerRemovals;
   /** Containers whose end was asked for: it is told by the answer, not by an event. */
   readonly #ending = new RecentIds(BOOT_LIMITS.copies);
@@ -87,6 +89,7 @@ class DockerRuntime implements Runtime {
     this.#api = api;
     this.#images = new ImageCheck(api);
     this.#pauses = new ContainerPauses(api, options.arbiter);
+    this.#imageVolumes = new ImageVolumes(api, options);
     this.#removals = new ContainerRemovals(api, this.#closing.signal);
     this.#starting = new StartsUnderWay({
       api,
@@ -94,6 +97,7 @@ class DockerRuntime implements Runtime {
       owner: options,
       state: this.#state,
       images: this.#images,
+      imageVolumes: this.#imageVolumes,
       removals: this.#removals,
       ending: this.#ending,
       log: options.log,
@@ -241,6 +245,7 @@ class DockerRuntime implements Runtime {
     const engine = await this.#opened(signal);
     const { cgroups, pins } = engine;
     const summaries = (await this.#summaries(signal)).filter((s) => !this.#removals.has(s.Id));
+    await this.#do('anonymous volumes', this.#imageVolumes.rescue(summaries, signal));
     await learnStarts(this.#api, engine, this.#state, summaries, signal);
     const copies: ObservedCopy[] = [];
     const seen = new Set<CopyId>();
@@ -318,6 +323,14 @@ class DockerRuntime implements Runtime {
   async dataParts(copy: DesiredCopy, signal: AbortSignal): Promise<readonly DataPart[]> {
     const volumes = await this.#do('volumes', volumeParts(this.#api, this.#o, copy, signal));
     return [...volumes, ...(await this.#do('writable layer', layerParts(this.#api, this.#o, copy, signal)))];
+  }
+
+  imageVolumes(copy: DesiredCopy, signal: AbortSignal, handle?: string): ReturnType<ImageVolumes['of']> {
+    return this.#do('image volumes', this.#imageVolumes.of(copy, signal, handle));
+  }
+
+  imageVolumeParts(copy: DesiredCopy, retained: readonly string[], signal: AbortSignal): Promise<readonly DataPart[]> {
+    return this.#do('image volumes', this.#imageVolumes.parts(copy, retained, signal));
   }
 
   async pause(copyId: CopyId, signal: AbortSignal, forMemory = false): Promise<void> {

@@ -11,6 +11,7 @@ import { startContainer } from './container-start.ts';
 import { type EngineApi, runtimeFailed } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import type { ImageCheck } from './image-check.ts';
+import type { ImageVolumes } from './image-volumes.ts';
 import { StartSlots } from './start-slots.ts';
 import type { RecentIds } from './waiting.ts';
 
@@ -23,6 +24,7 @@ export interface StartsUnderWayDependencies {
   readonly owner: Owner;
   readonly state: ContainerRuntimeState;
   readonly images: ImageCheck;
+  readonly imageVolumes: ImageVolumes;
   readonly removals: ContainerRemovals;
   /** Hears of the containers of starts that fail. */
   readonly ending: RecentIds;
@@ -94,12 +96,13 @@ export class StartsUnderWay {
         });
       leave = await this.#slots.acquire(signal);
       await unlessAborted(removals.makeRoom(copyId, copy), signal);
+      const imageMounts = await this.#deps.imageVolumes.mounts(copy, signal);
       const remove = (id: string): Promise<void> => {
         ending.add(id);
         return removals.surely(id, engine.cgroups.target(id));
       };
       return await startContainer(
-        { api, engine, owner, state, log, untilReady: ready && untilReady, remove },
+        { api, engine, owner, state, log, imageMounts, untilReady: ready && untilReady, remove },
         copy,
         register,
         signal,

@@ -11,6 +11,8 @@ import { LIMITS } from '../../model/limits.ts';
 import type { Runtime } from '../../ports/runtime.ts';
 import { backUp } from './back-up.ts';
 import { handOver } from './hand-over.ts';
+import { partsOf, withImageParts } from './image-parts.ts';
+import { createImageVolumeReporter } from './image-volume-reporter.ts';
 import { hasAllVolumes, layOutData } from './lay-out.ts';
 import { mending } from './mending.ts';
 import type { DataRoom } from './room.ts';
@@ -95,6 +97,7 @@ export function createDataKeeper(room: DataRoom): DataKeeper {
   /** Copies whose memory is to come along, and until when they must be stopped for it. */
   const withMemory = new Map<CopyId, MonoMs>();
   const closing = new AbortController();
+  const reportImageVolumes = createImageVolumeReporter(room, closing.signal);
   let cancelTimer: (() => void) | undefined;
   let underWay = 0;
 
@@ -118,6 +121,7 @@ export function createDataKeeper(room: DataRoom): DataKeeper {
   }
 
   function copiesChanged(): void {
+    reportImageVolumes();
     const now = presentCopies();
     for (const set of entries.keys()) if (!now.has(set)) entries.delete(set);
     for (const [set, { of, isRunning }] of now) {
@@ -192,9 +196,9 @@ export function createDataKeeper(room: DataRoom): DataKeeper {
   /** As it was written before the start; written now where there is none. */
   async function stampOf({ set, copy, runtime }: RunningCopy, signal: AbortSignal): Promise<LocalStamp> {
     const stamp = await local.stamp(set);
-    if (stamp !== undefined) return stamp;
+    if (stamp !== undefined) return await withImageParts(room, runtime, copy, stamp, signal);
     const { taskId, generation } = copy;
-    const parts = await runtime.dataParts(copy, signal);
+    const parts = await partsOf(room, runtime, copy, {}, signal);
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
     const first = { set, taskId, parts, generation, epochId, root: null, parent: null, settled: false };
     await local.write(first);
@@ -249,8 +253,9 @@ export function createDataKeeper(room: DataRoom): DataKeeper {
       const layOut = (s: AbortSignal) => mending(room, root, s, () => layOutData(room, copy, runtime, s, tell), tell);
       await room.locks.urgent(set, signal, layOut, root);
     },
-    bringsAll: async ({ base, spec }, signal) => {
-      return spec.backup !== undefined && base !== undefined && (await hasAllVolumes(room, base.root, spec, signal));
+    bringsAll: async (copy, signal) => {
+      const { base, spec } = copy;
+      return spec.backup !== undefined && base !== undefined && (await hasAllVolumes(room, base.root, copy, signal));
     },
     beforeStop,
     keepMemory: async (set) => {

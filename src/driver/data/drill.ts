@@ -11,6 +11,7 @@ import type { Runtime, RuntimeEvent } from '../../ports/runtime.ts';
 import type { Sandbox } from '../../ports/sandbox.ts';
 import type { HealthChecker } from '../runtime-driver.ts';
 import type { Sandboxes } from '../sandboxes.ts';
+import { partsOf } from './image-parts.ts';
 import { hasAllVolumes } from './lay-out.ts';
 import type { DataRoom } from './room.ts';
 import { bringHere } from './scratch.ts';
@@ -67,7 +68,7 @@ export async function runDrill(
     await tools.sandboxes.use(task.spec.runtime, async (sandbox) => {
       if (task.spec.runtime === 'docker') await bringImage(tools, sandbox, copy, signal);
       times.restoreMs = await layOut(room, sandbox, copy, { set, backup }, signal);
-      const isWhole = await hasAllVolumes(room, backup.root, task.spec, signal);
+      const isWhole = await hasAllVolumes(room, backup.root, copy, signal);
       times.startMs = await startAndWait(room, tools, sandbox, { copy, isWhole }, signal);
     });
   } catch (cause) {
@@ -114,7 +115,7 @@ async function layOut(
     });
   const begun = clock.mono();
   await bringHere(room, { root: backup.root, holders }, signal);
-  await room.trees.restore(backup.root, await runtime.dataParts(copy, signal), signal);
+  await room.trees.restore(backup.root, await partsOf(room, runtime, copy, { root: backup.root }, signal), signal);
   return Math.max(1, Math.round(clock.mono() - begun));
 }
 

@@ -1,6 +1,7 @@
 import { mkdir } from 'node:fs/promises';
 import { type BackupRecord, dataSetOf, LAYER_PARTS, newestBackup, type TakenBackup } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { volumesOf } from '../../model/image-volumes.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
@@ -32,7 +33,7 @@ export async function layInData(
   signal: AbortSignal,
 ): Promise<Pick<BackupRecord, 'root' | 'files' | 'sizeBytes' | 'newBytes' | 'holders'>> {
   const { peer, trees, clock } = room;
-  const { name, backup: policy, runtime, volumes } = task.spec;
+  const { name, backup: policy, runtime } = task.spec;
   if (policy === undefined)
     throw new TaskOrgError('refused', `the data of ${name} is not backed up, so nothing can be laid into it`, {
       hint: `task-org backup policy ${name} --every 10s`,
@@ -43,7 +44,7 @@ export async function layInData(
   const held = before === undefined ? [] : await trees.parts(before.root, signal);
   const declared = [
     ...(runtime === 'process' ? ['work'] : []),
-    ...volumes.map((v) => `volume/${v.name}`),
+    ...volumesOf(task).map((v) => `volume/${v.name}`),
     ...(keepsLayer(task.spec) ? LAYER_PARTS : []),
   ];
   // What ran knew its files as they were.

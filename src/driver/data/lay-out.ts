@@ -15,9 +15,9 @@ import {
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { formatBytes } from '../../model/human-units.ts';
 import type { TaskId } from '../../model/ids.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
 import type { AsideData } from '../../ports/local-data.ts';
 import type { Runtime } from '../../ports/runtime.ts';
+import { hasOtherImageVolumes, partsOf, retryWithImageParts, splitByStamp } from './image-parts.ts';
 import { isInUse, isSavedHere, removeData, wasRemoved } from './leftovers.ts';
 import { mending } from './mending.ts';
 import type { DataRoom } from './room.ts';
@@ -42,6 +42,16 @@ export async function layOutData(
   signal: AbortSignal,
   tell: (words: string) => void = () => {},
 ): Promise<void> {
+  await retryWithImageParts(room, copy.base?.root, signal, () => prepareData(room, copy, runtime, signal, tell));
+}
+
+async function prepareData(
+  room: DataRoom,
+  copy: DesiredCopy,
+  runtime: Runtime,
+  signal: AbortSignal,
+  tell: (words: string) => void,
+): Promise<void> {
   const { local } = room;
   const set = dataSetOf(copy.spec.name, copy.slot);
   const { taskId, generation, base } = copy;
@@ -49,13 +59,14 @@ export async function layOutData(
   const isRemoved = found !== undefined && wasRemoved(room, found);
   if (isRemoved) await removeData(room, found);
   const stamp = isRemoved ? undefined : found;
-  const parts = await runtime.dataParts(copy, signal);
+  const parts = await partsOf(room, runtime, copy, { stamp, root: base?.root }, signal);
   const recorded = base !== undefined || stamp?.recorded === true ? { recorded: true as const } : {};
   const epochId = epochIdOf(room.peer.state().cluster, generation.epoch);
   const next = { set, taskId, parts, generation, epochId, settled: false, ...recorded };
   const parent = stamp !== undefined && isSameCopy(copy, epochId, stamp) ? stamp.parent : (base?.root ?? null);
   const goesOn = stamp === undefined ? base === undefined : goesOnHere(copy, epochId, stamp);
-  if (goesOn) return await local.write({ ...next, root: stamp?.root ?? null, parent });
+  const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
+  if (goesOn && !isElsewhere) return await local.write({ ...next, root: stamp?.root ?? null, parent });
   if (base !== undefined) room.trees.standBy().catch(() => {}); // whatever hinders them is said when they are needed
   const former = await makeRoom(room, set, taskId, parts);
   if (base !== undefined) {
@@ -67,14 +78,16 @@ export async function layOutData(
   if (former !== undefined) await local.discard(former);
 }
 
-/** Whether a backup has all volumes that a task declares: no engine has to fill a new one from its image. False while its index is not here. */
+/** Whether a backup has all volumes that a task or its image declares: no engine has to fill a new one from its image. False while its index is not here. */
 export async function hasAllVolumes(
-  { trees }: Pick<DataRoom, 'trees'>,
+  { trees, runtime }: Pick<DataRoom, 'trees' | 'runtime'>,
   root: ChunkId,
-  { volumes }: TaskSpec,
+  copy: DesiredCopy,
   signal: AbortSignal,
 ): Promise<boolean> {
   const names = await trees.parts(root, signal).catch((): readonly string[] => []);
+  const adopted = await runtime(copy.spec.runtime)?.imageVolumes?.(copy, signal);
+  const volumes = [...copy.spec.volumes, ...(adopted ?? [])];
   return names.length > 0 && volumes.every(({ name }) => names.includes(`volume/${name}`));
 }
 
@@ -107,7 +120,7 @@ export async function layOutAhead(
     if (runtime === undefined || (stamp !== undefined && stamp.partial !== true && isInUse(room, stamp)))
       throw new TaskOrgError('refused', `this machine cannot take ${set} now`);
     const copy = { taskId, slot: slot.slot, generation: next, specVersion, spec, exclusive: false };
-    const parts = await runtime.dataParts(copy, signal);
+    const parts = await partsOf(room, runtime, copy, { stamp, root: backup.root }, signal);
     const { root, generation } = backup;
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
     const ahead: LocalStamp = {
@@ -131,7 +144,12 @@ export async function layOutAhead(
     if (former !== undefined) await local.discard(former);
   };
   const root = newest?.root;
-  await room.locks[turn](set, closing, (signal) => mending(room, root, signal, () => work(signal)), root);
+  await room.locks[turn](
+    set,
+    closing,
+    (signal) => mending(room, root, signal, () => retryWithImageParts(room, root, signal, () => work(signal))),
+    root,
+  );
 }
 
 /**
@@ -147,14 +165,17 @@ async function makeRoom(
   const { local, log } = room;
   const unknown = { set, taskId, parts, generation: UNKNOWN, epochId: '', root: null, parent: null, settled: false };
   const of: LocalStamp = (await local.stamp(set)) ?? unknown;
+  const { tracked, untracked } = splitByStamp(of, parts);
+  if (untracked.length > 0 && (await local.setAside(unknown, untracked)) !== undefined)
+    log.warn({ set }, 'image volumes that are in no backup are set aside as a branch');
   if (of.partial !== true && !isSavedHere(room, of)) {
-    if ((await local.setAside(of, parts)) !== undefined)
+    if ((await local.setAside(of, tracked)) !== undefined)
       log.warn({ set, generation: of.generation }, 'data of this slot that another copy outlived is set aside here');
     return undefined;
   }
   // Else a crash could leave an empty directory that is said to be that backup.
   await local.write({ ...of, partial: true, settled: false });
-  const aside = await local.setAside({ ...of, partial: true }, parts);
+  const aside = await local.setAside({ ...of, partial: true }, tracked);
   if (aside === undefined || of.settled) return aside;
   await local.discard(aside);
   return undefined;

@@ -1,0 +1,153 @@
+import { hash } from 'node:crypto';
+import { posix } from 'node:path';
+import type { DesiredCopy } from '../../core/reconcile/types.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { imageFor } from '../../model/image-pin.ts';
+import { MAX_IMAGE_VOLUMES, type Volume } from '../../model/image-volumes.ts';
+import type { DataPart } from '../../ports/data-trees.ts';
+import { engineVolumeDirectory } from './container-data.ts';
+import {
+  type ContainerSummary,
+  type ImageMount,
+  isRunning,
+  type Owner,
+  readLabels,
+  volumeLabels,
+} from './container-spec.ts';
+import { type EngineApi, EngineError, imageMissing } from './engine-api.ts';
+
+// The engine gives each VOLUME of an image an anonymous volume, which the next container does not get. We mount a named
+// volume there instead. It is keyed by task id: as in Docker, a new task never inherits one just by reusing a name.
+//
+// Containers of the first release do have anonymous volumes. These are used where they are, so nothing is copied and the
+// container keeps running. The engine cannot rename or relabel a volume, so an empty pointer volume records which one it is.
+
+const SOURCE_LABEL = 'org.task-org.source';
+const ANONYMOUS = /^[0-9a-f]{64}$/;
+
+type Slot = Pick<DesiredCopy, 'taskId' | 'slot'>;
+
+const normalize = (path: string): string => posix.resolve('/', path);
+const pointerName = (volume: string): string => `${volume}-pointer`;
+
+/** The name is stored in backups: it must never change for a given path. */
+function volumeAt(path: string): Volume {
+  const readable = path
+    .slice(1)
+    .replaceAll(/[^A-Za-z0-9]+/g, '-')
+    .slice(-40);
+  return { name: `image-${readable}-${hash('sha256', path).slice(0, 8)}`, path, readOnly: false };
+}
+
+/** The image's paths that need a volume. A volume at a parent directory does not cover one: the engine mounts over it. */
+export function volumesToAdopt(imagePaths: readonly string[], declared: readonly Volume[]): Volume[] {
+  const paths = new Set(imagePaths.map(normalize));
+  for (const { path } of declared) paths.delete(normalize(path));
+  if (paths.size > MAX_IMAGE_VOLUMES)
+    throw new TaskOrgError(
+      'invalid_input',
+      `the image has ${paths.size} VOLUME paths; at most ${MAX_IMAGE_VOLUMES} are adopted`,
+      {
+        hint: 'name the others in the volumes of the task',
+      },
+    );
+  return [...paths].sort().map(volumeAt);
+}
+
+/** Finds, creates and rescues the image volumes of one machine's containers. */
+export class ImageVolumes {
+  readonly #api: EngineApi;
+  readonly #owner: Owner;
+  /** Anonymous volumes by the name that they stand in for. `docker volume prune` may remove a pointer at any time. */
+  readonly #rescued = new Map<string, string>();
+
+  constructor(api: EngineApi, owner: Owner) {
+    this.#api = api;
+    this.#owner = owner;
+  }
+
+  /** Undefined when the image is not on this machine. An existing container is asked instead: its tag may have moved since. */
+  async of({ spec }: DesiredCopy, signal: AbortSignal, containerId?: string): Promise<Volume[] | undefined> {
+    const reference = imageFor(spec, process.arch).split('/').map(encodeURIComponent).join('/');
+    const path = containerId === undefined ? `/images/${reference}/json` : `/containers/${containerId}/json`;
+    const image = await this.#get<{ Config?: { Volumes?: object | null } | null }>(path, signal);
+    return image && volumesToAdopt(Object.keys(image.Config?.Volumes ?? {}), spec.volumes);
+  }
+
+  /** What a new container mounts besides its declared volumes. Throws image_missing. */
+  async mounts(copy: DesiredCopy, signal: AbortSignal): Promise<ImageMount[]> {
+    const volumes = await this.of(copy, signal);
+    if (volumes === undefined) throw imageMissing(copy.spec.image, undefined);
+    const mounts: ImageMount[] = [];
+    for (const { name, path } of volumes) mounts.push({ source: await this.#source(copy, name, signal), path });
+    return mounts;
+  }
+
+  /** Directories of the image's volumes, and of the `retained` parts, which an earlier image may have declared. */
+  async parts(copy: DesiredCopy, retained: readonly string[], signal: AbortSignal): Promise<DataPart[]> {
+    const names = new Set(retained.map((part) => posix.basename(part)));
+    for (const { name } of (await this.of(copy, signal)) ?? []) names.add(name);
+    for (const { name } of copy.spec.volumes) names.delete(name);
+    const parts: DataPart[] = [];
+    for (const name of [...names].sort()) {
+      const source = await this.#source(copy, name, signal);
+      parts.push({ name: `volume/${name}`, path: await engineVolumeDirectory(this.#api, this.#owner, source, signal) });
+    }
+    return parts;
+  }
+
+  /** Adopts the anonymous volumes of listed containers (newest first). A running container wins over stopped ones. */
+  async rescue(containers: readonly ContainerSummary[], signal: AbortSignal): Promise<void> {
+    for (const { Labels, Mounts, State } of containers)
+      for (const { Name = '', Destination } of Mounts ?? []) {
+        const slot = ANONYMOUS.test(Name) ? readLabels(Labels) : undefined;
+        if (slot === undefined) continue;
+        const volume = this.#engineName(slot, volumeAt(normalize(Destination)).name);
+        const known = this.#rescued.get(volume) ?? (await this.#readPointer(volume, signal));
+        const source = known === undefined || isRunning(State) ? Name : known;
+        this.#rescued.set(volume, source);
+        // A full disk must not fail the listing. The pointer is written again whenever the volume is used.
+        await this.#writePointer(volume, source, signal).catch(() => {});
+      }
+  }
+
+  #engineName({ taskId, slot }: Slot, name: string): string {
+    const { isolated, nodeId, clusterId } = this.#owner;
+    return `taskorg-${isolated ? nodeId : clusterId.slice(0, 8)}-${hash('sha256', taskId).slice(0, 16)}.${slot}-${name}`;
+  }
+
+  async #source(slot: Slot, name: string, signal: AbortSignal): Promise<string> {
+    const volume = this.#engineName(slot, name);
+    const source = this.#rescued.get(volume) ?? (await this.#readPointer(volume, signal));
+    if (source === undefined) return volume;
+    this.#rescued.set(volume, source);
+    await this.#writePointer(volume, source, signal);
+    return source;
+  }
+
+  async #readPointer(volume: string, signal: AbortSignal): Promise<string | undefined> {
+    const found = await this.#get<{ Labels?: Record<string, string> | null }>(
+      `/volumes/${pointerName(volume)}`,
+      signal,
+    );
+    return found?.Labels?.[SOURCE_LABEL];
+  }
+
+  async #writePointer(volume: string, source: string, signal: AbortSignal): Promise<void> {
+    const before = await this.#readPointer(volume, signal);
+    if (before === source) return;
+    const Name = pointerName(volume);
+    if (before !== undefined) await this.#api.call({ method: 'DELETE', path: `/volumes/${Name}`, signal });
+    const body = { Name, Labels: { ...volumeLabels(this.#owner), [SOURCE_LABEL]: source } };
+    await this.#api.call({ method: 'POST', path: '/volumes/create', body, signal });
+  }
+
+  async #get<T>(path: string, signal: AbortSignal): Promise<T | undefined> {
+    try {
+      return await this.#api.call<T>({ method: 'GET', path, signal });
+    } catch (error) {
+      if (error instanceof EngineError && error.status === 404) return undefined;
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,133 @@
+import { mkdirSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { Fleet, nodeName } from '../../src/scenario/fleet.ts';
+import { launchPeer, peerDataDir } from '../../src/scenario/host-peer.ts';
+import { createHostLab } from '../../src/scenario/hosts/host-lab.ts';
+import { BUSYBOX_IMAGE, busyboxImage } from '../../src/scenario/hosts/image.ts';
+import { whyNoHostLab } from '../../src/scenario/hosts/requirements.ts';
+import type { HostLab, HostProcess } from '../../src/scenario/hosts/types.ts';
+import { apiSocket, peerCommand } from '../../src/scenario/peer-command.ts';
+import { until } from '../../src/scenario/until.ts';
+import { cli } from '../fixtures/cluster.ts';
+
+// Data that release 0.1.0 (EARLIER_DIST) left in anonymous volumes. Each test continues from the one before.
+
+const released = process.env.EARLIER_DIST ?? '';
+const HOSTS = [1, 2];
+const WAIT_MS = 40_000;
+const TEST_MS = 240_000;
+const IMAGE = 'taskorg/with-volume:1';
+const IDLE = ['sh', '-c', 'trap exit TERM; sleep 9999 & wait'];
+
+let lab: HostLab;
+let fleet: Fleet;
+const peers = new Map<number, HostProcess>();
+
+async function taskOrg(...args: string[]): Promise<string> {
+  const { code, stdout, stderr } = await cli(['--data-dir', peerDataDir(lab, 1), ...args]);
+  expect(code, `task-org ${args.join(' ')}: ${stdout}${stderr}`).toBe(0);
+  return stdout + stderr;
+}
+
+const run = (name: string, ...words: string[]) =>
+  taskOrg('run', '--wait', '--name', name, '--on-node-loss', 'wait', ...words, ...IDLE);
+
+const containerOf = (name: string, except = '') =>
+  until(`a container of ${name} runs`, WAIT_MS, async () => {
+    for (const host of HOSTS) {
+      const id = (await lab.run(host, ['docker', 'ps', '--quiet', '--filter', `name=taskorg-${name}-`])).trim();
+      if (id !== '' && id !== except) return { host, id };
+    }
+    return false;
+  });
+
+/** Retried, because a backup may have paused the container. */
+async function inside(name: string, script: string): Promise<string> {
+  const { stdout } = await until(`${script} succeeds in ${name}`, WAIT_MS, async () => {
+    const { host, id } = await containerOf(name);
+    const result = await lab.exec(host, ['docker', 'exec', id, 'sh', '-c', script]);
+    return result.code === 0 && result;
+  });
+  return stdout.trim();
+}
+
+async function startReleasedCluster(): Promise<void> {
+  lab = createHostLab({
+    hosts: HOSTS.length,
+    dir: join(tmpdir(), 'toivol'),
+    prefix: 'toivol',
+    subnet: '10.120.0.0/24',
+    docker: true,
+  });
+  fleet = new Fleet({
+    socketPath: (node) => apiSocket(peerDataDir(lab, node)),
+    launch: async (node, options) => {
+      mkdirSync(peerDataDir(lab, node), { recursive: true, mode: 0o700 });
+      const command = peerCommand({ dataDir: join(lab.homeInside, 'task-org'), name: nodeName(node), ...options });
+      peers.set(node, await lab.spawn(node, 'released-peer', command.with(1, join(released, 'task-org-peer.js'))));
+    },
+  });
+  await lab.up();
+  for (const host of HOSTS) {
+    await lab.loadImage(host, busyboxImage());
+    await lab.run(host, ['docker', 'create', '--name', 'base', BUSYBOX_IMAGE]);
+    await lab.run(host, ['docker', 'commit', '--change', 'VOLUME /data', 'base', IMAGE]);
+  }
+  await fleet.form({ peers: HOSTS.length, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
+}
+
+describe.skipIf(released === '' || whyNoHostLab(true) !== undefined)("an image's VOLUME", { timeout: TEST_MS }, () => {
+  beforeAll(startReleasedCluster, TEST_MS);
+  afterAll(async () => {
+    fleet.close();
+    await lab.down();
+  }, TEST_MS);
+
+  it('is rescued by an upgrade and survives a restart', async () => {
+    await Promise.all([run('db', '-v', 'conf:/conf', IMAGE), run('plain', IMAGE)]);
+    for (const name of ['db', 'plain']) await inside(name, 'touch /data/rows');
+    for (const [node, peer] of peers) {
+      peer.kill('SIGTERM');
+      await peer.exited;
+      await launchPeer(lab, node, { witness: false });
+      await fleet.ready(node);
+    }
+    for (const name of ['db', 'plain']) {
+      await until(`${name} lists its volume`, WAIT_MS, async () =>
+        (await taskOrg('inspect', name)).includes('image-data-'),
+      );
+      const { id } = await containerOf(name);
+      await taskOrg('restart', name);
+      await containerOf(name, id);
+      expect(await inside(name, 'ls /data'), name).toBe('rows');
+    }
+  });
+
+  it('is reported as unprotected until the task is backed up, and then moves with it', async () => {
+    expect(await taskOrg('ps')).toMatch(/UNPROTECTED[\s\S]*plain.*\/data/);
+    expect(await taskOrg('what-if', nodeName((await containerOf('plain')).host))).toMatch(
+      /plain.*ON THIS MACHINE ALONE/,
+    );
+    await expect(taskOrg('migrate', 'plain')).rejects.toThrow('would stay behind');
+    await taskOrg('backup', 'policy', 'plain', '--every', '10s');
+    await taskOrg('migrate', 'plain');
+    expect(await inside('plain', 'ls /data')).toBe('rows');
+  });
+
+  it('stays in the backups while the task has an image without it', async () => {
+    for (const image of [BUSYBOX_IMAGE, IMAGE]) {
+      await taskOrg('rm', '-f', 'db');
+      await run('db', '-v', 'conf:/conf', image);
+    }
+    expect(await inside('db', 'ls /data')).toBe('rows');
+    await taskOrg('drill', 'db');
+  });
+
+  it('is empty in a new task after rm --volumes, and run warns of it', async () => {
+    await taskOrg('rm', '-f', '--volumes', 'plain');
+    expect(await run('plain', IMAGE)).toContain('/data is unprotected');
+    expect(await inside('plain', 'ls /data')).toBe('');
+  });
+});
