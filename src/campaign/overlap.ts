@@ -32,7 +32,7 @@ export interface Overlap {
   readonly afterThaw: boolean;
 }
 
-/** Boot's first tick after a thaw, and its kill, with room to spare. */
+/** Boot's first tick after a thaw, and its fence, with room to spare. */
 const THAW_GRACE_MS = 2_000;
 
 export const startOf = (life: CopyLife): number => life.spans[0]?.fromMs ?? 0;
@@ -48,12 +48,19 @@ export function livingSpans(life: CopyLife, freezes: readonly Freeze[]): readonl
   for (const span of life.spans) {
     const last = merged.at(-1);
     const stopped =
-      last !== undefined && freezes.some((f) => f.host === life.host && f.fromMs <= span.fromMs && f.toMs >= last.toMs);
+      last !== undefined && freezes.some((f) => f.host === life.host && explains(f, last.toMs, span.fromMs));
     if (last && !stopped) last.toMs = span.toMs;
     else merged.push({ ...span });
   }
   return merged;
 }
+
+/** A silence much longer than the host's freeze is a fence, and a fenced replica has no excuse for ticking after its successor. */
+const explains = (freeze: Span, silentFromMs: number, silentToMs: number): boolean =>
+  freeze.fromMs <= silentToMs &&
+  freeze.toMs >= silentFromMs &&
+  freeze.fromMs - silentFromMs <= THAW_GRACE_MS &&
+  silentToMs - freeze.toMs <= THAW_GRACE_MS;
 
 function bySlot(lives: readonly CopyLife[]): ReadonlyMap<string, readonly CopyLife[]> {
   const map = new Map<string, CopyLife[]>();

@@ -9,9 +9,10 @@ import { commandLine, signalPid } from './hosts/processes.ts';
 import type { HostLab } from './hosts/types.ts';
 import { type LiveBackend, LiveStage } from './live-stage.ts';
 import { apiSocket, isAgentCommand } from './peer-command.ts';
+import { LabCgroups } from './hosts/cgroups.ts';
 import type { RunBook } from './run-book.ts';
 import type { FaultAction, ScenarioStage, StageFault, StageOptions, Topology } from './types.ts';
-import { EngineWitness } from './witness.ts';
+import { EngineWitness, watchFreezers } from './witness.ts';
 
 export interface HostStageOptions extends StageOptions {
   /** Default `tohost`; several runs side by side need different ones. */
@@ -33,6 +34,7 @@ class HostBackend implements LiveBackend {
   ]);
   readonly #options: HostStageOptions;
   readonly #witnesses = new Map<number, EngineWitness>();
+  readonly #stopWatching: (() => void)[] = [];
   #lab: HostLab | undefined;
 
   constructor(options: HostStageOptions) {
@@ -62,6 +64,7 @@ class HostBackend implements LiveBackend {
     for (const host of hosts) {
       const listener = new EngineWitness(witness.book, host, lab.socketPath(host), witness.onChange);
       this.#witnesses.set(host, listener);
+      this.#stopWatching.push(watchFreezers(witness.book, host, new LabCgroups(prefix).containerParent(host)));
       await listener.listen();
     }
   }
@@ -127,6 +130,7 @@ class HostBackend implements LiveBackend {
   }
 
   async teardown(): Promise<void> {
+    for (const stop of this.#stopWatching) stop();
     for (const witness of this.#witnesses.values()) witness.stop();
     if (this.#lab && !this.#options.keep) await this.#lab.down();
   }

@@ -12,6 +12,8 @@ interface OpenRun {
   readonly spans: { fromMs: number; toMs: number }[];
   /** Known end: seen, or the machine's power was cut. */
   endedAtMs: number | null;
+  /** Set while its cgroup is frozen. */
+  frozenAtMs?: number | undefined;
   /** True: lives until told otherwise (engine events); false: lives while it is heard (heartbeat lines). */
   readonly lasting: boolean;
 }
@@ -44,7 +46,13 @@ export class RunBook {
     if (!run || run.endedAtMs !== null) return;
     run.endedAtMs = atMs;
     const last = run.spans.at(-1);
-    if (last) last.toMs = Math.max(last.fromMs, atMs);
+    if (last) last.toMs = Math.max(last.fromMs, run.frozenAtMs ?? atMs);
+  }
+
+  /** A frozen replica's span ends at the freeze. If it is thawed, it counts as having run all along. */
+  setFrozen(node: number, copy: string, frozen: boolean, atMs: number): void {
+    const run = this.#runs.get(`${node} ${copy}`);
+    if (run) run.frozenAtMs = frozen ? (run.frozenAtMs ?? atMs) : undefined;
   }
 
   /** Power cut: nothing on it lives after `atMs`. */
@@ -54,7 +62,7 @@ export class RunBook {
       if (run.node !== node || run.endedAtMs !== null) continue;
       const last = run.spans.at(-1);
       run.endedAtMs = run.lasting ? atMs : Math.min(atMs, last?.toMs ?? atMs);
-      if (run.lasting && last) last.toMs = Math.max(last.fromMs, atMs);
+      if (run.lasting && last) last.toMs = Math.max(last.fromMs, run.frozenAtMs ?? atMs);
     }
   }
 
@@ -69,7 +77,7 @@ export class RunBook {
       const silent = !run.lasting && run.endedAtMs === null && nowMs - heard > SILENCE_MS;
       const spans = run.spans.map((span) => ({ ...span }));
       const last = spans.at(-1);
-      if (run.lasting && run.endedAtMs === null && last) last.toMs = Math.max(last.fromMs, nowMs);
+      if (run.lasting && run.endedAtMs === null && last) last.toMs = Math.max(last.fromMs, run.frozenAtMs ?? nowMs);
       const { task, slot, generation, node, copy } = run;
       return { task, slot, generation, node, copy, spans, endedAtMs: silent ? heard : run.endedAtMs };
     });

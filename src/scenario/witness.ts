@@ -1,5 +1,7 @@
 import { type FSWatcher, readdirSync, statSync, watch } from 'node:fs';
 import { basename, join, sep } from 'node:path';
+import { cgroupMounts } from '../adapters/process/cgroup-fs.ts';
+import { freezerOf, isFrozen } from '../adapters/process/fence-target.ts';
 import { type CopyName, parseCopyId } from '../core/reconcile/copy-id.ts';
 import { formatGeneration } from '../model/generation.ts';
 import { followFile } from './follow-file.ts';
@@ -10,6 +12,7 @@ import type { TaskDocument } from './types.ts';
 
 // Witnesses stand outside the system under test: they never ask a peer whether a copy runs.
 
+const FREEZER_POLL_MS = 100;
 const BEAT_SECONDS = 0.1;
 /** What the process runtime tells a copy about itself. */
 const ENV = { generation: 'TASKORG_GENERATION', slot: 'TASKORG_SLOT' } as const;
@@ -90,6 +93,24 @@ export class FileWitness {
     });
     this.#files.set(path, { inode, stop });
   }
+}
+
+/** The engine reports no event when a container is fenced, so this polls the freezers below its parent cgroup. Returns the stop. */
+export function watchFreezers(book: RunBook, node: number, parent: string): () => void {
+  const mounts = cgroupMounts().filter((m) => m.v2 || m.controllers.includes('freezer'));
+  let ranBefore = new Set<string>();
+  const timer = setInterval(() => {
+    const running = new Set<string>();
+    for (const copy of book.living(node)) {
+      const target = { type: 'cgroup', paths: mounts.map((m) => join(m.dir, parent, copy)) } as const;
+      if (isFrozen(target)) book.setFrozen(node, copy, true, Date.now());
+      else if (freezerOf(target) !== undefined) running.add(copy);
+    }
+    // Twice in a row: cgroup v1 also releases killed processes, so that they can exit.
+    for (const copy of running) if (ranBefore.has(copy)) book.setFrozen(node, copy, false, Date.now());
+    ranBefore = running;
+  }, FREEZER_POLL_MS).unref();
+  return () => clearInterval(timer);
 }
 
 /** Listens to one host's engine from outside the host's network. */

@@ -90,10 +90,11 @@ export class SimBoot {
 
   #thaw(name: string): void {
     const { world } = this.#machine;
-    for (const { interval, condemned } of this.#copies(name)) {
+    for (const { interval, condemned, desired } of this.#copies(name)) {
       if (interval?.fenced !== true || condemned) continue;
       world.tally.thaws += 1;
       world.invariants.fenceLifted(interval);
+      for (const o of world.observers) o.onFence?.(this.#machine, desired, false, world.now);
     }
   }
 
@@ -113,10 +114,11 @@ export class SimBoot {
     const takes = rng.next() * (rng.next() < 0.2 ? world.config.lease.stopAllowanceMs : 5);
     machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
       if (machine.boots !== boots || lease.deadline !== expiredAt) return;
-      for (const { interval } of this.#copies(name)) {
+      for (const { interval, desired } of this.#copies(name)) {
         if (interval === undefined || interval.fenced === true) continue;
         world.tally.fences += 1;
         world.invariants.fenced(interval);
+        for (const o of world.observers) o.onFence?.(machine, desired, true, world.now);
       }
       if (world.has('unpause-lifts-fence')) machine.after(rng.next() * PAUSE_MS, () => this.#thaw(name));
     });

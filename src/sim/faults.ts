@@ -69,6 +69,11 @@ const split: Fault = (world, rng) => {
   world.network.partition([shuffled.slice(0, cut), shuffled.slice(cut)]);
   world.after(rng.int(1000, 20_000), () => world.network.heal());
 };
+/** The switch restarts: nobody reaches anybody. */
+const switchOutage: Fault = (world, rng) => {
+  world.network.partition(world.machines.map((m) => [m]));
+  world.after(rng.int(1000, 12_000), () => world.network.heal());
+};
 const oneWay: Fault = (world, rng, victim) => {
   const leader = world.leader();
   const other = leader !== victim && rng.next() < 0.5 ? leader : rng.pick(world.machines.filter((m) => m !== victim));
@@ -188,6 +193,7 @@ const FAULTS = {
   killInStart: [40, killInStart],
   isolate: [130, isolate],
   split: [130, split],
+  switchOutage: [40, switchOutage],
   oneWay: [90, oneWay],
   flapping: [30, flapping],
   laggard: [70, laggard],

@@ -19,6 +19,8 @@ const GROUND: Partial<Record<Defect, Partial<CampaignOptions>>> = {
   'witness-works': { witness: true },
   'living-named-dead': { losses: true },
   'forget-submissions': { favour: ['majorityDown', 'blackout'] },
+  'never-thaws': { favour: ['switchOutage'] },
+  'restart-thaws': { favour: ['agentDown'] },
   'torn-entry': { favour: ['crashInWrite'] },
   'no-consistency-check': { favour: ['deposed'] },
 };

@@ -26,6 +26,8 @@ const AGENT_RESTART_MS = 400;
 
 type OpenRun = { -readonly [K in Exclude<keyof CopyRun, 'spans'>]: CopyRun[K] } & {
   readonly spans: { fromMs: number; toMs: number }[];
+  /** Its span ends here unless it is thawed. */
+  frozenAtMs?: number | undefined;
 };
 
 class SimulatedStage implements ScenarioStage {
@@ -62,6 +64,11 @@ class SimulatedStage implements ScenarioStage {
     world.observers.add({
       onCopyRuns: (machine, copy, at) => this.#began(machine, copy, at),
       onCopyGone: (machine, copy, at) => this.#ended(machine, copy, at),
+      onFence: (machine, copy, frozen, at) => {
+        const run = this.#runs.find(this.#key(machine, copy));
+        if (run) run.frozenAtMs = frozen ? at : undefined;
+        this.#say(at, `${copy.spec.name} is ${frozen ? 'frozen' : 'thawed'} on node${machine.index + 1}`);
+      },
       onNotice: (machine, notice, at) => {
         if (notice.type === 'role' && notice.role === 'leader')
           this.#say(at, `node${machine.index + 1} is master of term ${notice.term}`);
@@ -107,7 +114,7 @@ class SimulatedStage implements ScenarioStage {
     if (!run) return;
     run.endedAtMs = at;
     const span = run.spans.at(-1);
-    if (span) span.toMs = at;
+    if (span) span.toMs = run.frozenAtMs ?? at;
   }
 
   now(): number {
@@ -234,7 +241,7 @@ class SimulatedStage implements ScenarioStage {
     const now = this.world.now;
     return this.#runs.map((r) =>
       r.endedAtMs === null
-        ? { ...r, spans: r.spans.map((s, i) => (i === r.spans.length - 1 ? { ...s, toMs: now } : s)) }
+        ? { ...r, spans: r.spans.map((s, i) => (i === r.spans.length - 1 ? { ...s, toMs: r.frozenAtMs ?? now } : s)) }
         : r,
     );
   }

@@ -45,6 +45,7 @@ export interface WorldOptions {
 /** What a bystander notes, for timelines and recovery times. */
 export interface WorldObserver {
   onCopyRuns?(machine: Machine, copy: DesiredCopy, at: number): void;
+  onFence?(machine: Machine, copy: DesiredCopy, frozen: boolean, at: number): void;
   onCopyGone?(machine: Machine, copy: DesiredCopy, at: number): void;
   onNotice?(machine: Machine, notice: PeerNotice, at: number): void;
 }

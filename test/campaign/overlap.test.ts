@@ -41,6 +41,12 @@ describe('overlaps of exclusive copies', () => {
     expect(totalMs(overlapsOf([starved, copy('1.2', 2, span(2_000, 3_000))], []))).toBe(1_000);
   });
 
+  it('include a fenced replica that ticks after its successor began, even if its host was frozen meanwhile', () => {
+    const lives = [copy('1.1', 1, span(0, 1_000), span(20_000, 20_000)), copy('1.2', 2, span(3_000, 30_000))];
+    for (const freezes of [[], [{ host: 1, ...span(1_000, 6_000) }], [{ host: 1, ...span(15_000, 20_000) }]])
+      expect(overlapsOf(lives, freezes)).toMatchObject([{ afterThaw: false }]);
+  });
+
   it('of several copies of one slot are all found, and those of other slots are not mixed up', () => {
     const lives = [1, 2, 3].map((host) => copy(`1.${host}`, host, span(0, 100)));
     expect(overlapsOf(lives, [])).toHaveLength(3);

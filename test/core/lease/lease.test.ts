@@ -315,10 +315,12 @@ describe('holder', () => {
     expect(leases(h.tick(ms(2960)))).toEqual([[5, undefined, 'expired']]);
   });
 
-  test('a deadline kept by boot is adopted, unless it is too near', () => {
+  test('a deadline kept by boot is adopted; one that is too near is reported but not held', () => {
     const h = createLeaseHolder(CONFIG, { firstSeq: 1 });
     expect(leases(h.adopt(key(5), ms(3000), ms(1000)))).toEqual([[5, 3000, 'adopted']]);
-    expect(createLeaseHolder(CONFIG, { firstSeq: 1 }).adopt(key(6), ms(3000), ms(2000))).toEqual([]);
+    const late = createLeaseHolder(CONFIG, { firstSeq: 1 });
+    expect(leases(late.adopt(key(6), ms(3000), ms(2000)))).toEqual([[6, 3000, 'adopted']]);
+    expect(late.held()).toEqual([]);
     expect(leases(h.tick(ms(2000)))).toEqual([[5, undefined, 'expired']]);
   });
 });

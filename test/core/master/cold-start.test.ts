@@ -42,8 +42,10 @@ test('after a power cut a task waits for the machine with its newest data, and s
 
 test('it also waits when its machine lost power a moment before the others', () => {
   const h = lostOnC(POLICY);
+  h.fact(A, { runtimes: [] });
   h.lead(2);
-  expect(h.settle()).toEqual(['close t.0 g2']);
+  expect([...h.settle(), ...h.at(h.now + 5000)]).toEqual(['close t.0 g2']);
+  h.fact(A, { runtimes: ['process'] });
   restartWithoutC(h);
   h.status(C, 'alive');
   expect(h.at(h.now + 30_000)).toEqual([]);
@@ -61,11 +63,13 @@ test.each([
 });
 
 test.each([undefined, { ...POLICY, powerCutWaitMs: 0 }])('it does not wait with backup %j', (policy) => {
-  expect(restartWithoutC(lostOnC(policy)).where()).toMatch(/^closed/);
+  const h = restartWithoutC(lostOnC(policy));
+  h.at(h.now + 5000);
+  expect(h.where()).toMatch(/^assigned A/);
 });
 
 test('a new leader does not wait after an ordinary failure', () => {
   const h = lostOnC(POLICY);
   h.lead(2);
-  expect(h.settle()).toEqual(['close t.0 g2']);
+  expect([...h.settle(), ...h.at(h.now + 5000)]).toEqual(['close t.0 g2', 'assign t.0 g3 A']);
 });

@@ -184,19 +184,18 @@ describe('exclusive slots', () => {
     );
   };
 
-  test('closed at once, granted again L(1+r) after the last renewal, not before', () => {
+  test('closed and granted again L(1+r) after the last renewal, not before', () => {
     const h = lost();
     h.at(h.now + 60_000);
     renew(h);
     const renewedAt = h.now;
     h.at(h.now + 300);
     h.status(B, 'dead');
-    expect(h.settle()).toEqual(['close t.0 g1']);
-    expect(h.where()).toBe('closed B g1');
+    expect(h.settle()).toEqual([]);
     expect(h.master.waiting().get(taskId('t'))?.reason).toContain('lease');
     expect(h.master.nextWake()).toBeLessThanOrEqual(renewedAt + WAIT);
     expect(h.at(renewedAt + WAIT - 1)).toEqual([]);
-    expect(h.at(renewedAt + WAIT)).toEqual(['assign t.0 g2 A']);
+    expect(h.at(renewedAt + WAIT)).toEqual(['close t.0 g1', 'assign t.0 g2 A']);
   });
 
   test('a new master waits from its own beginning', () => {
@@ -206,9 +205,9 @@ describe('exclusive slots', () => {
     h.at(h.now + 60_000);
     h.lead(2);
     const since = h.now;
-    expect(h.settle()).toEqual(['close t.0 g1']);
+    expect(h.settle()).toEqual([]);
     expect(h.at(since + WAIT - 1)).toEqual([]);
-    expect(h.at(since + WAIT)).toEqual(['assign t.0 g2 A']);
+    expect(h.at(since + WAIT)).toEqual(['close t.0 g1', 'assign t.0 g2 A']);
   });
 
   test('proven dead by its holder: at once', () => {

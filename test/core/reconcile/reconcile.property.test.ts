@@ -32,7 +32,7 @@ function world(seed: number) {
   let slots = [0, 1, 2].map((slot) => wanted(1, { onPartition: slot === 0 ? 'keep' : 'stop' }, { slot }));
   const problems: string[] = [];
   let started = 0;
-  /** Without boot this core alone must keep copies inside their leases, as long as it lives. */
+  /** The supervisor kills in half of the runs. In the others, what outlives its lease must be known as frozen or being killed. */
   const bootWatches = seed % 2 === 0;
 
   const leaseOf = (d: DesiredCopy) => ({ taskId: d.taskId, slot: d.slot, generation: d.generation });
@@ -58,6 +58,7 @@ function world(seed: number) {
 
   const start = (id: string, d: DesiredCopy): void => {
     const job = { cancelled: false };
+    killing.delete(id);
     starting.set(id, job);
     const fails = !calm && rng.next() < 0.2;
     after(rng.int(1, 300), () => {
@@ -77,6 +78,7 @@ function world(seed: number) {
     });
   };
   const stop = (id: string, graceful: boolean): void => {
+    if (!graceful) killing.add(id);
     const job = starting.get(id);
     if (job !== undefined && rng.next() < 0.7) job.cancelled = true;
     after(graceful ? rng.int(1, 3000) : rng.int(1, 500), () => {
@@ -96,12 +98,17 @@ function world(seed: number) {
       deadlines.delete(`${e.key.slot}.${e.key.generation.g}`);
     }
   };
+  const killing = new Set<string>();
+  const isFenced = (id: string, d: DesiredCopy): boolean =>
+    !bootWatches &&
+    (killing.has(id) ||
+      core.facts().some((f) => f.slot === d.slot && f.generation.g === d.generation.g && f.error.startsWith('frozen')));
   /** Boot kills, agent or not, what is past its deadline. */
   const check = (): void => {
     const bySlot = new Map<number, string[]>();
     for (const [id, d] of alive) {
       bySlot.set(d.slot, [...(bySlot.get(d.slot) ?? []), id]);
-      if (d.exclusive && t > (deadlines.get(text(d)) ?? -1))
+      if (d.exclusive && t > (deadlines.get(text(d)) ?? -1) && !isFenced(id, d))
         problems.push(`${t}: ${id} outside its lease (${deadlines.get(text(d))})`);
     }
     for (const [slot, ids] of bySlot) if (ids.length > 1) problems.push(`${t}: slot ${slot} has ${ids.join(' and ')}`);

@@ -164,20 +164,25 @@ describe('exclusive copies', () => {
     expect(b.lease(1, b.now + 3960)).toEqual(['start t.0.1.1.1']);
   });
 
-  test('are killed when the lease is refused, and at deadline - S by this core itself', () => {
+  test('count as frozen from deadline - S, go on when renewed, and are killed when superseded', () => {
     const b = fresh();
     b.lease(1, b.now + 3960);
     b.started(d);
+    b.until(b.now + 2959);
+    expect(b.fact()?.error).toBe('');
+    expect(b.until(b.now + 1)).toEqual([]);
+    expect(b.fact()?.error).toContain('frozen');
+    expect(b.core.leaseKeys()).toHaveLength(1);
+    expect(b.lease(1, b.now + 3960)).toEqual([]);
+    expect(b.fact()).toMatchObject({ state: 'running', error: '', restarts: 0 });
+    expect(b.lease(1, undefined)).toEqual([]);
+    expect(b.desired([])).toEqual(['kill t.0.1.1.1']);
+  });
+
+  test('are killed when the lease expires during their start', () => {
+    const b = fresh();
+    b.lease(1, b.now + 3960);
     expect(b.lease(1, undefined)).toEqual(['kill t.0.1.1.1']);
-    const c = fresh();
-    c.lease(1, c.now + 3960);
-    c.started(d);
-    expect(c.until(c.now + 2959)).toEqual([]);
-    expect(c.until(c.now + 1)).toEqual(['kill t.0.1.1.1']);
-    // still assigned: starts again under a new lease, as no restart of the policy
-    expect(c.lease(1, c.now + 3960)).toEqual([]);
-    expect(c.stopped(d)).toEqual(['start t.0.1.1.1']);
-    expect(c.fact()?.restarts).toBe(0);
   });
 
   test('found running with no valid lease: killed at once; with one kept by boot: adopted', () => {
