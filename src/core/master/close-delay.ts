@@ -19,9 +19,10 @@ export function mayCloseAt(m: Memory, ctx: MasterContext, key: LeaseKey, node: N
   if (member?.status !== 'dead' || !ctx.state.peers.has(node) || ctx.granter.isReleased(key, node)) return now;
   const { waitMs } = ctx.granter;
   const since = majoritySince(m.self, ctx);
-  const reconnectedBy = since === undefined ? now + RECHECK_MS : since + waitMs;
+  // Remembered, because the voters may change meanwhile: the missing machine is about to lose its vote.
+  m.reconnectingUntil = Math.max(m.reconnectingUntil, since === undefined ? now + RECHECK_MS : since + waitMs);
   const latest = Math.max(member.since, m.masterSince) + 2 * waitMs;
-  return Math.min(latest, Math.max(ctx.granter.expiresAt(key, now), reconnectedBy));
+  return Math.min(latest, Math.max(ctx.granter.expiresAt(key, now), m.reconnectingUntil));
 }
 
 /** Since when a majority of the voters has been alive in this peer's view. Undefined if it is not. */

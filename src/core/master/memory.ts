@@ -62,6 +62,8 @@ export class Memory {
   /** Machines that no running peer had seen when this term began, until they are back (cold-start.ts). */
   readonly unseenNodes = new Set<NodeId>();
   masterSince: MonoMs = monoMs(0);
+  /** Until when machines may still be reconnecting after an outage (close-delay.ts). */
+  reconnectingUntil = Number.NEGATIVE_INFINITY;
   readonly epochBar = createEpochBar();
   accounted = 0;
   /** Room was freed, or a machine changed for the better: what waits may be tried again. */
