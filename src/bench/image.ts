@@ -109,7 +109,9 @@ async function measure(
     const at = performance.now();
     await copy(image);
     const elapsedMs = performance.now() - at;
-    await Promise.all(all.map((host) => lab.run(host, ['docker', 'rmi', '--force', image])));
+    // A copied image has a pinned reference too.
+    const remove = ['sh', '-c', 'docker rmi --force "$1" $(docker images --quiet task-org.invalid/app)', 'sh', image];
+    await Promise.all(all.map((host) => lab.run(host, remove)));
     return elapsedMs;
   };
   const contenders: Contender<Subject>[] = [];

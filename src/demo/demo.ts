@@ -141,7 +141,7 @@ export class Demo {
     const child = spawn(process.execPath, args, {
       detached: true,
       stdio: ['ignore', log, log],
-      env: { ...process.env, [STAGE_MARK]: this.#dataDir(node) },
+      env: { ...process.env, TASKORG_IMAGES_REGISTRY: 'never', [STAGE_MARK]: this.#dataDir(node) },
     });
     closeSync(log);
     child.unref();

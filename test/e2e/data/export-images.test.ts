@@ -56,7 +56,9 @@ else
       expect(await run()).toMatchObject({ images: 1, copiedBytes: 0 });
       await ok(lost, 'rm', '-f', '--volumes', 'shop');
       await lost.dispose();
-      await api.call('DELETE', `/images/${BUSYBOX}?force=true`);
+      // By id, so that its pinned reference goes too.
+      const { Id } = (await api.call('GET', `/images/${BUSYBOX}/json`)) as { Id: string };
+      await api.call('DELETE', `/images/${Id}?force=true`);
 
       const found = await begin();
       expect(await ok(found, 'image', 'ls', '-q')).not.toContain(BUSYBOX);
