@@ -11,6 +11,8 @@ const POLL_MS = 50;
 const QUIET_MS = 2_000;
 /** So long a machine is looked for before the move is called off: another move may just be taking its room. */
 const PLACING_MS = 3_000;
+/** Longest silence while a move is under way. */
+const PROGRESS_MS = 10_000;
 
 export interface MoveOptions {
   readonly to?: string;
@@ -53,8 +55,15 @@ export async function move(
   const path = `/v1/tasks/${encodeURIComponent(name)}`;
   const before = (await client.get<TaskDetail>(path)).slots[slot];
   const told = setTimeout(() => note(`${name}: its data is copied ahead, while it runs`), QUIET_MS);
-  await client.json('POST', `${path}/move`, { slot, memory, withoutData, to }).finally(() => clearTimeout(told));
+  const ordered = Date.now();
+  const progress = (what: string): void => note(`${name}: ${what} (${Math.round((Date.now() - ordered) / 1000)} s)`);
+  const copying = setInterval(() => progress('still copying its data'), PROGRESS_MS);
+  await client.json('POST', `${path}/move`, { slot, memory, withoutData, to }).finally(() => {
+    clearTimeout(told);
+    clearInterval(copying);
+  });
   const begun = Date.now();
+  let progressAt = begun + PLACING_MS;
   let downSince: number | undefined;
   for (;;) {
     const task = await client.get<TaskDetail>(path);
@@ -72,7 +81,16 @@ export async function move(
       return print(`${nameOf(task, slot)}: ${before?.node} -> ${now.node}, ${down}${how}`);
     }
     if (now?.state !== 'running') downSince ??= Date.now();
-    if (isOld && now?.state === 'running' && Date.now() - begun > PLACING_MS) await callOff(client, path, slot, task);
+    if (now === undefined || task.desired === 'stopped' || hasEnded(now))
+      throw new TaskOrgError('refused', `${task.name} ended during the move: ${now?.error || task.state}`, {
+        hint: `task-org why ${task.name}`,
+      });
+    const hasLeft = !isOld || now.state === 'moving' || now.state === 'pending';
+    if (!hasLeft && Date.now() - begun > PLACING_MS) await callOff(client, path, slot, task);
+    if (Date.now() > progressAt) {
+      progress(`${now.state}${now.node === null ? '' : ` on ${now.node}`}${now.error && `: ${now.error}`}`);
+      progressAt = Date.now() + PROGRESS_MS;
+    }
     if (Date.now() - begun > timeout * 1000)
       throw new TaskOrgError(
         'timeout',
@@ -84,6 +102,10 @@ export async function move(
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
+
+/** A failed start has no exit code, and is tried on another machine. */
+const hasEnded = ({ state, exitCode }: SlotView): boolean =>
+  state === 'finished' || (state === 'failed' && exitCode !== null);
 
 async function callOff(client: ApiClient, path: string, slot: number, { name, waiting }: TaskDetail): Promise<void> {
   if (waiting === null || !waiting.slots.includes(slot)) return;

@@ -9,6 +9,7 @@ import type { DataKeeper } from './data/data-keeper.ts';
 import { type ImageSource, prepareImage } from './images/prepare-image.ts';
 import { healthEvent } from './health-check.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
+import { isMachineFault } from './machine-fault.ts';
 
 // Carries out what reconciliation decides, through the runtimes, and reports what came of it.
 
@@ -164,6 +165,7 @@ export function createRuntimeDriver(deps: {
         copyId,
         error: error.hint ? `${error.message} (${error.hint})` : error.message,
         retryable,
+        machineFault: isMachineFault(error),
       });
     } finally {
       clearTimeout(timer);
@@ -197,7 +199,10 @@ export function createRuntimeDriver(deps: {
         const { stopSignal } = effect;
         const keep = effect.keep && !kept;
         const graceMs = effect.graceful ? effect.graceMs : 0;
-        if (effect.graceful || keep) await runtime.stop(copyId, { stopSignal, graceMs, keep, memory }, signal);
+        const reason = `it did not exit within its stop grace of ${graceMs / 1000} s (${effect.reason})`;
+        const onGraceExpired = (): void => post({ type: 'incident', copyId, kind: 'killed', reason });
+        if (effect.graceful || keep)
+          await runtime.stop(copyId, { stopSignal, graceMs, keep, memory, onGraceExpired }, signal);
         else await runtime.kill(copyId, signal);
         log.debug({ copyId, inOrder: effect.graceful }, 'copy ended');
         // Before the slot is given back: whoever takes it goes on from there.

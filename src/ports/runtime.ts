@@ -77,6 +77,8 @@ export interface StopOptions {
    * stopped as ever, and the next one says why.
    */
   readonly memory?: boolean;
+  /** Called when the grace has passed and the replica is about to be killed. */
+  readonly onGraceExpired?: () => void;
   /** What the copy wrote is set aside on this machine as a branch, where no copy will touch it, instead of removed. */
   readonly keep?: boolean;
 }

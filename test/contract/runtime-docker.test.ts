@@ -249,6 +249,27 @@ else {
         expect(await session.exitCode).toBe(4);
       }));
 
+    test('without its engine a container still gets its stop signal, and is removed when the engine returns', async () => {
+      const proxy = await socketProxy(socketPath);
+      const runtime = open({}, proxy.path);
+      try {
+        await runtime.list(SIGNAL());
+        const script = 'trap "exit 7" USR1; echo ready; while :; do sleep 1 & wait; done';
+        const { observed } = await run(runtime, copyFrom(spec(script, { stopSignal: 'SIGUSR1' })));
+        const logs = () => text(runtime.logs(observed.copyId, { follow: false, tail: 1, timestamps: false }, SIGNAL()));
+        await expect.poll(logs, { timeout: 20_000 }).toContain('ready');
+        proxy.close();
+        await runtime.stop(observed.copyId, { stopSignal: 'SIGTERM', graceMs: 10_000 }, SIGNAL());
+        await runtime.kill(observed.copyId, SIGNAL());
+        expect(await api.call('POST', `/containers/${observed.handle}/wait`)).toMatchObject({ StatusCode: 7 });
+        await proxy.open();
+        await expect.poll(() => inspect(observed.handle).catch(() => 'gone'), { timeout: 20_000 }).toBe('gone');
+      } finally {
+        await runtime.close();
+        proxy.close();
+      }
+    });
+
     test('the engine goes and comes back: down, up, and the end that was missed meanwhile', async () => {
       const proxy = await socketProxy(socketPath);
       const runtime = open({}, proxy.path);

@@ -33,7 +33,7 @@ export function asTold({ ended }: Pick<ContainerRuntimeState, 'ended'>, shown: O
 export async function learnStarts(
   api: EngineApi,
   { cgroups }: Engine,
-  { startedAt }: Pick<ContainerRuntimeState, 'startedAt'>,
+  { startedAt, stopSignals }: Pick<ContainerRuntimeState, 'startedAt' | 'stopSignals'>,
   summaries: readonly ContainerSummary[],
   signal: AbortSignal,
 ): Promise<void> {
@@ -41,13 +41,17 @@ export async function learnStarts(
   const next = async (): Promise<void> => {
     for (let s = unknown.pop(); s; s = unknown.pop()) {
       try {
-        const { State } = await api.call<{ State: { StartedAt: string; Pid: number } }>({
+        const { State, Config } = await api.call<{
+          Config?: { StopSignal?: string };
+          State: { StartedAt: string; Pid: number };
+        }>({
           method: 'GET',
           path: `/containers/${s.Id}/json`,
           signal,
         });
         const at = Date.parse(State.StartedAt);
         if (at > 0) startedAt.set(s.Id, wallMs(at));
+        if (Config?.StopSignal) stopSignals.set(s.Id, Config.StopSignal);
         if (!cgroups.learnt && State.Pid > 0) cgroups.learn(s.Id, State.Pid);
       } catch (error) {
         if (!(error instanceof EngineError)) throw error; // removed meanwhile

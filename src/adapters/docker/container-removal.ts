@@ -3,8 +3,11 @@ import type { KillTarget } from '../../model/boot-protocol.ts';
 import { killTarget } from '../process/kill-target.ts';
 import { takeLayerBack } from './container-layer.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
+import { isEngineGone } from './engine-outage.ts';
 
 const AGAIN_MS = 500;
+/** Attempts, each with a kill, before an engine that is gone is no longer waited for: containerd may still finish a start. */
+const ATTEMPTS_WITHOUT_ENGINE = 16;
 
 /** Removes containers, also those that nobody waits for. */
 export class ContainerRemovals {
@@ -39,13 +42,19 @@ export class ContainerRemovals {
     }
   }
 
-  /** Tries until the engine has removed it. */
+  /** Tries until the engine has removed it. With `target`, rejects once the engine is gone and it is dead; removal follows later. */
   async surely(id: string, target?: KillTarget): Promise<void> {
+    let attempts = 0;
     while (!this.#closing.aborted) {
       try {
         return await this.remove(id);
-      } catch {
-        if (target) await killTarget(target);
+      } catch (error) {
+        const isDead = target !== undefined && (await killTarget(target));
+        attempts = isDead && isEngineGone(error) ? attempts + 1 : 0;
+        if (attempts >= ATTEMPTS_WITHOUT_ENGINE) {
+          void this.instead(id, Promise.reject(error));
+          throw error;
+        }
         await new Promise((resolve) => setTimeout(resolve, AGAIN_MS).unref());
       }
     }

@@ -31,7 +31,7 @@ export interface StartDependencies {
   readonly imageMounts: readonly ImageMount[];
   /** Resolves when the copy's data is in place. Undefined: it is, and the engine may fill what is empty. */
   readonly untilReady: (() => Promise<void>) | undefined;
-  /** Kills and removes, however long it takes. */
+  /** Kills and removes. Rejects only if the engine is gone and the container is proven dead. */
   readonly remove: (containerId: string) => Promise<void>;
 }
 
@@ -48,7 +48,7 @@ interface Created {
 
 interface Inspection {
   readonly Id: string;
-  readonly Config: { readonly Labels: Readonly<Record<string, string>> | null };
+  readonly Config: { readonly StopSignal?: string; readonly Labels: Readonly<Record<string, string>> | null };
   readonly State: {
     readonly Status: string;
     readonly Pid: number;
@@ -97,6 +97,7 @@ export async function startContainer(
     // The call that was answered with an error may have run something, and the abort came while a start was under way.
     state.containers.delete(copyId);
     state.startedAt.delete(id);
+    state.stopSignals.delete(id);
     state.ended.delete(id);
     engine.pins.release(copyId);
     await deps.remove(id);
@@ -180,6 +181,7 @@ async function learn(
     throw new TaskOrgError('runtime_failed', `the container of ${copyId} was removed by somebody`, { retryable: true });
   const startedAt = Date.parse(now.State.StartedAt);
   if (startedAt > 0) state.startedAt.set(id, wallMs(startedAt));
+  if (now.Config.StopSignal) state.stopSignals.set(id, now.Config.StopSignal);
   if (now.State.Pid > 0) engine.cgroups.learn(id, now.State.Pid);
   // Compared with what was registered, not with what was known just before: another container, started meanwhile, may have
   // taught the engine's parent group first.

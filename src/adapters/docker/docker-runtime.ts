@@ -3,6 +3,7 @@ import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/typ
 import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
+import { DEFAULT_STOP_SIGNAL } from '../../model/stop-signal.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { PauseArbiter } from '../../ports/boot.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
@@ -18,7 +19,7 @@ import type {
   StopOptions,
 } from '../../ports/runtime.ts';
 import { isFrozen } from '../process/fence-target.ts';
-import { killTarget } from '../process/kill-target.ts';
+import { isAlive, killTarget } from '../process/kill-target.ts';
 import { passSignal, untilDead, untilStopped } from './container-end.ts';
 import { execInContainer } from './container-exec.ts';
 import { hasOwnLayer, stopWithMemory, layerParts, saveMemoryOf, takeLayerBack } from './container-layer.ts';
@@ -31,6 +32,7 @@ import { volumeParts } from './container-data.ts';
 import { ContainerRemovals } from './container-removal.ts';
 import { ContainerPauses } from './container-pause.ts';
 import { followEvents } from './engine-events.ts';
+import { isEngineOutage, stopWithoutEngine } from './engine-outage.ts';
 import { type ContainerRuntimeState, openEngine } from './engine-state.ts';
 import { ImageCheck } from './image-check.ts';
 import { ImageVolumes } from './image-volumes.ts';
@@ -72,7 +74,12 @@ class DockerRuntime implements Runtime {
   readonly kind = 'docker';
   readonly #o: DockerRuntimeOptions;
   readonly #api: EngineApi;
-  readonly #state: ContainerRuntimeState = { containers: new Map(), startedAt: new Map(), ended: new Map() };
+  readonly #state: ContainerRuntimeState = {
+    containers: new Map(),
+    startedAt: new Map(),
+    ended: new Map(),
+    stopSignals: new Map(),
+  };
   readonly #cpu = new Map<CopyId, CpuSample>();
   readonly #images: ImageCheck;
   readonly #imageVolumes: ImageVolumes;
@@ -82,6 +89,7 @@ class DockerRuntime implements Runtime {
   readonly #pauses: ContainerPauses;
   readonly #starting: StartsUnderWay;
   readonly #closing = new AbortController();
+  #wasListed = false;
   #engine: ReturnType<typeof openEngine> | undefined;
 
   constructor(options: DockerRuntimeOptions, api: EngineApi) {
@@ -133,11 +141,13 @@ class DockerRuntime implements Runtime {
 
   async stop(copyId: CopyId, options: StopOptions, signal: AbortSignal): Promise<void> {
     await this.#starting.get(copyId)?.done.catch(() => {});
-    const id = await this.#find(copyId, signal);
+    const id = await this.#findToStop(copyId, signal);
     if (id === undefined) return;
     this.#ending.add(id);
     // Asked before the signal: of a container that it tidies up after, an engine says nothing until it is done.
     const ownLayer = hasOwnLayer(this.#api, id).catch(() => true);
+    const target = this.#state.containers.get(copyId)?.target;
+    const graceEnd = performance.now() + options.graceMs;
     let ended = false;
     try {
       if (options.memory) {
@@ -145,14 +155,15 @@ class DockerRuntime implements Runtime {
         if (await stopWithMemory(this.#api, id, signal)) return await this.kill(copyId, signal);
         await this.resume(copyId);
       }
-      const target = this.#state.containers.get(copyId)?.target;
       const name = options.graceMs > 0 ? await stopSignalOf(this.#api, id, options.stopSignal, signal) : undefined;
       if (name !== undefined && (await passSignal(this.#api, id, name, signal)))
         ended = await untilDead(this.#api, id, target, ownLayer, options.graceMs, signal);
     } catch (error) {
-      // An engine that hangs passes no signal on: the copy is killed without it.
-      if (signal.aborted || !(error instanceof TaskOrgError && error.code === 'no_runtime')) throw error;
+      if (signal.aborted || !isEngineOutage(error)) throw error;
+      const own = options.stopSignal === DEFAULT_STOP_SIGNAL ? this.#state.stopSignals.get(id) : undefined;
+      if (target) await stopWithoutEngine(target, own ?? options.stopSignal, graceEnd - performance.now(), signal);
     }
+    if (!ended && options.graceMs > 0 && target && isAlive(target)) options.onGraceExpired?.();
     if (!ended) await this.#killIfFrozen(copyId, id);
     // A layer that is kept goes home, and needs no container.
     if (options.keep && !(await takeLayerBack(this.#api, id))) await this.#setAside(id, copyId, signal);
@@ -183,7 +194,8 @@ class DockerRuntime implements Runtime {
     pending?.callOff.abort();
     const target = this.#state.containers.get(copyId)?.target;
     const byEngine = this.#killByEngine(copyId, signal, pending?.done);
-    if (await within(byEngine, ENGINE_PATIENCE_MS)) return byEngine;
+    const isOutage = byEngine.then(() => false, isEngineOutage);
+    if ((await within(byEngine, ENGINE_PATIENCE_MS)) && !(await isOutage)) return byEngine;
     const known = target ?? this.#state.containers.get(copyId)?.target;
     // While a start is out at the engine, no process now does not mean none to come.
     if (known && (await killTarget(known)) && !this.#starting.has(copyId)) {
@@ -203,7 +215,7 @@ class DockerRuntime implements Runtime {
 
   async #killByEngine(copyId: CopyId, signal: AbortSignal, starting: Promise<unknown> | undefined): Promise<void> {
     await starting?.catch(() => {});
-    const id = await this.#find(copyId, signal);
+    const id = await this.#findToStop(copyId, signal);
     if (id === undefined) return;
     this.#ending.add(id);
     await this.#killIfFrozen(copyId, id);
@@ -223,10 +235,19 @@ class DockerRuntime implements Runtime {
     if (id !== undefined) {
       this.#state.startedAt.delete(id);
       this.#state.ended.delete(id);
+      this.#state.stopSignals.delete(id);
     }
     this.#state.containers.delete(copyId);
     this.#cpu.delete(copyId);
     void this.#engine?.then(({ pins }) => pins.release(copyId)).catch(() => {});
+  }
+
+  /** After one listing, every container that may run is known here, whether or not the engine still answers. */
+  #findToStop(copyId: CopyId, signal: AbortSignal): Promise<string | undefined> {
+    return this.#find(copyId, signal).catch((error: unknown) => {
+      if (this.#wasListed && isEngineOutage(error)) return undefined;
+      throw error;
+    });
   }
 
   /** The container of a copy, from memory or by label. */
@@ -267,6 +288,7 @@ class DockerRuntime implements Runtime {
     }
     for (const copyId of this.#state.containers.keys())
       if (!seen.has(copyId) && !this.#starting.has(copyId)) this.#forget(copyId);
+    this.#wasListed = true;
     return copies;
   }
 

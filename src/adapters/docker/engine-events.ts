@@ -14,6 +14,8 @@ const RECONNECT_FACTOR = 1.2;
 const RECONNECT_LONGEST_MS = 2_000;
 const CONNECT_TIMEOUT_MS = 5_000;
 const PING_TIMEOUT_MS = 2_000;
+/** A hung engine keeps its event stream open, so it is pinged this often, and may take this long to answer. */
+const WATCHDOG_MS = 10_000;
 /** One event as a line of JSON is far smaller: more without a newline is no event stream. */
 const LINE_LIMIT = 1024 * 1024;
 const NANOS = 1_000_000_000n;
@@ -82,7 +84,10 @@ export async function followEvents(
       if (connected === false) onEvent({ type: 'up' });
       connected = true;
       pauseMs = RECONNECT_MS;
-      await eachLine(stream, take);
+      const watchdog = setInterval(async () => {
+        if (!(await answers(api, signal, WATCHDOG_MS))) stream.destroy(new Error('the engine hangs'));
+      }, WATCHDOG_MS);
+      await eachLine(stream, take).finally(() => clearInterval(watchdog));
     } catch (error) {
       reason = toTaskOrgError(error).message;
     }
@@ -96,9 +101,9 @@ export async function followEvents(
   }
 }
 
-async function answers(api: EngineApi, signal: AbortSignal): Promise<boolean> {
+async function answers(api: EngineApi, signal: AbortSignal, timeoutMs = PING_TIMEOUT_MS): Promise<boolean> {
   try {
-    await api.call({ method: 'GET', path: '/_ping', signal, timeoutMs: PING_TIMEOUT_MS });
+    await api.call({ method: 'GET', path: '/_ping', signal, timeoutMs });
     return true;
   } catch {
     return false;

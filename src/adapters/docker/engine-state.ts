@@ -12,6 +12,8 @@ export interface ContainerRuntimeState {
   readonly containers: Map<CopyId, { readonly id: string; readonly target: KillTarget }>;
   /** By container id. */
   readonly startedAt: Map<string, WallMs>;
+  /** Each container's own stop signal, by container id, for when the engine cannot be asked. */
+  readonly stopSignals: Map<string, string>;
   /** Exit codes by container id, told by an event and not yet shown by the engine's listing, which comes a moment later. */
   readonly ended: Map<string, number | null>;
 }

@@ -198,6 +198,7 @@ class ProcessRuntime implements Runtime {
         clearTimeout(timer);
       }
       signal.throwIfAborted();
+      if (grace.signal.aborted) options.onGraceExpired?.();
     }
     await this.#destroy(copy, options.keep);
   }

@@ -5,6 +5,8 @@ const ms = (n: number): DurationMs => n as DurationMs;
 export interface MasterConfig {
   /** Agent silent, boot answering: this long before what it ran counts as lost. Same as membership's. */
   readonly agentDownMs: DurationMs;
+  /** A runtime may be down this long before its tasks move: long enough for a restart of the engine. */
+  readonly runtimeDownMs: DurationMs;
   /** A proposal not seen applied after this is thought lost and decided again. */
   readonly proposalTimeoutMs: DurationMs;
   /** Slots placed in one go; the rest follow in the next evaluation. */
@@ -30,6 +32,7 @@ export interface MasterConfig {
 
 export const DEFAULT_MASTER_CONFIG: MasterConfig = {
   agentDownMs: ms(5000),
+  runtimeDownMs: ms(10_000),
   proposalTimeoutMs: ms(5000),
   placeAtOnce: 1024,
   submissionsAtOnce: 512,

@@ -1,4 +1,5 @@
 import type { MonoMs, NodeId } from '../../model/ids.ts';
+import { forgetRuntimes, trackRuntimes } from './machine-fault.ts';
 import type { Memory } from './memory.ts';
 import type { MasterContext } from './types.ts';
 
@@ -18,13 +19,15 @@ export function lookAtNode(m: Memory, ctx: MasterContext, id: NodeId, now: MonoM
   if (peer === undefined) {
     m.nodeStates.delete(id);
     m.fleet.forget(id);
+    forgetRuntimes(m, id);
   } else m.nodeStates.set(id, state);
   if (condition.kind === 'ok') m.roomFreed = true;
 }
 
-export function lookAtFacts(m: Memory, ctx: MasterContext, id: NodeId): void {
+export function lookAtFacts(m: Memory, ctx: MasterContext, id: NodeId, now: MonoMs): void {
   const facts = ctx.facts.get(id);
   if (facts === undefined) return;
+  trackRuntimes(m, facts, now);
   if (m.fleet.headChanged(facts)) {
     m.roomFreed = true;
     m.leadershipDirty = true;

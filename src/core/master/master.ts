@@ -82,7 +82,7 @@ export function createMaster(
     }
     // Mostly there is nothing, after every event; and to clear an empty set costs as much as to make one.
     if (m.dirtyFacts.size > 0) {
-      for (const id of m.dirtyFacts) lookAtFacts(m, ctx, id);
+      for (const id of m.dirtyFacts) lookAtFacts(m, ctx, id, now);
       m.dirtyFacts.clear();
     }
     if (m.dirtyNodes.size > 0) {

@@ -50,6 +50,8 @@ export class Memory {
   readonly known = new Map<TaskId, readonly string[]>();
   /** Provisional copies by machine, from its facts. */
   readonly provisionals = new Map<NodeId, readonly CopyFact[]>();
+  /** Runtimes that do not answer, by `NODE/RUNTIME`. */
+  readonly outages = new Map<string, { readonly since: MonoMs; readonly incarnation: number }>();
   readonly nodeStates = new Map<NodeId, string>();
   /** Draining machine -> the one slot that is on its way elsewhere. */
   readonly drains = new Map<
@@ -108,6 +110,7 @@ export class Memory {
       drains,
     ];
     for (const part of [...all, waiting]) part.clear();
+    this.outages.clear();
     this.roomFreed = false;
     this.unfinished = false;
     this.accounted = 0;

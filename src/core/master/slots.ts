@@ -3,6 +3,7 @@ import { compareGeneration, type Generation, sameGeneration } from '../../model/
 import type { NodeId } from '../../model/ids.ts';
 import type { Move, SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
+import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { longestRunning } from './provisional.ts';
 import type { Condition } from './fleet.ts';
 
@@ -30,6 +31,8 @@ export type Need =
       readonly about: NodeId | null;
       readonly close: boolean;
       readonly only: 'always' | 'if-placeable';
+      /** Its machine is alive but cannot run it. */
+      readonly evacuate?: true;
       readonly drain: boolean;
     }
   /** A provisional copy goes on, as it runs, under g+1. */
@@ -71,6 +74,8 @@ export interface SlotView {
   readonly settled: boolean;
   /** Exclusive: its holder proved the copy dead and will not start it again. */
   readonly released: boolean;
+  /** Set once its runtime has been down on its machine for too long. */
+  readonly outage?: string | undefined;
   /** The machine that still has the last copy of a slot with data, and is about to back up what that wrote. */
   readonly leaving: NodeId | undefined;
   /** The machine, not lost, that has yet to hand the slot over: until then it goes on there or nowhere. */
@@ -141,11 +146,16 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
     return move('it was granted before the cluster was recovered by force', 'always');
   if (exclusive && v.released) return move(`${name} ${GIVEN_UP}`, 'always');
   if (condition.kind === 'unsure') return NOTHING;
-  const blocked = blockedHere(v.facts, v.task, v.slot);
-  if (blocked !== undefined) return move(`${name} cannot run it: ${blocked}`, 'if-placeable');
+  const bound = whyBoundToMachine(v.task.spec);
+  const fault = blockedHere(v.facts, v.task, v.slot) ?? (bound === undefined ? v.outage : undefined);
+  if (fault !== undefined) {
+    const need = move(`${name} cannot run it: ${fault}`, 'if-placeable');
+    return need.kind === 'fence' && v.task.spec.backup !== undefined ? { ...need, evacuate: true } : need;
+  }
   if (wanted !== undefined)
     return move(`an operator moves it${wanted.to === null ? '' : ` to ${v.nameOf(wanted.to)}`}`, 'if-placeable');
   if (v.draining(node)) return move(`${name} is being drained`, 'if-placeable', true);
+  if (v.outage !== undefined) return { kind: 'wait', reason: `${name} cannot run it: ${v.outage}; ${bound}` };
   return NOTHING;
 }
 

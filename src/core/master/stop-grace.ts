@@ -28,10 +28,7 @@ export function closeLeaseUnlessStopping(
   const node = lastHolder(task, slot);
   if (node === undefined) return false;
   const key = { taskId: task.id, slot: slot.slot, generation };
-  const canStop =
-    m.condition(ctx, node, now).kind !== 'lost' &&
-    ctx.facts.get(node)?.runtimes.includes(task.spec.runtime) !== false &&
-    generation.epoch >= (ctx.state.cluster?.epoch ?? 0);
+  const canStop = m.condition(ctx, node, now).kind !== 'lost' && generation.epoch >= (ctx.state.cluster?.epoch ?? 0);
   const until = canStop ? ctx.granter.stoppingUntil(key, node, task.spec.stopGraceMs + STOP_SLACK_MS, now) : now;
   if (now < until) m.wakes.setEarlier(`t${task.id}`, until);
   else ctx.granter.close(key, node, now);

@@ -1,3 +1,4 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
 import type { Command } from '../../model/commands.ts';
 import { formatGeneration, sameGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, monoMs, type NodeId, type TaskId } from '../../model/ids.ts';
@@ -10,6 +11,7 @@ import type { LeaseKey } from '../lease/types.ts';
 import { lastHolder, nextGeneration } from '../state/state.ts';
 import { awaitNewestData } from './cold-start.ts';
 import { mayCloseAt } from './close-delay.ts';
+import { runtimeOutage } from './machine-fault.ts';
 import { landed, type Memory, nameOf } from './memory.ts';
 import { provisionalOf, REPORT_MS } from './provisional.ts';
 import { exclusiveBar } from './recovery.ts';
@@ -105,6 +107,7 @@ function lookAtSlot(
     condition: (id) => m.condition(ctx, id, now),
     nameOf: (id) => nameOf(ctx, id),
     draining: (id) => isDrainedFrom(ctx, task, id),
+    outage: at === undefined ? undefined : runtimeOutage(m, ctx, task, at, now),
     leaving,
     unsaved: unsavedOn(m, ctx, task, slot, now),
     released: at !== undefined && isExclusive(task.spec) && ctx.granter.isReleased(keyOf(task, slot), at),
@@ -183,6 +186,12 @@ export function unsavedOn(
   now: MonoMs,
 ): NodeId | undefined {
   const node = owesHandOver(ctx.state, ctx.facts, task, slot);
+  if (node !== undefined && slot.state.kind === 'closed' && slot.state.evacuate) {
+    // A faulty machine may never manage it. What it holds then becomes a branch, as after its death.
+    const leftMs = slot.state.at + task.spec.stopGraceMs + LEAVING_MS - ctx.wall;
+    if (leftMs <= 0) return undefined;
+    m.wakes.setEarlier(`t${task.id}`, now + leftMs);
+  }
   return node === undefined || m.condition(ctx, node, now).kind === 'lost' ? undefined : node;
 }
 
@@ -298,6 +307,7 @@ export const closeCommand = (m: Memory, ctx: MasterContext, { task, slot, need }
   ...keyOf(task, slot),
   reason: need.reason,
   evidence: evidenceAbout(ctx, need.about),
+  ...(need.kind === 'fence' && need.evacuate && clusterSupports(ctx.state, 8) ? { evacuate: true } : {}),
 });
 
 export const evidenceAbout = (ctx: MasterContext, node: NodeId | null): readonly string[] =>

@@ -1,7 +1,10 @@
 import { isToHandOver, owedHere, type OwedSlot } from '../../core/backup/hand-over.ts';
+import { termsOf } from '../../core/lease/terms.ts';
 import { epochIdOf } from '../../core/state/epoch-id.ts';
 import type { TakenBackup } from '../../model/backups.ts';
 import type { Command } from '../../model/commands.ts';
+import type { SlotRecord } from '../../model/records.ts';
+import { isExclusive } from '../../model/task-spec.ts';
 import { backUp, commit } from './back-up.ts';
 import { isInUse } from './leftovers.ts';
 import type { DataRoom } from './room.ts';
@@ -37,12 +40,25 @@ export async function handOverOwed(room: DataRoom, signal: AbortSignal): Promise
     await locks
       .run(set, signal, async (s) => {
         const owed = owedHere(peer, key);
-        // A runtime that does not answer may run a copy that nobody here knows of.
-        const isKnown = owed !== undefined && peer.facts().get(peer.self)?.runtimes.includes(owed.task.spec.runtime);
-        if (isKnown && !isInUse(room, { set, taskId: key.taskId })) await handOver(room, owed, s);
+        if (owed !== undefined && hasNoWriter(room, owed)) await handOver(room, owed, s);
       })
       .catch((error: unknown) =>
         log.warn({ set, error: String(error) }, 'a task cannot leave this machine until its last backup succeeds'),
       );
   }
+}
+
+/** When a closed slot was first seen without any replica here that renews its lease. */
+const unleasedSince = new WeakMap<SlotRecord, number>();
+
+function hasNoWriter(room: DataRoom, { set, task, slot }: OwedSlot): boolean {
+  const { peer, clock } = room;
+  if (peer.facts().get(peer.self)?.runtimes.includes(task.spec.runtime))
+    return !isInUse(room, { set, taskId: task.id });
+  // A runtime that does not answer may run a replica that this agent never saw. An exclusive one is fenced once its lease has run out.
+  const renews = peer.copies().some((c) => c.taskId === task.id && c.slot === slot.slot && c.state !== 'preparing');
+  if (!isExclusive(task.spec) || renews) return false;
+  const since = unleasedSince.get(slot) ?? clock.mono();
+  unleasedSince.set(slot, since);
+  return clock.mono() - since > 2 * termsOf(peer.state().cluster).leaseMs;
 }

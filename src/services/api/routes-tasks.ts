@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
+import { blockedHere } from '../../core/master/slots.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type TaskId, taskId, wallMs } from '../../model/ids.ts';
 import type { Submission, TaskRecord } from '../../model/records.ts';
@@ -69,12 +70,18 @@ const waits = (ctx: ApiContext, task: TaskRecord): boolean =>
 
 export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;
-  const ended = (t: TaskView): boolean => t.desired !== 'running' || t.state === 'finished' || t.state === 'failed';
+  const ended = (t: TaskView): boolean => t.desired !== 'running' || t.state === 'finished';
+  /** Whether it is assigned to a machine that cannot run it. */
+  const isStuck = (task: TaskRecord): boolean =>
+    task.slots.some((slot) => {
+      const facts = slot.state.kind === 'assigned' ? peer.facts().get(slot.state.node) : undefined;
+      return facts?.runtimes.includes(task.spec.runtime) === false || blockedHere(facts, task, slot) !== undefined;
+    });
   /** One task, with every machine's reason when it waits. */
   const lookAtOne = async (task: TaskRecord): Promise<Look> =>
     look(
       peer,
-      waits(ctx, task) ? await ctx.waiting(task.id) : new Map(),
+      waits(ctx, task) || isStuck(task) ? await ctx.waiting(task.id) : new Map(),
       task.spec.backup === undefined ? new Map() : await ctx.data.looks(),
     );
 
@@ -84,7 +91,9 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       schema: {
         summary: 'Tasks',
         querystring: query({
-          all: Type.Optional(Type.Boolean({ description: 'also stopped and ended ones; true unless said otherwise' })),
+          all: Type.Optional(
+            Type.Boolean({ description: 'also stopped and finished ones; true unless said otherwise' }),
+          ),
         }),
         response: { 200: listOf(TaskView), ...errors },
       },
@@ -210,10 +219,11 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const task = findTask(peer, request.params.task, 'read');
       const l = await lookAtOne(task);
       const view = viewTask(l, task);
+      const cause = (isStuck(task) ? viewWaiting(l, task)?.reason : undefined) ?? view.error;
       return {
         id: task.id,
         name: task.spec.name,
-        now: view.error ? `${view.state}: ${view.error}` : view.state,
+        now: cause ? `${view.state}: ${cause}` : view.state,
         rejections: (viewWaiting(l, task)?.rejections ?? []).map((r) => r.reason),
         decisions: viewDecisions(peer, task),
       };

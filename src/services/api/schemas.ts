@@ -17,6 +17,9 @@ export const NodeView = Type.Object({
   os: Type.String(),
   arch: Type.String(),
   runtimes: Type.Array(Type.String()),
+  condition: Type.Optional(
+    Type.String({ description: 'ok, or what keeps it from running tasks; empty unless it is alive' }),
+  ),
   problems: Type.Array(Type.String()),
   copies: Type.Number({ description: 'running copies' }),
   priority: Type.Number(),

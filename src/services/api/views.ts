@@ -9,6 +9,7 @@ import { unprotectedPaths } from '../../model/image-volumes.ts';
 import type { ClusterEvent, SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { Misconduct } from '../../ports/transport.ts';
 import { placedCopy, provisionalCopies } from '../placed-copy.ts';
+import { nodeCondition } from './node-condition.ts';
 import { type LastLooks, viewTaskData } from './task-data.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
 
@@ -86,10 +87,12 @@ export function viewNode(peer: Peer, id: NodeId, now: MonoMs): NodeView {
   const record = peer.state().peers.get(id);
   const facts = peer.facts().get(id);
   const heard = peer.factsAt(id);
+  const status = id === peer.self ? 'alive' : (peer.members().get(id)?.status ?? 'unknown');
   return {
     id,
     name: nodeName(peer, id),
-    status: id === peer.self ? 'alive' : (peer.members().get(id)?.status ?? 'unknown'),
+    status,
+    condition: nodeCondition(facts, status),
     role: nodeRole(peer, id),
     availability: record?.availability ?? 'active',
     address: facts?.addresses[0] ?? record?.addresses[0] ?? '',

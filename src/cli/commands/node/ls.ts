@@ -29,6 +29,7 @@ export function lsCommand(node: Command): void {
           { title: 'MEMORY', value: (n) => bytes(n.memoryBytes) },
           { title: 'COPIES', value: (n) => String(n.copies) },
           { title: 'VERSION', value: (n) => n.version },
+          { title: 'CONDITION', value: (n) => n.condition ?? '', width: 40 },
         ],
         (n) => n.id,
         options,

@@ -37,7 +37,7 @@ const BRANCH_COLUMN: Column<TaskView> = {
 
 export function psCommand(program: Command): void {
   const command = listOptions(
-    program.command('ps').description('list tasks').option('-a, --all', 'also stopped and ended ones'),
+    program.command('ps').description('list tasks').option('-a, --all', 'also stopped and finished ones'),
   );
   command.addHelpText(
     'after',

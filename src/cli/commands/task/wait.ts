@@ -43,6 +43,7 @@ async function finishedAndRemoved(client: ApiClient, id: string): Promise<boolea
 export async function waitForTask(client: ApiClient, id: string, timeoutMs: number): Promise<TaskView | undefined> {
   const until = Date.now() + timeoutMs;
   let said = '';
+  let failure: { readonly generations: string; readonly since: number } | undefined;
   for (;;) {
     const task = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(id)}`).catch((error: unknown) => {
       // Accepted by the master, not yet applied on the peer asked.
@@ -51,7 +52,12 @@ export async function waitForTask(client: ApiClient, id: string, timeoutMs: numb
     });
     if (task === undefined && (await finishedAndRemoved(client, id))) return undefined;
     if (task?.state === 'finished' || (task?.state === 'running' && isSteady(task))) return task;
-    if (task?.state === 'failed')
+    const failed = task?.slots.filter((s) => s.state === 'failed') ?? [];
+    const generations = failed.map((s) => s.generation).join();
+    if (failure?.generations !== generations) failure = { generations, since: Date.now() };
+    // A replica that could not start may be about to move to another machine.
+    const isFinal = failed.some((s) => s.exitCode !== null) || Date.now() - failure.since >= STEADY_MS;
+    if (task?.state === 'failed' && isFinal)
       throw new TaskOrgError('runtime_failed', `task ${task.name} failed: ${task.error}`, {
         hint: `task-org logs ${task.name}`,
       });

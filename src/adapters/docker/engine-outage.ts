@@ -1,0 +1,67 @@
+import { readFileSync } from 'node:fs';
+import { constants } from 'node:os';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { KillTarget } from '../../model/boot-protocol.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { cgroupPids } from '../process/cgroup-fs.ts';
+import { isAlive } from '../process/kill-target.ts';
+
+// Containers outlive a killed engine. They are then stopped through their cgroups, so that their data can move.
+
+const POLL_MS = 50;
+
+/** The engine is dead or hangs, as opposed to refusing a request. */
+export const isEngineOutage = (error: unknown): error is TaskOrgError =>
+  error instanceof TaskOrgError && error.code === 'no_runtime';
+
+/** Nothing listens on the engine's socket. Unlike a hung engine, it will not carry out an earlier request later. */
+export function isEngineGone(error: unknown): boolean {
+  const code = isEngineOutage(error) ? (error.cause as NodeJS.ErrnoException | undefined)?.code : undefined;
+  return code === 'ECONNREFUSED' || code === 'ENOENT';
+}
+
+/** Sends the stop signal to the container's first process and waits up to `graceMs` for it to exit. The caller kills what is left. */
+export async function stopWithoutEngine(
+  target: KillTarget,
+  stopSignal: string,
+  graceMs: number,
+  signal: AbortSignal,
+): Promise<void> {
+  const init = target.type === 'cgroup' ? initProcess(target.paths.flatMap(cgroupPids)) : undefined;
+  if (init === undefined) return;
+  try {
+    process.kill(init, signalNumber(stopSignal));
+  } catch {
+    return; // It has exited, or this user may not signal it.
+  }
+  const deadline = performance.now() + graceMs;
+  while (isAlive(target) === true && performance.now() < deadline) await delay(POLL_MS, undefined, { signal });
+}
+
+/** Docker accepts `SIGINT`, `INT`, `2` and `SIGRTMIN+3`. */
+export function signalNumber(name: string): number {
+  const SIGRTMIN = 34;
+  const short = name.toUpperCase().replace(/^SIG/, '');
+  if (/^[1-9]\d?$/.test(short)) return Number(short);
+  const realtime = /^RTMIN(?:\+(\d+))?$/.exec(short);
+  if (realtime !== null) return SIGRTMIN + Number(realtime[1] ?? 0);
+  return constants.signals[`SIG${short}` as NodeJS.Signals] ?? constants.signals.SIGTERM;
+}
+
+/** Process 1 of the outermost PID namespace among `pids`. */
+function initProcess(pids: readonly number[]): number | undefined {
+  return pids
+    .map(namespacePids)
+    .filter((chain) => chain.length > 1 && chain.at(-1) === 1)
+    .sort((a, b) => a.length - b.length)[0]?.[0];
+}
+
+/** A process's ids, from this PID namespace down to its own. */
+function namespacePids(pid: number): number[] {
+  try {
+    const line = /^NSpid:\s+(.*)$/m.exec(readFileSync(`/proc/${pid}/status`, 'latin1'))?.[1];
+    return line?.split(/\s+/).map(Number) ?? [];
+  } catch {
+    return [];
+  }
+}

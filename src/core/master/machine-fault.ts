@@ -1,0 +1,46 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
+import type { NodeFacts } from '../../model/facts.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import type { Memory } from './memory.ts';
+import type { MasterContext } from './types.ts';
+
+// Machines that are alive while one of their runtimes is not.
+
+const RUNTIMES = ['docker', 'process'] as const;
+
+/** Notes when a runtime stopped answering, and marks the machine's slots whenever one stops or returns. */
+export function trackRuntimes(m: Memory, { nodeId, runtimes, incarnation }: NodeFacts, now: MonoMs): void {
+  for (const runtime of RUNTIMES) {
+    const key = `${nodeId}/${runtime}`;
+    if (runtimes.includes(runtime)) {
+      if (m.outages.delete(key)) m.touchSlotsOn(nodeId);
+    } else if (m.outages.get(key)?.incarnation !== incarnation) {
+      m.outages.set(key, { since: now, incarnation });
+      m.touchSlotsOn(nodeId);
+    }
+  }
+}
+
+export function forgetRuntimes(m: Memory, node: NodeId): void {
+  for (const runtime of RUNTIMES) m.outages.delete(`${node}/${runtime}`);
+}
+
+/** Describes the outage of the task's runtime on `node` once it has outlasted an ordinary restart of the engine. */
+export function runtimeOutage(
+  m: Memory,
+  ctx: MasterContext,
+  task: TaskRecord,
+  node: NodeId,
+  now: MonoMs,
+): string | undefined {
+  const { runtime } = task.spec;
+  const outage = m.outages.get(`${node}/${runtime}`);
+  // Older peers cannot stop a container or hand its data over without their engine.
+  if (outage === undefined || !clusterSupports(ctx.state, 8)) return undefined;
+  const { runtimeDownMs } = m.config;
+  if (now >= outage.since + runtimeDownMs)
+    return `its ${runtime} runtime has not answered for ${runtimeDownMs / 1000} s`;
+  m.wakes.setEarlier(`t${task.id}`, outage.since + runtimeDownMs);
+  return undefined;
+}

@@ -1,0 +1,23 @@
+import { expect, test } from 'vitest';
+import { isMachineFault } from '../../../src/driver/machine-fault.ts';
+import { type ErrorCode, TaskOrgError } from '../../../src/model/errors.ts';
+import { bench, wanted } from './machine.ts';
+
+test.each<[ErrorCode, string, string]>([
+  ['port_in_use', 'address already in use', 'failed'],
+  ['disk_full', 'no space left on device', 'failed'],
+  ['runtime_failed', 'adding interface to bridge docker0 failed', 'failed'],
+  ['runtime_failed', 'exec: "typo": executable file not found in $PATH', 'backoff'],
+  ['unreachable', 'no holder of the backup answers', 'backoff'],
+])('three starts that fail with %s (%s) end in state %s', (code, error, last) => {
+  const b = bench();
+  b.listing([]);
+  b.desired([wanted(1)]);
+  const machineFault = isMachineFault(new TaskOrgError(code, error));
+  const states = [1, 2, 3].map(() => {
+    b.until(b.now + 2000);
+    b.run({ type: 'start-failed', copyId: 't.0.1.1.1', error, retryable: true, machineFault });
+    return b.fact()?.state;
+  });
+  expect(states).toEqual(['backoff', 'backoff', last]);
+});
