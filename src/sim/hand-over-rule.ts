@@ -62,6 +62,8 @@ export class HandOverRule {
   #assigned(assign: Extract<Command, { type: 'slot.assign' }>): void {
     const source = this.#owed.get(slotText(assign));
     if (source === undefined || source === assign.node) return;
+    // A `keep` task that also ran on the other side of a partition: one side's writes become a branch.
+    if (assign.adopts !== undefined) return;
     const master = this.#world.machine(assign.by);
     const seen = master.peer?.members().get(source);
     if (source === assign.by || (seen?.status === 'alive' && master.now() - seen.since > HEALTHY_MS))

@@ -45,7 +45,10 @@ describe('an exclusive replica gets its whole stop grace', () => {
   ])('%s', (_name, backup, commands) => {
     const { world, first, holder, starts, ends, wait } = started(3, {}, backup);
     world.faultsOn = false;
-    for (const command of commands(holder)) world.propose(first, command);
+    for (const command of commands(holder)) {
+      world.propose(first, command);
+      wait(100);
+    }
     wait(STOP_MS + 1500);
     expect(ends[0]).toBeGreaterThanOrEqual(STOP_MS);
     expect(starts).toHaveLength(1);

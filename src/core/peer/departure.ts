@@ -16,6 +16,8 @@ const ANNOUNCE_MS = 5000;
 const NO_MASTER_MS = 1500;
 /** Added to the longest stop grace: longer than a last backup may take. */
 const LAST_BACKUP_MS = 135_000;
+/** A machine with nothing to stop stays this long, to hear of others that shut down with it. */
+const LINGER_MS = 2000;
 const RETRY_MS = 500;
 
 export interface Departure {
@@ -92,7 +94,8 @@ export function createDeparture(hub: Hub, parts: Parts): Departure {
       const active = activeReplicas(hub, parts);
       for (const { taskId } of active)
         longestGraceMs = Math.max(longestGraceMs, hub.state().tasks.get(taskId)?.spec.stopGraceMs ?? 0);
-      if (active.length === 0 || hub.now() >= since + longestGraceMs + LAST_BACKUP_MS) phase = 'ready';
+      const isDone = active.length === 0 && (hub.peerCount() === 1 || hub.now() >= since + LINGER_MS);
+      if (isDone || hub.now() >= since + longestGraceMs + LAST_BACKUP_MS) phase = 'ready';
     }
     wakeAt = !isAnnounced || phase === 'announcing' || phase === 'stopping' ? later(hub, RETRY_MS) : undefined;
   }

@@ -35,6 +35,7 @@ describe('a planned move loses no write', () => {
       volumes: [{ name: 'count', path: '/data' }],
       constraints: ['node.name!=node1'],
       onPartition,
+      ...(name === 'deaf' && { stopGrace: '2s' }),
       backup: { every: '1h' },
     });
     const node = await nodeOf(name);
@@ -48,7 +49,7 @@ describe('a planned move loses no write', () => {
     expect(acks(name).filter((n, i, all) => all.indexOf(n) < i)).toEqual([]);
   }
 
-  test('of an exclusive copy that ignores its signal, and is killed when its lease ends', async () => {
+  test('of an exclusive copy that ignores its signal, and is killed when its grace ends', async () => {
     const from = await run('deaf', 'stop', ':');
     expect(await cluster.cli(1, ['migrate', 'deaf'])).toMatchObject({ code: 0 });
     expect(await nodeOf('deaf')).not.toBe(from);
