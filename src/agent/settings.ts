@@ -13,7 +13,7 @@ import { readTextFile } from '../adapters/host/text-file.ts';
 export const NO_ENFORCEMENT = 'TASKORG_UNSAFE_NO_ENFORCEMENT';
 
 /** Environment names that other programs of task-org read. */
-const OTHER_ENV = ['TASKORG_HOST', 'TASKORG_TEST_DOCKER', 'TASKORG_NODE_ARGS', NO_ENFORCEMENT];
+const OTHER_ENV = ['TASKORG_HOST', 'TASKORG_TEST_DOCKER', 'TASKORG_TEST_SOAK', 'TASKORG_NODE_ARGS', NO_ENFORCEMENT];
 
 export interface LoadedSettings {
   readonly settings: PeerSettings;
