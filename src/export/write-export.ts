@@ -125,9 +125,9 @@ async function retire(dir: string, keep: number, copier: ChunkCopier): Promise<v
 }
 
 function leftOutOf({ tasks, removed }: ExportView, { task }: ExportOptions): readonly string[] {
-  const isKept = ({ document }: TaskView): boolean => {
+  const isKept = ({ document, hasImageVolumes }: TaskView): boolean => {
     const { volumes, backup } = document as { readonly volumes: readonly unknown[]; readonly backup: unknown };
-    return volumes.length === 0 || backup !== 'off';
+    return (volumes.length === 0 && !hasImageVolumes) || backup !== 'off';
   };
   const off = tasks.filter((one) => !isKept(one)).map(({ name }) => `${name} (backup: off)`);
   return task === undefined ? [...off, ...removed.map((set) => `${set} (its task was removed)`)] : off;

@@ -255,7 +255,11 @@ export function createDataKeeper(room: DataRoom): DataKeeper {
     },
     bringsAll: async (copy, signal) => {
       const { base, spec } = copy;
-      return spec.backup !== undefined && base !== undefined && (await hasAllVolumes(room, base.root, copy, signal));
+      return (
+        spec.backup !== undefined &&
+        base !== undefined &&
+        (await hasAllVolumes(room, room.runtime(spec.runtime), base.root, copy, signal))
+      );
     },
     beforeStop,
     keepMemory: async (set) => {

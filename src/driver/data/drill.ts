@@ -68,7 +68,7 @@ export async function runDrill(
     await tools.sandboxes.use(task.spec.runtime, async (sandbox) => {
       if (task.spec.runtime === 'docker') await bringImage(tools, sandbox, copy, signal);
       times.restoreMs = await layOut(room, sandbox, copy, { set, backup }, signal);
-      const isWhole = await hasAllVolumes(room, backup.root, copy, signal);
+      const isWhole = await hasAllVolumes(room, sandbox.runtime, backup.root, copy, signal);
       times.startMs = await startAndWait(room, tools, sandbox, { copy, isWhole }, signal);
     });
   } catch (cause) {

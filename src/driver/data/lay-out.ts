@@ -80,13 +80,14 @@ async function prepareData(
 
 /** Whether a backup has all volumes that a task or its image declares: no engine has to fill a new one from its image. False while its index is not here. */
 export async function hasAllVolumes(
-  { trees, runtime }: Pick<DataRoom, 'trees' | 'runtime'>,
+  { trees }: Pick<DataRoom, 'trees'>,
+  runtime: Runtime | undefined,
   root: ChunkId,
   copy: DesiredCopy,
   signal: AbortSignal,
 ): Promise<boolean> {
   const names = await trees.parts(root, signal).catch((): readonly string[] => []);
-  const adopted = await runtime(copy.spec.runtime)?.imageVolumes?.(copy, signal);
+  const adopted = await runtime?.imageVolumes?.(copy, signal);
   const volumes = [...copy.spec.volumes, ...(adopted ?? [])];
   return names.length > 0 && volumes.every(({ name }) => names.includes(`volume/${name}`));
 }

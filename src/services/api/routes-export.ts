@@ -36,6 +36,7 @@ export const ExportView = Type.Object({
       name: Type.String(),
       document: Type.Unknown({ description: 'the task document with every default written out' }),
       desired: Type.String({ description: 'running | stopped' }),
+      hasImageVolumes: Type.Optional(Type.Boolean()),
       data: Type.Array(
         Type.Object({
           slot: Type.Number(),
@@ -163,6 +164,7 @@ function viewExported({ driver: { peer } }: ApiContext, task: TaskRecord): Expor
     name: spec.name,
     document: documentOf(spec),
     desired,
+    ...(task.imageVolumes === undefined ? {} : { hasImageVolumes: true }),
     data: spec.backup === undefined ? [] : data,
   };
 }
