@@ -132,10 +132,12 @@ function slotState(
       return { state: slot.state.kind, error: slot.state.error };
     case 'assigned': {
       const member = slot.state.node === peer.self ? 'alive' : peer.members().get(slot.state.node)?.status;
+      const isRestarting = peer.state().peers.get(slot.state.node)?.maintenance === 'restart';
+      const absence = isRestarting ? 'stopped its peer; waiting for it to restart' : `is ${member}`;
       if (member === 'dead' || member === 'left')
         return {
           state: 'lost',
-          error: named(peer, l.waiting.get(task.id)?.reason ?? `${nodeName(peer, slot.state.node)} is ${member}`),
+          error: named(peer, l.waiting.get(task.id)?.reason ?? `${nodeName(peer, slot.state.node)} ${absence}`),
         };
       return copy ? { state: copy.state, error: copy.error } : { state: 'assigned', error: '' };
     }
