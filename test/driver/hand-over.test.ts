@@ -5,7 +5,7 @@ import { formatCopyId } from '../../src/core/reconcile/copy-id.ts';
 import { handOverOwed } from '../../src/driver/data/hand-over.ts';
 import { tendLeftovers } from '../../src/driver/data/leftovers.ts';
 import type { DataRoom } from '../../src/driver/data/room.ts';
-import { nodeId } from '../../src/model/ids.ts';
+import { monoMs, nodeId } from '../../src/model/ids.ts';
 import { factsOf } from '../../src/sim/chunks/world.ts';
 import { DataCluster, SET } from '../fixtures/data-cluster.ts';
 import { never } from '../fixtures/trees.ts';
@@ -85,6 +85,21 @@ it('a hand-over that failed is tried again, but not while a copy may run there',
   await handOverOwed({ ...idle, peer: { ...idle.peer, facts } }, never);
   expect(isReleased()).toBe(false);
   await handOverOwed(idle, never);
+  expect(isReleased()).toBe(true);
+  expect(await foundByNextCopy()).toBe('last');
+});
+
+it('without a runtime, an exclusive slot is handed over once its lease has run out', async () => {
+  move();
+  const facts = () => new Map([[SOURCE, { ...factsOf(SOURCE, 100), runtimes: [] }]]);
+  const after = (ms: number, room: DataRoom): Promise<void> => {
+    const clock = { ...room.clock, mono: () => monoMs(room.clock.mono() + ms) };
+    return handOverOwed({ ...room, clock, peer: { ...room.peer, facts } }, never);
+  };
+  await after(0, idle);
+  await after(60_000, running);
+  expect(isReleased()).toBe(false);
+  await after(60_000, idle);
   expect(isReleased()).toBe(true);
   expect(await foundByNextCopy()).toBe('last');
 });

@@ -5,6 +5,7 @@ import type { KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { cgroupPids } from '../process/cgroup-fs.ts';
 import { isAlive } from '../process/kill-target.ts';
+import { signalNumber } from '../process/launcher.ts';
 
 // Containers outlive a killed engine. They are then stopped through their cgroups, so that their data can move.
 
@@ -30,7 +31,7 @@ export async function stopWithoutEngine(
   const init = target.type === 'cgroup' ? initProcess(target.paths.flatMap(cgroupPids)) : undefined;
   if (init === undefined) return;
   try {
-    process.kill(init, signalNumber(stopSignal));
+    process.kill(init, dockerSignal(stopSignal));
   } catch {
     return; // It has exited, or this user may not signal it.
   }
@@ -39,13 +40,9 @@ export async function stopWithoutEngine(
 }
 
 /** Docker accepts `SIGINT`, `INT`, `2` and `SIGRTMIN+3`. */
-export function signalNumber(name: string): number {
-  const SIGRTMIN = 34;
-  const short = name.toUpperCase().replace(/^SIG/, '');
-  if (/^[1-9]\d?$/.test(short)) return Number(short);
-  const realtime = /^RTMIN(?:\+(\d+))?$/.exec(short);
-  if (realtime !== null) return SIGRTMIN + Number(realtime[1] ?? 0);
-  return constants.signals[`SIG${short}` as NodeJS.Signals] ?? constants.signals.SIGTERM;
+function dockerSignal(name: string): number {
+  if (/^[1-9]\d?$/.test(name)) return Number(name);
+  return signalNumber(name.toUpperCase().replace(/^(SIG)?/, 'SIG')) ?? constants.signals.SIGTERM;
 }
 
 /** Process 1 of the outermost PID namespace among `pids`. */

@@ -6,7 +6,7 @@ import { A, B, C } from '../lease/fixtures.ts';
 import { POLICY } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
 
-/** A task that runs on C as generation 2. B is the only other machine that could run it. */
+/** A task that runs on C, as generation 2 if it has data. B is the only other machine that could run it. */
 function runningOnC(spec: Partial<TaskSpec>, version = 8) {
   const h = harness([A, B, C]);
   h.state.cluster = { clusterId: clusterId('c'), epoch: 0, epochId: 'e', name: 'c', version };
@@ -31,7 +31,7 @@ test('short restarts of the engine move nothing, and do not add up', () => {
   h.fact(C, { runtimes: ['process'] });
   expect(h.settle()).toEqual([]);
   expect(h.engineDownFor(9000)).toEqual([]);
-  expect(h.at(h.now + 1000)).toEqual(['close t.0 g2', 'assign t.0 g3 B']);
+  expect(h.at(h.now + 1000)).toEqual(['close t.0 g1', 'assign t.0 g2 B']);
 });
 
 test('a task with data leaves a dead engine after its hand-over', () => {
