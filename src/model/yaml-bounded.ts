@@ -10,10 +10,11 @@ import {
   type LineCounter,
   type ParsedNode,
   Parser,
+  type YAMLError,
   type YAMLMap,
 } from 'yaml';
 import { LIMITS } from './limits.ts';
-import { describeValue, isRecord } from './schema-check.ts';
+import { describeValue, isRecord, MAX_ISSUES } from './schema-check.ts';
 import { MAX_DEPTH, SourceScalar } from './schema-coerce.ts';
 
 // YAML in linear time and bounded memory. Limits are checked during parsing. Duplicate keys and aliases are handled here because
@@ -36,11 +37,25 @@ export class YamlInputError extends Error {
 
 /** Yields the documents of `text`. Throws YamlInputError as soon as a limit is passed. */
 export function parseBounded(text: string, lines: LineCounter): Iterable<Document.Parsed> {
-  return new Composer({ version: '1.2', logLevel: 'silent', uniqueKeys: false }).compose(
-    tokens(text, lines),
-    true,
-    text.length,
-  );
+  const composer = new Composer({ version: '1.2', logLevel: 'silent', uniqueKeys: false });
+  limitErrors(composer as unknown as ErrorCollector);
+  return composer.compose(tokens(text, lines), true, text.length);
+}
+
+/** Private members of Composer, which has no option to stop collecting errors. A test covers their use. */
+interface ErrorCollector {
+  readonly errors: readonly YAMLError[];
+  onError(source: unknown, code: string, message: string, isWarning?: boolean): void;
+}
+
+function limitErrors(collector: ErrorCollector): void {
+  const { onError } = collector;
+  collector.onError = (source, code, message, isWarning) => {
+    const [first] = collector.errors;
+    if (first !== undefined && collector.errors.length >= MAX_ISSUES)
+      throw new YamlInputError(first.pos[0], `${first.message}, and at least ${MAX_ISSUES} more syntax errors`);
+    if (!isWarning) onError(source, code, message);
+  };
 }
 
 function* tokens(text: string, lines: LineCounter): Generator<CST.Token> {

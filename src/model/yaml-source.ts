@@ -39,7 +39,12 @@ export function readSource(source: string, format: 'yaml' | 'json', schema: TSch
   const lines = new LineCounter();
   const locate = (offset: number, message: string): SourceError => {
     const { line, col } = lines.linePos(offset);
-    return { line, column: col, message };
+    const hasNoBreakSpace = text.slice(lines.lineStarts[line - 1], lines.lineStarts[line]).includes('\u00a0');
+    return {
+      line,
+      column: col,
+      message: hasNoBreakSpace ? `${message}; this line contains a non-breaking space` : message,
+    };
   };
   const reader = new YamlValueReader();
   const documents: SourceDocument[] = [];

@@ -52,6 +52,7 @@ describe('values as people type them', () => {
     ['autoRemove: true\nrestart: always', 'conflicts'],
     ['autoRemove: true\nvolumes: [d:/d]', 'last backup'],
     ['env:\n  P: !secret', 'must be quoted'],
+    ['cpus:\u00a01\nuser: a', 'non-breaking space'],
     ['env: {A: 1, A: 2}', 'given twice'],
     ['env: &e {A: *e}', 'no anchor'],
     ['labels: {a: {toString: 1}}', 'found an object'],
@@ -87,6 +88,7 @@ describe('limits', () => {
   it.each([
     ['many keys', `env:\n${repeat(100_000, (i) => `  K${i}: 1`)}`, 'at most 10000 entries'],
     ['nested brackets', '['.repeat(3_000_000), '64 levels'],
+    ['a flood of syntax errors', `[${','.repeat(1000)}]`, 'more syntax errors'],
     ['nested lists', '- '.repeat(1_000_000), '64 levels'],
     ['multiplying aliases', `- &a0 x\n${repeat(40, (i) => `- &a${i + 1} [*a${i}, *a${i}]`)}`, 'aliases expanded'],
   ])('refuses %s', (_name, text, message) => expect(() => read(text)).toThrow(message));

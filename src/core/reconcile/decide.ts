@@ -56,7 +56,7 @@ function decide(room: Room, c: Copy): void {
       return;
     case 'ended':
       if (c.desired === undefined && c.exclusive === true && room.current) room.release(c.key, c.keyText);
-      if (unwanted && (!c.endCommitted || room.superseded(c))) clear(room, c);
+      if (unwanted && (!c.endCommitted || c.spec?.autoRemove || room.superseded(c))) clear(room, c);
       return;
     case 'waiting':
     case 'backoff':
