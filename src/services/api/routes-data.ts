@@ -185,12 +185,14 @@ function policyOf(ctx: ApiContext, spec: TaskSpec, body: unknown): TaskSpec['bac
   if (asked === undefined || Object.keys(body as object).length !== 1)
     throw new TaskOrgError('invalid_input', "expected {backup: ...} with the words of a task document's backup");
   const present = spec.backup && backupDocumentOf(spec.backup);
-  const merged = typeof asked === 'object' && asked !== null ? { ...present, ...asked } : asked;
+  // A scalar may be wrapped in an object that carries its source text.
+  const isMapping = asked !== null && Object.getPrototypeOf(asked) === Object.prototype;
+  const merged = isMapping ? { ...present, ...asked } : asked;
   const parsed = parseTaskDocument({
     name: spec.name,
     ...(spec.runtime === 'docker' ? { image: spec.image } : { command: ['true'] }),
     volumes: spec.volumes.map(({ name, path }) => `${name}:${path}`),
-    backup: typeof merged === 'object' ? JSON.parse(JSON.stringify(merged)) : merged,
+    backup: merged,
   });
   if (parsed.ok) return withDefaultRetention(ctx.driver.peer.state(), parsed.spec, { backup: merged }).backup;
   throw new TaskOrgError('invalid_input', 'the backup policy is not as expected', { details: parsed.issues });

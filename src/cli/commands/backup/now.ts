@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { toTaskOrgError } from '../../../model/errors.ts';
 import type { BackupView } from '../../../services/api/schemas-data.ts';
 import type { ApiClient } from '../../client.ts';
 import { examples, withClient } from '../../command.ts';
@@ -12,15 +13,29 @@ export function nowCommand(backup: Command): void {
   command.action(withClient(command, (client, tasks: string[]) => backUpNow(client, tasks, false)));
 }
 
+interface BackupResult {
+  readonly items: readonly BackupView[];
+  readonly warnings?: readonly string[];
+}
+
+async function requestBackup(client: ApiClient, task: string, memory: boolean): Promise<BackupResult> {
+  const path = `/v1/tasks/${encodeURIComponent(task)}/backup?memory=${memory}`;
+  try {
+    return await client.json<BackupResult>('POST', `${path}&pin=true`);
+  } catch (error) {
+    // A 0.1.0 peer rejects the parameter.
+    if (toTaskOrgError(error).code !== 'invalid_input') throw error;
+    const { items } = await client.json<BackupResult>('POST', path);
+    return { items, warnings: ['this backup will expire: upgrade the peer to keep manual backups'] };
+  }
+}
+
 /** One after another, each with a line for people. */
 export async function backUpNow(client: ApiClient, tasks: readonly string[], memory: boolean): Promise<void> {
   for (const task of tasks) {
-    const path = `/v1/tasks/${encodeURIComponent(task)}/backup?pin=true${memory ? '&memory=true' : ''}`;
-    const { items, warnings = [] } = await client.json<{ items: BackupView[]; warnings?: string[] }>('POST', path);
+    const { items, warnings = [] } = await requestBackup(client, task, memory);
     for (const b of items)
       print(`${b.set} ${shortId(b.id)}, ${b.files} files, ${bytes(b.sizeBytes)}, on ${b.holders.join(', ')}`);
-    if (items.some((b) => b.pinned === undefined))
-      warnings.push('this backup will expire: upgrade the peer to keep manual backups');
     for (const warning of warnings) note(`warning: ${warning}`);
   }
 }
