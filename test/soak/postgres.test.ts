@@ -43,18 +43,19 @@ async function taskOrg(...args: string[]): Promise<string> {
 }
 
 const serverAmong = (...hosts: number[]): Promise<number> =>
-  until(`PostgreSQL answers on host ${hosts.join(' or ')}`, WAIT_MS, async () => {
-    for (const host of hosts) if (await answers(host)) return host;
-    return await delay(250, false as const);
-  });
+  until(
+    `PostgreSQL answers on host ${hosts.join(' or ')}`,
+    WAIT_MS,
+    async () => {
+      for (const host of hosts) if (await answers(host)) return host;
+      return false;
+    },
+    250,
+  );
 
 async function moreCommits(host: number): Promise<void> {
   const before = await commits(host);
-  await until(
-    'pgbench commits',
-    WAIT_MS,
-    async () => (await commits(host)) >= before + 50 || (await delay(250, false)),
-  );
+  await until('pgbench commits', WAIT_MS, async () => (await commits(host)) >= before + 50, 250);
 }
 
 /** Starts pgbench. `acknowledged` waits until it has lost its connections, and counts the commits that clients ever saw. */
