@@ -2,16 +2,16 @@ import { hostname } from 'node:os';
 import { openAdapters } from './agent/adapters.ts';
 import { openApi } from './agent/api.ts';
 import { depart } from './agent/departure.ts';
-import { createEndings } from './agent/endings.ts';
-import { type Holdings, openHoldings } from './agent/holdings.ts';
-import { tellHostFacts } from './agent/host-facts.ts';
+import { createExitHandlers } from './agent/exit-handlers.ts';
+import { type AgentStorage, openAgentStorage } from './agent/storage.ts';
+import { publishHostFacts } from './agent/host-facts.ts';
 import type { HostWatch } from './agent/host-watch.ts';
 import { createAgentLog } from './agent/log.ts';
-import { meetOthers } from './agent/others.ts';
+import { startPeerServices } from './agent/peer-services.ts';
 import { createAgentPeer } from './agent/peer.ts';
 import { loadSettings, NO_ENFORCEMENT } from './agent/settings.ts';
 import type { Maintenance } from './model/records.ts';
-import { createNoticeBoard } from './services/api/context.ts';
+import { createNoticeBus } from './services/api/context.ts';
 
 // Composition root of the agent: builds the parts, starts them, stops them. No rule of the system is decided here.
 
@@ -36,34 +36,34 @@ export async function startAgent(
   if (!loaded.enforcesLeases)
     log.error({ variable: NO_ENFORCEMENT }, 'UNSAFE: leases are not enforced here; exclusive tasks may run twice');
 
-  const onUnsaved = (error: unknown): void => endings.fatal(error, 'credentials not saved');
-  const { adapters, lastLife } = await openAdapters({ settings, dataDir, name, log, onUnsaved });
+  const onUnsaved = (error: unknown): void => exits.fatal(error, 'credentials not saved');
+  const { adapters, persisted } = await openAdapters({ settings, dataDir, name, log, onUnsaved });
   const { credentials, runtimes, transport } = adapters;
 
   // Opened after the peer, which does without them until then.
-  let holdings: Holdings | undefined;
+  let storage: AgentStorage | undefined;
   let host: HostWatch | undefined;
   const onHostChanged = (): void => host?.changed();
-  const drills = () => holdings?.data.drills;
-  const endings = createEndings({ dataDir, driver: () => peer.driver, runtimes, drills, log });
-  const notices = createNoticeBoard();
+  const drills = () => storage?.data.drills;
+  const exits = createExitHandlers({ dataDir, driver: () => peer.driver, runtimes, drills, log });
+  const notices = createNoticeBus();
   const peer = createAgentPeer({
     loaded,
     name,
     adapters,
-    lastLife,
-    endings,
+    persisted,
+    exits,
     notices,
     log,
-    data: () => holdings?.data.keeper,
-    images: () => holdings?.images.tasks,
+    data: () => storage?.data.keeper,
+    images: () => storage?.images.tasks,
     onAvailable: onHostChanged,
   });
   await peer.driver.ready;
-  holdings = await openHoldings({ settings, dataDir, adapters, peer, notices, log, onImage: onHostChanged });
-  const others = await meetOthers({ adapters, peer, holdings, endings, notices, log });
-  host = await tellHostFacts({ settings, dataDir, name, adapters, peer, log });
-  const api = await openApi({ loaded, adapters, peer, holdings, others, endings, notices, log });
+  storage = await openAgentStorage({ settings, dataDir, adapters, peer, notices, log, onImage: onHostChanged });
+  const others = await startPeerServices({ adapters, peer, storage, exits, notices, log });
+  host = await publishHostFacts({ settings, dataDir, name, adapters, peer, log });
+  const api = await openApi({ loaded, adapters, peer, storage, others, exits, notices, log });
   const about = { id: transport.self, clusterId: credentials.current().clusterId, addresses: transport.addresses() };
   log.info({ ...about, api: api.socketPath, runtimes: runtimes.map((r) => r.kind) }, 'peer is up');
 
@@ -73,16 +73,16 @@ export async function startAgent(
       host?.stop();
       peer.driver.post({ type: 'leave' });
       await api.close();
-      await holdings?.stop();
+      await storage?.stop();
       await peer.driver.stop();
       await adapters.close();
-      endings.finish(0);
+      exits.finish(0);
     })();
     return stopping;
   };
   return {
     apiSocket: api.socketPath,
-    finished: endings.finished,
+    finished: exits.finished,
     depart: (kind) => depart(peer.driver, kind, log),
     stop,
   };

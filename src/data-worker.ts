@@ -9,27 +9,27 @@ if (parentPort === null) throw new Error('data-worker runs as a worker thread on
 
 switch (role) {
   case 'chunks': {
-    const { serveChunks } = await import('./adapters/chunks/store-duties.ts');
+    const { serveChunks } = await import('./adapters/chunks/store-worker.ts');
     serveChunks(parentPort, options);
     break;
   }
   case 'trees': {
-    const { serveTrees } = await import('./adapters/trees/tree-duties.ts');
+    const { serveTrees } = await import('./adapters/trees/tree-worker.ts');
     serveTrees(parentPort, options);
     break;
   }
   case 'images': {
-    const { serveImages } = await import('./adapters/docker/images/image-duties.ts');
+    const { serveImages } = await import('./adapters/docker/images/image-worker.ts');
     serveImages(parentPort, options);
     break;
   }
   case 'sealing': {
-    const { sealForAnother } = await import('./adapters/chunks/second-sealer.ts');
+    const { sealForAnother } = await import('./adapters/chunks/parallel-sealer.ts');
     sealForAnother(options as Parameters<typeof sealForAnother>[0]);
     break;
   }
   case 'reading': {
-    const { readForAnother } = await import('./adapters/trees/second-reader.ts');
+    const { readForAnother } = await import('./adapters/trees/parallel-reader.ts');
     readForAnother(options as Parameters<typeof readForAnother>[0]);
     break;
   }

@@ -11,10 +11,10 @@ const entries = {
   'data-worker': 'src/data-worker.ts',
   'port-check': 'src/port-check.ts',
   demo: 'src/cli/demo.ts',
-  bench: 'src/cli/bench.ts',
+  bench: 'test/bench/cli.ts',
   simulate: 'src/cli/simulate.ts',
-  campaign: 'src/cli/campaign.ts',
-  fuzz: 'src/cli/fuzz.ts',
+  campaign: 'test/campaign/cli.ts',
+  fuzz: 'test/fuzz/cli.ts',
 };
 const present = {};
 for (const [name, path] of Object.entries(entries)) {

@@ -1,4 +1,4 @@
-import { IpcBootLink } from '../adapters/boot-probe/ipc-boot-link.ts';
+import { IpcSupervisorLink } from '../adapters/boot-probe/ipc-boot-link.ts';
 import { createSystemClock, createSystemRandom } from '../adapters/clock/system-clock.ts';
 import { loadIdentity, prepareDataDir } from '../adapters/data-dir/data-dir.ts';
 import type { EpochFile } from '../adapters/data-dir/epoch-file.ts';
@@ -9,8 +9,8 @@ import type { Clock, RandomSource } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import type { Store, StoreContents } from '../ports/store.ts';
-import { type Boots, createBoots } from './boots.ts';
-import { type CredentialKeeper, createCredentialKeeper } from './credentials.ts';
+import { type Supervisors, createSupervisors } from './supervisors.ts';
+import { type CredentialStore, createCredentialStore } from './credentials.ts';
 import { beginEpoch, prepareEpoch } from './epochs.ts';
 import { enterCluster } from './join.ts';
 import { withFounderVote } from './restore.ts';
@@ -21,10 +21,10 @@ export interface AgentAdapters {
   readonly clock: Clock;
   readonly random: RandomSource;
   /** Undefined where no boot started this agent. */
-  readonly boot: IpcBootLink | undefined;
-  readonly boots: Boots;
+  readonly boot: IpcSupervisorLink | undefined;
+  readonly supervisors: Supervisors;
   readonly store: Store;
-  readonly credentials: CredentialKeeper;
+  readonly credentials: CredentialStore;
   /** Nobody is let in before it is started. */
   readonly transport: Libp2pTransport;
   readonly runtimes: readonly Runtime[];
@@ -32,7 +32,7 @@ export interface AgentAdapters {
 }
 
 /** What this peer's last life left in its data directory. Apart, since it may be much and is not needed for long. */
-export interface LastLife {
+export interface PersistedState {
   readonly contents: StoreContents;
   readonly epoch: EpochFile | undefined;
 }
@@ -44,14 +44,14 @@ export async function openAdapters(deps: {
   readonly name: string;
   readonly log: Log;
   readonly onUnsaved: (error: unknown) => void;
-}): Promise<{ readonly adapters: AgentAdapters; readonly lastLife: LastLife }> {
+}): Promise<{ readonly adapters: AgentAdapters; readonly persisted: PersistedState }> {
   const { settings, dataDir, name, log } = deps;
   const clock = createSystemClock();
   const random = createSystemRandom();
   await prepareDataDir(dataDir);
   await checkDataDir(dataDir);
   const privateKey = await loadIdentity(dataDir);
-  const boot = await IpcBootLink.attach({ stopAllowanceMs: settings.lease.stopAllowanceMs });
+  const boot = await IpcSupervisorLink.attach({ stopAllowanceMs: settings.lease.stopAllowanceMs });
   const epoch = await prepareEpoch(dataDir, log);
   const store = await openLevelStore({ dataDir, log });
   const loaded = await store.load();
@@ -66,21 +66,21 @@ export async function openAdapters(deps: {
   const { self } = transport;
   const founded = await withFounderVote({ self, store, contents: loaded, credentials });
   const contents = await beginEpoch(self, dataDir, epoch, store, founded);
-  const boots = createBoots(boot, self, credentials);
+  const supervisors = createSupervisors(boot, self, credentials);
   const fresh = loaded.consensus.snapshot.index === 0 && loaded.consensus.entries.length === 0;
   const runtimes = await openRuntimes({ settings, dataDir, clusterId, nodeId: self, fresh, arbiter: boot, log });
-  const keeper = createCredentialKeeper(
-    { dataDir, transport, onFailure: deps.onUnsaved, onSecrets: boots.useSecrets },
+  const keeper = createCredentialStore(
+    { dataDir, transport, onFailure: deps.onUnsaved, onSecrets: supervisors.useSecrets },
     credentials,
   );
   const close = async (): Promise<void> => {
     await transport.stop();
-    boots.prober.close();
+    supervisors.prober.close();
     for (const runtime of runtimes) await runtime.close();
     await keeper.idle();
     await store.close();
     clock.close();
   };
-  const adapters = { clock, random, boot, boots, store, credentials: keeper, transport, runtimes, close };
-  return { adapters, lastLife: { contents, epoch } };
+  const adapters = { clock, random, boot, supervisors, store, credentials: keeper, transport, runtimes, close };
+  return { adapters, persisted: { contents, epoch } };
 }

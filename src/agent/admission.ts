@@ -1,11 +1,11 @@
 import type { PeerDriver } from '../driver/peer-driver.ts';
 import { wallMs } from '../model/ids.ts';
 import { encodeToken } from '../model/token.ts';
-import type { BootLink } from '../ports/boot.ts';
+import type { SupervisorLink } from '../ports/boot.ts';
 import type { Clock, RandomSource } from '../ports/clock.ts';
 import type { JoinGrant, JoinRequest, Transport } from '../ports/transport.ts';
 import { expectOk } from '../services/api/context.ts';
-import type { CredentialKeeper } from './credentials.ts';
+import type { CredentialStore } from './credentials.ts';
 
 // How a machine comes into the cluster through this peer: a token for people, and the admission that it is good for.
 
@@ -20,7 +20,7 @@ export interface Admission {
  * Resolves once the supervisor and its guard have every deadline sent so far. The supervisor takes messages in order and answers a
  * registration when all is written down, so an empty one serves as a barrier.
  */
-async function confirmDeadlines(boot: BootLink): Promise<void> {
+async function confirmDeadlines(boot: SupervisorLink): Promise<void> {
   if ([...boot.registered().values()].every((deadline) => deadline === undefined)) return;
   // Sends the deadlines that are still batched.
   boot.forget(BARRIER_ID);
@@ -30,8 +30,8 @@ async function confirmDeadlines(boot: BootLink): Promise<void> {
 export function createAdmission(deps: {
   readonly driver: PeerDriver;
   readonly transport: Transport;
-  readonly boot: BootLink;
-  readonly keeper: CredentialKeeper;
+  readonly boot: SupervisorLink;
+  readonly keeper: CredentialStore;
   readonly clock: Clock;
   readonly random: RandomSource;
 }): Admission {

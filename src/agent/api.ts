@@ -2,15 +2,15 @@ import { join } from 'node:path';
 import { showConfig } from '../model/config.ts';
 import { VERSION } from '../model/version.ts';
 import type { Log } from '../ports/log.ts';
-import { expectOk, type NoticeBoard } from '../services/api/context.ts';
+import { expectOk, type NoticeBus } from '../services/api/context.ts';
 import { createMetrics } from '../services/api/metrics.ts';
 import { type ApiServer, startApi } from '../services/api/server.ts';
 import type { AgentAdapters } from './adapters.ts';
 import { SECRET_SETTING } from './credentials.ts';
-import type { Endings } from './endings.ts';
+import type { ExitHandlers } from './exit-handlers.ts';
 import { createForeignStores } from './foreign.ts';
-import type { Holdings } from './holdings.ts';
-import type { Others } from './others.ts';
+import type { AgentStorage } from './storage.ts';
+import type { PeerServices } from './peer-services.ts';
 import type { AgentPeer } from './peer.ts';
 import type { LoadedSettings } from './settings.ts';
 
@@ -19,17 +19,17 @@ export function openApi(deps: {
   readonly loaded: LoadedSettings;
   readonly adapters: AgentAdapters;
   readonly peer: AgentPeer;
-  readonly holdings: Holdings;
-  readonly others: Others;
-  readonly endings: Endings;
-  readonly notices: NoticeBoard;
+  readonly storage: AgentStorage;
+  readonly others: PeerServices;
+  readonly exits: ExitHandlers;
+  readonly notices: NoticeBus;
   readonly log: Log;
 }): Promise<ApiServer> {
-  const { endings, notices, log } = deps;
+  const { exits, notices, log } = deps;
   const { settings, origins, dataDir } = deps.loaded;
   const { clock, random, credentials, transport } = deps.adapters;
   const { driver } = deps.peer;
-  const { data, images } = deps.holdings;
+  const { data, images } = deps.storage;
   const { remote, remoteData, views, waiting, openStream, makeToken } = deps.others;
   const { self } = transport;
   const { clusterId, dataKeys } = credentials.current();
@@ -56,7 +56,7 @@ export function openApi(deps: {
       misconduct: () => transport.misconduct(),
       metrics: createMetrics({ driver, transport }),
       makeToken,
-      recover: endings.recover,
+      recover: exits.recover,
       rejoin: async (epochId) => driver.post({ type: 'rejoin', epochId }),
       rotateSecret: async () => {
         const value = credentials.newSecret();

@@ -11,7 +11,7 @@ export const SECRET_SETTING = 'cluster.secret';
  * Follows the records: committed invitations open the door to joiners, and a rotated secret replaces the present one (peers
  * struck from the allow-list never receive it, since they no longer receive the log).
  */
-export function createCredentialKeeper(
+export function createCredentialStore(
   options: {
     readonly dataDir: string;
     readonly transport: Libp2pTransport;
@@ -55,4 +55,4 @@ export function createCredentialKeeper(
     idle: (): Promise<void> => saving,
   };
 }
-export type CredentialKeeper = ReturnType<typeof createCredentialKeeper>;
+export type CredentialStore = ReturnType<typeof createCredentialStore>;

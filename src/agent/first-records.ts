@@ -8,7 +8,7 @@ import type { PeerRecord } from '../model/records.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import type { Clock } from '../ports/clock.ts';
 import { expectOk } from '../services/api/context.ts';
-import type { CredentialKeeper } from './credentials.ts';
+import type { CredentialStore } from './credentials.ts';
 import { firstEntry } from './epochs.ts';
 
 // What a new master has to write before anything else where there is nobody before it: a new cluster's record, or a new epoch's.
@@ -22,7 +22,7 @@ export interface FirstRecords {
 
 export function createFirstRecords(deps: {
   readonly driver: () => PeerDriver;
-  readonly keeper: CredentialKeeper;
+  readonly keeper: CredentialStore;
   readonly settings: PeerSettings;
   readonly clusterId: ClusterId;
   readonly dataDir: string;

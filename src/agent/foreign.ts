@@ -3,8 +3,8 @@ import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import type { ChunkFilesOptions } from '../adapters/chunks/chunk-files.ts';
 import { openChunkStore } from '../adapters/chunks/chunk-store.ts';
-import { openImageDepot } from '../adapters/docker/images/image-depot.ts';
-import { bytePipe } from '../adapters/memory/byte-pipe.ts';
+import { openImageStore } from '../adapters/docker/images/image-store.ts';
+import { bytePipe } from '../driver/byte-pipe.ts';
 import { openDirectoryTrees } from '../adapters/trees/directory-trees.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import { toTaskOrgError } from '../model/errors.ts';
@@ -38,13 +38,13 @@ export function createForeignStores(scratchDir: string, settings: PeerSettings['
     },
     images: async (dataKeys) => {
       const blocks = await optionsFor(dataKeys);
-      const depot = openImageDepot({ blocks });
+      const imageStore = openImageStore({ blocks });
       return {
-        prepare: (image, signal) => depot.prepare(image, signal),
-        accept: (some, signal) => depot.accept(some, signal),
-        load: (...given) => depot.load(...given),
+        prepare: (image, signal) => imageStore.prepare(image, signal),
+        accept: (some, signal) => imageStore.accept(some, signal),
+        load: (...given) => imageStore.load(...given),
         close: async () => {
-          await depot.close();
+          await imageStore.close();
           await remove(blocks);
         },
       };

@@ -9,7 +9,7 @@ import { peerConfigOf } from './restore.ts';
 import { NO_ENGINE } from './runtimes.ts';
 
 /** What this machine is and can do, and why not all, told to the others by its peer. */
-export function tellHostFacts(deps: {
+export function publishHostFacts(deps: {
   readonly settings: PeerSettings;
   readonly dataDir: string;
   readonly name: string;
@@ -18,7 +18,7 @@ export function tellHostFacts(deps: {
   readonly log: Log;
 }): Promise<HostWatch> {
   const { settings, dataDir, name, log } = deps;
-  const { boot, boots, runtimes, transport } = deps.adapters;
+  const { boot, supervisors, runtimes, transport } = deps.adapters;
   const { driver, copies } = deps.peer;
   const loopbackOnly = settings.listen.every((a) => a.includes('/127.'));
   const engineProblems = (): readonly string[] =>
@@ -33,7 +33,7 @@ export function tellHostFacts(deps: {
     available: copies.available,
     addresses: () => (settings.announce.length > 0 ? settings.announce : transport.addresses()),
     bootProbe: () => probeAddresses(boot?.facts.probePort ?? 0, loopbackOnly),
-    problems: () => [...engineProblems(), ...boots.fenceProblems, ...leaseProblems()],
+    problems: () => [...engineProblems(), ...supervisors.fenceProblems, ...leaseProblems()],
     canFence: () => boot?.facts.selfTest.ok === true,
     log,
     post: (head) => driver.post({ type: 'host-facts', head }),

@@ -1,14 +1,14 @@
 import type { PeerNotice } from '../core/peer/types.ts';
-import { parseCopyId } from '../core/reconcile/copy-id.ts';
-import type { DataKeeper } from '../driver/data/data-keeper.ts';
+import { parseReplicaId } from '../core/reconcile/replica-id.ts';
+import type { BackupScheduler } from '../features/backup/service/backup-scheduler.ts';
 import { runHealthCheck } from '../driver/health-check.ts';
-import type { TaskImages } from '../driver/images/task-images.ts';
+import type { TaskImages } from '../features/images/service/task-images.ts';
 import { createPeerDriver, type PeerDriver } from '../driver/peer-driver.ts';
 import { createRuntimeDriver, type RuntimeDriver } from '../driver/runtime-driver.ts';
 import type { Log } from '../ports/log.ts';
-import type { NoticeBoard } from '../services/api/context.ts';
-import type { AgentAdapters, LastLife } from './adapters.ts';
-import type { Endings } from './endings.ts';
+import type { NoticeBus } from '../services/api/context.ts';
+import type { AgentAdapters, PersistedState } from './adapters.ts';
+import type { ExitHandlers } from './exit-handlers.ts';
 import { createFirstRecords } from './first-records.ts';
 import { logNotice } from './notice-log.ts';
 import { restoredPeer } from './restore.ts';
@@ -25,12 +25,12 @@ interface AgentPeerDeps {
   readonly loaded: LoadedSettings;
   readonly name: string;
   readonly adapters: AgentAdapters;
-  readonly lastLife: LastLife;
-  readonly endings: Endings;
-  readonly notices: NoticeBoard;
+  readonly persisted: PersistedState;
+  readonly exits: ExitHandlers;
+  readonly notices: NoticeBus;
   readonly log: Log;
   /** Undefined until they are opened: they need the peer. */
-  readonly data: () => DataKeeper | undefined;
+  readonly data: () => BackupScheduler | undefined;
   readonly images: () => TaskImages | undefined;
   /** A runtime began or ceased to answer. */
   readonly onAvailable: () => void;
@@ -38,15 +38,15 @@ interface AgentPeerDeps {
 
 /** The peer, as its last life left it, and the copies that it runs. */
 export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
-  const { adapters, endings, notices, log, data, images, onAvailable } = deps;
+  const { adapters, exits, notices, log, data, images, onAvailable } = deps;
   const { clock, random, store, credentials, transport, runtimes } = adapters;
-  const { link, prober } = adapters.boots;
+  const { link, prober } = adapters.supervisors;
   const { settings, enforcesLeases } = deps.loaded;
   const onLeading = whenLeading(deps, () => driver);
   const onNotice = (notice: PeerNotice): void => {
     logNotice(log, notice);
-    if (notice.type === 'upgrade-required') void endings.rejected({ code: 'wrong_version', message: notice.message });
-    if (notice.type === 'removed') void endings.removed(notice.message);
+    if (notice.type === 'upgrade-required') void exits.rejected({ code: 'wrong_version', message: notice.message });
+    if (notice.type === 'removed') void exits.removed(notice.message);
     if (notice.type === 'role' && notice.role === 'leader') onLeading();
     notices.post(notice);
   };
@@ -56,7 +56,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
       self: transport.self,
       settings,
       enforcesLeases,
-      ...deps.lastLife,
+      ...deps.persisted,
       credentials: credentials.current(),
       registered: link.registered(),
       seed: random.seed(),
@@ -84,10 +84,8 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
         return copies;
       },
       onNotice,
-      onRejoin: (epochId) =>
-        void endings.rejoin(epochId).catch((error: unknown) => endings.fatal(error, 'the epoch file')),
-      onFatal: (error) =>
-        endings.fatal(error, 'the store failed; this peer stops so that it acknowledges nothing more'),
+      onRejoin: (epochId) => void exits.rejoin(epochId).catch((error: unknown) => exits.fatal(error, 'the epoch file')),
+      onFatal: (error) => exits.fatal(error, 'the store failed; this peer stops so that it acknowledges nothing more'),
       onCredentialsChanged: () => credentials.refresh(driver.peer.state()),
     },
   );
@@ -95,21 +93,21 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
   return { driver, copies };
 }
 
-function listenToBoot({ adapters, endings }: AgentPeerDeps, driver: PeerDriver): void {
-  adapters.boots.link.onKilled((copyId) => {
-    const copy = parseCopyId(copyId);
+function listenToBoot({ adapters, exits }: AgentPeerDeps, driver: PeerDriver): void {
+  adapters.supervisors.link.onKilled((copyId) => {
+    const copy = parseReplicaId(copyId);
     if (copy)
       driver.post({
         type: 'proven-dead',
         keys: [{ taskId: copy.taskId, slot: copy.slot, generation: copy.generation }],
       });
   });
-  adapters.boot?.onLost(endings.bootLost);
+  adapters.boot?.onLost(exits.bootLost);
 }
 
 /** What a new master does at once: there may be nobody before it. */
 function whenLeading(deps: AgentPeerDeps, driver: () => PeerDriver): () => void {
-  const { name, endings, log } = deps;
+  const { name, exits, log } = deps;
   const { settings, dataDir } = deps.loaded;
   const { clock, credentials, transport } = deps.adapters;
   const { labels, priority, witness } = settings;
@@ -131,7 +129,7 @@ function whenLeading(deps: AgentPeerDeps, driver: () => PeerDriver): () => void 
   });
   return () => {
     if (credentials.current().founding)
-      void first.found().catch((error: unknown) => endings.fatal(error, 'the cluster could not be founded'));
+      void first.found().catch((error: unknown) => exits.fatal(error, 'the cluster could not be founded'));
     void first
       .beginEpoch()
       .catch((error: unknown) => log.warn({ error: String(error) }, 'the new epoch is not committed yet'));

@@ -4,8 +4,8 @@ import type { ClusterCredentials } from '../adapters/data-dir/data-dir.ts';
 import type { EpochFile } from '../adapters/data-dir/epoch-file.ts';
 import type { PeerOptions } from '../core/peer/peer.ts';
 import { DEFAULT_PEER_TIMES, type PeerConfig } from '../core/peer/types.ts';
-import { parseCopyId } from '../core/reconcile/copy-id.ts';
-import type { CopyId } from '../core/reconcile/types.ts';
+import { parseReplicaId } from '../core/reconcile/replica-id.ts';
+import type { ReplicaId } from '../core/reconcile/types.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import { type DurationMs, incarnation, type MonoMs, type NodeId, nodeId, type WallMs } from '../model/ids.ts';
 import { LIMITS } from '../model/limits.ts';
@@ -76,7 +76,7 @@ export function restoredPeer(o: {
   readonly enforcesLeases: boolean;
   readonly contents: StoreContents;
   readonly credentials: ClusterCredentials;
-  readonly registered: ReadonlyMap<CopyId, MonoMs | undefined>;
+  readonly registered: ReadonlyMap<ReplicaId, MonoMs | undefined>;
   readonly seed: string;
   readonly wall: WallMs;
   readonly epoch: EpochFile | undefined;
@@ -89,7 +89,7 @@ export function restoredPeer(o: {
   const lastIncarnation = Math.max(Number.isSafeInteger(lived) ? lived : 0, member?.incarnation ?? 0);
   const adoptedLeases: { key: PeerOptions['adoptedLeases'][number]['key']; deadline: MonoMs }[] = [];
   for (const [copyId, deadline] of o.registered) {
-    const copy = parseCopyId(copyId);
+    const copy = parseReplicaId(copyId);
     if (copy && deadline !== undefined)
       adoptedLeases.push({ key: { taskId: copy.taskId, slot: copy.slot, generation: copy.generation }, deadline });
   }

@@ -1,13 +1,13 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
-import { type CampaignResult, runCampaign } from '../sim/campaign.ts';
-import { DEFECTS, type Defect } from '../sim/defects.ts';
-import { HUNT_SEEDS, hunt } from '../sim/hunt.ts';
-import { findChunkDefects, replayChunks, simulateChunks, workOnChunks } from '../sim/chunks/command.ts';
-import { runCrew } from '../sim/crew.ts';
-import { runStalls, type StallResult } from '../sim/stalls.ts';
-import { createTrace } from '../sim/trace.ts';
-import { NO_TALLY, type Tally } from '../sim/tally.ts';
+import { type CampaignResult, runCampaign } from '../chaos/sim/campaign.ts';
+import { DEFECTS, type Defect } from '../chaos/sim/defects.ts';
+import { HUNT_SEEDS, findDefect } from '../chaos/sim/find-defect.ts';
+import { findChunkDefects, replayChunks, simulateChunks, workOnChunks } from '../chaos/sim/chunks/command.ts';
+import { runWorkerPool } from '../chaos/sim/worker-pool.ts';
+import { runStalls, type StallResult } from '../chaos/sim/stalls.ts';
+import { createTrace } from '../chaos/sim/trace.ts';
+import { NO_TALLY, type Tally } from '../chaos/sim/counters.ts';
 
 // `npm run simulate`: many seeds of the random campaign, on all cores, until the cluster-hours asked for are reached. A broken
 // invariant ends it with the seed that replays it.
@@ -104,7 +104,7 @@ async function lead(settings: Settings, workers: number): Promise<number> {
   let thawedMs = 0;
   const traces = new Map<string, string>();
   const broken: Extract<WorkerMessage, { type: 'broken' }>[] = [];
-  await runCrew<Job, WorkerMessage>({
+  await runWorkerPool<Job, WorkerMessage>({
     workers,
     args: ['--worker'],
     next: () => {
@@ -173,7 +173,7 @@ function findDefects(names: readonly string[]): number {
   let most = 0;
   process.stdout.write('| Defect | What it does | Seeds | Found by |\n| --- | --- | --: | --- |\n');
   for (const defect of wanted) {
-    const { seeds, rule } = hunt(defect);
+    const { seeds, rule } = findDefect(defect);
     if (seeds === undefined) survived += 1;
     else {
       rules.add(rule);
@@ -206,7 +206,7 @@ async function countFalseDeaths(settings: Settings, workers: number): Promise<nu
   const total = { nodeHours: 0, falseDeaths: 0, falseVerdicts: 0, stalls: 0, elections: 0 };
   let seeds = 0;
   let failed = false;
-  await runCrew<Job, StallResult>({
+  await runWorkerPool<Job, StallResult>({
     workers,
     args: ['--stalls', '--worker'],
     next: () =>

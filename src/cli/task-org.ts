@@ -1,20 +1,20 @@
 #!/usr/bin/env node
 import { Command, CommanderError } from 'commander';
 import { VERSION } from '../model/version.ts';
-import { examples, finish } from './command.ts';
+import { examples, finish } from '../terminal/command.ts';
 import { eventsCommand } from './commands/cluster/events.ts';
 import { clusterCommands } from './commands/cluster/status.ts';
-import { backupCommands } from './commands/backup/index.ts';
+import { backupCommands } from '../features/backup/cli/backup/index.ts';
 import { tokenCommand } from './commands/cluster/token.ts';
 import { completionCommand } from './commands/completion.ts';
 import { configCommands } from './commands/config/show.ts';
-import { imageCommands } from './commands/image/index.ts';
+import { imageCommands } from '../features/images/cli/index.ts';
 import { nodeCommands } from './commands/node/index.ts';
 import { whatIfCommand } from './commands/node/what-if.ts';
 import { scenarioCommands } from './commands/scenario/run.ts';
 import { taskCommands } from './commands/task/index.ts';
-import { volumeCommands } from './commands/volume/index.ts';
-import { endWithReader, printError } from './output.ts';
+import { volumeCommands } from '../features/backup/cli/volume/index.ts';
+import { endWithReader, printError } from '../terminal/output.ts';
 import { escapeText } from '../model/terminal-text.ts';
 
 endWithReader();

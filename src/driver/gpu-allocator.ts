@@ -1,12 +1,12 @@
-import { formatCopyId } from '../core/reconcile/copy-id.ts';
-import type { CopyId, DesiredCopy, ObservedCopy } from '../core/reconcile/types.ts';
+import { formatReplicaId } from '../core/reconcile/replica-id.ts';
+import type { ReplicaId, DesiredReplica, ObservedReplica } from '../core/reconcile/types.ts';
 import { TaskOrgError } from '../model/errors.ts';
 
 export interface GpuSources {
   /** Ids of this machine's GPUs, in order of preference. */
   readonly installed: () => Promise<readonly string[]>;
   /** The replicas of all runtimes. */
-  readonly replicas: () => Promise<readonly Pick<ObservedCopy, 'copyId' | 'running' | 'gpuIds'>[]>;
+  readonly replicas: () => Promise<readonly Pick<ObservedReplica, 'copyId' | 'running' | 'gpuIds'>[]>;
 }
 
 /**
@@ -15,7 +15,7 @@ export interface GpuSources {
  */
 export class GpuAllocator {
   readonly #sources: GpuSources;
-  readonly #starting = new Map<CopyId, readonly string[]>();
+  readonly #starting = new Map<ReplicaId, readonly string[]>();
   #queue: Promise<unknown> = Promise.resolve();
 
   constructor(sources: GpuSources) {
@@ -23,18 +23,18 @@ export class GpuAllocator {
   }
 
   /** The replica with its `gpuIds`, reserved until `startEnded`. Throws a retryable error when too few are free. */
-  assign(copy: DesiredCopy): Promise<DesiredCopy> {
+  assign(copy: DesiredReplica): Promise<DesiredReplica> {
     const assigned = this.#queue.then(() => this.#choose(copy));
     this.#queue = assigned.catch(() => {});
     return assigned;
   }
 
-  startEnded(copyId: CopyId): void {
+  startEnded(copyId: ReplicaId): void {
     this.#starting.delete(copyId);
   }
 
-  async #choose(copy: DesiredCopy): Promise<DesiredCopy> {
-    const copyId = formatCopyId(copy);
+  async #choose(copy: DesiredReplica): Promise<DesiredReplica> {
+    const copyId = formatReplicaId(copy);
     // Read before the listing: a start that ends during it may be missing from it.
     const taken = [...this.#starting.values()].flat();
     for (const other of await this.#sources.replicas())

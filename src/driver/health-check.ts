@@ -1,6 +1,6 @@
 import { request } from 'node:http';
 import { connect } from 'node:net';
-import type { CopyId, DesiredCopy, ReconcileEvent } from '../core/reconcile/types.ts';
+import type { ReplicaId, DesiredReplica, ReconcileEvent } from '../core/reconcile/types.ts';
 import type { HealthChecker } from './runtime-driver.ts';
 import { toTaskOrgError } from '../model/errors.ts';
 import { unlessAborted } from '../model/unless-aborted.ts';
@@ -15,7 +15,7 @@ const LOOPBACK = '127.0.0.1';
 export async function healthEvent(
   check: HealthChecker,
   runtime: Runtime,
-  { copy, copyId }: { readonly copy: DesiredCopy; readonly copyId: CopyId },
+  { copy, copyId }: { readonly copy: DesiredReplica; readonly copyId: ReplicaId },
   timeoutMs: number,
   closing: AbortSignal,
 ): Promise<ReconcileEvent> {
@@ -68,7 +68,7 @@ export const checkPort = (
   path === undefined ? tcpCheck(host, port, signal) : httpCheck(host, port, path, signal);
 
 const hostPort = (
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   container: number,
   bound: readonly { container: number; host: number }[],
 ): number =>

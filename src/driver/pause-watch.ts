@@ -1,25 +1,25 @@
-import type { CopyId } from '../core/reconcile/types.ts';
+import type { ReplicaId } from '../core/reconcile/types.ts';
 import type { Runtime } from '../ports/runtime.ts';
 
 /** Pauses replicas for backups and keeps track of it, so that a health check can tell a pause from a failure. */
 class PauseWatch {
   readonly #runtime: Runtime;
-  readonly #paused = new Set<CopyId>();
-  readonly #watchers = new Set<{ readonly copyId: CopyId; interrupted: boolean }>();
+  readonly #paused = new Set<ReplicaId>();
+  readonly #watchers = new Set<{ readonly copyId: ReplicaId; interrupted: boolean }>();
 
   constructor(runtime: Runtime) {
     this.#runtime = runtime;
   }
 
   /** `resume` must follow, even when this throws. */
-  pause(copyId: CopyId, signal: AbortSignal, forMemory?: boolean): Promise<void> {
+  pause(copyId: ReplicaId, signal: AbortSignal, forMemory?: boolean): Promise<void> {
     this.#paused.add(copyId);
     for (const watcher of this.#watchers) if (watcher.copyId === copyId) watcher.interrupted = true;
     return this.#runtime.pause(copyId, signal, forMemory);
   }
 
   /** A replica that cannot be resumed is checked again too: it really is unhealthy. */
-  async resume(copyId: CopyId): Promise<void> {
+  async resume(copyId: ReplicaId): Promise<void> {
     try {
       await this.#runtime.resume(copyId);
     } finally {
@@ -27,12 +27,12 @@ class PauseWatch {
     }
   }
 
-  isPaused(copyId: CopyId): boolean {
+  isPaused(copyId: ReplicaId): boolean {
     return this.#paused.has(copyId);
   }
 
   /** Runs `work`, and tells whether a pause began meanwhile. */
-  async during<T>(copyId: CopyId, work: () => Promise<T>): Promise<{ result: T; interrupted: boolean }> {
+  async during<T>(copyId: ReplicaId, work: () => Promise<T>): Promise<{ result: T; interrupted: boolean }> {
     const watcher = { copyId, interrupted: false };
     this.#watchers.add(watcher);
     try {

@@ -14,13 +14,13 @@ import { formatGeneration } from '../model/generation.ts';
 import type { MonoMs, NodeId } from '../model/ids.ts';
 import { decodeGossip, decodeMessage, encodeGossip, encodeMessage } from '../model/message-schemas.ts';
 import type { Submission } from '../model/records.ts';
-import type { BootLink, BootProber } from '../ports/boot.ts';
+import type { SupervisorLink, SupervisorProber } from '../ports/boot.ts';
 import type { Clock } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
 import type { Store } from '../ports/store.ts';
 import type { Channel, Topic, Transport } from '../ports/transport.ts';
 import { type CatchUp, createCatchUp } from './catch-up.ts';
-import { createGather } from './gather.ts';
+import { createBatcher } from './batcher.ts';
 import { createPersistence, type Persistence } from './persistence.ts';
 import type { RuntimeDriver } from './runtime-driver.ts';
 
@@ -30,8 +30,8 @@ export interface PeerDriverDependencies {
   readonly clock: Clock;
   readonly transport: Transport;
   readonly store: Store;
-  readonly boot: BootLink;
-  readonly prober: BootProber;
+  readonly boot: SupervisorLink;
+  readonly prober: SupervisorProber;
   readonly log: Log;
   /** Built after the driver, since each needs the other. */
   readonly runtimes: (post: (event: ReconcileEvent) => void) => RuntimeDriver;
@@ -226,7 +226,7 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
     });
   };
 
-  const asked = createGather<ClientProposal>(clock, (proposals) => post({ type: 'client-proposals', proposals }));
+  const asked = createBatcher<ClientProposal>(clock, (proposals) => post({ type: 'client-proposals', proposals }));
 
   const proposeOnce = (command: Command): Promise<ClientResult> => {
     if (stopped) return Promise.reject(new TaskOrgError('aborted', 'this peer is stopping'));

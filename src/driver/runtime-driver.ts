@@ -1,12 +1,12 @@
-import type { CopyId, DesiredCopy, ReconcileEffect, ReconcileEvent } from '../core/reconcile/types.ts';
+import type { ReplicaId, DesiredReplica, ReconcileEffect, ReconcileEvent } from '../core/reconcile/types.ts';
 import { TaskOrgError, toTaskOrgError } from '../model/errors.ts';
 import type { MonoMs } from '../model/ids.ts';
 import { isExclusive } from '../model/task-spec.ts';
-import type { BootLink } from '../ports/boot.ts';
+import type { SupervisorLink } from '../ports/boot.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
-import type { DataKeeper } from './data/data-keeper.ts';
-import { type ImageSource, prepareImage } from './images/prepare-image.ts';
+import type { BackupScheduler } from '../features/backup/service/backup-scheduler.ts';
+import { type ImageSource, prepareImage } from '../features/images/service/prepare-image.ts';
 import { healthEvent } from './health-check.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
 import { isMachineFault } from './machine-fault.ts';
@@ -15,9 +15,9 @@ import { isMachineFault } from './machine-fault.ts';
 
 export type RuntimeEffect = Extract<ReconcileEffect, { type: 'start' | 'stop' | 'check-health' }>;
 export type HealthChecker = (
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   runtime: Runtime,
-  copyId: CopyId,
+  copyId: ReplicaId,
   signal: AbortSignal,
 ) => Promise<{ ok: boolean; output: string }>;
 
@@ -40,7 +40,7 @@ const RELIST_MS = 500;
 
 export function createRuntimeDriver(deps: {
   readonly runtimes: readonly Runtime[];
-  readonly boot: BootLink;
+  readonly boot: SupervisorLink;
   readonly post: (event: ReconcileEvent) => void;
   readonly checkHealth: HealthChecker;
   /** Ids of this machine's GPUs; undefined where it has none. */
@@ -50,18 +50,18 @@ export function createRuntimeDriver(deps: {
   readonly onAvailable?: () => void;
   /** Keeps the data of copies with backup; undefined where this machine keeps none. */
   readonly data?: () =>
-    | Pick<DataKeeper, 'beforeStart' | 'bringsAll' | 'beforeStop' | 'takesMemory' | 'afterStop'>
+    | Pick<BackupScheduler, 'beforeStart' | 'bringsAll' | 'beforeStop' | 'takesMemory' | 'afterStop'>
     | undefined;
   /** Brings images that are not here; undefined where they have to be. */
   readonly images?: () => ImageSource | undefined;
 }): RuntimeDriver {
   const { boot, post, log } = deps;
   const byKind = new Map(deps.runtimes.map((r) => [r.kind, r]));
-  const copies = new Set<CopyId>(boot.registered().keys());
+  const copies = new Set<ReplicaId>(boot.registered().keys());
   const deadlines = new Map<string, MonoMs | undefined>();
-  const starting = new Map<CopyId, AbortController>();
+  const starting = new Map<ReplicaId, AbortController>();
   /** Stops in good order that are under way. Each tells whether it came to its end. */
-  const stopping = new Map<CopyId, Promise<boolean>>();
+  const stopping = new Map<ReplicaId, Promise<boolean>>();
   const aborted = new AbortController();
   const running = new Set<Promise<void>>();
   const answering = new Set<'docker' | 'process'>();
@@ -86,7 +86,7 @@ export function createRuntimeDriver(deps: {
     running.add(p);
   };
 
-  const prefixOf = (copyId: CopyId): string => copyId.slice(0, copyId.lastIndexOf('.') + 1);
+  const prefixOf = (copyId: ReplicaId): string => copyId.slice(0, copyId.lastIndexOf('.') + 1);
 
   async function start(effect: Extract<RuntimeEffect, { type: 'start' }>): Promise<void> {
     const { copyId } = effect;

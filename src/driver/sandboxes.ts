@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs';
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { CopyId } from '../core/reconcile/types.ts';
+import type { ReplicaId } from '../core/reconcile/types.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import type { MonoMs } from '../model/ids.ts';
-import type { BootLink } from '../ports/boot.ts';
+import type { SupervisorLink } from '../ports/boot.ts';
 import type { Clock } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
 import type { KillTarget } from '../ports/runtime.ts';
@@ -23,7 +23,7 @@ export interface Sandboxes {
   /** Everything in it is gone afterwards, however `work` ends. Throws busy while another one is in use. */
   use<T>(kind: Kind, work: (sandbox: Sandbox) => Promise<T>): Promise<T>;
   /** For `Runtime.start`: boot ends the copy at `deadline`, whether or not this agent lives. */
-  registrar(copyId: CopyId, deadline: MonoMs): (how: KillTarget) => Promise<void>;
+  registrar(copyId: ReplicaId, deadline: MonoMs): (how: KillTarget) => Promise<void>;
   stop(): Promise<void>;
 }
 
@@ -31,7 +31,7 @@ export function createSandboxes(deps: {
   /** A directory of each kind stands here as long as there may be something of it on the machine. */
   readonly dir: string;
   readonly open: (kind: Kind, dir: string) => Promise<Sandbox>;
-  readonly boot: Pick<BootLink, 'register' | 'deadline' | 'forget' | 'registered'>;
+  readonly boot: Pick<SupervisorLink, 'register' | 'deadline' | 'forget' | 'registered'>;
   readonly clock: Clock;
   readonly log: Log;
 }): Sandboxes {

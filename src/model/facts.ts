@@ -32,7 +32,7 @@ export interface NodeLoad {
  * What a copy (one container or process of one slot and generation) is doing on its machine.
  * `finished`/`failed` are final for that generation: the restart policy does not start it again.
  */
-export type CopyState =
+export type ReplicaState =
   | 'preparing'
   | 'starting'
   | 'running'
@@ -42,11 +42,11 @@ export type CopyState =
   | 'finished'
   | 'failed';
 
-export interface CopyFact {
+export interface ReplicaFact {
   readonly taskId: TaskId;
   readonly slot: number;
   readonly generation: Generation;
-  readonly state: CopyState;
+  readonly state: ReplicaState;
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy';
   readonly startedAt: WallMs | null;
   readonly exitCode: number | null;
@@ -97,5 +97,5 @@ export interface NodeFacts {
   readonly images: readonly string[];
   /** Absent in a cluster that was never recovered. */
   readonly epoch?: EpochFact;
-  readonly copies: readonly CopyFact[];
+  readonly copies: readonly ReplicaFact[];
 }

@@ -1,5 +1,5 @@
 import type { ApplyResult, Command } from './commands.ts';
-import type { CopyFact, NodeFacts } from './facts.ts';
+import type { ReplicaFact, NodeFacts } from './facts.ts';
 import type { Generation } from './generation.ts';
 import type { Incarnation, LogIndex, NodeId, TaskId, Term } from './ids.ts';
 import type { Submission } from './records.ts';
@@ -14,7 +14,7 @@ export interface FactsDelta {
   readonly version: number;
   /** Everything but `copies`; null = unchanged. */
   readonly head: Omit<NodeFacts, 'copies'> | null;
-  readonly changedCopies: readonly CopyFact[];
+  readonly changedCopies: readonly ReplicaFact[];
   /** Keys `TASKID.SLOT.GENERATION` of copies gone. */
   readonly removedCopies: readonly string[];
 }

@@ -154,7 +154,7 @@ export const SubmissionSchema = Type.Object(
   CLOSED,
 );
 
-const CopyStateSchema = Type.Union([
+const ReplicaStateSchema = Type.Union([
   Type.Literal('preparing'),
   Type.Literal('starting'),
   Type.Literal('running'),
@@ -172,12 +172,12 @@ const HealthSchema = Type.Union([
 ]);
 export const ExitCode = Null(Type.Integer({ minimum: -2_147_483_648, maximum: 4_294_967_295 }));
 
-export const CopyFactSchema = Type.Object(
+export const ReplicaFactSchema = Type.Object(
   {
     taskId: TaskIdSchema,
     slot: SlotNumber,
     generation: GenerationSchema,
-    state: CopyStateSchema,
+    state: ReplicaStateSchema,
     health: HealthSchema,
     startedAt: Null(WallSchema),
     exitCode: ExitCode,
@@ -254,7 +254,7 @@ const FACTS_HEAD = {
 } as const;
 export const FactsHeadSchema = Type.Object(FACTS_HEAD, CLOSED);
 export const NodeFactsSchema = Type.Object(
-  { ...FACTS_HEAD, copies: Type.Array(CopyFactSchema, { maxItems: LIMITS.tasks }) },
+  { ...FACTS_HEAD, copies: Type.Array(ReplicaFactSchema, { maxItems: LIMITS.tasks }) },
   CLOSED,
 );
 

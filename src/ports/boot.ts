@@ -1,28 +1,28 @@
-import type { CopyId } from '../core/reconcile/types.ts';
+import type { ReplicaId } from '../core/reconcile/types.ts';
 import type { PausedBy } from '../model/boot-protocol.ts';
 import type { MonoMs, NodeId } from '../model/ids.ts';
 import type { KillTarget } from './runtime.ts';
 
 /** The agent's line to its supervisor, which fences exclusive copies at their deadline whatever happens to the agent. */
-export interface BootLink {
+export interface SupervisorLink {
   /** Resolves when boot holds the copy durably enough to kill it: only then may the copy be created. `disposable`: killed at its deadline, not frozen. */
-  register(copyId: CopyId, exclusive: boolean, targets: readonly KillTarget[], disposable?: boolean): Promise<void>;
+  register(copyId: ReplicaId, exclusive: boolean, targets: readonly KillTarget[], disposable?: boolean): Promise<void>;
   /** `undefined`: kill now. */
-  deadline(copyId: CopyId, deadline: MonoMs | undefined): void;
-  forget(copyId: CopyId): void;
+  deadline(copyId: ReplicaId, deadline: MonoMs | undefined): void;
+  forget(copyId: ReplicaId): void;
   /** Copies whose every process boot has reaped, also those reported while the agent was away. */
-  onKilled(callback: (copyId: CopyId) => void): void;
+  onKilled(callback: (copyId: ReplicaId) => void): void;
   /** Copies registered now with their deadlines (kept over restarts of the agent). */
-  registered(): ReadonlyMap<CopyId, MonoMs | undefined>;
+  registered(): ReadonlyMap<ReplicaId, MonoMs | undefined>;
 }
 
 /** The supervisor as the only one who thaws: neither a pause nor a fence may lift the other. */
-export interface PauseArbiter extends Pick<BootLink, 'registered'> {
-  pause(copyId: CopyId, by: PausedBy): Promise<void>;
+export interface PauseArbiter extends Pick<SupervisorLink, 'registered'> {
+  pause(copyId: ReplicaId, by: PausedBy): Promise<void>;
 }
 
 /** Probes other machines' boot over authenticated UDP. */
-export interface BootProber {
+export interface SupervisorProber {
   probe(peer: NodeId, attempt: number, addresses: readonly string[]): void;
   onAck(callback: (peer: NodeId, attempt: number) => void): void;
 }

@@ -50,7 +50,7 @@ export interface LocalImage {
  * The images of this machine's engine, and blocks of them on their way from and to others. Blocks are a cache: they outlive neither
  * the agent nor `clear`, and nothing but time is lost with them. All heavy work is done on a thread of its own.
  */
-export interface ImageDepot extends DirectChunks {
+export interface ImageStore extends DirectChunks {
   list(signal: AbortSignal): Promise<readonly LocalImage[]>;
   /** The engine's id, undefined when it is not there. */
   find(reference: string, signal: AbortSignal): Promise<string | undefined>;

@@ -1,4 +1,4 @@
-import type { CopyId, DesiredCopy, ObservedCopy } from '../core/reconcile/types.ts';
+import type { ReplicaId, DesiredReplica, ObservedReplica } from '../core/reconcile/types.ts';
 import type { KillTarget } from '../model/boot-protocol.ts';
 import type { Volume } from '../model/image-volumes.ts';
 import type { DataPart } from './data-trees.ts';
@@ -11,7 +11,7 @@ export interface Runtime {
   /** Facts for people: engine version, storage driver, cgroup version. Throws TaskOrgError('no_runtime') when it does not answer. */
   info(signal: AbortSignal): Promise<RuntimeInfo>;
   /** Image present / command usable, volumes created. Idempotent. Throws image_missing (hint says how to load it). */
-  prepare(copy: DesiredCopy, signal: AbortSignal): Promise<void>;
+  prepare(copy: DesiredReplica, signal: AbortSignal): Promise<void>;
   /**
    * Creates and starts. `register` is called after the copy's cgroup or pid is known to be about to exist and before any
    * of its processes run, so that boot can kill it. A copy of the same id that already runs is returned as it is.
@@ -19,50 +19,54 @@ export interface Runtime {
    * process runs before, and when it rejects, so does this.
    */
   start(
-    copy: DesiredCopy,
+    copy: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
     ready?: Promise<void>,
-  ): Promise<ObservedCopy>;
+  ): Promise<ObservedReplica>;
   /** Stop signal, grace, SIGKILL, then removal. Resolves when no process of the copy is left. Idempotent. */
-  stop(copyId: CopyId, options: StopOptions, signal: AbortSignal): Promise<void>;
+  stop(copyId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void>;
   /** SIGKILL to all processes at once and removal. Idempotent. */
-  kill(copyId: CopyId, signal: AbortSignal): Promise<void>;
+  kill(copyId: ReplicaId, signal: AbortSignal): Promise<void>;
   /** Every copy of this cluster on this machine, running or exited. */
-  list(signal: AbortSignal): Promise<readonly ObservedCopy[]>;
+  list(signal: AbortSignal): Promise<readonly ObservedReplica[]>;
   /** Events until `signal` aborts: exits as they happen (engine event stream, not polling); `down`/`up` when the engine goes and returns. */
   events(onEvent: (event: RuntimeEvent) => void, signal: AbortSignal): Promise<void>;
   /** Where this machine reaches a TCP port of the replica. Absent where replicas share the machine's network. */
-  endpoint?(copyId: CopyId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }>;
-  stats(copyId: CopyId, signal: AbortSignal): Promise<CopyStats>;
+  endpoint?(copyId: ReplicaId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }>;
+  stats(copyId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats>;
   /** Chunks of the copy's output; ends when the copy ends unless it is `follow` and the copy goes on. */
   logs(
-    copyId: CopyId,
+    copyId: ReplicaId,
     options: { readonly follow: boolean; readonly tail: number; readonly timestamps: boolean },
     signal: AbortSignal,
   ): AsyncIterable<LogChunk>;
-  exec(copyId: CopyId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession>;
+  exec(copyId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession>;
   /**
    * Directories of this machine that hold the copy's data, made where they are missing: its volumes, and of a process its work
    * directory. Throws runtime_failed where this process may not reach them.
    */
-  dataParts(copy: DesiredCopy, signal: AbortSignal): Promise<readonly DataPart[]>;
+  dataParts(copy: DesiredReplica, signal: AbortSignal): Promise<readonly DataPart[]>;
   /** Volumes adopted from the VOLUME paths of the image, or of the container `handle`; undefined when that is not here. */
-  imageVolumes?(copy: DesiredCopy, signal: AbortSignal, handle?: string): Promise<Volume[] | undefined>;
+  imageVolumes?(copy: DesiredReplica, signal: AbortSignal, handle?: string): Promise<Volume[] | undefined>;
   /** Like `dataParts`, for those volumes and for the `retained` parts, which the image need not declare. */
-  imageVolumeParts?(copy: DesiredCopy, retained: readonly string[], signal: AbortSignal): Promise<readonly DataPart[]>;
+  imageVolumeParts?(
+    copy: DesiredReplica,
+    retained: readonly string[],
+    signal: AbortSignal,
+  ): Promise<readonly DataPart[]>;
   /**
    * Halts every process of a running copy until `resume`, so that its data stands still. An agent that starts resumes what it finds
    * paused. `forMemory`: `saveMemory` follows.
    */
-  pause(copyId: CopyId, signal: AbortSignal, forMemory?: boolean): Promise<void>;
+  pause(copyId: ReplicaId, signal: AbortSignal, forMemory?: boolean): Promise<void>;
   /**
    * Writes down what runs in a paused copy, and leaves it paused. Resolves with the directory that holds it, for whoever asked to remove.
    * Throws refused with the reason. Absent where there is no such thing.
    */
-  saveMemory?(copyId: CopyId, signal: AbortSignal): Promise<string>;
+  saveMemory?(copyId: ReplicaId, signal: AbortSignal): Promise<string>;
   /** Idempotent; no error when the copy is gone. */
-  resume(copyId: CopyId): Promise<void>;
+  resume(copyId: ReplicaId): Promise<void>;
   /** Images present, as references `name:tag`. Empty for runtimes without images. */
   images(signal: AbortSignal): Promise<readonly string[]>;
   close(): Promise<void>;
@@ -89,11 +93,16 @@ export interface RuntimeInfo {
 }
 
 export type RuntimeEvent =
-  | { readonly type: 'exited'; readonly copyId: CopyId; readonly exitCode: number | null; readonly oomKilled: boolean }
+  | {
+      readonly type: 'exited';
+      readonly copyId: ReplicaId;
+      readonly exitCode: number | null;
+      readonly oomKilled: boolean;
+    }
   | { readonly type: 'down'; readonly reason: string }
   | { readonly type: 'up' };
 
-export interface CopyStats {
+export interface ReplicaStats {
   /** Cores in use, e.g. 1.5. */
   readonly cpuCores: number;
   readonly memoryBytes: number;

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { pool, share } from '../../src/bench/pool.ts';
-import { compare, formatReport, targetsReached } from '../../src/bench/report.ts';
-import { percentile, summarize } from '../../src/scenario/statistics.ts';
+import { pool, share } from './pool.ts';
+import { compare, formatReport, targetsReached } from './report.ts';
+import { percentile, summarize } from '../../src/chaos/scenario/statistics.ts';
 
 const series = (subject: string, samples: number[]) => ({ subject, metric: 'time', unit: 'ms', samples });
 

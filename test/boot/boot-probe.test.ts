@@ -8,7 +8,7 @@ import {
   encodeRequest,
   openReply,
 } from '../../src/adapters/boot-probe/packet.ts';
-import { parseUdpAddress, UdpBootProber } from '../../src/adapters/boot-probe/udp-boot-prober.ts';
+import { parseUdpAddress, UdpSupervisorProber } from '../../src/adapters/boot-probe/udp-boot-prober.ts';
 import { ProbeResponder } from '../../src/boot/probe-responder.ts';
 import { nodeId } from '../../src/model/ids.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';
@@ -128,7 +128,7 @@ describe('boot and the prober together', () => {
     bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
     await bed.event('registered');
     process.kill(hello.pid as number, 'SIGSTOP');
-    const prober = new UdpBootProber({ self: nodeId('peer-a'), clusterId: 'c1', key: () => key });
+    const prober = new UdpSupervisorProber({ self: nodeId('peer-a'), clusterId: 'c1', key: () => key });
     try {
       const acks: unknown[] = [];
       const acked = new Promise<void>((resolve) => {

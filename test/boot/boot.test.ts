@@ -8,7 +8,7 @@ import { guardFile } from '../../src/boot/guard.ts';
 import { openLeaseDir } from '../../src/boot/lease-dir.ts';
 import { parseBootArguments } from '../../src/boot/options.ts';
 import type { KillTarget, SelfTestResult } from '../../src/model/boot-protocol.ts';
-import { until } from '../../src/scenario/until.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
 import { BootBed } from './boot-bed.ts';
 
 let bed: BootBed;

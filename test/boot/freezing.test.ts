@@ -18,7 +18,7 @@ import { bootId } from '../../src/adapters/process/proc-fs.ts';
 import { openLeaseDir } from '../../src/boot/lease-dir.ts';
 import { nameProcess, writeProcessFile } from '../../src/boot/process-file.ts';
 import type { KillTarget, PausedBy } from '../../src/model/boot-protocol.ts';
-import { until } from '../../src/scenario/until.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
 import { BootBed } from './boot-bed.ts';
 
 let bed: BootBed;

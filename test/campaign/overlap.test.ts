@@ -7,7 +7,7 @@ import {
   recoveriesOf,
   type Span,
   totalMs,
-} from '../../src/campaign/overlap.ts';
+} from './overlap.ts';
 
 const span = (fromMs: number, toMs: number): Span => ({ fromMs, toMs });
 const copy = (generation: string, host: number, ...spans: readonly Span[]): CopyLife => ({

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { KILL_KINDS, PARTITION_KINDS, scheduleOf } from '../../src/campaign/schedule.ts';
+import { KILL_KINDS, PARTITION_KINDS, scheduleOf } from './schedule.ts';
 
 const size = { hosts: 5, kills: 300, partitions: 60, freezes: 20 };
 

@@ -2,7 +2,7 @@ import { appendFileSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { TickFiles } from '../../src/campaign/witness.ts';
+import { TickFiles } from './witness.ts';
 
 describe("the copies' files", () => {
   let dir = '';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { backupAt, backupById, parsePointInTime } from '../../src/cli/commands/backup/select.ts';
+import { backupAt, backupById, parsePointInTime } from '../../src/features/backup/cli/backup/select.ts';
 import type { BackupView } from '../../src/services/api/schemas-data.ts';
 
 const NOW = Date.UTC(2026, 4, 31, 12);

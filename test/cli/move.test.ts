@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import type { ApiClient } from '../../src/cli/client.ts';
+import type { ApiClient } from '../../src/client/api-client.ts';
 import { move } from '../../src/cli/move.ts';
 
 beforeEach(() => void vi.useFakeTimers());

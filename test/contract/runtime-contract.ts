@@ -1,8 +1,8 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, describe, expect, test } from 'vitest';
-import { formatCopyId } from '../../src/core/reconcile/copy-id.ts';
-import type { DesiredCopy, ObservedCopy } from '../../src/core/reconcile/types.ts';
+import { formatReplicaId } from '../../src/core/reconcile/replica-id.ts';
+import type { DesiredReplica, ObservedReplica } from '../../src/core/reconcile/types.ts';
 import { TaskOrgError } from '../../src/model/errors.ts';
 import { taskId } from '../../src/model/ids.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
@@ -45,7 +45,7 @@ const DEAF = 'trap "" TERM; echo deaf; while :; do sleep 0.05; done';
 const SIGNAL = (): AbortSignal => AbortSignal.timeout(50_000);
 
 let copies = 0;
-export function copyFrom(spec: TaskSpec): DesiredCopy {
+export function copyFrom(spec: TaskSpec): DesiredReplica {
   copies += 1;
   return {
     taskId: taskId(`t${process.pid}x${copies}`),
@@ -72,9 +72,9 @@ export async function text(
 /** Starts, with what was registered for it. */
 export async function run(
   runtime: Runtime,
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   signal = SIGNAL(),
-): Promise<{ observed: ObservedCopy; targets: KillTarget[] }> {
+): Promise<{ observed: ObservedReplica; targets: KillTarget[] }> {
   const targets: KillTarget[] = [];
   await runtime.prepare(copy, signal);
   const observed = await runtime.start(copy, async (target) => void targets.push(target), signal);
@@ -107,8 +107,8 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       for (const copy of (await runtime?.list(SIGNAL())) ?? []) await runtime?.kill(copy.copyId, SIGNAL());
       for (const each of open.splice(0)) await each.close();
     });
-    const listed = async (runtime: Runtime, copy: DesiredCopy): Promise<ObservedCopy | undefined> =>
-      (await runtime.list(SIGNAL())).find((c) => c.copyId === formatCopyId(copy));
+    const listed = async (runtime: Runtime, copy: DesiredReplica): Promise<ObservedReplica | undefined> =>
+      (await runtime.list(SIGNAL())).find((c) => c.copyId === formatReplicaId(copy));
 
     test('a copy starts, registered before, is listed, stops by its signal and is gone', async () => {
       const runtime = make();
@@ -116,7 +116,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       const { observed, targets } = await run(runtime, copy);
       expect(targets.length).toBeGreaterThan(0);
       expect(observed).toMatchObject({
-        copyId: formatCopyId(copy),
+        copyId: formatReplicaId(copy),
         taskId: copy.taskId,
         generation: copy.generation,
         running: true,
@@ -147,7 +147,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
     test('an end is told with its exit code, the copy stays listed as ended, and starts anew', async () => {
       const runtime = make();
       const copy = copyFrom(bed().spec('exit 7'));
-      const end = nextEvent(runtime, (e) => e.type === 'exited' && e.copyId === formatCopyId(copy));
+      const end = nextEvent(runtime, (e) => e.type === 'exited' && e.copyId === formatReplicaId(copy));
       await run(runtime, copy);
       expect(await end.event).toMatchObject({ exitCode: 7, oomKilled: false });
       end.close();
@@ -205,7 +205,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       expect([registered, await listed(runtime, copy)]).toEqual([0, undefined]);
       const waits = runtime.start(copy, register, SIGNAL(), new Promise(() => {}));
       const refused = expect(waits).rejects.toMatchObject({ code: 'aborted' });
-      await runtime.kill(formatCopyId(copy), SIGNAL());
+      await runtime.kill(formatReplicaId(copy), SIGNAL());
       await refused;
       expect([registered, await listed(runtime, copy)]).toEqual([0, undefined]);
       const inPlace = Promise.withResolvers<void>();

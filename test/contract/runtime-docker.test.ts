@@ -3,12 +3,12 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createDockerRuntime } from '../../src/adapters/docker/docker-runtime.ts';
 import { openDockerSandbox } from '../../src/adapters/docker/docker-sandbox.ts';
 import { killTarget } from '../../src/adapters/process/kill-target.ts';
-import { formatCopyId } from '../../src/core/reconcile/copy-id.ts';
+import { formatReplicaId } from '../../src/core/reconcile/replica-id.ts';
 import { clusterId, nodeId } from '../../src/model/ids.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';
 import type { Runtime } from '../../src/ports/runtime.ts';
-import { EngineApi } from '../../src/scenario/hosts/engine-api.ts';
+import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
 import { socketProxy, testEngine } from '../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../fixtures/images.ts';
 import { BASE_SPEC, copyFrom, LOOP, nextEvent, run, runtimeContract, text } from './runtime-contract.ts';
@@ -94,7 +94,7 @@ else {
           await runtime.start(copy, async () => {}, SIGNAL(), ready);
           const [volume] = await runtime.dataParts(copy, SIGNAL());
           expect(readdirSync(volume?.path ?? '').includes('passwd')).toBe(name === 'new');
-          await runtime.kill(formatCopyId(copy), SIGNAL());
+          await runtime.kill(formatReplicaId(copy), SIGNAL());
           await api.call('DELETE', `/volumes/taskorg-${owner.clusterId.slice(0, 8)}-contract.0-${name}`);
         }
       }));
@@ -136,7 +136,7 @@ else {
           Labels: expect.objectContaining({
             'org.task-org.cluster': owner.clusterId,
             'org.task-org.node': 'nodeA',
-            'org.task-org.copy': formatCopyId(copy),
+            'org.task-org.copy': formatReplicaId(copy),
           }),
         });
         expect(HostConfig).toMatchObject({
@@ -186,7 +186,7 @@ else {
     test('what was registered before the start kills without the engine, the first copy too', () =>
       using(async (runtime) => {
         const copy = copyFrom(spec(LOOP));
-        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.copyId === formatCopyId(copy));
+        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.copyId === formatReplicaId(copy));
         const { targets } = await run(runtime, copy);
         const [first] = targets;
         expect(first?.type).toBe('cgroup');
@@ -222,7 +222,7 @@ else {
     test('a copy over its memory limit is told as such', () =>
       using(async (runtime) => {
         const copy = copyFrom(spec('x=a; while :; do x=$x$x; done', { memoryBytes: 8 * 2 ** 20 }));
-        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.copyId === formatCopyId(copy));
+        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.copyId === formatReplicaId(copy));
         await run(runtime, copy);
         expect(await end.event).toMatchObject({ exitCode: 137, oomKilled: true });
         end.close();
@@ -289,7 +289,7 @@ else {
         expect(await exited?.event).toMatchObject({ copyId: observed.copyId, exitCode: 137, oomKilled: false });
       } finally {
         for (const each of [down, up, exited]) each?.close();
-        await away.kill(formatCopyId(copy), SIGNAL());
+        await away.kill(formatReplicaId(copy), SIGNAL());
         await runtime.close();
         await away.close();
         proxy.close();
@@ -313,13 +313,13 @@ else {
           const refused = expect(starting).rejects.toMatchObject({ code: 'aborted' });
           try {
             await registered.promise;
-            const kill = runtime.kill(formatCopyId(copy), AbortSignal.timeout(1500));
+            const kill = runtime.kill(formatReplicaId(copy), AbortSignal.timeout(1500));
             await expect(kill).rejects.toMatchObject({ code: 'aborted' });
           } finally {
             daemon?.kill('SIGCONT');
           }
           await refused;
-          await runtime.kill(formatCopyId(copy), SIGNAL());
+          await runtime.kill(formatReplicaId(copy), SIGNAL());
           expect(await runtime.list(SIGNAL())).toEqual([]);
         }),
     );

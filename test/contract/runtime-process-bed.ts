@@ -2,8 +2,8 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createProcessRuntime } from '../../src/adapters/process/process-runtime.ts';
-import { formatCopyId } from '../../src/core/reconcile/copy-id.ts';
-import type { CopyId, DesiredCopy, ObservedCopy } from '../../src/core/reconcile/types.ts';
+import { formatReplicaId } from '../../src/core/reconcile/replica-id.ts';
+import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../src/core/reconcile/types.ts';
 import type { Generation } from '../../src/model/generation.ts';
 import { clusterId, nodeId, taskId } from '../../src/model/ids.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
@@ -94,18 +94,18 @@ export class Machine {
     this.runtime = this.#open();
   }
 
-  copy(spec: TaskSpec, generation: Generation = { epoch: 1, g: 1 }): { desired: DesiredCopy; id: CopyId } {
+  copy(spec: TaskSpec, generation: Generation = { epoch: 1, g: 1 }): { desired: DesiredReplica; id: ReplicaId } {
     const desired = { taskId: taskId('t1'), slot: 0, generation, specVersion: 1, spec, exclusive: false };
-    return { desired, id: formatCopyId(desired) };
+    return { desired, id: formatReplicaId(desired) };
   }
 
-  async start(spec: TaskSpec, generation?: Generation): Promise<ObservedCopy> {
+  async start(spec: TaskSpec, generation?: Generation): Promise<ObservedReplica> {
     const { desired } = this.copy(spec, generation);
     await this.runtime.prepare(desired, never);
     return this.runtime.start(desired, async (target) => void this.targets.push(target), never);
   }
 
-  async exit(id: CopyId): Promise<Exited> {
+  async exit(id: ReplicaId): Promise<Exited> {
     for (;;) {
       const found = this.#exits.find((e) => e.copyId === id);
       if (found) return found;
@@ -113,12 +113,12 @@ export class Machine {
     }
   }
 
-  exits(id: CopyId): number {
+  exits(id: ReplicaId): number {
     return this.#exits.filter((e) => e.copyId === id).length;
   }
 
   /** The first line of output that matches, waited for. */
-  async line(id: CopyId, pattern: RegExp): Promise<string> {
+  async line(id: ReplicaId, pattern: RegExp): Promise<string> {
     const enough = new AbortController();
     let text = '';
     for await (const chunk of this.runtime.logs(id, { follow: true, tail: 1000, timestamps: false }, enough.signal)) {
@@ -134,14 +134,14 @@ export class Machine {
     throw new Error(`the copy ended without a line like ${pattern}: ${text}`);
   }
 
-  async output(id: CopyId, tail = 1000, timestamps = false): Promise<{ stdout: string; stderr: string }> {
+  async output(id: ReplicaId, tail = 1000, timestamps = false): Promise<{ stdout: string; stderr: string }> {
     const text = { stdout: '', stderr: '' };
     for await (const chunk of this.runtime.logs(id, { follow: false, tail, timestamps }, never))
       text[chunk.stream] += new TextDecoder().decode(chunk.data);
     return text;
   }
 
-  async exec(id: CopyId, options: ExecOptions): Promise<{ code: number; stdout: string; stderr: string }> {
+  async exec(id: ReplicaId, options: ExecOptions): Promise<{ code: number; stdout: string; stderr: string }> {
     const session = await this.runtime.exec(id, options, never);
     const text = { stdout: '', stderr: '' };
     for await (const chunk of session.output) text[chunk.stream] += new TextDecoder().decode(chunk.data);

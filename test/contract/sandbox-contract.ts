@@ -2,7 +2,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, describe, expect, test } from 'vitest';
 import { checkInside } from '../../src/adapters/process/check-inside.ts';
-import { formatCopyId } from '../../src/core/reconcile/copy-id.ts';
+import { formatReplicaId } from '../../src/core/reconcile/replica-id.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
 import type { Runtime } from '../../src/ports/runtime.ts';
 import type { Sandbox } from '../../src/ports/sandbox.ts';
@@ -51,7 +51,7 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
         );
       };
       const copy = copyFrom(spec);
-      const copyId = formatCopyId(copy);
+      const copyId = formatReplicaId(copy);
       await run(sandbox.runtime, copy);
       await expect.poll(() => check({ type: 'tcp', port }), { timeout: 20_000 }).toEqual({ ok: true, output: '' });
       expect(await check({ type: 'http', port, path: '/' })).toEqual({ ok: true, output: '' });
@@ -70,7 +70,7 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
       const machine = bed().machine();
       const copy = copyFrom({ ...bed().spec(LOOP), volumes: VOLUMES });
       ends.push(async () => {
-        await machine.kill(formatCopyId(copy), SIGNAL());
+        await machine.kill(formatReplicaId(copy), SIGNAL());
         await machine.close();
       });
       const partOf = async (runtime: Runtime): Promise<string> =>

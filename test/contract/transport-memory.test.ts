@@ -1,4 +1,4 @@
-import { createMemoryTransport, MemoryNetwork } from '../../src/adapters/memory/transport.ts';
+import { createMemoryTransport, MemoryNetwork } from '../fakes/transport.ts';
 import { nodeId } from '../../src/model/ids.ts';
 import { transportContract } from './transport-contract.ts';
 

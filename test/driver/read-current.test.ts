@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
 import { createSystemClock } from '../../src/adapters/clock/system-clock.ts';
-import { openMemoryStore } from '../../src/adapters/memory/store.ts';
-import { createMemoryTransport, MemoryNetwork } from '../../src/adapters/memory/transport.ts';
+import { openMemoryStore } from '../fakes/store.ts';
+import { createMemoryTransport, MemoryNetwork } from '../fakes/transport.ts';
 import { createPeerDriver } from '../../src/driver/peer-driver.ts';
 import { incarnation, logIndex, nodeId, term } from '../../src/model/ids.ts';
 import { silentLog } from '../../src/adapters/libp2p/counters.ts';
-import { DEFAULT_PEER_CONFIG } from '../../src/sim/campaign.ts';
+import { DEFAULT_PEER_CONFIG } from '../../src/chaos/sim/campaign.ts';
 
 test('a read asked while there is no master is answered as soon as there is one', async () => {
   const self = nodeId('alone');

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import type { ObservedCopy } from '../../src/core/reconcile/types.ts';
+import type { ObservedReplica } from '../../src/core/reconcile/types.ts';
 import { createRuntimeDriver, type RuntimeEffect } from '../../src/driver/runtime-driver.ts';
-import type { BootLink } from '../../src/ports/boot.ts';
+import type { SupervisorLink } from '../../src/ports/boot.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';
 import type { Runtime, RuntimeEvent } from '../../src/ports/runtime.ts';
 
@@ -30,7 +30,7 @@ describe('a runtime that is down', () => {
     const posted: string[] = [];
     const driver = createRuntimeDriver({
       runtimes: [runtime],
-      boot: { registered: () => new Map() } as unknown as BootLink,
+      boot: { registered: () => new Map() } as unknown as SupervisorLink,
       post: (event) => void posted.push(event.type),
       checkHealth: async () => ({ ok: true, output: '' }),
       log: SILENT_LOG,
@@ -53,7 +53,7 @@ describe('a start', () => {
     const runtime = { kind: 'process', prepare: async () => {}, list: async () => [], events: async () => {}, start };
     const driver = createRuntimeDriver({
       runtimes: [runtime as unknown as Runtime],
-      boot: { registered: () => new Map() } as unknown as BootLink,
+      boot: { registered: () => new Map() } as unknown as SupervisorLink,
       post: (event) => void posted.push(event),
       checkHealth: async () => ({ ok: true, output: '' }),
       log: SILENT_LOG,
@@ -78,7 +78,7 @@ describe('a start', () => {
         calls += 1;
         expect(given[3] !== undefined).toBe(isWhole);
         await given[3];
-        return {} as ObservedCopy;
+        return {} as ObservedReplica;
       });
       await vi.advanceTimersByTimeAsync(3_600_000);
       // What the runtime may do before the data is there, it is asked for at once.
@@ -108,7 +108,7 @@ it('a copy whose lease ends during its last backup counts as stopped only after 
   const runtime = { kind: 'process', list: async () => [], events: async () => {}, stop: async () => {}, kill: killed };
   const driver = createRuntimeDriver({
     runtimes: [runtime as unknown as Runtime],
-    boot: { registered: () => new Map(), forget: () => {} } as unknown as BootLink,
+    boot: { registered: () => new Map(), forget: () => {} } as unknown as SupervisorLink,
     post: (event) => void posted.push(event.type),
     checkHealth: async () => ({ ok: true, output: '' }),
     log: SILENT_LOG,

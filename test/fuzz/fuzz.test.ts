@@ -1,11 +1,11 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { encode } from '@ipld/dag-cbor';
 import { describe, expect, it } from 'vitest';
-import { runHostileMember } from '../../src/fuzz/hostile-member.ts';
-import { failureOf, judge, noTally, runChunk } from '../../src/fuzz/run-target.ts';
-import { shrink } from '../../src/fuzz/shrink.ts';
-import { type FuzzTarget, LIMIT_MS } from '../../src/fuzz/target.ts';
-import { allTargets } from '../../src/fuzz/targets.ts';
+import { runHostileMember } from './hostile-member.ts';
+import { failureOf, judge, noTally, runChunk } from './run-target.ts';
+import { shrink } from './shrink.ts';
+import { type FuzzTarget, LIMIT_MS } from './target.ts';
+import { allTargets } from './targets.ts';
 import { encodeMessage } from '../../src/model/message-schemas.ts';
 
 // A short turn of `npm run fuzz` (ten million inputs take longer), and every input that once failed.

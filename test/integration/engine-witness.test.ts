@@ -2,13 +2,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { EngineApi } from '../../src/scenario/hosts/engine-api.ts';
-import { createHostLab } from '../../src/scenario/hosts/host-lab.ts';
-import { BUSYBOX_IMAGE, busyboxImage } from '../../src/scenario/hosts/image.ts';
-import { findTool, whyNoHostLab } from '../../src/scenario/hosts/requirements.ts';
-import { RunBook } from '../../src/scenario/run-book.ts';
-import type { CopyRun } from '../../src/scenario/types.ts';
-import { EngineWitness } from '../../src/scenario/witness.ts';
+import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
+import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
+import { findTool, whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
+import { RunBook } from '../../src/chaos/scenario/run-book.ts';
+import type { CopyRun } from '../../src/chaos/scenario/types.ts';
+import { EngineWitness } from '../../src/chaos/scenario/witness.ts';
 
 const possible = whyNoHostLab(true) === undefined && findTool('busybox') !== undefined;
 

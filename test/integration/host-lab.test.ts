@@ -2,10 +2,10 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { untilLine } from '../../src/scenario/follow-file.ts';
-import { createHostLab } from '../../src/scenario/hosts/host-lab.ts';
-import { whyNoHostLab } from '../../src/scenario/hosts/requirements.ts';
-import type { HostLab, HostProcess } from '../../src/scenario/hosts/types.ts';
+import { untilLine } from '../../src/chaos/scenario/follow-file.ts';
+import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
+import type { HostLab, HostProcess } from '../../src/chaos/scenario/hosts/types.ts';
 
 const why = whyNoHostLab(false);
 const PREFIX = 'tolabtest';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { specs } from '../../src/fuzz/samples.ts';
+import { specs } from '../fuzz/samples.ts';
 import { parseTaskDocument } from '../../src/model/task-document.ts';
 import { documentOf } from '../../src/model/task-document-of.ts';
 

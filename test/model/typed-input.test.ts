@@ -3,7 +3,7 @@ import { resolveConfig } from '../../src/model/config.ts';
 import { documentOf } from '../../src/model/task-document-of.ts';
 import { parseTaskDocuments } from '../../src/model/task-document-text.ts';
 import { parseTaskDocument } from '../../src/model/task-document.ts';
-import { parseScenario } from '../../src/scenario/schema.ts';
+import { parseScenario } from '../../src/chaos/scenario/schema.ts';
 
 const BASE = 'name: a\nimage: shop:1\n';
 const tcp = (host: number, container: number, more = {}) => ({ host, container, protocol: 'tcp', ...more });

@@ -2,7 +2,7 @@ import { encode } from '@ipld/dag-cbor';
 import { expect, it } from 'vitest';
 import { createState } from '../../src/core/state/state.ts';
 import type { DataSetId, DataSetRecord } from '../../src/model/backups.ts';
-import { createRemoteData, METHOD_TRY } from '../../src/services/remote/remote-data.ts';
+import { createRemoteData, METHOD_TRY } from '../../src/features/backup/service/remote-data.ts';
 
 /** Its first backup had just been recorded: the holder that was to try it said that nothing was kept. */
 it('a holder that is asked to try a backup looks at the records of now', async () => {

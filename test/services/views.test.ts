@@ -2,7 +2,7 @@ import { Type } from 'typebox';
 import { describe, expect, it } from 'vitest';
 import { createState } from '../../src/core/state/state.ts';
 import { TaskOrgError } from '../../src/model/errors.ts';
-import type { CopyFact, NodeFacts } from '../../src/model/facts.ts';
+import type { ReplicaFact, NodeFacts } from '../../src/model/facts.ts';
 import { nodeId, taskId, wallMs } from '../../src/model/ids.ts';
 import type { TaskRecord } from '../../src/model/records.ts';
 import {
@@ -33,7 +33,7 @@ function crowd(): { readonly peer: Look['peer']; readonly tasks: readonly TaskRe
     decisions: [],
     slots: [{ slot: 0, generation, state: { kind: 'assigned', node: NODES[i % 3] } }],
   })) as unknown as TaskRecord[];
-  const copy = (t: TaskRecord): CopyFact =>
+  const copy = (t: TaskRecord): ReplicaFact =>
     ({
       taskId: t.id,
       slot: 0,
@@ -46,7 +46,7 @@ function crowd(): { readonly peer: Look['peer']; readonly tasks: readonly TaskRe
       error: '',
       handle: 'pid:1',
       ports: [],
-    }) as CopyFact;
+    }) as ReplicaFact;
   const facts = new Map(
     NODES.map((id, n) => [
       id,

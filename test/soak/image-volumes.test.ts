@@ -2,14 +2,14 @@ import { mkdirSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { Fleet, nodeName } from '../../src/scenario/fleet.ts';
-import { launchPeer, peerDataDir } from '../../src/scenario/host-peer.ts';
-import { createHostLab } from '../../src/scenario/hosts/host-lab.ts';
-import { BUSYBOX_IMAGE, busyboxImage } from '../../src/scenario/hosts/image.ts';
-import { whyNoHostLab } from '../../src/scenario/hosts/requirements.ts';
-import type { HostLab, HostProcess } from '../../src/scenario/hosts/types.ts';
-import { apiSocket, peerCommand } from '../../src/scenario/peer-command.ts';
-import { until } from '../../src/scenario/until.ts';
+import { Fleet, nodeName } from '../../src/chaos/scenario/fleet.ts';
+import { launchPeer, peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
+import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
+import { whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
+import type { HostLab, HostProcess } from '../../src/chaos/scenario/hosts/types.ts';
+import { apiSocket, peerCommand } from '../../src/chaos/scenario/peer-command.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
 import { cli } from '../fixtures/cluster.ts';
 
 // Data that release 0.1.0 (EARLIER_DIST) left in anonymous volumes. Each test continues from the one before.

@@ -3,11 +3,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { fleetOnHosts, peerDataDir } from '../../src/scenario/host-peer.ts';
-import { createHostLab } from '../../src/scenario/hosts/host-lab.ts';
-import { whyNoHostLab } from '../../src/scenario/hosts/requirements.ts';
-import type { HostLab } from '../../src/scenario/hosts/types.ts';
-import { until } from '../../src/scenario/until.ts';
+import { fleetOnHosts, peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
+import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
+import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
 import { cli } from '../fixtures/cluster.ts';
 import { hasPostgres, loadPostgresImage, PGDATA, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
 

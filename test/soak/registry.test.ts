@@ -5,12 +5,12 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { EngineApi } from '../../src/adapters/docker/engine-api.ts';
 import { createImageCatalog } from '../../src/adapters/docker/images/image-catalog.ts';
 import { platformOf } from '../../src/model/platform.ts';
-import type { Fleet } from '../../src/scenario/fleet.ts';
-import { fleetOnHosts } from '../../src/scenario/host-peer.ts';
-import { createHostLab } from '../../src/scenario/hosts/host-lab.ts';
-import { BUSYBOX_IMAGE, buildTar, busyboxImage } from '../../src/scenario/hosts/image.ts';
-import type { HostLab } from '../../src/scenario/hosts/types.ts';
-import { until } from '../../src/scenario/until.ts';
+import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
+import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
+import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { BUSYBOX_IMAGE, buildTar, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
+import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
 import { withEnvironment } from '../fixtures/environment.ts';
 
 // Needs Docker 24, and Debian's docker-registry and apache2-utils. The registry listens on the loopback of host 1; lab hosts have no route out.

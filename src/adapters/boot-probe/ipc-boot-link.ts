@@ -1,7 +1,7 @@
 import type { EventEmitter } from 'node:events';
 import { Type } from 'typebox';
 import { Compile } from 'typebox/compile';
-import type { CopyId } from '../../core/reconcile/types.ts';
+import type { ReplicaId } from '../../core/reconcile/types.ts';
 import {
   type AgentToBoot,
   BOOT_PROTOCOL_VERSION,
@@ -13,7 +13,7 @@ import {
 } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { MonoMs } from '../../model/ids.ts';
-import type { BootLink, PauseArbiter } from '../../ports/boot.ts';
+import type { SupervisorLink, PauseArbiter } from '../../ports/boot.ts';
 
 const HELLO_TIMEOUT_MS = 5_000;
 const REGISTER_TIMEOUT_MS = 2_000;
@@ -71,13 +71,13 @@ const isFromBoot = (message: unknown): message is BootToAgent =>
   words.Check(message) || (hello.Check(message) && message.version !== BOOT_PROTOCOL_VERSION);
 
 /** The agent's end of the line to boot, over the IPC channel it was started with. */
-export class IpcBootLink implements BootLink, PauseArbiter {
+export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   readonly #channel: IpcChannel;
-  readonly #registered = new Map<CopyId, MonoMs | undefined>();
-  readonly #killed = new Set<CopyId>();
-  readonly #killedCallbacks: ((copyId: CopyId) => void)[] = [];
+  readonly #registered = new Map<ReplicaId, MonoMs | undefined>();
+  readonly #killed = new Set<ReplicaId>();
+  readonly #killedCallbacks: ((copyId: ReplicaId) => void)[] = [];
   readonly #waiting = new Map<number, Waiting>();
-  readonly #deadlines = new Map<CopyId, number | null>();
+  readonly #deadlines = new Map<ReplicaId, number | null>();
   #sequence = 0;
   facts: BootFacts;
 
@@ -98,7 +98,7 @@ export class IpcBootLink implements BootLink, PauseArbiter {
   static async attach(
     options: { readonly stopAllowanceMs: number },
     channel: IpcChannel = process as IpcChannel,
-  ): Promise<IpcBootLink | undefined> {
+  ): Promise<IpcSupervisorLink | undefined> {
     if (channel.send === undefined || channel.connected !== true) return undefined;
     return await new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
@@ -111,7 +111,7 @@ export class IpcBootLink implements BootLink, PauseArbiter {
         channel.off('message', listen);
         if (message.version === BOOT_PROTOCOL_VERSION) {
           // Made here and now: the next message may follow in the same turn.
-          resolve(new IpcBootLink(channel, message));
+          resolve(new IpcSupervisorLink(channel, message));
           return;
         }
         const text = `boot speaks version ${message.version}, this agent ${BOOT_PROTOCOL_VERSION}`;
@@ -132,7 +132,7 @@ export class IpcBootLink implements BootLink, PauseArbiter {
     this.#send({ type: 'identity', clusterId, nodeId, keys: keys.map((key) => Buffer.from(key).toString('base64')) });
   }
 
-  register(copyId: CopyId, exclusive: boolean, targets: readonly KillTarget[], disposable = false): Promise<void> {
+  register(copyId: ReplicaId, exclusive: boolean, targets: readonly KillTarget[], disposable = false): Promise<void> {
     this.#killed.delete(copyId);
     this.#registered.set(copyId, this.#registered.get(copyId));
     return this.#request(copyId, (seq) => ({
@@ -146,11 +146,11 @@ export class IpcBootLink implements BootLink, PauseArbiter {
     }));
   }
 
-  pause(copyId: CopyId, by: PausedBy): Promise<void> {
+  pause(copyId: ReplicaId, by: PausedBy): Promise<void> {
     return this.#request(copyId, (seq) => ({ type: 'pause', seq, copyId, by }));
   }
 
-  #request(copyId: CopyId, message: (seq: number) => AgentToBoot): Promise<void> {
+  #request(copyId: ReplicaId, message: (seq: number) => AgentToBoot): Promise<void> {
     const seq = ++this.#sequence;
     return new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
@@ -167,7 +167,7 @@ export class IpcBootLink implements BootLink, PauseArbiter {
   }
 
   /** Deadlines of one turn of the event loop go out together. */
-  deadline(copyId: CopyId, deadline: MonoMs | undefined): void {
+  deadline(copyId: ReplicaId, deadline: MonoMs | undefined): void {
     if (!this.#registered.has(copyId)) return;
     this.#registered.set(copyId, deadline);
     if (this.#deadlines.size === 0) queueMicrotask(() => this.#flush());
@@ -181,19 +181,19 @@ export class IpcBootLink implements BootLink, PauseArbiter {
     this.#send({ type: 'deadline', deadlines });
   }
 
-  forget(copyId: CopyId): void {
+  forget(copyId: ReplicaId): void {
     this.#flush();
     this.#registered.delete(copyId);
     this.#killed.delete(copyId);
     this.#send({ type: 'forget', copyIds: [copyId] });
   }
 
-  onKilled(callback: (copyId: CopyId) => void): void {
+  onKilled(callback: (copyId: ReplicaId) => void): void {
     this.#killedCallbacks.push(callback);
     for (const copyId of this.#killed) callback(copyId);
   }
 
-  registered(): ReadonlyMap<CopyId, MonoMs | undefined> {
+  registered(): ReadonlyMap<ReplicaId, MonoMs | undefined> {
     return this.#registered;
   }
 

@@ -3,14 +3,14 @@ import { createSocket, type Socket } from 'node:dgram';
 import { isIP } from 'node:net';
 import { PROBE } from '../../model/boot-protocol.ts';
 import type { NodeId } from '../../model/ids.ts';
-import type { BootProber } from '../../ports/boot.ts';
+import type { SupervisorProber } from '../../ports/boot.ts';
 import { encodeRequest, openReply, type ProbeNames, replyNonce } from './packet.ts';
 
 /** Probes that may be waiting for an answer; the oldest makes room. */
 const MAX_OUTSTANDING = 4096;
 const MAX_ADDRESSES = 8;
 
-export interface UdpBootProberOptions {
+export interface UdpSupervisorProberOptions {
   readonly self: NodeId;
   readonly clusterId: string;
   /** `deriveProbeKey` of the newest secret; asked at every probe, since secrets rotate. */
@@ -40,15 +40,15 @@ export function parseUdpAddress(
  * Sends probes and hands on authentic answers, once each. An answer counts for the attempt it was asked in; silence is the
  * caller's to time.
  */
-export class UdpBootProber implements BootProber {
-  readonly #options: UdpBootProberOptions;
+export class UdpSupervisorProber implements SupervisorProber {
+  readonly #options: UdpSupervisorProberOptions;
   readonly #outstanding = new Map<string, Outstanding>();
   readonly #callbacks: ((peer: NodeId, attempt: number, agentUp: boolean) => void)[] = [];
   readonly #sockets: { 4?: Socket; 6?: Socket } = {};
   #closed = false;
   readonly counters = { sent: 0, acked: 0, rejected: 0, sendErrors: 0 };
 
-  constructor(options: UdpBootProberOptions) {
+  constructor(options: UdpSupervisorProberOptions) {
     this.#options = options;
   }
 

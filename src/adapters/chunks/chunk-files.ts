@@ -21,14 +21,14 @@ import {
   storeError,
 } from './layout.ts';
 import { readWhole, setTime, touch } from './one-file.ts';
-import { unframed } from './open-form.ts';
-import { diskBytes, Room, type RoomOptions } from './room.ts';
+import { unframed } from './unencrypted-format.ts';
+import { diskBytes, Quota, type QuotaOptions } from './quota.ts';
 import { Sealing, STORED_BYTES } from './sealing.ts';
-import { type Sealed, SecondSealer } from './second-sealer.ts';
+import { type Sealed, ParallelSealer } from './parallel-sealer.ts';
 import { withSteadyTime } from './steady-time.ts';
 
 /** May be handed to a worker as it is. */
-export interface ChunkFilesOptions extends RoomOptions {
+export interface ChunkFilesOptions extends QuotaOptions {
   /** `<data directory>/chunks`; made when it is missing. */
   readonly dir: string;
   /** Newest first: it seals, all of them open. */
@@ -37,7 +37,7 @@ export interface ChunkFilesOptions extends RoomOptions {
   readonly steadyMs?: number;
   /** What can be had again: nothing waits for the disk, and a power cut may spoil it. */
   readonly isCache?: boolean;
-  /** What it has is in the form of `open-form.ts`: it is `add`ed, not `store`d. */
+  /** What it has is in the form of `unencrypted-format.ts`: it is `add`ed, not `store`d. */
   readonly isOpen?: boolean;
 }
 
@@ -76,9 +76,9 @@ class FilesOfOneThread implements OpenChunkFiles {
   readonly #layout: Layout;
   readonly #dataKeys: readonly Uint8Array[];
   #opened: Sealing | undefined;
-  readonly #room: Room;
+  readonly #room: Quota;
   readonly #known: KnownChunks;
-  readonly #second: SecondSealer;
+  readonly #second: ParallelSealer;
   readonly #own: string;
   readonly #makeDurable: typeof makeDurable;
   readonly #isSteady: boolean;
@@ -104,14 +104,14 @@ class FilesOfOneThread implements OpenChunkFiles {
     this.#host = layout.host;
     this.#layout = layout;
     this.#dataKeys = options.dataKeys;
-    this.#room = new Room(layout, options);
+    this.#room = new Quota(layout, options);
     this.#isCache = options.isCache === true;
     this.#isOpen = options.isOpen === true;
     this.#makeDurable = this.#isCache ? () => {} : makeDurable;
     this.#isSteady = options.steadyMs !== undefined;
     this.#own = join(layout.write, ownerName(layout.host, threadId));
     this.#known = new KnownChunks(layout.host, join(layout.dir, 'known'), options.dataKeys[0] as Uint8Array);
-    this.#second = new SecondSealer(options.dataKeys, (plain) => this.#seal(plain));
+    this.#second = new ParallelSealer(options.dataKeys, (plain) => this.#seal(plain));
   }
 
   /** Where chunks only come and go as they are, no key is made ready. */

@@ -3,14 +3,14 @@ import { LIMITS } from '../../model/limits.ts';
 import type { ChunkStore, ChunkUsage, Collected, Ids, Scrubbed, StoredBytes } from '../../ports/chunk-store.ts';
 import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
 import { WorkerLink } from '../worker/worker-link.ts';
-import { handedOver } from './hand-over.ts';
-import type { ChunkStoreOptions, StoreDuties } from './store-duties.ts';
+import { handedOver } from './transfer-buffers.ts';
+import type { ChunkStoreOptions, StoreWorkerMethods } from './store-worker.ts';
 
 /** The store on a worker thread of its own, which starts with the first call: that one throws what is wrong with the directory. */
 export const openChunkStore = (options: ChunkStoreOptions): ChunkStore =>
   new StoreOnWorker(new WorkerLink({ role: 'chunks', options }));
 
-export type StoreWorker = Pick<WorkerLink<StoreDuties>, 'call' | 'stream' | 'close'>;
+export type StoreWorker = Pick<WorkerLink<StoreWorkerMethods>, 'call' | 'stream' | 'close'>;
 
 export class StoreOnWorker implements ChunkStore {
   readonly #worker: StoreWorker;

@@ -4,7 +4,7 @@ import { chunkDigest } from '../../model/chunk-id.ts';
 import type { Collected } from '../../ports/chunk-store.ts';
 import type { StoreHost } from './host.ts';
 import { codeOf, isChunkName, type Layout, pathOf, putBack, shelvesOf } from './layout.ts';
-import { diskBytes } from './room.ts';
+import { diskBytes } from './quota.ts';
 
 // Deletes chunks while other threads store and load. No lock: a chunk that may go is first moved aside, then its time is read once
 // more. A writer who finds a chunk touches it, and looks whether it is still in its place. If it is, the touch came before the move:

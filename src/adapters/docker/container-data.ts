@@ -1,5 +1,5 @@
 import { accessSync, constants } from 'node:fs';
-import type { DesiredCopy } from '../../core/reconcile/types.ts';
+import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import { type Owner, volumeLabels, volumeName } from './container-spec.ts';
@@ -11,7 +11,7 @@ import type { EngineApi } from './engine-api.ts';
 export async function volumeParts(
   api: EngineApi,
   owner: Owner,
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   signal: AbortSignal,
 ): Promise<DataPart[]> {
   const parts: DataPart[] = [];
@@ -23,7 +23,7 @@ export async function volumeParts(
 export async function volumeDirectory(
   api: EngineApi,
   owner: Owner,
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   name: string,
   signal: AbortSignal,
 ): Promise<string> {

@@ -15,7 +15,7 @@ import {
 import { join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
-import type { DesiredCopy } from '../../core/reconcile/types.ts';
+import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { LAYER_PARTS } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
@@ -65,7 +65,7 @@ interface Info {
 export async function layerParts(
   api: EngineApi,
   owner: Owner,
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   signal: AbortSignal,
 ): Promise<DataPart[]> {
   if (!keepsLayer(copy.spec)) return [];
@@ -85,7 +85,7 @@ export async function layerParts(
  * Into a container that was created and never started, and its memory with it, if there is any. Throws image_missing where it belongs
  * to another image.
  */
-export async function giveLayer(api: EngineApi, copy: DesiredCopy, id: string): Promise<Beginning> {
+export async function giveLayer(api: EngineApi, copy: DesiredReplica, id: string): Promise<Beginning> {
   const container = await inspect(api, id);
   const dir = container && (await homeOf(api, container));
   if (container === undefined || dir === undefined) throw new TaskOrgError('aborted', 'the container is gone');
@@ -182,7 +182,7 @@ export async function takeLayerBack(api: EngineApi, id: string): Promise<boolean
  * A layer says what differs from an image, and is nonsense on another. One of another name was chosen by whoever changed the task: it
  * begins with a new layer, as containers do. Another one of the same name is an accident.
  */
-async function expectItsImage(api: EngineApi, id: string, { spec }: DesiredCopy, dir: string): Promise<void> {
+async function expectItsImage(api: EngineApi, id: string, { spec }: DesiredReplica, dir: string): Promise<void> {
   const layers = (await inspectImage(api, id, NEVER))?.RootFS?.Layers ?? [];
   const now = { image: spec.image, layers: hash('sha256', layers.join('\n')) };
   const file = join(dir, 'image', 'image.json');

@@ -1,4 +1,4 @@
-import type { ObservedCopy } from '../../core/reconcile/types.ts';
+import type { ObservedReplica } from '../../core/reconcile/types.ts';
 import { wallMs } from '../../model/ids.ts';
 import { type ContainerSummary, isBranch, type Owner, ownLabels } from './container-spec.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
@@ -22,7 +22,7 @@ export async function ownContainers(
 }
 
 /** An end of which an event has told already is not taken back by a listing that does not show it yet. */
-export function asTold({ ended }: Pick<ContainerRuntimeState, 'ended'>, shown: ObservedCopy): ObservedCopy {
+export function asTold({ ended }: Pick<ContainerRuntimeState, 'ended'>, shown: ObservedReplica): ObservedReplica {
   const exitCode = ended.get(shown.handle);
   if (shown.running && exitCode !== undefined) return { ...shown, running: false, exitCode };
   ended.delete(shown.handle);

@@ -1,4 +1,4 @@
-import type { CopyId } from '../../core/reconcile/types.ts';
+import type { ReplicaId } from '../../core/reconcile/types.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import type { PauseArbiter } from '../../ports/boot.ts';
 import { BackupPauses } from '../process/backup-pauses.ts';
@@ -17,14 +17,14 @@ export class ContainerPauses {
   readonly #api: EngineApi;
   readonly #pauses: BackupPauses;
   /** Of this agent. */
-  readonly #by = new Map<CopyId, 'engine' | 'freezer'>();
+  readonly #by = new Map<ReplicaId, 'engine' | 'freezer'>();
 
   constructor(api: EngineApi, arbiter: PauseArbiter | undefined) {
     this.#pauses = new BackupPauses(arbiter);
     this.#api = api;
   }
 
-  async pause(copyId: CopyId, { id, target }: Paused, signal: AbortSignal, forMemory: boolean): Promise<void> {
+  async pause(copyId: ReplicaId, { id, target }: Paused, signal: AbortSignal, forMemory: boolean): Promise<void> {
     if (forMemory) await this.allowEnginePause(copyId);
     this.#by.set(copyId, forMemory ? 'engine' : 'freezer');
     if (forMemory) await this.#api.call({ method: 'POST', path: `/containers/${id}/pause`, signal });
@@ -32,18 +32,18 @@ export class ContainerPauses {
   }
 
   /** Rejects while the container is fenced. */
-  allowEnginePause(copyId: CopyId): Promise<void> {
+  allowEnginePause(copyId: ReplicaId): Promise<void> {
     return this.#pauses.allowEnginePause(copyId);
   }
 
-  async resume(copyId: CopyId, { id, target }: Paused): Promise<void> {
+  async resume(copyId: ReplicaId, { id, target }: Paused): Promise<void> {
     if (this.#by.get(copyId) === 'engine') await this.#unpause(id);
     this.#by.delete(copyId);
     await this.#pauses.resume(copyId, target);
   }
 
   /** An agent that died while it took a snapshot left its copy paused, one way or the other. */
-  async resumeLeft(copyId: CopyId, { id, target }: Paused, state: string): Promise<void> {
+  async resumeLeft(copyId: ReplicaId, { id, target }: Paused, state: string): Promise<void> {
     if (this.#by.has(copyId)) return;
     // The engine's unpause would lift a fence, so it needs the supervisor's consent.
     if (state === 'paused')

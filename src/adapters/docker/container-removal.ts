@@ -1,4 +1,4 @@
-import type { CopyId, DesiredCopy } from '../../core/reconcile/types.ts';
+import type { ReplicaId, DesiredReplica } from '../../core/reconcile/types.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import { killTarget } from '../process/kill-target.ts';
 import { takeLayerBack } from './container-layer.ts';
@@ -14,7 +14,7 @@ export class ContainerRemovals {
   readonly #api: EngineApi;
   readonly #closing: AbortSignal;
   readonly #underWay = new Set<string>();
-  readonly #ended = new Map<CopyId, Promise<void>>();
+  readonly #ended = new Map<ReplicaId, Promise<void>>();
 
   constructor(api: EngineApi, closing: AbortSignal) {
     this.#api = api;
@@ -67,7 +67,7 @@ export class ContainerRemovals {
   }
 
   /** Of a copy without a process: resolves when its layer, if it has one, is home, and removes the rest later. */
-  async later(copyId: CopyId, id: string, ownLayer: boolean): Promise<void> {
+  async later(copyId: ReplicaId, id: string, ownLayer: boolean): Promise<void> {
     if (ownLayer) await takeLayerBack(this.#api, id);
     this.#underWay.add(id);
     const removal = this.surely(id).finally(() => {
@@ -78,7 +78,7 @@ export class ContainerRemovals {
   }
 
   /** Until then the engine may hold the name that the next container bears, or a port that it needs. */
-  async makeRoom(copyId: CopyId, { spec }: DesiredCopy): Promise<void> {
+  async makeRoom(copyId: ReplicaId, { spec }: DesiredReplica): Promise<void> {
     await (spec.ports.length > 0 ? Promise.all(this.#ended.values()) : this.#ended.get(copyId));
   }
 }

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { imageFor } from '../../model/image-pin.ts';
-import { formatCopyId } from '../../core/reconcile/copy-id.ts';
-import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
+import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
+import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { dataSetOf } from '../../model/backups.ts';
 import { formatGeneration, parseGeneration } from '../../model/generation.ts';
 import { type ClusterId, type NodeId, taskId, type WallMs } from '../../model/ids.ts';
@@ -48,9 +48,9 @@ export interface Owner {
 }
 
 /** `taskorg-NAME-SLOT-SHORT`; SHORT tells copies and machines apart, so a second create of the same copy is refused. */
-export function containerName(owner: Owner, copy: DesiredCopy): string {
+export function containerName(owner: Owner, copy: DesiredReplica): string {
   const short = createHash('sha256')
-    .update(`${owner.clusterId} ${owner.nodeId} ${formatCopyId(copy)}`)
+    .update(`${owner.clusterId} ${owner.nodeId} ${formatReplicaId(copy)}`)
     .digest('hex')
     .slice(0, 6);
   return `taskorg-${owner.isolated ? 'sandbox-' : ''}${copy.spec.name}-${copy.slot}-${short}`;
@@ -61,13 +61,13 @@ const BRANCH = 'taskorg-branch-';
  * Of the container of a copy that lost against another of its slot: kept, stopped, for what it wrote. Its id tells it from earlier ones: after
  * each partition a machine may count provisional copies from the start.
  */
-export const branchName = (copyId: CopyId, containerId: string): string =>
+export const branchName = (copyId: ReplicaId, containerId: string): string =>
   `${BRANCH}${copyId.replaceAll(/[^A-Za-z0-9_.-]/g, '-')}-${containerId.slice(0, 12)}`;
 export const isBranch = (summary: ContainerSummary): boolean =>
   summary.Names?.some((name) => name.startsWith(`/${BRANCH}`)) === true;
 
 /** Volumes belong to a slot of a cluster's task: they move with it, and two clusters on one engine do not meet. */
-export const volumeName = (owner: Owner, copy: DesiredCopy, name: string): string =>
+export const volumeName = (owner: Owner, copy: DesiredReplica, name: string): string =>
   owner.isolated
     ? `taskorg-${owner.nodeId}-${name}`
     : `taskorg-${owner.clusterId.slice(0, 8)}-${dataSetOf(copy.spec.name, copy.slot)}-${name}`;
@@ -86,7 +86,7 @@ export function ownLabels(owner: Owner): Record<string, string> {
  */
 export function containerBody(
   owner: Owner,
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   pins: string | undefined,
   fills = true,
   imageMounts: readonly ImageMount[] = [],
@@ -112,7 +112,7 @@ export function containerBody(
       [LABEL.slot]: String(copy.slot),
       [LABEL.generation]: formatGeneration(copy.generation),
       [LABEL.specVersion]: String(copy.specVersion),
-      [LABEL.copy]: formatCopyId(copy),
+      [LABEL.copy]: formatReplicaId(copy),
       [LABEL.gpus]: copy.gpuIds?.join(',') ?? '',
       ...(pins === undefined ? {} : { [LABEL.cpuset]: pins }),
       ...(keepsLayer(spec) ? { [LABEL.layer]: volumeName(owner, copy, LAYER_VOLUME) } : {}),
@@ -122,7 +122,7 @@ export function containerBody(
 }
 
 /** What a copy is told of itself. */
-const copyEnv = (copy: DesiredCopy): Record<string, string> => ({
+const copyEnv = (copy: DesiredReplica): Record<string, string> => ({
   TASKORG_TASK: copy.spec.name,
   TASKORG_SLOT: String(copy.slot),
   TASKORG_GENERATION: formatGeneration(copy.generation),
@@ -130,7 +130,7 @@ const copyEnv = (copy: DesiredCopy): Record<string, string> => ({
 
 function hostConfig(
   owner: Owner,
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   pins: string | undefined,
   fills: boolean,
   imageMounts: readonly ImageMount[],
@@ -178,7 +178,7 @@ export interface ContainerSummary {
 }
 
 /** Undefined when the labels are not those of a copy. */
-export function readSummary(summary: ContainerSummary, startedAt: WallMs | null): ObservedCopy | undefined {
+export function readSummary(summary: ContainerSummary, startedAt: WallMs | null): ObservedReplica | undefined {
   const name = readLabels(summary.Labels);
   if (!name) return undefined;
   const exit = /^Exited \((\d+)\)/.exec(summary.Status)?.[1];
@@ -202,9 +202,9 @@ export function readSummary(summary: ContainerSummary, startedAt: WallMs | null)
 export const isRunning = (state: string): boolean =>
   state === 'running' || state === 'paused' || state === 'restarting';
 
-type CopyName = Pick<ObservedCopy, 'copyId' | 'taskId' | 'slot' | 'generation' | 'specVersion'>;
+type ReplicaName = Pick<ObservedReplica, 'copyId' | 'taskId' | 'slot' | 'generation' | 'specVersion'>;
 
-export function readLabels(labels: Readonly<Record<string, string>>): CopyName | undefined {
+export function readLabels(labels: Readonly<Record<string, string>>): ReplicaName | undefined {
   const generation = parseGeneration(labels[LABEL.generation] ?? '');
   const task = labels[LABEL.task];
   const slot = Number(labels[LABEL.slot] ?? Number.NaN);
@@ -212,15 +212,15 @@ export function readLabels(labels: Readonly<Record<string, string>>): CopyName |
   if (generation === undefined || task === undefined || !Number.isInteger(slot) || !Number.isInteger(specVersion))
     return undefined;
   const name = { taskId: taskId(task), slot, generation, specVersion };
-  const copyId: CopyId = formatCopyId(name);
+  const copyId: ReplicaId = formatReplicaId(name);
   return labels[LABEL.copy] === copyId ? { copyId, ...name } : undefined;
 }
 
 /** Bound ports, each once (engines list IPv4 and IPv6 apart). */
 export function boundPorts(
   found: readonly { readonly container: number; readonly host: number | undefined; readonly protocol: string }[],
-): ObservedCopy['ports'] {
-  const ports = new Map<string, ObservedCopy['ports'][number]>();
+): ObservedReplica['ports'] {
+  const ports = new Map<string, ObservedReplica['ports'][number]>();
   for (const { container, host, protocol } of found) {
     if (host === undefined || (protocol !== 'tcp' && protocol !== 'udp')) continue;
     const key = `${container}/${protocol}`;

@@ -1,5 +1,5 @@
-import { formatCopyId } from '../../core/reconcile/copy-id.ts';
-import type { DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
+import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
+import type { DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { wallMs } from '../../model/ids.ts';
@@ -41,7 +41,7 @@ const WARNING_LIMIT = 1024;
 interface Created {
   readonly id: string;
   /** Set when the replica was running already. */
-  readonly running?: ObservedCopy;
+  readonly running?: ObservedReplica;
   /** For example, about a limit that the kernel cannot enforce. */
   readonly warning?: string;
 }
@@ -65,12 +65,12 @@ interface Inspection {
  */
 export async function startContainer(
   deps: StartDependencies,
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   register: (how: KillTarget) => Promise<void>,
   signal: AbortSignal,
-): Promise<ObservedCopy> {
+): Promise<ObservedReplica> {
   const { api, engine, state } = deps;
-  const copyId = formatCopyId(copy);
+  const copyId = formatReplicaId(copy);
   signal.throwIfAborted();
   const made = await createContainer(deps, copy);
   if (made.running) {
@@ -106,9 +106,9 @@ export async function startContainer(
 }
 
 /** The abort signal is not passed on: an engine finishes what it was asked, and then we must know the container's id. */
-async function createContainer(deps: StartDependencies, copy: DesiredCopy): Promise<Created> {
+async function createContainer(deps: StartDependencies, copy: DesiredReplica): Promise<Created> {
   const { api, engine, owner } = deps;
-  const copyId = formatCopyId(copy);
+  const copyId = formatReplicaId(copy);
   const name = containerName(owner, copy);
   // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
   const pins = owner.isolated ? undefined : engine.pins.take(copyId, copy.spec.cpus);
@@ -170,12 +170,12 @@ async function inspect(api: EngineApi, idOrName: string): Promise<Inspection | u
  */
 async function learn(
   deps: StartDependencies,
-  copy: DesiredCopy,
+  copy: DesiredReplica,
   id: string,
   register: (how: KillTarget) => Promise<void>,
-): Promise<ObservedCopy> {
+): Promise<ObservedReplica> {
   const { api, engine, state, log } = deps;
-  const copyId = formatCopyId(copy);
+  const copyId = formatReplicaId(copy);
   const now = await inspect(api, id);
   if (!now)
     throw new TaskOrgError('runtime_failed', `the container of ${copyId} was removed by somebody`, { retryable: true });
@@ -205,7 +205,7 @@ async function learn(
   return asInspected(copy, now);
 }
 
-function asInspected(copy: DesiredCopy, of: Inspection): ObservedCopy {
+function asInspected(copy: DesiredReplica, of: Inspection): ObservedReplica {
   const running = isRunning(of.State.Status);
   const startedAt = Date.parse(of.State.StartedAt);
   const ports = Object.entries(of.NetworkSettings.Ports ?? {}).flatMap(([key, bound]) => {
@@ -225,9 +225,9 @@ function asInspected(copy: DesiredCopy, of: Inspection): ObservedCopy {
 }
 
 const nameOf = (
-  copy: DesiredCopy,
-): Pick<ObservedCopy, 'copyId' | 'taskId' | 'slot' | 'generation' | 'specVersion'> => ({
-  copyId: formatCopyId(copy),
+  copy: DesiredReplica,
+): Pick<ObservedReplica, 'copyId' | 'taskId' | 'slot' | 'generation' | 'specVersion'> => ({
+  copyId: formatReplicaId(copy),
   taskId: copy.taskId,
   slot: copy.slot,
   generation: copy.generation,

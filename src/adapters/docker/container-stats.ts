@@ -1,5 +1,5 @@
 import { TaskOrgError } from '../../model/errors.ts';
-import type { CopyStats } from '../../ports/runtime.ts';
+import type { ReplicaStats } from '../../ports/runtime.ts';
 import type { EngineApi } from './engine-api.ts';
 
 export interface CpuSample {
@@ -34,7 +34,7 @@ export async function containerStats(
   last: CpuSample | undefined,
   totalMemoryBytes: number,
   signal: AbortSignal,
-): Promise<{ stats: CopyStats; sample: CpuSample }> {
+): Promise<{ stats: ReplicaStats; sample: CpuSample }> {
   const s = await api.call<EngineStats>({
     method: 'GET',
     path: `/containers/${containerId}/stats`,

@@ -1,5 +1,5 @@
 import { imageFor } from '../../model/image-pin.ts';
-import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
+import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
@@ -9,7 +9,7 @@ import type { PauseArbiter } from '../../ports/boot.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type {
-  CopyStats,
+  ReplicaStats,
   ExecOptions,
   ExecSession,
   LogChunk,
@@ -36,7 +36,7 @@ import { isEngineOutage, stopWithoutEngine } from './engine-outage.ts';
 import { type ContainerRuntimeState, openEngine } from './engine-state.ts';
 import { ImageCheck } from './image-check.ts';
 import { ImageVolumes } from './image-volumes.ts';
-import { StartsUnderWay } from './starts-under-way.ts';
+import { PendingStarts } from './pending-starts.ts';
 import { RecentIds, within } from './waiting.ts';
 import { stopSignalOf } from './stop-signal.ts';
 import { containerEndpoint } from './container-address.ts';
@@ -80,14 +80,14 @@ class DockerRuntime implements Runtime {
     ended: new Map(),
     stopSignals: new Map(),
   };
-  readonly #cpu = new Map<CopyId, CpuSample>();
+  readonly #cpu = new Map<ReplicaId, CpuSample>();
   readonly #images: ImageCheck;
   readonly #imageVolumes: ImageVolumes;
   readonly #removals: ContainerRemovals;
   /** Containers whose end was asked for: it is told by the answer, not by an event. */
   readonly #ending = new RecentIds(BOOT_LIMITS.copies);
   readonly #pauses: ContainerPauses;
-  readonly #starting: StartsUnderWay;
+  readonly #starting: PendingStarts;
   readonly #closing = new AbortController();
   #wasListed = false;
   #engine: ReturnType<typeof openEngine> | undefined;
@@ -99,7 +99,7 @@ class DockerRuntime implements Runtime {
     this.#pauses = new ContainerPauses(api, options.arbiter);
     this.#imageVolumes = new ImageVolumes(api, options);
     this.#removals = new ContainerRemovals(api, this.#closing.signal);
-    this.#starting = new StartsUnderWay({
+    this.#starting = new PendingStarts({
       api,
       engine: (signal) => this.#opened(signal),
       owner: options,
@@ -126,20 +126,20 @@ class DockerRuntime implements Runtime {
     return this.#engine;
   }
 
-  async prepare(copy: DesiredCopy, signal: AbortSignal): Promise<void> {
+  async prepare(copy: DesiredReplica, signal: AbortSignal): Promise<void> {
     await this.#images.need(imageFor(copy.spec, process.arch), signal);
   }
 
   start(
-    copy: DesiredCopy,
+    copy: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
     ready?: Promise<void>,
-  ): Promise<ObservedCopy> {
+  ): Promise<ObservedReplica> {
     return this.#starting.start(copy, register, signal, ready);
   }
 
-  async stop(copyId: CopyId, options: StopOptions, signal: AbortSignal): Promise<void> {
+  async stop(copyId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
     await this.#starting.get(copyId)?.done.catch(() => {});
     const id = await this.#findToStop(copyId, signal);
     if (id === undefined) return;
@@ -176,7 +176,7 @@ class DockerRuntime implements Runtime {
   }
 
   /** Killed, and given a name by which it counts as a copy no more. */
-  async #setAside(id: string, copyId: CopyId, signal: AbortSignal): Promise<void> {
+  async #setAside(id: string, copyId: ReplicaId, signal: AbortSignal): Promise<void> {
     await passSignal(this.#api, id, 'SIGKILL', signal);
     await untilStopped(this.#api, id, CALL_TIMEOUT_MS, signal);
     const rename = {
@@ -189,7 +189,7 @@ class DockerRuntime implements Runtime {
     this.#forget(copyId);
   }
 
-  async kill(copyId: CopyId, signal: AbortSignal): Promise<void> {
+  async kill(copyId: ReplicaId, signal: AbortSignal): Promise<void> {
     const pending = this.#starting.get(copyId);
     pending?.callOff.abort();
     const target = this.#state.containers.get(copyId)?.target;
@@ -213,7 +213,7 @@ class DockerRuntime implements Runtime {
     return unlessAborted(byEngine, signal);
   }
 
-  async #killByEngine(copyId: CopyId, signal: AbortSignal, starting: Promise<unknown> | undefined): Promise<void> {
+  async #killByEngine(copyId: ReplicaId, signal: AbortSignal, starting: Promise<unknown> | undefined): Promise<void> {
     await starting?.catch(() => {});
     const id = await this.#findToStop(copyId, signal);
     if (id === undefined) return;
@@ -224,13 +224,13 @@ class DockerRuntime implements Runtime {
   }
 
   /** The engine would signal only the first process and then thaw, which lets the others run for a moment. */
-  async #killIfFrozen(copyId: CopyId, id: string): Promise<void> {
+  async #killIfFrozen(copyId: ReplicaId, id: string): Promise<void> {
     const target = this.#state.containers.get(copyId)?.target;
     if (target !== undefined && isFrozen(target) && !(await killTarget(target)))
       throw new TaskOrgError('runtime_failed', `the frozen container ${id} could not be killed`, { retryable: true });
   }
 
-  #forget(copyId: CopyId): void {
+  #forget(copyId: ReplicaId): void {
     const id = this.#state.containers.get(copyId)?.id;
     if (id !== undefined) {
       this.#state.startedAt.delete(id);
@@ -243,7 +243,7 @@ class DockerRuntime implements Runtime {
   }
 
   /** After one listing, every container that may run is known here, whether or not the engine still answers. */
-  #findToStop(copyId: CopyId, signal: AbortSignal): Promise<string | undefined> {
+  #findToStop(copyId: ReplicaId, signal: AbortSignal): Promise<string | undefined> {
     return this.#find(copyId, signal).catch((error: unknown) => {
       if (this.#wasListed && isEngineOutage(error)) return undefined;
       throw error;
@@ -251,7 +251,7 @@ class DockerRuntime implements Runtime {
   }
 
   /** The container of a copy, from memory or by label. */
-  async #find(copyId: CopyId, signal: AbortSignal): Promise<string | undefined> {
+  async #find(copyId: ReplicaId, signal: AbortSignal): Promise<string | undefined> {
     const known = this.#state.containers.get(copyId);
     if (known) return known.id;
     const found = await this.#summaries(signal, { [LABEL.copy]: copyId });
@@ -262,14 +262,14 @@ class DockerRuntime implements Runtime {
     return this.#do('listing', ownContainers(this.#api, this.#o, signal, more));
   }
 
-  async list(signal: AbortSignal): Promise<readonly ObservedCopy[]> {
+  async list(signal: AbortSignal): Promise<readonly ObservedReplica[]> {
     const engine = await this.#opened(signal);
     const { cgroups, pins } = engine;
     const summaries = (await this.#summaries(signal)).filter((s) => !this.#removals.has(s.Id));
     await this.#do('anonymous volumes', this.#imageVolumes.rescue(summaries, signal));
     await learnStarts(this.#api, engine, this.#state, summaries, signal);
-    const copies: ObservedCopy[] = [];
-    const seen = new Set<CopyId>();
+    const copies: ObservedReplica[] = [];
+    const seen = new Set<ReplicaId>();
     for (const summary of summaries) {
       const shown = readSummary(summary, this.#state.startedAt.get(summary.Id) ?? null);
       if (!shown) continue;
@@ -304,16 +304,16 @@ class DockerRuntime implements Runtime {
       onEvent(event);
     };
     // A late word of an earlier container must not end the copy that was started anew.
-    const isPresent = (copyId: CopyId, id: string): boolean =>
+    const isPresent = (copyId: ReplicaId, id: string): boolean =>
       !this.#ending.has(id) && (this.#state.containers.get(copyId)?.id ?? id) === id;
     return followEvents(this.#api, this.#o, told, isPresent, AbortSignal.any([signal, this.#closing.signal]));
   }
 
-  async endpoint(copyId: CopyId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }> {
+  async endpoint(copyId: ReplicaId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }> {
     return containerEndpoint(this.#api, await this.#need(copyId, signal), port, signal);
   }
 
-  async stats(copyId: CopyId, signal: AbortSignal): Promise<CopyStats> {
+  async stats(copyId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {
     const id = await this.#need(copyId, signal);
     const { memoryBytes } = await this.#opened(signal);
     const kept = this.#cpu.get(copyId);
@@ -327,35 +327,39 @@ class DockerRuntime implements Runtime {
     return stats;
   }
 
-  async *logs(copyId: CopyId, options: LogOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
+  async *logs(copyId: ReplicaId, options: LogOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
     yield* containerLogs(this.#api, await this.#need(copyId, signal), options, signal);
   }
 
-  async exec(copyId: CopyId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
+  async exec(copyId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
     const id = await this.#need(copyId, signal);
     return this.#do(`exec in ${copyId}`, execInContainer(this.#api, id, options, signal));
   }
 
-  async #need(copyId: CopyId, signal: AbortSignal): Promise<string> {
+  async #need(copyId: ReplicaId, signal: AbortSignal): Promise<string> {
     const id = await this.#find(copyId, signal);
     if (id === undefined) throw new TaskOrgError('not_found', `there is no copy ${copyId} on this machine`);
     return id;
   }
 
-  async dataParts(copy: DesiredCopy, signal: AbortSignal): Promise<readonly DataPart[]> {
+  async dataParts(copy: DesiredReplica, signal: AbortSignal): Promise<readonly DataPart[]> {
     const volumes = await this.#do('volumes', volumeParts(this.#api, this.#o, copy, signal));
     return [...volumes, ...(await this.#do('writable layer', layerParts(this.#api, this.#o, copy, signal)))];
   }
 
-  imageVolumes(copy: DesiredCopy, signal: AbortSignal, handle?: string): ReturnType<ImageVolumes['of']> {
+  imageVolumes(copy: DesiredReplica, signal: AbortSignal, handle?: string): ReturnType<ImageVolumes['of']> {
     return this.#do('image volumes', this.#imageVolumes.of(copy, signal, handle));
   }
 
-  imageVolumeParts(copy: DesiredCopy, retained: readonly string[], signal: AbortSignal): Promise<readonly DataPart[]> {
+  imageVolumeParts(
+    copy: DesiredReplica,
+    retained: readonly string[],
+    signal: AbortSignal,
+  ): Promise<readonly DataPart[]> {
     return this.#do('image volumes', this.#imageVolumes.parts(copy, retained, signal));
   }
 
-  async pause(copyId: CopyId, signal: AbortSignal, forMemory = false): Promise<void> {
+  async pause(copyId: ReplicaId, signal: AbortSignal, forMemory = false): Promise<void> {
     const id = await this.#need(copyId, signal);
     const container = this.#state.containers.get(copyId) ?? {
       id,
@@ -364,11 +368,11 @@ class DockerRuntime implements Runtime {
     await this.#do(`pause of ${copyId}`, this.#pauses.pause(copyId, container, signal, forMemory));
   }
 
-  async saveMemory(copyId: CopyId, signal: AbortSignal): Promise<string> {
+  async saveMemory(copyId: ReplicaId, signal: AbortSignal): Promise<string> {
     return this.#do(`memory of ${copyId}`, saveMemoryOf(this.#api, await this.#need(copyId, signal), signal));
   }
 
-  async resume(copyId: CopyId): Promise<void> {
+  async resume(copyId: ReplicaId): Promise<void> {
     const container = this.#state.containers.get(copyId);
     if (container !== undefined) await this.#do(`resume of ${copyId}`, this.#pauses.resume(copyId, container));
   }

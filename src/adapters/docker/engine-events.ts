@@ -1,6 +1,6 @@
 import type { Readable } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { CopyId } from '../../core/reconcile/types.ts';
+import type { ReplicaId } from '../../core/reconcile/types.ts';
 import { BOOT_LIMITS } from '../../model/boot-protocol.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { RuntimeEvent } from '../../ports/runtime.ts';
@@ -37,7 +37,7 @@ export async function followEvents(
   api: EngineApi,
   owner: Owner,
   onEvent: (event: RuntimeEvent) => void,
-  isPresent: (copyId: CopyId, containerId: string) => boolean,
+  isPresent: (copyId: ReplicaId, containerId: string) => boolean,
   signal: AbortSignal,
 ): Promise<void> {
   const oom = new RecentIds(BOOT_LIMITS.copies);

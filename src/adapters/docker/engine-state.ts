@@ -1,4 +1,4 @@
-import type { CopyId } from '../../core/reconcile/types.ts';
+import type { ReplicaId } from '../../core/reconcile/types.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import type { WallMs } from '../../model/ids.ts';
 import { CpuPins, usableCores } from '../process/cpu-pins.ts';
@@ -9,7 +9,7 @@ const OPEN_TIMEOUT_MS = 10_000;
 
 /** What the runtime keeps in mind of the engine's containers; all of it can be read back. At most BOOT_LIMITS.copies. */
 export interface ContainerRuntimeState {
-  readonly containers: Map<CopyId, { readonly id: string; readonly target: KillTarget }>;
+  readonly containers: Map<ReplicaId, { readonly id: string; readonly target: KillTarget }>;
   /** By container id. */
   readonly startedAt: Map<string, WallMs>;
   /** Each container's own stop signal, by container id, for when the engine cannot be asked. */

@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto';
 import { posix } from 'node:path';
-import type { DesiredCopy } from '../../core/reconcile/types.ts';
+import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { imageFor } from '../../model/image-pin.ts';
 import { MAX_IMAGE_VOLUMES, type Volume } from '../../model/image-volumes.ts';
@@ -25,7 +25,7 @@ import { type EngineApi, EngineError, imageMissing } from './engine-api.ts';
 const SOURCE_LABEL = 'org.task-org.source';
 const ANONYMOUS = /^[0-9a-f]{64}$/;
 
-type Slot = Pick<DesiredCopy, 'taskId' | 'slot'>;
+type Slot = Pick<DesiredReplica, 'taskId' | 'slot'>;
 
 const normalize = (path: string): string => posix.resolve('/', path);
 const pointerName = (volume: string): string => `${volume}-pointer`;
@@ -67,7 +67,7 @@ export class ImageVolumes {
   }
 
   /** Undefined when the image is not on this machine. An existing container is asked instead: its tag may have moved since. */
-  async of({ spec }: DesiredCopy, signal: AbortSignal, containerId?: string): Promise<Volume[] | undefined> {
+  async of({ spec }: DesiredReplica, signal: AbortSignal, containerId?: string): Promise<Volume[] | undefined> {
     const reference = imageFor(spec, process.arch).split('/').map(encodeURIComponent).join('/');
     const path = containerId === undefined ? `/images/${reference}/json` : `/containers/${containerId}/json`;
     const image = await this.#get<{ Config?: { Volumes?: object | null } | null }>(path, signal);
@@ -75,7 +75,7 @@ export class ImageVolumes {
   }
 
   /** What a new container mounts besides its declared volumes. Throws image_missing. */
-  async mounts(copy: DesiredCopy, signal: AbortSignal): Promise<ImageMount[]> {
+  async mounts(copy: DesiredReplica, signal: AbortSignal): Promise<ImageMount[]> {
     const volumes = await this.of(copy, signal);
     if (volumes === undefined) throw imageMissing(copy.spec.image, undefined);
     const mounts: ImageMount[] = [];
@@ -84,7 +84,7 @@ export class ImageVolumes {
   }
 
   /** Directories of the image's volumes, and of the `retained` parts, which an earlier image may have declared. */
-  async parts(copy: DesiredCopy, retained: readonly string[], signal: AbortSignal): Promise<DataPart[]> {
+  async parts(copy: DesiredReplica, retained: readonly string[], signal: AbortSignal): Promise<DataPart[]> {
     const names = new Set(retained.map((part) => posix.basename(part)));
     for (const { name } of (await this.of(copy, signal)) ?? []) names.add(name);
     for (const { name } of copy.spec.volumes) names.delete(name);

@@ -10,7 +10,7 @@ import {
   WIRE_VERSION,
 } from '../../model/wire.ts';
 import type { Channel } from '../../ports/transport.ts';
-import type { Lane } from './conduct.ts';
+import type { Lane } from './rate-limiter.ts';
 import type { Counters } from './counters.ts';
 import { deadline } from './deadline.ts';
 import { FrameError, FrameReader, readUint32, type StreamData } from './frame-reader.ts';

@@ -16,8 +16,8 @@ import {
   proveAsListener,
   RemoteRefusal,
 } from './admission.ts';
-import type { StrangerAllowance } from './allowance.ts';
-import type { Conduct } from './conduct.ts';
+import type { PreAuthLimits } from './pre-auth-limits.ts';
+import type { RateLimiter } from './rate-limiter.ts';
 import { corkWrites } from './cork-writes.ts';
 import type { Counters, TransportLog } from './counters.ts';
 import { deadline } from './deadline.ts';
@@ -90,8 +90,8 @@ export class AdmissionGate {
   readonly #self: NodeId;
   readonly #limits: GateLimits;
   readonly #hooks: GateHooks;
-  readonly #allowance: StrangerAllowance;
-  readonly #conduct: Conduct;
+  readonly #allowance: PreAuthLimits;
+  readonly #conduct: RateLimiter;
   readonly #counters: Counters;
   readonly #log: TransportLog;
   readonly #visitors = new Map<string, Visitor>();
@@ -104,8 +104,8 @@ export class AdmissionGate {
   constructor(
     options: { clusterId: ClusterId; self: NodeId; limits: GateLimits },
     hooks: GateHooks,
-    allowance: StrangerAllowance,
-    conduct: Conduct,
+    allowance: PreAuthLimits,
+    conduct: RateLimiter,
     counters: Counters,
     log: TransportLog,
   ) {

@@ -5,7 +5,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { type ClusterId, type NodeId, nodeId } from '../../model/ids.ts';
 import { WIRE_TOPICS } from '../../model/wire.ts';
 import type { Topic } from '../../ports/transport.ts';
-import type { Conduct } from './conduct.ts';
+import type { RateLimiter } from './rate-limiter.ts';
 import type { Counters } from './counters.ts';
 import type { NodeComponents } from './node.ts';
 
@@ -47,13 +47,13 @@ interface Member {
   rounds: number;
 }
 
-export class GossipRoom {
+export class GossipService {
   readonly #gossip: GossipSub & { start(): Promise<void>; stop(): Promise<void> };
   readonly #topics: ReadonlyMap<string, Topic>;
   readonly #clusterId: ClusterId;
   readonly #maxBytes: number;
   readonly #hooks: GossipHooks;
-  readonly #conduct: Conduct;
+  readonly #conduct: RateLimiter;
   readonly #counters: Counters;
   readonly #members = new Map<NodeId, Member>();
   #inThisTurn = 0;
@@ -65,7 +65,7 @@ export class GossipRoom {
     components: NodeComponents,
     options: { clusterId: ClusterId; gossipFrameBytes: number },
     hooks: GossipHooks,
-    conduct: Conduct,
+    conduct: RateLimiter,
     counters: Counters,
   ) {
     this.#clusterId = options.clusterId;

@@ -3,7 +3,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
 import type { Channel } from '../../ports/transport.ts';
 import { abortConnection } from './abort-connection.ts';
-import type { Conduct } from './conduct.ts';
+import type { RateLimiter } from './rate-limiter.ts';
 import type { Counters, TransportLog } from './counters.ts';
 import { deadline } from './deadline.ts';
 import type { FrameError } from './frame-reader.ts';
@@ -44,7 +44,7 @@ export class PeerLinks {
   readonly #protocol: string;
   readonly #limits: FramedStreamLimits;
   readonly #hooks: LinkHooks;
-  readonly #conduct: Conduct;
+  readonly #conduct: RateLimiter;
   readonly #counters: Counters;
   readonly #log: TransportLog;
   readonly #pairs = new Map<NodeId, Pair>();
@@ -54,7 +54,7 @@ export class PeerLinks {
   constructor(
     options: { self: NodeId; clusterId: ClusterId; limits: FramedStreamLimits },
     hooks: LinkHooks,
-    conduct: Conduct,
+    conduct: RateLimiter,
     counters: Counters,
     log: TransportLog,
   ) {

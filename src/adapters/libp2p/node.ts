@@ -6,7 +6,7 @@ import type { Multiaddr } from '@multiformats/multiaddr';
 import { createLibp2p } from 'libp2p';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { RawConnection, StrangerAllowance } from './allowance.ts';
+import type { RawConnection, PreAuthLimits } from './pre-auth-limits.ts';
 import { encryption } from './encryption.ts';
 
 // The one place that builds the libp2p node, with every setting and why it is not the default.
@@ -35,7 +35,7 @@ export async function createNode(options: {
   readonly privateKey: PrivateKey;
   readonly listen: readonly string[];
   /** Bounds what inbound connections send before they are admitted. */
-  readonly allowance?: StrangerAllowance;
+  readonly allowance?: PreAuthLimits;
 }): Promise<BuiltNode> {
   const libp2p = await createLibp2p({
     privateKey: options.privateKey,

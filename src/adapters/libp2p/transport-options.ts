@@ -1,7 +1,7 @@
 import type { PrivateKey } from '@libp2p/interface';
 import type { ClusterId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { Budget, Lane } from './conduct.ts';
+import type { Budget, Lane } from './rate-limiter.ts';
 import type { TransportLog } from './counters.ts';
 import type { GateLimits } from './gate.ts';
 import { STREAMS_PER_PROTOCOL } from './node.ts';
@@ -48,7 +48,7 @@ export interface Libp2pTransportOptions {
   /** Another port than 5353, for tests. */
   readonly mdnsPort?: number;
   readonly limits?: Partial<TransportLimits>;
-  /** Other budgets than conduct.ts has, for tests. */
+  /** Other budgets than rate-limiter.ts has, for tests. */
   readonly budgets?: Partial<Record<Lane, Budget>>;
 }
 

@@ -15,12 +15,12 @@ import type {
 } from '../../ports/transport.ts';
 import { AddressBook, ipOf } from './address-book.ts';
 import { type AdmissionKey, secretKey } from './admission.ts';
-import { StrangerAllowance } from './allowance.ts';
+import { PreAuthLimits } from './pre-auth-limits.ts';
 import { BulkServer, bulkProtocol, openBulk } from './bulk-server.ts';
-import { Conduct } from './conduct.ts';
+import { RateLimiter } from './rate-limiter.ts';
 import { Counters, silentLog, type TransportLog } from './counters.ts';
 import { AdmissionGate, admissionProtocol, type Invitation } from './gate.ts';
-import { GossipRoom } from './gossip.ts';
+import { GossipService } from './gossip.ts';
 import { PeerLinks, rpcProtocol } from './links.ts';
 import { listenAddresses } from './listen-addresses.ts';
 import { type BuiltNode, createNode, STREAMS_PER_PROTOCOL, startNode } from './node.ts';
@@ -60,9 +60,9 @@ class Libp2pTransportImpl implements Libp2pTransport {
   readonly #limits: TransportLimits;
   readonly #log: TransportLog;
   readonly #counters = new Counters();
-  readonly #allowance = new StrangerAllowance(this.#counters);
+  readonly #allowance = new PreAuthLimits(this.#counters);
   readonly #book = new AddressBook();
-  readonly #conduct: Conduct;
+  readonly #conduct: RateLimiter;
   readonly #checks: MemberChecks;
   readonly #gate: AdmissionGate;
   readonly #links: PeerLinks;
@@ -70,7 +70,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
   readonly #bulk: BulkServer;
   #keys: readonly AdmissionKey[];
   #node: BuiltNode | null = null;
-  #gossip: GossipRoom | null = null;
+  #gossip: GossipService | null = null;
   #handlers: TransportHandlers | null = null;
   #stopping = false;
 
@@ -80,7 +80,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
     this.#limits = { ...TRANSPORT_LIMITS, ...options.limits };
     this.#log = deps.log ?? silentLog;
     this.#keys = deriveKeys(options.secrets, options.clusterId);
-    this.#conduct = new Conduct(
+    this.#conduct = new RateLimiter(
       {
         now: () => performance.now(),
         onHeldOff: (peer, misconduct) => this.#onHeldOff(peer, misconduct),
@@ -177,7 +177,7 @@ class Libp2pTransportImpl implements Libp2pTransport {
       (stream, connection) => this.#onBulkStream(stream, connection),
       streams(STREAMS_PER_PROTOCOL),
     );
-    this.#gossip = new GossipRoom(
+    this.#gossip = new GossipService(
       components,
       { clusterId, gossipFrameBytes: this.#limits.gossipFrameBytes },
       {

@@ -1,4 +1,4 @@
-import type { CopyId } from '../../core/reconcile/types.ts';
+import type { ReplicaId } from '../../core/reconcile/types.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import type { PauseArbiter } from '../../ports/boot.ts';
 import { isFrozen } from './fence-target.ts';
@@ -11,26 +11,26 @@ import { freeze, thaw } from './freeze-target.ts';
 export class BackupPauses {
   readonly #arbiter: PauseArbiter | undefined;
   /** Replicas unknown to the supervisor that were running when this agent paused them. */
-  readonly #unsupervised = new Set<CopyId>();
+  readonly #unsupervised = new Set<ReplicaId>();
 
   /** `arbiter`: undefined where nothing is fenced by freezing. */
   constructor(arbiter: PauseArbiter | undefined) {
     this.#arbiter = arbiter;
   }
 
-  async pause(copyId: CopyId, target: KillTarget): Promise<void> {
+  async pause(copyId: ReplicaId, target: KillTarget): Promise<void> {
     if (this.#arbiter?.registered().has(copyId)) await this.#arbiter.pause(copyId, 'freezer');
     else if (!isFrozen(target)) this.#unsupervised.add(copyId);
     await freeze(target, () => this.resume(copyId, target));
   }
 
   /** Call before the engine may pause or unpause the replica. Until `resume`, an expired lease kills it. Rejects if it is fenced. */
-  async allowEnginePause(copyId: CopyId): Promise<void> {
+  async allowEnginePause(copyId: ReplicaId): Promise<void> {
     if (this.#arbiter?.registered().has(copyId)) await this.#arbiter.pause(copyId, 'engine');
   }
 
   /** Also ends a pause that an earlier agent left behind. */
-  async resume(copyId: CopyId, target: KillTarget): Promise<void> {
+  async resume(copyId: ReplicaId, target: KillTarget): Promise<void> {
     const pausedHere = this.#unsupervised.delete(copyId);
     if (this.#arbiter?.registered().has(copyId)) await this.#arbiter.pause(copyId, null);
     else if (pausedHere || this.#arbiter === undefined) thaw(target);

@@ -1,6 +1,6 @@
 import { createSocket } from 'node:dgram';
 import { createServer } from 'node:net';
-import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
+import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 
 type Protocol = 'tcp' | 'udp';
@@ -11,14 +11,18 @@ const FREE_PORT_TRIES = 16;
  * this keeps two copies apart.
  */
 export class HostPorts {
-  readonly #holders = new Map<string, CopyId>();
+  readonly #holders = new Map<string, ReplicaId>();
 
   /**
    * Host ports of a copy: those asked for, and for 0 a free one, the former one if it still is. Held until released.
    * Throws port_in_use (retryable). Somebody else may take a port before the task binds it; then the task fails and is
    * restarted.
    */
-  async choose(copyId: CopyId, copy: DesiredCopy, former: ObservedCopy['ports']): Promise<ObservedCopy['ports']> {
+  async choose(
+    copyId: ReplicaId,
+    copy: DesiredReplica,
+    former: ObservedReplica['ports'],
+  ): Promise<ObservedReplica['ports']> {
     const chosen: { container: number; host: number; protocol: Protocol }[] = [];
     try {
       for (const { container, host, protocol } of copy.spec.ports) {
@@ -37,15 +41,15 @@ export class HostPorts {
   }
 
   /** Ports of a copy that an earlier agent started. */
-  restore(copyId: CopyId, ports: ObservedCopy['ports']): void {
+  restore(copyId: ReplicaId, ports: ObservedReplica['ports']): void {
     for (const { protocol, host } of ports) this.#holders.set(`${protocol} ${host}`, copyId);
   }
 
-  release(copyId: CopyId): void {
+  release(copyId: ReplicaId): void {
     for (const [key, holder] of this.#holders) if (holder === copyId) this.#holders.delete(key);
   }
 
-  async #any(copyId: CopyId, protocol: Protocol): Promise<number | undefined> {
+  async #any(copyId: ReplicaId, protocol: Protocol): Promise<number | undefined> {
     for (let i = 0; i < FREE_PORT_TRIES; i++) {
       const free = await bindable(protocol, 0);
       if (free === undefined) return undefined;
@@ -55,7 +59,7 @@ export class HostPorts {
     return undefined;
   }
 
-  async #claim(copyId: CopyId, protocol: Protocol, port: number): Promise<number | undefined> {
+  async #claim(copyId: ReplicaId, protocol: Protocol, port: number): Promise<number | undefined> {
     const key = `${protocol} ${port}`;
     const holder = this.#holders.get(key);
     if (port === 0 || (holder !== undefined && holder !== copyId)) return undefined;

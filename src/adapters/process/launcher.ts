@@ -49,7 +49,7 @@ export interface Launched {
 export const EXIT_FILE = 'exit';
 
 /** Starts the launcher of a copy, its output appended to `stdout.log` and `stderr.log` in `dir`, waiting at its gate. */
-export async function launchCopy(dir: string, options: LaunchOptions): Promise<Launched> {
+export async function launchReplica(dir: string, options: LaunchOptions): Promise<Launched> {
   const fds: number[] = [];
   try {
     for (const [name, flags] of [

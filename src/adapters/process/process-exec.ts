@@ -5,8 +5,8 @@ import { PassThrough, type Readable, Transform, type TransformCallback } from 'n
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ExecOptions, ExecSession, LogChunk } from '../../ports/runtime.ts';
 import { findCommand } from './command-path.ts';
-import { enterCgroup } from './copy-cgroup.ts';
-import type { CopyRecord } from './copy-record.ts';
+import { enterCgroup } from './replica-cgroup.ts';
+import type { ReplicaRecord } from './replica-record.ts';
 import { launchBeside, signalNumber } from './launcher.ts';
 import { inNetworkOf } from './own-network.ts';
 import { listProcesses, readProcStat } from './proc-fs.ts';
@@ -20,8 +20,8 @@ const OUTPUT_CHUNKS = 64;
  * util-linux's `script`, since Node has no way to make one. `onEnd` is called when the command is over; `kill` ends it.
  * `isolated`: the copy has a network of its own, and so has the command.
  */
-export async function execInCopy(
-  record: CopyRecord,
+export async function execInReplica(
+  record: ReplicaRecord,
   options: ExecOptions,
   signal: AbortSignal,
   onEnd: () => void,

@@ -2,8 +2,8 @@ import { existsSync, mkdirSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { formatCopyId } from '../../core/reconcile/copy-id.ts';
-import type { CopyId, DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
+import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
+import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { BOOT_LIMITS } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
@@ -12,7 +12,7 @@ import type { PauseArbiter } from '../../ports/boot.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type {
-  CopyStats,
+  ReplicaStats,
   ExecOptions,
   ExecSession,
   KillTarget,
@@ -25,20 +25,20 @@ import type {
 import { BackupPauses } from './backup-pauses.ts';
 import { cgroupMounts } from './cgroup-fs.ts';
 import { findCommand } from './command-path.ts';
-import { copyCgroups, removeCgroup, removeParentCgroup } from './copy-cgroup.ts';
-import { type ReadLogsOptions, readCopyLogs } from './copy-logs.ts';
-import { readRecord, recordDirectories } from './copy-record.ts';
+import { copyCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
+import { type ReadLogsOptions, readReplicaLogs } from './replica-logs.ts';
+import { readRecord, recordDirectories } from './replica-record.ts';
 import { CpuPins, usableCores } from './cpu-pins.ts';
 import { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
 import { commandPid, noteExit, readExit, signalNumber } from './launcher.ts';
-import { KILLED, ProcessCopy } from './process-copy.ts';
-import { execInCopy } from './process-exec.ts';
+import { KILLED, ProcessReplica } from './process-replica.ts';
+import { execInReplica } from './process-exec.ts';
 import { processStats } from './process-stats.ts';
-import { type StartRoom, startCopy } from './start-copy.ts';
+import { type StartContext, startReplica } from './start-replica.ts';
 import { endUnrecorded } from './unrecorded.ts';
 import { resolveUser } from './users.ts';
-import { dataParts, prepareSurroundings, setAside } from './work-directory.ts';
+import { dataParts, prepareEnvironment, setAside } from './work-directory.ts';
 
 // Copies as plain processes: no engine needed. They run in sessions (and where allowed cgroups) of their own, outlive the
 // agent, and are taken up again by the next one from the records on disk.
@@ -77,9 +77,9 @@ class ProcessRuntime implements Runtime {
   readonly #o: ProcessRuntimeOptions;
   readonly #copiesDir: string;
   readonly #pauses: BackupPauses;
-  readonly #room: StartRoom;
-  readonly #copies = new Map<CopyId, ProcessCopy>();
-  readonly #starting = new Map<CopyId, { observed: Promise<ObservedCopy>; called: AbortController }>();
+  readonly #room: StartContext;
+  readonly #copies = new Map<ReplicaId, ProcessReplica>();
+  readonly #starting = new Map<ReplicaId, { observed: Promise<ObservedReplica>; called: AbortController }>();
   readonly #listeners = new Set<(event: RuntimeEvent) => void>();
   readonly #ready: Promise<void>;
   readonly #timer: NodeJS.Timeout;
@@ -116,9 +116,9 @@ class ProcessRuntime implements Runtime {
     return { version: `node ${process.versions.node}`, details: { cgroup, copies: this.#copiesDir } };
   }
 
-  async prepare(copy: DesiredCopy, signal: AbortSignal): Promise<void> {
+  async prepare(copy: DesiredReplica, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted();
-    const { cwd, env } = prepareSurroundings(this.#o.dataDir, copy, [], resolveUser(copy.spec.user));
+    const { cwd, env } = prepareEnvironment(this.#o.dataDir, copy, [], resolveUser(copy.spec.user));
     const command = [...copy.spec.command, ...copy.spec.args][0] ?? '';
     if (findCommand(command, env.PATH ?? '', cwd)) return;
     throw new TaskOrgError(
@@ -131,12 +131,12 @@ class ProcessRuntime implements Runtime {
   }
 
   start(
-    copy: DesiredCopy,
+    copy: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
     ready = Promise.resolve(),
-  ): Promise<ObservedCopy> {
-    const copyId = formatCopyId(copy);
+  ): Promise<ObservedReplica> {
+    const copyId = formatReplicaId(copy);
     const pending = this.#starting.get(copyId);
     if (pending) return pending.observed;
     const called = new AbortController();
@@ -149,22 +149,30 @@ class ProcessRuntime implements Runtime {
   }
 
   async #start(
-    copyId: CopyId,
-    desired: DesiredCopy,
+    copyId: ReplicaId,
+    desired: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
-  ): Promise<ObservedCopy> {
+  ): Promise<ObservedReplica> {
     await this.#ready;
     const before = this.#copies.get(copyId);
-    if (before?.running && before.isAlive()) return before.observe() as ObservedCopy;
+    if (before?.running && before.isAlive()) return before.observe() as ObservedReplica;
     if (before) await this.#over(before);
     if (this.#copies.size >= BOOT_LIMITS.copies)
       throw new TaskOrgError('busy', `${BOOT_LIMITS.copies} copies stand on this machine already`, { retryable: true });
     const dir = join(this.#copiesDir, copyId);
     try {
       signal.throwIfAborted();
-      const launched = await startCopy(this.#room, dir, copyId, desired, before?.record.ports ?? [], register, signal);
-      const copy = new ProcessCopy(dir, launched.record);
+      const launched = await startReplica(
+        this.#room,
+        dir,
+        copyId,
+        desired,
+        before?.record.ports ?? [],
+        register,
+        signal,
+      );
+      const copy = new ProcessReplica(dir, launched.record);
       this.#copies.set(copyId, copy);
       const { child } = launched;
       child.unref();
@@ -172,7 +180,7 @@ class ProcessRuntime implements Runtime {
       if (child.exitCode !== null || child.signalCode !== null) over();
       else child.once('exit', over);
       launched.open();
-      return copy.observe() as ObservedCopy;
+      return copy.observe() as ObservedReplica;
     } catch (error) {
       // A former run stays to be seen, with its logs.
       if (!before) await rm(dir, { recursive: true, force: true });
@@ -183,7 +191,7 @@ class ProcessRuntime implements Runtime {
     }
   }
 
-  async stop(copyId: CopyId, options: StopOptions, signal: AbortSignal): Promise<void> {
+  async stop(copyId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
     this.#starting.get(copyId)?.called.abort();
     const copy = await this.#settled(copyId);
     if (!copy) return;
@@ -203,14 +211,14 @@ class ProcessRuntime implements Runtime {
     await this.#destroy(copy, options.keep);
   }
 
-  async kill(copyId: CopyId): Promise<void> {
+  async kill(copyId: ReplicaId): Promise<void> {
     this.#starting.get(copyId)?.called.abort();
     const copy = await this.#settled(copyId);
     if (copy) await this.#destroy(copy);
   }
 
   /** Not before the command stands behind the launcher, a moment after the gate opened: else it would miss the signal. */
-  async #signalGroup(copy: ProcessCopy, number: number, until: AbortSignal): Promise<void> {
+  async #signalGroup(copy: ProcessReplica, number: number, until: AbortSignal): Promise<void> {
     while (copy.running && !until.aborted && copy.isAlive()) {
       if (commandPid(copy.record.pid) !== undefined) {
         try {
@@ -224,7 +232,7 @@ class ProcessRuntime implements Runtime {
     }
   }
 
-  async #destroy(copy: ProcessCopy, keep = false): Promise<void> {
+  async #destroy(copy: ProcessReplica, keep = false): Promise<void> {
     if (copy.running && !(await killTarget(copy.target)))
       throw new TaskOrgError('runtime_failed', `processes of ${copy.copyId} outlive SIGKILL`, { retryable: true });
     await this.#over(copy);
@@ -236,7 +244,7 @@ class ProcessRuntime implements Runtime {
   }
 
   /** A run ended: what is left is ended too, then everybody is told, once. */
-  async #over(copy: ProcessCopy): Promise<void> {
+  async #over(copy: ProcessReplica): Promise<void> {
     await copy.finish();
     if (copy.reported) return;
     copy.reported = true;
@@ -247,13 +255,13 @@ class ProcessRuntime implements Runtime {
   }
 
   /** The copy once no start of it is under way. */
-  async #settled(copyId: CopyId): Promise<ProcessCopy | undefined> {
+  async #settled(copyId: ReplicaId): Promise<ProcessReplica | undefined> {
     await this.#ready;
     await this.#starting.get(copyId)?.observed.catch(() => {});
     return this.#copies.get(copyId);
   }
 
-  async list(signal: AbortSignal): Promise<readonly ObservedCopy[]> {
+  async list(signal: AbortSignal): Promise<readonly ObservedReplica[]> {
     await this.#ready;
     signal.throwIfAborted();
     // Removed by another hand, such as the next agent's, once it was dead.
@@ -271,7 +279,7 @@ class ProcessRuntime implements Runtime {
     this.#listeners.delete(onEvent);
   }
 
-  async stats(copyId: CopyId, signal: AbortSignal): Promise<CopyStats> {
+  async stats(copyId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {
     const copy = await this.#find(copyId);
     if (!copy.running) throw new TaskOrgError('not_found', `${copyId} is not running`);
     if (!copy.cpuSample || Date.now() - copy.cpuSample.atMs < CPU_SAMPLE_MS) {
@@ -283,46 +291,46 @@ class ProcessRuntime implements Runtime {
     return stats;
   }
 
-  async *logs(copyId: CopyId, options: ReadLogsOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
+  async *logs(copyId: ReplicaId, options: ReadLogsOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
     const copy = await this.#find(copyId);
     const { promise, resolve } = Promise.withResolvers<void>();
     copy.readers.add(promise);
     try {
-      yield* readCopyLogs(copy.dir, options, copy.running ? copy.ended : Promise.resolve(), signal);
+      yield* readReplicaLogs(copy.dir, options, copy.running ? copy.ended : Promise.resolve(), signal);
     } finally {
       copy.readers.delete(promise);
       resolve();
     }
   }
 
-  async exec(copyId: CopyId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
+  async exec(copyId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
     const copy = await this.#find(copyId);
     if (!copy.running) throw new TaskOrgError('not_found', `${copyId} is not running`);
     let pid = 0;
     const { isolated } = this.#room;
-    const started = await execInCopy(copy.record, options, signal, () => copy.beside.delete(pid), isolated);
+    const started = await execInReplica(copy.record, options, signal, () => copy.beside.delete(pid), isolated);
     pid = started.pid;
     copy.beside.set(pid, { type: 'process-group', pgid: pid, startTicks: started.startTicks });
     return started.session;
   }
 
-  async #find(copyId: CopyId): Promise<ProcessCopy> {
+  async #find(copyId: ReplicaId): Promise<ProcessReplica> {
     const copy = await this.#settled(copyId);
     if (!copy) throw new TaskOrgError('not_found', `there is no copy ${copyId} on this machine`);
     return copy;
   }
 
-  async dataParts(copy: DesiredCopy): Promise<readonly DataPart[]> {
+  async dataParts(copy: DesiredReplica): Promise<readonly DataPart[]> {
     return dataParts(this.#o.dataDir, copy);
   }
 
-  async pause(copyId: CopyId): Promise<void> {
+  async pause(copyId: ReplicaId): Promise<void> {
     const copy = await this.#find(copyId);
     if (!copy.running) throw new TaskOrgError('not_found', `${copyId} is not running`);
     await this.#pauses.pause(copyId, copy.target);
   }
 
-  async resume(copyId: CopyId): Promise<void> {
+  async resume(copyId: ReplicaId): Promise<void> {
     const copy = this.#copies.get(copyId);
     if (copy?.running) await this.#pauses.resume(copyId, copy.target);
   }
@@ -347,7 +355,7 @@ class ProcessRuntime implements Runtime {
     for (const dir of await recordDirectories(this.#copiesDir)) {
       const copyId = basename(dir);
       const record = await readRecord(dir);
-      const copy = record?.copyId === copyId ? new ProcessCopy(dir, record) : undefined;
+      const copy = record?.copyId === copyId ? new ProcessReplica(dir, record) : undefined;
       const alive = copy?.isAlive() ?? false;
       if (!copy || (!alive && !readExit(dir).begun)) {
         // Never begun: the agent died before it let the command run.
@@ -384,7 +392,7 @@ class ProcessRuntime implements Runtime {
     }
   }
 
-  async #sampleLogs(copy: ProcessCopy): Promise<void> {
+  async #sampleLogs(copy: ProcessReplica): Promise<void> {
     try {
       copy.logs.sample(Date.now());
       await copy.logs.rotate();

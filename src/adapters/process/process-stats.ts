@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
-import type { CopyStats } from '../../ports/runtime.ts';
+import type { ReplicaStats } from '../../ports/runtime.ts';
 import { cgroupPids } from './cgroup-fs.ts';
-import { cgroupUsage } from './copy-cgroup.ts';
-import type { CopyRecord } from './copy-record.ts';
+import { cgroupUsage } from './replica-cgroup.ts';
+import type { ReplicaRecord } from './replica-record.ts';
 import { listProcesses, readProcStat, TICKS_PER_SECOND } from './proc-fs.ts';
 
 const PAGE_BYTES = 4096;
@@ -16,7 +16,10 @@ export interface CpuSample {
  * What the copy uses now: by its cgroup where it has one, else summed over the processes of its session. `cpuCores` is the
  * mean since `last` (or since the start of the copy). The network is the machine's own: not counted.
  */
-export function processStats(record: CopyRecord, last: CpuSample | undefined): { stats: CopyStats; sample: CpuSample } {
+export function processStats(
+  record: ReplicaRecord,
+  last: CpuSample | undefined,
+): { stats: ReplicaStats; sample: CpuSample } {
   const dir = record.killPaths[0];
   const processes =
     dir === undefined

@@ -1,6 +1,6 @@
 import { readlinkSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';
-import { removeCgroup } from './copy-cgroup.ts';
+import { removeCgroup } from './replica-cgroup.ts';
 import { killTarget } from './kill-target.ts';
 import { EXIT_FILE } from './launcher.ts';
 import { listProcesses } from './proc-fs.ts';

@@ -1,15 +1,15 @@
 import { chownSync, lstatSync, mkdirSync, readlinkSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
 import { mkdir, rename } from 'node:fs/promises';
 import { dirname, join, relative, resolve } from 'node:path';
-import { parseCopyId } from '../../core/reconcile/copy-id.ts';
-import type { DesiredCopy, ObservedCopy } from '../../core/reconcile/types.ts';
+import { parseReplicaId } from '../../core/reconcile/replica-id.ts';
+import type { DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import { resolveUser } from './users.ts';
 
-export interface Surroundings {
+export interface Environment {
   readonly cwd: string;
   readonly env: Readonly<Record<string, string>>;
 }
@@ -22,12 +22,12 @@ const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/b
  * Makes the work directory of the copy's slot (kept over restarts and generations) and its volumes, and the environment
  * that names them. A volume mounted at `/data` is `data` in the work directory and TASKORG_VOLUME_<NAME>.
  */
-export function prepareSurroundings(
+export function prepareEnvironment(
   dataDir: string,
-  copy: DesiredCopy,
-  ports: ObservedCopy['ports'],
+  copy: DesiredReplica,
+  ports: ObservedReplica['ports'],
   user: { readonly uid: number | null; readonly gid: number | null },
-): Surroundings {
+): Environment {
   const { spec } = copy;
   const work = workDirectory(dataDir, copy);
   makeFor(work, user);
@@ -64,7 +64,7 @@ export function prepareSurroundings(
 export async function setAside(dataDir: string, copyId: string, copyDir: string): Promise<void> {
   const branch = join(dataDir, 'branches', copyId);
   await mkdir(branch, { recursive: true, mode: 0o700 });
-  const name = parseCopyId(copyId);
+  const name = parseReplicaId(copyId);
   const moves: [string, string][] = [[copyDir, join(branch, 'logs')]];
   if (name) moves.push([workDirectory(dataDir, name), join(branch, 'work')]);
   for (const [from, to] of moves) await moveBeside(from, to);
@@ -83,11 +83,11 @@ async function moveBeside(from: string, to: string): Promise<void> {
 }
 
 /** Each slot has volumes of its own: they move with it. */
-const volumeDirectory = (dataDir: string, copy: DesiredCopy, name: string): string =>
+const volumeDirectory = (dataDir: string, copy: DesiredReplica, name: string): string =>
   join(dataDir, 'volumes', dataSetOf(copy.spec.name, copy.slot), name);
 
 /** Directories that hold the data of the copy's slot, by the names they have on every machine. */
-export function dataParts(dataDir: string, copy: DesiredCopy): DataPart[] {
+export function dataParts(dataDir: string, copy: DesiredReplica): DataPart[] {
   const user = resolveUser(copy.spec.user);
   const parts = [
     { name: 'work', path: workDirectory(dataDir, copy) },
@@ -97,7 +97,7 @@ export function dataParts(dataDir: string, copy: DesiredCopy): DataPart[] {
   return parts;
 }
 
-const workDirectory = (dataDir: string, copy: Pick<DesiredCopy, 'taskId' | 'slot'>): string =>
+const workDirectory = (dataDir: string, copy: Pick<DesiredReplica, 'taskId' | 'slot'>): string =>
   join(dataDir, 'work', `${copy.taskId}.${copy.slot}`);
 
 function makeFor(dir: string, user: { readonly uid: number | null; readonly gid: number | null }): void {

@@ -3,12 +3,12 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { Capture, DataPart } from '../../ports/data-trees.ts';
 import { Contents, type Cutter, PACKED_BYTES } from './contents.ts';
-import { inHaste } from './haste.ts';
+import { withHighPriority } from './priority.ts';
 import { IndexWriter, type PartTree } from './index-writer.ts';
-import { loadMemory, type Memory, noMemory, saveMemory } from './memory-file.ts';
+import { loadMemory, type Memory, noMemory, saveMemory } from './scan-cache.ts';
 import { PausedReader } from './paused-reader.ts';
 import { readerOf } from './read-at.ts';
-import { recall } from './recall.ts';
+import { recall } from './restore-cache.ts';
 import { close, type FileStat, flushFilesystem, openFile, settle, statAt, xattrsOf } from './system-calls.ts';
 import {
   changedSince,
@@ -94,7 +94,7 @@ export function* captureTrees(
     let limitMs = SHORT_PAUSE_MS;
     for (let pauses = 1; !run.readRunning(); ) {
       yield { ask: 'pause' };
-      const isRead = patience.within(limitMs, () => inHaste(() => run.readPaused(pauses)));
+      const isRead = patience.within(limitMs, () => withHighPriority(() => run.readPaused(pauses)));
       yield { ask: 'resume' };
       // Too late, and what was read last was read from a running copy.
       guard();

@@ -3,7 +3,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
 import type { TreeChange } from '../../ports/data-trees.ts';
 import { type Entry, entriesOf, LoadedChunks, type Piece, piecesOf, readRoot } from './index-reader.ts';
-import type { LayOutJob } from './lay-out.ts';
+import type { RestoreJob } from './restore.ts';
 import { readerOf } from './read-at.ts';
 import type { Root } from './snapshot-format.ts';
 import { printable } from './system-calls.ts';
@@ -134,7 +134,7 @@ export function compareNames(a: string, b: string): number {
 }
 
 /** The first difference between a snapshot and what stands in the directories, in plain words; empty: there is none. */
-export function differenceOnDisk(job: LayOutJob, chunks: ChunkLoader, guard: () => void): string {
+export function differenceOnDisk(job: RestoreJob, chunks: ChunkLoader, guard: () => void): string {
   const loaded = new LoadedChunks(chunks);
   for (const part of readRoot(chunks, job.root).parts) {
     const dir = job.parts.find((p) => p.name === part.name)?.path;

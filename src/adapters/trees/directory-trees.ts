@@ -16,7 +16,7 @@ import type {
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture.ts';
 import { allHere, type Coming, type Flag, newComing, newFlag, raise } from './flag.ts';
-import type { LaidOut, LayOutJob } from './lay-out.ts';
+import type { RestoredTree, RestoreJob } from './restore.ts';
 import { Pause } from './pause.ts';
 import { newThread, type Thread, Threads } from './threads.ts';
 
@@ -96,7 +96,7 @@ class DirectoryTrees implements DataTrees {
     parts: readonly DataPart[],
     signal: AbortSignal,
     { set, former, coming }: RestoreOptions = {},
-  ): Promise<LaidOut> {
+  ): Promise<RestoredTree> {
     if (coming === undefined) return await this.#restore(this.#restores, { root, parts, former }, set, signal);
     if (this.#isComing) {
       await coming;
@@ -118,11 +118,11 @@ class DirectoryTrees implements DataTrees {
 
   async #restore(
     threads: Threads,
-    wanted: LayOutJob,
+    wanted: RestoreJob,
     set: string | undefined,
     signal: AbortSignal,
     coming?: Coming,
-  ): Promise<LaidOut> {
+  ): Promise<RestoredTree> {
     // No step is left before its thread has ended it: nobody writes into a directory that the caller may remove by then.
     const { takes, ...laidOut } = await flagged(signal, (flag) =>
       threads.run(signal, (thread) => thread.call('prepare', { job: wanted, flag, coming }, NEVER)),

@@ -1,6 +1,6 @@
 import { TaskOrgError } from '../../model/errors.ts';
 import { comparable, type Contents, PACKED_BYTES, type Stretch } from './contents.ts';
-import { type Placed, SecondReader } from './second-reader.ts';
+import { type Placed, ParallelReader } from './parallel-reader.ts';
 import { Staging } from './staging.ts';
 import { close, openFile, xattrsOf } from './system-calls.ts';
 import { isKeptXattr, type OpenPath, type Piece, type TreeNode } from './tree.ts';
@@ -34,7 +34,7 @@ export class PausedReader {
   readonly #staging: Staging;
   readonly #tagKey: Uint8Array;
   readonly #small = Buffer.allocUnsafeSlow(PACKED_BYTES);
-  #second: SecondReader | undefined;
+  #second: ParallelReader | undefined;
   #staged: Staged[] = [];
   /** Pieces that were not compared during the pause. */
   #taken: Placed[] = [];
@@ -127,7 +127,7 @@ export class PausedReader {
       if (!this.#contents.isStill(fd, at, piece)) still = false;
     }
     // Much is compared in the next pause, then.
-    if (!still) this.#second ??= new SecondReader(this.#tagKey);
+    if (!still) this.#second ??= new ParallelReader(this.#tagKey);
     return still;
   }
 

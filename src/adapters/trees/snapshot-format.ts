@@ -10,7 +10,7 @@ import { Bytes, CLOSED, checker, Str, Whole } from '../../model/record-schemas.t
 // that describe files. Where a leaf ends depends on the names in it, so that snapshots share the leaves of whatever is unchanged.
 //
 // Whoever holds the data key could have written an index chunk: everything is checked on reading, and what the fields together
-// could still do to a disk is checked where files are made of them (lay-out.ts).
+// could still do to a disk is checked where files are made of them (restore.ts).
 
 const VERSION = 1;
 /** Parts of a data set: volumes, and the work directory. */

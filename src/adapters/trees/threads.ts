@@ -1,9 +1,9 @@
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import { WorkerLink } from '../worker/worker-link.ts';
-import type { TreeDuties } from './tree-duties.ts';
+import type { TreeWorkerMethods } from './tree-worker.ts';
 
-export type Thread = WorkerLink<TreeDuties>;
+export type Thread = WorkerLink<TreeWorkerMethods>;
 
 export const newThread = (chunks: ChunkFilesOptions): Thread => new WorkerLink({ role: 'trees', options: chunks });
 

@@ -9,7 +9,7 @@ import { type FromWorker, packError, type ToWorker } from './messages.ts';
  * an iterable is asked for item by item (`WorkerLink.stream`). The signal is aborted when nobody waits any more; a synchronous duty
  * never sees that.
  */
-export type Duties<D> = { readonly [K in keyof D]: (argument: never, signal: AbortSignal) => unknown };
+export type WorkerMethods<D> = { readonly [K in keyof D]: (argument: never, signal: AbortSignal) => unknown };
 
 /** A result whose buffers change hands instead of being copied: the worker must not touch them again. */
 export class Moved<T> {
@@ -32,7 +32,12 @@ interface Running {
 }
 
 /** Serves until it is told to close; then `close` runs and the worker may end. `isAwaited`: the start of a task may wait for it. */
-export function serve<D extends Duties<D>>(port: MessagePort, duties: D, close: () => void, isAwaited = false): void {
+export function serve<D extends WorkerMethods<D>>(
+  port: MessagePort,
+  duties: D,
+  close: () => void,
+  isAwaited = false,
+): void {
   runAt(isAwaited ? NICENESS_AWAITED : NICENESS);
   const byName = duties as unknown as Record<string, (argument: unknown, signal: AbortSignal) => unknown>;
   const running = new Map<number, Running>();

@@ -3,7 +3,7 @@ import { type Transferable, Worker } from 'node:worker_threads';
 import { TaskOrgError } from '../../model/errors.ts';
 import { dataWorkerFile, type WorkerStart } from './data-worker-file.ts';
 import { type FromWorker, type ToWorker, unpackError } from './messages.ts';
-import type { Duties, Moved } from './serve.ts';
+import type { WorkerMethods, Moved } from './serve.ts';
 
 /** Asked and not answered yet, of one worker. */
 const WAITING = 1024;
@@ -23,7 +23,7 @@ interface Waiter {
  * The agent's end of a worker thread with the duties `D`. The thread is started by the first call, and again after it died: then
  * what was asked fails with `internal`, retryable. It does not keep a program running that has nothing else to do.
  */
-export class WorkerLink<D extends Duties<D>> {
+export class WorkerLink<D extends WorkerMethods<D>> {
   readonly #start: WorkerStart;
   readonly #file: URL;
   #worker: Worker | undefined;

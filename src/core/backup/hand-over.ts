@@ -5,8 +5,8 @@ import type { NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { KNOWS_HAND_OVER } from '../../model/wire.ts';
 import type { SlotKey } from '../lease/types.ts';
-import { parseCopyId } from '../reconcile/copy-id.ts';
-import type { CopyId } from '../reconcile/types.ts';
+import { parseReplicaId } from '../reconcile/replica-id.ts';
+import type { ReplicaId } from '../reconcile/types.ts';
 import { nextBase } from '../state/apply-data.ts';
 import { epochIdOf } from '../state/epoch-id.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -52,8 +52,8 @@ export function owedHere(here: Here, key: SlotKey): OwedSlot | undefined {
 }
 
 /** The slot that is to be handed over now that this copy has ended: the end of an older one says nothing of its successor. */
-export function owedAfter(here: Here, copyId: CopyId): OwedSlot | undefined {
-  const copy = parseCopyId(copyId);
+export function owedAfter(here: Here, copyId: ReplicaId): OwedSlot | undefined {
+  const copy = parseReplicaId(copyId);
   const owed = copy && owedHere(here, copy);
   if (copy === undefined || owed === undefined) return undefined;
   return sameGeneration(copy.generation, owed.slot.grewFrom ?? owed.slot.generation) ? owed : undefined;

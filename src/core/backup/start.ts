@@ -8,7 +8,7 @@ import {
 } from '../../model/backups.ts';
 import { compareGeneration, type Generation, sameGeneration } from '../../model/generation.ts';
 import type { TaskId } from '../../model/ids.ts';
-import type { DesiredCopy } from '../reconcile/types.ts';
+import type { DesiredReplica } from '../reconcile/types.ts';
 
 /** What a machine remembers of a data set that lies on its disk, and where it came from. */
 export interface DataStamp {
@@ -46,7 +46,7 @@ export interface LocalStamp extends DataStamp {
  * passed over, whoever ran in between and in whatever epoch.
  */
 export function goesOnHere(
-  copy: Pick<DesiredCopy, 'taskId' | 'generation' | 'base'>,
+  copy: Pick<DesiredReplica, 'taskId' | 'generation' | 'base'>,
   epochId: string,
   stamp: DataStamp,
 ): boolean {
@@ -76,7 +76,7 @@ export function isSaved(stamp: LocalStamp, epochId: string, set: DataSetRecord |
 
 /** The same copy once more, or what it was before it was restarted: whatever was recorded since is its own. */
 export const isSameCopy = (
-  copy: Pick<DesiredCopy, 'taskId' | 'generation'>,
+  copy: Pick<DesiredReplica, 'taskId' | 'generation'>,
   epochId: string,
   stamp: DataStamp,
 ): boolean =>

@@ -1,7 +1,7 @@
 import { type DataSetRecord, newestBackup } from '../../model/backups.ts';
 import type { NodeId, WallMs } from '../../model/ids.ts';
 import type { ClusterState } from '../state/types.ts';
-import { runsOn } from './outlook.ts';
+import { runsOn } from './recovery-estimate.ts';
 
 /** A set whose backup has changed since is tried again after this; one whose trial failed sooner. */
 const AGAIN_MS = 24 * 3_600_000;

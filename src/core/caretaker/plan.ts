@@ -1,10 +1,10 @@
-import type { CopyFact } from '../../model/facts.ts';
+import type { ReplicaFact } from '../../model/facts.ts';
 import { type Generation, sameBase } from '../../model/generation.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { ProvisionalKey } from '../../model/peer-messages.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import { dataOf } from '../backup/places.ts';
+import { dataOf } from '../backup/data-locations.ts';
 import { slotText } from '../lease/keys.ts';
 import { type Condition, conditionOf, createFleet } from '../master/fleet.ts';
 import { hasEnded, isLive, longestRunning } from '../master/provisional.ts';
@@ -44,7 +44,7 @@ interface Lacking {
 /** A copy of a slot on a machine in reach. */
 export interface SideCopy {
   readonly node: NodeId;
-  readonly fact: CopyFact;
+  readonly fact: ReplicaFact;
 }
 
 export interface Plan {
@@ -69,7 +69,7 @@ export interface Plan {
 }
 
 /** Its machine cannot run it at all. */
-const cannot = (c: CopyFact): boolean => c.state === 'failed' && c.startedAt === null;
+const cannot = (c: ReplicaFact): boolean => c.state === 'failed' && c.startedAt === null;
 
 export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
   const ordered = new Map<string, Ordered>();

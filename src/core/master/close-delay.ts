@@ -1,6 +1,6 @@
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { LeaseKey } from '../lease/types.ts';
-import type { Memory } from './memory.ts';
+import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
 // Closing a generation is final: its replica is killed even if its machine is back a moment later. These delays avoid that
@@ -14,7 +14,7 @@ const RECHECK_MS = 250;
  * sooner anyway), and one lease after this master regained its majority (after an outage of the whole network, machines
  * reconnect seconds apart). Two leases at most, so that a flapping voter cannot prevent failover.
  */
-export function mayCloseAt(m: Memory, ctx: MasterContext, key: LeaseKey, node: NodeId, now: MonoMs): number {
+export function mayCloseAt(m: MasterState, ctx: MasterContext, key: LeaseKey, node: NodeId, now: MonoMs): number {
   const member = ctx.members.get(node);
   if (member?.status !== 'dead' || !ctx.state.peers.has(node) || ctx.granter.isReleased(key, node)) return now;
   const { waitMs } = ctx.granter;

@@ -1,8 +1,8 @@
 import { formatDuration } from '../../model/human-units.ts';
 import type { MonoMs } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
-import { dataOf } from '../backup/places.ts';
-import { type Memory, nameOf } from './memory.ts';
+import { dataOf } from '../backup/data-locations.ts';
+import { type MasterState, nameOf } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
 // After a site-wide power cut machines boot at different speeds, and the one that ran a task has writes that no backup has.
@@ -12,13 +12,13 @@ import type { MasterContext } from './types.ts';
 export const DEFAULT_POWER_CUT_WAIT_MS = 120_000;
 
 /** At the start of a term. */
-export function findUnseenNodes(m: Memory, ctx: MasterContext): void {
+export function findUnseenNodes(m: MasterState, ctx: MasterContext): void {
   m.unseenNodes.clear();
   for (const id of ctx.state.peers.keys()) if (id !== m.self && !ctx.facts.has(id)) m.unseenNodes.add(id);
 }
 
 /** A machine is back once it is alive and its facts are known. The two arrive in either order. */
-export function updateUnseenNodes(m: Memory, ctx: MasterContext, now: MonoMs): void {
+export function updateUnseenNodes(m: MasterState, ctx: MasterContext, now: MonoMs): void {
   for (const id of m.unseenNodes) {
     const isBack = ctx.facts.has(id) && m.condition(ctx, id, now).kind === 'ok';
     if (!isBack && ctx.state.peers.has(id)) continue;
@@ -29,7 +29,7 @@ export function updateUnseenNodes(m: Memory, ctx: MasterContext, now: MonoMs): v
 
 /** Whether a slot waits for the machine with its newest data. If so, the reason is recorded and a wake-up is set. */
 export function awaitNewestData(
-  m: Memory,
+  m: MasterState,
   ctx: MasterContext,
   task: TaskRecord,
   slot: SlotRecord,

@@ -65,7 +65,7 @@ interface Holding {
 }
 
 interface Usage {
-  readonly holdings: Set<string>;
+  readonly storage: Set<string>;
   used: Candidate['used'];
   copiesOf: Map<string, number>;
   /** Something was taken away: recomputed from `holdings` when next needed. */
@@ -97,7 +97,7 @@ export interface Fleet {
   /** `placed`: place() has counted it in already. Returns true when room was freed somewhere. */
   hold(slot: string, node: NodeId | undefined, task: TaskRecord | undefined, placed: boolean): boolean;
   /** place() counted something here that will not be proposed. */
-  spoil(node: NodeId): void;
+  discardReservation(node: NodeId): void;
   /** Whether anything placement looks at (load apart) differs from the last call. */
   headChanged(facts: NodeFacts): boolean;
   forget(node: NodeId): void;
@@ -107,13 +107,13 @@ export interface Fleet {
 
 export function createFleet(): Fleet {
   const usages = new Map<NodeId, Usage>();
-  const holdings = new Map<string, Holding>();
+  const storage = new Map<string, Holding>();
   const heads = new Map<NodeId, string>();
 
   const usageOf = (node: NodeId): Usage => {
     let usage = usages.get(node);
     if (usage === undefined) {
-      usage = { holdings: new Set(), used: emptyUsed(), copiesOf: new Map(), stale: false };
+      usage = { storage: new Set(), used: emptyUsed(), copiesOf: new Map(), stale: false };
       usages.set(node, usage);
     }
     return usage;
@@ -124,39 +124,39 @@ export function createFleet(): Fleet {
     usage.stale = false;
     usage.used = emptyUsed();
     usage.copiesOf = new Map();
-    for (const slot of usage.holdings) {
-      const holding = holdings.get(slot);
+    for (const slot of usage.storage) {
+      const holding = storage.get(slot);
       if (holding !== undefined) reserve(usage, holding.task);
     }
     return usage;
   };
 
   return {
-    slotsOn: (node) => usages.get(node)?.holdings ?? [],
-    holderOf: (slot) => holdings.get(slot)?.node,
+    slotsOn: (node) => usages.get(node)?.storage ?? [],
+    holderOf: (slot) => storage.get(slot)?.node,
     hold(slot, node, task, placed) {
-      const old = holdings.get(slot);
+      const old = storage.get(slot);
       if (old !== undefined && task !== undefined && old.node === node) {
         // A new spec version may need more or less; the records in `holdings` are what a recount reads.
-        holdings.set(slot, { node, task });
+        storage.set(slot, { node, task });
         if (old.task.spec !== task.spec || placed) usageOf(node).stale = true;
         return old.task.spec !== task.spec;
       }
       if (old !== undefined) {
         const usage = usageOf(old.node);
-        usage.holdings.delete(slot);
+        usage.storage.delete(slot);
         usage.stale = true;
-        holdings.delete(slot);
+        storage.delete(slot);
       }
       if (node !== undefined && task !== undefined) {
         const usage = usageOf(node);
-        usage.holdings.add(slot);
-        holdings.set(slot, { node, task });
+        usage.storage.add(slot);
+        storage.set(slot, { node, task });
         if (!placed && !usage.stale) reserve(usage, task);
       }
       return old !== undefined;
     },
-    spoil: (node) => {
+    discardReservation: (node) => {
       usageOf(node).stale = true;
     },
     headChanged(facts) {
@@ -168,7 +168,7 @@ export function createFleet(): Fleet {
     },
     forget: (node) => {
       heads.delete(node);
-      if (usages.get(node)?.holdings.size === 0) usages.delete(node);
+      if (usages.get(node)?.storage.size === 0) usages.delete(node);
     },
     candidate(ctx, node) {
       const facts = ctx.facts.get(node);
@@ -197,7 +197,7 @@ export function createFleet(): Fleet {
     },
     clear: () => {
       usages.clear();
-      holdings.clear();
+      storage.clear();
       heads.clear();
     },
   };

@@ -2,7 +2,7 @@ import { clusterSupports } from '../../model/cluster-version.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
-import type { Memory } from './memory.ts';
+import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
 // Machines that are alive while one of their runtimes is not.
@@ -10,7 +10,7 @@ import type { MasterContext } from './types.ts';
 const RUNTIMES = ['docker', 'process'] as const;
 
 /** Notes when a runtime stopped answering, and marks the machine's slots whenever one stops or returns. */
-export function trackRuntimes(m: Memory, { nodeId, runtimes, incarnation }: NodeFacts, now: MonoMs): void {
+export function trackRuntimes(m: MasterState, { nodeId, runtimes, incarnation }: NodeFacts, now: MonoMs): void {
   for (const runtime of RUNTIMES) {
     const key = `${nodeId}/${runtime}`;
     if (runtimes.includes(runtime)) {
@@ -22,13 +22,13 @@ export function trackRuntimes(m: Memory, { nodeId, runtimes, incarnation }: Node
   }
 }
 
-export function forgetRuntimes(m: Memory, node: NodeId): void {
+export function forgetRuntimes(m: MasterState, node: NodeId): void {
   for (const runtime of RUNTIMES) m.outages.delete(`${node}/${runtime}`);
 }
 
 /** Describes the outage of the task's runtime on `node` once it has outlasted an ordinary restart of the engine. */
 export function runtimeOutage(
-  m: Memory,
+  m: MasterState,
   ctx: MasterContext,
   task: TaskRecord,
   node: NodeId,

@@ -1,12 +1,12 @@
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import { forgetRuntimes, trackRuntimes } from './machine-fault.ts';
-import type { Memory } from './memory.ts';
+import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
 // What a change of a machine (its membership, its record, its facts) makes worth deciding again.
 
 /** Status, record or availability of a machine may have changed. */
-export function lookAtNode(m: Memory, ctx: MasterContext, id: NodeId, now: MonoMs): void {
+export function evaluateNode(m: MasterState, ctx: MasterContext, id: NodeId, now: MonoMs): void {
   const condition = m.condition(ctx, id, now);
   if (condition.kind === 'unsure' && condition.until !== undefined) m.wakes.set(`n${id}`, condition.until);
   const peer = ctx.state.peers.get(id);
@@ -24,7 +24,7 @@ export function lookAtNode(m: Memory, ctx: MasterContext, id: NodeId, now: MonoM
   if (condition.kind === 'ok') m.roomFreed = true;
 }
 
-export function lookAtFacts(m: Memory, ctx: MasterContext, id: NodeId, now: MonoMs): void {
+export function evaluateFacts(m: MasterState, ctx: MasterContext, id: NodeId, now: MonoMs): void {
   const facts = ctx.facts.get(id);
   if (facts === undefined) return;
   trackRuntimes(m, facts, now);
@@ -45,7 +45,7 @@ export function lookAtFacts(m: Memory, ctx: MasterContext, id: NodeId, now: Mono
 }
 
 /** One copy at a time leaves a drained machine: the next once the last one runs elsewhere, is gone, or takes too long. */
-export function stepDrain(m: Memory, ctx: MasterContext, source: NodeId, now: MonoMs): void {
+export function stepDrain(m: MasterState, ctx: MasterContext, source: NodeId, now: MonoMs): void {
   const move = m.drains.get(source);
   if (move === undefined) return;
   const state = ctx.state.tasks.get(move.taskId)?.slots[move.slot]?.state;

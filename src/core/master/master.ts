@@ -5,12 +5,12 @@ import { place } from '../scheduling/scheduling.ts';
 import { findUnseenNodes, updateUnseenNodes } from './cold-start.ts';
 import { DEFAULT_MASTER_CONFIG, type MasterConfig } from './config.ts';
 import { createLeadership } from './leadership.ts';
-import { lookAtFacts, lookAtNode, stepDrain } from './machines.ts';
-import { Memory, type Place } from './memory.ts';
-import { placeAll } from './placing.ts';
-import { createSubmissionDesk } from './submissions.ts';
+import { evaluateFacts, evaluateNode, stepDrain } from './machines.ts';
+import { MasterState, type Place } from './master-state.ts';
+import { placeAll } from './placement.ts';
+import { createSubmissionQueue } from './submissions.ts';
 import { accountFor } from './recovery.ts';
-import { type Decisions, lookAtTask } from './tasks.ts';
+import { type Decisions, evaluateTask } from './tasks.ts';
 import type { MasterContext, MasterEffect, MasterMark, Waiting } from './types.ts';
 
 // The master's decisions, level-triggered: each is made from the applied records and what membership and facts say now,
@@ -42,9 +42,9 @@ export function createMaster(
   deps: { readonly place?: Place } = {},
 ): Master {
   const config: MasterConfig = { ...DEFAULT_MASTER_CONFIG, ...options };
-  const m = new Memory(config, self, deps.place ?? place);
+  const m = new MasterState(config, self, deps.place ?? place);
   const leadership = createLeadership(config);
-  const desk = createSubmissionDesk(config, self);
+  const desk = createSubmissionQueue(config, self);
   let term: Term | undefined;
   let all = false;
   let accountAt = Number.NEGATIVE_INFINITY;
@@ -82,12 +82,12 @@ export function createMaster(
     }
     // Mostly there is nothing, after every event; and to clear an empty set costs as much as to make one.
     if (m.dirtyFacts.size > 0) {
-      for (const id of m.dirtyFacts) lookAtFacts(m, ctx, id, now);
+      for (const id of m.dirtyFacts) evaluateFacts(m, ctx, id, now);
       m.dirtyFacts.clear();
     }
     if (m.dirtyNodes.size > 0) {
       for (const id of m.dirtyNodes) {
-        lookAtNode(m, ctx, id, now);
+        evaluateNode(m, ctx, id, now);
         stepDrain(m, ctx, id, now);
       }
       m.dirtyNodes.clear();
@@ -109,10 +109,10 @@ export function createMaster(
   }
 
   function decide(ctx: MasterContext, now: MonoMs): Decisions['out'] {
-    const to: Decisions = { wishes: [], out: [] };
+    const to: Decisions = { placements: [], out: [] };
     const ids = [...m.dirtyTasks];
     m.dirtyTasks.clear();
-    for (const id of ids) lookAtTask(m, ctx, id, now, to);
+    for (const id of ids) evaluateTask(m, ctx, id, now, to);
     placeAll(m, ctx, to, now);
     return to.out;
   }

@@ -1,11 +1,11 @@
-import type { CopyFact } from '../../model/facts.ts';
+import type { ReplicaFact } from '../../model/facts.ts';
 import { sameBase } from '../../model/generation.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { hasLost } from '../state/state.ts';
-import type { Memory } from './memory.ts';
-import type { ProvisionalCopy } from './slots.ts';
+import type { MasterState } from './master-state.ts';
+import type { ProvisionalReplica } from './slots.ts';
 import type { MasterContext } from './types.ts';
 
 // Copies that caretakers started while there was no majority, as their machines report them.
@@ -14,14 +14,14 @@ import type { MasterContext } from './types.ts';
 export const REPORT_MS = 1000;
 
 /** A copy that runs, or will without further orders. */
-export const isLive = (c: CopyFact): boolean =>
+export const isLive = (c: ReplicaFact): boolean =>
   c.state === 'running' || c.state === 'starting' || c.state === 'preparing' || c.state === 'backoff';
 /** Its run is over; that is the end of the slot's run, once somebody with a majority says so. */
-export const hasEnded = (c: CopyFact): boolean =>
+export const hasEnded = (c: ReplicaFact): boolean =>
   c.state === 'finished' || (c.state === 'failed' && c.startedAt !== null);
 
 /** The copy that has run for longest; those that run before those that do not. */
-export function longestRunning<T extends { readonly fact: CopyFact; readonly node: NodeId }>(
+export function longestRunning<T extends { readonly fact: ReplicaFact; readonly node: NodeId }>(
   copies: readonly T[],
 ): T | undefined {
   const since = (c: T): number => c.fact.startedAt ?? Number.MAX_SAFE_INTEGER;
@@ -31,14 +31,14 @@ export function longestRunning<T extends { readonly fact: CopyFact; readonly nod
 
 /** Open provisional copies of a slot on machines that are there and may keep them. */
 export function provisionalOf(
-  m: Memory,
+  m: MasterState,
   ctx: MasterContext,
   task: TaskRecord,
   slot: SlotRecord,
   now: MonoMs,
-): readonly ProvisionalCopy[] {
+): readonly ProvisionalReplica[] {
   if (m.provisionals.size === 0 || isExclusive(task.spec)) return [];
-  const found: ProvisionalCopy[] = [];
+  const found: ProvisionalReplica[] = [];
   for (const [node, list] of m.provisionals) {
     const peer = ctx.state.peers.get(node);
     if (peer === undefined || peer.availability !== 'active' || m.condition(ctx, node, now).kind !== 'ok') continue;

@@ -1,4 +1,4 @@
-import type { CopyFact, NodeFacts } from '../../model/facts.ts';
+import type { ReplicaFact, NodeFacts } from '../../model/facts.ts';
 import { compareGeneration, type Generation, sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { Move, SlotRecord, TaskRecord } from '../../model/records.ts';
@@ -38,7 +38,7 @@ export type Need =
   /** A provisional copy goes on, as it runs, under g+1. */
   | {
       readonly kind: 'adopt';
-      readonly copy: ProvisionalCopy;
+      readonly copy: ProvisionalReplica;
       readonly reason: string;
       readonly about: NodeId | null;
       readonly close: boolean;
@@ -47,9 +47,9 @@ export type Need =
   | { readonly kind: 'drop'; readonly generation: Generation; readonly reason: string; readonly about: NodeId };
 
 /** A provisional copy that a caretaker started, on a machine that is there. */
-export interface ProvisionalCopy {
+export interface ProvisionalReplica {
   readonly node: NodeId;
-  readonly fact: CopyFact;
+  readonly fact: ReplicaFact;
 }
 
 /** Ends the reason of a slot that was closed because its machine released the lease, as it does after a reboot. */
@@ -65,7 +65,7 @@ export interface SlotView {
   readonly nameOf: (node: NodeId) => string;
   readonly draining: (node: NodeId) => boolean;
   /** Of this slot's last committed generation; none of an exclusive slot. */
-  readonly provisional: readonly ProvisionalCopy[];
+  readonly provisional: readonly ProvisionalReplica[];
   /** Of the cluster. */
   readonly epoch: number;
   /** An epoch before this one may have granted any exclusive slot until a moment ago. */

@@ -2,7 +2,7 @@ import type { MonoMs } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { lastHolder } from '../state/state.ts';
-import type { Memory } from './memory.ts';
+import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
 // An exclusive replica keeps its lease while it stops, so that it gets its whole stop grace. This only postpones closing the
@@ -16,7 +16,7 @@ const STOP_SLACK_MS = 15_000;
  * is then looked at again in time.
  */
 export function closeLeaseUnlessStopping(
-  m: Memory,
+  m: MasterState,
   ctx: MasterContext,
   task: TaskRecord,
   slot: SlotRecord,

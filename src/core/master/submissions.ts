@@ -4,7 +4,7 @@ import type { MasterConfig } from './config.ts';
 import type { MasterContext } from './types.ts';
 
 /** Takes up what was published and is not settled: each id is proposed once at a time, expired ones are refused. */
-export interface SubmissionDesk {
+export interface SubmissionQueue {
   mark(): void;
   /** Forgets what is in flight: its proposals failed. */
   retry(): void;
@@ -14,7 +14,7 @@ export interface SubmissionDesk {
   clear(): void;
 }
 
-export function createSubmissionDesk(config: MasterConfig, self: NodeId): SubmissionDesk {
+export function createSubmissionQueue(config: MasterConfig, self: NodeId): SubmissionQueue {
   const inFlight = new Map<TaskId, number>();
   let dirty = true;
   let seen = 0;

@@ -5,17 +5,17 @@ import { assertNever, type MonoMs, monoMs, type NodeId, type TaskId } from '../.
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { owesHandOver } from '../backup/hand-over.ts';
-import { dataOf } from '../backup/places.ts';
+import { dataOf } from '../backup/data-locations.ts';
 import { slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { lastHolder, nextGeneration } from '../state/state.ts';
 import { awaitNewestData } from './cold-start.ts';
 import { mayCloseAt } from './close-delay.ts';
 import { runtimeOutage } from './machine-fault.ts';
-import { landed, type Memory, nameOf } from './memory.ts';
+import { landed, type MasterState, nameOf } from './master-state.ts';
 import { provisionalOf, REPORT_MS } from './provisional.ts';
 import { exclusiveBar } from './recovery.ts';
-import { blockedHere, type Need, needOf, type ProvisionalCopy } from './slots.ts';
+import { blockedHere, type Need, needOf, type ProvisionalReplica } from './slots.ts';
 import { closeLeaseUnlessStopping } from './stop-grace.ts';
 import type { MasterContext } from './types.ts';
 
@@ -30,7 +30,7 @@ const LEAVING_MS = 180_000;
 /** Facts of a death or of candidates that are kept with one decision. */
 export const MAX_EVIDENCE = 16;
 
-export interface Wish {
+export interface PendingPlacement {
   readonly task: TaskRecord;
   readonly slot: SlotRecord;
   readonly text: string;
@@ -40,11 +40,11 @@ export interface Wish {
 }
 
 export interface Decisions {
-  readonly wishes: Wish[];
+  readonly placements: PendingPlacement[];
   readonly out: Command[];
 }
 
-export function lookAtTask(m: Memory, ctx: MasterContext, id: TaskId, now: MonoMs, to: Decisions): void {
+export function evaluateTask(m: MasterState, ctx: MasterContext, id: TaskId, now: MonoMs, to: Decisions): void {
   const task = ctx.state.tasks.get(id);
   const texts = task?.slots.map((s) => slotText({ taskId: id, slot: s.slot })) ?? [];
   for (const old of m.known.get(id)?.slice(texts.length) ?? []) {
@@ -69,7 +69,7 @@ const keyOf = (task: TaskRecord, slot: SlotRecord): LeaseKey => ({
 });
 
 function lookAtSlot(
-  m: Memory,
+  m: MasterState,
   ctx: MasterContext,
   task: TaskRecord,
   slot: SlotRecord,
@@ -136,7 +136,7 @@ function lookAtSlot(
         reason: need.reason,
         evidence: provisional.map((c) => describe(ctx, c)).slice(0, MAX_EVIDENCE),
       });
-      m.takeOff(task, text, undefined, need.about, now, need.generation);
+      m.markInFlight(task, text, undefined, need.about, now, need.generation);
       break;
     case 'fence':
       if (stopping)
@@ -159,7 +159,7 @@ function isDrainedFrom(ctx: MasterContext, { spec }: TaskRecord, node: NodeId): 
 
 /** Set while the last copy of a slot with data is on its way out of a machine that is there. Bounded: it may never say that it is gone. */
 function leavingFrom(
-  m: Memory,
+  m: MasterState,
   ctx: MasterContext,
   task: TaskRecord,
   slot: SlotRecord,
@@ -179,7 +179,7 @@ function leavingFrom(
 
 /** The machine that has yet to hand a slot over. One that is lost is not waited for: its slot goes on from the newest backup. */
 export function unsavedOn(
-  m: Memory,
+  m: MasterState,
   ctx: MasterContext,
   task: TaskRecord,
   slot: SlotRecord,
@@ -195,7 +195,7 @@ export function unsavedOn(
   return node === undefined || m.condition(ctx, node, now).kind === 'lost' ? undefined : node;
 }
 
-const describe = (ctx: MasterContext, { node, fact }: ProvisionalCopy): string => {
+const describe = (ctx: MasterContext, { node, fact }: ProvisionalReplica): string => {
   const { provisional } = fact.generation;
   const by = provisional === undefined ? '' : ` by order of caretaker ${nameOf(ctx, provisional.caretaker)}`;
   const age =
@@ -206,7 +206,7 @@ const describe = (ctx: MasterContext, { node, fact }: ProvisionalCopy): string =
 };
 
 function adopt(
-  m: Memory,
+  m: MasterState,
   ctx: MasterContext,
   task: TaskRecord,
   slot: SlotRecord,
@@ -239,20 +239,20 @@ function adopt(
     reason: `${need.reason}; the copy that ${nameOf(ctx, node)} runs goes on as it is`,
     evidence: [...about, describe(ctx, need.copy)].slice(-MAX_EVIDENCE),
   });
-  m.takeOff(task, text, generation, node, now);
+  m.markInFlight(task, text, generation, node, now);
   m.hold(text, node, task, false);
 }
 
 /** One slot at a time leaves a drained machine; the others wish again when it has gone. */
-function wish(m: Memory, w: Wish, to: Decisions): void {
+function wish(m: MasterState, w: PendingPlacement, to: Decisions): void {
   const move = w.need.drain && w.need.about !== null ? m.drains.get(w.need.about) : undefined;
-  if (move === undefined || move.text === w.text) to.wishes.push(w);
+  if (move === undefined || move.text === w.text) to.placements.push(w);
 }
 
 function fence(
-  m: Memory,
+  m: MasterState,
   ctx: MasterContext,
-  w: Wish,
+  w: PendingPlacement,
   need: Extract<Need, { kind: 'fence' }>,
   now: MonoMs,
   to: Decisions,
@@ -281,7 +281,7 @@ function fence(
   m.wait(w.task, w.slot, `waits until the lease of its old copy has run out (${need.reason})`, []);
 }
 
-function closeWhenDue(m: Memory, ctx: MasterContext, w: Wish, now: MonoMs, out: Command[]): void {
+function closeWhenDue(m: MasterState, ctx: MasterContext, w: PendingPlacement, now: MonoMs, out: Command[]): void {
   const at = w.need.about === null ? now : mayCloseAt(m, ctx, keyOf(w.task, w.slot), w.need.about, now);
   if (now >= at) {
     close(m, ctx, w, now, out);
@@ -292,15 +292,15 @@ function closeWhenDue(m: Memory, ctx: MasterContext, w: Wish, now: MonoMs, out: 
 }
 
 /** Closes a slot whose successor cannot be named yet. */
-export function close(m: Memory, ctx: MasterContext, w: Wish, now: MonoMs, out: Command[]): void {
+export function close(m: MasterState, ctx: MasterContext, w: PendingPlacement, now: MonoMs, out: Command[]): void {
   // From this moment on no renewal is acknowledged, whatever becomes of the proposal. A planned move stops its replica first.
   if (isExclusive(w.task.spec) && !w.dry)
     ctx.granter.close(keyOf(w.task, w.slot), lastHolder(w.task, w.slot) ?? null, now);
   out.push(closeCommand(m, ctx, w));
-  m.takeOff(w.task, w.text, undefined, undefined, now);
+  m.markInFlight(w.task, w.text, undefined, undefined, now);
 }
 
-export const closeCommand = (m: Memory, ctx: MasterContext, { task, slot, need }: Wish): Command => ({
+export const closeCommand = (m: MasterState, ctx: MasterContext, { task, slot, need }: PendingPlacement): Command => ({
   type: 'slot.close',
   by: m.self,
   at: ctx.wall,

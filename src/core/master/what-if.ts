@@ -1,6 +1,6 @@
 import { volumesOf } from '../../model/image-volumes.ts';
-import { copiesHeld, type DataDistance, recoveryMs } from '../backup/outlook.ts';
-import { dataOf } from '../backup/places.ts';
+import { copiesHeld, type DataDistance, recoveryMs } from '../backup/recovery-estimate.ts';
+import { dataOf } from '../backup/data-locations.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import type { DurationMs, NodeId } from '../../model/ids.ts';

@@ -1,7 +1,7 @@
 import type { Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
 import type { Rng } from '../../model/random.ts';
 import type { Ring } from './monitors.ts';
-import type { Spread } from './spread.ts';
+import type { Spread } from './dissemination.ts';
 import type { MemberStatus, MembershipConfig, MembershipEffect, MembershipMessage, MemberView } from './types.ts';
 
 // What the parts of this room share: the members, and the turn under way (its time and its effects).

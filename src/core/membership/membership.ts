@@ -25,8 +25,8 @@ import {
   judge,
   overhear,
   probe,
-} from './inquiry.ts';
-import { announce, piggyback, pushPull, Spread, selfUpdate } from './spread.ts';
+} from './probing.ts';
+import { announce, piggyback, pushPull, Spread, selfUpdate } from './dissemination.ts';
 import type { MembershipConfig, MembershipEffect, MembershipEvent, MembershipMessage, MemberView } from './types.ts';
 import { assignWatches, risen, setPeers, takeUpdates, weighAccused } from './updates.ts';
 

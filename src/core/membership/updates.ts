@@ -15,9 +15,9 @@ import {
   vouched,
 } from './context.ts';
 import { agreement, ownEvidence } from './evidence.ts';
-import { answerWaiters, inquire, refreshAccusers, setClaim, showClaims } from './inquiry.ts';
+import { answerWaiters, inquire, refreshAccusers, setClaim, showClaims } from './probing.ts';
 import { neighboursOf, ringOf } from './monitors.ts';
-import { announce, selfUpdate, updatesOf } from './spread.ts';
+import { announce, selfUpdate, updatesOf } from './dissemination.ts';
 import { type Verdict, verdictOn } from './suspicion.ts';
 import type { MembershipEvent, MemberUpdate } from './types.ts';
 

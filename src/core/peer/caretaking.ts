@@ -4,7 +4,7 @@ import type { ControlMessage } from '../../model/peer-messages.ts';
 import { createCaretaker } from '../caretaker/caretaker.ts';
 import type { CaretakerContext, Orders, ProvisionalOrder } from '../caretaker/types.ts';
 import type { MemberView } from '../membership/types.ts';
-import { control, type Hub } from './hub.ts';
+import { control, type PeerContext } from './context.ts';
 
 // A side without a majority: its caretaker's bids, orders and decisions, and what this machine does with them.
 
@@ -41,7 +41,7 @@ export interface Caretaking {
 }
 
 export function createCaretaking(
-  hub: Hub,
+  hub: PeerContext,
   rank: number,
   parts: {
     readonly members: () => ReadonlyMap<NodeId, MemberView>;

@@ -3,7 +3,7 @@ import type { NodeFacts } from '../../model/facts.ts';
 import { type MonoMs, monoMs, type NodeId, type Term, type WallMs } from '../../model/ids.ts';
 import type { MemberView } from '../membership/types.ts';
 import type { ClusterState } from '../state/types.ts';
-import { earlier, type Hub } from './hub.ts';
+import { earlier, type PeerContext } from './context.ts';
 
 // Leader controllers: pure, level-triggered functions from the records and observed facts to commands. They run on the established
 // leader only, in the agent and in the simulator alike.
@@ -59,7 +59,7 @@ export interface Controllers {
 }
 
 export function createControllers(
-  hub: Hub,
+  hub: PeerContext,
   controllers: readonly LeaderController[],
   deps: { context(): ControllerContext; propose(commands: readonly Command[]): void },
 ): Controllers {

@@ -1,9 +1,9 @@
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { Command } from '../../model/commands.ts';
-import type { CopyFact, NodeFacts } from '../../model/facts.ts';
+import type { ReplicaFact, NodeFacts } from '../../model/facts.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { Maintenance } from '../../model/records.ts';
-import { control, type Hub, later } from './hub.ts';
+import { control, type PeerContext, later } from './context.ts';
 import type { Proposals } from './proposals.ts';
 
 // A clean stop of this peer: announce it in the records, let the only vote pass to another machine, and for a shutdown stop
@@ -35,14 +35,15 @@ interface Parts {
   readonly isCurrent: () => boolean;
   readonly isAlive: (node: NodeId) => boolean;
   readonly facts: () => ReadonlyMap<NodeId, NodeFacts>;
-  readonly replicas: () => readonly CopyFact[];
+  readonly replicas: () => readonly ReplicaFact[];
   readonly stopReplicas: () => void;
 }
 
-const isActive = ({ state }: CopyFact): boolean => state === 'starting' || state === 'running' || state === 'stopping';
+const isActive = ({ state }: ReplicaFact): boolean =>
+  state === 'starting' || state === 'running' || state === 'stopping';
 
 /** Whether the cluster can do without this peer's vote, or nobody is there to take it. */
-function isVoteSettled(hub: Hub, parts: Parts): boolean {
+function isVoteSettled(hub: PeerContext, parts: Parts): boolean {
   const { voters, outgoing } = hub.consensus().membership;
   if (outgoing !== null) return false;
   if (!voters.includes(hub.self)) return hub.leader() !== hub.self;
@@ -51,14 +52,14 @@ function isVoteSettled(hub: Hub, parts: Parts): boolean {
 }
 
 /** Machines that shut down together wait for each other: leases and last backups need a majority until the last is done. */
-function activeReplicas(hub: Hub, parts: Parts): CopyFact[] {
+function activeReplicas(hub: PeerContext, parts: Parts): ReplicaFact[] {
   const others = [...hub.state().peers.values()]
     .filter(({ nodeId, maintenance }) => nodeId !== hub.self && maintenance === 'shutdown' && parts.isAlive(nodeId))
     .flatMap(({ nodeId }) => parts.facts().get(nodeId)?.copies ?? []);
   return [...parts.replicas(), ...others].filter(isActive);
 }
 
-export function createDeparture(hub: Hub, parts: Parts): Departure {
+export function createDeparture(hub: PeerContext, parts: Parts): Departure {
   let kind: Maintenance | undefined;
   let phase: 'staying' | 'announcing' | 'stopping' | 'ready' = 'staying';
   let since = 0;

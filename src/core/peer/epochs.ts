@@ -1,6 +1,6 @@
 import type { EpochFact, NodeFacts } from '../../model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
-import type { Hub } from './hub.ts';
+import type { PeerContext } from './context.ts';
 import type { Stamped } from './types.ts';
 
 // Epochs: a recovery by force begins a new one, and logs of different epochs never mix. Consensus messages of a recovered
@@ -39,7 +39,7 @@ export interface Epochs {
 }
 
 export function createEpochs(
-  hub: Hub,
+  hub: PeerContext,
   given: string | undefined,
   deps: {
     readonly facts: () => ReadonlyMap<NodeId, NodeFacts>;

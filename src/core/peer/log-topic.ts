@@ -1,4 +1,4 @@
-import type { Hub } from './hub.ts';
+import type { PeerContext } from './context.ts';
 import type { CommittedEntries } from './types.ts';
 
 /** Entries sent on the log topic in one message; above this only the commit index goes out and learners fetch. */
@@ -7,7 +7,7 @@ const LOG_TOPIC_BYTES = 48 * 1024;
 const ENTRY_OVERHEAD = 64;
 
 /** Leader: newly committed entries for the learners that it does not serve directly. */
-export function publishCommitted(hub: Hub, batch: CommittedEntries): void {
+export function publishCommitted(hub: PeerContext, batch: CommittedEntries): void {
   let bytes = 0;
   for (const e of batch.entries) bytes += ENTRY_OVERHEAD + (e.payload.kind === 'command' ? e.payload.bytes.length : 0);
   const { prevIndex, prevTerm, commit, epoch } = batch;

@@ -1,16 +1,20 @@
 import { incarnation as toIncarnation, type NodeId } from '../../model/ids.ts';
 import type { MemberChange, MembershipEffect } from '../membership/types.ts';
-import type { FactsDesk } from './facts-desk.ts';
-import type { Hub } from './hub.ts';
-import type { Office } from './office.ts';
+import type { FactsSync } from './facts-sync.ts';
+import type { PeerContext } from './context.ts';
+import type { LeaderRole } from './leader.ts';
 
 /** Carries out what membership asks for. `changed`: who hears of a member's new state besides the office. */
-export function carryOutMembership(
-  hub: Hub,
-  parts: { readonly facts: FactsDesk; readonly office: Office; readonly changed: (change: MemberChange) => void },
+export function applyMembershipEffect(
+  hub: PeerContext,
+  parts: {
+    readonly facts: FactsSync;
+    readonly leaderRole: LeaderRole;
+    readonly changed: (change: MemberChange) => void;
+  },
   effect: MembershipEffect,
 ): void {
-  const { facts, office } = parts;
+  const { facts, leaderRole } = parts;
   switch (effect.type) {
     case 'send':
       return hub.emit({ ...effect, afterPersist: false, channel: 'membership' });
@@ -27,10 +31,10 @@ export function carryOutMembership(
       facts.setIncarnation(toIncarnation(effect.incarnation));
       return hub.emit({ type: 'incarnation', incarnation: effect.incarnation });
     case 'local-health':
-      return office.setLocalHealth(effect.score);
+      return leaderRole.setLocalHealth(effect.score);
     case 'changed':
       hub.emit({ type: 'notify', notice: { type: 'member', change: effect.change, at: hub.wall() } });
-      office.memberChanged(effect.change);
+      leaderRole.memberChanged(effect.change);
       return parts.changed(effect.change);
   }
 }

@@ -9,25 +9,25 @@ import type { ClusterState } from '../state/types.ts';
 import { createCaretaking } from './caretaking.ts';
 import { createDeparture } from './departure.ts';
 import { raftMessageFor } from './earlier-versions.ts';
-import { createElectorate } from './electorate.ts';
+import { createMemberSync } from './member-sync.ts';
 import { createEpochs } from './epochs.ts';
-import { createErrands, type Errands } from './errands.ts';
-import { createFactsDesk } from './facts-desk.ts';
-import type { Hub } from './hub.ts';
+import { createEffectDispatch, type EffectDispatch } from './effect-dispatch.ts';
+import { createFactsSync } from './facts-sync.ts';
+import type { PeerContext } from './context.ts';
 import { createInOrder } from './in-order.ts';
 import { publishCommitted } from './log-topic.ts';
-import { carryOutMembership } from './member-effects.ts';
-import { createOffice, type OfficeContext } from './office.ts';
+import { applyMembershipEffect } from './member-effects.ts';
+import { createLeaderRole, type LeaderRoleContext } from './leader.ts';
 import { createProposals } from './proposals.ts';
 import { createReads } from './reads.ts';
-import { createReception } from './reception.ts';
-import { createRecordKeeper } from './record-keeper.ts';
+import { createEventRouter } from './event-router.ts';
+import { createLogApplier } from './log-applier.ts';
 import { createRequests } from './requests.ts';
-import { createSearch } from './search.ts';
+import { createLeaderSearch } from './leader-search.ts';
 import { createSubmissions } from './submissions.ts';
 import { createTopology } from './topology.ts';
 import type { PeerEffect, PeerEvent, PeerOptions } from './types.ts';
-import { createWorkshop } from './workshop.ts';
+import { createLocalReplicas } from './local-replicas.ts';
 import { createControllers } from './controllers.ts';
 import { versionController } from './version-gate.ts';
 
@@ -69,7 +69,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     options.state.length > 0 ? restoreState(options.state, options.consensus.applied) : createState();
   state.applied = options.consensus.applied;
   const topology = createTopology(self, options.seeds);
-  const hub: Hub = {
+  const hub: PeerContext = {
     self,
     config,
     now: () => now,
@@ -79,7 +79,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     peerCount: () => topology.ids().length,
     consensus: () => consensus.view(),
     emit: (effect) => void out.push(effect),
-    consense,
+    stepConsensus,
   };
   const neighbours = (): NodeId[] => topology.ids().filter((id) => membership.view(id)?.connected === true);
   const epochs = createEpochs(hub, options.epoch, {
@@ -88,8 +88,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     restate: () => facts.restate(),
   });
   const inOrder = createInOrder<ConsensusEffect>((effect) => onConsensus(effect));
-  const search = createSearch(hub, startedAt);
-  const electorate = createElectorate(hub, {
+  const search = createLeaderSearch(hub, startedAt);
+  const memberSync = createMemberSync(hub, {
     topology,
     search: search.among,
     view: (id) => membership.view(id),
@@ -98,36 +98,42 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     memberStep,
   });
   const requests = createRequests();
-  const office = createOffice(
+  const leaderRole = createLeaderRole(
     self,
     config,
     () => (consensus.view().role === 'leader' ? consensus.view().term : null),
-    (slot) => workshop.heldUntil(slot),
+    (slot) => localReplicas.heldUntil(slot),
   );
-  const workshop = createWorkshop({
+  const localReplicas = createLocalReplicas({
     self,
     config,
     seed: `${options.seed}/workshop`,
     incarnation: options.incarnation,
     adopted: options.adoptedLeases,
-    isOnlyVoter: () => electorate.voting().every((id) => id === self),
+    isOnlyVoter: () => memberSync.voting().every((id) => id === self),
   });
-  const errands: Errands = createErrands(hub, () => ({ office, workshop, proposals, reads, facts }));
-  const facts = createFactsDesk(hub, options.incarnation, {
+  const dispatch: EffectDispatch = createEffectDispatch(hub, () => ({
+    leaderRole,
+    localReplicas,
+    proposals,
+    reads,
+    facts,
+  }));
+  const facts = createFactsSync(hub, options.incarnation, {
     allowed: topology.allowed,
-    copies: workshop.facts,
+    copies: localReplicas.facts,
     epoch: epochs.own,
     neighbours,
     members: membership.members,
     rng,
   });
-  const proposals = createProposals(hub, requests, office);
-  const submissions = createSubmissions(hub, options.pending, requests, office);
+  const proposals = createProposals(hub, requests, leaderRole);
+  const submissions = createSubmissions(hub, options.pending, requests, leaderRole);
   const reads = createReads(hub, requests, {
-    lease: (id, ok) => errands.office(office.onReadReady(id, ok, now, state)),
+    lease: (id, ok) => dispatch.leaderRole(leaderRole.onReadReady(id, ok, now, state)),
     current: () => {
       if (topology.forgetVouched()) peersChanged();
-      errands.workshop(workshop.setCurrent(state, now, wall));
+      dispatch.localReplicas(localReplicas.setCurrent(state, now, wall));
     },
   });
 
@@ -135,9 +141,9 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     members: () => membership.members(),
     facts: () => facts.all,
     lastTerm: () => consensus.termAt(consensus.view().lastIndex) as Term,
-    evidenceOf: office.evidenceOf,
-    carryOut: (orders) => errands.workshop(workshop.orders(state, orders, now, wall)),
-    alone: workshop.setAlone,
+    evidenceOf: leaderRole.evidenceOf,
+    carryOut: (orders) => dispatch.localReplicas(localReplicas.orders(state, orders, now, wall)),
+    alone: localReplicas.setAlone,
   });
 
   const controllers = createControllers(hub, [versionController], {
@@ -147,24 +153,24 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
 
   const departure = createDeparture(hub, {
     proposals,
-    isCurrent: workshop.current,
+    isCurrent: localReplicas.current,
     isAlive: (id) => membership.view(id)?.status === 'alive',
     facts: () => facts.all,
-    replicas: workshop.facts,
-    stopReplicas: () => errands.workshop(workshop.shutDown(state, now, wall)),
+    replicas: localReplicas.facts,
+    stopReplicas: () => dispatch.localReplicas(localReplicas.shutDown(state, now, wall)),
   });
 
-  const records = createRecordKeeper(
+  const records = createLogApplier(
     hub,
-    { office, proposals, submissions },
+    { leaderRole, proposals, submissions },
     {
-      assigned: electorate.serveDirectly,
-      incident: (report) => workshop.incidentApplied(report, now),
-      ended: (c) => errands.workshop(workshop.endCommitted(c.taskId, c.slot, c.generation, now, wall)),
+      assigned: memberSync.serveDirectly,
+      incident: (report) => localReplicas.incidentApplied(report, now),
+      ended: (c) => dispatch.localReplicas(localReplicas.endCommitted(c.taskId, c.slot, c.generation, now, wall)),
       peersChanged,
       tasksChanged: (tasks) => {
-        errands.workshop(workshop.recordsChanged(state, tasks, now, wall));
-        office.mark({ tasks });
+        dispatch.localReplicas(localReplicas.recordsChanged(state, tasks, now, wall));
+        leaderRole.mark({ tasks });
         caretaking.mark();
       },
     },
@@ -173,7 +179,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
 
   // ---- consensus -------------------------------------------------------------------------------------------------------
 
-  function consense(event: ConsensusEvent): void {
+  function stepConsensus(event: ConsensusEvent): void {
     inOrder(consensus.step(event, now));
   }
 
@@ -199,8 +205,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
           type: 'notify',
           notice: { type: 'voters', membership: effect.membership, committed: effect.committed },
         });
-        electorate.tellAll();
-        return office.mark({ all: true });
+        memberSync.tellAll();
+        return leaderRole.mark({ all: true });
       case 'read-ready':
         return reads.ready(effect.id, effect.ok, effect.index);
       case 'install-snapshot':
@@ -220,12 +226,12 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     epochs.leaderChanged(leader);
     hub.emit({ type: 'notify', notice: { type: 'role', role: effect.role, term: effect.term, leader } });
     if (effect.role === 'leader') {
-      electorate.tellLearners();
-      electorate.tellHealth();
+      memberSync.tellLearners();
+      memberSync.tellHealth();
     }
     if (was === leader) return;
     search.leaderChanged(leader);
-    errands.workshop(workshop.setLeader(leader, now, wall));
+    dispatch.localReplicas(localReplicas.setLeader(leader, now, wall));
     if (leader === null) return;
     // What the new master must know at once: this machine's facts, and submissions nobody has settled yet.
     facts.tellLeader(leader);
@@ -234,30 +240,30 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   }
 
   const askCurrent = (): void => {
-    if (leader !== null && !workshop.current()) reads.askCurrent();
+    if (leader !== null && !localReplicas.current()) reads.askCurrent();
   };
 
   // ---- membership ------------------------------------------------------------------------------------------------------
 
   function memberStep(event: MembershipEvent): void {
     const watched = membership.monitored();
-    const parts = { facts, office, changed: memberChanged };
-    for (const effect of membership.step(event, now)) carryOutMembership(hub, parts, effect);
+    const parts = { facts, leaderRole, changed: memberChanged };
+    for (const effect of membership.step(event, now)) applyMembershipEffect(hub, parts, effect);
     // Whoever has new neighbours on the ring is to stay connected to them. (Who is told of new peers tells the transport itself.)
-    if (event.type !== 'peers' && membership.monitored() !== watched) electorate.tellTransport();
+    if (event.type !== 'peers' && membership.monitored() !== watched) memberSync.tellTransport();
   }
 
   function memberChanged(change: MemberChange): void {
     controllers.invalidate();
     caretaking.mark();
-    if (change.id === leader && change.to !== 'alive') consense({ type: 'leader-lost' });
-    electorate.tellHealth();
+    if (change.id === leader && change.to !== 'alive') stepConsensus({ type: 'leader-lost' });
+    memberSync.tellHealth();
   }
 
   // ---- records ---------------------------------------------------------------------------------------------------------
 
   function peersChanged(): void {
-    errands.workshop(workshop.recordsChanged(state, new Set(), now, wall));
+    dispatch.localReplicas(localReplicas.recordsChanged(state, new Set(), now, wall));
     if (state.peers.size > 0 && !state.peers.has(self)) {
       // A joiner applies records older than its own admission; only after it was once listed does absence mean removal.
       if (topology.listed())
@@ -266,37 +272,37 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     }
     if (topology.refresh(state, facts.all)) {
       facts.forget();
-      electorate.tellMembership();
-      electorate.tellLearners();
-      electorate.tellHealth();
+      memberSync.tellMembership();
+      memberSync.tellLearners();
+      memberSync.tellHealth();
     }
-    office.mark({ all: true });
-    electorate.tellTransport();
+    leaderRole.mark({ all: true });
+    memberSync.tellTransport();
   }
 
   function onSnapshot(event: Extract<PeerEvent, { type: 'snapshot-installed' }>): void {
     // Overtaken by entries that came by other ways: those give the same records, and records never go back.
     if (event.index <= consensus.view().commit) return;
     state = restoreState(event.pairs, event.index);
-    consense({ type: 'snapshot-installed', index: event.index, term: event.term, membership: event.membership });
+    stepConsensus({ type: 'snapshot-installed', index: event.index, term: event.term, membership: event.membership });
     peersChanged();
     hub.emit({ type: 'credentials-changed' });
-    errands.workshop(workshop.recordsChanged(state, 'all', now, wall));
+    dispatch.localReplicas(localReplicas.recordsChanged(state, 'all', now, wall));
   }
 
   // ---- events ----------------------------------------------------------------------------------------------------------
 
-  const reception = createReception(hub, {
+  const eventRouter = createEventRouter(hub, {
     membership,
     consensus,
     topology,
-    electorate,
+    memberSync,
     search,
     epochs,
     facts,
-    office,
-    workshop,
-    errands,
+    leaderRole,
+    localReplicas,
+    dispatch,
     requests,
     proposals,
     submissions,
@@ -310,7 +316,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   });
 
   /** What the office decides from, as it is now. */
-  const known = (): OfficeContext => ({
+  const known = (): LeaderRoleContext => ({
     state,
     wall,
     members: membership.members(),
@@ -322,8 +328,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   function start(): void {
     started = true;
     topology.refresh(state, facts.all);
-    electorate.tellAll();
-    errands.workshop(workshop.recordsChanged(state, 'all', now, wall));
+    memberSync.tellAll();
+    dispatch.localReplicas(localReplicas.recordsChanged(state, 'all', now, wall));
   }
 
   return {
@@ -334,8 +340,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       now = at;
       wall = wallNow;
       if (!started) start();
-      reception.receive(event);
-      errands.office(office.evaluate(known(), now));
+      eventRouter.receive(event);
+      dispatch.leaderRole(leaderRole.evaluate(known(), now));
       caretaking.evaluate();
       departure.evaluate();
       controllers.evaluate();
@@ -345,7 +351,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       return records.halted() ? effects.filter((effect) => effect.type === 'notify') : effects;
     },
     /** When the next tick is due; undefined = only when an event comes. */
-    nextWake: (): MonoMs | undefined => (records.halted() ? undefined : reception.nextWake()),
+    nextWake: (): MonoMs | undefined => (records.halted() ? undefined : eventRouter.nextWake()),
     state: (): ClusterState => state,
     members: (): ReadonlyMap<NodeId, MemberView> => membership.members(),
     consensus: (): ConsensusView => consensus.view(),
@@ -356,8 +362,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     pending: () => submissions.pending,
     leader: (): NodeId | null => leader,
     isReadyToLeave: departure.isReady,
-    waiting: () => office.waiting(),
-    copies: () => workshop.facts(),
+    waiting: () => leaderRole.waiting(),
+    copies: () => localReplicas.facts(),
     /** Goes onto entries and snapshots served to neighbours. */
     stamp: () => epochs.stamp(),
     /** Set while no majority is in reach: since when, and who is caretaker of this side. */
@@ -370,7 +376,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       pending: submissions.pending.size,
       reads: reads.size(),
       log: consensus.view().lastIndex - consensus.firstIndex() + 1,
-      decisions: office.inFlight(),
+      decisions: leaderRole.inFlight(),
     }),
     topology,
   };

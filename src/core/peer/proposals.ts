@@ -4,11 +4,11 @@ import { type LogIndex, logIndex, type NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ControlMessage } from '../../model/peer-messages.ts';
 import type { ConsensusEffect } from '../consensus/types.ts';
-import { control, type Hub, later } from './hub.ts';
-import type { Office } from './office.ts';
+import { control, type PeerContext, later } from './context.ts';
+import type { LeaderRole } from './leader.ts';
 import { clientFailure, type Origin, type Requests } from './requests.ts';
 import type { ClientProposal } from './types.ts';
-import type { WorkshopEffect } from './workshop.ts';
+import type { LocalReplicasEffect } from './local-replicas.ts';
 import { VERSION_SETTING } from '../../model/cluster-version.ts';
 import { checkProposal } from './version-gate.ts';
 
@@ -34,14 +34,14 @@ export interface Proposals {
   applied(index: LogIndex, result: ApplyResult): void;
   fromClients(asked: readonly ClientProposal[]): void;
   /** A run of this machine ended for good: the master is to commit it. Repeated by reconcile until it is. */
-  fromWorkshop(ended: Extract<WorkshopEffect, { type: 'end' }>): void;
+  fromLocalReplicas(ended: Extract<LocalReplicasEffect, { type: 'end' }>): void;
   /** Proposes without awaiting a reply: the caller repeats the command until it sees it applied. */
   report(command: Command): void;
   fromPeer(from: NodeId, message: Extract<ControlMessage, { type: 'propose' }>): void;
   resultFromMaster(message: Extract<ControlMessage, { type: 'propose-result' }>): void;
 }
 
-export function createProposals(hub: Hub, requests: Requests, office: Office): Proposals {
+export function createProposals(hub: PeerContext, requests: Requests, leaderRole: LeaderRole): Proposals {
   /** This term's assignments on their way: they bar lease renewals of their slots (core/lease). */
   const assigning = new Map<number, Command>();
   const assigningAt = new Map<LogIndex, Command>();
@@ -69,7 +69,7 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
 
   function answer(origin: Origin, index: LogIndex, result: ApplyResult, copies: number): void {
     if (origin.kind === 'peer') settled(origin.peer);
-    if (origin.kind === 'master') office.proposalDone(result.ok);
+    if (origin.kind === 'master') leaderRole.proposalDone(result.ok);
     else if (origin.kind === 'peer')
       control(hub, origin.peer, {
         type: 'propose-result',
@@ -86,7 +86,7 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
     if (origin.kind === 'peer') settled(origin.peer);
     // Mastery that is changing hands, or has: nothing was proposed, and whoever asked may ask again in a moment.
     const reason = why === 'not-leader' || why === 'changing' ? 'no-master' : why;
-    if (origin.kind === 'master') office.proposalDone(false);
+    if (origin.kind === 'master') leaderRole.proposalDone(false);
     else if (origin.kind === 'client') reply(origin.requestId, [reason, `the master did not take the change (${why})`]);
     else
       control(hub, origin.peer, {
@@ -116,10 +116,10 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
       if (bytes === undefined) return [];
       const proposalId = requests.proposed(origin);
       if (command.type === 'slot.assign') assigning.set(proposalId, command);
-      office.proposed([command]);
+      leaderRole.proposed([command]);
       return [{ proposalId, bytes }];
     });
-    if (proposals.length > 0) hub.consense({ type: 'propose', proposals });
+    if (proposals.length > 0) hub.stepConsensus({ type: 'propose', proposals });
   }
 
   const propose = (commands: readonly Command[], origin: Origin): void =>
@@ -135,18 +135,18 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
     propose,
     report,
     changeVoters: (voters) =>
-      hub.consense({ type: 'change-voters', voters, proposalId: requests.proposed({ kind: 'master' }) }),
+      hub.stepConsensus({ type: 'change-voters', voters, proposalId: requests.proposed({ kind: 'master' }) }),
     onProposal: (effect) => {
       const assignment = assigning.get(effect.proposalId);
       assigning.delete(effect.proposalId);
       if (!effect.result.ok) {
-        if (assignment) office.settled(assignment);
+        if (assignment) leaderRole.settled(assignment);
         const origin = requests.rejected(effect.proposalId);
         if (origin) refuse(origin, effect.result.reason);
         return;
       }
       const { index, copies } = effect.result;
-      if (assignment && index <= hub.state().applied) office.settled(assignment);
+      if (assignment && index <= hub.state().applied) leaderRole.settled(assignment);
       else if (assignment) assigningAt.set(index, assignment);
       const known = requests.committed(effect.proposalId, index, copies);
       if (known) answer(known.origin, index, known.result, copies);
@@ -155,7 +155,7 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
       const assignment = assigningAt.get(index);
       if (assignment) {
         assigningAt.delete(index);
-        office.settled(assignment);
+        leaderRole.settled(assignment);
       }
       const waiter = requests.applied(index, result);
       if (waiter) answer(waiter.origin, index, result, waiter.copies);
@@ -173,7 +173,7 @@ export function createProposals(hub: Hub, requests: Requests, office: Office): P
         else reply(requestId, ['no-master', 'no master is known here now']);
       }
     },
-    fromWorkshop: ({ key, outcome, exitCode, error }) => {
+    fromLocalReplicas: ({ key, outcome, exitCode, error }) => {
       const command: Command = {
         type: 'slot.end',
         by: hub.self,

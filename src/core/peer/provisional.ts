@@ -4,7 +4,7 @@ import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import type { Orders } from '../caretaker/types.ts';
 import { slotRecord, slotText } from '../lease/keys.ts';
-import type { CopyId, DesiredCopy, PresentCopy } from '../reconcile/types.ts';
+import type { ReplicaId, DesiredReplica, PresentReplica } from '../reconcile/types.ts';
 import { hasLost, nextBase } from '../state/state.ts';
 import type { ClusterState } from '../state/types.ts';
 
@@ -23,9 +23,9 @@ export interface Provisional {
   /** What is to run beside the committed copies, and what on this machine has lost. `current`: the records are. */
   wish(
     state: ClusterState,
-    present: readonly PresentCopy[],
+    present: readonly PresentReplica[],
     current: boolean,
-  ): { readonly copies: readonly DesiredCopy[]; readonly lost: CopyId[] };
+  ): { readonly copies: readonly DesiredReplica[]; readonly lost: ReplicaId[] };
 }
 
 /** The task, while the records leave a provisional copy of this slot open. */
@@ -52,7 +52,7 @@ function isForeign(state: ClusterState, held: Held): boolean {
 }
 
 /** A copy whose slot has gone on to another generation, of a task that is still to run: what it wrote may be wanted. */
-export function isSuperseded(state: ClusterState, copy: PresentCopy): boolean {
+export function isSuperseded(state: ClusterState, copy: PresentReplica): boolean {
   const slot = slotRecord(state, copy);
   const task = state.tasks.get(copy.taskId);
   return (
@@ -110,7 +110,7 @@ export function createProvisional(self: NodeId): Provisional {
         if (held === undefined || compareGeneration(c.generation, held.generation) > 0)
           bySlot.set(text, { taskId: c.taskId, slot: c.slot, generation: c.generation });
       }
-      const copies: DesiredCopy[] = [];
+      const copies: DesiredReplica[] = [];
       for (const [text, held] of bySlot) {
         const task = current && isForeign(state, held) ? undefined : openTask(state, held);
         if (task === undefined) bySlot.delete(text);

@@ -1,5 +1,5 @@
 import type { LogIndex, MonoMs } from '../../model/ids.ts';
-import { type Hub, later } from './hub.ts';
+import { type PeerContext, later } from './context.ts';
 import { clientFailure, type Requests } from './requests.ts';
 
 // Who asked for a ReadIndex round (Ongaro's thesis 6.4): the lease granter, a client, or this peer itself, which must know
@@ -25,7 +25,7 @@ export interface Reads {
 }
 
 export function createReads(
-  hub: Hub,
+  hub: PeerContext,
   requests: Requests,
   then: { readonly lease: (id: number, ok: boolean) => void; readonly current: () => void },
 ): Reads {
@@ -36,7 +36,7 @@ export function createReads(
   function ask(purpose: ReadPurpose): void {
     const id = nextId++;
     purposes.set(id, purpose);
-    hub.consense({ type: 'read-index', id, patient: purpose.kind === 'lease' && purpose.patient });
+    hub.stepConsensus({ type: 'read-index', id, patient: purpose.kind === 'lease' && purpose.patient });
   }
 
   return {

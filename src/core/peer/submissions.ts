@@ -7,9 +7,9 @@ import type { Submission } from '../../model/records.ts';
 import { wasChanged } from '../state/apply-tasks.ts';
 import { sameValue } from '../state/stable.ts';
 import type { Applied } from '../state/types.ts';
-import { control, type Hub, later } from './hub.ts';
-import { createIntake } from './intake.ts';
-import type { Office } from './office.ts';
+import { control, type PeerContext, later } from './context.ts';
+import { createPendingSubmissions } from './pending-submissions.ts';
+import type { LeaderRole } from './leader.ts';
 import { clientFailure, type Requests } from './requests.ts';
 import { encodeCommand } from '../../model/command-codec.ts';
 import { checkProposal } from './version-gate.ts';
@@ -33,12 +33,12 @@ export interface Submissions {
 }
 
 export function createSubmissions(
-  hub: Hub,
+  hub: PeerContext,
   restored: readonly Submission[],
   requests: Requests,
-  office: Office,
+  leaderRole: LeaderRole,
 ): Submissions {
-  const intake = createIntake(hub.self, restored);
+  const intake = createPendingSubmissions(hub.self, restored);
   let retryAt: MonoMs | undefined;
 
   function takeIn(submission: Submission, from: NodeId): 'new' | 'known' | 'full' | 'settled' | 'expired' {
@@ -48,7 +48,7 @@ export function createSubmissions(
     const outcome = intake.add(submission, from);
     if (outcome === 'new') {
       hub.emit({ type: 'keep-submission', submission });
-      office.mark({ submissions: true });
+      leaderRole.mark({ submissions: true });
     }
     return outcome;
   }
@@ -73,7 +73,7 @@ export function createSubmissions(
   function offer(): void {
     const leader = hub.leader();
     if (leader === null || intake.pending.size === 0) return;
-    if (leader === hub.self) return office.mark({ submissions: true });
+    if (leader === hub.self) return leaderRole.mark({ submissions: true });
     let n = 0;
     for (const submission of intake.pending.values()) {
       if (n++ >= MAX_RESENT) break;

@@ -1,23 +1,23 @@
 import type { LeaseKey } from '../lease/types.ts';
-import { type Copy, mayRun } from './copy.ts';
-import type { Room } from './room.ts';
+import { type Replica, mayRun } from './replica.ts';
+import type { ReconcileState } from './reconcile-state.ts';
 
 // The leases that this machine's copies need.
 
 /** Whether a copy needs its lease: because it is wanted, or until it has stopped. */
-function needsLease(room: Room, c: Copy): boolean {
+function needsLease(room: ReconcileState, c: Replica): boolean {
   if (c.exclusive === false || room.released.has(c.keyText) || room.inherited.has(c.keyText)) return false;
   if (c.exclusive === undefined) return mayRun(c) && room.leaseValid(c);
   return (c.desired !== undefined && c.phase !== 'ended') || mayRun(c);
 }
 
-export function claims(room: Room): string {
+export function claims(room: ReconcileState): string {
   let text = '';
   for (const c of room.copies.values()) if (needsLease(room, c)) text += `+${c.keyText}`;
   return text;
 }
 
-export function leaseKeys(room: Room): LeaseKey[] {
+export function leaseKeys(room: ReconcileState): LeaseKey[] {
   const keys = new Map<string, LeaseKey>();
   for (const c of room.copies.values()) if (needsLease(room, c)) keys.set(c.keyText, c.key);
   return [...keys.values()];

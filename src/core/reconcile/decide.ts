@@ -1,7 +1,7 @@
 import { assertNever, monoMs } from '../../model/ids.ts';
-import { afterExit, asNamed, backoffMs, type Copy, type Exit, mayRun } from './copy.ts';
+import { afterExit, asNamed, backoffMs, type Replica, type Exit, mayRun } from './replica.ts';
 import { setFrozen } from './freezing.ts';
-import type { Room } from './room.ts';
+import type { ReconcileState } from './reconcile-state.ts';
 import { healthCheckOf, withHealthCheck } from './health.ts';
 
 // What to do about one copy, from what is wanted and what is known of it. Level-triggered: deciding twice does nothing
@@ -11,7 +11,7 @@ import { healthCheckOf, withHealthCheck } from './health.ts';
 const UNKNOWN_STOP = { signal: 'SIGTERM', graceMs: 10_000 };
 
 /** Decides upon every touched copy, then starts what may start. */
-export function settle(room: Room): void {
+export function settle(room: ReconcileState): void {
   for (const c of room.dirty) {
     room.dirty.delete(c);
     decide(room, c);
@@ -21,7 +21,7 @@ export function settle(room: Room): void {
   startWaiting(room);
 }
 
-function decide(room: Room, c: Copy): void {
+function decide(room: ReconcileState, c: Replica): void {
   const unwanted = c.desired === undefined && (room.current || c.lost || room.superseded(c));
   const fenceless = c.exclusive === true && !room.leaseValid(c);
   const alive = c.phase === 'running' || c.phase === 'lost';
@@ -70,7 +70,7 @@ function decide(room: Room, c: Copy): void {
 }
 
 /** Boot (or the guard) killed it when its lease ran out: no end of the run, so the restart policy is not asked. */
-function killedForLease(room: Room, c: Copy): void {
+function killedForLease(room: ReconcileState, c: Replica): void {
   room.report(c, 'killed', 'its lease ran out');
   c.phase = 'waiting';
   c.startedMono = undefined;
@@ -80,7 +80,7 @@ function killedForLease(room: Room, c: Copy): void {
 }
 
 /** The record still names a copy that was released here (it lags, or an earlier life of this agent lost it). */
-function repeatRelease(room: Room, c: Copy): void {
+function repeatRelease(room: ReconcileState, c: Replica): void {
   const name = `r${c.keyText}`;
   if (room.timers.get(name) !== undefined) return;
   room.timers.set(name, room.now + room.config.releaseRepeatMs);
@@ -88,21 +88,21 @@ function repeatRelease(room: Room, c: Copy): void {
 }
 
 /** Removes what is left of a copy that does not run. */
-function clear(room: Room, c: Copy): void {
+function clear(room: ReconcileState, c: Replica): void {
   // Before the first listing nobody knows what is there.
   if (!room.listed.has(c.runtime)) return;
   if (c.present || c.startOut) stop(room, c, false, 'left over');
   else gone(room, c);
 }
 
-function gone(room: Room, c: Copy): void {
+function gone(room: ReconcileState, c: Replica): void {
   room.remove(c);
   if (c.exclusive === false) return;
   for (const s of room.bySlot.get(c.slotText) ?? []) if (s.keyText === c.keyText) return;
   room.release(c.key, c.keyText);
 }
 
-export function stop(room: Room, c: Copy, graceful: boolean, reason: string): void {
+export function stop(room: ReconcileState, c: Replica, graceful: boolean, reason: string): void {
   if (!graceful && mayRun(c) && c.phase !== 'starting') room.report(c, 'killed', reason);
   c.phase = 'stopping';
   c.stopTries = 0;
@@ -110,7 +110,7 @@ export function stop(room: Room, c: Copy, graceful: boolean, reason: string): vo
   sendStop(room, c, graceful, reason);
 }
 
-export function sendStop(room: Room, c: Copy, graceful: boolean, reason: string): void {
+export function sendStop(room: ReconcileState, c: Replica, graceful: boolean, reason: string): void {
   if (!graceful && c.graceful && c.stopsOut > 0) room.report(c, 'killed', `while it was stopping: ${reason}`);
   c.stopsOut++;
   c.stopSeen = false;
@@ -132,7 +132,7 @@ export function sendStop(room: Room, c: Copy, graceful: boolean, reason: string)
 }
 
 /** No process of the copy is left, and no start is out. */
-export function stopDone(room: Room, c: Copy): void {
+export function stopDone(room: ReconcileState, c: Replica): void {
   const exit = c.exitOnceStopped;
   c.exitOnceStopped = undefined;
   c.stopsOut = 0;
@@ -155,7 +155,7 @@ export function stopDone(room: Room, c: Copy): void {
 }
 
 /** The run is over: the restart policy says what follows. */
-function onExit(room: Room, c: Copy, exit: Exit): void {
+function onExit(room: ReconcileState, c: Replica, exit: Exit): void {
   const spec = c.desired?.spec ?? c.spec;
   if (spec === undefined) return;
   c.exit = exit;
@@ -182,7 +182,7 @@ function onExit(room: Room, c: Copy, exit: Exit): void {
   room.touchSlot(c);
 }
 
-export function waitFor(room: Room, c: Copy, phase: 'backoff' | 'blocked', pauseMs: number): void {
+export function waitFor(room: ReconcileState, c: Replica, phase: 'backoff' | 'blocked', pauseMs: number): void {
   c.phase = phase;
   c.startedMono = undefined;
   // Up to a tenth more, so that copies that fell together do not rise together.
@@ -190,7 +190,7 @@ export function waitFor(room: Room, c: Copy, phase: 'backoff' | 'blocked', pause
   room.factsDirty = true;
 }
 
-export function reportEnd(room: Room, c: Copy): void {
+export function reportEnd(room: ReconcileState, c: Replica): void {
   if (c.phase !== 'ended' || c.endCommitted) return;
   const exitCode = c.exit?.exitCode ?? null;
   room.effects.push({ type: 'end', copyId: c.id, key: c.key, outcome: c.outcome, exitCode, error: c.error });
@@ -199,7 +199,7 @@ export function reportEnd(room: Room, c: Copy): void {
 }
 
 /** Why a wanted copy does not start yet; '' when it may. */
-export function waitsFor(room: Room, c: Copy): string {
+export function waitsFor(room: ReconcileState, c: Replica): string {
   const runtime = room.runtimes.get(c.runtime);
   if (runtime === undefined) return `waits for the first listing of the ${c.runtime} runtime`;
   if (runtime.state === 'down') return `the ${c.runtime} runtime does not answer: ${runtime.reason}`;
@@ -210,9 +210,9 @@ export function waitsFor(room: Room, c: Copy): string {
   return '';
 }
 
-function startWaiting(room: Room): void {
+function startWaiting(room: ReconcileState): void {
   if (room.startsOut >= room.config.startsAtOnce) return;
-  const ready: Copy[] = [];
+  const ready: Replica[] = [];
   for (const c of room.waiting) if (waitsFor(room, c) === '') ready.push(c);
   ready.sort((a, b) => (b.desired?.spec.priority ?? 0) - (a.desired?.spec.priority ?? 0) || a.order - b.order);
   for (const c of ready) {
@@ -229,7 +229,7 @@ function startWaiting(room: Room): void {
   }
 }
 
-export function started(room: Room, c: Copy): void {
+export function started(room: ReconcileState, c: Replica): void {
   c.phase = 'running';
   c.present = true;
   c.exit = undefined;
@@ -244,7 +244,7 @@ export function started(room: Room, c: Copy): void {
   room.touch(c);
 }
 
-function watchHealth(room: Room, c: Copy): void {
+function watchHealth(room: ReconcileState, c: Replica): void {
   const health = healthCheckOf(c);
   if (health === undefined || c.health !== 'none') return;
   c.health = 'starting';
@@ -252,7 +252,7 @@ function watchHealth(room: Room, c: Copy): void {
 }
 
 /** The answer of a health check, or `ok: false` for one that never answered. */
-export function checked(room: Room, c: Copy, ok: boolean, output: string): void {
+export function checked(room: ReconcileState, c: Replica, ok: boolean, output: string): void {
   const health = healthCheckOf(c);
   c.healthOut = false;
   if (health === undefined || c.phase !== 'running') return;
@@ -280,7 +280,7 @@ export function checked(room: Room, c: Copy, ok: boolean, output: string): void 
 }
 
 /** A health check is due, or the one that is out is overdue. */
-export function healthTimer(room: Room, c: Copy): void {
+export function healthTimer(room: ReconcileState, c: Replica): void {
   const health = healthCheckOf(c);
   if (health === undefined || c.phase !== 'running' || c.desired === undefined) return;
   if (c.healthOut) {
@@ -293,7 +293,7 @@ export function healthTimer(room: Room, c: Copy): void {
 }
 
 /** A listing or a late answer shows the copy running. */
-export function adopt(room: Room, c: Copy): void {
+export function adopt(room: ReconcileState, c: Replica): void {
   if (mayRun(c) && c.phase !== 'lost') return;
   const since = c.phase === 'lost' ? c.startedMono : undefined;
   started(room, c);
@@ -301,17 +301,17 @@ export function adopt(room: Room, c: Copy): void {
 }
 
 /** The copy was seen not to run any more. */
-export function ended(room: Room, c: Copy, exit: Exit): void {
+export function ended(room: ReconcileState, c: Replica, exit: Exit): void {
   c.exit = exit;
   c.phase = 'exited';
   room.timers.delete(`h${c.id}`);
   room.touchSlot(c);
 }
 
-export function clearKept(room: Room, c: Copy): void {
+export function clearKept(room: ReconcileState, c: Replica): void {
   room.kept.delete(c);
   if (c.phase === 'ended') clear(room, c);
 }
 
-export const stopRetryAt = (room: Room, c: Copy) =>
+export const stopRetryAt = (room: ReconcileState, c: Replica) =>
   monoMs(room.now + backoffMs(room.config.stopRetryMs, room.config.stopRetryCapMs, c.stopTries));

@@ -1,11 +1,11 @@
-import { type Copy, mayRun } from './copy.ts';
-import type { Room } from './room.ts';
+import { type Replica, mayRun } from './replica.ts';
+import type { ReconcileState } from './reconcile-state.ts';
 
 // The supervisor freezes a running replica whose lease has expired and thaws it at the next renewal. Reconciliation only
 // tracks that state. See ../lease/README.md for the safety argument.
 
 /** Records whether the replica is frozen. A frozen replica cannot answer health checks, so they are suspended. */
-export function setFrozen(room: Room, c: Copy, frozen: boolean): void {
+export function setFrozen(room: ReconcileState, c: Replica, frozen: boolean): void {
   if (c.frozen === frozen) return;
   c.frozen = frozen;
   if (frozen) room.report(c, 'frozen', 'its lease expired: no master renewed it in time');

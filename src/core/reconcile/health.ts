@@ -1,23 +1,27 @@
 import type { HealthCheck } from '../../model/task-spec.ts';
-import type { Copy } from './copy.ts';
-import type { Room } from './room.ts';
-import type { DesiredCopy, ReconcileEvent } from './types.ts';
+import type { Replica } from './replica.ts';
+import type { ReconcileState } from './reconcile-state.ts';
+import type { DesiredReplica, ReconcileEvent } from './types.ts';
 
 const RETRY_AFTER_PAUSE_MS = 100;
 /** Without a limit, frequent backups would interrupt every check of a hung replica and hide it for ever. */
 const MAX_INTERRUPTED_CHECKS = 3;
 
 /** The task's own check, or else its image's. */
-export function healthCheckOf({ desired, imageHealthCheck }: Copy): HealthCheck | undefined {
+export function healthCheckOf({ desired, imageHealthCheck }: Replica): HealthCheck | undefined {
   if (desired === undefined) return undefined;
   return desired.spec.healthCheck ?? (desired.ignoreImageHealth ? undefined : imageHealthCheck);
 }
 
-export const withHealthCheck = (copy: DesiredCopy, healthCheck: HealthCheck | undefined): DesiredCopy =>
+export const withHealthCheck = (copy: DesiredReplica, healthCheck: HealthCheck | undefined): DesiredReplica =>
   healthCheck === undefined ? copy : { ...copy, spec: { ...copy.spec, healthCheck } };
 
 /** Schedules a retry and returns true when a backup's pause explains the result, which then does not count. */
-export function retryAfterPause(room: Room, c: Copy, event: Extract<ReconcileEvent, { type: 'health' }>): boolean {
+export function retryAfterPause(
+  room: ReconcileState,
+  c: Replica,
+  event: Extract<ReconcileEvent, { type: 'health' }>,
+): boolean {
   if (event.ok) c.healthInterruptions = 0;
   if (event.ok || event.pause === undefined || c.phase !== 'running') return false;
   if (event.pause === 'interrupted' && ++c.healthInterruptions > MAX_INTERRUPTED_CHECKS) return false;

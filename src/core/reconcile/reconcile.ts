@@ -1,12 +1,12 @@
-import type { CopyFact } from '../../model/facts.ts';
+import type { ReplicaFact } from '../../model/facts.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, monoMs, type WallMs } from '../../model/ids.ts';
 import { leaseText, slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { claims, leaseKeys } from './claims.ts';
 import { DEFAULT_RECONCILE_CONFIG, type ReconcileConfig } from './config.ts';
-import { asNamed, type Copy, createCopy, factOf, mayRun } from './copy.ts';
-import { formatCopyId } from './copy-id.ts';
+import { asNamed, type Replica, createReplica, factOf, mayRun } from './replica.ts';
+import { formatReplicaId } from './replica-id.ts';
 import {
   adopt,
   checked,
@@ -21,13 +21,20 @@ import {
   stopRetryAt,
   waitsFor,
 } from './decide.ts';
-import { Room, type RuntimeKind } from './room.ts';
+import { ReconcileState, type RuntimeKind } from './reconcile-state.ts';
 import { onStartFailed } from './start-failure.ts';
-import type { CopyId, DesiredCopy, ObservedCopy, PresentCopy, ReconcileEffect, ReconcileEvent } from './types.ts';
+import type {
+  ReplicaId,
+  DesiredReplica,
+  ObservedReplica,
+  PresentReplica,
+  ReconcileEffect,
+  ReconcileEvent,
+} from './types.ts';
 import { retryAfterPause } from './health.ts';
 
 // Level-triggered reconciliation of one machine, after Kubernetes' kubelet and swarmkit's agent: desired and observed state
-// apart, one small state machine per copy (copy.ts), every decision from the state as it is (decide.ts). What is ours:
+// apart, one small state machine per copy (replica.ts), every decision from the state as it is (decide.ts). What is ours:
 // generations, leases and the rule that no slot ever has two copies on one machine. See README.md beside this file.
 
 export interface Reconcile {
@@ -36,17 +43,17 @@ export interface Reconcile {
   /** When a `tick` is due. */
   nextWake(): MonoMs | undefined;
   /** One fact per (task, slot, generation). */
-  facts(): CopyFact[];
+  facts(): ReplicaFact[];
   /** Another text whenever `leaseKeys` are others: asked after every step, of which most change nothing. */
   claims(): string;
   /** What the lease holder is to renew: exclusive copies wanted or still there, and not given up. */
   leaseKeys(): LeaseKey[];
-  copyIds(key: LeaseKey): CopyId[];
-  present(): PresentCopy[];
+  copyIds(key: LeaseKey): ReplicaId[];
+  present(): PresentReplica[];
 }
 
 export function createReconcile(config: Partial<ReconcileConfig>, seed: string): Reconcile {
-  const room = new Room({ ...DEFAULT_RECONCILE_CONFIG, ...config }, seed);
+  const room = new ReconcileState({ ...DEFAULT_RECONCILE_CONFIG, ...config }, seed);
   let desiredOnce = false;
 
   const step = (event: ReconcileEvent, now: MonoMs, wall: WallMs): ReconcileEffect[] => {
@@ -84,7 +91,7 @@ export function createReconcile(config: Partial<ReconcileConfig>, seed: string):
   };
 }
 
-function onEvent(room: Room, event: Exclude<ReconcileEvent, { type: 'desired' }>): void {
+function onEvent(room: ReconcileState, event: Exclude<ReconcileEvent, { type: 'desired' }>): void {
   switch (event.type) {
     case 'tick':
       return;
@@ -117,9 +124,9 @@ function onEvent(room: Room, event: Exclude<ReconcileEvent, { type: 'desired' }>
   }
 }
 
-type CopyEvent = Extract<ReconcileEvent, { copyId: CopyId }>;
+type CopyEvent = Extract<ReconcileEvent, { copyId: ReplicaId }>;
 
-function onCopyEvent(room: Room, c: Copy, event: CopyEvent): void {
+function onCopyEvent(room: ReconcileState, c: Replica, event: CopyEvent): void {
   switch (event.type) {
     case 'incident':
       room.report(c, event.kind, event.reason);
@@ -165,7 +172,7 @@ function onCopyEvent(room: Room, c: Copy, event: CopyEvent): void {
 }
 
 /** `error` empty: stopped. The copy counts as stopped once every stop and the start are answered. */
-function onStopAnswered(room: Room, c: Copy, error: string): void {
+function onStopAnswered(room: ReconcileState, c: Replica, error: string): void {
   c.stopsOut = Math.max(0, c.stopsOut - 1);
   if (c.phase !== 'stopping') return;
   if (error === '') c.stopSeen = true;
@@ -180,18 +187,18 @@ function onStopAnswered(room: Room, c: Copy, error: string): void {
   } else stopsAnswered(room, c);
 }
 
-function stopsAnswered(room: Room, c: Copy): void {
+function stopsAnswered(room: ReconcileState, c: Replica): void {
   if (!c.stopSeen) room.timers.set(`p${c.id}`, stopRetryAt(room, c));
   else if (!c.startOut) stopDone(room, c);
 }
 
-function onDesired(room: Room, event: Extract<ReconcileEvent, { type: 'desired' }>, first: boolean): void {
+function onDesired(room: ReconcileState, event: Extract<ReconcileEvent, { type: 'desired' }>, first: boolean): void {
   const { copies, current } = event;
-  const wanted = new Set<CopyId>();
+  const wanted = new Set<ReplicaId>();
   for (const d of copies) {
-    const id = formatCopyId(asNamed(d));
+    const id = formatReplicaId(asNamed(d));
     wanted.add(id);
-    const c = room.copies.get(id) ?? room.add(createCopy(asNamed(d), d.spec.runtime, room.nextOrder()));
+    const c = room.copies.get(id) ?? room.add(createReplica(asNamed(d), d.spec.runtime, room.nextOrder()));
     if (c.desired === undefined) room.touchSlot(c);
     c.desired = d;
     c.lost = false;
@@ -219,7 +226,7 @@ function onDesired(room: Room, event: Extract<ReconcileEvent, { type: 'desired' 
 }
 
 /** A provisional copy was adopted: it goes on as it is, under the generation that was committed for it. */
-function promote(room: Room, c: Copy, d: DesiredCopy): void {
+function promote(room: ReconcileState, c: Replica, d: DesiredReplica): void {
   c.key = { taskId: d.taskId, slot: d.slot, generation: d.generation };
   c.keyText = leaseText(c.key);
   c.endCommitted = false;
@@ -231,7 +238,7 @@ function promote(room: Room, c: Copy, d: DesiredCopy): void {
  * An exclusive generation that an earlier life of this agent held and of which nothing is left may have been released by
  * that life. It is released for good, so that the word of a life always holds: the master assigns the slot anew.
  */
-function disinherit(room: Room, kind: RuntimeKind): void {
+function disinherit(room: ReconcileState, kind: RuntimeKind): void {
   if (room.inherited.size === 0) return;
   const here = [...room.copies.values()].filter((c) => c.runtime === kind);
   // Any spec version of the generation counts as something left of it.
@@ -243,15 +250,15 @@ function disinherit(room: Room, kind: RuntimeKind): void {
   }
 }
 
-function onListing(room: Room, kind: RuntimeKind, copies: readonly ObservedCopy[]): void {
+function onListing(room: ReconcileState, kind: RuntimeKind, copies: readonly ObservedReplica[]): void {
   room.runtimes.set(kind, { state: 'up', reason: '' });
   room.listed.add(kind);
-  const seen = new Set<CopyId>();
+  const seen = new Set<ReplicaId>();
   for (const o of copies) {
-    const id = formatCopyId(o);
+    const id = formatReplicaId(o);
     seen.add(id);
     const known = room.copies.get(id);
-    const c = known ?? room.add(createCopy(o, kind, room.nextOrder()));
+    const c = known ?? room.add(createReplica(o, kind, room.nextOrder()));
     const news = !c.present;
     c.present = true;
     note(c, o);
@@ -275,14 +282,14 @@ function onListing(room: Room, kind: RuntimeKind, copies: readonly ObservedCopy[
   disinherit(room, kind);
 }
 
-function note(c: Copy, o: ObservedCopy): void {
+function note(c: Replica, o: ObservedReplica): void {
   c.handle = o.handle;
   c.ports = o.ports;
   c.imageHealthCheck = o.imageHealthCheck;
   c.startedAt = o.startedAt ?? c.startedAt;
 }
 
-function onRuntimeDown(room: Room, kind: RuntimeKind, reason: string): void {
+function onRuntimeDown(room: ReconcileState, kind: RuntimeKind, reason: string): void {
   room.runtimes.set(kind, { state: 'down', reason });
   for (const c of room.copies.values()) {
     if (c.runtime !== kind) continue;
@@ -297,14 +304,14 @@ function onRuntimeDown(room: Room, kind: RuntimeKind, reason: string): void {
   }
 }
 
-function startAnswered(room: Room, c: Copy): void {
+function startAnswered(room: ReconcileState, c: Replica): void {
   if (!c.startOut) return;
   c.startOut = false;
   room.startsOut--;
 }
 
-function onStarted(room: Room, o: ObservedCopy): void {
-  const c = room.copies.get(formatCopyId(o)) ?? room.add(createCopy(o, o.runtime, room.nextOrder()));
+function onStarted(room: ReconcileState, o: ObservedReplica): void {
+  const c = room.copies.get(formatReplicaId(o)) ?? room.add(createReplica(o, o.runtime, room.nextOrder()));
   startAnswered(room, c);
   c.present = true;
   note(c, o);
@@ -320,7 +327,7 @@ function onStarted(room: Room, o: ObservedCopy): void {
   } else if (o.running && c.phase !== 'ended') adopt(room, c);
 }
 
-function onLease(room: Room, key: LeaseKey, deadline: MonoMs | undefined): void {
+function onLease(room: ReconcileState, key: LeaseKey, deadline: MonoMs | undefined): void {
   const keyText = leaseText(key);
   if (deadline === undefined || room.released.has(keyText)) {
     room.leases.delete(keyText);
@@ -333,7 +340,7 @@ function onLease(room: Room, key: LeaseKey, deadline: MonoMs | undefined): void 
   for (const c of room.bySlot.get(slotText(key)) ?? []) if (c.keyText === keyText) room.dirty.add(c);
 }
 
-function onTimer(room: Room, name: string): void {
+function onTimer(room: ReconcileState, name: string): void {
   const rest = name.slice(1);
   if (name.startsWith('l')) {
     const lease = room.leases.get(rest);
@@ -364,9 +371,9 @@ function onTimer(room: Room, name: string): void {
 }
 
 /** Of two copies under one key (an old spec version stopping, the new one waiting) the one that may run is the fact. */
-function facts(room: Room): CopyFact[] {
-  const best = new Map<string, Copy>();
-  const weight = (c: Copy): number => (mayRun(c) ? 2 : 0) + (c.desired !== undefined ? 1 : 0);
+function facts(room: ReconcileState): ReplicaFact[] {
+  const best = new Map<string, Replica>();
+  const weight = (c: Replica): number => (mayRun(c) ? 2 : 0) + (c.desired !== undefined ? 1 : 0);
   for (const c of room.copies.values()) {
     const other = best.get(c.keyText);
     if (other === undefined || weight(c) > weight(other)) best.set(c.keyText, c);

@@ -1,14 +1,18 @@
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
-import { backoffMs, type Copy } from './copy.ts';
+import { backoffMs, type Replica } from './replica.ts';
 import { stopDone, waitFor } from './decide.ts';
-import type { Room } from './room.ts';
+import type { ReconcileState } from './reconcile-state.ts';
 import type { ReconcileEvent } from './types.ts';
 
 /** Failed starts in a row before a machine gives up. A port that was just released is free again well within these. */
 const ATTEMPTS_PER_MACHINE = 3;
 
 /** Retries a failed start here, or marks the replica as blocked so that the master tries another machine. */
-export function onStartFailed(room: Room, c: Copy, event: Extract<ReconcileEvent, { type: 'start-failed' }>): void {
+export function onStartFailed(
+  room: ReconcileState,
+  c: Replica,
+  event: Extract<ReconcileEvent, { type: 'start-failed' }>,
+): void {
   if (c.phase === 'stopping') {
     if (c.stopsOut === 0) stopDone(room, c);
     return;

@@ -1,5 +1,5 @@
 import type { DataBase } from '../../model/backups.ts';
-import type { CopyFact } from '../../model/facts.ts';
+import type { ReplicaFact } from '../../model/facts.ts';
 import type { Generation } from '../../model/generation.ts';
 import type { MonoMs, TaskId, WallMs } from '../../model/ids.ts';
 import type { Incident, IncidentKind } from '../../model/incidents.ts';
@@ -10,7 +10,7 @@ import type { LeaseKey } from '../lease/types.ts';
 // the runtimes), copy by copy. Containers carry restart policy `no`: only this core starts anything.
 
 /** A copy is one (task, slot, generation, spec version) on this machine. */
-export interface DesiredCopy {
+export interface DesiredReplica {
   readonly taskId: TaskId;
   readonly slot: number;
   readonly generation: Generation;
@@ -29,11 +29,11 @@ export interface DesiredCopy {
 }
 
 /** Name of a copy everywhere (labels, boot's registry, directories): `TASKID.SLOT.GENERATION.SPECVERSION`. */
-export type CopyId = string;
+export type ReplicaId = string;
 
 /** A copy of which something is on this machine, wanted or not. */
-export interface PresentCopy {
-  readonly copyId: CopyId;
+export interface PresentReplica {
+  readonly copyId: ReplicaId;
   readonly taskId: TaskId;
   readonly slot: number;
   /** Under which it counts now; the name it bears may still hold the provisional one it was started under. */
@@ -44,8 +44,8 @@ export interface PresentCopy {
 }
 
 /** What a runtime found on the machine (its own labels read back). */
-export interface ObservedCopy {
-  readonly copyId: CopyId;
+export interface ObservedReplica {
+  readonly copyId: ReplicaId;
   readonly taskId: TaskId;
   readonly slot: number;
   readonly generation: Generation;
@@ -55,7 +55,7 @@ export interface ObservedCopy {
   readonly running: boolean;
   readonly startedAt: WallMs | null;
   readonly exitCode: number | null;
-  readonly ports: CopyFact['ports'];
+  readonly ports: ReplicaFact['ports'];
   /** Of one that was just started: how it began otherwise than was asked. */
   readonly note?: string;
   /** The image's HEALTHCHECK with the task's timing; absent when the task replaces or disables it. */
@@ -68,33 +68,33 @@ export type ReconcileEvent =
   /** The whole desired set of this node. `current`: the record is known current (ReadIndex), so superseded copies may be stopped. */
   | {
       readonly type: 'desired';
-      readonly copies: readonly DesiredCopy[];
+      readonly copies: readonly DesiredReplica[];
       readonly current: boolean;
       /** Copies that lost against another of their slot: they stop now, current or not, and what they wrote is kept. */
-      readonly lost?: readonly CopyId[];
+      readonly lost?: readonly ReplicaId[];
     }
   /** Full listing of a runtime: after start of the agent, after an engine came back. Copies of it not listed are gone. */
-  | { readonly type: 'listing'; readonly runtime: 'docker' | 'process'; readonly copies: readonly ObservedCopy[] }
+  | { readonly type: 'listing'; readonly runtime: 'docker' | 'process'; readonly copies: readonly ObservedReplica[] }
   | { readonly type: 'runtime-down'; readonly runtime: 'docker' | 'process'; readonly reason: string }
-  | { readonly type: 'started'; readonly copy: ObservedCopy }
+  | { readonly type: 'started'; readonly copy: ObservedReplica }
   /** What a start that takes long is doing, for people; told again as it goes on. */
-  | { readonly type: 'start-progress'; readonly copyId: CopyId; readonly words: string }
+  | { readonly type: 'start-progress'; readonly copyId: ReplicaId; readonly words: string }
   | {
       readonly type: 'start-failed';
-      readonly copyId: CopyId;
+      readonly copyId: ReplicaId;
       readonly error: string;
       readonly retryable: boolean;
       /** The cause lies with this machine, so another one may succeed. */
       readonly machineFault?: boolean;
     }
   /** Something that the driver or the supervisor did to a replica, for `why` and `events`. */
-  | { readonly type: 'incident'; readonly copyId: CopyId; readonly kind: IncidentKind; readonly reason: string }
-  | { readonly type: 'exited'; readonly copyId: CopyId; readonly exitCode: number | null; readonly error: string }
-  | { readonly type: 'stopped'; readonly copyId: CopyId }
-  | { readonly type: 'stop-failed'; readonly copyId: CopyId; readonly error: string }
+  | { readonly type: 'incident'; readonly copyId: ReplicaId; readonly kind: IncidentKind; readonly reason: string }
+  | { readonly type: 'exited'; readonly copyId: ReplicaId; readonly exitCode: number | null; readonly error: string }
+  | { readonly type: 'stopped'; readonly copyId: ReplicaId }
+  | { readonly type: 'stop-failed'; readonly copyId: ReplicaId; readonly error: string }
   | {
       readonly type: 'health';
-      readonly copyId: CopyId;
+      readonly copyId: ReplicaId;
       readonly ok: boolean;
       readonly output: string;
       /** A backup had paused the replica, so the check was not run; or paused it during the check. */
@@ -103,15 +103,15 @@ export type ReconcileEvent =
   /** Lease of an exclusive copy: deadline moved on, or refused/expired (undefined). */
   | { readonly type: 'lease'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
   /** The master has committed the end of this copy's run: it may be forgotten. */
-  | { readonly type: 'end-committed'; readonly copyId: CopyId };
+  | { readonly type: 'end-committed'; readonly copyId: ReplicaId };
 
 export type ReconcileEffect =
   /** Prepare and start (pull/verify image, create volumes, register with boot, create, start). Answered by started | start-failed. */
-  | { readonly type: 'start'; readonly copyId: CopyId; readonly copy: DesiredCopy }
+  | { readonly type: 'start'; readonly copyId: ReplicaId; readonly copy: DesiredReplica }
   /** graceful: stop signal, grace, kill, remove. Not graceful: kill at once, remove. Answered by stopped | stop-failed. */
   | {
       readonly type: 'stop';
-      readonly copyId: CopyId;
+      readonly copyId: ReplicaId;
       readonly runtime: 'docker' | 'process';
       readonly graceful: boolean;
       readonly stopSignal: string;
@@ -120,14 +120,14 @@ export type ReconcileEffect =
       /** What it wrote is kept on this machine, as a branch. */
       readonly keep: boolean;
     }
-  | { readonly type: 'check-health'; readonly copyId: CopyId; readonly copy: DesiredCopy }
+  | { readonly type: 'check-health'; readonly copyId: ReplicaId; readonly copy: DesiredReplica }
   | { readonly type: 'incident'; readonly incident: Incident }
   /** The facts of this machine's copies changed (whole list). */
-  | { readonly type: 'facts'; readonly copies: readonly CopyFact[] }
+  | { readonly type: 'facts'; readonly copies: readonly ReplicaFact[] }
   /** The run of this generation ended for good: ask the master to commit slot.end; repeated until end-committed. */
   | {
       readonly type: 'end';
-      readonly copyId: CopyId;
+      readonly copyId: ReplicaId;
       readonly key: LeaseKey;
       readonly outcome: 'finished' | 'failed';
       readonly exitCode: number | null;

@@ -1,20 +1,20 @@
-import type { ImageTags } from '../../driver/images/image-tags.ts';
-import type { TaskImages } from '../../driver/images/task-images.ts';
+import type { ImageTags } from '../../features/images/service/image-tags.ts';
+import type { TaskImages } from '../../features/images/service/task-images.ts';
 import type { Waiting } from '../../core/master/types.ts';
 import type { ClientResult, PeerNotice } from '../../core/peer/types.ts';
-import type { ImageOrders } from '../../driver/images/image-orders.ts';
+import type { ImageOperations } from '../../features/images/service/image-operations.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import type { Command } from '../../model/commands.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId, TaskId } from '../../model/ids.ts';
 import type { Clock, RandomSource } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import type { DataRoom } from '../../driver/data/room.ts';
-import type { ForeignChunks } from '../../driver/data/take-in.ts';
-import type { ImageDepot } from '../../ports/images.ts';
+import type { BackupContext } from '../../features/backup/service/context.ts';
+import type { ForeignChunks } from '../../features/backup/service/import-snapshot.ts';
+import type { ImageStore } from '../../ports/images.ts';
 import type { Misconduct, RejectedPeer, Transport } from '../../ports/transport.ts';
-import type { RemoteCopies } from '../remote/remote-copies.ts';
-import type { RemoteData } from '../remote/remote-data.ts';
+import type { RemoteReplicas } from '../remote/remote-replicas.ts';
+import type { RemoteData } from '../../features/backup/service/remote-data.ts';
 import type { ChangeView } from './schemas.ts';
 
 /** What the routes need of the agent. */
@@ -23,9 +23,9 @@ export interface ApiContext {
   readonly clusterId: ClusterId;
   readonly self: NodeId;
   readonly driver: PeerDriver;
-  readonly remote: RemoteCopies;
-  readonly data: RemoteData & { readonly room: DataRoom };
-  readonly images: ImageOrders & Pick<ImageTags, 'push'> & Pick<TaskImages, 'resolve'>;
+  readonly remote: RemoteReplicas;
+  readonly data: RemoteData & { readonly room: BackupContext };
+  readonly images: ImageOperations & Pick<ImageTags, 'push'> & Pick<TaskImages, 'resolve'>;
   /** Newest first. */
   readonly dataKeys: readonly Uint8Array[];
   /** As the transport's, also to this peer itself. */
@@ -33,7 +33,7 @@ export interface ApiContext {
   /** Empty stores for what another cluster's data keys open; gone when they are closed. */
   readonly foreign: {
     chunks(dataKeys: readonly Uint8Array[]): Promise<ForeignChunks>;
-    images(dataKeys: readonly Uint8Array[]): Promise<Pick<ImageDepot, 'prepare' | 'accept' | 'load' | 'close'>>;
+    images(dataKeys: readonly Uint8Array[]): Promise<Pick<ImageStore, 'prepare' | 'accept' | 'load' | 'close'>>;
   };
   readonly clock: Clock;
   readonly random: RandomSource;
@@ -48,7 +48,7 @@ export interface ApiContext {
   readonly rejoin: (epochId: string) => Promise<void>;
   /** Each setting with its value and where it came from. */
   readonly configShown: () => readonly { readonly key: string; readonly value: string; readonly origin: string }[];
-  readonly notices: NoticeBoard;
+  readonly notices: NoticeBus;
   /** Members that send more than they may, as the transport has it. */
   readonly misconduct: () => readonly Misconduct[];
   readonly rejectedPeers: () => readonly RejectedPeer[];
@@ -60,12 +60,12 @@ export interface ApiContext {
 }
 
 /** Notices of this peer for those who watch; slow watchers are dropped, never waited for. */
-export interface NoticeBoard {
+export interface NoticeBus {
   post(notice: PeerNotice): void;
   subscribe(listener: (notice: PeerNotice) => void): () => void;
 }
 
-export function createNoticeBoard(): NoticeBoard {
+export function createNoticeBus(): NoticeBus {
   const listeners = new Set<(notice: PeerNotice) => void>();
   return {
     post: (notice) => {

@@ -9,7 +9,7 @@ import { volumesOf } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
-import { bringAhead } from './bring-ahead.ts';
+import { prefetchForMove } from './prefetch-for-move.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { errors, TaskParam } from './openapi.ts';
 import { ChangeView } from './schemas.ts';
@@ -72,7 +72,7 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
         proposeOrThrow(ctx, `move of ${task.spec.name}`, { type: 'slot.move', taskId: task.id, slot, to });
       if (cancel) return await move(state.node);
       if (!withoutData) expectDataGoesAlong({ ...task.spec, volumes: volumesOf(task) });
-      const ahead = await bringAhead(ctx, task, record, target);
+      const ahead = await prefetchForMove(ctx, task, record, target);
       // The machine that runs it is told before the move stops it there.
       if (memory) await ctx.data.keepMemory(dataSetOf(task.spec.name, slot), state.node, AbortSignal.timeout(TELL_MS));
       const moved = await move(ahead ?? target);

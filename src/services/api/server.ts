@@ -7,13 +7,13 @@ import type { ApiContext } from './context.ts';
 import { registerJsonParser } from './json-body.ts';
 import { compileSerializer, compileValidator } from './openapi.ts';
 import { clusterRoutes } from './routes-cluster.ts';
-import { copyRoutes } from './routes-copies.ts';
-import { dataRoutes } from './routes-data.ts';
-import { drillRoutes } from './routes-drill.ts';
-import { exportRoutes } from './routes-export.ts';
-import { fileRoutes } from './routes-files.ts';
+import { replicaRoutes } from './routes-replicas.ts';
+import { dataRoutes } from '../../features/backup/routes/volumes.ts';
+import { drillRoutes } from '../../features/backup/routes/drill.ts';
+import { exportRoutes } from '../../features/backup/routes/export.ts';
+import { fileRoutes } from '../../features/backup/routes/files.ts';
 import { settingRoutes } from './routes-settings.ts';
-import { imageRoutes } from './routes-images.ts';
+import { imageRoutes } from '../../features/images/routes.ts';
 import { moveRoutes } from './routes-moves.ts';
 import { taskRoutes } from './routes-tasks.ts';
 
@@ -86,7 +86,7 @@ export async function createApi(ctx: ApiContext): Promise<FastifyInstance> {
       clusterRoutes(v1, ctx);
       taskRoutes(v1, ctx);
       moveRoutes(v1, ctx);
-      copyRoutes(v1, ctx);
+      replicaRoutes(v1, ctx);
       imageRoutes(v1, ctx);
       settingRoutes(v1, ctx);
       dataRoutes(v1, ctx);

@@ -1,7 +1,7 @@
-import { copiesHeld, DEFAULT_COPIES, expectedRecoveryMs, runsOn } from '../../core/backup/outlook.ts';
+import { copiesHeld, DEFAULT_COPIES, expectedRecoveryMs, runsOn } from '../../core/backup/recovery-estimate.ts';
 import type { Outlook } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
-import type { Look as LastLook } from '../../driver/data/data-keeper.ts';
+import type { Look as LastLook } from '../../features/backup/service/backup-scheduler.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';

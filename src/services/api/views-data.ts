@@ -1,4 +1,4 @@
-import { copiesHeld, DEFAULT_COPIES, runsOn } from '../../core/backup/outlook.ts';
+import { copiesHeld, DEFAULT_COPIES, runsOn } from '../../core/backup/recovery-estimate.ts';
 import type { WhatIf } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { dataSetsOf } from '../../core/state/state.ts';

@@ -1,14 +1,14 @@
 import type { Waiting } from '../../core/master/types.ts';
-import { copyKey } from '../../core/peer/facts-book.ts';
+import { copyKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import type { CopyFact } from '../../model/facts.ts';
+import type { ReplicaFact } from '../../model/facts.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, type NodeId, type TaskId } from '../../model/ids.ts';
 import { unprotectedPaths } from '../../model/image-volumes.ts';
 import type { ClusterEvent, SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { Misconduct } from '../../ports/transport.ts';
-import { placedCopy, provisionalCopies } from '../placed-copy.ts';
+import { placedReplica, provisionalCopies } from '../placed-replica.ts';
 import { nodeCondition } from './node-condition.ts';
 import { type LastLooks, viewTaskData } from './task-data.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
@@ -24,14 +24,14 @@ export type WaitingTasks = ReadonlyMap<TaskId, Pick<Waiting, 'reason'> & Partial
 export interface Look {
   readonly peer: Pick<Peer, 'self' | 'state' | 'facts' | 'members'>;
   readonly waiting: WaitingTasks;
-  copyOf(node: NodeId, key: string): CopyFact | undefined;
+  copyOf(node: NodeId, key: string): ReplicaFact | undefined;
   readonly provisional: ReturnType<typeof provisionalCopies>;
   /** How the last backup of running copies went. */
   readonly looks: LastLooks;
 }
 
 export function look(peer: Look['peer'], waiting: WaitingTasks, looks: LastLooks = new Map()): Look {
-  const copies = new Map<NodeId, ReadonlyMap<string, CopyFact>>();
+  const copies = new Map<NodeId, ReadonlyMap<string, ReplicaFact>>();
   return {
     peer,
     waiting,
@@ -117,7 +117,7 @@ function slotState(
   l: Look,
   task: TaskRecord,
   slot: SlotRecord,
-  copy: CopyFact | undefined,
+  copy: ReplicaFact | undefined,
 ): { state: string; error: string } {
   const { peer } = l;
   switch (slot.state.kind) {
@@ -148,8 +148,8 @@ function slotState(
 
 function viewPort(
   { spec }: TaskRecord,
-  port: CopyFact['ports'][number],
-): CopyFact['ports'][number] & { hostIp?: string } {
+  port: ReplicaFact['ports'][number],
+): ReplicaFact['ports'][number] & { hostIp?: string } {
   const hostIp = spec.ports.find(
     (p) => p.container === port.container && p.protocol === port.protocol && (p.host === 0 || p.host === port.host),
   )?.hostIp;
@@ -157,7 +157,7 @@ function viewPort(
 }
 
 export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView {
-  const placed = placedCopy(l.peer, task, slot, l.copyOf, l.provisional);
+  const placed = placedReplica(l.peer, task, slot, l.copyOf, l.provisional);
   const copy = placed?.fact;
   const provisional = copy?.generation.provisional !== undefined;
   const { state, error } = provisional ? copy : slotState(l, task, slot, copy);

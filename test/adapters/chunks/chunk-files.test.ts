@@ -20,7 +20,7 @@ import {
   openChunkFiles,
 } from '../../../src/adapters/chunks/chunk-files.ts';
 import { layoutOf, shelvesOf } from '../../../src/adapters/chunks/layout.ts';
-import { framed } from '../../../src/adapters/chunks/open-form.ts';
+import { framed } from '../../../src/adapters/chunks/unencrypted-format.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { chunkDigest, chunkIdOf } from '../../../src/model/chunk-id.ts';
 import { LIMITS } from '../../../src/model/limits.ts';

@@ -8,7 +8,7 @@ import { type ChunkFilesOptions, openChunkFiles } from '../../../src/adapters/ch
 import { openChunkStore } from '../../../src/adapters/chunks/chunk-store.ts';
 import { THIS_MACHINE } from '../../../src/adapters/chunks/host.ts';
 import { steadyTime } from '../../../src/adapters/chunks/steady-time.ts';
-import { StoreDuties } from '../../../src/adapters/chunks/store-duties.ts';
+import { StoreWorkerMethods } from '../../../src/adapters/chunks/store-worker.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import type { ChunkStore, Collected } from '../../../src/ports/chunk-store.ts';
 import type { ChunkFiles } from '../../../src/ports/chunks.ts';
@@ -207,8 +207,9 @@ describe('chunk store', () => {
     let [setMs, laterMs] = [0, 0];
     const host = { ...THIS_MACHINE, wall: () => Date.now() + setMs, mono: () => performance.now() + laterMs };
     const { dir } = options();
-    const start = (): StoreDuties => new StoreDuties({ ...options(), steadyMs: steadyTime(dir, host) }, host);
-    const collect = (duties: StoreDuties): Promise<Collected> => {
+    const start = (): StoreWorkerMethods =>
+      new StoreWorkerMethods({ ...options(), steadyMs: steadyTime(dir, host) }, host);
+    const collect = (duties: StoreWorkerMethods): Promise<Collected> => {
       duties.begin();
       return duties.sweep({ graceMs: HOUR }, signal);
     };
@@ -230,7 +231,7 @@ describe('chunk store', () => {
     let laterMs = 0;
     const host = { ...THIS_MACHINE, mono: () => performance.now() + laterMs };
     const steady = { ...options(), steadyMs: steadyTime(options().dir, host) };
-    const [writer, collector] = [openChunkFiles(steady, host), new StoreDuties(steady, host)];
+    const [writer, collector] = [openChunkFiles(steady, host), new StoreWorkerMethods(steady, host)];
     const plain = randomBytes(2000);
     writer.store(plain); // and no flush: the disk was full
     laterMs = 2 * HOUR;

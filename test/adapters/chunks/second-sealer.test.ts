@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { openChunkFiles } from '../../../src/adapters/chunks/chunk-files.ts';
 import { Sealing } from '../../../src/adapters/chunks/sealing.ts';
-import { type Sealed, SecondSealer } from '../../../src/adapters/chunks/second-sealer.ts';
+import { type Sealed, ParallelSealer } from '../../../src/adapters/chunks/parallel-sealer.ts';
 
 const DATA_KEYS = [new Uint8Array(32).fill(1)];
 const CHUNK_BYTES = 256 * 1024;
@@ -33,7 +33,7 @@ function sealerHere(): { readonly here: (plain: Uint8Array) => Sealed; readonly 
 }
 
 /** What comes out for each chunk, and for nothing else. */
-function sealAll(sealer: SecondSealer): readonly string[] {
+function sealAll(sealer: ParallelSealer): readonly string[] {
   const digests: string[] = [];
   for (let i = 0; i < CHUNKS; i++)
     sealer.seal(chunkOf(i), ({ digest, stored }) => {
@@ -50,12 +50,12 @@ describe('SecondSealer', () => {
   const expected = Array.from({ length: CHUNKS }, (_, i) => Buffer.from(here(chunkOf(i)).digest).toString('hex'));
 
   it('gives what one thread alone gives', () => {
-    expect(sealAll(new SecondSealer(DATA_KEYS, sealerHere().here))).toEqual(expected);
+    expect(sealAll(new ParallelSealer(DATA_KEYS, sealerHere().here))).toEqual(expected);
   });
 
   it.runIf(availableParallelism() > 1)('does a part of it elsewhere, once another thread has started', () => {
     const { here: first, count } = sealerHere();
-    const sealer = new SecondSealer(DATA_KEYS, first);
+    const sealer = new ParallelSealer(DATA_KEYS, first);
     let done = 0;
     for (let i = 0; done === count(); i = (i + 1) % CHUNKS)
       sealer.seal(chunkOf(i), ({ digest }) => {
@@ -68,12 +68,12 @@ describe('SecondSealer', () => {
   it('does all of it here when the other thread dies', () => {
     const { here: first, count } = sealerHere();
     // Without a key nobody can seal.
-    expect(sealAll(new SecondSealer([], first))).toEqual(expected);
+    expect(sealAll(new ParallelSealer([], first))).toEqual(expected);
     expect(count()).toBe(CHUNKS);
   });
 
   it('throws what the storing of a chunk throws, at the latest at the end', () => {
-    const sealer = new SecondSealer(DATA_KEYS, sealerHere().here);
+    const sealer = new ParallelSealer(DATA_KEYS, sealerHere().here);
     for (let i = 0; i < CHUNKS - 1; i++) sealer.seal(chunkOf(i), () => {});
     expect(() => {
       sealer.seal(chunkOf(CHUNKS), () => {

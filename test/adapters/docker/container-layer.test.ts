@@ -5,15 +5,15 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createDockerRuntime } from '../../../src/adapters/docker/docker-runtime.ts';
 import type { LocalStamp } from '../../../src/core/backup/start.ts';
-import { formatCopyId } from '../../../src/core/reconcile/copy-id.ts';
-import type { DesiredCopy } from '../../../src/core/reconcile/types.ts';
-import { takeSnapshot } from '../../../src/driver/data/snapshots.ts';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
+import type { DesiredReplica } from '../../../src/core/reconcile/types.ts';
+import { takeSnapshot } from '../../../src/features/backup/service/snapshots.ts';
 import { type DataPart, dataSetOf } from '../../../src/model/backups.ts';
 import { clusterId, nodeId } from '../../../src/model/ids.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
 import type { LocalData } from '../../../src/ports/local-data.ts';
 import type { Runtime } from '../../../src/ports/runtime.ts';
-import { EngineApi } from '../../../src/scenario/hosts/engine-api.ts';
+import { EngineApi } from '../../../src/chaos/scenario/hosts/engine-api.ts';
 import { BASE_SPEC, copyFrom, run, text } from '../../contract/runtime-contract.ts';
 import { privateEngine, type TestEngine, testEngine } from '../../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../../fixtures/images.ts';
@@ -103,7 +103,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
     after: [],
     what: ['volumes', 'layer'] as ('volumes' | 'layer')[],
   };
-  const layered = (name: string, image = IMAGE): DesiredCopy =>
+  const layered = (name: string, image = IMAGE): DesiredReplica =>
     copyFrom({
       ...BASE_SPEC,
       name,
@@ -113,13 +113,13 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
       volumes: [{ name: 'data', path: '/data', readOnly: false }],
       backup: policy,
     });
-  const stampOf = (copy: DesiredCopy, parts: readonly DataPart[]): LocalStamp => ({
+  const stampOf = (copy: DesiredReplica, parts: readonly DataPart[]): LocalStamp => ({
     ...{ set: dataSetOf(copy.spec.name, 0), taskId: copy.taskId, generation: copy.generation, epochId: '' },
     ...{ parts, root: null, parent: null, settled: false },
   });
   const local = { write: async () => {} } as unknown as LocalData;
   /** What the container says of itself once it stands. */
-  const start = async (runtime: Runtime, copy: DesiredCopy): Promise<string[]> => {
+  const start = async (runtime: Runtime, copy: DesiredReplica): Promise<string[]> => {
     const { observed } = await run(runtime, copy);
     const logs = runtime.logs(observed.copyId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
     return (await text(logs, (said) => said.includes('ready'))).split('\n').filter((line) => !/^(ls|cat): /.test(line));
@@ -129,7 +129,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
     const copy = layered('moves');
     const parts = await here.dataParts(copy, SIGNAL());
     expect((await start(here, copy)).slice(0, 8)).toEqual([...FILES, 'old', 'more', '1']);
-    const writer = { copyId: formatCopyId(copy), runtime: here, policy };
+    const writer = { copyId: formatReplicaId(copy), runtime: here, policy };
     const { root } = await takeSnapshot({ trees, local }, stampOf(copy, parts), writer, SIGNAL());
     const files = (await all(trees.list(root, never))).flat().map((f) => f.path);
     expect(files).toEqual(expect.arrayContaining(['volume/data/n', 'layer/n', 'layer/gone', 'layer/kept/changed']));
@@ -154,10 +154,10 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
     };
     await here.dataParts(copy, SIGNAL());
     await start(here, copy);
-    await here.stop(formatCopyId(copy), { stopSignal: 'SIGTERM', graceMs: 10 }, SIGNAL());
+    await here.stop(formatReplicaId(copy), { stopSignal: 'SIGTERM', graceMs: 10 }, SIGNAL());
     expect(await file('root/starts')).toBe('start\n');
     expect((await start(here, copy))[7]).toBe('2');
-    await here.kill(formatCopyId(copy), SIGNAL());
+    await here.kill(formatReplicaId(copy), SIGNAL());
     const giveUp = new AbortController();
     const starting = here.start(copy, async () => giveUp.abort(), giveUp.signal);
     await expect(starting).rejects.toMatchObject({ code: 'aborted' });
@@ -173,7 +173,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
     const copy = layered('strict');
     await here.dataParts(copy, SIGNAL());
     await start(here, copy);
-    await here.kill(formatCopyId(copy), SIGNAL());
+    await here.kill(formatReplicaId(copy), SIGNAL());
     await api.call('POST', `/images/${IMAGE}/tag?repo=taskorg-test/layered&tag=0`);
     try {
       await commit('echo other >/kept; echo 0 >/n');
@@ -186,7 +186,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
     }
     // Nothing was lost by it.
     expect((await start(here, copy))[7]).toBe('2');
-    await here.kill(formatCopyId(copy), SIGNAL());
+    await here.kill(formatReplicaId(copy), SIGNAL());
     // An image of another name was chosen: it begins anew, and counts its first start.
     expect(await start(here, layered('strict', BUSYBOX))).toContain('1');
   });

@@ -3,9 +3,9 @@ import { execFileSync } from 'node:child_process';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { createDockerRuntime } from '../../../src/adapters/docker/docker-runtime.ts';
 import { killTarget } from '../../../src/adapters/process/kill-target.ts';
-import { formatCopyId } from '../../../src/core/reconcile/copy-id.ts';
-import type { DesiredCopy } from '../../../src/core/reconcile/types.ts';
-import { takeSnapshot } from '../../../src/driver/data/snapshots.ts';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
+import type { DesiredReplica } from '../../../src/core/reconcile/types.ts';
+import { takeSnapshot } from '../../../src/features/backup/service/snapshots.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import { clusterId, nodeId } from '../../../src/model/ids.ts';
 import type { BackupPolicy } from '../../../src/model/task-spec.ts';
@@ -62,21 +62,21 @@ describe("a container's memory", () => {
     await stopEngine?.();
   });
 
-  const counter = (name: string, script = COUNTER): DesiredCopy =>
+  const counter = (name: string, script = COUNTER): DesiredReplica =>
     copyFrom({
       ...BASE_SPEC,
       ...{ name, runtime: 'docker', image: BUSYBOX, command: ['sh', '-c', script] },
       backup: { everyMs: 1000, copies: 1, keep: 5, before: [], after: [], what: ['volumes', 'layer'] },
     });
   /** What it says until it has counted to `least`. */
-  const says = async (runtime: Runtime, copy: DesiredCopy, least: number): Promise<string[]> => {
-    const logs = runtime.logs(formatCopyId(copy), { follow: true, tail: -1, timestamps: false }, SIGNAL());
+  const says = async (runtime: Runtime, copy: DesiredReplica, least: number): Promise<string[]> => {
+    const logs = runtime.logs(formatReplicaId(copy), { follow: true, tail: -1, timestamps: false }, SIGNAL());
     return (await text(logs, (all) => Number(all.trim().split('\n').at(-1)) >= least)).trim().split('\n');
   };
-  const stopWithMemory = (copy: DesiredCopy): Promise<void> =>
-    here.stop(formatCopyId(copy), { stopSignal: 'SIGKILL', graceMs: 5000, memory: true }, SIGNAL());
+  const stopWithMemory = (copy: DesiredReplica): Promise<void> =>
+    here.stop(formatReplicaId(copy), { stopSignal: 'SIGKILL', graceMs: 5000, memory: true }, SIGNAL());
   /** Its data goes through a snapshot, as between machines. */
-  const move = async (copy: DesiredCopy, next: DesiredCopy): Promise<void> => {
+  const move = async (copy: DesiredReplica, next: DesiredReplica): Promise<void> => {
     const { root } = await trees.capture(
       { set: copy.spec.name, parts: await here.dataParts(copy, SIGNAL()), previous: null },
       never,
@@ -102,7 +102,7 @@ describe("a container's memory", () => {
     expect(said).not.toContain('begins');
     expect(Number(said[0])).toBeGreaterThan(10);
     // It can be fenced as any copy: what was registered before it went on kills it without the engine.
-    const exited = nextEvent(there, (event) => event.type === 'exited' && event.copyId === formatCopyId(next));
+    const exited = nextEvent(there, (event) => event.type === 'exited' && event.copyId === formatReplicaId(next));
     expect(targets[0] && (await killTarget(targets[0]))).toBe(true);
     expect(await exited.event).toMatchObject({ exitCode: 137 });
     exited.close();
@@ -122,7 +122,7 @@ describe("a container's memory", () => {
       const lacking: string[] = [];
       const policy = copy.spec.backup as BackupPolicy;
       const writer = {
-        copyId: formatCopyId(copy),
+        copyId: formatReplicaId(copy),
         runtime: here,
         policy,
         lacks: (why: string) => void lacking.push(why),
@@ -153,7 +153,7 @@ describe("a container's memory", () => {
     await here.dataParts(changed, SIGNAL());
     expect((await run(here, changed)).observed.note).toContain('the task was changed');
     expect((await says(here, changed, 2))[0]).toBe('begins');
-    await here.kill(formatCopyId(changed), SIGNAL());
+    await here.kill(formatReplicaId(changed), SIGNAL());
     expect((await run(here, copy)).observed).not.toHaveProperty('note');
     expect((await says(here, copy, 2))[0]).toBe('begins');
   });

@@ -5,7 +5,7 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { type ContainerSummary, containerBody, type Owner } from '../../../src/adapters/docker/container-spec.ts';
 import { type EngineApi, EngineError } from '../../../src/adapters/docker/engine-api.ts';
 import { ImageVolumes, volumesToAdopt } from '../../../src/adapters/docker/image-volumes.ts';
-import type { DesiredCopy } from '../../../src/core/reconcile/types.ts';
+import type { DesiredReplica } from '../../../src/core/reconcile/types.ts';
 import { taskId } from '../../../src/model/ids.ts';
 import { isImageVolumePart } from '../../../src/model/image-volumes.ts';
 import { parseTaskDocument } from '../../../src/model/task-document.ts';
@@ -17,7 +17,7 @@ const { signal } = new AbortController();
 const dir = mkdtempSync(join(tmpdir(), 'toimagevol-'));
 afterAll(() => rmSync(dir, { recursive: true }));
 
-function replica(document: object = {}): DesiredCopy {
+function replica(document: object = {}): DesiredReplica {
   const parsed = parseTaskDocument({ name: 'db', image: 'db:1', ...document });
   if (!parsed.ok) throw new Error(JSON.stringify(parsed.issues));
   return {
@@ -68,7 +68,7 @@ describe("an image's volumes", () => {
   });
 
   it('stay with their slot through updates, and are not given to another slot or task', async () => {
-    const mounts = (change: Partial<DesiredCopy>) =>
+    const mounts = (change: Partial<DesiredReplica>) =>
       fakeEngine()
         .open()
         .mounts({ ...replica(), ...change }, signal);

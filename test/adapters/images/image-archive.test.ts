@@ -8,7 +8,7 @@ import { manifestOf } from '../../../src/adapters/docker/images/image-manifest.t
 import { readSavedImage } from '../../../src/adapters/docker/images/saved-image.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
-import { buildLayeredImage, buildTar, type TarEntry } from '../../../src/scenario/hosts/image.ts';
+import { buildLayeredImage, buildTar, type TarEntry } from '../../../src/chaos/scenario/hosts/image.ts';
 import { blocksOf } from '../../../src/ports/images.ts';
 import { Blocks } from '../../fixtures/blocks.ts';
 import { all } from '../../fixtures/trees.ts';

@@ -6,10 +6,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { openImageDepot } from '../../../src/adapters/docker/images/image-depot.ts';
-import type { ImageDepot } from '../../../src/ports/images.ts';
+import { openImageStore } from '../../../src/adapters/docker/images/image-store.ts';
+import type { ImageStore } from '../../../src/ports/images.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
-import { buildLayeredImage, buildTar, type TarEntry } from '../../../src/scenario/hosts/image.ts';
+import { buildLayeredImage, buildTar, type TarEntry } from '../../../src/chaos/scenario/hosts/image.ts';
 
 // An engine of which only the answers about one image are there, and the directories in which it keeps that image.
 
@@ -25,7 +25,7 @@ describe('an image is taken out of its engine', () => {
   let saved: number;
   let logged: unknown[];
   let image: object;
-  let depot: ImageDepot | undefined;
+  let imageStore: ImageStore | undefined;
 
   beforeEach(async () => {
     dir = mkdtempSync(join(tmpdir(), 'kept-'));
@@ -41,7 +41,7 @@ describe('an image is taken out of its engine', () => {
     await once(engine.listen(join(dir, 'engine.sock')), 'listening');
   });
   afterEach(async () => {
-    await depot?.close();
+    await imageStore?.close();
     engine.close();
     rmSync(dir, { recursive: true, force: true });
   });
@@ -80,8 +80,8 @@ describe('an image is taken out of its engine', () => {
   function pack(quotaBytes: number | null = null, signal = new AbortController().signal) {
     const blocks = { dir: join(dir, 'blocks'), dataKeys: [new Uint8Array(32)], quotaBytes, ballastBytes: 0 };
     const log = { ...SILENT_LOG, info: (fields: unknown) => void logged.push(fields) };
-    depot = openImageDepot({ socketPath: join(dir, 'engine.sock'), blocks }, log);
-    return depot.pack('app:1', signal);
+    imageStore = openImageStore({ socketPath: join(dir, 'engine.sock'), blocks }, log);
+    return imageStore.pack('app:1', signal);
   }
 
   it('by reading it where it is kept', async () => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { allHere, newComing } from '../../../src/adapters/trees/flag.ts';
-import { PatientLoader } from '../../../src/adapters/trees/patient-loader.ts';
+import { BlockingLoader } from '../../../src/adapters/trees/blocking-loader.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
 
@@ -20,7 +20,7 @@ function loader(misses: number, onMiss: () => void = go) {
     if (looks >= misses) return bytes;
     throw new TaskOrgError('not_found', 'not here');
   };
-  return new PatientLoader({ load, isThere });
+  return new BlockingLoader({ load, isThere });
 }
 
 describe('a chunk that is not here', () => {

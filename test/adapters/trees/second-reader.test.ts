@@ -4,7 +4,7 @@ import { availableParallelism, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { gmac } from '../../../src/adapters/chunks/gmac.ts';
-import { type Placed, SecondReader } from '../../../src/adapters/trees/second-reader.ts';
+import { type Placed, ParallelReader } from '../../../src/adapters/trees/parallel-reader.ts';
 
 const TAG_KEY = randomBytes(32);
 const PIECE_BYTES = 8 * 1024;
@@ -30,7 +30,7 @@ const changedAt = new Set<number>();
 const isStill = ({ at }: Placed): boolean => !changedAt.has(at);
 
 /** Writes to some pieces, and expects just those that were written since the beginning. */
-function writeAndCompare(reader: SecondReader, compare: (placed: Placed) => boolean): void {
+function writeAndCompare(reader: ParallelReader, compare: (placed: Placed) => boolean): void {
   for (const { at } of known.filter(() => Math.random() < 0.01)) {
     writeSync(fd, randomBytes(16), 0, 16, at + 100);
     changedAt.add(at);
@@ -41,7 +41,7 @@ function writeAndCompare(reader: SecondReader, compare: (placed: Placed) => bool
 
 describe.runIf(availableParallelism() > 1)('SecondReader', () => {
   it('finds what one thread finds, with a part of it read by another', () => {
-    const reader = new SecondReader(TAG_KEY);
+    const reader = new ParallelReader(TAG_KEY);
     let here = PIECES;
     for (let rounds = 0; rounds < 5 || here === PIECES; rounds++) {
       here = 0;
@@ -54,7 +54,7 @@ describe.runIf(availableParallelism() > 1)('SecondReader', () => {
   });
 
   it('is right after it was left in the middle', () => {
-    const reader = new SecondReader(TAG_KEY);
+    const reader = new ParallelReader(TAG_KEY);
     for (let rounds = 0; rounds < 20; rounds++) {
       let left = rounds * 20;
       expect(() =>
@@ -70,7 +70,7 @@ describe.runIf(availableParallelism() > 1)('SecondReader', () => {
 
   it('leaves all to the first thread where the other one fails', () => {
     // No key of that length.
-    const reader = new SecondReader(new Uint8Array(1));
+    const reader = new ParallelReader(new Uint8Array(1));
     for (let rounds = 0; rounds < 5; rounds++) writeAndCompare(reader, isStill);
     reader.close();
   });

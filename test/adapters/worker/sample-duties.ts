@@ -32,6 +32,6 @@ const duties = {
     new Promise<string>((resolve) => signal.addEventListener('abort', () => resolve('nobody hears this'))),
   die: () => process.exit(3),
 };
-export type SampleDuties = typeof duties;
+export type SampleWorkerMethods = typeof duties;
 
 if (parentPort !== null) serve(parentPort, duties, () => {});

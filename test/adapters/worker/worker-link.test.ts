@@ -1,12 +1,12 @@
 import { existsSync } from 'node:fs';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { WorkerLink } from '../../../src/adapters/worker/worker-link.ts';
-import type { SampleDuties } from './sample-duties.ts';
+import type { SampleWorkerMethods } from './sample-duties.ts';
 
 const signal = new AbortController().signal;
-let link: WorkerLink<SampleDuties>;
+let link: WorkerLink<SampleWorkerMethods>;
 beforeEach(() => {
-  link = new WorkerLink<SampleDuties>(
+  link = new WorkerLink<SampleWorkerMethods>(
     { role: 'sample', options: null },
     new URL('./sample-duties.ts', import.meta.url),
   );
@@ -67,7 +67,7 @@ describe('worker link', () => {
   it('finds the built program too', async () => {
     const built = new URL('../../../dist/data-worker.js', import.meta.url);
     expect(existsSync(built), 'npm run build').toBe(true);
-    const other = new WorkerLink<SampleDuties>({ role: 'nobody', options: null }, built);
+    const other = new WorkerLink<SampleWorkerMethods>({ role: 'nobody', options: null }, built);
     await expect(other.call('double', 1, signal)).rejects.toThrow('no worker has the role "nobody"');
   });
 });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { expectedRecoveryMs, recoveryMs } from '../../../src/core/backup/outlook.ts';
+import { expectedRecoveryMs, recoveryMs } from '../../../src/core/backup/recovery-estimate.ts';
 import { nextTrial } from '../../../src/core/backup/trials.ts';
 import { dataSetOf, type Drill, type VerifiedRestore } from '../../../src/model/backups.ts';
 import { nodeId, type WallMs, wallMs } from '../../../src/model/ids.ts';

@@ -7,7 +7,7 @@ import type { MasterContext, MasterEffect } from '../../../src/core/master/types
 import type { MemberStatus, MemberView } from '../../../src/core/membership/types.ts';
 import { apply } from '../../../src/core/state/state.ts';
 import type { Command } from '../../../src/model/commands.ts';
-import type { CopyFact, NodeFacts } from '../../../src/model/facts.ts';
+import type { ReplicaFact, NodeFacts } from '../../../src/model/facts.ts';
 import {
   incarnation,
   type LogIndex,
@@ -144,9 +144,9 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
       facts.set(id, { ...(facts.get(id) as NodeFacts), ...patch });
       master.mark({ facts: [id] });
     },
-    copy(id: NodeId, slot: number, g: number, patch: Partial<CopyFact>, task = 't') {
+    copy(id: NodeId, slot: number, g: number, patch: Partial<ReplicaFact>, task = 't') {
       const key: LeaseKey = { taskId: taskId(task), slot, generation: { epoch: 0, g } };
-      const copy: CopyFact = {
+      const copy: ReplicaFact = {
         ...key,
         state: 'running',
         health: 'none',

@@ -38,7 +38,7 @@ class Bench {
     return this.from(from, { type: 'ack', seq: 0, incarnation: incarnation(0), updates: [] });
   }
   /** Ticks when asked, for `ms`; `alive` answer every ping, `boots` every boot probe. */
-  pass(ms: number, alive: readonly NodeId[], boots: readonly NodeId[] = alive): MembershipEffect[] {
+  pass(ms: number, alive: readonly NodeId[], supervisors: readonly NodeId[] = alive): MembershipEffect[] {
     const all: MembershipEffect[] = [];
     const end = this.now + ms;
     for (let wake = this.core.nextWake(); wake !== undefined && wake <= end; wake = this.core.nextWake()) {
@@ -47,7 +47,7 @@ class Bench {
       all.push(...effects);
       for (const e of effects) {
         if (e.type === 'send' && e.message.type === 'ping' && alive.includes(e.to)) all.push(...this.ack(e.to));
-        if (e.type === 'probe-boot' && boots.includes(e.peer))
+        if (e.type === 'probe-boot' && supervisors.includes(e.peer))
           all.push(...this.step({ type: 'boot-ack', peer: e.peer, attempt: e.attempt }));
       }
     }

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { createEpochs } from '../../../src/core/peer/epochs.ts';
-import type { Hub } from '../../../src/core/peer/hub.ts';
+import type { PeerContext } from '../../../src/core/peer/context.ts';
 import type { EpochFact, NodeFacts } from '../../../src/model/facts.ts';
 import { monoMs, type NodeId, nodeId } from '../../../src/model/ids.ts';
 
@@ -35,7 +35,7 @@ function fleet() {
         left.push(`${name} to ${effect.epochId}`);
         for (const other of books.values()) other.delete(self);
       },
-    } as unknown as Hub;
+    } as unknown as PeerContext;
     const restate = (): void => {
       const epoch = epochs.own();
       if (epoch !== undefined) tell(self, epoch);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { createRecordKeeper } from '../../../src/core/peer/record-keeper.ts';
+import { createLogApplier } from '../../../src/core/peer/log-applier.ts';
 import { checkProposal, upgradeBlockers } from '../../../src/core/peer/version-gate.ts';
 import { applyEntry, createState, dumpState, restoreState, stateDigest } from '../../../src/core/state/state.ts';
 import { clusterVersion } from '../../../src/model/cluster-version.ts';
@@ -74,7 +74,7 @@ it.each([
   const effects: unknown[] = [];
   const hub = { state: () => state, emit: (effect: unknown) => effects.push(effect) };
   const parts = { proposals: { applied: () => {} }, submissions: { settle: () => {} } };
-  const records = createRecordKeeper(hub as never, parts as never, {} as never);
+  const records = createLogApplier(hub as never, parts as never, {} as never);
   const entry = (index: number, command: Uint8Array) =>
     ({ index, payload: { kind: 'command', bytes: command } }) as never;
   records.apply([entry(3, set('before', 1)), entry(4, newer), entry(5, set('after', 1))]);

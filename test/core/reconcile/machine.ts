@@ -1,8 +1,13 @@
 import type { ReconcileConfig } from '../../../src/core/reconcile/config.ts';
-import { formatCopyId } from '../../../src/core/reconcile/copy-id.ts';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import { createReconcile } from '../../../src/core/reconcile/reconcile.ts';
-import type { DesiredCopy, ObservedCopy, ReconcileEffect, ReconcileEvent } from '../../../src/core/reconcile/types.ts';
-import type { CopyFact } from '../../../src/model/facts.ts';
+import type {
+  DesiredReplica,
+  ObservedReplica,
+  ReconcileEffect,
+  ReconcileEvent,
+} from '../../../src/core/reconcile/types.ts';
+import type { ReplicaFact } from '../../../src/model/facts.ts';
 import { monoMs, taskId, wallMs } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { gen, key, spec } from '../lease/fixtures.ts';
@@ -11,7 +16,7 @@ export function wanted(
   g: number,
   patch: Partial<TaskSpec> = {},
   at: { slot?: number; task?: string; version?: number } = {},
-): DesiredCopy {
+): DesiredReplica {
   const s = spec(patch);
   return {
     taskId: taskId(at.task ?? 't'),
@@ -23,8 +28,8 @@ export function wanted(
   };
 }
 
-export const observed = (d: DesiredCopy, patch: Partial<ObservedCopy> = {}): ObservedCopy => ({
-  copyId: formatCopyId(d),
+export const observed = (d: DesiredReplica, patch: Partial<ObservedReplica> = {}): ObservedReplica => ({
+  copyId: formatReplicaId(d),
   taskId: d.taskId,
   slot: d.slot,
   generation: d.generation,
@@ -86,15 +91,15 @@ export function bench(config: Partial<ReconcileConfig> = {}) {
       now = t;
       return out;
     },
-    desired: (copies: readonly DesiredCopy[], current = true) => run({ type: 'desired', copies, current }),
-    listing: (copies: readonly ObservedCopy[], runtime: 'docker' | 'process' = 'process') =>
+    desired: (copies: readonly DesiredReplica[], current = true) => run({ type: 'desired', copies, current }),
+    listing: (copies: readonly ObservedReplica[], runtime: 'docker' | 'process' = 'process') =>
       run({ type: 'listing', runtime, copies }),
-    started: (d: DesiredCopy) => run({ type: 'started', copy: observed(d) }),
-    exited: (d: DesiredCopy, exitCode: number | null) =>
-      run({ type: 'exited', copyId: formatCopyId(d), exitCode, error: '' }),
-    stopped: (d: DesiredCopy) => run({ type: 'stopped', copyId: formatCopyId(d) }),
+    started: (d: DesiredReplica) => run({ type: 'started', copy: observed(d) }),
+    exited: (d: DesiredReplica, exitCode: number | null) =>
+      run({ type: 'exited', copyId: formatReplicaId(d), exitCode, error: '' }),
+    stopped: (d: DesiredReplica) => run({ type: 'stopped', copyId: formatReplicaId(d) }),
     lease: (g: number, deadline: number | undefined) =>
       run({ type: 'lease', key: key(g), deadline: deadline === undefined ? undefined : monoMs(deadline) }),
-    fact: (): CopyFact | undefined => core.facts()[0],
+    fact: (): ReplicaFact | undefined => core.facts()[0],
   };
 }

@@ -1,8 +1,13 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { formatCopyId } from '../../../src/core/reconcile/copy-id.ts';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import { createReconcile } from '../../../src/core/reconcile/reconcile.ts';
-import type { DesiredCopy, ObservedCopy, ReconcileEffect, ReconcileEvent } from '../../../src/core/reconcile/types.ts';
+import type {
+  DesiredReplica,
+  ObservedReplica,
+  ReconcileEffect,
+  ReconcileEvent,
+} from '../../../src/core/reconcile/types.ts';
 import { type MonoMs, monoMs, wallMs } from '../../../src/model/ids.ts';
 import { createRng } from '../../../src/model/random.ts';
 import { observed, wanted } from './machine.ts';
@@ -21,8 +26,8 @@ function world(seed: number) {
   let life = 1;
   let core = createReconcile({}, `${seed}/1`);
   /** The runtime's truth. */
-  const alive = new Map<string, DesiredCopy>();
-  const exited = new Map<string, DesiredCopy>();
+  const alive = new Map<string, DesiredReplica>();
+  const exited = new Map<string, DesiredReplica>();
   const starting = new Map<string, { cancelled: boolean }>();
   let engineUp = true;
   let calm = false;
@@ -35,8 +40,8 @@ function world(seed: number) {
   /** The supervisor kills in half of the runs. In the others, what outlives its lease must be known as frozen or being killed. */
   const bootWatches = seed % 2 === 0;
 
-  const leaseOf = (d: DesiredCopy) => ({ taskId: d.taskId, slot: d.slot, generation: d.generation });
-  const text = (d: DesiredCopy) => `${d.slot}.${d.generation.g}`;
+  const leaseOf = (d: DesiredReplica) => ({ taskId: d.taskId, slot: d.slot, generation: d.generation });
+  const text = (d: DesiredReplica) => `${d.slot}.${d.generation.g}`;
   const after = (delay: number, run: () => void, ofLife = life): void => {
     queue.push({ at: t + delay, life: ofLife, run });
   };
@@ -53,10 +58,10 @@ function world(seed: number) {
     if (exitCode !== null && engineUp)
       after(rng.int(0, 20), () => feed({ type: 'exited', copyId: id, exitCode, error: '' }));
   };
-  const see = (id: string, d: DesiredCopy): ObservedCopy =>
+  const see = (id: string, d: DesiredReplica): ObservedReplica =>
     observed(d, { copyId: id, running: alive.has(id), exitCode: alive.has(id) ? null : 1 });
 
-  const start = (id: string, d: DesiredCopy): void => {
+  const start = (id: string, d: DesiredReplica): void => {
     const job = { cancelled: false };
     killing.delete(id);
     starting.set(id, job);
@@ -99,7 +104,7 @@ function world(seed: number) {
     }
   };
   const killing = new Set<string>();
-  const isFenced = (id: string, d: DesiredCopy): boolean =>
+  const isFenced = (id: string, d: DesiredReplica): boolean =>
     !bootWatches &&
     (killing.has(id) ||
       core.facts().some((f) => f.slot === d.slot && f.generation.g === d.generation.g && f.error.startsWith('frozen')));
@@ -114,7 +119,7 @@ function world(seed: number) {
     for (const [slot, ids] of bySlot) if (ids.length > 1) problems.push(`${t}: slot ${slot} has ${ids.join(' and ')}`);
   };
   const desire = (current: boolean): void => feed({ type: 'desired', copies: slots, current });
-  const lease = (d: DesiredCopy, deadline: MonoMs | undefined): void => {
+  const lease = (d: DesiredReplica, deadline: MonoMs | undefined): void => {
     // Refused: boot is told to kill by deadline; the core must do it within S.
     if (deadline !== undefined) deadlines.set(text(d), deadline);
     else if (deadlines.has(text(d))) deadlines.set(text(d), Math.min(deadlines.get(text(d)) as number, t + S));
@@ -217,7 +222,7 @@ function world(seed: number) {
   queue.push({ at: 30_001, life: 0, run: () => desire(true) });
   for (let at = 30_010; at < 90_000; at += 400) queue.push({ at, life: 0, run: () => act('renew') });
   runUntil(90_000);
-  const missing = slots.filter((d) => !alive.has(formatCopyId(d))).map(formatCopyId);
+  const missing = slots.filter((d) => !alive.has(formatReplicaId(d))).map(formatReplicaId);
   return { problems, missing, started };
 }
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { formatCopyId, parseCopyId } from '../../../src/core/reconcile/copy-id.ts';
+import { formatReplicaId, parseReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import { bench, observed, wanted } from './machine.ts';
 
 const stop = { onPartition: 'stop' } as const;
@@ -7,13 +7,13 @@ const once = { restart: { policy: 'no', maxAttempts: 0, backoffMs: 100, backoffC
 
 test('copy ids read back', () => {
   const d = wanted(7, {}, { task: 'a.b-c', slot: 3, version: 2 });
-  expect(parseCopyId(formatCopyId(d))).toEqual({
+  expect(parseReplicaId(formatReplicaId(d))).toEqual({
     taskId: 'a.b-c',
     slot: 3,
     generation: { epoch: 1, g: 7 },
     specVersion: 2,
   });
-  expect(parseCopyId('nonsense')).toBeUndefined();
+  expect(parseReplicaId('nonsense')).toBeUndefined();
 });
 
 describe('starting', () => {

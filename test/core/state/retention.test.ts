@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { retained } from '../../../src/core/backup/retention.ts';
-import { createThinning } from '../../../src/driver/data/thinning.ts';
+import { createThinning } from '../../../src/features/backup/service/thinning.ts';
 import { type BackupRecord, dataSetOf } from '../../../src/model/backups.ts';
 import { wallMs } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';

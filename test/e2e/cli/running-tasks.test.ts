@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { describe, expect, it } from 'vitest';
-import { until } from '../../../src/scenario/until.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import { clusterForTests, rows } from './cluster.ts';
 
 const { cluster, cli, ok } = clusterForTests();

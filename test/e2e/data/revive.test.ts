@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { until } from '../../../src/scenario/until.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import type { TaskView } from '../../../src/services/api/schemas.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 

@@ -2,7 +2,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { decodeToken } from '../../../src/model/token.ts';
-import { until } from '../../../src/scenario/until.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { UNHURRIED, withEnvironment } from '../../fixtures/environment.ts';
 

@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createRng } from '../../../src/model/random.ts';
-import { checkLinearizable, REGISTER, withoutUnseen } from '../../../src/scenario/linearizability.ts';
-import { PeerClient } from '../../../src/scenario/peer-client.ts';
-import { recordHistory, type SettingsUser } from '../../../src/scenario/register-history.ts';
-import { until } from '../../../src/scenario/until.ts';
+import { checkLinearizable, REGISTER, withoutUnseen } from '../../../src/chaos/scenario/linearizability.ts';
+import { PeerClient } from '../../../src/chaos/scenario/peer-client.ts';
+import { recordHistory, type SettingsUser } from '../../../src/chaos/scenario/register-history.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 
 // Records under fire: what every client saw must fit one order, although agents are killed all the while, the master's first.

@@ -2,9 +2,9 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { commandLine } from '../../../src/scenario/hosts/processes.ts';
-import { processesOfPeer } from '../../../src/scenario/processes-of-peer.ts';
-import { until } from '../../../src/scenario/until.ts';
+import { commandLine } from '../../../src/chaos/scenario/hosts/processes.ts';
+import { processesOfPeer } from '../../../src/chaos/scenario/processes-of-peer.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 
 // What stands in the records outlives the peers that hold them.

@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { wallMs } from '../../../src/model/ids.ts';
 import { decodeToken, encodeToken } from '../../../src/model/token.ts';
-import { until } from '../../../src/scenario/until.ts';
-import { commandLine } from '../../../src/scenario/hosts/processes.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
+import { commandLine } from '../../../src/chaos/scenario/hosts/processes.ts';
 import { type Ended, sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { freePort } from '../../fixtures/free-port.ts';
 

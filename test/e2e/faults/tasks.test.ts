@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto';
 import { connect } from 'node:net';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { PeerClientError } from '../../../src/scenario/peer-client.ts';
-import { until } from '../../../src/scenario/until.ts';
+import { PeerClientError } from '../../../src/chaos/scenario/peer-client.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 
 // Three real peers and what may be wrong with a task, or with whoever speaks to a peer. `keeper` and `safe` run through all of it.

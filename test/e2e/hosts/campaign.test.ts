@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { campaignMain } from '../../../src/campaign/main.ts';
-import type { CampaignReport } from '../../../src/campaign/report.ts';
-import { whyNoHostLab } from '../../../src/scenario/hosts/requirements.ts';
+import { campaignMain } from '../../campaign/main.ts';
+import type { CampaignReport } from '../../campaign/report.ts';
+import { whyNoHostLab } from '../../../src/chaos/scenario/hosts/requirements.ts';
 
 // A short piece of the safety campaign on real hosts. The long one is `npm run campaign`.
 

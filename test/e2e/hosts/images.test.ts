@@ -1,11 +1,11 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { fleetOnHosts } from '../../../src/scenario/host-peer.ts';
-import { createHostLab } from '../../../src/scenario/hosts/host-lab.ts';
-import { BUSYBOX_IMAGE, busyboxImage } from '../../../src/scenario/hosts/image.ts';
-import { whyNoHostLab } from '../../../src/scenario/hosts/requirements.ts';
-import { until } from '../../../src/scenario/until.ts';
+import { fleetOnHosts } from '../../../src/chaos/scenario/host-peer.ts';
+import { createHostLab } from '../../../src/chaos/scenario/hosts/host-lab.ts';
+import { BUSYBOX_IMAGE, busyboxImage } from '../../../src/chaos/scenario/hosts/image.ts';
+import { whyNoHostLab } from '../../../src/chaos/scenario/hosts/requirements.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 
 // An image that one host has, without a registry and without a hand: a task takes it along.
 

@@ -2,11 +2,11 @@ import { readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { fleetOnHosts, peerDataDir } from '../../../src/scenario/host-peer.ts';
-import { createHostLab } from '../../../src/scenario/hosts/host-lab.ts';
-import { BUSYBOX_IMAGE, busyboxImage } from '../../../src/scenario/hosts/image.ts';
-import { whyNoHostLab } from '../../../src/scenario/hosts/requirements.ts';
-import { until } from '../../../src/scenario/until.ts';
+import { fleetOnHosts, peerDataDir } from '../../../src/chaos/scenario/host-peer.ts';
+import { createHostLab } from '../../../src/chaos/scenario/hosts/host-lab.ts';
+import { BUSYBOX_IMAGE, busyboxImage } from '../../../src/chaos/scenario/hosts/image.ts';
+import { whyNoHostLab } from '../../../src/chaos/scenario/hosts/requirements.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import { cli } from '../../fixtures/cluster.ts';
 import { canTakeUp } from '../../fixtures/criu.ts';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { whyNoHostLab } from '../../../src/scenario/hosts/requirements.ts';
-import { scenarioMain } from '../../../src/scenario/main.ts';
+import { whyNoHostLab } from '../../../src/chaos/scenario/hosts/requirements.ts';
+import { scenarioMain } from '../../../src/chaos/scenario/main.ts';
 import { UNHURRIED, withEnvironment } from '../../fixtures/environment.ts';
 
 // Chaos on real hosts: network namespaces with their own Docker Engines, made and removed by the test. The long campaign

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { until } from '../../../src/scenario/until.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import type { TaskView } from '../../../src/services/api/schemas.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { LedgerClient } from '../../fixtures/ledger/client.ts';

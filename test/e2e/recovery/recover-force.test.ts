@@ -1,7 +1,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { until } from '../../../src/scenario/until.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster } from '../../fixtures/cluster.ts';
 
 // A cluster whose majority is gone for good (protocols: 'Majority gone for good').

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { RECORDS_VERSION } from '../../../src/model/wire.ts';
-import { until } from '../../../src/scenario/until.ts';
+import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 
 // A cluster of the last release is upgraded one peer at a time; each test continues from the one before.

@@ -2,9 +2,9 @@ import { generateKeyPair } from '@libp2p/crypto/keys';
 import type { Connection } from '@libp2p/interface';
 import { multiaddr } from '@multiformats/multiaddr';
 import { afterEach, describe, expect, test } from 'vitest';
-import { Conduct } from '../../../src/adapters/libp2p/conduct.ts';
+import { RateLimiter } from '../../../src/adapters/libp2p/rate-limiter.ts';
 import { Counters, silentLog } from '../../../src/adapters/libp2p/counters.ts';
-import { GossipRoom } from '../../../src/adapters/libp2p/gossip.ts';
+import { GossipService } from '../../../src/adapters/libp2p/gossip.ts';
 import { type BuiltNode, createNode, startNode } from '../../../src/adapters/libp2p/node.ts';
 import { type NodeId, nodeId } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
@@ -12,7 +12,7 @@ import { CLUSTER, never } from './harness.ts';
 
 interface Member {
   readonly node: BuiltNode;
-  readonly room: GossipRoom;
+  readonly room: GossipService;
   readonly counters: Counters;
   readonly id: NodeId;
   readonly known: Set<NodeId>;
@@ -36,7 +36,7 @@ describe('gossip room', () => {
       known,
       id: nodeId(node.libp2p.peerId.toString()),
       heard: () => {},
-      room: new GossipRoom(
+      room: new GossipService(
         node.components,
         { clusterId: CLUSTER, gossipFrameBytes: LIMITS.gossipFrameBytes },
         {
@@ -46,7 +46,7 @@ describe('gossip room', () => {
           onGossip: () => self.heard(),
           onBroken: () => {},
         },
-        new Conduct({ now: () => performance.now(), onHeldOff: () => {} }, counters, silentLog),
+        new RateLimiter({ now: () => performance.now(), onHeldOff: () => {} }, counters, silentLog),
         counters,
       ),
     };

@@ -3,7 +3,7 @@ import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { InspectedImage } from './engine-images.ts';
 import { digestOf, type ImageManifest, readManifest } from './image-manifest.ts';
-import type { KeptImage } from './kept-image.ts';
+import type { StoredImage } from './stored-image.ts';
 import { layersOf } from './saved-image.ts';
 
 // An image as containerd keeps it: files named by their digest, which are the manifest, the configuration and each layer just as it came
@@ -15,7 +15,7 @@ const MAX_JSON_BYTES = 4 * 1024 * 1024;
 const MAX_MANIFESTS = 128;
 
 /** `engineDir` is where the engine has its data. Throws when the image cannot be read here. */
-export async function imageInContainerd({ Id, RootFS }: InspectedImage, engineDir: string): Promise<KeptImage> {
+export async function imageInContainerd({ Id, RootFS }: InspectedImage, engineDir: string): Promise<StoredImage> {
   // Of a containerd that the engine has started itself, and of the machine's.
   const stores = [join(engineDir, 'containerd', 'daemon'), '/var/lib/containerd'].map((root) =>
     join(root, 'io.containerd.content.v1.content', 'blobs'),

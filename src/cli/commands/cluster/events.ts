@@ -3,8 +3,8 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { parseDurationMs } from '../../../model/human-units.ts';
 import type { EventView } from '../../../services/api/schemas.ts';
-import { examples, formatOption, withClient } from '../../command.ts';
-import { print, time } from '../../output.ts';
+import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { print, time } from '../../../terminal/output.ts';
 
 /** `--since`: a duration back from now ('10m') or a date. */
 function since(text: string | undefined): number {

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ClusterView, RecoveryView } from '../../../services/api/schemas.ts';
-import { collect, examples, withClient } from '../../command.ts';
-import { note, print } from '../../output.ts';
+import { collect, examples, withClient } from '../../../terminal/command.ts';
+import { note, print } from '../../../terminal/output.ts';
 
 /** `cluster recover` and `cluster rejoin`: what an operator decides when no majority can. */
 export function recoveryCommands(cluster: Command): void {

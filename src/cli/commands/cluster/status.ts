@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
 import type { ClusterView } from '../../../services/api/schemas.ts';
-import { examples, formatOption, withClient } from '../../command.ts';
-import { print, printTable } from '../../output.ts';
+import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { print, printTable } from '../../../terminal/output.ts';
 import { recoveryCommands } from './recover.ts';
-import { restoreCommand } from './restore.ts';
+import { restoreCommand } from '../../../features/backup/cli/cluster-restore.ts';
 
 export function clusterCommands(program: Command): void {
   const cluster = program.command('cluster').description('the cluster as a whole');

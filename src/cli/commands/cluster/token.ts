@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { parseDurationMs } from '../../../model/human-units.ts';
-import { examples, whole, withClient } from '../../command.ts';
-import { note, print } from '../../output.ts';
+import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { note, print } from '../../../terminal/output.ts';
 
 export function tokenCommand(program: Command): void {
   const command = program

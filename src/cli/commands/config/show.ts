@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
-import { examples, listOptions, withClient } from '../../command.ts';
-import { printList, type Listing, type ListOptions } from '../../output.ts';
+import { examples, listOptions, withClient } from '../../../terminal/command.ts';
+import { printList, type Listing, type ListOptions } from '../../../terminal/output.ts';
 
 export function configCommands(program: Command): void {
   const config = program.command('config').description("this machine's settings");

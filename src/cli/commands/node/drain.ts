@@ -2,10 +2,10 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { NodeView, TaskDetail, TaskView } from '../../../services/api/schemas.ts';
-import type { ApiClient } from '../../client.ts';
-import { examples, whole, withClient } from '../../command.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { examples, whole, withClient } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, moveAll, type RunningCopy, runningCopies } from '../../move.ts';
-import { type Listing, print } from '../../output.ts';
+import { type Listing, print } from '../../../terminal/output.ts';
 
 const pathOf = (node: string): string => `/v1/nodes/${encodeURIComponent(node)}`;
 

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { NodeView } from '../../../services/api/schemas.ts';
-import { examples, listOptions, withClient } from '../../command.ts';
-import { bytes, type Listing, type ListOptions, printList, shortId } from '../../output.ts';
+import { examples, listOptions, withClient } from '../../../terminal/command.ts';
+import { bytes, type Listing, type ListOptions, printList, shortId } from '../../../terminal/output.ts';
 
 export function lsCommand(node: Command): void {
   const command = listOptions(node.command('ls').description('list machines'));

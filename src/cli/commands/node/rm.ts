@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
-import { examples, withClient } from '../../command.ts';
-import { print } from '../../output.ts';
+import { examples, withClient } from '../../../terminal/command.ts';
+import { print } from '../../../terminal/output.ts';
 
 export function rmCommand(node: Command): void {
   const command = node

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { LossView, WhatIfView } from '../../../services/api/schemas-data.ts';
-import { examples, formatOption, withClient } from '../../command.ts';
-import { age, print, printTable } from '../../output.ts';
+import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { age, print, printTable } from '../../../terminal/output.ts';
 
 const DATA: Readonly<Record<string, string>> = {
   none: 'has none',

@@ -1,8 +1,8 @@
 import { type Command, Option } from 'commander';
-import { scenarioMain } from '../../../scenario/main.ts';
-import { STAGES } from '../../../scenario/stages.ts';
-import { simulatedStage } from '../../../sim/simulated-stage.ts';
-import { examples } from '../../command.ts';
+import { scenarioMain } from '../../../chaos/scenario/main.ts';
+import { STAGES } from '../../../chaos/scenario/stages.ts';
+import { simulatedStage } from '../../../chaos/sim/simulated-stage.ts';
+import { examples } from '../../../terminal/command.ts';
 
 interface RunOptions {
   simulated?: boolean;

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { ChangeView, SubmitView, TaskView } from '../../../services/api/schemas.ts';
-import { examples, whole, withClient } from '../../command.ts';
-import { type Listing, print } from '../../output.ts';
+import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { type Listing, print } from '../../../terminal/output.ts';
 import { readDocuments } from './documents.ts';
 import { waitForTask } from './wait.ts';
 

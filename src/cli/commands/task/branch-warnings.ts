@@ -1,5 +1,5 @@
 import type { TaskView } from '../../../services/api/schemas.ts';
-import { note } from '../../output.ts';
+import { note } from '../../../terminal/output.ts';
 
 const MAX_WARNINGS = 10;
 

@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
-import type { ApiClient } from '../../client.ts';
-import { examples, withClient } from '../../command.ts';
-import { note, print, printError } from '../../output.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { examples, withClient } from '../../../terminal/command.ts';
+import { note, print, printError } from '../../../terminal/output.ts';
 
 /** stop, start, restart, rm: each takes several tasks, goes on after an error, and says with its exit code. */
 export function changeCommands(program: Command): void {

@@ -1,7 +1,7 @@
 import { readTextFile, readTextStream } from '../../../adapters/host/text-file.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { parseTaskDocuments } from '../../../model/task-document-text.ts';
-import { printWarnings } from '../../output.ts';
+import { printWarnings } from '../../../terminal/output.ts';
 
 /** The documents of a file (`-` = standard input), as plain values the peer will check; syntax errors name the line. */
 export async function readDocuments(path: string): Promise<readonly unknown[]> {

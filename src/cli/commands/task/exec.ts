@@ -1,7 +1,7 @@
 import type { IncomingMessage } from 'node:http';
 import type { Command } from 'commander';
 import { decodeFrames, encodeFrame, errorOfFrame, FRAME } from '../../../services/remote/stream-frames.ts';
-import { collect, examples, whole, withClient } from '../../command.ts';
+import { collect, examples, whole, withClient } from '../../../terminal/command.ts';
 import { resolveEnvironment } from '../../environment.ts';
 
 interface ExecFlags {

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import { applyCommand } from './apply.ts';
 import { changeCommands } from './change.ts';
-import { checkpointCommand } from './checkpoint.ts';
-import { drillCommand } from './drill.ts';
+import { checkpointCommand } from '../../../features/backup/cli/checkpoint.ts';
+import { drillCommand } from '../../../features/backup/cli/drill.ts';
 import { execCommand } from './exec.ts';
 import { inspectCommand } from './inspect.ts';
 import { logsCommand } from './logs.ts';

@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeView, TaskView } from '../../../services/api/schemas.ts';
-import type { ApiClient } from '../../client.ts';
-import { examples, whole, withClient } from '../../command.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { examples, whole, withClient } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, move, moveAll, type MoveOptions, nameOf, runningCopies } from '../../move.ts';
-import { type Listing, note, print } from '../../output.ts';
+import { type Listing, note, print } from '../../../terminal/output.ts';
 
 interface Options extends MoveOptions {
   readonly slot?: number;

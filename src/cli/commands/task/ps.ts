@@ -1,7 +1,15 @@
 import type { Command } from 'commander';
 import type { TaskView } from '../../../services/api/schemas.ts';
-import { examples, listOptions, withClient } from '../../command.ts';
-import { age, applyFilters, type Column, type Listing, type ListOptions, printList, shortId } from '../../output.ts';
+import { examples, listOptions, withClient } from '../../../terminal/command.ts';
+import {
+  age,
+  applyFilters,
+  type Column,
+  type Listing,
+  type ListOptions,
+  printList,
+  shortId,
+} from '../../../terminal/output.ts';
 import { warnOfBranches } from './branch-warnings.ts';
 
 const addressPrefix = (ip: string | undefined): string =>

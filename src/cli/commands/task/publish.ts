@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { SubmitView } from '../../../services/api/schemas.ts';
-import { examples, whole, withClient } from '../../command.ts';
-import { print } from '../../output.ts';
+import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { print } from '../../../terminal/output.ts';
 import { readDocuments } from './documents.ts';
 import { waitForVerdict } from './wait.ts';
 

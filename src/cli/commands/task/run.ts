@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { SubmitView } from '../../../services/api/schemas.ts';
-import { collect, examples, pairs, whole, withClient } from '../../command.ts';
-import { note, print } from '../../output.ts';
+import { collect, examples, pairs, whole, withClient } from '../../../terminal/command.ts';
+import { note, print } from '../../../terminal/output.ts';
 import { noteImageVolumes } from './volume-notes.ts';
 import { waitForTask } from './wait.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';

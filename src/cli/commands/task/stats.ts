@@ -1,8 +1,16 @@
 import type { Command } from 'commander';
 import type { NodeView, StatsView } from '../../../services/api/schemas.ts';
-import type { ApiClient } from '../../client.ts';
-import { examples, listOptions, whole, withClient } from '../../command.ts';
-import { bytes, type Column, type Listing, type ListOptions, print, printList, printTable } from '../../output.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { examples, listOptions, whole, withClient } from '../../../terminal/command.ts';
+import {
+  bytes,
+  type Column,
+  type Listing,
+  type ListOptions,
+  print,
+  printList,
+  printTable,
+} from '../../../terminal/output.ts';
 
 const COLUMNS: readonly Column<StatsView>[] = [
   { title: 'TASK', value: (s) => s.task, width: 32 },

@@ -1,7 +1,7 @@
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { SubmitView, TaskView, VerdictView } from '../../../services/api/schemas.ts';
-import type { ApiClient } from '../../client.ts';
-import { note } from '../../output.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { note } from '../../../terminal/output.ts';
 
 const POLL_MS = 100;
 

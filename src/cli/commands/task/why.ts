@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { WhyView } from '../../../services/api/schemas.ts';
-import { examples, formatOption, withClient } from '../../command.ts';
-import { print, time } from '../../output.ts';
+import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { print, time } from '../../../terminal/output.ts';
 
 export function whyCommand(program: Command): void {
   const command = program

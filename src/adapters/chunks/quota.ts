@@ -1,0 +1,94 @@
+import { join } from 'node:path';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { ChunkUsage } from '../../ports/chunk-store.ts';
+import { type Layout, shelvesOf } from './layout.ts';
+
+// How much may still be stored. Nothing keeps count, so no count can be wrong after a crash or between threads: ids are hashes, so
+// chunks fill the directories evenly, and a few directories tell the size of all.
+
+/** Files looked at for one estimate: about 1.5 % off. A store that has fewer is counted whole. */
+const SAMPLE_FILES = 4096;
+const BLOCK_BYTES = 4096;
+/** Written before the disk is looked at again, while there is plenty of room. */
+const LOOK_AGAIN_BYTES = 256 * 1024 * 1024;
+
+export interface QuotaOptions {
+  /** Most that the store may take, bytes; null: half of the disk. */
+  readonly quotaBytes: number | null;
+  /** Free disk that is left to others, bytes; null: 5 % of the disk, at most 8 GiB. */
+  readonly ballastBytes: number | null;
+}
+
+export const diskBytes = (sizeBytes: number): number => Math.ceil(sizeBytes / BLOCK_BYTES) * BLOCK_BYTES;
+
+export function measureUsage(layout: Layout, options: QuotaOptions): ChunkUsage {
+  let seenBytes = 0;
+  let seen = 0;
+  let looked = 0;
+  const shelves = shelvesOf(layout);
+  while (looked < shelves.length && seen < SAMPLE_FILES) {
+    const shelf = join(layout.dir, shelves[looked++] as string);
+    for (const name of layout.host.readdirSync(shelf)) {
+      // Gone meanwhile: collected.
+      seenBytes += diskBytes(layout.host.statSync(`${shelf}/${name}`, { throwIfNoEntry: false })?.size ?? 0);
+      seen += 1;
+    }
+  }
+  const share = looked / Math.max(1, shelves.length) || 1;
+  const disk = layout.host.statfsSync(layout.dir);
+  const quotaBytes = options.quotaBytes ?? (disk.blocks * disk.bsize) / 2;
+  const ballastBytes = options.ballastBytes ?? Math.min(0.05 * disk.blocks * disk.bsize, 8 * 1024 ** 3);
+  const freeBytes = disk.bavail * disk.bsize;
+  const usedBytes = Math.round(seenBytes / share);
+  return {
+    usedBytes,
+    chunks: Math.round(seen / share),
+    quotaBytes,
+    ballastBytes,
+    freeBytes,
+    roomBytes: Math.max(0, Math.min(quotaBytes - usedBytes, freeBytes - ballastBytes)),
+  };
+}
+
+/** One thread's view of the room that is left. */
+export class Quota {
+  readonly #layout: Layout;
+  readonly #options: QuotaOptions;
+  /** May be written before the next look. */
+  #granted = 0;
+
+  constructor(layout: Layout, options: QuotaOptions) {
+    this.#layout = layout;
+    this.#options = options;
+  }
+
+  /** Before a chunk is written. `pendingBytes`: written by this thread and not in place yet. Throws disk_full. */
+  claim(sizeBytes: number, pendingBytes: number): void {
+    const size = diskBytes(sizeBytes);
+    if (this.#granted < size) {
+      const usage = measureUsage(this.#layout, this.#options);
+      const room = Math.min(usage.quotaBytes - usage.usedBytes - pendingBytes, usage.freeBytes - usage.ballastBytes);
+      if (room < size) throw full(usage);
+      // Other threads write too: the less is left, the sooner it is looked at again.
+      this.#granted = Math.max(size, Math.min(room / 8, LOOK_AGAIN_BYTES));
+    }
+    this.#granted -= size;
+  }
+}
+
+function full(usage: ChunkUsage): TaskOrgError {
+  const gib = (bytes: number): string => `${(bytes / 1024 ** 3).toFixed(2)} GiB`;
+  const byBallast = usage.freeBytes - usage.ballastBytes < usage.quotaBytes - usage.usedBytes;
+  return new TaskOrgError(
+    'disk_full',
+    byBallast
+      ? `no new data is stored: ${gib(usage.freeBytes)} of the disk are free, ${gib(usage.ballastBytes)} are kept free`
+      : `no new data is stored: it takes ${gib(usage.usedBytes)} of the ${gib(usage.quotaBytes)} that it may take`,
+    {
+      retryable: true,
+      hint: byBallast
+        ? 'free some space on the disk of the data directory; data that is there is unharmed'
+        : 'keep fewer backups, or raise the quota; data that is there is unharmed',
+    },
+  );
+}

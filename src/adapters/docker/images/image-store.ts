@@ -1,0 +1,168 @@
+import { pullImage } from './registry.ts';
+import type { ChunkId } from '../../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import type { StoredBytes } from '../../../ports/chunk-store.ts';
+import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../../ports/direct-chunks.ts';
+import {
+  blocksIn,
+  blocksOf,
+  type ComingBlocks,
+  type ImageStore,
+  type ImageOutline,
+  type LocalImage,
+  type PackedImage,
+  type PackingWatcher,
+} from '../../../ports/images.ts';
+import { type Log, SILENT_LOG } from '../../../ports/log.ts';
+import { handedOver } from '../../chunks/transfer-buffers.ts';
+import { WorkerLink } from '../../worker/worker-link.ts';
+import { EngineApi, imageMissing } from '../engine-api.ts';
+import { type InspectedImage, inspectImage, listImages } from './engine-images.ts';
+import type { ImageStoreOptions, ImageWorkerMethods } from './image-worker.ts';
+
+/** The images of this machine's engine. Its thread starts with the first image that travels. */
+export const openImageStore = (options: ImageStoreOptions, log: Log = SILENT_LOG): ImageStore =>
+  new DepotOnWorker(options, log);
+
+class DepotOnWorker implements ImageStore {
+  /** For short questions. */
+  readonly #api: EngineApi;
+  readonly #worker: WorkerLink<ImageWorkerMethods>;
+  readonly #log: Log;
+  #loads = 0;
+
+  constructor(options: ImageStoreOptions, log: Log) {
+    this.#log = log;
+    this.#api = new EngineApi(options.socketPath);
+    this.#worker = new WorkerLink({ role: 'images', options });
+  }
+
+  list(signal: AbortSignal): Promise<readonly LocalImage[]> {
+    return listImages(this.#api, signal);
+  }
+
+  async find(reference: string, signal: AbortSignal): Promise<string | undefined> {
+    return (await inspectImage(this.#api, reference, signal))?.Id;
+  }
+
+  async pack(
+    reference: string,
+    signal: AbortSignal,
+    watcher: PackingWatcher = { onOutline: () => {}, onBlocks: () => {} },
+  ): Promise<PackedImage> {
+    const image = await inspectImage(this.#api, reference, signal);
+    if (image === undefined) throw imageMissing(reference);
+    const told: ChunkId[] = [];
+    let isAsKept = false;
+    const onOutline = (outline: ImageOutline): void => {
+      isAsKept = outline.manifest !== undefined;
+      watcher.onOutline(outline);
+    };
+    const onBlocks = (blocks: readonly ChunkId[]): void => {
+      told.push(...blocks);
+      watcher.onBlocks(blocks);
+    };
+    try {
+      return await this.#readKept(image, { onOutline, onBlocks }, signal);
+    } catch (error) {
+      const { code, message } = toTaskOrgError(error);
+      // Others wait for the layers as containerd keeps them: plain ones, which `save` gives, would not fit.
+      if (code === 'aborted' || code === 'disk_full' || isAsKept) throw error;
+      this.#log.info(
+        { image: reference, error: message },
+        'an image cannot be read where it is kept: its engine saves it',
+      );
+    }
+    const saved = await this.#worker.call('save', reference, signal);
+    const blocks = blocksOf(saved, 0);
+    if (told.some((id, i) => id !== blocks[i]))
+      throw new TaskOrgError('runtime_failed', `the Docker Engine saves another image ${reference} than it keeps`);
+    if (told.length === 0) watcher.onOutline(saved);
+    watcher.onBlocks(blocks.slice(told.length));
+    return saved;
+  }
+
+  async #readKept(image: InspectedImage, watcher: PackingWatcher, signal: AbortSignal): Promise<PackedImage> {
+    let outline: ImageOutline | undefined;
+    const blocks: ChunkId[] = [];
+    for await (const news of this.#worker.stream('readKept', image, signal)) {
+      if ('layers' in news) watcher.onOutline((outline = news));
+      else {
+        blocks.push(...news);
+        watcher.onBlocks(news);
+      }
+    }
+    if (outline === undefined) throw new TaskOrgError('internal', 'an image without an outline');
+    let at = 0;
+    const next = (sizeBytes: number): readonly ChunkId[] => blocks.slice(at, (at += blocksIn(sizeBytes)));
+    return { ...outline, layers: outline.layers.map((layer) => ({ ...layer, blocks: next(layer.sizeBytes) })) };
+  }
+
+  prepare(image: ImageOutline, signal: AbortSignal): Promise<number> {
+    return this.#worker.call('prepare', image, signal);
+  }
+
+  async load(
+    reference: string,
+    image: ImageOutline,
+    present: number,
+    blocks: ComingBlocks,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const key = ++this.#loads;
+    const over = new AbortController();
+    const until = AbortSignal.any([signal, over.signal]);
+    const loading = this.#worker.call('load', { key, reference, image, present }, until);
+    this.#name(key, blocks, until).catch((error: unknown) => over.abort(error));
+    try {
+      await loading;
+    } catch (error) {
+      // Where nobody could say what comes next, that is why.
+      throw over.signal.aborted ? over.signal.reason : error;
+    } finally {
+      over.abort();
+    }
+  }
+
+  async #name(key: number, coming: ComingBlocks, signal: AbortSignal): Promise<void> {
+    for await (const blocks of coming) if (blocks.length > 0) await this.#worker.call('name', { key, blocks }, signal);
+    await this.#worker.call('name', { key, blocks: [] }, signal);
+  }
+
+  pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void): Promise<void> {
+    return pullImage(this.#api, reference, signal, onPercent);
+  }
+
+  has(blocks: readonly ChunkId[], signal: AbortSignal): Promise<readonly boolean[]> {
+    return this.#worker.call('has', blocks, signal);
+  }
+
+  accept(blocks: readonly StoredBytes[], signal: AbortSignal): Promise<void> {
+    const { own, buffers } = handedOver(blocks);
+    return this.#worker.call('accept', own, signal, buffers);
+  }
+
+  raw(
+    ids: readonly ChunkId[],
+    maxBytes: number,
+    signal: AbortSignal,
+  ): Promise<readonly (Uint8Array<ArrayBuffer> | undefined)[]> {
+    return this.#worker.call('raw', { ids, maxBytes }, signal);
+  }
+
+  offerDirect(signal: AbortSignal): Promise<DirectOffer> {
+    return this.#worker.call('offerDirect', undefined, signal);
+  }
+
+  fetchDirect(wanted: WantedChunks, signal: AbortSignal): AsyncIterable<readonly ArrivedChunk[]> {
+    return this.#worker.stream('fetchDirect', wanted, signal);
+  }
+
+  clear(signal: AbortSignal): Promise<void> {
+    return this.#worker.call('clear', undefined, signal);
+  }
+
+  close(): Promise<void> {
+    return this.#worker.close();
+  }
+}

@@ -1,0 +1,347 @@
+import { rmSync, statfsSync } from 'node:fs';
+import type { MessagePort } from 'node:worker_threads';
+import type { ChunkId } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { GrowingList } from '../../../model/growing-list.ts';
+import type { StoredBytes } from '../../../ports/chunk-store.ts';
+import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../../ports/direct-chunks.ts';
+import type { ImageOutline, PackedImage } from '../../../ports/images.ts';
+import { free } from '../../chunks/free.ts';
+import { type ChunkFilesOptions, type OpenChunkFiles, openChunkFiles } from '../../chunks/chunk-files.ts';
+import { storedForms } from '../../chunks/transfer-buffers.ts';
+import { framed } from '../../chunks/unencrypted-format.ts';
+import { DirectEnd } from '../../direct/direct-end.ts';
+import type { DirectListen } from '../../direct/direct-server.ts';
+import { serve } from '../../worker/serve.ts';
+import { EngineApi, runtimeFailed } from '../engine-api.ts';
+import { imagePath, type InspectedImage, inspectImage, listImages } from './engine-images.ts';
+import { imageInContainerd } from './content-store.ts';
+import { imageArchive, layerBytes, oneByOne } from './image-archive.ts';
+import { digestOf, manifestOf } from './image-manifest.ts';
+import { imageInOverlay, type StoredImage, packKept } from './stored-image.ts';
+import { findsImportedLayers, importLayer, removeImported, removeLeftovers } from './lowest-layer.ts';
+import { type BlockSink, readSavedImage } from './saved-image.ts';
+
+/** An engine writes all of an image to its disk before it gives the first byte, and takes all before it answers. */
+const TRANSFER_MS = 3_600_000;
+/** Looked at for layers that a new image shares with them, newest first. */
+const MAX_LOOKED_AT = 256;
+/** Blocks of an image that is being read: each of those who fetch it has some of them to ask for. */
+const TOLD_AT_ONCE = 32;
+/** An engine unpacks a layer beside the archive it was given: compressed ones have thrice their size then. */
+const DISK_FACTOR = { plain: 2, packed: 4 };
+const SHORT_MS = 10_000;
+/** Said as progress, not as an error (28). */
+const NOT_UNPACKED = 'Error unpacking image';
+const ENGINE_DIR = '/var/lib/docker';
+
+export interface ImageStoreOptions {
+  /** Undefined: DOCKER_HOST, or the default socket. */
+  readonly socketPath?: string;
+  readonly blocks: ChunkFilesOptions;
+  /** Where others may fetch blocks directly. */
+  readonly direct?: DirectListen | undefined;
+}
+
+export function serveImages(port: MessagePort, options: unknown): void {
+  const duties = new ImageWorkerMethods(options as ImageStoreOptions);
+  serve(port, duties, () => duties.close(), true);
+}
+
+interface Loading {
+  readonly key: number;
+  readonly reference: string;
+  readonly image: ImageOutline;
+  /** Lowest layers that the engine has already. */
+  readonly present: number;
+}
+
+interface Info {
+  readonly Driver?: string;
+  /** RFC 3339. */
+  readonly SystemTime?: string;
+  readonly DockerRootDir?: string;
+  readonly DriverStatus?: readonly (readonly string[])[] | null;
+}
+
+interface Nearest {
+  readonly image: InspectedImage | undefined;
+  /** How many layers, from the lowest. */
+  readonly shared: number;
+}
+
+/** The worker's side of `ImageStore`. */
+export class ImageWorkerMethods {
+  readonly #api: EngineApi;
+  readonly #options: ChunkFilesOptions;
+  /** Never flushed: only this thread uses them, and they are gone with it. */
+  #files: OpenChunkFiles;
+  readonly #direct: DirectEnd;
+  readonly #named = new Map<number, GrowingList<ChunkId>>();
+  /** Told by the engine. */
+  #driver: string | undefined;
+  #tidied: Promise<void> | undefined;
+  /** Resolved when some have come. */
+  #nextBlocks = Promise.withResolvers<void>();
+
+  constructor({ socketPath, blocks, direct }: ImageStoreOptions) {
+    this.#api = new EngineApi(socketPath);
+    this.#options = { ...blocks, isCache: true, isOpen: true };
+    this.#files = this.#open();
+    this.#direct = new DirectEnd(direct, (id) => this.#files.unverified(id));
+  }
+
+  #open(): OpenChunkFiles {
+    rmSync(this.#options.dir, { recursive: true, force: true });
+    return openChunkFiles(this.#options);
+  }
+
+  /**
+   * First its outline, then its blocks in turn. Throws where the engine does not keep it in directories that can be read here, at any time:
+   * `save` is left.
+   */
+  async *readKept(
+    image: InspectedImage,
+    signal: AbortSignal,
+  ): AsyncGenerator<ImageOutline | readonly ChunkId[], void, undefined> {
+    const kept = await this.#kept(image, signal);
+    yield kept.outline;
+    const blocks = new GrowingList<ChunkId>();
+    let some: ChunkId[] = [];
+    const tell = (): void => {
+      blocks.add(some);
+      some = [];
+    };
+    const onBlock = (id: ChunkId): void => {
+      if (some.push(id) >= TOLD_AT_ONCE) tell();
+    };
+    this.#intoBlocks((sink) => packKept(kept, sink, signal, onBlock))
+      .then(tell)
+      .then(
+        () => blocks.end(),
+        (error: unknown) => blocks.end(error),
+      );
+    yield* blocks.from(0, signal);
+  }
+
+  async #kept(image: InspectedImage, signal: AbortSignal): Promise<StoredImage> {
+    if (image.GraphDriver?.Data?.UpperDir !== undefined) return await imageInOverlay(image);
+    return await imageInContainerd(image, (await this.#info(signal)).DockerRootDir ?? ENGINE_DIR);
+  }
+
+  #info(signal: AbortSignal): Promise<Info> {
+    return this.#engine('info', this.#api.call<Info>({ method: 'GET', path: '/info', signal }));
+  }
+
+  /** What every engine does, one elsewhere too; it takes longer. */
+  async save(reference: string, signal: AbortSignal): Promise<PackedImage> {
+    const call = { method: 'GET', path: `${imagePath(reference)}/get`, signal, timeoutMs: TRANSFER_MS } as const;
+    const archive = await this.#engine(`image ${reference}`, this.#api.stream(call));
+    try {
+      return await this.#intoBlocks((sink) => readSavedImage(archive, sink));
+    } finally {
+      archive.destroy();
+    }
+  }
+
+  async #intoBlocks(read: (sink: BlockSink) => Promise<PackedImage>): Promise<PackedImage> {
+    const files = this.#files;
+    const store = async (plain: Uint8Array): Promise<ChunkId> => files.add(await framed(plain)).id;
+    return await read({ store, load: (id) => files.load(id) });
+  }
+
+  async prepare(image: ImageOutline, signal: AbortSignal): Promise<number> {
+    const { layers } = image;
+    const info = await this.#info(signal);
+    await (this.#tidied ??= removeLeftovers(this.#api, Date.parse(info.SystemTime ?? '') - TRANSFER_MS));
+    const nearest = await this.#nearest(
+      layers.map(({ diffId }) => diffId),
+      signal,
+    );
+    const inContainerd =
+      info.DriverStatus?.some(([, value]) => value?.startsWith('io.containerd.snapshotter')) ?? false;
+    this.#driver = inContainerd ? undefined : info.Driver;
+    const present = inContainerd ? await this.#sameBlobs(image, nearest, signal) : nearest.shared;
+    const needed = manifestOf(image).layers.map(
+      ({ digest, size }, i) => size * DISK_FACTOR[digest === layers[i]?.diffId ? 'plain' : 'packed'],
+    );
+    checkRoom(
+      info.DockerRootDir,
+      needed.slice(present).reduce((sum, bytes) => sum + bytes, 0),
+    );
+    return present;
+  }
+
+  /** containerd looks for the very bytes of a layer, which it may have compressed only, or compressed otherwise. */
+  async #sameBlobs(wanted: ImageOutline, { image, shared }: Nearest, signal: AbortSignal): Promise<number> {
+    if (image === undefined) return 0;
+    const here = await this.#kept(image, signal).then(
+      ({ outline }) => manifestOf(outline).layers,
+      () => [],
+    );
+    const differs = manifestOf(wanted).layers.findIndex(({ digest }, i) => i >= shared || digest !== here[i]?.digest);
+    if (differs === 0 && wanted.manifest === undefined) await this.save(image.Id, signal);
+    return differs < 0 ? wanted.layers.length : differs;
+  }
+
+  /** The image here that has the most of these layers, from the lowest: an engine knows a layer by all that is below it. */
+  async #nearest(diffIds: readonly string[], signal: AbortSignal): Promise<Nearest> {
+    let best: Nearest = { image: undefined, shared: 0 };
+    for (const { id } of (await listImages(this.#api, signal)).slice(0, MAX_LOOKED_AT)) {
+      const image = await inspectImage(this.#api, id, signal);
+      const layers = image?.RootFS?.Layers ?? [];
+      const differs = diffIds.findIndex((diffId, i) => layers[i] !== diffId);
+      const shared = differs < 0 ? diffIds.length : differs;
+      if (shared > best.shared) best = { image, shared };
+    }
+    return best;
+  }
+
+  /** Which blocks it has is said by `name`, under the same key. */
+  async load({ key, reference, image, present }: Loading, signal: AbortSignal): Promise<void> {
+    signal.addEventListener('abort', () => this.#lookAgain(), { once: true });
+    const blocks = new GrowingList<ChunkId>();
+    this.#named.set(key, blocks);
+    const read = new Set<Uint8Array>();
+    const readBlock = async (id: ChunkId): Promise<Uint8Array> => {
+      const bytes = await this.#arrived(id, signal);
+      read.add(bytes);
+      return bytes;
+    };
+    const onSent = (piece: Uint8Array): void => {
+      if (read.delete(piece)) free(piece);
+    };
+    let coming = oneByOne(blocks.from(0, signal));
+    let imported: string | undefined;
+    try {
+      const [lowest] = image.layers;
+      if (present === 0 && lowest !== undefined && findsImportedLayers(this.#driver)) {
+        const call = { signal, timeoutMs: TRANSFER_MS };
+        const tar = layerBytes(lowest, coming, readBlock);
+        // Where it fails, the layer is loaded with the others, and what then fails says why.
+        imported = await importLayer(this.#api, lowest.diffId, tar, onSent, call).catch(() => undefined);
+        if (imported === undefined) coming = oneByOne(blocks.from(0, signal));
+      }
+      const known = imported === undefined ? present : 1;
+      await this.#give(reference, imageArchive(reference, image, known, coming, readBlock), onSent, signal);
+      await this.#checkWhole(reference, image, signal);
+    } catch (error) {
+      await this.#removeBroken(reference, image);
+      throw error;
+    } finally {
+      this.#named.delete(key);
+      if (imported !== undefined) await removeImported(this.#api, imported);
+    }
+  }
+
+  /** An engine with its images in containerd has the name, though it has just refused a layer. */
+  async #removeBroken(reference: string, image: ImageOutline): Promise<void> {
+    try {
+      const left = await inspectImage(this.#api, reference, AbortSignal.timeout(SHORT_MS));
+      if (left?.Id === digestOf(manifestOf(image).bytes)) await removeImported(this.#api, reference);
+    } catch {
+      // What failed before says why.
+    }
+  }
+
+  /** The next blocks of an image that is being loaded; none: that was all. */
+  name({ key, blocks }: { readonly key: number; readonly blocks: readonly ChunkId[] }): void {
+    const list = this.#named.get(key);
+    if (blocks.length > 0) list?.add(blocks);
+    else list?.end();
+  }
+
+  async #give(
+    reference: string,
+    archive: AsyncIterable<Uint8Array>,
+    onSent: (piece: Uint8Array) => void,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const call = { method: 'POST', path: '/images/load', query: { quiet: 1 }, signal, timeoutMs: TRANSFER_MS } as const;
+    const answer = await this.#engine(`loading of ${reference}`, this.#api.upload(call, archive, onSent));
+    if (answer.includes('"errorDetail"') || answer.includes(NOT_UNPACKED)) throw refused(reference, messageIn(answer));
+  }
+
+  /** Since 28, an engine with its images in containerd takes one of which layers are missing, too. */
+  async #checkWhole(reference: string, { layers }: ImageOutline, signal: AbortSignal): Promise<void> {
+    const taken = (await inspectImage(this.#api, reference, signal))?.RootFS?.Layers ?? [];
+    if (taken.length !== layers.length)
+      throw refused(reference, `${taken.length} of ${layers.length} layers are there`);
+  }
+
+  /** The bytes of a block, once it is here. */
+  async #arrived(id: ChunkId, signal: AbortSignal): Promise<Uint8Array> {
+    for (; !this.#files.has(id); await this.#nextBlocks.promise) signal.throwIfAborted();
+    return this.#files.load(id);
+  }
+
+  #lookAgain(): void {
+    this.#nextBlocks.resolve();
+    this.#nextBlocks = Promise.withResolvers();
+  }
+
+  has(ids: readonly ChunkId[]): readonly boolean[] {
+    return ids.map((id) => this.#files.has(id));
+  }
+
+  accept(blocks: readonly StoredBytes[]): void {
+    try {
+      for (const { id, stored } of blocks) this.#files.accept(id, stored);
+    } finally {
+      this.#lookAgain();
+    }
+  }
+
+  raw({ ids, maxBytes }: { readonly ids: readonly ChunkId[]; readonly maxBytes: number }) {
+    return storedForms(this.#files, ids, maxBytes);
+  }
+
+  offerDirect(): Promise<DirectOffer> {
+    return this.#direct.offer();
+  }
+
+  fetchDirect(wanted: WantedChunks, signal: AbortSignal): AsyncGenerator<readonly ArrivedChunk[], void, undefined> {
+    return this.#direct.fetch(wanted, (block) => this.accept([block]), signal);
+  }
+
+  clear(): void {
+    this.#files.close();
+    this.#files = this.#open();
+  }
+
+  close(): void {
+    this.#direct.close();
+    this.#files.close();
+    rmSync(this.#options.dir, { recursive: true, force: true });
+  }
+
+  async #engine<T>(what: string, work: Promise<T>): Promise<T> {
+    try {
+      return await work;
+    } catch (error) {
+      throw runtimeFailed(error, what);
+    }
+  }
+}
+
+function checkRoom(dir: string | undefined, neededBytes: number): void {
+  let freeBytes: number;
+  try {
+    const disk = statfsSync(dir ?? ENGINE_DIR);
+    freeBytes = disk.bavail * disk.bsize;
+  } catch {
+    return; // an engine elsewhere (a virtual machine): it says itself when its disk is full
+  }
+  if (freeBytes < neededBytes)
+    throw new TaskOrgError(
+      'disk_full',
+      `the image needs ${Math.ceil(neededBytes / 1024 ** 2)} MiB on the engine's disk, ${Math.floor(freeBytes / 1024 ** 2)} MiB are free`,
+      { hint: 'remove images that nobody needs: docker image prune' },
+    );
+}
+
+const refused = (reference: string, why: string): TaskOrgError =>
+  new TaskOrgError('runtime_failed', `the Docker Engine refused ${reference}: ${why}`, { retryable: true });
+
+/** The last line's words. */
+const messageIn = (answer: string): string => /"error":"((?:[^"\\]|\\.)*)"/.exec(answer)?.[1] ?? answer.slice(-500);

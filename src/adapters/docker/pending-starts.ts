@@ -1,0 +1,119 @@
+import { imageFor } from '../../model/image-pin.ts';
+import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
+import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
+import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { unlessAborted } from '../../model/unless-aborted.ts';
+import type { Log } from '../../ports/log.ts';
+import type { ContainerRemovals } from './container-removal.ts';
+import type { Owner } from './container-spec.ts';
+import { startContainer } from './container-start.ts';
+import { type EngineApi, runtimeFailed } from './engine-api.ts';
+import type { ContainerRuntimeState, Engine } from './engine-state.ts';
+import type { ImageCheck } from './image-check.ts';
+import type { ImageVolumes } from './image-volumes.ts';
+import { StartSlots } from './start-slots.ts';
+import type { RecentIds } from './waiting.ts';
+
+/** More starts at once gain nothing: the engine works through them one after another. */
+const STARTS_AT_ONCE = 8;
+
+export interface PendingStartsDependencies {
+  readonly api: EngineApi;
+  readonly engine: (signal: AbortSignal) => Promise<Engine>;
+  readonly owner: Owner;
+  readonly state: ContainerRuntimeState;
+  readonly images: ImageCheck;
+  readonly imageVolumes: ImageVolumes;
+  readonly removals: ContainerRemovals;
+  /** Hears of the containers of starts that fail. */
+  readonly ending: RecentIds;
+  readonly log: Log;
+}
+
+interface Start {
+  readonly done: Promise<ObservedReplica>;
+  readonly callOff: AbortController;
+}
+
+/** Starts that have not ended: one of each copy, and no more at the engine than it gets on with. */
+export class PendingStarts {
+  readonly #deps: PendingStartsDependencies;
+  readonly #slots = new StartSlots(STARTS_AT_ONCE);
+  readonly #starts = new Map<ReplicaId, Start>();
+
+  constructor(deps: PendingStartsDependencies) {
+    this.#deps = deps;
+  }
+
+  has(copyId: ReplicaId): boolean {
+    return this.#starts.has(copyId);
+  }
+
+  get(copyId: ReplicaId): Start | undefined {
+    return this.#starts.get(copyId);
+  }
+
+  /** Of a copy whose start is under way: that one. */
+  start(
+    copy: DesiredReplica,
+    register: (how: KillTarget) => Promise<void>,
+    signal: AbortSignal,
+    ready?: Promise<void>,
+  ): Promise<ObservedReplica> {
+    const copyId = formatReplicaId(copy);
+    const pending = this.#starts.get(copyId);
+    if (pending) return pending.done;
+    const callOff = new AbortController();
+    const done = this.#start(copyId, copy, register, AbortSignal.any([signal, callOff.signal]), ready).finally(() =>
+      this.#starts.delete(copyId),
+    );
+    this.#starts.set(copyId, { done, callOff });
+    return done;
+  }
+
+  async #start(
+    copyId: ReplicaId,
+    copy: DesiredReplica,
+    register: (how: KillTarget) => Promise<void>,
+    signal: AbortSignal,
+    ready: Promise<void> | undefined,
+  ): Promise<ObservedReplica> {
+    const { api, owner, state, images, removals, ending, log } = this.#deps;
+    let leave: (() => void) | undefined;
+    const untilReady = async (): Promise<void> => {
+      // Data may take long to come: others start meanwhile.
+      leave?.();
+      leave = undefined;
+      if (ready !== undefined) await unlessAborted(ready, signal);
+      leave = await this.#slots.acquire(signal);
+    };
+    try {
+      const engine = await this.#deps.engine(signal);
+      if (state.containers.size >= BOOT_LIMITS.copies)
+        throw new TaskOrgError('busy', `${BOOT_LIMITS.copies} copies stand on this machine already`, {
+          retryable: true,
+        });
+      leave = await this.#slots.acquire(signal);
+      await unlessAborted(removals.makeRoom(copyId, copy), signal);
+      const imageMounts = await this.#deps.imageVolumes.mounts(copy, signal);
+      const remove = (id: string): Promise<void> => {
+        ending.add(id);
+        return removals.surely(id, engine.cgroups.target(id));
+      };
+      return await startContainer(
+        { api, engine, owner, state, log, imageMounts, untilReady: ready && untilReady, remove },
+        copy,
+        register,
+        signal,
+      );
+    } catch (error) {
+      images.forget(imageFor(copy.spec, process.arch));
+      if (signal.aborted)
+        throw new TaskOrgError('aborted', `start of ${copyId} was called off`, { cause: error, retryable: true });
+      throw runtimeFailed(error, `start of ${copy.spec.name}`);
+    } finally {
+      leave?.();
+    }
+  }
+}

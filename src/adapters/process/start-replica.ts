@@ -1,0 +1,128 @@
+import { mkdirSync, statSync } from 'node:fs';
+import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
+import { unlessAborted } from '../../model/unless-aborted.ts';
+import type { Log } from '../../ports/log.ts';
+import type { KillTarget } from '../../ports/runtime.ts';
+import { type ReplicaCgroup, createReplicaCgroup, enterCgroup, removeCgroup } from './replica-cgroup.ts';
+import { type ReplicaRecord, writeRecord } from './replica-record.ts';
+import type { CpuPins } from './cpu-pins.ts';
+import type { HostPorts } from './host-ports.ts';
+import { killTarget } from './kill-target.ts';
+import { type Launched, launchReplica } from './launcher.ts';
+import { inNewNetwork } from './own-network.ts';
+import { bootId, readProcStat } from './proc-fs.ts';
+import { targetOf } from './process-replica.ts';
+import { resolveUser } from './users.ts';
+import { prepareEnvironment } from './work-directory.ts';
+
+export interface StartContext {
+  readonly dataDir: string;
+  /** Name of the cgroup above those of the copies. */
+  readonly groupParent: string;
+  /** Each copy has a network of its own: its ports are free there whatever runs on the machine. */
+  readonly isolated: boolean;
+  readonly pins: CpuPins;
+  readonly ports: HostPorts;
+  readonly log: Log;
+}
+
+export interface StartedCopy extends Launched {
+  readonly record: ReplicaRecord;
+}
+
+/**
+ * Brings a copy up to its closed gate: directories, ports, cgroup, launcher, record, then `register`. None of the user's
+ * code has run when it resolves; the caller opens the gate. When it throws, nothing of it is left running or held.
+ */
+export async function startReplica(
+  room: StartContext,
+  dir: string,
+  copyId: ReplicaId,
+  desired: DesiredReplica,
+  formerPorts: ObservedReplica['ports'],
+  register: (how: KillTarget) => Promise<void>,
+  signal: AbortSignal,
+): Promise<StartedCopy> {
+  const { spec } = desired;
+  let group: ReplicaCgroup | undefined;
+  let target: KillTarget | undefined;
+  try {
+    mkdirSync(dir, { recursive: true, mode: 0o700 });
+    const user = resolveUser(spec.user);
+    const ports = room.isolated
+      ? spec.ports.map((p) => ({ ...p, host: p.host || p.container }))
+      : await room.ports.choose(copyId, desired, formerPorts);
+    const around = prepareEnvironment(room.dataDir, desired, ports, user);
+    if (user.uid !== null && (statSync(room.dataDir).mode & 0o001) === 0)
+      room.log.warn(
+        { copyId, user: spec.user },
+        'user of the task may not pass through the data directory: only relative paths work',
+      );
+    // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
+    const pins = room.isolated ? undefined : room.pins.take(copyId, spec.cpus);
+    group = createReplicaCgroup(room.groupParent, copyId, { cpus: spec.cpus, pins, memoryBytes: spec.memoryBytes });
+    signal.throwIfAborted();
+    const before = room.isolated ? { before: inNewNetwork(user) } : {};
+    const launched = await launchReplica(dir, { argv: [...spec.command, ...spec.args], ...around, ...user, ...before });
+    const startTicks = readProcStat(launched.pid)?.startTicks ?? 0;
+    target = { type: 'process-group', pgid: launched.pid, startTicks };
+    const record: ReplicaRecord = {
+      version: 1,
+      copyId,
+      memoryBytes: spec.memoryBytes,
+      pid: launched.pid,
+      startTicks,
+      bootId: bootId(),
+      startedAt: Date.now(),
+      ports: [...ports],
+      env: { ...around.env },
+      cwd: around.cwd,
+      ...user,
+      cgroupDirs: [...(group?.dirs ?? [])],
+      killPaths: [...(group?.killPaths ?? [])],
+      pins: pins ?? '',
+    };
+    // The launcher stands in its cgroup before that is registered: a kill from then on cannot miss it.
+    const [entered] = await Promise.all([enter(room, group, copyId, launched.pid), writeRecord(dir, record)]);
+    if (!entered && record.killPaths.length > 0) {
+      record.killPaths = [];
+      await writeRecord(dir, record);
+    }
+    const unmet = entered ? (group?.unmet ?? []) : limitsOf(desired);
+    if (unmet.length > 0)
+      room.log.warn({ copyId, limits: unmet }, 'limits of a process copy are not enforced on this machine');
+    target = targetOf(record);
+    await unlessAborted(register(target), signal);
+    // Given up just as it was registered.
+    signal.throwIfAborted();
+    return { ...launched, record };
+  } catch (error) {
+    if (target) await killTarget(target);
+    await removeCgroup(group?.dirs ?? []);
+    room.pins.release(copyId);
+    room.ports.release(copyId);
+    throw error;
+  }
+}
+
+/** False: there is no group, or the kernel refused; then the process group is all there is to kill by. */
+async function enter(
+  room: StartContext,
+  group: ReplicaCgroup | undefined,
+  copyId: ReplicaId,
+  pid: number,
+): Promise<boolean> {
+  if (group === undefined) return false;
+  try {
+    await enterCgroup(group.dirs, pid);
+    return true;
+  } catch (error) {
+    room.log.warn({ copyId, error: String(error) }, 'process copy could not enter its cgroup');
+    return false;
+  }
+}
+
+const limitsOf = ({ spec }: DesiredReplica): string[] => [
+  ...(spec.cpus > 0 ? ['cpus'] : []),
+  ...(spec.memoryBytes > 0 ? ['memory'] : []),
+];

@@ -1,0 +1,351 @@
+import { ftruncateSync, mkdirSync, statfsSync, writeSync } from 'node:fs';
+import { type ChunkId, LAYER_PARTS } from '../../model/backups.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { ChunkLoader } from '../../ports/chunks.ts';
+import type { DataPart } from '../../ports/data-trees.ts';
+import { Directories } from './directories.ts';
+import {
+  type Entry,
+  heldBytes,
+  isLarge,
+  keptEntriesOf,
+  LoadedChunks,
+  type Piece,
+  piecesOf,
+  readRoot,
+} from './index-reader.ts';
+import { type Former, FormerFiles, type Taken, type Target, takenBytes, withFormer } from './reusing.ts';
+import type { Root } from './snapshot-format.ts';
+import {
+  beginWriting,
+  close,
+  createFile,
+  flushFilesystem,
+  makeDirectory,
+  makeFifo,
+  makeHardLink,
+  makeLink,
+  makeWhiteout,
+  moveFile,
+  namesIn,
+  openForWriting,
+  punchHole,
+  setMode,
+  setOwner,
+  setTime,
+  setXattr,
+} from './system-calls.ts';
+import { isKeptXattr } from './tree.ts';
+
+// A snapshot into empty directories, in three steps that several workers share:
+//   prepare (one): check the whole index and the room, make the directories and the large files
+//   fill (all): small files by the chunk that holds them, so that each is opened once; pieces of large files by turns
+//   finish (one): hard links, links, fifos; attributes of directories, deepest first; one flush for the filesystem
+// Links are made last, nothing is written through a name that is one, and nothing that is there is written over.
+
+/** Of a large file, before the disk is told to begin. */
+const WRITE_BEHIND_BYTES = 8 * 1024 * 1024;
+
+const isRoot = process.getuid?.() === 0;
+
+export interface RestoreJob {
+  readonly root: ChunkId;
+  readonly parts: readonly DataPart[];
+  /** An earlier snapshot whose files may be taken where they fit. */
+  readonly former?: Former | undefined;
+}
+
+export interface RestoredTree {
+  readonly files: number;
+  readonly sizeBytes: number;
+}
+
+/** `takes`: files were taken from `job.former`, as `fill` is to be told then. */
+export function prepare(job: RestoreJob, chunks: ChunkLoader): RestoredTree & { readonly takes: boolean } {
+  const fresh = targetsOf(job, chunks);
+  const { targets, bytes, takes } = whatToTake(fresh, job.former, chunks);
+  let files = 0;
+  let sizeBytes = 0;
+  // All of it is read before anything is made: a broken or hostile index leaves nothing behind.
+  for (const [i, { part, path }] of targets.entries()) {
+    let held = -(bytes[i] ?? 0);
+    let inodes = 0;
+    for (const entry of entries(chunks, part)) {
+      inodes++;
+      if (entry.kind !== 'directory' && entry.kind !== 'more') files++;
+      if (entry.kind === 'file') sizeBytes += entry.row[7];
+      held += heldBytes(entry);
+    }
+    mkdirSync(path, { recursive: true, mode: 0o700 });
+    checkRoom(path, held, inodes);
+  }
+  for (const target of targets) {
+    const { part, path, former } = target;
+    const at = new Directories(path);
+    const files = new FormerFiles(chunks, target);
+    const from = former && new Directories(former.path);
+    try {
+      if (namesIn(at.fd('')).length > 0)
+        throw new TaskOrgError('already_exists', `${path} is not empty`, {
+          hint: 'data is restored into empty directories only',
+        });
+      for (const entry of entries(chunks, part)) {
+        if (entry.kind === 'directory' && entry.path !== '') makeDirectory(at.fd(entry.directory), entry.name);
+        const taken = entry.kind === 'file' ? files.of(entry) : undefined;
+        if (taken !== undefined) take(entry, taken, (from as Directories).fd(entry.directory), at.fd(entry.directory));
+        if (entry.kind !== 'file' || taken !== undefined || !isLarge(entry)) continue;
+        const fd = createFile(at.fd(entry.directory), entry.name);
+        try {
+          ftruncateSync(fd, entry.row[7]);
+        } finally {
+          close(fd);
+        }
+      }
+    } finally {
+      at.close();
+      from?.close();
+    }
+  }
+  return { files, sizeBytes, takes };
+}
+
+/** Whatever is wrong with what was left: it is done without. */
+function whatToTake(fresh: readonly Target[], former: Former | undefined, chunks: ChunkLoader) {
+  if (former !== undefined)
+    try {
+      const targets = withFormer(fresh, former, chunks);
+      return { targets, bytes: targets.map((target) => takenBytes(target, chunks)), takes: true };
+    } catch {}
+  return { targets: fresh, bytes: [], takes: false };
+}
+
+function take(entry: Entry, { was, isWhole }: Taken, from: number, into: number): void {
+  moveFile(from, entry.name, into, entry.name);
+  if (isWhole) {
+    // Mode, owner and time; those of large files are set at the end.
+    const isDressed = isLarge(entry) || [2, 3, 4, 5, 6].every((at) => entry.row[at] === was.entry.row[at]);
+    if (!isDressed) dress(entry, into, entry.name);
+    return;
+  }
+  setMode(into, entry.name, 0o600);
+  const fd = openForWriting(into, entry.name);
+  try {
+    ftruncateSync(fd, entry.row[7]);
+  } finally {
+    close(fd);
+  }
+}
+
+/** The `share`-th of `shares` workers. */
+export function fill(job: RestoreJob, chunks: ChunkLoader, share: number, shares: number, guard: () => void): void {
+  const loaded = new LoadedChunks(chunks);
+  for (const target of withFormer(targetsOf(job, chunks), job.former, chunks)) {
+    const { part, path } = target;
+    const at = new Directories(path);
+    const files = new FormerFiles(chunks, target);
+    const large = new LargeFile(at, loaded);
+    try {
+      for (const leaf of keptEntriesOf(chunks, part)) {
+        for (const entry of leaf) {
+          const taken = entry.kind === 'file' ? files.of(entry) : undefined;
+          if (entry.kind === 'more' || (entry.kind === 'file' && isLarge(entry)))
+            large.write(entry, taken, share, shares, guard);
+          else if (entry.kind === 'file' && taken === undefined && shareOf(entry, shares) === share)
+            writeSmall(entry, at, loaded);
+          guard();
+        }
+      }
+    } finally {
+      large.close();
+      at.close();
+    }
+  }
+}
+
+/** Returns when the last file was touched, in ms since 1970: the flush comes after that. */
+export function finish(job: RestoreJob, chunks: ChunkLoader): number {
+  const targets = targetsOf(job, chunks);
+  for (const { part, path } of targets) {
+    const at = new Directories(path);
+    const other = new Directories(path);
+    const directories: Entry[] = [];
+    const links: Entry[] = [];
+    try {
+      for (const entry of entries(chunks, part)) {
+        if (entry.kind === 'directory') directories.push(entry);
+        else if (entry.kind === 'link' || entry.kind === 'same') links.push(entry);
+        else if (entry.kind === 'fifo' || entry.kind === 'whiteout') {
+          const make = entry.kind === 'fifo' ? makeFifo : makeWhiteout;
+          make(at.fd(entry.directory), entry.name);
+          dress(entry, at.fd(entry.directory), entry.name);
+        } else if (entry.kind === 'file' && isLarge(entry)) dress(entry, at.fd(entry.directory), entry.name);
+      }
+      for (const entry of links) {
+        const fd = at.fd(entry.directory);
+        if (entry.kind === 'link') {
+          makeLink(fd, entry.name, textOf(entry.row[9]));
+          dress(entry, fd, entry.name);
+        } else {
+          const target = textOf(entry.row[10][0] as Uint8Array);
+          const slash = target.lastIndexOf('/');
+          makeHardLink(other.fd(target.slice(0, Math.max(slash, 0))), target.slice(slash + 1), fd, entry.name);
+        }
+      }
+      // Children first: making them changes the times, and may be forbidden by the modes, of what holds them.
+      for (const entry of directories.reverse()) dress(entry, at.fd(entry.path), '.');
+    } finally {
+      at.close();
+      other.close();
+    }
+  }
+  const touchedAt = Date.now();
+  for (const { path } of targets) {
+    const at = new Directories(path);
+    try {
+      flushFilesystem(at.fd(''));
+    } finally {
+      at.close();
+    }
+  }
+  return touchedAt;
+}
+
+function* entries(chunks: ChunkLoader, part: Root['parts'][number]): Generator<Entry, void, undefined> {
+  for (const leaf of keptEntriesOf(chunks, part)) yield* leaf;
+}
+
+const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
+
+function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
+  return readRoot(chunks, job.root).parts.flatMap((part) => {
+    const target = job.parts.find((p) => p.name === part.name);
+    // The task may have been told to begin without it.
+    if (target === undefined && (LAYER_PARTS as readonly string[]).includes(part.name)) return [];
+    if (target === undefined)
+      throw new TaskOrgError('invalid_input', `the snapshot has a part "${part.name}" that the task does not declare`, {
+        hint: 'declare a volume of that name, or restore into a task that has it',
+      });
+    return [{ part, path: target.path }];
+  });
+}
+
+function checkRoom(path: string, bytes: number, inodes: number): void {
+  const disk = statfsSync(path);
+  const free = disk.bavail * disk.bsize;
+  // Filesystems that make inodes as needed say 0 of 0.
+  if (bytes > free || (disk.files > 0 && inodes > disk.ffree))
+    throw new TaskOrgError(
+      'disk_full',
+      `the data needs ${bytes} bytes and ${inodes} files, ${path} has room for ${free} and ${disk.ffree}`,
+      {
+        hint: 'free disk space on this machine, or run the task on another',
+      },
+    );
+}
+
+/** By the digest of its first chunk, which is as good as chance. */
+function shareOf({ row, leaf }: Entry, shares: number): number {
+  const digest = leaf.chunks[(row[8][0] ?? 0) - 1];
+  return (digest?.[0] ?? 0) % shares;
+}
+
+function writeSmall(entry: Entry, at: Directories, loaded: LoadedChunks): void {
+  const directory = at.fd(entry.directory);
+  const fd = createFile(directory, entry.name);
+  try {
+    let offset = 0;
+    let endsInHole = false;
+    for (const piece of piecesOf(entry)) {
+      endsInHole = piece.chunk === undefined;
+      if (piece.chunk !== undefined) writeAll(fd, loaded.piece(piece.chunk, piece.from, piece.length), offset);
+      offset += piece.length;
+    }
+    if (endsInHole) ftruncateSync(fd, offset);
+  } finally {
+    close(fd);
+  }
+  dress(entry, directory, entry.name);
+}
+
+function writeAll(fd: number, bytes: Uint8Array, offset: number): void {
+  for (let done = 0; done < bytes.length; ) done += writeSync(fd, bytes, done, bytes.length - done, offset + done);
+}
+
+/** One large file after the other, over as many rows as it has. */
+class LargeFile {
+  readonly #at: Directories;
+  readonly #loaded: LoadedChunks;
+  #fd: number | undefined;
+  #taken: Taken | undefined;
+  /** Of a file that was taken: its pieces by where they begin. */
+  #was = new Map<number, Piece>();
+  #offset = 0;
+  #turn = 0;
+  /** Since the disk was told to begin. */
+  #written = 0;
+  constructor(at: Directories, loaded: LoadedChunks) {
+    this.#at = at;
+    this.#loaded = loaded;
+  }
+
+  write(entry: Entry, taken: Taken | undefined, share: number, shares: number, guard: () => void): void {
+    if (entry.kind === 'file') this.#begin(entry, taken);
+    if (this.#taken?.isWhole) return;
+    for (const piece of piecesOf(entry)) {
+      if (!this.#isThere(piece) && this.#turn++ % shares === share) {
+        const fd = this.#fd as number;
+        if (piece.chunk === undefined) punchHole(fd, this.#offset, piece.length);
+        else writeAll(fd, this.#loaded.piece(piece.chunk, piece.from, piece.length), this.#offset);
+        this.#written += piece.length;
+        if (this.#written >= WRITE_BEHIND_BYTES) {
+          beginWriting(fd);
+          this.#written = 0;
+        }
+        guard();
+      }
+      this.#offset += piece.length;
+    }
+  }
+
+  #begin(entry: Entry, taken: Taken | undefined): void {
+    this.close();
+    this.#taken = taken;
+    this.#offset = 0;
+    this.#was.clear();
+    if (taken?.isWhole) return;
+    this.#fd = openForWriting(this.#at.fd(entry.directory), entry.name);
+    let offset = 0;
+    for (const row of taken?.was.rows ?? [])
+      for (const piece of piecesOf(row)) {
+        this.#was.set(offset, piece);
+        offset += piece.length;
+      }
+  }
+
+  #isThere({ chunk, from, length }: Piece): boolean {
+    // A new file is one hole.
+    if (this.#taken === undefined) return chunk === undefined;
+    const was = this.#was.get(this.#offset);
+    return was?.chunk === chunk && was?.length === length && (chunk === undefined || was.from === from);
+  }
+
+  close(): void {
+    if (this.#fd !== undefined) close(this.#fd);
+    this.#fd = undefined;
+  }
+}
+
+/** Owner, mode, extended attributes and times, in the order in which none undoes another. */
+function dress(entry: Entry, directory: number, name: string): void {
+  const [, , mode, uid, gid, mtime, mtimeNs, , , , xattrs] = entry.row;
+  if (isRoot) setOwner(directory, name, uid, gid);
+  if (entry.kind !== 'link') {
+    // Without the right to set the owner a program would run as this user, not as the recorded one.
+    setMode(directory, name, isRoot ? mode : mode & 0o1777);
+    for (let i = 0; i + 1 < xattrs.length; i += 2) {
+      const xattr = textOf(xattrs[i] as Uint8Array);
+      if (isKeptXattr(xattr)) setXattr(directory, name, { name: xattr, value: xattrs[i + 1] as Uint8Array });
+    }
+  }
+  setTime(directory, name, mtime, mtimeNs);
+}

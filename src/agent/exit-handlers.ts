@@ -1,0 +1,118 @@
+import { randomBytes } from 'node:crypto';
+import { saveEpoch } from '../adapters/data-dir/epoch-file.ts';
+import type { PeerDriver } from '../driver/peer-driver.ts';
+import { EXIT_AGAIN, EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
+import type { NodeId } from '../model/ids.ts';
+import type { Log } from '../ports/log.ts';
+import type { Runtime } from '../ports/runtime.ts';
+import type { AgentDrills } from '../features/backup/service/start-drills.ts';
+import { recoveryOrder, rejoinOrder } from './epochs.ts';
+import { duplicateHint, markDuplicate } from '../adapters/data-dir/format.ts';
+import { UPGRADE_HINT } from '../model/cluster-version.ts';
+import type { TaskOrgError } from '../model/errors.ts';
+
+// How an agent ends without being told to stop. By its exit code boot knows whether to start another.
+
+const REMOVED = 'this peer was removed from the cluster';
+const REMOVED_HINT = 'to let it in again, remove its data directory and join with a new token (task-org token)';
+const REMOVED_STOP_MS = 10_000;
+/** Whoever ordered a restart hears of it before the API goes. */
+const ANSWER_FIRST_MS = 200;
+
+export interface ExitHandlers {
+  /** Resolves with the first exit code that `finish` is given. */
+  readonly finished: Promise<number>;
+  finish(code: number): void;
+  fatal(error: unknown, what: string): void;
+  bootLost(): void;
+  /** Starts again, as a member of the epoch of others. */
+  rejoin(epochId: string): Promise<void>;
+  /** Starts again, to begin a new epoch without the dead. Throws refused. */
+  recover(dead: readonly NodeId[]): Promise<{ readonly epoch: number }>;
+  /** Ends what runs here, since the cluster runs it elsewhere by now, and then this peer for good. */
+  removed(message: string): Promise<void>;
+  /** Stops for good: this peer is too old for the cluster (wrong_version) or a duplicate (already_exists). */
+  rejected(error: Pick<TaskOrgError, 'code' | 'message'>): Promise<void>;
+  /** A member says that this peer is none any more. */
+  struck(by: NodeId): void;
+}
+
+export function createExitHandlers(deps: {
+  readonly dataDir: string;
+  readonly driver: () => PeerDriver;
+  readonly runtimes: readonly Runtime[];
+  readonly drills: () => AgentDrills | undefined;
+  readonly log: Log;
+}): ExitHandlers {
+  const { dataDir, runtimes, log } = deps;
+  let finish: (code: number) => void = () => {};
+  const finished = new Promise<number>((resolve) => {
+    finish = resolve;
+  });
+
+  /** Boot starts the next agent, which finds what the epoch file orders. Copies live on. */
+  const again = (): void => {
+    log.warn({}, 'starts again in another epoch of the cluster');
+    setTimeout(() => finish(EXIT_AGAIN), ANSWER_FIRST_MS);
+  };
+
+  const struckBy = new Set<NodeId>();
+  let leaving: Promise<void> | undefined;
+  function removed(message: string): Promise<void> {
+    leaving ??= (async () => {
+      log.warn({ by: [...struckBy] }, message);
+      const signal = AbortSignal.timeout(REMOVED_STOP_MS);
+      for (const runtime of runtimes) {
+        const copies = await runtime.list(signal).catch(() => []);
+        await Promise.allSettled(copies.map((copy) => runtime.kill(copy.copyId, signal)));
+      }
+      await deps.drills()?.stop();
+      process.stderr.write(`task-org-peer: ${message}\n  hint: ${REMOVED_HINT}\n`);
+      finish(EXIT_CONFIGURATION);
+    })();
+    return leaving;
+  }
+
+  return {
+    finished,
+    finish,
+    fatal: (error, what) => {
+      log.error({ error: String(error) }, what);
+      finish(1);
+    },
+    bootLost: () => {
+      log.warn({}, 'boot is gone; this agent stops so that a new boot can start one');
+      finish(1);
+    },
+    rejoin: async (epochId) => {
+      await saveEpoch(dataDir, rejoinOrder(deps.driver().peer, epochId));
+      again();
+    },
+    recover: async (dead) => {
+      const order = recoveryOrder(deps.driver().peer, randomBytes(8).toString('hex'), dead);
+      await saveEpoch(dataDir, order);
+      again();
+      return { epoch: order.number };
+    },
+    removed,
+    rejected: ({ code, message }) => {
+      leaving ??= (async () => {
+        const isDuplicate = code === 'already_exists';
+        if (isDuplicate)
+          await markDuplicate(dataDir, message).catch((error: unknown) =>
+            log.warn({ error: String(error) }, 'duplicate identity not recorded'),
+          );
+        process.stderr.write(
+          `task-org-peer: ${message}\n  hint: ${isDuplicate ? duplicateHint(dataDir) : UPGRADE_HINT}\n`,
+        );
+        finish(EXIT_CONFIGURATION);
+      })();
+      return leaving;
+    },
+    struck: (by) => {
+      struckBy.add(by);
+      // One peer alone may be behind, or lie.
+      if (struckBy.size >= Math.min(2, deps.driver().peer.topology.peers().length)) void removed(REMOVED);
+    },
+  };
+}

@@ -1,0 +1,96 @@
+import type { Log } from '../ports/log.ts';
+import type { Transport } from '../ports/transport.ts';
+import type { NoticeBus } from '../services/api/context.ts';
+import { createPrefetcher } from '../services/remote/prefetch.ts';
+import { createPeerViews, type PeerViews } from '../services/remote/peer-views.ts';
+import { createRemoteReplicas, type RemoteReplicas } from '../services/remote/remote-replicas.ts';
+import { createRemoteData, type RemoteData } from '../features/backup/service/remote-data.ts';
+import { createWaitingTasks, type WaitingTasksAsker } from '../services/remote/waiting.ts';
+import type { AgentAdapters } from './adapters.ts';
+import { type Admission, createAdmission } from './admission.ts';
+import type { ExitHandlers } from './exit-handlers.ts';
+import { streamsToAll } from './foreign.ts';
+import type { AgentStorage } from './storage.ts';
+import type { AgentPeer } from './peer.ts';
+import { createRpcRouter } from './rpc-router.ts';
+
+const START_TIMEOUT_MS = 30_000;
+
+/** What this peer can ask of every machine, itself included. */
+export interface PeerServices {
+  readonly remote: RemoteReplicas;
+  readonly remoteData: RemoteData;
+  readonly views: PeerViews;
+  readonly waiting: WaitingTasksAsker;
+  readonly openStream: Transport['openStream'];
+  /** Lets more of them in. */
+  readonly makeToken: Admission['makeToken'];
+}
+
+interface PeerServicesDeps {
+  readonly adapters: AgentAdapters;
+  readonly peer: AgentPeer;
+  readonly storage: AgentStorage;
+  readonly exits: ExitHandlers;
+  readonly notices: NoticeBus;
+  readonly log: Log;
+}
+
+/** From here on this peer is one of the cluster: it looks for the others, and answers them. */
+export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerServices> {
+  const { exits, notices } = deps;
+  const { clock, random, credentials, transport } = deps.adapters;
+  const { data, images } = deps.storage;
+  const { driver, copies } = deps.peer;
+  const { peer } = driver;
+  const remote = createRemoteReplicas({ peer, transport, runtimes: () => copies });
+  const remoteData = createRemoteData({ ...data, transport, current: async () => (await driver.readCurrent()).ok });
+  const views = createPeerViews({ peer, transport });
+  const waiting = createWaitingTasks({ peer, transport });
+  const { exchange } = data;
+  const serving = createRpcRouter({ driver, exchange, images, remote, remoteData, views, waiting });
+  const { admit, makeToken } = createAdmission({
+    boot: deps.adapters.supervisors.link,
+    driver,
+    transport,
+    keeper: credentials,
+    clock,
+    random,
+  });
+  prefetchData(deps, remoteData);
+  credentials.refresh(driver.peer.state());
+  await transport.start(
+    {
+      onConnected: (id) => driver.post({ type: 'connected', peer: id }),
+      onDisconnected: (id) => driver.post({ type: 'disconnected', peer: id }),
+      onDialFailed: (id, refused) => driver.post({ type: 'dial-failed', peer: id, refused }),
+      onStruck: exits.struck,
+      onRejected: (error) => void exits.rejected(error),
+      onHeldOff: ({ peer: id, what, heldOffMs }) =>
+        notices.post({ type: 'held-off', peer: id, what, forMs: heldOffMs, at: clock.wall() }),
+      onMessage: driver.onMessage,
+      onGossip: driver.onGossip,
+      ...serving,
+      onJoinRequest: admit,
+    },
+    AbortSignal.timeout(START_TIMEOUT_MS),
+  );
+  driver.post({ type: 'tick', lateMs: 0 });
+  const openStream = streamsToAll(transport, serving.onStream);
+  return { remote, remoteData, views, waiting, openStream, makeToken };
+}
+
+/** As long as this peer is the master: the data of slots whose machine died, where they will go on. */
+function prefetchData({ peer, notices, log }: PeerServicesDeps, data: RemoteData): void {
+  const { driver } = peer;
+  const prefetcher = createPrefetcher({
+    peer: driver.peer,
+    data,
+    tell: (slot, node) => driver.post({ type: 'laid-ahead', slot, node }),
+    log,
+  });
+  notices.subscribe((notice) => {
+    const isOfDeath = notice.type === 'member' && (notice.change.to === 'dead' || notice.change.to === 'alive');
+    if (isOfDeath || notice.type === 'role') prefetcher.look();
+  });
+}

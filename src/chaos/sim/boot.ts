@@ -1,0 +1,207 @@
+import type { LeaseKey } from '../../core/lease/types.ts';
+import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import { formatGeneration } from '../../model/generation.ts';
+import { type MonoMs, monoMs } from '../../model/ids.ts';
+import { InvariantViolation } from './invariant-violation.ts';
+import type { RunInterval } from './invariants.ts';
+import type { Machine } from './machine.ts';
+
+// Boot as far as leases go: it knows every exclusive copy's deadline and freezes the copy by then, agent alive or not;
+// a renewal thaws it. Some copies cannot be frozen and are killed. Either takes up to the stop allowance here, so that nothing rests on its being quick.
+
+export interface RunningCopy {
+  readonly desired: DesiredReplica;
+  readonly interval: RunInterval | undefined;
+  readonly startedAt: number;
+  /** Being killed: on its way out, and no start under its name succeeds before it is gone. */
+  condemned: boolean;
+  /** Its name without the spec's version: that of the lease it runs under, if it needs one. */
+  readonly leaseName: string;
+  /** Boot knows of it, as it has to before anything starts. */
+  readonly registered: boolean;
+}
+
+export const leaseName = (key: LeaseKey): string => `${key.taskId}.${key.slot}.${formatGeneration(key.generation)}`;
+
+interface Lease {
+  readonly key: LeaseKey;
+  /** On the machine's own clock. */
+  deadline: number;
+  armed: boolean;
+  /** Kept past its deadline, for a frozen replica. */
+  expired: boolean;
+}
+
+/** Boot's first tick after a thaw comes within this. */
+const FIRST_TICK_MS = 20;
+/** Share of fences that fall back to a kill: no freezer, or paused by the engine. */
+const UNFREEZABLE = 0.15;
+/** Longest pause of a backup. */
+const PAUSE_MS = 2000;
+/** Rounding of clocks. */
+const EPSILON_MS = 0.02;
+
+export class SimBoot {
+  readonly #machine: Machine;
+  readonly #leases = new Map<string, Lease>();
+
+  unfreezableShare = UNFREEZABLE;
+
+  constructor(machine: Machine) {
+    this.#machine = machine;
+  }
+
+  /** What an agent that starts may adopt. */
+  kept(): { key: LeaseKey; deadline: MonoMs }[] {
+    const forever = this.#machine.world.has('eternal-adoption');
+    for (const [name, lease] of this.#leases)
+      if (lease.expired && this.#copies(name).length === 0) this.#leases.delete(name);
+    if (this.#machine.world.has('restart-thaws')) for (const name of this.#leases.keys()) this.#thaw(name);
+    return [...this.#leases.values()].map((l) => ({
+      key: l.key,
+      deadline: monoMs(forever ? this.#machine.now() + 3_600_000 : l.deadline),
+    }));
+  }
+  /** World time until which copies under `key` may live; undefined: no lease. */
+  until(key: LeaseKey): number | undefined {
+    const lease = this.#leases.get(leaseName(key));
+    return lease === undefined || lease.expired ? undefined : this.#machine.worldTimeOf(lease.deadline);
+  }
+  powerOff(): void {
+    this.#leases.clear();
+  }
+
+  set(key: LeaseKey, deadline: number): void {
+    const name = leaseName(key);
+    // A shorter deadline needs a timer of its own.
+    if (deadline < (this.#leases.get(name)?.deadline ?? deadline)) this.#leases.delete(name);
+    const lease = this.#leases.get(name) ?? { key, deadline, armed: false, expired: false };
+    const { world } = this.#machine;
+    if (lease.expired && deadline - world.config.lease.stopAllowanceMs <= this.#machine.now()) return;
+    lease.expired = false;
+    lease.deadline = deadline;
+    this.#leases.set(name, lease);
+    const until = this.#machine.worldTimeOf(deadline);
+    for (const copy of this.#copies(name)) if (copy.interval) copy.interval.until = until;
+    this.#machine.world.invariants.granted(this.#machine.id, key, this.#machine.world.now, until);
+    if (!world.has('never-thaws')) this.#thaw(name);
+    this.#arm(name, lease);
+  }
+
+  #thaw(name: string): void {
+    const { world } = this.#machine;
+    for (const { interval, condemned, desired } of this.#copies(name)) {
+      if (interval?.fenced !== true || condemned) continue;
+      world.tally.thaws += 1;
+      world.invariants.fenceLifted(interval);
+      for (const o of world.observers) o.onFence?.(this.#machine, desired, false, world.now);
+    }
+  }
+
+  /** The runtime is about to kill a copy. */
+  beforeKill(copy: RunningCopy): void {
+    if (this.#machine.world.has('thaw-before-kill')) this.#thaw(copy.leaseName);
+  }
+
+  #fence(name: string, lease: Lease, deadline: number): void {
+    const machine = this.#machine;
+    const { world, supervisors, rng } = machine;
+    if (rng.next() < this.unfreezableShare || world.has('boot-kills-neighbours')) {
+      this.#leases.delete(name);
+      return this.#kill(lease.key, deadline);
+    }
+    const expiredAt = lease.deadline;
+    const takes = rng.next() * (rng.next() < 0.2 ? world.config.lease.stopAllowanceMs : 5);
+    machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
+      if (machine.supervisors !== supervisors || lease.deadline !== expiredAt) return;
+      for (const { interval, desired } of this.#copies(name)) {
+        if (interval === undefined || interval.fenced === true) continue;
+        world.tally.fences += 1;
+        world.invariants.fenced(interval);
+        for (const o of world.observers) o.onFence?.(machine, desired, true, world.now);
+      }
+      if (world.has('unpause-lifts-fence')) machine.after(rng.next() * PAUSE_MS, () => this.#thaw(name));
+    });
+  }
+
+  /** The agent orders a kill. */
+  drop(key: LeaseKey): void {
+    const name = leaseName(key);
+    const lease = this.#leases.get(name);
+    this.#endsInOrder(name, lease);
+    this.#leases.delete(name);
+    this.#kill(key, lease ? this.#machine.worldTimeOf(lease.deadline) : Number.POSITIVE_INFINITY);
+  }
+
+  /**
+   * Until its lease runs out, a copy ends by its stop signal and says a last word: what it wrote since its last backup goes with it to
+   * whoever takes the slot. So nothing but the end of the lease may have it killed.
+   */
+  #endsInOrder(name: string, lease: Lease | undefined): void {
+    const { world, id } = this.#machine;
+    const left = (lease?.deadline ?? 0) - this.#machine.now() - world.config.lease.stopAllowanceMs;
+    if (left > EPSILON_MS && this.#copies(name).some((copy) => !copy.condemned))
+      throw new InvariantViolation(
+        'no kill inside a lease',
+        `${name} is killed on ${id} at ${world.now}, its lease would let it end in order for ${left} ms more`,
+      );
+  }
+
+  /** One timer a lease, however often it is renewed. */
+  #arm(name: string, lease: Lease): void {
+    if (lease.armed) return;
+    lease.armed = true;
+    const machine = this.#machine;
+    const { world, supervisors } = machine;
+    const { stopAllowanceMs } = world.config.lease;
+    const allowance = world.has('late-kill') ? -500 : stopAllowanceMs;
+    const killAt = (): number => machine.worldTimeOf(lease.deadline - allowance);
+    const look = (): void => {
+      if (machine.supervisors !== supervisors || this.#leases.get(name) !== lease) return;
+      if (killAt() > world.now) return machine.at(killAt(), tick);
+      lease.armed = false;
+      lease.expired = true;
+      if (this.#copies(name).length === 0 && !world.has('boot-kills-neighbours')) return void this.#leases.delete(name);
+      const deadline = machine.worldTimeOf(lease.deadline);
+      world.tally.leaseExpiries += 1;
+      world.at(Math.max(world.now, deadline) + 0.01, () => {
+        for (const copy of this.#copies(name))
+          if (copy.interval && copy.interval.until < world.now && !world.invariants.excused(copy.interval, world.now))
+            throw new InvariantViolation(
+              'exclusive run inside its lease',
+              `${name} lives on ${machine.id} at ${world.now}, its lease ended at ${copy.interval.until}`,
+            );
+      });
+      if (!world.has('boot-asleep')) this.#fence(name, lease, deadline);
+    };
+    // After a thaw the machine's copies may run for a moment before boot's own timer does.
+    const tick = (): void =>
+      machine.thawedAt === world.now && killAt() < world.now
+        ? machine.after(machine.rng.next() * FIRST_TICK_MS, look)
+        : look();
+    machine.at(killAt(), tick);
+  }
+
+  #copies(name: string): RunningCopy[] {
+    const out: RunningCopy[] = [];
+    for (const copy of this.#machine.copies.values()) if (copy.leaseName === name && copy.registered) out.push(copy);
+    return out;
+  }
+
+  #kill(key: LeaseKey, deadline: number): void {
+    const machine = this.#machine;
+    const { world, supervisors } = machine;
+    const copies = world.has('boot-kills-neighbours')
+      ? [...machine.copies.values()].filter((c) => c.interval !== undefined)
+      : this.#copies(leaseName(key));
+    for (const copy of copies) copy.condemned = true;
+    const slow = machine.rng.next() < 0.2 || world.has('false-proof-of-death');
+    const allowance = world.config.lease.stopAllowanceMs * 0.98;
+    const takes = slow ? machine.rng.next() * allowance : 2 + machine.rng.next() * 40;
+    machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
+      if (machine.supervisors !== supervisors) return;
+      for (const copy of copies) machine.copyGone(copy);
+      if (copies.length > 0) machine.post({ type: 'proven-dead', keys: [key] });
+    });
+  }
+}

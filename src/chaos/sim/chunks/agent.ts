@@ -1,0 +1,217 @@
+import { openChunkFiles } from '../../../adapters/chunks/chunk-files.ts';
+import { StoreOnWorker, type StoreWorker } from '../../../adapters/chunks/chunk-store.ts';
+import { steadyTime } from '../../../adapters/chunks/steady-time.ts';
+import { StoreWorkerMethods } from '../../../adapters/chunks/store-worker.ts';
+import { Moved } from '../../../adapters/worker/serve.ts';
+import type { Peer } from '../../../core/peer/peer.ts';
+import type { ClientResult } from '../../../core/peer/types.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { type ChunkExchange, createChunkExchange } from '../../../features/backup/service/chunk-exchange.ts';
+import { createBackupScheduler, type BackupScheduler } from '../../../features/backup/service/backup-scheduler.ts';
+import { InitialTransfers } from '../../../features/backup/service/initial-transfers.ts';
+import type { BackupContext } from '../../../features/backup/service/context.ts';
+import { createSetLocks } from '../../../features/backup/service/set-locks.ts';
+import { createRounds } from '../../../features/backup/service/maintenance.ts';
+import { dataSetOf } from '../../../model/backups.ts';
+import type { Command } from '../../../model/commands.ts';
+import { type MonoMs, type NodeId, wallMs } from '../../../model/ids.ts';
+import type { Clock } from '../../../ports/clock.ts';
+import type { DataTrees } from '../../../ports/data-trees.ts';
+import { type Log, SILENT_LOG } from '../../../ports/log.ts';
+import type { Runtime } from '../../../ports/runtime.ts';
+import type { Transport } from '../../../ports/transport.ts';
+import type { Counts } from './counts.ts';
+import type { ChunkDefect } from './defects.ts';
+import { simLocalData } from './local-data.ts';
+import type { SimMachine } from './machine.ts';
+import { DATA_KEY, SimTrees } from './snapshots.ts';
+import type { Doer, Turns } from './turns.ts';
+import type { Station, Wires } from './network.ts';
+
+/** What an agent finds around it. */
+export interface Environment {
+  readonly turns: Turns;
+  readonly wires: Wires;
+  readonly isPlanted: (defect: ChunkDefect) => boolean;
+  /** What happens, for who reads a replay; undefined: nobody does. */
+  readonly tell: ((line: string) => void) | undefined;
+  now(): number;
+  readonly counts: Counts;
+  members(of: SimMachine): ReturnType<Peer['members']>;
+  facts(): ReturnType<Peer['facts']>;
+  propose(agent: Doer, of: SimMachine, command: Command): Promise<ClientResult>;
+  /** Whether its records are as new as any now. */
+  current(agent: Doer, of: SimMachine): Promise<boolean>;
+}
+
+export const STORE_DIR = '/chunks';
+export const NEVER = new AbortController().signal;
+export const pathOfData = ({ spec, slot }: Pick<DesiredReplica, 'spec' | 'slot'>): string => dataSetOf(spec.name, slot);
+
+/** One life of a machine's agent: the real data layer, on simulated ports. */
+export class Agent implements Station {
+  readonly #world: Environment;
+  readonly #machine: SimMachine;
+  readonly id: NodeId;
+  lives = true;
+  readonly agent: Doer = this;
+  /** Of the chunk store, and of what reads and writes snapshots: each may come between two system calls of the other. */
+  readonly threads: readonly [Doer, Doer];
+  readonly exchange: ChunkExchange;
+  readonly room: BackupContext;
+  readonly keeper: BackupScheduler;
+  readonly tend: ReturnType<typeof createRounds>;
+  readonly #timers = new Set<{ readonly at: number; readonly ring: () => void }>();
+  /** A round of upkeep is under way. */
+  isTending = false;
+
+  /** Throws where the power goes meanwhile. */
+  constructor(world: Environment, machine: SimMachine) {
+    this.#world = world;
+    this.#machine = machine;
+    this.id = machine.id;
+    const isAlive = (): boolean => this.lives;
+    const thread = (): Doer => ({
+      get lives() {
+        return isAlive();
+      },
+    });
+    this.threads = [thread(), thread()];
+    const { turns, wires } = world;
+    const host = machine.disk.host();
+    const steady = world.isPlanted('ages-with-the-clock') ? {} : { steadyMs: steadyTime(STORE_DIR, host) };
+    const options = { dir: STORE_DIR, dataKeys: [DATA_KEY], quotaBytes: null, ballastBytes: 0, ...steady };
+    const store = new StoreOnWorker(this.#worker(new StoreWorkerMethods(options, host)));
+    const files = openChunkFiles(options, host);
+    const simTrees = new SimTrees(turns, this.threads[1], files, machine.data);
+    // What lists and compares snapshots for people is not asked here; nor is more of the network than requests and streams.
+    const trees = simTrees as unknown as DataTrees;
+    const transport = wires.transport(this) as Transport;
+    const clock = this.#clock();
+    const exchange = createChunkExchange({ transport, store, trees, clock });
+    this.exchange = exchange;
+    this.room = {
+      ...{
+        store,
+        trees,
+        clock,
+        locks: createSetLocks(),
+        newcomers: new InitialTransfers(),
+        trials: new Map(),
+        log: this.#log(),
+        scratchDir: '',
+      },
+      standbyBytes: Number.POSITIVE_INFINITY,
+      exchange: world.isPlanted('record-first') ? hasty(exchange) : exchange,
+      peer: this.#peer((state) => state),
+      propose: (command) => world.propose(this, machine, command),
+      runtime: () => RUNTIME,
+      local: simLocalData(turns, this, machine.memory, machine.data),
+    };
+    this.keeper = createBackupScheduler(this.room);
+    const current = (): Promise<boolean> => world.current(this, machine);
+    this.tend = createRounds(this.#roomOfUpkeep(), { current, isBackingUp: this.keeper.isBackingUp }, NEVER);
+    this.keeper.copiesChanged();
+  }
+
+  /** Rings what is due. */
+  timePassed(): void {
+    for (const timer of [...this.#timers]) {
+      if (timer.at > this.#world.now() || !this.#timers.delete(timer)) continue;
+      timer.ring();
+    }
+  }
+
+  #log(): Log {
+    const { tell } = this.#world;
+    if (tell === undefined) return SILENT_LOG;
+    const say: Log['info'] = (fields, message) => tell(`${this.id}: ${message} ${JSON.stringify(fields)}`);
+    return { error: say, warn: say, info: say, debug: say };
+  }
+
+  #clock(): Clock {
+    return {
+      mono: () => this.#world.now() as MonoMs,
+      wall: () => wallMs(this.#machine.wall()),
+      at: (at, callback) => {
+        const timer = { at, ring: () => callback(this.#world.now() - at) };
+        this.#timers.add(timer);
+        return () => void this.#timers.delete(timer);
+      },
+    };
+  }
+
+  /** What the data layer asks of the core, and no more. */
+  #peer(view: (state: ClusterState) => ClusterState): Peer {
+    const machine = this.#machine;
+    const asked: Pick<Peer, 'self' | 'state' | 'members' | 'facts' | 'copies'> = {
+      self: machine.id,
+      state: () => view(machine.records()),
+      members: () => this.#world.members(machine),
+      facts: () => this.#world.facts(),
+      copies: () => machine.copyFacts(),
+    };
+    return asked as Peer;
+  }
+
+  #roomOfUpkeep(): BackupContext {
+    const { room } = this;
+    if (this.#world.isPlanted('repair-names-early')) return { ...room, exchange: hasty(room.exchange) };
+    if (!this.#world.isPlanted('branches-forgotten')) return room;
+    const without = (state: ClusterState): ClusterState => ({
+      ...state,
+      dataSets: new Map([...state.dataSets].map(([id, set]) => [id, { ...set, branches: [] }])),
+    });
+    return { ...room, peer: this.#peer(without) };
+  }
+
+  #count(swept: ReturnType<StoreWorkerMethods['sweep']>): void {
+    const { counts } = this.#world;
+    counts.collections += 1;
+    void swept.then(
+      ({ deleted }) => void (counts.collected += deleted),
+      () => undefined,
+    );
+  }
+
+  /** The store's thread: it does one thing after another, each when its turn comes. */
+  #worker(duties: StoreWorkerMethods): StoreWorker {
+    const { turns, isPlanted } = this.#world;
+    let marks = 0;
+    const run = (duty: keyof StoreWorkerMethods, argument: unknown): unknown => {
+      if (duty === 'has' && isPlanted('no-pins')) {
+        const { ids } = argument as Parameters<StoreWorkerMethods['has']>[0];
+        return duties.raw({ ids, maxBytes: Number.POSITIVE_INFINITY }).value.map((bytes) => bytes !== undefined);
+      }
+      if (duty === 'has' && isPlanted('has-everything'))
+        return (argument as Parameters<StoreWorkerMethods['has']>[0]).ids.map(() => true);
+      if (duty === 'mark' && isPlanted('half-marks') && ++marks % 2 === 0) return undefined;
+      const given = duty === 'sweep' && isPlanted('no-grace') ? { graceMs: Number.NEGATIVE_INFINITY } : argument;
+      const does = duties[duty] as (argument: unknown, signal: AbortSignal) => unknown;
+      const result = does.call(duties, given, NEVER);
+      if (duty === 'sweep') this.#count(result as ReturnType<StoreWorkerMethods['sweep']>);
+      return result instanceof Moved ? result.value : result;
+    };
+    const call = (duty: keyof StoreWorkerMethods, argument: unknown, signal: AbortSignal): Promise<unknown> =>
+      signal.aborted ? Promise.reject(signal.reason) : turns.wait(this.threads[0], () => run(duty, argument));
+    // There are no direct connections here: nobody has an address.
+    const stream = (duty: keyof StoreWorkerMethods): never => {
+      throw new Error(`${duty} is not simulated`);
+    };
+    return { call: call as StoreWorker['call'], stream, close: async () => {} };
+  }
+}
+
+/** Says that a peer has the chunks before it has them. */
+const hasty = (exchange: ChunkExchange): ChunkExchange => ({
+  ...exchange,
+  push: async (...given) => {
+    exchange.push(...given).catch(() => undefined);
+    return 0;
+  },
+});
+
+const RUNTIME = {
+  dataParts: async (copy: DesiredReplica) => [{ name: 'work', path: pathOfData(copy) }],
+} as unknown as Runtime;

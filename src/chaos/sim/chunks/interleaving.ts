@@ -1,0 +1,148 @@
+import { repairNeeded } from '../../../core/backup/repair.ts';
+import type { BackupRecord } from '../../../model/backups.ts';
+import { fetchSnapshot } from '../../../features/backup/service/scratch.ts';
+import { NEVER } from './agent.ts';
+import type { Counts } from './counts.ts';
+import type { ChunkDefect } from './defects.ts';
+import { assign, happen, tend } from './events.ts';
+import { ChunkLost, garbageOn, isIntact } from './invariants.ts';
+import type { SimMachine } from './machine.ts';
+import { chunksBelow, filesOf } from './snapshots.ts';
+import { settled } from './turns.ts';
+import { World } from './world.ts';
+
+// One seed: a history of some hundred steps with faults, then a time without, in which all must come right.
+
+const STEPS = 160;
+/** Share of steps in which something happens, and nobody's work goes on. */
+const HAPPENS = 0.25;
+/** Also what was written under a clock that was a day ahead is old by then. */
+const ROUND_MS = 25 * 3_600_000;
+/** Work that has no end. */
+const MOST_TURNS = 5000;
+/** Time to come right when nothing is broken any more: what one round mends may be garbage, or a copy, for the next. */
+const CALM_ROUNDS = 6;
+
+/** Throws ChunkLost with the first rule that did not hold. */
+export async function runInterleaving(
+  seed: string,
+  defect?: ChunkDefect,
+  tell?: (line: string) => void,
+): Promise<Counts> {
+  const world = new World(seed, defect, tell);
+  const { turns, rng, watch, records, machines, counts } = world;
+  assign(world);
+  for (let step = 0; step < STEPS; step++) {
+    if (turns.isEmpty || rng.next() < HAPPENS) happen(world);
+    else turns.takeOne();
+    await settled();
+    watch.look(records.latest, machines);
+  }
+  await calm(world);
+  counts.turns = turns.taken;
+  counts.nested = turns.nested;
+  return counts;
+}
+
+/** Until nobody waits for anything. */
+async function rest({ turns, watch, records, machines }: World): Promise<void> {
+  await settled();
+  for (let taken = 0; !turns.isEmpty; taken++) {
+    if (taken > MOST_TURNS) throw new ChunkLost('work goes on and on, though nothing happens');
+    turns.takeOne();
+    await settled();
+    watch.look(records.latest, machines);
+  }
+}
+
+async function calm(world: World): Promise<void> {
+  const { machines, rng, counts } = world;
+  const living = machines.filter((m) => !m.isLost);
+  for (const machine of living) {
+    machine.fuse = 0;
+    machine.disk.isFull = false;
+    machine.clockOffsetMs = 0;
+    if (machine.isCut) world.setCut(machine, false);
+    if (machine.agent === undefined) world.boot(machine);
+  }
+  await rest(world);
+  let wrong = '';
+  for (let round = 0; round < CALM_ROUNDS; round++) {
+    world.pass(ROUND_MS);
+    assign(world);
+    await rest(world);
+    for (const machine of living) {
+      tend(world, machine, true);
+      await rest(world);
+    }
+    wrong = whatIsWrong(world, living);
+    if (wrong === '') break;
+  }
+  if (wrong !== '') throw new ChunkLost(wrong);
+  const { whole, gone } = backupsOf(world, living);
+  counts.beyondRescue += gone.length;
+  // Each holder has every byte of them; one is brought back as a start would do it.
+  const drawn = rng.pick(whole);
+  if (drawn !== undefined) await restore(world, living, drawn);
+}
+
+/** `gone`: the last holder died, or a chunk rotted on all of them before anybody looked. */
+function backupsOf(
+  { records }: World,
+  living: readonly SimMachine[],
+): { readonly whole: readonly BackupRecord[]; readonly gone: readonly BackupRecord[] } {
+  const all = [...records.latest.dataSets.values()].flatMap((set) => [...set.backups, ...set.branches]);
+  // What rotted on its own holders may stand on those of other backups, which are asked then.
+  const keepers = living.filter((m) => all.some(({ holders }) => holders.includes(m.id)));
+  const isWhole = ({ root, holders }: BackupRecord): boolean =>
+    keepers.some((m) => holders.includes(m.id)) &&
+    chunksBelow(root).every((id) => keepers.some((m) => isIntact(m, id)));
+  return { whole: all.filter(isWhole), gone: all.filter((backup) => !isWhole(backup)) };
+}
+
+/** What has not come right yet; empty: everything has. */
+function whatIsWrong(world: World, living: readonly SimMachine[]): string {
+  const { records, watch, copies } = world;
+  const { latest } = records;
+  const { whole } = backupsOf(world, living);
+  const healthy = new Set(living.map((m) => m.id));
+  // Of this set: the same data may stand in another one, on other machines.
+  for (const set of latest.dataSets.values())
+    for (const { root } of repairNeeded(set, healthy, copies, null))
+      if ([...set.backups, ...set.branches].some((backup) => backup.root === root && whole.includes(backup)))
+        return `${set.id} has too few copies of a backup, and nobody makes more`;
+  for (const machine of living) {
+    const damaged = watch.damagedOn(machine);
+    if (damaged.some((id) => whole.some((b) => b.holders.includes(machine.id) && chunksBelow(b.root).includes(id))))
+      return `${machine.id} is named as holder of chunks that rotted there, and nobody mends them`;
+    // What is below a damaged index nobody knows: there nothing is collected. Nor is it in a cluster that keeps no data any more.
+    if (damaged.length > 0 || latest.dataSets.size === 0) continue;
+    const garbage = garbageOn(machine, latest);
+    if (garbage.length > 0) return `${machine.id} keeps ${garbage.length} chunks that nothing needs`;
+  }
+  return '';
+}
+
+/** On any machine, from those that hold it. What rotted there is found when it is read, and fetched by the next try, as of a start. */
+async function restore(world: World, living: readonly SimMachine[], backup: BackupRecord): Promise<void> {
+  const { agent, data } = world.rng.pick(living) as SimMachine;
+  if (agent === undefined) throw new Error('a living machine has no agent');
+  const path = `trial of ${backup.root}`;
+  let outcome = 'it never ended';
+  const tried = (): Promise<unknown> =>
+    fetchSnapshot(agent.room, backup, NEVER).then(() =>
+      agent.room.trees.restore(backup.root, [{ name: 'work', path }], NEVER),
+    );
+  void tried()
+    .catch(tried)
+    .then(
+      () => {
+        outcome = data.files.get(path)?.join() === filesOf(backup.root).join() ? '' : 'it is not as it was saved';
+      },
+      (error: unknown) => {
+        outcome = String(error);
+      },
+    );
+  await rest(world);
+  if (outcome !== '') throw new ChunkLost(`backup ${backup.root.slice(-6)} cannot be restored: ${outcome}`);
+}

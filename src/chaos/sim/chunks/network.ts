@@ -1,0 +1,78 @@
+import { bytePipe } from '../../../driver/byte-pipe.ts';
+import type { ChunkExchange } from '../../../features/backup/service/chunk-exchange.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { ByteStream, Transport } from '../../../ports/transport.ts';
+import type { Doer, Turns } from './turns.ts';
+
+/** An agent that others may reach. */
+export interface Station {
+  readonly id: NodeId;
+  readonly agent: Doer;
+  readonly exchange: ChunkExchange;
+}
+
+const NEVER = new AbortController().signal;
+const unreachable = (to: NodeId): TaskOrgError =>
+  new TaskOrgError('unreachable', `${to} cannot be reached`, { retryable: true });
+
+/** Requests and streams between agents. Whoever asks a machine that dies or is cut off hears so. */
+export class Wires {
+  readonly #turns: Turns;
+  readonly #find: (from: NodeId, to: NodeId) => Station | undefined;
+  readonly #open = new Set<{
+    readonly ends: readonly [NodeId, NodeId];
+    readonly fail: (error: TaskOrgError) => void;
+  }>();
+
+  /** `find`: undefined when it is not there for the other. */
+  constructor(turns: Turns, find: (from: NodeId, to: NodeId) => Station | undefined) {
+    this.#turns = turns;
+    this.#find = find;
+  }
+
+  cut(id: NodeId): void {
+    for (const call of [...this.#open])
+      if (call.ends.includes(id)) {
+        this.#open.delete(call);
+        call.fail(unreachable(id));
+      }
+  }
+
+  transport({ id: from, agent }: Pick<Station, 'id' | 'agent'>): Pick<Transport, 'request' | 'openStream'> {
+    const reach = (to: NodeId): Station => {
+      const station = this.#find(from, to);
+      if (station === undefined) throw unreachable(to);
+      return station;
+    };
+    return {
+      request: (to, method, payload) =>
+        this.#turns.wait(agent, () => {
+          const station = reach(to);
+          const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>();
+          promise.catch(() => {}); // who asked may be gone
+          const call = { ends: [from, to] as const, fail: reject };
+          this.#open.add(call);
+          void station.exchange
+            .onRequest(method, payload, NEVER)
+            ?.then((answer) => this.#turns.wait(agent, () => resolve(answer)), reject)
+            .finally(() => this.#open.delete(call));
+          return promise;
+        }),
+      openStream: (to, method, payload) =>
+        this.#turns.wait(agent, () => {
+          const station = reach(to);
+          const [here, there] = bytePipe(() => this.#open.delete(call));
+          const call = { ends: [from, to] as const, fail: (error: TaskOrgError) => here.abort(error) };
+          this.#open.add(call);
+          void station.exchange.onStream(from, method, payload, this.#slow(station.agent, there), NEVER);
+          return here;
+        }),
+    };
+  }
+
+  /** What it says takes its time: much can happen between the work and the word of it. */
+  #slow(agent: Doer, stream: ByteStream): ByteStream {
+    return { ...stream, write: (bytes) => this.#turns.wait(agent, () => stream.write(bytes)) };
+  }
+}

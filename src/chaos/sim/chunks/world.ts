@@ -1,0 +1,268 @@
+import type { Peer } from '../../../core/peer/peer.ts';
+import type { ClientResult } from '../../../core/peer/types.ts';
+import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { newestBackup } from '../../../model/backups.ts';
+import type { Command } from '../../../model/commands.ts';
+import type { NodeFacts } from '../../../model/facts.ts';
+import { type NodeId, nodeId } from '../../../model/ids.ts';
+import { createRng, type Rng } from '../../../model/random.ts';
+import { RECORDS_VERSION } from '../../../model/wire.ts';
+import type { MemberView } from '../../../core/membership/types.ts';
+import { dataSetOf } from '../../../model/backups.ts';
+import { Agent, NEVER, pathOfData, type Environment } from './agent.ts';
+import type { ChunkDefect } from './defects.ts';
+import { chunksOn, Watch } from './invariants.ts';
+import { SimMachine } from './machine.ts';
+import { Records } from './records.ts';
+import { NO_COUNTS, type Counts } from './counts.ts';
+import { type Doer, Turns } from './turns.ts';
+import { Wires } from './network.ts';
+
+/** Few of them meet more often, and cost less. */
+const SHAPES = [
+  { machines: 3, copies: 1 },
+  { machines: 4, copies: 2 },
+] as const;
+/** Between two system calls of a thread another one takes its turn in so many cases. */
+const BETWEEN_CALLS = 0.03;
+/** A proposal that has not reached the log by then never does: its proposer gave it up, and there is another master. */
+const PROPOSAL_MS = 30_000;
+const CONTENTS = 8;
+const FILES = 3;
+
+/** A handful of machines with data, their agents, the records, and time. What happens to them is drawn in `events.ts`. */
+export class World implements Environment {
+  readonly rng: Rng;
+  readonly tell: Environment['tell'];
+  readonly turns: Turns;
+  readonly wires: Wires;
+  readonly records: Records;
+  readonly machines: readonly SimMachine[];
+  /** Wanted of each backup besides the source. */
+  readonly copies: number;
+  readonly counts: Counts = { ...NO_COUNTS };
+  readonly watch = new Watch();
+  readonly #defect: ChunkDefect | undefined;
+  readonly #facts: ReadonlyMap<NodeId, NodeFacts>;
+  /** Copies on their way: of a machine's agent that lays out their data, or takes their last backup. */
+  readonly busy = new Set<string>();
+  #now = 0;
+
+  constructor(seed: string, defect?: ChunkDefect, tell?: (line: string) => void) {
+    this.tell = tell && ((line) => tell(`${(this.#now / 1000).toFixed(0).padStart(7)} s  ${line}`));
+    this.rng = createRng(seed);
+    this.#defect = defect;
+    this.turns = new Turns(this.rng);
+    const { machines, copies } = this.rng.pick(SHAPES) ?? SHAPES[0];
+    this.copies = copies;
+    const ids = Array.from({ length: machines }, (_, i) => nodeId(`n${i + 1}`));
+    this.records = new Records(ids, copies, () => 1_700_000_000_000 + this.#now);
+    this.machines = ids.map(
+      (id) =>
+        new SimMachine(
+          id,
+          () => this.#now,
+          (entry) => this.records.at(entry),
+        ),
+    );
+    this.wires = new Wires(this.turns, (from, to) => {
+      const [here, there] = [this.machine(from), this.machine(to)];
+      return here.isThere && there.isThere ? there.agent : undefined;
+    });
+    this.#facts = new Map(ids.map((id, i) => [id, factsOf(id, i + 2)]));
+    for (const machine of this.machines) {
+      machine.disk.liesAboutSync = this.isPlanted('fsync-lies');
+      this.boot(machine);
+    }
+  }
+
+  machine(id: NodeId): SimMachine {
+    return this.machines.find((m) => m.id === id) as SimMachine;
+  }
+  now(): number {
+    return this.#now;
+  }
+  isPlanted = (defect: ChunkDefect): boolean => this.#defect === defect;
+  facts(): ReturnType<Peer['facts']> {
+    return this.#facts as ReturnType<Peer['facts']>;
+  }
+  /** As seen from there: who can be reached. */
+  members(of: SimMachine): ReturnType<Peer['members']> {
+    const seen = this.machines
+      .filter((m) => m !== of)
+      .map(
+        (m) => [m.id, { id: m.id, status: of.isThere && m.isThere ? 'alive' : 'dead', since: m.changedAt }] as const,
+      );
+    return new Map(seen) as unknown as ReadonlyMap<NodeId, MemberView> as ReturnType<Peer['members']>;
+  }
+
+  /** A majority hears it. */
+  isHeard(machine: SimMachine): boolean {
+    return machine.isThere && this.machines.filter((m) => m.isThere).length > this.machines.length / 2;
+  }
+
+  async propose(agent: Doer, of: SimMachine, command: Command): Promise<ClientResult> {
+    const askedAt = this.#now;
+    const failed = { ok: false, reason: 'timeout', message: 'nobody answered' } as const;
+    const answer = await this.turns.wait(agent, () => {
+      if (!this.isHeard(of) || this.#now - askedAt > PROPOSAL_MS) return failed;
+      const done = this.records.append(command);
+      this.tell?.(`${of.id}: proposed ${JSON.stringify(command)}: ${JSON.stringify(done.result)}`);
+      if (done.result.ok) this.#count(command);
+      return done;
+    });
+    // Committed, and the proposer never hears of it.
+    return answer.ok && this.rng.next() < 0.05 ? failed : answer;
+  }
+
+  #count(command: Command): void {
+    if (command.type === 'backup.holders') this.counts.repairs += 1;
+    if (command.type !== 'backup.commit') return;
+    this.counts.backups += 1;
+    const newest = newestBackup(this.records.latest.dataSets.get(command.set));
+    if (newest?.root !== command.backup.root) this.counts.branches += 1;
+  }
+
+  current(agent: Doer, of: SimMachine): Promise<boolean> {
+    return this.turns.wait(agent, () => {
+      if (this.isPlanted('stale-marks')) return true;
+      if (!this.isHeard(of)) return false;
+      of.seen = this.records.last;
+      return true;
+    });
+  }
+
+  pass(ms: number): void {
+    this.#now += ms;
+    for (const { agent } of this.machines) agent?.timePassed();
+  }
+
+  // ---- power, agents, cables ------------------------------------------------------------------------------------------
+
+  boot(machine: SimMachine): void {
+    machine.disk.onCall = () => this.#betweenCalls(machine);
+    try {
+      machine.agent = new Agent(this, machine);
+      machine.changedAt = this.#now;
+    } catch (error) {
+      // The power went while it started.
+      if (machine.fuse !== 0) throw error;
+    }
+  }
+
+  #betweenCalls(machine: SimMachine): void {
+    if (machine.fuse > 0 && --machine.fuse === 0) {
+      this.counts.cutsInWork += 1;
+      this.cutPower(machine);
+    } else if (this.rng.next() < BETWEEN_CALLS) {
+      const threads = machine.agent?.threads;
+      if (threads !== undefined) this.turns.takeBetween((of) => threads.includes(of));
+    }
+  }
+
+  endAgent(machine: SimMachine): void {
+    const { agent } = machine;
+    if (agent === undefined) return;
+    agent.lives = false;
+    machine.agent = undefined;
+    machine.changedAt = this.#now;
+    machine.disk.endProcess();
+    for (const key of this.busy) if (key.startsWith(`${machine.id} `)) this.busy.delete(key);
+    this.wires.cut(machine.id);
+  }
+
+  cutPower(machine: SimMachine): void {
+    this.endAgent(machine);
+    machine.fuse = 0;
+    machine.copies.clear();
+    machine.disk.cutPower(this.rng);
+  }
+
+  setCut(machine: SimMachine, isCut: boolean): void {
+    machine.isCut = isCut;
+    machine.changedAt = this.#now;
+    if (isCut) this.wires.cut(machine.id);
+  }
+
+  // ---- copies and their data ------------------------------------------------------------------------------------------
+
+  write(machine: SimMachine, copy: DesiredReplica): void {
+    const path = pathOfData(copy);
+    const files = [...(machine.data.files.get(path) ?? Array.from({ length: FILES }, () => 'empty'))];
+    files[this.rng.int(0, FILES - 1)] = `content ${this.rng.int(1, CONTENTS)}`;
+    machine.data.files.set(path, files);
+  }
+
+  /** The assigned copies of a machine that do not run yet: their data is laid out, then they start. */
+  start(machine: SimMachine): void {
+    const { agent } = machine;
+    if (agent === undefined || machine.isCut) return;
+    machine.seen = this.records.last;
+    const { id: taskId, spec, specVersion, slots } = this.records.task;
+    for (const { slot, generation, state } of slots) {
+      const set = dataSetOf(spec.name, slot);
+      const key = `${machine.id} ${set}`;
+      if (state.kind !== 'assigned' || state.node !== machine.id || machine.copies.has(set) || this.busy.has(key))
+        continue;
+      const base = state.base === undefined ? {} : { base: state.base };
+      const copy: DesiredReplica = { taskId, slot, generation, specVersion, spec, exclusive: true, ...base };
+      this.busy.add(key);
+      void agent.keeper
+        .beforeStart(copy, agent.room.runtime('process') as NonNullable<ReturnType<typeof agent.room.runtime>>, NEVER)
+        .then(
+          () => {
+            const now = this.records.task.slots[slot];
+            if (now?.state.kind !== 'assigned' || now.generation.g !== generation.g) return;
+            if (base.base !== undefined) this.counts.restores += 1;
+            machine.copies.set(set, copy);
+            if (!machine.data.files.has(set)) this.write(machine, copy);
+            agent.keeper.copiesChanged();
+          },
+          () => void (this.counts.failedStarts += 1),
+        )
+        .finally(() => this.busy.delete(key));
+    }
+  }
+
+  /** In good order: its last backup is committed, then its slot is free. */
+  async stop(machine: SimMachine, copy: DesiredReplica): Promise<void> {
+    const { agent } = machine;
+    const set = dataSetOf(copy.spec.name, copy.slot);
+    const key = `${machine.id} ${set}`;
+    if (agent === undefined || this.busy.has(key)) return;
+    this.busy.add(key);
+    const copyId = formatReplicaId(copy);
+    await agent.keeper.beforeStop(copyId);
+    machine.copies.delete(set);
+    await agent.keeper.afterStop(copyId, true);
+    agent.keeper.copiesChanged();
+    const slot = this.records.task.slots[copy.slot];
+    if (slot?.state.kind === 'assigned' && slot.generation.g === copy.generation.g) this.records.release(slot);
+    this.busy.delete(key);
+  }
+
+  /** Its lease is over: it is killed where it runs, and somebody else may have its slot. */
+  takeAway(machine: SimMachine): void {
+    for (const slot of this.records.task.slots)
+      if (slot.state.kind === 'assigned' && slot.state.node === machine.id) this.records.close(slot);
+    machine.copies.clear();
+    machine.agent?.keeper.copiesChanged();
+  }
+
+  rot(machine: SimMachine): void {
+    const id = this.rng.pick(chunksOn(machine));
+    if (id === undefined) return;
+    machine.disk.rot(`/chunks/${id.slice(-3, -1)}/${id}`);
+    this.watch.rotted(machine, id);
+    this.counts.rotten += 1;
+  }
+}
+
+export function factsOf(id: NodeId, weight: number): NodeFacts {
+  const resources = { cpus: 8, memoryBytes: 1e9, diskBytes: weight * 1e9, gpus: [], devices: [] };
+  const load = { cpuUsage: 0, diskUsedBytes: 0 };
+  const runs = { runtimes: ['process', 'docker'], images: ['*'], canFence: true, witness: false };
+  const version = { wireVersion: RECORDS_VERSION };
+  return { nodeId: id, name: id, labels: {}, resources, load, ...runs, ...version } as unknown as NodeFacts;
+}

@@ -1,0 +1,45 @@
+import type { PeerEvent } from '../../core/peer/types.ts';
+import { InvariantViolation } from './invariant-violation.ts';
+import type { Machine } from './machine.ts';
+
+// The holder of a lease counts from the send time of what was acknowledged, never from the answer (Gray & Cheriton, 'effective
+// term').
+
+/** Send times remembered of lease renewals, to check what is counted from them. */
+const RENEWALS_KEPT = 64;
+
+export class RenewalWatch {
+  readonly #machine: Machine;
+  readonly #sentAt = new Map<number, number>();
+
+  constructor(machine: Machine) {
+    this.#machine = machine;
+  }
+
+  sent(seq: number): void {
+    this.#sentAt.set(seq, this.#machine.now());
+    if (this.#sentAt.size > RENEWALS_KEPT) this.#sentAt.delete(this.#sentAt.keys().next().value as number);
+  }
+  clear(): void {
+    this.#sentAt.clear();
+  }
+
+  /** The deadline that boot is told, after the event that gave it. */
+  counted(event: PeerEvent | undefined, deadline: number): number {
+    if (event?.type !== 'message' || event.channel !== 'lease' || event.message.type !== 'lease-ack') return deadline;
+    const { world, id } = this.#machine;
+    const { leaseMs, clockRateError } = world.configOf(this.#machine).lease;
+    const sentAt = this.#sentAt.get(event.message.seq);
+    const counted = world.has('lease-from-receipt') ? this.#machine.now() + leaseMs * (1 - clockRateError) : deadline;
+    if (
+      sentAt !== undefined &&
+      counted > sentAt + leaseMs * (1 - Math.abs(clockRateError)) + 1e-6 &&
+      !world.has('wrong-lease-arithmetic')
+    )
+      throw new InvariantViolation(
+        'lease counts from sending',
+        `${id} counts ${counted} for a renewal sent at ${sentAt}`,
+      );
+    return counted;
+  }
+}

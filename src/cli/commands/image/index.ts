@@ -1,8 +1,0 @@
-import type { Command } from 'commander';
-import { bringCommands } from './bring.ts';
-import { lsCommand } from './ls.ts';
-
-export function imageCommands(program: Command): void {
-  const image = program.command('image').description('images of containers, on all machines');
-  for (const add of [lsCommand, bringCommands]) add(image);
-}

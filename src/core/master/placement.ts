@@ -1,0 +1,142 @@
+import type { Command } from '../../model/commands.ts';
+import type { MonoMs } from '../../model/ids.ts';
+import { LIMITS } from '../../model/limits.ts';
+import { isExclusive } from '../../model/task-spec.ts';
+import { dataOf } from '../backup/data-locations.ts';
+import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
+import { nextGeneration } from '../state/state.ts';
+import type { MasterState } from './master-state.ts';
+import { GIVEN_UP } from './slots.ts';
+import {
+  close,
+  closeCommand,
+  type Decisions,
+  evidenceAbout,
+  MAX_EVIDENCE,
+  unsavedOn,
+  type PendingPlacement,
+} from './tasks.ts';
+import type { MasterContext } from './types.ts';
+
+// All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
+
+/** Half of what consensus takes: clients' proposals need room too. */
+const MAX_IN_FLIGHT = LIMITS.proposalsInFlight / 2;
+
+export function placeAll(m: MasterState, ctx: MasterContext, { placements, out }: Decisions, now: MonoMs): void {
+  if (placements.length === 0) return;
+  placements.sort(
+    (a, b) =>
+      b.task.spec.priority - a.task.spec.priority ||
+      a.task.acceptedIndex - b.task.acceptedIndex ||
+      a.slot.slot - b.slot.slot,
+  );
+  const room = Math.min(m.config.placeAtOnce, MAX_IN_FLIGHT - m.inFlight.size);
+  for (const w of placements.splice(Math.max(0, room))) {
+    m.dirtyTasks.add(w.task.id);
+    m.unfinished = true;
+  }
+  const candidates: Candidate[] = [];
+  const imagesElsewhere: string[] = [];
+  for (const id of ctx.state.peers.keys()) {
+    if (m.condition(ctx, id, now).kind !== 'ok') continue;
+    const candidate = m.fleet.candidate(ctx, id);
+    if (candidate !== undefined) candidates.push(candidate);
+    else imagesElsewhere.push(...(ctx.facts.get(id)?.images ?? []));
+  }
+  const requests = placements.map(
+    (w): PlacementRequest => ({
+      taskId: w.task.id,
+      slot: w.slot.slot,
+      spec: w.task.spec,
+      avoid: m.avoidance.of(w.text, now),
+      ...targetOf(m, ctx, w, now),
+      ...dataNow(m, ctx, w),
+    }),
+  );
+  const byText = new Map(
+    m.place(requests, candidates, { imagesElsewhere }).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),
+  );
+  for (const w of placements) {
+    const placement = byText.get(w.text);
+    if (placement?.ok) carryOut(m, ctx, w, placement, now, out);
+    else if (placement !== undefined) {
+      m.wait(w.task, w.slot, `${placement.reason} (${w.need.reason})`, placement.rejections);
+      const retry = m.avoidance.nextOf(w.text, now);
+      if (retry !== undefined) m.wakes.setEarlier(`t${w.task.id}`, retry);
+    }
+  }
+}
+
+function dataNow(
+  m: MasterState,
+  ctx: MasterContext,
+  { task, slot, text }: PendingPlacement,
+): Pick<PlacementRequest, 'data'> {
+  const { data } = dataOf(ctx.state, task, slot);
+  const ahead = m.ahead.get(text);
+  if (data === undefined) return {};
+  return { data: ahead === undefined ? data : { ...data, ahead } };
+}
+
+/** Where an operator wants it. While it can run on, nowhere else will do; then it has to go on somewhere that has all it wrote. */
+function targetOf(
+  m: MasterState,
+  ctx: MasterContext,
+  { task, slot }: PendingPlacement,
+  now: MonoMs,
+): Pick<PlacementRequest, 'target'> {
+  const { state } = slot;
+  const unsaved = unsavedOn(m, ctx, task, slot, now);
+  if (unsaved !== undefined) return { target: { to: unsaved, from: unsaved, must: true } };
+  // A task that waited for its machine through a reboot starts there again.
+  const hasWaited = state.kind === 'closed' && task.spec.onNodeLoss === 'wait' && state.reason.endsWith(GIVEN_UP);
+  if (hasWaited && state.move === undefined && ctx.state.peers.get(state.node)?.availability === 'active')
+    return { target: { to: state.node, from: state.node, must: true } };
+  if (!('move' in state) || state.move === undefined) return {};
+  const must = state.kind === 'assigned' && m.condition(ctx, state.node, now).kind === 'ok';
+  return { target: { to: state.move.to, from: state.node, must } };
+}
+
+function carryOut(
+  m: MasterState,
+  ctx: MasterContext,
+  w: PendingPlacement,
+  p: Extract<Placement, { ok: true }>,
+  now: MonoMs,
+  out: Command[],
+): void {
+  const { task, slot, need } = w;
+  if (need.drain && need.about !== null) {
+    const move = m.drains.get(need.about);
+    if (move !== undefined && move.text !== w.text) {
+      m.fleet.discardReservation(p.node);
+      return;
+    }
+    const until = now + m.config.drainStepMs;
+    m.drains.set(need.about, { text: w.text, taskId: task.id, slot: slot.slot, until });
+    m.wakes.set(`n${need.about}`, until);
+  }
+  if (w.dry) {
+    m.fleet.discardReservation(p.node);
+    close(m, ctx, w, now, out);
+    return;
+  }
+  m.ahead.delete(w.text);
+  const generation = nextGeneration(ctx.state, slot);
+  if (need.close) out.push(closeCommand(m, ctx, w));
+  if (isExclusive(task.spec)) ctx.granter.assigning({ taskId: task.id, slot: slot.slot, generation });
+  out.push({
+    type: 'slot.assign',
+    by: m.self,
+    at: ctx.wall,
+    taskId: task.id,
+    slot: slot.slot,
+    generation,
+    node: p.node,
+    reason: `${need.reason}; ${p.reason}`,
+    evidence: [...evidenceAbout(ctx, need.about), ...p.evidence].slice(0, MAX_EVIDENCE),
+  });
+  m.markInFlight(task, w.text, generation, p.node, now);
+  m.hold(w.text, p.node, task, true);
+}

@@ -1,0 +1,34 @@
+import type { MonoMs, NodeId, WallMs } from '../../model/ids.ts';
+import type { ControlMessage, FactsMessage } from '../../model/peer-messages.ts';
+import type { ConsensusEvent, ConsensusView } from '../consensus/types.ts';
+import type { ClusterState } from '../state/types.ts';
+import type { PeerConfig, PeerEffect } from './types.ts';
+
+/** What the parts of a peer share: the time of this step, the records, and where effects go. */
+export interface PeerContext {
+  readonly self: NodeId;
+  readonly config: PeerConfig;
+  now(): MonoMs;
+  wall(): WallMs;
+  state(): ClusterState;
+  leader(): NodeId | null;
+  /** Admitted peers, this one included. */
+  peerCount(): number;
+  consensus(): ConsensusView;
+  emit(effect: PeerEffect): void;
+  stepConsensus(event: ConsensusEvent): void;
+}
+
+export const control = (hub: PeerContext, to: NodeId, message: ControlMessage): void =>
+  hub.emit({ type: 'send', to, afterPersist: false, channel: 'control', message });
+
+export const factsTo = (hub: PeerContext, to: NodeId, message: FactsMessage): void =>
+  hub.emit({ type: 'send', to, afterPersist: false, channel: 'facts', message });
+
+export const later = (hub: PeerContext, ms: number): MonoMs => (hub.now() + ms) as MonoMs;
+
+/** The earlier of two times; undefined is never. Asked many times after every event: no lists. */
+export function earlier(a: MonoMs | undefined, b: MonoMs | undefined): MonoMs | undefined {
+  if (a === undefined) return b;
+  return b !== undefined && b < a ? b : a;
+}

@@ -1,0 +1,72 @@
+import type { MonoMs, NodeId, WallMs } from '../../model/ids.ts';
+import type { LeaseMessage, RenewMessage } from '../lease/types.ts';
+import { renewalFor } from './earlier-versions.ts';
+import type { FactsSync } from './facts-sync.ts';
+import type { PeerContext } from './context.ts';
+import type { LeaderRole, LeaderRoleEffect } from './leader.ts';
+import type { Proposals } from './proposals.ts';
+import type { Reads } from './reads.ts';
+import type { LocalReplicas, LocalReplicasEffect } from './local-replicas.ts';
+
+// Carries out what the master's office and this machine's workshop ask for, and the lease messages between them: over the
+// wire, or within the peer where it is its own master.
+
+export interface EffectDispatch {
+  leaderRole(effects: readonly LeaderRoleEffect[]): void;
+  localReplicas(effects: readonly LocalReplicasEffect[]): void;
+  lease(from: NodeId, message: LeaseMessage): void;
+}
+
+export function createEffectDispatch(
+  hub: PeerContext,
+  parts: () => {
+    readonly leaderRole: LeaderRole;
+    readonly localReplicas: LocalReplicas;
+    readonly proposals: Proposals;
+    readonly reads: Reads;
+    readonly facts: FactsSync;
+  },
+): EffectDispatch {
+  const now = (): MonoMs => hub.now();
+  const wall = (): WallMs => hub.wall();
+
+  function leaderRole(effects: readonly LeaderRoleEffect[]): void {
+    const { reads, proposals } = parts();
+    for (const effect of effects) {
+      if (effect.type === 'read-index') reads.ask({ kind: 'lease', id: effect.id, patient: effect.patient });
+      else if (effect.type === 'lease-message') leaseTo(effect.to, effect.message);
+      else if (effect.type === 'propose') proposals.propose(effect.commands, { kind: 'master' });
+      else if (effect.type === 'change-voters') proposals.changeVoters(effect.voters);
+      else hub.stepConsensus({ type: 'transfer', to: effect.to });
+    }
+  }
+
+  function leaseTo(to: NodeId, message: LeaseMessage): void {
+    if (to === hub.self) lease(hub.self, message);
+    else hub.emit({ type: 'send', to, afterPersist: false, channel: 'lease', message });
+  }
+
+  function renew(to: NodeId, message: RenewMessage): void {
+    leaseTo(to, renewalFor(parts().facts.all.get(to)?.wireVersion, message));
+  }
+
+  function lease(from: NodeId, message: LeaseMessage): void {
+    if (message.type === 'lease-renew') leaderRole(parts().leaderRole.onRenew(from, message, now()));
+    else if (from === hub.leader()) localReplicas(parts().localReplicas.onAck(from, message, now(), wall()));
+  }
+
+  function localReplicas(effects: readonly LocalReplicasEffect[]): void {
+    const { proposals, facts } = parts();
+    for (const effect of effects) {
+      if (effect.type === 'runtime') hub.emit({ type: 'runtime', effect: effect.effect });
+      else if (effect.type === 'renew') renew(hub.leader() ?? hub.self, effect.message);
+      else if (effect.type === 'deadline')
+        hub.emit({ type: 'lease-deadline', key: effect.key, deadline: effect.deadline });
+      else if (effect.type === 'facts') facts.copiesChanged();
+      else if (effect.type === 'incident') proposals.report(effect.report);
+      else proposals.fromLocalReplicas(effect);
+    }
+  }
+
+  return { leaderRole, localReplicas, lease };
+}

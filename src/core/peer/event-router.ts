@@ -1,0 +1,211 @@
+import type { NodeFacts } from '../../model/facts.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { FactsMessage } from '../../model/peer-messages.ts';
+import type { Consensus } from '../consensus/consensus.ts';
+import type { Membership } from '../membership/membership.ts';
+import type { MembershipEvent } from '../membership/types.ts';
+import type { Caretaking } from './caretaking.ts';
+import type { Departure } from './departure.ts';
+import type { MemberSync } from './member-sync.ts';
+import type { Epochs } from './epochs.ts';
+import type { EffectDispatch } from './effect-dispatch.ts';
+import type { FactsSync } from './facts-sync.ts';
+import { earlier, type PeerContext } from './context.ts';
+import { createMessageRouter } from './message-router.ts';
+import type { LeaderRole } from './leader.ts';
+import type { Proposals } from './proposals.ts';
+import type { Reads } from './reads.ts';
+import { clientFailure, type Requests } from './requests.ts';
+import type { LeaderSearch } from './leader-search.ts';
+import type { Submissions } from './submissions.ts';
+import type { Topology } from './topology.ts';
+import type { PeerEvent } from './types.ts';
+import type { LocalReplicas } from './local-replicas.ts';
+import type { Controllers } from './controllers.ts';
+
+// What reaches a peer from outside, and which of its parts is told: connections, messages, what the disk and the runtimes
+// report, what clients ask for. A tick goes to every part whose time has come.
+
+/** Other traffic of a peer counts as a sign of life when none was noted for this long. */
+const OVERHEARD_MS = 50;
+
+export interface EventRouter {
+  receive(event: PeerEvent): void;
+  /** When the next tick is due; undefined: only when an event comes. */
+  nextWake(): MonoMs | undefined;
+}
+
+export function createEventRouter(
+  hub: PeerContext,
+  parts: {
+    readonly membership: Membership;
+    readonly consensus: Consensus;
+    readonly topology: Topology;
+    readonly memberSync: MemberSync;
+    readonly search: LeaderSearch;
+    readonly epochs: Epochs;
+    readonly facts: FactsSync;
+    readonly leaderRole: LeaderRole;
+    readonly localReplicas: LocalReplicas;
+    readonly dispatch: EffectDispatch;
+    readonly requests: Requests;
+    readonly proposals: Proposals;
+    readonly submissions: Submissions;
+    readonly reads: Reads;
+    readonly caretaking: Caretaking;
+    readonly controllers: Controllers;
+    readonly departure: Departure;
+    readonly memberStep: (event: MembershipEvent) => void;
+    readonly onSnapshot: (event: Extract<PeerEvent, { type: 'snapshot-installed' }>) => void;
+    /** Asks whether the records are current, where that is not known. */
+    readonly askCurrent: () => void;
+  },
+): EventRouter {
+  const { membership, consensus, topology, memberSync, search, epochs, facts, leaderRole, localReplicas, dispatch } =
+    parts;
+  const { requests, proposals, submissions, reads, caretaking, memberStep } = parts;
+
+  /** Facts of a peer that the records here do not name: without a master, it may be the one that leads. */
+  function meetNewcomer(from: NodeId, newcomer: NodeFacts): void {
+    if (!search.lost() || !memberSync.voting().includes(from)) return;
+    if (topology.vouch({ id: newcomer.nodeId, addresses: newcomer.addresses })) memberSync.tellAll();
+  }
+
+  function onFacts(from: NodeId, message: FactsMessage, canReply: boolean): void {
+    if (message.type === 'facts-full') meetNewcomer(from, message.facts);
+    const changed = facts.receive(from, message, canReply);
+    if (changed.length === 0) return;
+    leaderRole.mark({ facts: changed });
+    parts.controllers.invalidate();
+    caretaking.mark();
+    for (const id of changed) epochs.met(id, facts.all.get(id));
+    if (hub.state().cluster?.parents !== undefined) memberSync.tellHealth();
+    if (topology.refresh(hub.state(), facts.all)) memberSync.tellTransport();
+  }
+
+  const mail = createMessageRouter(hub, {
+    allowed: topology.allowed,
+    connected: (id) => membership.view(id)?.connected === true,
+    voting: memberSync.voting,
+    memberStep,
+    heard: (id) => {
+      // Heartbeats, appends and renewals stand in for pings; under load one in so many is enough.
+      const last = membership.view(id)?.lastHeardAt;
+      if (last === undefined || hub.now() - last > OVERHEARD_MS) memberStep({ type: 'heard', peer: id });
+    },
+    onLease: dispatch.lease,
+    onFacts,
+    proposals,
+    submissions,
+    caretaking,
+    epochs,
+  });
+
+  function onTick(lateMs: number): void {
+    const now = hub.now();
+    const due = (at: MonoMs | undefined): boolean => at !== undefined && at <= now;
+    if (due(membership.nextWake())) memberStep({ type: 'tick', lateMs: lateMs as never });
+    if (due(consensus.nextWake())) hub.stepConsensus({ type: 'tick' });
+    if (due(localReplicas.nextWake())) dispatch.localReplicas(localReplicas.tick(now, hub.wall()));
+    if (facts.tick()) {
+      parts.controllers.invalidate();
+      leaderRole.mark({ facts: [hub.self] });
+      caretaking.mark();
+    }
+    for (const requestId of requests.expired(now)) {
+      hub.emit({
+        type: 'client-reply',
+        requestId,
+        result: clientFailure('timeout', 'no answer from a master in time; the change may still happen'),
+      });
+    }
+    submissions.tick();
+    if (due(epochs.nextWake())) epochs.tick();
+    if (due(search.nextWake())) {
+      search.tick();
+      memberSync.tellTransport();
+    }
+    if (due(reads.nextWake())) {
+      reads.tick();
+      parts.askCurrent();
+    }
+  }
+
+  function nextWake(): MonoMs | undefined {
+    let at = earlier(membership.nextWake(), consensus.nextWake());
+    at = earlier(at, localReplicas.nextWake());
+    at = earlier(at, leaderRole.nextWake());
+    at = earlier(at, facts.nextWake());
+    at = earlier(at, requests.nextDeadline());
+    at = earlier(at, submissions.nextWake());
+    at = earlier(at, reads.nextWake());
+    at = earlier(at, caretaking.nextWake());
+    at = earlier(at, epochs.nextWake());
+    at = earlier(at, parts.controllers.nextWake());
+    at = earlier(at, parts.departure.nextWake());
+    return earlier(at, search.nextWake());
+  }
+
+  function receive(event: PeerEvent): void {
+    switch (event.type) {
+      case 'tick':
+        return onTick(event.lateMs);
+      case 'message':
+        return mail.message(event);
+      case 'gossip':
+        return mail.gossip(event.from, event);
+      case 'connected':
+        memberStep({ type: 'connected', peer: event.peer });
+        facts.greet(event.peer);
+        memberSync.arrived(event.peer);
+        return memberSync.tellHealth();
+      case 'disconnected':
+        memberStep({ type: 'disconnected', peer: event.peer });
+        if (event.peer === hub.leader()) hub.stepConsensus({ type: 'leader-lost' });
+        return;
+      case 'dial-failed':
+        return memberStep({ type: 'dial-failed', peer: event.peer, refused: event.refused });
+      case 'boot-ack':
+        return memberStep({ type: 'boot-ack', peer: event.peer, attempt: event.attempt });
+      case 'persisted':
+        return hub.stepConsensus({ type: 'persisted', persistId: event.persistId });
+      case 'state-written':
+        return hub.stepConsensus({ type: 'applied', index: event.index });
+      case 'submission-kept':
+        return submissions.kept(event.id);
+      case 'host-facts':
+        facts.head(event.head);
+        parts.controllers.invalidate();
+        return leaderRole.mark({ facts: [hub.self] });
+      case 'runtime':
+        return dispatch.localReplicas(localReplicas.runtimeEvent(event.event, hub.now(), hub.wall()));
+      case 'proven-dead':
+        return dispatch.localReplicas(localReplicas.provenDead(event.keys, hub.now(), hub.wall()));
+      case 'laid-ahead':
+        return leaderRole.mark({ ahead: event });
+      case 'range-reply':
+        return epochs.accepts(event.entries)
+          ? hub.stepConsensus({ type: 'committed-entries', ...event.entries })
+          : undefined;
+      case 'snapshot-installed':
+        return parts.onSnapshot(event);
+      case 'client-submit':
+        return submissions.fromClient(event.requestId, event.submission);
+      case 'client-propose':
+        return proposals.fromClients([event]);
+      case 'client-proposals':
+        return proposals.fromClients(event.proposals);
+      case 'client-read':
+        return reads.fromClient(event.requestId);
+      case 'rejoin':
+        return epochs.ordered(event.epochId);
+      case 'depart':
+        return parts.departure.begin(event.kind);
+      case 'leave':
+        memberStep({ type: 'leave' });
+        return hub.stepConsensus({ type: 'step-down', reason: 'leaving' });
+    }
+  }
+
+  return { receive, nextWake };
+}

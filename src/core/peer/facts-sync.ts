@@ -1,0 +1,160 @@
+import type { ReplicaFact, EpochFact, NodeFacts } from '../../model/facts.ts';
+import type { Incarnation, MonoMs, NodeId } from '../../model/ids.ts';
+import type { FactsDelta, FactsMessage } from '../../model/peer-messages.ts';
+import type { Rng } from '../../model/random.ts';
+import type { MemberView } from '../membership/types.ts';
+import { createFactsStore } from './facts-store.ts';
+import { earlier, factsTo, type PeerContext, later } from './context.ts';
+import type { HostFacts } from './types.ts';
+
+// When this peer's facts are spread: changes at once, load at a rate that keeps what everybody hears constant however large
+// the cluster. Directly where everybody is connected (one packet for each peer, where gossip takes several and a signature).
+// Else changes go by gossip, and load to the master alone: the others learn of it when they compare digests with a neighbour.
+
+export interface FactsSync {
+  readonly all: ReturnType<typeof createFactsStore>['all'];
+  /** When facts of a peer last arrived here. */
+  heardAt(id: NodeId): MonoMs | undefined;
+  setIncarnation(incarnation: Incarnation): void;
+  head(head: HostFacts): void;
+  /** What this machine was last told to be, with an epoch that has changed. */
+  restate(): void;
+  copiesChanged(): void;
+  /** Everything of this peer, and what it knows of the others by version. */
+  greet(peer: NodeId): void;
+  tellLeader(leader: NodeId): void;
+  /** Returns the peers whose facts moved. */
+  receive(from: NodeId, message: FactsMessage, canReply: boolean): readonly NodeId[];
+  forget(): void;
+  /** True when copies were spread in this tick. */
+  tick(): boolean;
+  nextWake(): MonoMs | undefined;
+}
+
+/** All but the load: what placement rests on, so that a change of it is spread at once. */
+function sameMachine(before: NodeFacts | undefined, head: HostFacts): boolean {
+  if (before === undefined) return false;
+  const keys = [
+    'name',
+    'addresses',
+    'bootProbe',
+    'runtimes',
+    'problems',
+    'canFence',
+    'resources',
+    'labels',
+    'images',
+    'epoch',
+  ] as const;
+  return keys.every((key) => before[key] === head[key] || JSON.stringify(before[key]) === JSON.stringify(head[key]));
+}
+
+export function createFactsSync(
+  hub: PeerContext,
+  incarnation: Incarnation,
+  deps: {
+    readonly allowed: (id: NodeId) => boolean;
+    readonly copies: () => readonly ReplicaFact[];
+    readonly epoch: () => EpochFact | undefined;
+    /** Connected peers. */
+    readonly neighbours: () => readonly NodeId[];
+    readonly members: () => ReadonlyMap<NodeId, MemberView>;
+    readonly rng: Rng;
+  },
+): FactsSync {
+  const book = createFactsStore(hub.self, incarnation);
+  const heard = new Map<NodeId, MonoMs>();
+  let copiesAt: MonoMs | undefined;
+  let everybodyAt = 0;
+  let urgent = false;
+  let compareAt: MonoMs | undefined;
+  let machine: HostFacts | undefined;
+
+  /** Somebody who lives is not connected. */
+  function someoneApart(): boolean {
+    for (const { status, connected } of deps.members().values()) if (status === 'alive' && !connected) return true;
+    return false;
+  }
+
+  function spread(deltas: readonly FactsDelta[], news: boolean): void {
+    if (deltas.length === 0) return;
+    const apart = someoneApart();
+    const leader = hub.leader();
+    const to = apart ? (leader === null || leader === hub.self ? [] : [leader]) : deps.neighbours();
+    for (const delta of deltas) {
+      const message = { type: 'facts-delta', delta } as const;
+      for (const id of to) factsTo(hub, id, message);
+      if (apart && news) hub.emit({ type: 'publish', topic: 'members', message });
+    }
+  }
+
+  /** Anti-entropy: what was lost on the way, and load in a cluster where not everybody is connected. */
+  function compare(): void {
+    if (hub.peerCount() === 1) return;
+    if (compareAt !== undefined && compareAt > hub.now()) return;
+    const first = compareAt === undefined;
+    const every = Math.max(hub.config.factsCompareMs, (hub.peerCount() * hub.config.factsPerPeerMs) / 10);
+    compareAt = later(hub, every / 2 + deps.rng.int(0, every));
+    const neighbour = first ? undefined : deps.rng.pick(deps.neighbours());
+    if (neighbour !== undefined) factsTo(hub, neighbour, book.digest(false));
+  }
+
+  const tellLeader = (leader: NodeId): void => {
+    const own = book.own();
+    if (own && leader !== hub.self) factsTo(hub, leader, { type: 'facts-full', facts: own });
+  };
+
+  const sayHead = (said: HostFacts): void => {
+    machine = said;
+    const epoch = deps.epoch();
+    const head = epoch === undefined ? said : { ...said, epoch };
+    // Between two spreads the book stays as it is: a version others never heard of would make each of them ask for all.
+    if (!sameMachine(book.own(), head)) urgent = true;
+    const news = urgent || book.own() === undefined;
+    if (!news && hub.now() < everybodyAt) return;
+    urgent = false;
+    everybodyAt = hub.now() + Math.max(hub.config.factsHeadMs, hub.peerCount() * hub.config.factsPerPeerMs);
+    spread(book.updateOwn({ head, quiet: !news }), news);
+  };
+
+  return {
+    all: book.all,
+    heardAt: (id) => heard.get(id),
+    setIncarnation: (n) => {
+      book.setIncarnation(n);
+      urgent = true;
+    },
+    head: sayHead,
+    restate: () => {
+      if (machine !== undefined) sayHead(machine);
+    },
+    copiesChanged: () => {
+      copiesAt ??= later(hub, hub.config.factsDebounceMs);
+    },
+    greet: (peer) => {
+      tellLeader(peer);
+      factsTo(hub, peer, book.digest(false));
+    },
+    tellLeader,
+    receive: (from, message, canReply) => {
+      const { changed, replies } = book.receive(message, deps.allowed);
+      for (const reply of canReply ? replies : []) factsTo(hub, from, reply);
+      for (const id of changed) heard.set(id, hub.now());
+      return changed;
+    },
+    forget: () => {
+      book.forget(deps.allowed);
+      for (const id of heard.keys()) if (!deps.allowed(id)) heard.delete(id);
+    },
+    tick: () => {
+      compare();
+      if (copiesAt === undefined || copiesAt > hub.now()) return false;
+      copiesAt = undefined;
+      const deltas = book.updateOwn({ copies: deps.copies() });
+      spread(deltas, true);
+      if (deltas.length > 0) hub.emit({ type: 'notify', notice: { type: 'copies-changed' } });
+      return deltas.length > 0;
+    },
+    nextWake: () => earlier(copiesAt, compareAt),
+  };
+}

@@ -1,0 +1,91 @@
+import type { NodeId, TaskId } from '../../model/ids.ts';
+import type { LogEntry } from '../consensus/types.ts';
+import { applyEntry } from '../state/state.ts';
+import type { Applied, ReadCommand, StatePut } from '../state/types.ts';
+import type { PeerContext } from './context.ts';
+import type { LeaderRole } from './leader.ts';
+import type { Proposals } from './proposals.ts';
+import type { Submissions } from './submissions.ts';
+import { UpgradeRequired } from '../../model/cluster-version.ts';
+
+// Committed entries become records, and whoever rests on the records hears of it.
+
+export interface LogApplier {
+  apply(entries: readonly LogEntry[]): void;
+  /** An entry of a newer release was committed: neither it nor any later one is applied. */
+  halted(): boolean;
+}
+
+export interface RecordListeners {
+  /** A slot was given to this node. */
+  assigned(node: NodeId): void;
+  ended(command: Extract<Applied['command'], { type: 'slot.end' }>): void;
+  incident(command: Extract<Applied['command'], { type: 'slot.incident' }>): void;
+  peersChanged(): void;
+  tasksChanged(tasks: ReadonlySet<TaskId>): void;
+}
+
+const ofCredentials = (type: string): boolean =>
+  type.startsWith('invitation.') || type === 'setting.set' || type === 'peer.admit' || type === 'cluster.init';
+
+export function createLogApplier(
+  hub: PeerContext,
+  parts: { readonly leaderRole: LeaderRole; readonly proposals: Proposals; readonly submissions: Submissions },
+  listeners: RecordListeners,
+  read?: ReadCommand,
+): LogApplier {
+  const { leaderRole, proposals, submissions } = parts;
+
+  function spread(results: readonly Applied[]): void {
+    const tasks = new Set(results.flatMap((r) => r.tasks));
+    for (const { command, result, events } of results) {
+      if (command.type !== 'unreadable' && command.by === hub.self) leaderRole.outcome(command, result.ok);
+      for (const event of events) hub.emit({ type: 'notify', notice: { type: 'cluster-event', event } });
+      if (command.type === 'slot.assign' && result.ok) listeners.assigned(command.node);
+      else if (command.type === 'slot.end') listeners.ended(command);
+      else if (command.type === 'slot.incident') listeners.incident(command);
+    }
+    if (results.some((r) => ofCredentials(r.command.type))) hub.emit({ type: 'credentials-changed' });
+    submissions.settle(results);
+    if (results.some((r) => r.peersChanged)) listeners.peersChanged();
+    if (tasks.size === 0) return;
+    hub.emit({ type: 'notify', notice: { type: 'tasks-changed', tasks: [...tasks] } });
+    listeners.tasksChanged(tasks);
+  }
+
+  let halted = false;
+  function applyOrHalt(index: LogEntry['index'], bytes: Uint8Array): Applied | undefined {
+    try {
+      return applyEntry(hub.state(), index, bytes, read);
+    } catch (error) {
+      if (!(error instanceof UpgradeRequired)) throw error;
+      halted = true;
+      hub.emit({ type: 'notify', notice: { type: 'upgrade-required', message: error.message } });
+      return undefined;
+    }
+  }
+
+  return {
+    halted: () => halted,
+    apply: (entries) => {
+      if (halted) return;
+      const puts: StatePut[] = [];
+      const results: Applied[] = [];
+      const state = hub.state();
+      for (const entry of entries) {
+        if (entry.payload.kind === 'command') {
+          const applied = applyOrHalt(entry.index, entry.payload.bytes);
+          if (applied === undefined) break;
+          for (const put of applied.puts) puts.push(put);
+          results.push(applied);
+          proposals.applied(entry.index, applied.result);
+        } else {
+          state.applied = entry.index;
+          proposals.applied(entry.index, { ok: true });
+        }
+      }
+      hub.emit({ type: 'write-state', puts, applied: state.applied });
+      spread(results);
+    },
+  };
+}

@@ -1,0 +1,91 @@
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { MembershipEvent, MemberView } from '../membership/types.ts';
+import { type PeerContext, later } from './context.ts';
+import type { Topology } from './topology.ts';
+
+// Who is told of whom: consensus hears who lives and who learns, membership hears who is admitted and who votes, the
+// transport hears whom to know and whom to stay connected to.
+
+/** A fresh assignee or arrival that is no voter is sent the log directly for this long. */
+const DIRECT_MS = 30_000;
+/** Arrivals served so at the same time, for each learner that always is (`directLearners`); the others hear the leader in turn. */
+const ARRIVALS = 4;
+
+export interface MemberSync {
+  voting(): NodeId[];
+  tellHealth(): void;
+  tellLearners(): void;
+  tellMembership(): void;
+  tellTransport(): void;
+  /** Membership, learners and transport: the voters changed, or everything begins. */
+  tellAll(): void;
+  /** The leader gave this node a slot: it is to hear of it at once, voter or not. */
+  serveDirectly(node: NodeId): void;
+  /** Somebody has connected: it may lack much, and is to hear of it soon. */
+  arrived(node: NodeId): void;
+}
+
+export function createMemberSync(
+  hub: PeerContext,
+  parts: {
+    readonly topology: Topology;
+    readonly view: (id: NodeId) => MemberView | undefined;
+    readonly monitored: () => readonly NodeId[];
+    /** Further peers to be connected to, while there is no master. */
+    readonly search: (ids: readonly NodeId[]) => readonly NodeId[];
+    /** It reads this peer's log: not of another epoch of a recovered cluster. */
+    readonly shares: (id: NodeId) => boolean;
+    readonly memberStep: (event: MembershipEvent) => void;
+  },
+): MemberSync {
+  const { topology } = parts;
+  const direct = new Map<NodeId, MonoMs>();
+
+  const voting = (): NodeId[] => {
+    const m = hub.consensus().membership;
+    return [...m.voters, ...(m.outgoing ?? [])];
+  };
+
+  function tellLearners(): void {
+    const now = hub.now();
+    const voters = new Set(voting());
+    for (const [id, until] of direct) if (until <= now || voters.has(id)) direct.delete(id);
+    const learners = topology.ids().filter((id) => !voters.has(id));
+    hub.stepConsensus({ type: 'learners', learners, direct: [...direct.keys()] });
+  }
+
+  const tellMembership = (): void => parts.memberStep({ type: 'peers', peers: topology.ids(), voters: voting() });
+  const tellTransport = (): void => {
+    const some = [...parts.monitored(), ...parts.search(topology.ids())];
+    const wanted = topology.wanted(some, voting(), hub.config.membership.fullMeshPeers);
+    hub.emit({ type: 'peers', peers: topology.peers(), wanted });
+  };
+
+  function serveDirectly(node: NodeId): void {
+    if (hub.consensus().role !== 'leader' || node === hub.self || direct.has(node) || voting().includes(node)) return;
+    direct.set(node, later(hub, DIRECT_MS));
+    tellLearners();
+  }
+
+  return {
+    voting,
+    serveDirectly,
+    arrived: (node) => {
+      for (const [id, until] of direct) if (until <= hub.now()) direct.delete(id);
+      if (direct.size < ARRIVALS * hub.config.consensus.directLearners && topology.allowed(node)) serveDirectly(node);
+    },
+    tellLearners,
+    tellMembership,
+    tellTransport,
+    tellAll: () => {
+      tellMembership();
+      tellLearners();
+      tellTransport();
+    },
+    tellHealth: () => {
+      const counted = (id: NodeId): boolean => parts.view(id)?.status === 'alive' && parts.shares(id);
+      const alive = topology.ids().filter((id) => id === hub.self || counted(id));
+      hub.stepConsensus({ type: 'health', alive });
+    },
+  };
+}

@@ -1,0 +1,57 @@
+import type { NodeId, TaskId, WallMs } from '../../model/ids.ts';
+import { LIMITS } from '../../model/limits.ts';
+import type { Submission } from '../../model/records.ts';
+
+// Submissions heard and not yet settled. Each is kept durably by every peer that hears it until its verdict is in the log
+// or it expires, so a task published while there is no master is taken up by the next one. Nobody fills the room alone: a
+// neighbour has a share for its own, and another for what it hands on.
+
+export interface PendingSubmissions {
+  readonly pending: ReadonlyMap<TaskId, Submission>;
+  /** 'new': keep it durably, then offer it; 'known': nothing to do; 'full': refuse as busy. `from`: who handed it over. */
+  add(submission: Submission, from: NodeId): 'new' | 'known' | 'full';
+  /** Removes settled ones; returns those that were pending here. */
+  settle(ids: Iterable<TaskId>): TaskId[];
+  /** Removes expired ones. */
+  expire(now: WallMs): TaskId[];
+}
+
+export function createPendingSubmissions(self: NodeId, restored: readonly Submission[]): PendingSubmissions {
+  const pending = new Map<TaskId, Submission>();
+  const shareOf = new Map<TaskId, string>();
+  const shares = new Map<string, number>();
+
+  const put = (s: Submission, share: string): void => {
+    pending.set(s.id, s);
+    shareOf.set(s.id, share);
+    shares.set(share, (shares.get(share) ?? 0) + 1);
+  };
+  const drop = (id: TaskId): boolean => {
+    const share = shareOf.get(id);
+    if (share === undefined) return false;
+    const left = (shares.get(share) ?? 1) - 1;
+    if (left > 0) shares.set(share, left);
+    else shares.delete(share);
+    shareOf.delete(id);
+    return pending.delete(id);
+  };
+
+  for (const s of restored) put(s, s.from);
+  return {
+    pending,
+    add: (s, from) => {
+      if (pending.has(s.id)) return 'known';
+      const share = s.from === from ? from : `handed on by ${from}`;
+      if (pending.size >= LIMITS.pendingSubmissions) return 'full';
+      if (from !== self && (shares.get(share) ?? 0) >= LIMITS.pendingPerPeer) return 'full';
+      put(s, share);
+      return 'new';
+    },
+    settle: (ids) => [...ids].filter(drop),
+    expire: (now) => {
+      const gone = [...pending.values()].filter((s) => s.expiresAt < now).map((s) => s.id);
+      for (const id of gone) drop(id);
+      return gone;
+    },
+  };
+}

@@ -1,0 +1,144 @@
+import { resolve } from 'node:path';
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../../../model/errors.ts';
+import type { ApiClient } from '../../../../client/api-client.ts';
+import { examples, formatOption, listOptions, whole, withClient } from '../../../../terminal/command.ts';
+import { age, bytes, type ListOptions, note, print, printList } from '../../../../terminal/output.ts';
+import { showProgress } from '../../../../terminal/progress.ts';
+
+// What is only needed here is loaded when it is: other commands start as fast as before.
+
+interface Options {
+  readonly all?: boolean;
+  readonly to: string;
+  readonly keep: number;
+  readonly keyFile?: string;
+  /** Commander's form of --without-images. */
+  readonly withoutImages?: boolean;
+  readonly format: string;
+}
+
+const KEPT = 7;
+
+export function exportCommands(backup: Command): void {
+  const command = backup
+    .command('export [task]')
+    .description(
+      'copy a task, or all with their data, settings and images, into a directory off the cluster: encrypted, and only what it lacks',
+    )
+    .requiredOption('--to <dir>', 'a directory of its own, on a disk that the cluster does not need')
+    .option('--all', 'every task, and the settings')
+    .option('--keep <n>', 'exports kept there, the newest ones', whole(1, 10_000), KEPT)
+    .option('--key-file <file>', 'the recovery key: written there when the file is not there yet, else read from it')
+    .option('--without-images', "leave the tasks' images out: they can be had elsewhere")
+    .addOption(formatOption('text, or json'));
+  command.addHelpText(
+    'after',
+    examples(
+      'task-org backup export --all --to /mnt/usb/cluster --key-file ~/cluster.key',
+      'task-org backup export --all --to /mnt/usb/cluster    # again: what has changed since',
+      'task-org backup export db --to /mnt/usb/cluster    # takes its place among the others',
+      'task-org backup exports /mnt/usb/cluster --verify',
+      'task-org cluster restore --from /mnt/usb/cluster --key-file ~/cluster.key',
+    ),
+  );
+  command.action(withClient(command, exportTasks));
+  exportsCommand(backup);
+}
+
+async function exportTasks(client: ApiClient, task: string | undefined, options: Options): Promise<void> {
+  if ((task === undefined) === (options.all !== true))
+    throw new TaskOrgError('invalid_input', 'expected the name of a task, or --all', {
+      hint: 'task-org backup export --all --to DIR',
+    });
+  const { writeExport } = await import('../../export/write-export.ts');
+  const { readKeyFile, writeKeyFile } = await import('../recovery-key-file.ts');
+  const { formatRecoveryKey } = await import('../../export/recovery-key.ts');
+  const { to, keep, keyFile, withoutImages, format } = options;
+  const given = keyFile === undefined ? undefined : await readKeyFile(keyFile);
+  const progress = showProgress(format === 'json');
+  const done = await writeExport(
+    client,
+    { dir: resolve(to), task, keep, images: withoutImages !== true, key: given },
+    progress,
+    async (key, isNew) => {
+      if (keyFile !== undefined) {
+        if (given === undefined) await writeKeyFile(keyFile, key);
+      } else if (isNew) {
+        note(`Recovery key: ${formatRecoveryKey(key)}`);
+        note('Keep it away from this disk. Once the cluster is lost, nobody can read the export without it.');
+      }
+    },
+  ).finally(progress.end);
+  if (format === 'json') print(JSON.stringify(done));
+  else
+    print(
+      `${done.tasks} task${done.tasks === 1 ? '' : 's'}, ${done.images} image${done.images === 1 ? '' : 's'}, ${bytes(done.sizeBytes)} of data; ${bytes(done.copiedBytes)} copied to ${to}`,
+    );
+  if (done.leftOut.length > 0) note(`Without the data of ${done.leftOut.join(', ')}.`);
+  if (done.problems.length === 0) return;
+  throw new TaskOrgError('refused', 'the export is made, but not all of it is as of now', {
+    details: done.problems.map((message) => ({ path: 'export', message })),
+    hint: 'mend it, then the same again: only what has changed is copied',
+  });
+}
+
+interface ExportRow {
+  readonly at: number;
+  readonly tasks: number;
+  readonly images: number;
+  readonly sizeBytes: number;
+  /** Whole as far as is known: `--verify` reads all of it. */
+  readonly state: string;
+}
+
+function exportsCommand(backup: Command): void {
+  const command = listOptions(
+    backup
+      .command('exports <dir>')
+      .description('list the exports in a directory; no cluster and no key is needed')
+      .option('--verify', 'read all of them again; what is damaged is copied anew by the next export'),
+  );
+  command.addHelpText(
+    'after',
+    examples('task-org backup exports /mnt/usb/cluster', 'task-org backup exports /mnt/usb/cluster --verify'),
+  );
+  command.action(
+    withClient(command, async (_client, dir: string, options: ListOptions & { readonly verify?: boolean }) => {
+      const { readManifests, dirError } = await import('../../export/export-dir.ts');
+      const path = resolve(dir);
+      const { sound, broken } = await readManifests(path).catch((error: unknown) => {
+        throw dirError(path, error);
+      });
+      if (sound.length + broken.length === 0) throw new TaskOrgError('not_found', `${dir} holds no export`);
+      const progress = showProgress(options.format === 'json' || options.quiet === true);
+      const { verifyExports } = await import('../../export/verify-export.ts');
+      const verified = options.verify ? await verifyExports(path, sound, progress).finally(progress.end) : undefined;
+      const stateOf = (at: number): string => {
+        const lacking = verified?.lacking.get(at);
+        return lacking === undefined ? (verified === undefined ? '' : 'sound') : `DAMAGED: ${lacking} not whole`;
+      };
+      const items = sound.map(
+        ({ about: { whole: _whole, ...about } }): ExportRow => ({ ...about, state: stateOf(about.at) }),
+      );
+      printList(
+        { items },
+        [
+          { title: 'EXPORT', value: (row) => new Date(row.at).toISOString() },
+          { title: 'AGE', value: (row) => age(row.at) },
+          { title: 'TASKS', value: (row) => String(row.tasks) },
+          { title: 'IMAGES', value: (row) => String(row.images) },
+          { title: 'SIZE', value: (row) => bytes(row.sizeBytes) },
+          { title: 'STATE', value: (row) => row.state },
+        ],
+        (row) => new Date(row.at).toISOString(),
+        options,
+      );
+      if (broken.length === 0 && (verified?.lacking.size ?? 0) === 0) return;
+      throw new TaskOrgError('refused', `not all of ${dir} can be restored`, {
+        details: broken.map(({ path: file, error }) => ({ path: file, message: error.message })),
+        hint: 'the next export copies what the cluster still has; older ones stay as they are',
+      });
+    }),
+  );
+}

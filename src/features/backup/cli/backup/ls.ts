@@ -1,0 +1,48 @@
+import type { Command } from 'commander';
+import type { BackupView } from '../../../../services/api/schemas-data.ts';
+import type { ApiClient } from '../../../../client/api-client.ts';
+import { examples, listOptions, withClient } from '../../../../terminal/command.ts';
+import {
+  age,
+  bytes,
+  type Column,
+  type Listing,
+  type ListOptions,
+  printList,
+  shortId,
+} from '../../../../terminal/output.ts';
+
+export const copiesOf = (v: { readonly copies: number; readonly copiesWanted: number }): string =>
+  `${v.copies}/${v.copiesWanted}${v.copies < v.copiesWanted ? ' under-replicated' : ''}`;
+
+export function backupColumns(options: ListOptions): Column<BackupView>[] {
+  return [
+    { title: 'ID', value: (b) => (options.trunc === false ? b.id : shortId(b.id)) },
+    { title: 'TASK', value: (b) => b.set, width: 32 },
+    { title: 'KIND', value: (b) => (b.newest ? 'newest' : b.kind) },
+    { title: 'AGE', value: (b) => age(b.at) },
+    { title: 'SOURCE', value: (b) => b.source, width: 24 },
+    { title: 'HOLDERS', value: (b) => b.holders.join(','), width: 36 },
+    { title: 'COPIES', value: copiesOf },
+    { title: 'FILES', value: (b) => String(b.files) },
+    { title: 'SIZE', value: (b) => bytes(b.sizeBytes) },
+    { title: 'NEW', value: (b) => bytes(b.newBytes) },
+    { title: 'REASON', value: (b) => b.reason || (b.pinned ? 'manual, kept until removed' : ''), width: 48 },
+  ];
+}
+
+export const listBackups = (client: ApiClient, task: string | undefined): Promise<Listing<BackupView>> =>
+  client.get(`/v1/backups${task === undefined ? '' : `?task=${encodeURIComponent(task)}`}`);
+
+export function lsCommand(backup: Command): void {
+  const command = listOptions(backup.command('ls [task]').description('list backups and branches, newest first'));
+  command.addHelpText(
+    'after',
+    examples('task-org backup ls db', 'task-org backup ls --filter kind=branch', 'task-org backup ls -q db'),
+  );
+  command.action(
+    withClient(command, async (client, task: string | undefined, options: ListOptions) =>
+      printList(await listBackups(client, task), backupColumns(options), (b) => b.id, options),
+    ),
+  );
+}

@@ -1,0 +1,106 @@
+import { Argument, type Command, InvalidArgumentError } from 'commander';
+import { LIMITS } from '../../../../model/limits.ts';
+import { TIER_NAMES } from '../../../../model/retention.ts';
+import type { BackupPolicy } from '../../../../model/task-spec.ts';
+import type { TaskDetail } from '../../../../services/api/schemas.ts';
+import { examples, whole, withClient } from '../../../../terminal/command.ts';
+import { print } from '../../../../terminal/output.ts';
+
+interface Flags {
+  readonly every?: string;
+  readonly copies?: number;
+  readonly keep?: ReturnType<typeof parseKeep>;
+  readonly powerCutWait?: string;
+  readonly before?: string;
+  readonly after?: string;
+  readonly what?: string;
+}
+
+/** `backup.keep` of a task document; the peer checks the names and counts of tiers. */
+function parseKeep(text: string): number | 'tiered' | Record<string, number> {
+  if (text === 'tiered') return text;
+  if (!Number.isNaN(Number(text))) return whole(1, LIMITS.backupsPerSet)(text);
+  const tiers = text.split(',').map((pair): [string, number] => {
+    const [, name, count] = /^([a-z]+)=(\d+)$/.exec(pair.trim()) ?? [];
+    if (name === undefined)
+      throw new InvalidArgumentError('expected a number, tiered, or tiers such as last=5,hourly=24,daily=7');
+    return [name, Number(count)];
+  });
+  return Object.fromEntries(tiers);
+}
+
+function describe({ everyMs, copies, keep, tiers, powerCutWaitMs, before, after, what }: BackupPolicy): string {
+  const hooks = [
+    before.length > 0 ? `before: ${before.join(' ')}` : '',
+    after.length > 0 ? `after: ${after.join(' ')}` : '',
+  ];
+  const words = [
+    `every ${everyMs / 1000} s`,
+    `copies ${copies}`,
+    `keep ${keep}`,
+    ...TIER_NAMES.flatMap((name) => (tiers?.[name] ? [`${name} ${tiers[name]}`] : [])),
+    ...(powerCutWaitMs === undefined ? [] : [`power-cut wait ${powerCutWaitMs / 1000} s`]),
+    ...(what === undefined ? [] : [`what: ${what.join(' and ')}`]),
+  ];
+  return [...words, ...hooks.filter(Boolean)].join(', ');
+}
+
+export function policyCommand(backup: Command): void {
+  const command = backup
+    .command('policy <task>')
+    .description('show or change how a task is backed up; it goes on as it runs')
+    .addArgument(new Argument('[off]', 'no backups any more; those there stay').choices(['off']))
+    .option('--every <duration>', 'from one backup to the next, 500ms to 1d')
+    .option('--copies <n>', 'machines that hold them besides the one it runs on', whole(1, 7))
+    .option(
+      '--keep <n|tiers>',
+      'only the newest n, tiered (the default), or e.g. last=5,minutely=10,hourly=24,daily=7,weekly=4',
+      parseKeep,
+    )
+    .option(
+      '--power-cut-wait <duration>',
+      'wait for the machine with the newest data after a site-wide power cut (2m by default)',
+    )
+    .option('--before <command>', 'run in the task before each backup, to flush a database, say')
+    .option('--after <command>', 'run in the task after each backup')
+    .option(
+      '--what <part>',
+      'volumes, layer (also what a container changed in its own files) or memory (also what runs in it)',
+    );
+  command.addHelpText(
+    'after',
+    examples(
+      'task-org backup policy db',
+      'task-org backup policy db --every 5s --copies 3',
+      'task-org backup policy db --what layer',
+      'task-org backup policy db off',
+    ),
+  );
+  command.action(
+    withClient(
+      command,
+      async (
+        client,
+        task: string,
+        off: string | undefined,
+        { every, copies, keep, powerCutWait, before, after, what }: Flags,
+      ) => {
+        const path = `/v1/tasks/${encodeURIComponent(task)}`;
+        const asked = Object.entries({
+          every,
+          copies,
+          keep,
+          powerCutWait,
+          before,
+          after,
+          what: what?.split(','),
+        }).filter(([, value]) => value !== undefined);
+        if (off !== undefined || asked.length > 0)
+          await client.json('PUT', `${path}/backup`, { backup: off ?? Object.fromEntries(asked) });
+        const { name, spec } = await client.get<TaskDetail>(path);
+        const policy = (spec as { readonly backup?: BackupPolicy }).backup;
+        print(`${name}: ${policy === undefined ? 'off' : describe(policy)}`);
+      },
+    ),
+  );
+}

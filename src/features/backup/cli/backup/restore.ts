@@ -1,0 +1,58 @@
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../../../model/errors.ts';
+import type { RestoreView, VolumeDetail } from '../../../../services/api/schemas-data.ts';
+import type { ApiClient } from '../../../../client/api-client.ts';
+import { examples, withClient } from '../../../../terminal/command.ts';
+import { confirm } from '../../../../terminal/confirm.ts';
+import { age, note, print, shortId, time } from '../../../../terminal/output.ts';
+import { backupAt, backupById, parsePointInTime } from './select.ts';
+
+/** Lets a task go on from a backup or branch, after saying what that means. */
+export async function goOnFrom(
+  client: ApiClient,
+  task: string,
+  backup: string | { readonly atMs: number } | undefined,
+  yes: boolean | undefined,
+): Promise<void> {
+  const path = `/v1/volumes/${encodeURIComponent(task)}`;
+  const volume = await client.get<VolumeDetail>(path);
+  const { id, node } = volume;
+  const chosen = typeof backup === 'object' ? backupAt(volume, backup.atMs) : backupById(volume, backup);
+  note(`${id} goes on from ${chosen.kind} ${shortId(chosen.id)} of ${time(chosen.at)} UTC (${age(chosen.at)}).`);
+  note('What it has written otherwise is not in it; its present state is kept as a branch.');
+  if (node !== null) note(`It runs on ${node}: it is stopped for this, and started again.`);
+  await confirm('Go on?', yes);
+  const done = await client.json<RestoreView>('POST', `${path}/restore`, { backup: chosen.id, stop: true });
+  print(`${id} ${shortId(done.backup)}`);
+  if (done.former !== null)
+    note(
+      `the state before is branch ${shortId(done.former)}; back to it: task-org volume promote ${id} ${shortId(done.former)}`,
+    );
+}
+
+export function restoreCommand(backup: Command): void {
+  const command = backup
+    .command('restore <task> [backup]')
+    .description('let a task go on from a backup (the newest unless named); its present state is kept as a branch')
+    .option(
+      '--at <time>',
+      'the last backup at or before this: an age (10m) or a time (2026-05-31T08:00, local unless it has a zone)',
+    )
+    .option('-y, --yes', 'do not ask');
+  command.addHelpText(
+    'after',
+    examples(
+      'task-org backup restore db',
+      'task-org backup restore db 4x7aqz2ldm3e --yes',
+      'task-org backup restore db --at 10m',
+      'task-org backup restore db.1',
+    ),
+  );
+  command.action(
+    withClient(command, (client, task: string, id: string | undefined, { at, yes }: { at?: string; yes?: boolean }) => {
+      if (id !== undefined && at !== undefined)
+        throw new TaskOrgError('invalid_input', 'give either a backup id or --at, not both');
+      return goOnFrom(client, task, at === undefined ? id : { atMs: parsePointInTime(at, Date.now()) }, yes);
+    }),
+  );
+}

@@ -1,0 +1,20 @@
+import type { Command } from 'commander';
+import { examples, withClient } from '../../../terminal/command.ts';
+import { backUpNow } from './backup/now.ts';
+
+export function checkpointCommand(program: Command): void {
+  const command = program
+    .command('checkpoint <task...>')
+    .description(
+      'back up running containers with what they have in memory (CRIU); they stand still meanwhile, and go on',
+    )
+    .addHelpText(
+      'after',
+      examples(
+        'task-org checkpoint game',
+        'task-org backup restore game 4x7aqz2ldm3e   # back to that moment; its name is printed by checkpoint',
+        'task-org backup policy game --what memory   # every backup is one, and a revived task goes on from it',
+      ),
+    );
+  command.action(withClient(command, (client, tasks: string[]) => backUpNow(client, tasks, true)));
+}

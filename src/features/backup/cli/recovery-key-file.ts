@@ -1,0 +1,29 @@
+import { readFile, writeFile } from 'node:fs/promises';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { formatRecoveryKey, parseRecoveryKey } from '../export/recovery-key.ts';
+
+/** Undefined when there is no such file. Throws invalid_input for one that holds no key. */
+export async function readKeyFile(path: string): Promise<Uint8Array | undefined> {
+  let text: string;
+  try {
+    text = await readFile(path, 'utf8');
+  } catch (cause) {
+    if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+    throw new TaskOrgError('invalid_input', `--key-file ${path} cannot be read: ${(cause as Error).message}`, {
+      cause,
+    });
+  }
+  return parseRecoveryKey(text);
+}
+
+/** For its owner only; never over another file. */
+export async function writeKeyFile(path: string, key: Uint8Array): Promise<void> {
+  try {
+    await writeFile(path, `${formatRecoveryKey(key)}\n`, { mode: 0o600, flag: 'wx', flush: true });
+  } catch (cause) {
+    throw new TaskOrgError('invalid_input', `--key-file ${path} cannot be written: ${(cause as Error).message}`, {
+      cause,
+      hint: 'nothing was exported; name a file in a directory that is there',
+    });
+  }
+}

@@ -1,0 +1,43 @@
+import { createReadStream } from 'node:fs';
+import { pipeline } from 'node:stream/promises';
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../../../model/errors.ts';
+import { examples, withClient } from '../../../../terminal/command.ts';
+import { confirm } from '../../../../terminal/confirm.ts';
+import { putIn } from './cp.ts';
+
+/** All data of a task as one tar file, out and in. */
+export function archiveCommands(volume: Command): void {
+  const out = volume
+    .command('export <task>')
+    .description('write all data of a task, from its newest backup, as a tar archive to standard output')
+    .option('--backup <id>', 'from this backup or branch');
+  out.addHelpText('after', examples('task-org volume export db > db.tar'));
+  out.action(
+    withClient(out, async (client, task: string, { backup }: { backup?: string }) => {
+      if (process.stdout.isTTY)
+        throw new TaskOrgError('invalid_input', 'an archive is not for a terminal', {
+          hint: `task-org volume export ${task} > ${task}.tar`,
+        });
+      const query = backup === undefined ? '' : `?backup=${encodeURIComponent(backup)}`;
+      await pipeline(
+        await client.stream('GET', `/v1/volumes/${encodeURIComponent(task)}/files${query}`),
+        process.stdout,
+      );
+    }),
+  );
+
+  const into = volume
+    .command('import <task> [file]')
+    .description(
+      'replace all data of a stopped task by an archive that export made (standard input unless a file is named)',
+    )
+    .option('-y, --yes', 'do not ask');
+  into.addHelpText('after', examples('task-org volume import db db.tar', 'task-org volume import --yes db < db.tar'));
+  into.action(
+    withClient(into, async (client, task: string, file: string | undefined, options: { yes?: boolean }) => {
+      await confirm(`Replace all data of ${task}? Its newest backup stays in the list.`, options.yes);
+      await putIn(client, task, {}, file === undefined ? process.stdin : createReadStream(file));
+    }),
+  );
+}

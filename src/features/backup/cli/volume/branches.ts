@@ -1,0 +1,79 @@
+import { createInterface } from 'node:readline';
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../../../model/errors.ts';
+import type { TreeChange } from '../../../../ports/data-trees.ts';
+import { examples, formatOption, listOptions, withClient } from '../../../../terminal/command.ts';
+import { confirm } from '../../../../terminal/confirm.ts';
+import { bytes, type ListOptions, print, printList } from '../../../../terminal/output.ts';
+import { backupColumns, listBackups } from '../backup/ls.ts';
+import { goOnFrom } from '../backup/restore.ts';
+
+const MARKS = { added: '+', removed: '-', changed: '~' } as const;
+
+/** Data that lost against another copy: looked at, taken up again, or let go. */
+export function branchCommands(volume: Command): void {
+  const branches = listOptions(
+    volume.command('branches [task]').description('list states of data that another one outlived, with the reason'),
+  );
+  branches.addHelpText('after', examples('task-org volume branches db', 'task-org volume branches --format json'));
+  branches.action(
+    withClient(branches, async (client, task: string | undefined, options: ListOptions) => {
+      const listing = await listBackups(client, task);
+      const items = listing.items.filter((b) => b.kind === 'branch');
+      printList({ ...listing, items }, backupColumns(options), (b) => b.id, options);
+    }),
+  );
+
+  const diff = volume
+    .command('diff <task> [branch]')
+    .description('what a branch (the latest unless named) has otherwise than the newest backup')
+    .addOption(formatOption('table, or json (one object a line)'));
+  diff.addHelpText(
+    'after',
+    `${examples('task-org volume diff db', 'task-org volume diff db 4x7aqz2ldm3e')}\n\n+ only in the branch, - not in it, ~ another content`,
+  );
+  diff.action(
+    withClient(diff, async (client, task: string, branch: string | undefined, options: { format?: string }) => {
+      const latest = (await listBackups(client, task)).items.find((b) => b.kind === 'branch')?.id;
+      const backup = branch ?? latest;
+      if (backup === undefined)
+        throw new TaskOrgError('not_found', `${task} has no branches`, { hint: `task-org backup ls ${task}` });
+      const path = `/v1/volumes/${encodeURIComponent(task)}/changes?backup=${encodeURIComponent(backup)}`;
+      for await (const line of createInterface({ input: await client.stream('GET', path) })) {
+        if (line === '') continue;
+        const { change, path: file, sizeBytes, wasBytes } = JSON.parse(line) as TreeChange;
+        const size =
+          change === 'changed' && wasBytes !== sizeBytes
+            ? `${bytes(wasBytes)} -> ${bytes(sizeBytes)}`
+            : bytes(change === 'removed' ? wasBytes : sizeBytes);
+        print(options.format === 'json' ? line : `${MARKS[change]} ${file}  ${size}`);
+      }
+    }),
+  );
+
+  const promote = volume
+    .command('promote <task> <branch>')
+    .description('let a task go on from a branch; its present state becomes one')
+    .option('-y, --yes', 'do not ask');
+  promote.addHelpText('after', examples('task-org volume promote db 4x7aqz2ldm3e'));
+  promote.action(
+    withClient(promote, (client, task: string, branch: string, options: { yes?: boolean }) =>
+      goOnFrom(client, task, branch, options.yes),
+    ),
+  );
+
+  const discard = volume
+    .command('discard <task> <branch...>')
+    .description('let branches, or backups other than the newest, go for good')
+    .option('-y, --yes', 'do not ask');
+  discard.addHelpText('after', examples('task-org volume discard db 4x7aqz2ldm3e'));
+  discard.action(
+    withClient(discard, async (client, task: string, ids: string[], options: { yes?: boolean }) => {
+      await confirm(`Discard ${ids.length === 1 ? ids[0] : `${ids.length} states`} of ${task} for good?`, options.yes);
+      for (const id of ids) {
+        await client.json('DELETE', `/v1/volumes/${encodeURIComponent(task)}/backups/${encodeURIComponent(id)}`);
+        print(id);
+      }
+    }),
+  );
+}

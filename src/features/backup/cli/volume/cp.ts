@@ -1,0 +1,90 @@
+import { stat } from 'node:fs/promises';
+import { basename, dirname, resolve } from 'node:path';
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../../../model/errors.ts';
+import { packFiles, readFiles } from '../../../../services/archive/pack.ts';
+import { unpackFiles } from '../../../../services/archive/unpack.ts';
+import type { ApiClient } from '../../../../client/api-client.ts';
+import { examples, withClient } from '../../../../terminal/command.ts';
+import { bytes, print, shortId } from '../../../../terminal/output.ts';
+
+const TAR_TYPE = 'application/x-tar';
+const NEVER = new AbortController().signal;
+
+/** `TASK:PATH`; undefined for a path of this machine (with a slash before the colon, as docker cp tells them apart). */
+function inTask(text: string): { readonly task: string; readonly path: string } | undefined {
+  const colon = text.indexOf(':');
+  if (colon < 1 || text.startsWith('.') || text.slice(0, colon).includes('/')) return undefined;
+  return { task: text.slice(0, colon), path: text.slice(colon + 1) };
+}
+
+const filesOf = (task: string, query: Readonly<Record<string, string>>): string =>
+  `/v1/volumes/${encodeURIComponent(task)}/files?${new URLSearchParams(query)}`;
+
+async function copyOut(
+  client: ApiClient,
+  query: Readonly<Record<string, string>>,
+  task: string,
+  to: string,
+): Promise<void> {
+  const target = resolve(to);
+  const isDirectory = (await stat(target).catch(() => undefined))?.isDirectory() === true;
+  const source = await client.stream('GET', filesOf(task, query));
+  const dir = isDirectory ? target : dirname(target);
+  const files = await unpackFiles(source, dir, isDirectory ? {} : { top: basename(target) }, NEVER);
+  print(`${files} file${files === 1 ? '' : 's'} to ${to}`);
+}
+
+/** Sends a tar into a stopped task's data, and says what came of it. */
+export async function putIn(
+  client: ApiClient,
+  task: string,
+  query: Readonly<Record<string, string>>,
+  archive: AsyncIterable<Uint8Array>,
+): Promise<void> {
+  const response = await client.stream('PUT', filesOf(task, query), { 'content-type': TAR_TYPE }, archive);
+  let text = '';
+  for await (const part of response.setEncoding('utf8')) text += part as string;
+  const done = JSON.parse(text) as { backup: string; files: number; sizeBytes: number };
+  print(`${task} goes on from ${shortId(done.backup)}: ${done.files} files, ${bytes(done.sizeBytes)}`);
+}
+
+export function cpCommand(volume: Command): void {
+  const command = volume
+    .command('cp <from> <to>')
+    .description("copy files out of a task's newest backup, or into the data of a stopped task")
+    .option('--backup <id>', 'out of this backup or branch');
+  command.addHelpText(
+    'after',
+    examples(
+      'task-org volume cp db:/data/dump.sql .',
+      'task-org volume cp --backup 4x7aqz2ldm3e db:/data ./as-it-was',
+      'task-org volume cp ./dump.sql db:/data/',
+      'task-org volume cp notes:work/list.txt .    # from the work directory of a process task',
+    ),
+  );
+  command.action(
+    withClient(command, async (client, from: string, to: string, { backup }: { backup?: string }) => {
+      const source = inTask(from);
+      const target = inTask(to);
+      if ((source === undefined) === (target === undefined))
+        throw new TaskOrgError('invalid_input', 'expected one TASK:PATH and one path of this machine', {
+          hint: 'task-org volume cp --help',
+        });
+      if (source !== undefined)
+        await copyOut(client, { path: source.path, ...(backup === undefined ? {} : { backup }) }, source.task, to);
+      if (target === undefined) return;
+      if (backup !== undefined)
+        throw new TaskOrgError('invalid_input', '--backup is for copies out of one', {
+          hint: `to go on from it: task-org backup restore ${target.task} ${backup}`,
+        });
+      const name = basename(resolve(from));
+      await putIn(
+        client,
+        target.task,
+        { path: target.path },
+        packFiles(readFiles(resolve(from), name), (path) => path),
+      );
+    }),
+  );
+}

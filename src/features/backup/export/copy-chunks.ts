@@ -1,0 +1,173 @@
+import { createHash } from 'node:crypto';
+import { chunksOf } from '../../../adapters/trees/reading.ts';
+import { layoutOf } from '../../../adapters/chunks/layout.ts';
+import { openChunkFiles } from '../../../adapters/chunks/chunk-files.ts';
+import { DigestSet } from '../../../adapters/chunks/digest-set.ts';
+import { sweep } from '../../../adapters/chunks/sweep.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { createChunkExchange, slices, takeChunks } from '../service/chunk-exchange.ts';
+import { describeImage, METHOD_BLOCKS, wholeImage } from '../../images/service/image-exchange.ts';
+import { encodeCbor } from '../../../model/cbor.ts';
+import type { ChunkId } from '../../../model/backups.ts';
+import { chunkDigest, chunkIdOf } from '../../../model/chunk-id.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { splitFrames } from '../../../model/framing.ts';
+import { monoMs, nodeId } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import type { StoredBytes } from '../../../ports/chunk-store.ts';
+import type { PackedImage } from '../../../ports/images.ts';
+import type { Transport } from '../../../ports/transport.ts';
+import { chunksIn, listsIn, readList, removeList, writeList } from './export-dir.ts';
+
+// Chunks into an export's directory. To the cluster this is one more machine that fetches a backup or an image: the same requests,
+// passed on by the peer that the client talks to, and the same checks of what comes. All in this program's own thread: nobody else
+// waits for it.
+
+/** The other machines' streams, through the peer that the client talks to. */
+const streamsOver = (client: ApiClient): Pick<Transport, 'openStream' | 'request'> => {
+  const onlyTakes = (): Promise<never> =>
+    Promise.reject(new TaskOrgError('internal', 'an export asks and takes, it gives nothing'));
+  return {
+    openStream: async (to, method, payload) => {
+      const body = JSON.stringify({ method, payload: Buffer.from(payload).toString('base64url') });
+      const headers = { 'content-type': 'application/json' };
+      const response = await client.stream('POST', `/v1/nodes/${encodeURIComponent(to)}/stream`, headers, body);
+      return {
+        source: response,
+        write: onlyTakes,
+        end: async () => {},
+        abort: (error) => void response.destroy(error),
+      };
+    },
+    request: onlyTakes,
+  };
+};
+
+/** Blocks asked for at once, 1 MiB each. */
+const BLOCKS_AT_ONCE = 32;
+/** How far an interruption sets it back. Many files are brought onto disk at the price of few. */
+const FLUSH_BYTES = 256 * 1024 * 1024;
+
+export interface ChunkCopier {
+  /** Everything on this list is there. */
+  has(list: ChunkId): Promise<boolean>;
+  /** Everything below a snapshot's root is there, on disk, when it resolves. Throws not_found when no machine has some of it. */
+  snapshot(root: ChunkId, holders: readonly string[]): Promise<void>;
+  /** An image from the first of the machines that gives it; `whole` names the list of its blocks. */
+  image(name: string, nodes: readonly string[]): Promise<PackedImage & { readonly whole: ChunkId }>;
+  /** Removes what none of these lists names. */
+  keepOnly(lists: ReadonlySet<ChunkId>): Promise<void>;
+  /** In stored form, since the beginning. */
+  readonly copiedBytes: number;
+  close(): void;
+}
+
+export function openCopier(
+  client: ApiClient,
+  dir: string,
+  dataKeys: readonly Uint8Array[],
+  onBytes: (copied: number) => void,
+): ChunkCopier {
+  // As much as the disk takes: it is there for this.
+  const files = openChunkFiles({
+    dir: chunksIn(dir),
+    dataKeys,
+    quotaBytes: Number.MAX_SAFE_INTEGER,
+    ballastBytes: 0,
+  });
+  let copiedBytes = 0;
+  let flushedAt = 0;
+  const flush = (): void => {
+    files.flush();
+    flushedAt = copiedBytes;
+  };
+  const broken = new AbortController();
+  const store = {
+    has: async (ids: readonly ChunkId[]) => ids.map((id) => files.has(id)),
+    accept: async (chunks: readonly StoredBytes[]) => {
+      try {
+        for (const { id, stored } of chunks) files.accept(id, stored);
+        copiedBytes += chunks.reduce((sum, { stored }) => sum + stored.length, 0);
+        if (copiedBytes - flushedAt > FLUSH_BYTES) flush();
+      } catch (error) {
+        // Of this disk, not of the machine that sent them: no other is asked.
+        if (toTaskOrgError(error).code !== 'invalid_input') broken.abort(error);
+        throw error;
+      }
+      onBytes(copiedBytes);
+    },
+    flush: async () => {}, // see `accept`, and `snapshot`
+    raw: async (ids: readonly ChunkId[]) => ids.map((id) => files.raw(id)),
+  };
+  const transport = streamsOver(client);
+  const trees = {
+    chunksOf: async function* (root: ChunkId) {
+      yield* chunksOf(files, root);
+    },
+    standBy: async () => {},
+  };
+  const exchange = createChunkExchange({ transport, store, trees, clock: { mono: () => monoMs(performance.now()) } });
+
+  async function fetchBlocks(from: string, ids: readonly ChunkId[]): Promise<void> {
+    for (const some of slices(
+      ids.filter((id) => !files.has(id)),
+      BLOCKS_AT_ONCE,
+    )) {
+      const { source } = await transport.openStream(nodeId(from), METHOD_BLOCKS, encodeCbor(some), broken.signal);
+      await takeChunks(
+        store,
+        splitFrames(source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes }),
+        broken.signal,
+      );
+    }
+    if (!ids.every((id) => files.has(id)))
+      throw new TaskOrgError('unreachable', `${from} did not give all of the image`, { retryable: true });
+  }
+
+  return {
+    has: async (list) => (await readList(dir, list)) !== undefined,
+    snapshot: async (root, holders) => {
+      if ((await readList(dir, root)) !== undefined) return;
+      await exchange.fetch(root, holders.map(nodeId), broken.signal);
+      flush();
+      await writeList(dir, root, [...chunksOf(files, root)].flat());
+    },
+    image: async (name, nodes) => {
+      let failure: unknown = new TaskOrgError('image_missing', `no machine in reach has the image ${name}`);
+      for (const node of nodes) {
+        try {
+          const described = await describeImage(transport, name, nodeId(node), broken.signal);
+          const image = await wholeImage(described, broken.signal);
+          const blocks = [...new Set(image.layers.flatMap((layer) => layer.blocks))];
+          await fetchBlocks(node, blocks);
+          flush();
+          const digest = createHash('sha256');
+          for (const id of blocks) digest.update(chunkDigest(id));
+          const whole = chunkIdOf(digest.digest());
+          await writeList(dir, whole, blocks);
+          return { ...image, whole };
+        } catch (error) {
+          broken.signal.throwIfAborted();
+          failure = error;
+        }
+      }
+      throw failure;
+    },
+    keepOnly: async (lists) => {
+      const live = new DigestSet();
+      for (const id of lists) {
+        const chunks = await readList(dir, id);
+        // Damaged, or found not to be whole. What is left of it may be all there is: nothing goes while an export names it.
+        if (chunks === undefined) return;
+        for (const chunk of chunks) live.add(chunkDigest(chunk));
+      }
+      for (const id of await listsIn(dir)) if (!lists.has(id)) await removeList(dir, id);
+      const rules = { isKept: (digest: Uint8Array) => live.has(digest), beforeMs: Number.MAX_SAFE_INTEGER };
+      for (const _ of sweep(layoutOf(chunksIn(dir)), rules));
+    },
+    get copiedBytes() {
+      return copiedBytes;
+    },
+    close: () => files.close(),
+  };
+}

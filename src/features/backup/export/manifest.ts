@@ -1,0 +1,157 @@
+import { zstdCompressSync, zstdDecompressSync } from 'node:zlib';
+import { type Static, Type } from 'typebox';
+import { decodeCbor, encodeCbor } from '../../../model/cbor.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import {
+  Bytes,
+  ChunkIdSchema,
+  CLOSED,
+  checker,
+  SlotNumber,
+  Str,
+  WallSchema,
+  Whole,
+} from '../../../model/record-schemas.ts';
+import { NAME_PATTERN } from '../../../model/task-spec.ts';
+import { seal, unseal } from './recovery-key.ts';
+
+// One export: what anybody may know of it, and, sealed with the recovery key, what it is made of. dag-cbor of
+// {version, about, sealed}; sealed is zstd of dag-cbor.
+
+export const FORMAT_VERSION = 1;
+/** LIMITS.tasks documents of LIMITS.taskSpecBytes would be as much; real ones are a hundredth of it. */
+const MAX_BYTES = 1024 ** 3;
+const MAX_IMAGES = 20_000;
+
+const AboutSchema = Type.Object(
+  {
+    at: WallSchema,
+    tasks: Whole(),
+    images: Whole(),
+    /** Of the data as it is laid out. */
+    sizeBytes: Whole(),
+    /** Lists of chunks that all have to be there (`whole/ID`). */
+    whole: Type.Array(ChunkIdSchema, { maxItems: LIMITS.dataSets + MAX_IMAGES }),
+  },
+  CLOSED,
+);
+export type About = Static<typeof AboutSchema>;
+
+const DataSchema = Type.Object(
+  { slot: SlotNumber, root: ChunkIdSchema, at: WallSchema, files: Whole(), sizeBytes: Whole() },
+  CLOSED,
+);
+export type ExportedData = Static<typeof DataSchema>;
+
+const TaskSchema = Type.Object(
+  {
+    name: Type.String({ pattern: NAME_PATTERN }),
+    /** A task document: its words are checked by the cluster that takes it. */
+    document: Type.Record(Type.String(), Type.Unknown()),
+    /** Full name of its image; empty: it has none, or one named by a digest, which only registries give. */
+    image: Str(512),
+    desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),
+    data: Type.Array(DataSchema, { maxItems: LIMITS.replicasPerTask }),
+  },
+  CLOSED,
+);
+export type ExportedTask = Static<typeof TaskSchema>;
+
+const ImageSchema = Type.Object(
+  {
+    name: Str(512),
+    /** The engine's, by which an unchanged image is known. */
+    id: Str(128),
+    whole: ChunkIdSchema,
+    config: Bytes,
+    /** Where containerd kept it. */
+    manifest: Type.Optional(Bytes),
+    layers: Type.Array(
+      Type.Object({ diffId: Str(128), sizeBytes: Whole(), blocks: Type.Array(ChunkIdSchema) }, CLOSED),
+      { maxItems: 1024 },
+    ),
+  },
+  CLOSED,
+);
+export type ExportedImage = Static<typeof ImageSchema>;
+
+const ManifestSchema = Type.Object(
+  {
+    clusterId: Str(128),
+    dataKeys: Type.Array(Bytes, { minItems: 1, maxItems: 64 }),
+    settings: Type.Record(Str(128), Str(4096)),
+    tasks: Type.Array(TaskSchema, { maxItems: LIMITS.tasks }),
+    images: Type.Array(ImageSchema, { maxItems: MAX_IMAGES }),
+  },
+  CLOSED,
+);
+export type Manifest = Static<typeof ManifestSchema>;
+
+const checkAbout = checker(AboutSchema);
+const checkManifest = checker(ManifestSchema);
+const checkFile = checker(Type.Object({ version: Whole(1), about: Type.Unknown(), sealed: Bytes }));
+
+export function aboutOf({ tasks, images }: Manifest, at: About['at']): About {
+  const sets = tasks.flatMap((task) => task.data);
+  return {
+    at,
+    tasks: tasks.length,
+    images: images.length,
+    sizeBytes: sets.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),
+    whole: [...new Set([...sets.map(({ root }) => root), ...images.map(({ whole }) => whole)])],
+  };
+}
+
+/** `body`: a manifest as dag-cbor. */
+export function sealManifest(body: Uint8Array, about: About, key: Uint8Array): Uint8Array {
+  const sealed = seal(key, zstdCompressSync(body), encodeCbor(about));
+  return encodeCbor({ version: FORMAT_VERSION, about, sealed });
+}
+
+export interface SealedManifest {
+  readonly about: About;
+  /** Throws refused when the key is another one, or anything was changed. */
+  open(key: Uint8Array): Manifest;
+}
+
+/** Throws wrong_version or invalid_input; `name` is for its words. */
+export function decodeManifest(bytes: Uint8Array, name: string): SealedManifest {
+  const file = decode(bytes, checkFile, name);
+  if (file.version > FORMAT_VERSION) throw laterVersion(name, file.version);
+  const checked = checkAbout(file.about);
+  if (!checked.ok) throw damaged(name, checked.error);
+  const about = checked.value;
+  return {
+    about,
+    open: (key) => {
+      const packed = unseal(key, file.sealed, encodeCbor(about));
+      if (packed === undefined)
+        throw new TaskOrgError('refused', `${name} was changed, or sealed with another recovery key`, {
+          hint: 'give the key that was shown when this export was made first, or take another of its exports with --at',
+        });
+      return decode(zstdDecompressSync(packed, { maxOutputLength: MAX_BYTES }), checkManifest, name);
+    },
+  };
+}
+
+type Check<T> = (
+  value: unknown,
+) => { readonly ok: true; readonly value: T } | { readonly ok: false; readonly error: string };
+
+function decode<T>(bytes: Uint8Array, check: Check<T>, name: string): T {
+  const decoded = decodeCbor(bytes, MAX_BYTES);
+  const checked = decoded.ok ? check(decoded.value) : decoded;
+  if (!checked.ok) throw damaged(name, checked.error);
+  return checked.value;
+}
+
+export const damaged = (name: string, why: string): TaskOrgError =>
+  new TaskOrgError('invalid_input', `${name} is damaged: ${why}`, {
+    hint: 'take another of the exports with --at, or another copy of the directory; the next export makes a sound one',
+  });
+
+export const laterVersion = (name: string, version: number): TaskOrgError =>
+  new TaskOrgError('wrong_version', `${name} has form ${version}, this release knows form ${FORMAT_VERSION}`, {
+    hint: 'use the release of task-org that wrote it, or a later one',
+  });

@@ -1,0 +1,268 @@
+import { mkdir, rm } from 'node:fs/promises';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { chunkId } from '../../../model/backups.ts';
+import { encodeCbor } from '../../../model/cbor.ts';
+import { toTaskOrgError } from '../../../model/errors.ts';
+import { wallMs } from '../../../model/ids.ts';
+import { normalizeImage } from '../../../model/image-reference.ts';
+import type { ExportView } from '../routes/export.ts';
+import type { ImageView } from '../../images/routes.ts';
+import { type ChunkCopier, openCopier } from './copy-chunks.ts';
+import { dirError, keyFor, readManifests, writeManifest } from './export-dir.ts';
+import { lockExport } from './export-lock.ts';
+import {
+  aboutOf,
+  type ExportedData,
+  type ExportedImage,
+  type ExportedTask,
+  type Manifest,
+  sealManifest,
+} from './manifest.ts';
+
+// Order: backups of what runs, chunks, the list of each snapshot's chunks, the manifest, and only then what no manifest needs any
+// more goes. Whatever ends it in between, the exports before are whole, and the next one goes on.
+
+/** Backups asked for at the same time, over all machines. */
+const BACKUPS_AT_ONCE = 4;
+/** Times that a backup which gave way to a newer one while it was copied is followed. */
+const ATTEMPTS = 5;
+
+export interface ExportOptions {
+  readonly dir: string;
+  /** Undefined: all. */
+  readonly task: string | undefined;
+  /** Exports kept, this one too. */
+  readonly keep: number;
+  readonly images: boolean;
+  /** The operator's own recovery key. */
+  readonly key: Uint8Array | undefined;
+}
+
+export interface Exported {
+  readonly at: number;
+  readonly tasks: number;
+  readonly images: number;
+  readonly sizeBytes: number;
+  /** What had to travel. */
+  readonly copiedBytes: number;
+  /** What is older than asked for, or missing, and why. */
+  readonly problems: readonly string[];
+  /** Data that no export takes along, and why. */
+  readonly leftOut: readonly string[];
+}
+
+export interface ProgressReporter {
+  step(text: string): void;
+  /** Bytes that went over the line so far. */
+  moved(bytes: number): void;
+}
+
+type TaskView = ExportView['tasks'][number];
+type Work = {
+  readonly client: ApiClient;
+  readonly copier: ChunkCopier;
+  readonly last: Manifest | undefined;
+  readonly problems: string[];
+  readonly teller: ProgressReporter;
+};
+
+/** `onKey`: is given the recovery key, before anything is sealed with a new one. Throws busy, refused, disk_full, store_failed and what the peer says. */
+export async function writeExport(
+  client: ApiClient,
+  options: ExportOptions,
+  teller: ProgressReporter,
+  onKey: (key: Uint8Array, isNew: boolean) => Promise<void>,
+): Promise<Exported> {
+  const { dir, task } = options;
+  const path = `/v1/export${task === undefined ? '' : `?task=${encodeURIComponent(task)}`}`;
+  const before = await client.get<ExportView>(path);
+  const dataKeys = before.dataKeys.map((text) => new Uint8Array(Buffer.from(text, 'base64url')));
+  try {
+    // Not the directories above it: where they are missing, a disk is not mounted.
+    await mkdir(dir, { mode: 0o700 }).catch((cause: NodeJS.ErrnoException) => {
+      if (cause.code !== 'EEXIST') throw cause;
+    });
+    const release = await lockExport(dir);
+    try {
+      const { key, save } = await keyFor(dir, before.clusterId, dataKeys, options.key);
+      const [newest] = (await readManifests(dir)).sound;
+      const last = newest?.open(key);
+      await onKey(key, save !== undefined);
+      await save?.();
+      const copier = openCopier(client, dir, dataKeys, teller.moved);
+      try {
+        const work: Work = { client, copier, last, problems: [], teller };
+        await backUpNow(work, before.tasks);
+        const now = await client.get<ExportView>(path);
+        const manifest = await contentsOf(work, now, dataKeys, options);
+        // A clock that was set back must not make it older than the last one: the oldest go.
+        const at = wallMs(Math.max(now.at, (newest?.about.at ?? 0) + 1));
+        const { whole, ...told } = aboutOf(manifest, at);
+        await writeManifest(dir, at, sealManifest(encodeCbor(manifest), { whole, ...told }, key));
+        await retire(dir, options.keep, copier);
+        const { problems } = work;
+        return { ...told, copiedBytes: copier.copiedBytes, problems, leftOut: leftOutOf(now, options) };
+      } finally {
+        copier.close();
+      }
+    } finally {
+      await release();
+    }
+  } catch (error) {
+    throw dirError(dir, error);
+  }
+}
+
+/** The newest exports stay, and what they need. */
+async function retire(dir: string, keep: number, copier: ChunkCopier): Promise<void> {
+  const { sound, broken } = await readManifests(dir);
+  const kept = sound.slice(0, keep);
+  const oldest = kept.at(-1)?.path ?? '';
+  for (const { path } of [...sound, ...broken]) if (path < oldest) await rm(path);
+  // What one needs that cannot be read nobody knows: a later release may have written it.
+  if (broken.every(({ path }) => path < oldest))
+    await copier.keepOnly(new Set(kept.flatMap(({ about }) => about.whole)));
+}
+
+function leftOutOf({ tasks, removed }: ExportView, { task }: ExportOptions): readonly string[] {
+  const isKept = ({ document, hasImageVolumes }: TaskView): boolean => {
+    const { volumes, backup } = document as { readonly volumes: readonly unknown[]; readonly backup: unknown };
+    return (volumes.length === 0 && !hasImageVolumes) || backup !== 'off';
+  };
+  const off = tasks.filter((one) => !isKept(one)).map(({ name }) => `${name} (backup: off)`);
+  return task === undefined ? [...off, ...removed.map((set) => `${set} (its task was removed)`)] : off;
+}
+
+async function contentsOf(
+  work: Work,
+  now: ExportView,
+  dataKeys: readonly Uint8Array[],
+  options: ExportOptions,
+): Promise<Manifest> {
+  const fresh: ExportedTask[] = [];
+  for (const task of now.tasks) fresh.push(await exportTask(work, task));
+  const names = new Set(fresh.map(({ name }) => name));
+  // One task alone takes its place among those of the last export.
+  const others = options.task === undefined ? [] : (work.last?.tasks ?? []).filter(({ name }) => !names.has(name));
+  const tasks = [...others, ...fresh];
+  return {
+    clusterId: now.clusterId,
+    dataKeys: [...dataKeys],
+    settings: Object.fromEntries(now.settings.map(({ key, value }) => [key, value])),
+    tasks,
+    images: options.images ? await exportImages(work, tasks) : [],
+  };
+}
+
+/** What runs may have written since its last backup. One that cannot be made leaves the last one, and is told. */
+async function backUpNow({ client, problems, teller }: Work, tasks: readonly TaskView[]): Promise<void> {
+  const running = tasks.flatMap(({ id, name, data }) =>
+    data
+      .filter((d) => d.runs)
+      .map(({ slot }) => ({ set: `${name}.${slot}`, path: `/v1/tasks/${id}/backup?slot=${slot}` })),
+  );
+  if (running.length > 0) teller.step(`backing up ${running.length} running`);
+  const next = running.values();
+  const worker = async (): Promise<void> => {
+    for (const { set, path } of next) {
+      try {
+        await client.json('POST', path);
+      } catch (error) {
+        problems.push(`${set}: as of its last backup: ${toTaskOrgError(error).message}`);
+      }
+    }
+  };
+  await Promise.all(Array.from({ length: BACKUPS_AT_ONCE }, worker));
+}
+
+async function exportTask(work: Work, task: TaskView): Promise<ExportedTask> {
+  const { name, document, desired } = task;
+  const data: ExportedData[] = [];
+  for (const one of task.data) {
+    const exported = await exportData(work, task, one);
+    if (exported !== undefined) data.push(exported);
+  }
+  const { image } = document as { readonly image?: string };
+  return {
+    name,
+    document: document as ExportedTask['document'],
+    image: image === undefined || image.includes('@') ? '' : normalizeImage(image),
+    desired: desired as ExportedTask['desired'],
+    data,
+  };
+}
+
+/** Its newest backup. Where no machine has all of it, what the last export has. */
+async function exportData(
+  { client, copier, last, problems, teller }: Work,
+  { id, name }: TaskView,
+  { slot, backup }: TaskView['data'][number],
+): Promise<ExportedData | undefined> {
+  const set = `${name}.${slot}`;
+  let wanted = backup;
+  for (let attempt = 1; wanted !== null; attempt++) {
+    const { root, at, files, sizeBytes, holders } = wanted;
+    try {
+      teller.step(set);
+      await copier.snapshot(chunkId(root), holders);
+      return { slot, root: chunkId(root), at: wallMs(at), files, sizeBytes };
+    } catch (error) {
+      const { code, message } = toTaskOrgError(error);
+      if (code !== 'not_found') throw error;
+      // Its chunks may have gone because a newer backup took its place.
+      const { tasks } = await client.get<ExportView>(`/v1/export?task=${id}`);
+      wanted = tasks[0]?.data.find((d) => d.slot === slot)?.backup ?? null;
+      if (wanted !== null && wanted.root !== root && attempt < ATTEMPTS) continue;
+      const older = last?.tasks.find((t) => t.name === name)?.data.find((d) => d.slot === slot);
+      const instead = older === undefined ? 'without its data' : `as of ${new Date(older.at).toISOString()}`;
+      problems.push(`${set}: ${instead}: ${message}`);
+      return older;
+    }
+  }
+  return undefined;
+}
+
+/** Those of the tasks; what the engine has under the same id as at the last export is there already. */
+async function exportImages({ client, copier, last, problems, teller }: Work, tasks: readonly ExportedTask[]) {
+  const wanted = new Set(tasks.map(({ image }) => image).filter((image) => image !== ''));
+  if (wanted.size === 0) return [];
+  const { items } = await client.get<{ items: ImageView[] }>('/v1/images');
+  const images: ExportedImage[] = [];
+  for (const name of wanted) {
+    const row = items.find(({ image }) => image === name);
+    const users = new Set(tasks.filter(({ image }) => image === name).map((task) => task.name));
+    // The version that wrote the data, whatever the tag names by now.
+    const [pinned, ...others] = row?.pinned?.filter((one) => one.tasks.some((task) => users.has(task))) ?? [];
+    for (const other of others.filter(({ platform }) => platform === pinned?.platform))
+      problems.push(
+        `image ${name}: the version that ${other.tasks.join(', ')} runs is not in the export, which holds one per tag`,
+      );
+    const found = pinned ?? row;
+    const known = last?.images.find((image) => image.name === name);
+    const isSame = found === undefined || found.id === '' || found.id === known?.id;
+    if (known !== undefined && isSame && (await copier.has(known.whole))) {
+      images.push(known);
+      continue;
+    }
+    try {
+      teller.step(`image ${name}`);
+      images.push({
+        name,
+        id: found?.id ?? '',
+        ...copyOf(await copier.image(pinned?.reference ?? name, found?.nodes ?? [])),
+      });
+    } catch (error) {
+      const { code, message } = toTaskOrgError(error);
+      if (code === 'disk_full' || code === 'store_failed') throw error;
+      problems.push(`image ${name}: not in the export: ${message}`);
+    }
+  }
+  return images;
+}
+
+const copyOf = ({ whole, config, manifest, layers }: Awaited<ReturnType<ChunkCopier['image']>>) => ({
+  whole,
+  config,
+  ...(manifest && { manifest }),
+  layers: layers.map(({ diffId, sizeBytes, blocks }) => ({ diffId, sizeBytes, blocks: [...blocks] })),
+});

@@ -1,0 +1,66 @@
+import type { ChunkId, DataSetId } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { RETENTION_VERSION } from '../../../model/retention.ts';
+import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import type { BackupView } from '../../../services/api/schemas-data.ts';
+import { findSlot, type SlotData, viewBackups } from '../../../services/api/views-data.ts';
+import { named, nodeName } from '../../../services/api/views.ts';
+
+const NEVER = new AbortController().signal;
+/** With a short interval and a small `keep`, a backup can rotate away before it is pinned. */
+const ATTEMPTS = 3;
+
+export interface BackupNowOptions {
+  readonly memory?: boolean;
+  readonly pin?: boolean;
+}
+
+/** Backs up a running slot. `warning` says why the backup, though taken, could not be pinned. */
+export async function backUpSlot(
+  ctx: ApiContext,
+  slot: SlotData,
+  options: BackupNowOptions,
+): Promise<{ readonly backup: BackupView; readonly warning: string | undefined }> {
+  const { peer } = ctx.driver;
+  const node = runningOn(slot);
+  for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+    const root = await ctx.data.backUpNow(slot.id, node, NEVER, options.memory).catch((cause: unknown) => {
+      const { code, message, retryable, hint = `task-org ps -a; task-org node ls` } = toTaskOrgError(cause);
+      const text = `backup of ${slot.id} on ${nodeName(peer, node)}: ${named(peer, message)}`;
+      throw new TaskOrgError(code, text, { retryable, hint, cause });
+    });
+    const obstacle = options.pin ? await pin(ctx, slot.id, root) : undefined;
+    // Committed there; this peer may be a moment behind.
+    await ctx.driver.readCurrent();
+    const backup = viewBackups(peer, findSlot(peer, slot.id)).find((b) => b.id === root);
+    const warning = obstacle && `the backup of ${slot.id} will expire like an automatic one: ${obstacle}`;
+    if (backup !== undefined) return { backup, warning };
+  }
+  throw new TaskOrgError('busy', `each backup of ${slot.id} was replaced by a newer one at once`, {
+    retryable: true,
+    hint: 'raise --keep or --every with task-org backup policy',
+  });
+}
+
+function runningOn({ id, task, slot }: SlotData): NodeId {
+  if (task !== undefined && task.spec.backup === undefined)
+    throw new TaskOrgError('refused', `task ${task.spec.name} has no backup`, {
+      hint: `task-org backup policy ${task.spec.name} --every 10s`,
+    });
+  const state = task?.slots[slot]?.state;
+  if (state?.kind === 'assigned') return state.node;
+  throw new TaskOrgError('refused', `${id} does not run, so no new backup can be taken`, {
+    hint: `task-org backup ls ${id}`,
+  });
+}
+
+/** Resolves with the reason if the backup cannot be pinned. */
+async function pin(ctx: ApiContext, set: DataSetId, root: ChunkId): Promise<string | undefined> {
+  if (!clusterSupports(ctx.driver.peer.state(), RETENTION_VERSION)) return 'upgrade all peers to keep manual backups';
+  const done = await ctx.driver.propose({ type: 'backup.pin', by: ctx.self, at: ctx.clock.wall(), set, root });
+  if (done.ok && !done.result.ok) return `${done.result.reason}; see task-org backup rm`;
+  expectOk(done, `the backup of ${set} was taken, but not marked as manual`);
+  return undefined;
+}

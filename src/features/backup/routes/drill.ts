@@ -1,0 +1,71 @@
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import { placeElsewhere } from '../../../core/master/what-if.ts';
+import type { Peer } from '../../../core/peer/peer.ts';
+import { newestBackup } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
+import { KNOWS_DRILLS_AND_JOBS } from '../../../model/wire.ts';
+import { type ApiContext, expectAllKnow } from '../../../services/api/context.ts';
+import { errors } from '../../../services/api/openapi.ts';
+import { VolumeParam, type VolumeParams } from './volumes.ts';
+import { DrillView } from '../../../services/api/schemas-data.ts';
+import { isThere, outlookOf } from '../../../services/api/task-data.ts';
+import { findNode, named, nodeName } from '../../../services/api/views.ts';
+import { findSlot, viewDrill } from '../../../services/api/views-data.ts';
+
+const NEVER = new AbortController().signal;
+
+export function drillRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const { peer } = ctx.driver;
+  app.post<VolumeParams & { Body: { on?: string } }>(
+    '/volumes/:volume/drill',
+    {
+      schema: {
+        summary: 'Start a throw-away copy from the newest backup where the task would go on if its machine died now',
+        params: VolumeParam,
+        body: Type.Object(
+          { on: Type.Optional(Type.String({ description: 'on this machine instead' })) },
+          { additionalProperties: false },
+        ),
+        response: { 200: DrillView, ...errors },
+      },
+    },
+    async (request) => {
+      expectAllKnow(ctx, KNOWS_DRILLS_AND_JOBS, 'drills');
+      const { id, task, slot, set } = findSlot(peer, request.params.volume);
+      const record = task?.slots[slot];
+      if (task === undefined || record === undefined)
+        throw new TaskOrgError('refused', `the task of ${id} was removed: there is nothing to start`, {
+          hint: `task-org backup verify ${id} restores its data on trial`,
+        });
+      const { name, backup } = task.spec;
+      if (set === undefined || newestBackup(set) === undefined)
+        throw new TaskOrgError('refused', `${id} has no backup that a drill could begin with`, {
+          hint: backup === undefined ? `task-org backup policy ${name} --every 10s` : `task-org backup now ${name}`,
+        });
+      const on = request.body.on === undefined ? undefined : findNode(peer, request.body.on);
+      return viewDrill(peer, id, await ctx.data.drill(id, placeFor(peer, task, record, on), NEVER));
+    },
+  );
+}
+
+function placeFor(peer: Peer, task: TaskRecord, slot: SlotRecord, on: NodeId | undefined): NodeId {
+  const { name } = task.spec;
+  if (on !== undefined && slot.state.kind === 'assigned' && slot.state.node === on)
+    throw new TaskOrgError(
+      'refused',
+      `${name} runs on ${nodeName(peer, on)}: a drill shows what would be left without that machine`,
+      {
+        hint: 'leave out --on, or name another machine',
+      },
+    );
+  if (on !== undefined && !isThere(peer)(on))
+    throw new TaskOrgError('unreachable', `${nodeName(peer, on)} is not in reach`, { hint: 'task-org node ls' });
+  const placement = placeElsewhere(outlookOf(peer), task, slot, on);
+  if (placement.ok) return placement.node;
+  throw new TaskOrgError('refused', `no other machine can run ${name}: ${named(peer, placement.reason)}`, {
+    details: placement.rejections.map((r) => ({ path: nodeName(peer, r.node), message: named(peer, r.reason) })),
+  });
+}

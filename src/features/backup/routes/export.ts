@@ -1,0 +1,248 @@
+import type { FastifyInstance } from 'fastify';
+import { type Static, Type } from 'typebox';
+import { METHOD_GET, takeChunks } from '../service/chunk-exchange.ts';
+import { importSnapshot } from '../service/import-snapshot.ts';
+import { METHOD_BLOCKS, METHOD_DESCRIBE, readMessage } from '../../images/service/image-exchange.ts';
+import { dataSetOf, newestBackup, partsOfDataSet } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { type Frame, splitFrames } from '../../../model/framing.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { Bytes, ChunkIdSchema, CLOSED, checker, SlotNumber, Whole } from '../../../model/record-schemas.ts';
+import { documentOf } from '../../../model/task-document-of.ts';
+import { blocksOf } from '../../../ports/images.ts';
+import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { bytesOf, errors, NodeParam, query, TaskParam } from '../../../services/api/openapi.ts';
+import { untilGone } from './restore.ts';
+import { Nullable } from '../../../services/api/schemas-data.ts';
+import { streamOf, whileWaited, withBody } from '../../../services/api/streaming.ts';
+import { isThere } from '../../../services/api/task-data.ts';
+import { findNode, findTask } from '../../../services/api/views.ts';
+
+// What `backup export` takes out of a cluster, and `cluster restore` brings into another (src/features/backup/export).
+
+export const FRAMES_TYPE = 'application/x-task-org-chunks';
+/** Its description is one frame: 60 bytes for each block of 1 MiB. */
+const MAX_HEAD_BYTES = 8 * LIMITS.rpcFrameBytes;
+
+export const ExportView = Type.Object({
+  clusterId: Type.String(),
+  at: Type.Number({ description: 'epoch ms' }),
+  dataKeys: Type.Array(Type.String(), { description: 'base64url, newest first: they open every chunk' }),
+  settings: Type.Array(Type.Object({ key: Type.String(), value: Type.String() })),
+  tasks: Type.Array(
+    Type.Object({
+      id: Type.String(),
+      name: Type.String(),
+      document: Type.Unknown({ description: 'the task document with every default written out' }),
+      desired: Type.String({ description: 'running | stopped' }),
+      hasImageVolumes: Type.Optional(Type.Boolean()),
+      data: Type.Array(
+        Type.Object({
+          slot: Type.Number(),
+          runs: Type.Boolean({ description: 'it may have written more than is in the backup' }),
+          isOwn: Type.Boolean({
+            description: 'the backup is of this very task, not left by an earlier one of its name',
+          }),
+          backup: Nullable(
+            Type.Object({
+              root: Type.String(),
+              at: Type.Number(),
+              files: Type.Number(),
+              sizeBytes: Type.Number(),
+              holders: Type.Array(Type.String({ description: 'ids of machines in reach' })),
+            }),
+          ),
+        }),
+        { description: 'of each slot; empty without backup' },
+      ),
+    }),
+  ),
+  removed: Type.Array(Type.String({ description: 'data sets that removed tasks have left' })),
+});
+export type ExportView = Static<typeof ExportView>;
+
+const Keys = Type.Array(Bytes, { minItems: 1, maxItems: 64 });
+const SnapshotMessage = Type.Object({ dataKeys: Keys, root: ChunkIdSchema }, CLOSED);
+export type SnapshotHead = Static<typeof SnapshotMessage>;
+const ImageMessage = Type.Object(
+  {
+    dataKeys: Keys,
+    reference: Type.String({ minLength: 1, maxLength: 512 }),
+    config: Bytes,
+    /** Where containerd kept it. */
+    manifest: Type.Optional(Bytes),
+    layers: Type.Array(
+      Type.Object({ diffId: Type.String(), sizeBytes: Whole(), blocks: Type.Array(ChunkIdSchema) }, CLOSED),
+      { maxItems: 1024 },
+    ),
+  },
+  CLOSED,
+);
+export type ImageHead = Static<typeof ImageMessage>;
+const SnapshotHead = checker(SnapshotMessage);
+const ImageHead = checker(ImageMessage);
+
+export function exportRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const { peer } = ctx.driver;
+  app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));
+
+  app.get<{ Querystring: { task?: string } }>(
+    '/export',
+    {
+      schema: {
+        summary: 'All that an export of the cluster is made of, its data keys too; as new as every answered change',
+        querystring: query({ task: Type.Optional(Type.String({ description: 'this task alone' })) }),
+        response: { 200: ExportView, ...errors },
+      },
+    },
+    async (request) => {
+      expectOk(await ctx.driver.readCurrent(), 'export');
+      const { tasks, settings, dataSets, taskNames } = peer.state();
+      const chosen = request.query.task === undefined ? [...tasks.values()] : [findTask(peer, request.query.task)];
+      return {
+        clusterId: ctx.clusterId,
+        at: ctx.clock.wall(),
+        dataKeys: ctx.dataKeys.map((key) => Buffer.from(key).toString('base64url')),
+        settings: [...settings].filter(([key]) => key.startsWith('user.')).map(([key, value]) => ({ key, value })),
+        tasks: chosen.map((task) => viewExported(ctx, task)),
+        removed: [...dataSets.keys()].filter((id) => !taskNames.has(partsOfDataSet(id).taskName)),
+      };
+    },
+  );
+
+  app.post<{ Params: { node: string }; Body: { method: string; payload: string } }>(
+    '/nodes/:node/stream',
+    {
+      schema: {
+        summary: 'Chunks and images as a machine gives them to other machines, in their stored form',
+        params: NodeParam,
+        body: Type.Object(
+          {
+            method: Type.Union([METHOD_GET, METHOD_DESCRIBE, METHOD_BLOCKS].map((m) => Type.Literal(m))),
+            payload: Type.String({ description: 'base64url' }),
+          },
+          { additionalProperties: false },
+        ),
+        response: { 200: bytesOf(FRAMES_TYPE, 'frames'), ...errors },
+      },
+    },
+    async ({ params, body }, reply) => {
+      const payload = new Uint8Array(Buffer.from(body.payload, 'base64url'));
+      const stream = await ctx.openStream(findNode(peer, params.node), body.method, payload, whileWaited(reply));
+      await stream.end();
+      return await reply.type(FRAMES_TYPE).send(await streamOf(stream.source, (bytes) => bytes));
+    },
+  );
+
+  takingRoutes(app, ctx);
+}
+
+function viewExported({ driver: { peer } }: ApiContext, task: TaskRecord): ExportView['tasks'][number] {
+  const { spec, desired } = task;
+  const data = task.slots.map(({ slot, state }) => {
+    const set = peer.state().dataSets.get(dataSetOf(spec.name, slot));
+    const newest = newestBackup(set);
+    return {
+      slot,
+      isOwn: newest !== undefined && set?.taskId === task.id,
+      runs: state.kind === 'assigned',
+      backup:
+        newest === undefined
+          ? null
+          : {
+              root: newest.root,
+              at: newest.at,
+              files: newest.files,
+              sizeBytes: newest.sizeBytes,
+              holders: newest.holders.filter(isThere(peer)),
+            },
+    };
+  });
+  return {
+    id: task.id,
+    name: spec.name,
+    document: documentOf(spec),
+    desired,
+    ...(task.imageVolumes === undefined ? {} : { hasImageVolumes: true }),
+    data: spec.backup === undefined ? [] : data,
+  };
+}
+
+/** What comes out of an export: first a frame that says what it is, with the keys that open the rest. */
+function takingRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const body = bytesOf(FRAMES_TYPE, 'frames: its description, then its chunks');
+  app.put<{ Params: { task: string }; Querystring: { slot: number } }>(
+    '/tasks/:task/snapshot',
+    {
+      schema: {
+        summary: 'Replace all data of a stopped task by a snapshot out of an export, exact in every attribute',
+        params: TaskParam,
+        querystring: query({ slot: SlotNumber }),
+        body,
+        response: { 200: Type.Object({ files: Type.Number(), sizeBytes: Type.Number() }), ...errors },
+      },
+    },
+    (request, reply) =>
+      withBody(request, FRAMES_TYPE, async (source) => {
+        const signal = whileWaited(reply);
+        // Stopped, or given its copies, a moment ago: this peer may not have heard of it yet.
+        expectOk(await ctx.driver.readCurrent(), 'snapshot');
+        const task = findTask(ctx.driver.peer, request.params.task);
+        const { slot } = request.query;
+        if (task.slots[slot] === undefined)
+          throw new TaskOrgError('not_found', `task ${task.spec.name} has no slot ${slot}`);
+        if (task.desired === 'running')
+          throw new TaskOrgError('refused', `task ${task.spec.name} is to be running`, {
+            hint: `task-org stop ${task.spec.name}`,
+          });
+        await untilGone(ctx, task);
+        const [head, chunks] = await headOf(source);
+        const { dataKeys, root } = readMessage(head, SnapshotHead, 'the description of a snapshot');
+        const foreign = await ctx.foreign.chunks(dataKeys);
+        try {
+          const to = { task, slot, root };
+          const { files, sizeBytes } = await importSnapshot(ctx.data.room, foreign, to, chunks, signal);
+          return { files, sizeBytes };
+        } finally {
+          await foreign.close();
+        }
+      }),
+  );
+
+  app.put(
+    '/images',
+    {
+      schema: {
+        summary: "Give this machine's engine an image out of an export",
+        body,
+        response: { 200: Type.Object({ image: Type.String() }), ...errors },
+      },
+    },
+    (request, reply) =>
+      withBody(request, FRAMES_TYPE, async (source) => {
+        const signal = whileWaited(reply);
+        const [head, blocks] = await headOf(source);
+        const { dataKeys, reference, ...image } = readMessage(head, ImageHead, 'the description of an image');
+        const imageStore = await ctx.foreign.images(dataKeys);
+        try {
+          const present = await imageStore.prepare(image, signal);
+          const accept = (some: Parameters<typeof imageStore.accept>[0]): Promise<void> =>
+            imageStore.accept(some, signal);
+          await takeChunks({ accept, flush: async () => {} }, blocks, signal);
+          await imageStore.load(reference, image, present, [blocksOf(image, present)], signal);
+          return { image: reference };
+        } finally {
+          await imageStore.close();
+        }
+      }),
+  );
+}
+
+/** The first frame, and what comes after it. */
+async function headOf(source: AsyncIterable<Uint8Array>): Promise<readonly [Uint8Array, AsyncIterable<Frame>]> {
+  const frames = splitFrames(source, { prefixBytes: 0, maxBodyBytes: MAX_HEAD_BYTES });
+  const first = await frames.next();
+  if (first.done === true) throw new TaskOrgError('invalid_input', 'the body is empty');
+  return [first.value.body, frames];
+}

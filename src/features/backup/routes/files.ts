@@ -1,0 +1,194 @@
+import { join } from 'node:path';
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import { fetchSnapshot } from '../service/scratch.ts';
+import { importFiles } from '../service/import-files.ts';
+import type { BackupRecord } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { volumesOf } from '../../../model/image-volumes.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { keepsLayer } from '../../../model/task-spec.ts';
+import type { DataPart } from '../../../ports/data-trees.ts';
+import { packFiles } from '../../../services/archive/pack.ts';
+import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
+import { untilGone } from './restore.ts';
+import { streamOf, whileWaited, withBody } from '../../../services/api/streaming.ts';
+import { type VolumeParams, VolumeParam } from './volumes.ts';
+import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
+
+// Files in and out of backups. What this peer lacks of a backup is fetched from its holders first.
+
+export const TAR_TYPE = 'application/x-tar';
+const Path = Type.Optional(
+  Type.String({
+    maxLength: 4096,
+    description:
+      'as the task sees it (/data/file), or as changes name it (volume/data/file, work/file); all when absent',
+  }),
+);
+
+export function fileRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const { peer } = ctx.driver;
+  const { room } = ctx.data;
+  app.addContentTypeParser(TAR_TYPE, (_request, payload, done) => done(null, payload));
+
+  app.get<VolumeParams & { Querystring: { backup: string } }>(
+    '/volumes/:volume/changes',
+    {
+      schema: {
+        summary: 'What a backup or branch has otherwise than the newest backup: one JSON change a line',
+        params: VolumeParam,
+        querystring: query({ backup: Type.String() }),
+        response: {
+          200: bytesOf('application/x-ndjson', '{path, change: added | removed | changed, sizeBytes, wasBytes}'),
+          ...errors,
+        },
+      },
+    },
+    async (request, reply) => {
+      const slot = findSlot(peer, request.params.volume);
+      const signal = whileWaited(reply);
+      const other = findBackup(slot, request.query.backup);
+      const newest = findBackup(slot, undefined);
+      for (const backup of [newest, other]) await fetchSnapshot(room, backup, signal);
+      const changes = room.trees.changes(newest.root, other.root, signal);
+      return await reply
+        .type('application/x-ndjson')
+        .send(await streamOf(changes, (batch) => batch.map((change) => `${JSON.stringify(change)}\n`).join('')));
+    },
+  );
+
+  app.get<VolumeParams & { Querystring: { path?: string; backup?: string } }>(
+    '/volumes/:volume/files',
+    {
+      schema: {
+        summary: 'Files of a backup (the newest unless told) as a tar stream',
+        params: VolumeParam,
+        querystring: query({ path: Path, backup: Type.Optional(Type.String()) }),
+        response: { 200: bytesOf(TAR_TYPE, 'the last word of the path, and all below it'), ...errors },
+      },
+    },
+    async (request, reply) => {
+      const slot = findSlot(peer, request.params.volume);
+      const backup = findBackup(slot, request.query.backup);
+      const path = request.query.path === undefined ? '' : inBackup(slot.task, request.query.path);
+      const signal = whileWaited(reply);
+      await fetchSnapshot(room, backup, signal);
+      const items = room.trees.walk(backup.root, path, signal)[Symbol.asyncIterator]();
+      const first = await items.next();
+      if (first.done === true && path !== '') throw noSuchFile(slot.id, path, backup);
+      async function* all() {
+        for (let item = first; item.done !== true; item = await items.next()) yield item.value;
+      }
+      const above = path.slice(0, path.lastIndexOf('/') + 1).length;
+      return await reply.type(TAR_TYPE).send(packFiles(all(), (name) => name.slice(above)));
+    },
+  );
+
+  app.put<VolumeParams & { Querystring: { path?: string } }>(
+    '/volumes/:volume/files',
+    {
+      schema: {
+        summary: 'Put files into the data of a stopped task: they are in its next backup, which it begins with',
+        description:
+          'With a path as `docker cp` does: into it when it is a directory, else under that name. Without: all data is replaced by that of an archive made without a path.',
+        params: VolumeParam,
+        querystring: query({ path: Path }),
+        body: bytesOf(TAR_TYPE, 'a tar archive'),
+        response: {
+          200: Type.Object({ backup: Type.String(), files: Type.Number(), sizeBytes: Type.Number() }),
+          ...errors,
+        },
+      },
+    },
+    async (request, reply) => {
+      const signal = whileWaited(reply);
+      return await withBody(request, TAR_TYPE, (source) =>
+        putFiles(ctx, findSlot(peer, request.params.volume), request.query.path, source, signal),
+      );
+    },
+  );
+}
+
+async function putFiles(
+  ctx: ApiContext,
+  { id, task, slot }: SlotData,
+  at: string | undefined,
+  source: AsyncIterable<Uint8Array>,
+  signal: AbortSignal,
+): Promise<{ readonly backup: string; readonly files: number; readonly sizeBytes: number }> {
+  if (task === undefined)
+    throw new TaskOrgError('refused', `the task of ${id} was removed`, { hint: 'run one of that name first' });
+  const { name } = task.spec;
+  if (task.desired === 'running')
+    throw new TaskOrgError('refused', `task ${name} is to be running: files are put into stopped tasks only`, {
+      hint: `task-org stop ${name}; for a running one: task-org exec -i ${name} tar x`,
+    });
+  await untilGone(ctx, task);
+  const path = at === undefined ? undefined : inBackup(task, at);
+  const change = (parts: readonly DataPart[], dir: string): Promise<void> =>
+    path === undefined ? replaceAll(source, parts, dir, signal) : putAt(source, parts, path, signal);
+  const laid = await importFiles(ctx.data.room, task, slot, { onNewest: path !== undefined, change }, signal);
+  return { backup: laid.root, files: laid.files, sizeBytes: laid.sizeBytes };
+}
+
+const noSuchFile = (id: string, path: string, { root }: BackupRecord): TaskOrgError =>
+  new TaskOrgError('not_found', `${id} has no ${path} in backup ${root.slice(-12)}`, {
+    hint: 'what was written since the newest backup is not in it: task-org backup now TASK',
+  });
+
+/** `/data/file` of a volume mounted at `/data` is `volume/NAME/file`; outside of volumes, what a container changed is in its layer. */
+export function inBackup(task: TaskRecord | undefined, text: string): string {
+  const names = text.split('/').filter((name) => name !== '' && name !== '.');
+  if (names.includes('..')) throw new TaskOrgError('invalid_input', `${text}: expected a path without ..`);
+  const path = names.join('/');
+  if (!text.startsWith('/')) return path;
+  const mounts = (task === undefined ? [] : volumesOf(task)).map((v) => ({
+    ...v,
+    at: v.path.split('/').filter(Boolean).join('/'),
+  }));
+  const over = mounts
+    .filter(({ at }) => path === at || path.startsWith(`${at}/`))
+    .sort((a, b) => b.at.length - a.at.length);
+  const [volume] = over;
+  if (volume !== undefined) return `volume/${volume.name}${path.slice(volume.at.length)}`;
+  if (task !== undefined && keepsLayer(task.spec)) return path === '' ? 'layer' : `layer/${path}`;
+  throw new TaskOrgError('invalid_input', `${text} is in no volume of the task`, {
+    hint: `volumes: ${mounts.map((v) => v.path).join(', ') || 'none'}; of a process task's work directory: work/FILE`,
+  });
+}
+
+async function putAt(
+  source: AsyncIterable<Uint8Array>,
+  parts: readonly DataPart[],
+  path: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const part = parts.find((p) => path === p.name || path.startsWith(`${p.name}/`));
+  if (part === undefined)
+    throw new TaskOrgError('invalid_input', `${path} is in no part of the data`, {
+      hint: `parts: ${parts.map((p) => p.name).join(', ')}`,
+    });
+  const names = path.slice(part.name.length).split('/').filter(Boolean);
+  const there = await whatIsAt(part.path, names);
+  const into = there === 'directory' ? names : names.slice(0, -1);
+  if ((await whatIsAt(part.path, into)) !== 'directory')
+    throw new TaskOrgError('refused', `${[part.name, ...into].join('/')} is no directory in the backup`);
+  const top = names.at(-1);
+  const options = there === 'directory' || top === undefined ? {} : { top };
+  await unpackFiles(source, join(part.path, ...into), options, signal);
+}
+
+async function replaceAll(
+  source: AsyncIterable<Uint8Array>,
+  parts: readonly DataPart[],
+  dir: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const known = new Set(parts.map((p) => p.name));
+  const isKnown = (name: string): boolean =>
+    [...known].some((part) => name === part || name.startsWith(`${part}/`) || part.startsWith(`${name}/`));
+  await unpackFiles(source, dir, { owner: 'kept', accepts: isKnown }, signal);
+}

@@ -1,0 +1,294 @@
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import { whatIf } from '../../../core/master/what-if.ts';
+import { newestBackup, type VerifiedRestore } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { volumesOf } from '../../../model/image-volumes.ts';
+import { SlotNumber } from '../../../model/record-schemas.ts';
+import { backupDocumentOf } from '../../../model/task-document-backup.ts';
+import { parseTaskDocument } from '../../../model/task-document.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { type BackupNowOptions, backUpSlot } from './backup-now.ts';
+import { type ApiContext, proposeOrThrow } from '../../../services/api/context.ts';
+import { withDefaultRetention } from '../../../services/api/default-retention.ts';
+import { errors, NodeParam, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
+import { restoreSlot } from './restore.ts';
+import {
+  BackupView,
+  RestoreView,
+  TrialView,
+  VolumeDetail,
+  VolumeView,
+  WhatIfView,
+} from '../../../services/api/schemas-data.ts';
+import { ChangeView, listOf } from '../../../services/api/schemas.ts';
+import { outlookOf } from '../../../services/api/task-data.ts';
+import { findNode, findTask, knowledge, nodeName, oldestFactMs } from '../../../services/api/views.ts';
+import {
+  allSlotData,
+  findBackup,
+  findSlot,
+  findSlots,
+  viewBackups,
+  viewDrill,
+  viewVolume,
+  viewWhatIf,
+} from '../../../services/api/views-data.ts';
+
+export const VolumeParam = Type.Object({
+  volume: Type.String({ description: 'TASK.SLOT, or a task with one copy (name, id, or a part of the id)' }),
+});
+export type VolumeParams = { Params: { volume: string } };
+type TaskParams = { Params: { task: string } };
+const OfTask = query({ task: Type.Optional(Type.String({ description: 'of this task, or TASK.SLOT, only' })) });
+const BackupId = Type.String({ description: 'id, or a unique start or end of it (6 characters or more)' });
+const NEVER = new AbortController().signal;
+
+export function dataRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const { peer } = ctx.driver;
+  const listing = <T>(items: T[]) => ({
+    items,
+    seenBy: knowledge(peer),
+    oldestFactMs: oldestFactMs(peer, ctx.clock.mono()),
+  });
+  const slots = (task: string | undefined) => (task === undefined ? allSlotData(peer) : findSlots(peer, task));
+
+  app.get<{ Querystring: { task?: string } }>(
+    '/backups',
+    {
+      schema: {
+        summary: 'Backups and branches, newest first',
+        querystring: OfTask,
+        response: { 200: listOf(BackupView), ...errors },
+      },
+    },
+    (request) => listing(slots(request.query.task).flatMap((s) => viewBackups(peer, s))),
+  );
+
+  app.get<{ Querystring: { task?: string } }>(
+    '/volumes',
+    {
+      schema: {
+        summary: 'The data of every slot, also of removed tasks',
+        querystring: OfTask,
+        response: { 200: listOf(VolumeView), ...errors },
+      },
+    },
+    async (request) => {
+      const looks = await ctx.data.looks();
+      return listing(slots(request.query.task).map((s) => viewVolume(peer, looks, s)));
+    },
+  );
+
+  app.get<VolumeParams>(
+    '/volumes/:volume',
+    {
+      schema: {
+        summary: "One slot's data with its backups and branches",
+        params: VolumeParam,
+        response: { 200: VolumeDetail, ...errors },
+      },
+    },
+    async (request) => {
+      const slot = findSlot(peer, request.params.volume);
+      const { id, set } = slot;
+      return {
+        ...viewVolume(peer, await ctx.data.looks(), slot),
+        drill: set?.drilled === undefined ? null : viewDrill(peer, id, set.drilled),
+        kept: viewBackups(peer, slot),
+      };
+    },
+  );
+
+  app.get<{ Params: { node: string } }>(
+    '/nodes/:node/what-if',
+    {
+      schema: {
+        summary: 'What would be lost if this machine died now: the placement that would follow, without doing it',
+        params: NodeParam,
+        response: { 200: WhatIfView, ...errors },
+      },
+    },
+    async (request) => {
+      const node = findNode(peer, request.params.node);
+      const found = whatIf(outlookOf(peer), node);
+      return viewWhatIf(peer, await ctx.data.looks(), nodeName(peer, node), found);
+    },
+  );
+
+  policyRoutes(app, ctx);
+  changeRoutes(app, ctx);
+}
+
+/** Backups now, and how they are made from now on. */
+function policyRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const { peer } = ctx.driver;
+  app.post<TaskParams & { Querystring: BackupNowOptions & { slot?: number } }>(
+    '/tasks/:task/backup',
+    {
+      schema: {
+        summary: 'Back its data up now; answered when all that was written until now is elsewhere too',
+        params: TaskParam,
+        querystring: query({
+          slot: Type.Optional(SlotNumber),
+          memory: Type.Optional(Type.Boolean({ description: 'with what runs in it, of the same instant (CRIU)' })),
+          pin: Type.Optional(Type.Boolean({ description: 'keep it until it is removed, as `backup now` does' })),
+        }),
+        response: {
+          200: Type.Object({ items: Type.Array(BackupView), warnings: Type.Optional(Type.Array(Type.String())) }),
+          ...errors,
+        },
+      },
+    },
+    async (request) => {
+      const { slot: only } = request.query;
+      const found = findSlots(peer, request.params.task).filter(({ slot }) => only === undefined || slot === only);
+      const items: BackupView[] = [];
+      const warnings: string[] = [];
+      for (const slot of found) {
+        const { backup, warning } = await backUpSlot(ctx, slot, request.query);
+        items.push(backup);
+        if (warning !== undefined) warnings.push(warning);
+      }
+      return warnings.length === 0 ? { items } : { items, warnings };
+    },
+  );
+
+  app.put<TaskParams & { Body: { backup?: unknown } }>(
+    '/tasks/:task/backup',
+    {
+      schema: {
+        summary: "Change how its data is backed up; copies go on as they run. Words as in a task document's `backup`",
+        params: TaskParam,
+        body: TaskDocumentBody,
+        response: { 200: ChangeView, ...errors },
+      },
+    },
+    async (request) => {
+      const task = findTask(peer, request.params.task);
+      const { backup: _backup, ...spec } = task.spec;
+      const backup = policyOf(ctx, task.spec, request.body);
+      if (
+        spec.runtime === 'docker' &&
+        backup !== undefined &&
+        backup.what === undefined &&
+        volumesOf(task).length === 0
+      )
+        throw new TaskOrgError('invalid_input', `backup: ${spec.name} has no volume to back up`, {
+          hint: "add volumes: ['data:/data'], or use --what layer; an image's own volumes are known once the task has run",
+        });
+      return await proposeOrThrow(ctx, `backup of ${spec.name}`, {
+        type: 'task.update',
+        taskId: task.id,
+        spec: backup === undefined ? spec : { ...spec, backup },
+      });
+    },
+  );
+}
+
+/** What is not said stays as it is. */
+function policyOf(ctx: ApiContext, spec: TaskSpec, body: unknown): TaskSpec['backup'] {
+  const asked = (body as { backup?: unknown } | null)?.backup;
+  if (asked === undefined || Object.keys(body as object).length !== 1)
+    throw new TaskOrgError('invalid_input', "expected {backup: ...} with the words of a task document's backup");
+  const present = spec.backup && backupDocumentOf(spec.backup);
+  // A scalar may be wrapped in an object that carries its source text.
+  const isMapping = asked !== null && Object.getPrototypeOf(asked) === Object.prototype;
+  const merged = isMapping ? { ...present, ...asked } : asked;
+  const parsed = parseTaskDocument({
+    name: spec.name,
+    ...(spec.runtime === 'docker' ? { image: spec.image } : { command: ['true'] }),
+    volumes: spec.volumes.map(({ name, path }) => `${name}:${path}`),
+    backup: merged,
+  });
+  if (parsed.ok) return withDefaultRetention(ctx.driver.peer.state(), parsed.spec, { backup: merged }).backup;
+  throw new TaskOrgError('invalid_input', 'the backup policy is not as expected', { details: parsed.issues });
+}
+
+/** What an operator does with what is kept. */
+function changeRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const { peer } = ctx.driver;
+  app.post<VolumeParams & { Body: { backup?: string; stop?: boolean } }>(
+    '/volumes/:volume/restore',
+    {
+      schema: {
+        summary: 'Let the task go on from a backup or branch; its present state is kept as a branch',
+        params: VolumeParam,
+        body: Type.Object(
+          {
+            backup: Type.Optional(BackupId),
+            stop: Type.Optional(Type.Boolean({ description: 'a running task is stopped for it, and started again' })),
+          },
+          { additionalProperties: false },
+        ),
+        response: { 200: RestoreView, ...errors },
+      },
+    },
+    async (request) => {
+      const slot = findSlot(peer, request.params.volume);
+      return await restoreSlot(ctx, slot, findBackup(slot, request.body.backup), request.body.stop === true);
+    },
+  );
+
+  app.post<VolumeParams>(
+    '/volumes/:volume/verify',
+    {
+      schema: {
+        summary: 'Restore the newest backup on trial, on a machine that holds it, and compare it with what was saved',
+        params: VolumeParam,
+        response: { 200: TrialView, ...errors },
+      },
+    },
+    async (request) => {
+      const { id, set } = findSlot(peer, request.params.volume);
+      if (set === undefined || newestBackup(set) === undefined)
+        throw new TaskOrgError('not_found', `${id} has no backup yet`, { hint: 'task-org backup now TASK' });
+      return viewTrial(id, await ctx.data.tryRestore(set, NEVER));
+    },
+  );
+  const viewTrial = (set: string, v: VerifiedRestore): TrialView => ({
+    set,
+    backup: v.root,
+    node: nodeName(peer, v.by),
+    at: v.at,
+    sizeBytes: v.sizeBytes,
+    ms: v.ms,
+    ok: v.error === '',
+    error: v.error,
+  });
+
+  app.delete<{ Params: { volume: string; backup: string } }>(
+    '/volumes/:volume/backups/:backup',
+    {
+      schema: {
+        summary: 'Discard a backup or branch',
+        params: Type.Object({ ...VolumeParam.properties, backup: BackupId }),
+        response: { 200: ChangeView, ...errors },
+      },
+    },
+    async (request) => {
+      const slot = findSlot(peer, request.params.volume);
+      const { root } = findBackup(slot, request.params.backup);
+      return await proposeOrThrow(ctx, 'discard', { type: 'backup.drop', set: slot.id, roots: [root], all: false });
+    },
+  );
+
+  app.delete<VolumeParams>(
+    '/volumes/:volume',
+    {
+      schema: {
+        summary: 'Discard all that is kept of a removed task: backups, branches, and what machines still have of it',
+        params: VolumeParam,
+        response: { 200: ChangeView, ...errors },
+      },
+    },
+    async (request) => {
+      const { id, task } = findSlot(peer, request.params.volume);
+      if (task !== undefined)
+        throw new TaskOrgError('refused', `${id} is the data of a task that is there`, {
+          hint: `task-org rm --volumes ${task.spec.name} removes both`,
+        });
+      return await proposeOrThrow(ctx, `volume rm ${id}`, { type: 'backup.drop', set: id, roots: [], all: true });
+    },
+  );
+}

@@ -1,0 +1,96 @@
+import { DEFAULT_COPIES } from '../../../core/backup/recovery-estimate.ts';
+import type { LocalStamp } from '../../../core/backup/start.ts';
+import { type BackupRecord, backupOf, newestBackup, partsOfDataSet, type TakenBackup } from '../../../model/backups.ts';
+import type { Command } from '../../../model/commands.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { type Generation, sameGeneration } from '../../../model/generation.ts';
+import { unlessAborted } from '../../../model/unless-aborted.ts';
+import type { BackupContext } from './context.ts';
+import { takeSnapshot, type Writer } from './snapshots.ts';
+import { replicateSnapshot } from './replicate.ts';
+
+/**
+ * Snapshot, spread, record: in this order, so that a record never names chunks that nobody has. Resolves with the newest backup,
+ * which is the one before when nothing has changed. `generation`: as it is recorded now, where the copy bears another name.
+ * `entryOf`: what records it; not asked when nothing has changed.
+ */
+export async function backUp(
+  room: BackupContext,
+  found: LocalStamp,
+  writer: (Writer & { readonly generation: Generation }) | undefined,
+  signal: AbortSignal,
+  entryOf = (backup: TakenBackup): Command => ordinaryEntry(found, backup),
+): Promise<BackupRecord> {
+  const { peer, clock, log } = room;
+  const { set } = found;
+  // The last snapshot may have been recorded though nobody heard the answer; its record may be on its way even now.
+  const heard = (): LocalStamp =>
+    found.root !== null && backupOf(peer.state().dataSets.get(set), found.root) !== undefined
+      ? { ...found, parent: found.root }
+      : found;
+  // What is written from now on may not be in it.
+  const at = clock.wall();
+  const begunAt = clock.mono();
+  const taken = await takeSnapshot(room, heard(), writer, signal);
+  const takenAt = clock.mono();
+  const settled = writer === undefined;
+  const remember = (): Promise<void> =>
+    room.local.write({ ...stamp, root: taken.root, parent: taken.root, settled, recorded: true });
+  const stamp = heard();
+  const before = newestBackup(peer.state().dataSets.get(set));
+  if (before?.root === taken.root) {
+    if (stamp.parent !== taken.root || stamp.recorded !== true) await remember();
+    return before;
+  }
+  const copies = writer?.policy.copies ?? peer.state().tasks.get(stamp.taskId)?.spec.backup?.copies ?? DEFAULT_COPIES;
+  const holders = await replicateSnapshot(room, set, taken.root, copies, signal);
+  const spreadAt = clock.mono();
+  const generation = writer?.generation ?? stamp.generation;
+  const backup = numbered(room, heard(), { ...taken, generation, holders, at });
+  const recorded = commit(room, `the backup of ${set}`, entryOf(backup));
+  // A master that dies now never answers, and somebody may wait for data that no copy uses. That of a running copy is waited for: its
+  // last backup would bear the same number, and become a branch.
+  await (settled ? unlessAborted(recorded, signal) : recorded);
+  const took = { snapshotMs: takenAt - begunAt, spreadMs: spreadAt - takenAt, recordMs: clock.mono() - spreadAt };
+  const { sizeBytes, newBytes, sequence } = backup;
+  log.debug({ set, sequence, sizeBytes, newBytes, ...took }, 'backup recorded');
+  await remember();
+  return backup;
+}
+
+function numbered(
+  { peer }: BackupContext,
+  { set, parent, epochId }: LocalStamp,
+  taken: Omit<TakenBackup, 'sequence' | 'parent' | 'source'>,
+): TakenBackup {
+  const newest = newestBackup(peer.state().dataSets.get(set));
+  const { root, generation, files, sizeBytes, newBytes, holders, at } = taken;
+  const sequence = newest !== undefined && sameGeneration(newest.generation, generation) ? newest.sequence + 1 : 1;
+  return {
+    root,
+    generation,
+    sequence,
+    ...(epochId === '' ? {} : { epochId }),
+    parent,
+    at,
+    source: peer.self,
+    holders,
+    files,
+    sizeBytes,
+    newBytes,
+  };
+}
+
+function ordinaryEntry({ set, taskId }: LocalStamp, backup: TakenBackup): Command {
+  const { slot } = partsOfDataSet(set);
+  return { type: 'backup.commit', by: backup.source, at: backup.at, taskId, slot, set, backup };
+}
+
+/** Throws no_quorum, when it may have been recorded all the same; not_found; refused. `what`: in words, for these errors. */
+export async function commit(room: Pick<BackupContext, 'propose'>, what: string, command: Command): Promise<void> {
+  const done = await room.propose(command);
+  if (!done.ok) throw new TaskOrgError('no_quorum', `${what} was not recorded: ${done.message}`, { retryable: true });
+  if (done.result.ok) return;
+  const code = done.result.code === 'not_found' ? 'not_found' : 'refused';
+  throw new TaskOrgError(code, `${what} was refused: ${done.result.reason}`, { retryable: true });
+}

@@ -1,0 +1,312 @@
+import { owedAfter } from '../../../core/backup/hand-over.ts';
+import type { LocalStamp } from '../../../core/backup/start.ts';
+import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
+import type { ReplicaId, DesiredReplica } from '../../../core/reconcile/types.ts';
+import { epochIdOf } from '../../../core/state/epoch-id.ts';
+import { type BackupRecord, type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { formatGeneration, sameGeneration } from '../../../model/generation.ts';
+import type { MonoMs, WallMs } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import type { Runtime } from '../../../ports/runtime.ts';
+import { backUp } from './back-up.ts';
+import { handOver } from './hand-over.ts';
+import { partsOf, withImageParts } from './image-parts.ts';
+import { createImageVolumeReporter } from './image-volume-reporter.ts';
+import { hasAllVolumes, restoreData } from './restore.ts';
+import { withRefetch } from './refetch-damaged.ts';
+import type { BackupContext } from './context.ts';
+import type { Writer } from './snapshots.ts';
+
+// The data of this machine's copies: laid out before they start, backed up while they run, and once more when they have stopped,
+// before their slot is given back. README.md beside this file has the order of things.
+
+/** A copy that just started has nothing elsewhere yet: its first backup comes soon. */
+const FIRST_BACKUP_MS = 500;
+/** A copy that began with a backup may be busy with reading its data, and people wait for it. */
+const BACKUP_AFTER_START_MS = 2_000;
+/** Snapshots at once on one machine: each reads its disk as fast as it can. */
+const AT_ONCE = 2;
+/** A stopped copy's last backup takes no longer: a slot that was to move then goes on here. */
+const LAST_BACKUP_MS = 120_000;
+/** A move that was asked for begins sooner, or is given up. */
+const MEMORY_WANTED_MS = 300_000;
+
+export interface BackupScheduler {
+  /** Before a copy starts: its data as it should be. `tell`: how far that is, where it takes long. Throws when a backup that it needs cannot be had. */
+  beforeStart(
+    copy: DesiredReplica,
+    runtime: Runtime,
+    signal: AbortSignal,
+    tell?: (words: string) => void,
+  ): Promise<void>;
+  /** Whether all of a copy's volumes stand in the backup that it begins with. False also where nobody here can tell yet. */
+  bringsAll(copy: DesiredReplica, signal: AbortSignal): Promise<boolean>;
+  /**
+   * Before a copy is stopped: a snapshot under way is called off, so that nothing is paused when it resolves. True: its data is
+   * kept here, so nobody else needs to set it aside.
+   */
+  beforeStop(copyId: ReplicaId): Promise<boolean>;
+  /** When an operator moves the copy soon, its memory comes along. Throws not_found when it does not run here, refused when it cannot. */
+  keepMemory(set: DataSetId): Promise<void>;
+  /** Whether a copy that is being stopped is to be stopped with its memory. */
+  takesMemory(copyId: ReplicaId): boolean;
+  /**
+   * After the copy is gone. `inOrder`: it ended by itself or by its signal; what it wrote last is backed up. A slot that is
+   * moved is handed over, however its copy ended. Never throws.
+   */
+  afterStop(copyId: ReplicaId, inOrder: boolean): Promise<void>;
+  /** Copies that run here may have changed. */
+  copiesChanged(): void;
+  /**
+   * A backup now, of all that the copy has written until now. Throws not_found when it does not run here; with `memory` also refused,
+   * when that could not be saved: its data is backed up all the same.
+   */
+  backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord>;
+  /** Of each copy that runs here with a backup: how its last one went. */
+  looked(): ReadonlyMap<DataSetId, Look>;
+  isBackingUp(): boolean;
+  stop(): Promise<void>;
+}
+
+export interface Look {
+  /** All that was written before is in the newest backup; null: nothing was looked at yet. */
+  readonly at: WallMs | null;
+  /** Why there is none since, or what it lacks; empty when all is well. */
+  readonly error: string;
+}
+
+interface RunningCopy extends Writer {
+  readonly set: DataSetId;
+  /** As the records have it now: an adopted copy's generation is the committed one. */
+  readonly copy: DesiredReplica;
+}
+
+interface Entry {
+  of: RunningCopy;
+  /** False: it is being stopped, and only its last backup is to come. */
+  isRunning: boolean;
+  look: Look;
+  dueAt: MonoMs;
+  /** A backup under way, and how to call it off. */
+  work: { readonly done: Promise<BackupRecord>; readonly callOff: AbortController } | undefined;
+}
+
+const isIdle = (e: Entry): boolean => e.isRunning && e.work === undefined;
+
+export function createBackupScheduler(room: BackupContext): BackupScheduler {
+  const { peer, local, clock, log } = room;
+  const entries = new Map<DataSetId, Entry>();
+  /** Copies told to stop: no new backup of them begins, and the last one needs to know what they were. */
+  const stopping = new Map<ReplicaId, RunningCopy>();
+  /** Copies whose memory is to come along, and until when they must be stopped for it. */
+  const withMemory = new Map<ReplicaId, MonoMs>();
+  const closing = new AbortController();
+  const reportImageVolumes = createImageVolumeReporter(room, closing.signal);
+  let cancelTimer: (() => void) | undefined;
+  let underWay = 0;
+
+  /** Copies of this machine that run now, or are being stopped, and have a backup policy. */
+  function presentCopies(): Map<DataSetId, { readonly of: RunningCopy; readonly isRunning: boolean }> {
+    const found = new Map<DataSetId, { readonly of: RunningCopy; readonly isRunning: boolean }>();
+    for (const { taskId, slot, generation, state } of peer.copies()) {
+      const task = peer.state().tasks.get(taskId);
+      const runtime = task && room.runtime(task.spec.runtime);
+      if (state !== 'running' && state !== 'stopping') continue;
+      if (task?.spec.backup === undefined || runtime === undefined) continue;
+      const held = task.slots[slot]?.state;
+      const copy = { taskId, slot, generation, specVersion: task.specVersion, spec: task.spec, exclusive: false };
+      const named = (held?.kind === 'assigned' ? held.adopted : undefined) ?? generation;
+      const copyId = formatReplicaId({ ...copy, generation: named });
+      const set = dataSetOf(task.spec.name, slot);
+      const of = { set, copyId, copy, runtime, policy: task.spec.backup };
+      if (!stopping.has(copyId)) found.set(set, { of, isRunning: state === 'running' });
+    }
+    return found;
+  }
+
+  function copiesChanged(): void {
+    reportImageVolumes();
+    const now = presentCopies();
+    for (const set of entries.keys()) if (!now.has(set)) entries.delete(set);
+    for (const [set, { of, isRunning }] of now) {
+      const known = entries.get(set);
+      if (known?.of.copyId === of.copyId && sameGeneration(known.of.copy.generation, of.copy.generation)) {
+        // Another policy holds from the next backup on.
+        if (known.of.policy.everyMs !== of.policy.everyMs)
+          known.dueAt = Math.min(known.dueAt, clock.mono() + of.policy.everyMs) as MonoMs;
+        known.of = of;
+        known.isRunning = isRunning;
+        continue;
+      }
+      const firstMs = peer.state().dataSets.has(set) ? BACKUP_AFTER_START_MS : FIRST_BACKUP_MS;
+      const dueAt = (clock.mono() + Math.min(firstMs, of.policy.everyMs)) as MonoMs;
+      entries.set(set, { of, isRunning, dueAt, work: known?.work, look: { at: null, error: '' } });
+    }
+    arm();
+  }
+
+  function arm(): void {
+    cancelTimer?.();
+    cancelTimer = undefined;
+    if (closing.signal.aborted || underWay >= AT_ONCE) return;
+    const due = [...entries.values()].filter(isIdle).map((e) => e.dueAt);
+    if (due.length > 0) cancelTimer = clock.at(Math.min(...due) as MonoMs, beginDue);
+  }
+
+  function beginDue(): void {
+    const now = clock.mono();
+    const due = [...entries.values()].filter((e) => isIdle(e) && e.dueAt <= now);
+    for (const entry of due.sort((a, b) => a.dueAt - b.dueAt)) {
+      if (underWay >= AT_ONCE) break;
+      begin(entry).catch((error: unknown) => {
+        if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
+          log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; it is tried again at its next time');
+      });
+    }
+    arm();
+  }
+
+  function begin(entry: Entry, memory = entry.of.policy.what?.includes('memory')): Promise<BackupRecord> {
+    const callOff = new AbortController();
+    const signal = AbortSignal.any([callOff.signal, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+    underWay++;
+    const done = room.locks
+      .run(entry.of.set, signal, async (s) => {
+        const at = clock.wall();
+        const { of } = entry;
+        let error = '';
+        const lacks = (why: string): void => {
+          error = `its memory is not in the backup: ${why}`;
+        };
+        const writer = { ...of, generation: of.copy.generation, ...(memory ? { lacks } : {}) };
+        const backup = await backUp(room, await stampOf(of, s), writer, s);
+        entry.look = { at, error };
+        return backup;
+      })
+      .catch((error: unknown) => {
+        if (!signal.aborted) entry.look = { ...entry.look, error: toTaskOrgError(error).message };
+        throw error;
+      })
+      .finally(() => {
+        underWay--;
+        entry.work = undefined;
+        entry.dueAt = (clock.mono() + entry.of.policy.everyMs) as MonoMs;
+        arm();
+      });
+    entry.work = { done, callOff };
+    return done;
+  }
+
+  /** As it was written before the start; written now where there is none. */
+  async function stampOf({ set, copy, runtime }: RunningCopy, signal: AbortSignal): Promise<LocalStamp> {
+    const stamp = await local.stamp(set);
+    if (stamp !== undefined) return await withImageParts(room, runtime, copy, stamp, signal);
+    const { taskId, generation } = copy;
+    const parts = await partsOf(room, runtime, copy, {}, signal);
+    const epochId = epochIdOf(peer.state().cluster, generation.epoch);
+    const first = { set, taskId, parts, generation, epochId, root: null, parent: null, settled: false };
+    await local.write(first);
+    return first;
+  }
+
+  function need(set: DataSetId): Entry {
+    const entry = entries.get(set);
+    if (entry === undefined)
+      throw new TaskOrgError('not_found', `no copy with data called ${set} runs on this machine`);
+    return entry;
+  }
+
+  async function beforeStop(copyId: ReplicaId): Promise<boolean> {
+    // One that was found running a moment ago. Those that are known stay what they were: the task may have another version by now.
+    if (![...entries.values()].some(({ of }) => of.copyId === copyId)) copiesChanged();
+    for (const [set, entry] of entries) {
+      if (entry.of.copyId !== copyId) continue;
+      stopping.set(copyId, entry.of);
+      entries.delete(set);
+      entry.work?.callOff.abort();
+      await entry.work?.done.catch(() => {});
+    }
+    return stopping.has(copyId);
+  }
+
+  async function afterStop(copyId: ReplicaId, inOrder: boolean): Promise<void> {
+    const of = stopping.get(copyId);
+    const owed = owedAfter(peer, copyId);
+    // The slot of a killed copy goes on without its last writes, unless it is moved.
+    const set = owed?.set ?? (inOrder ? of?.set : undefined);
+    try {
+      if (set === undefined) return;
+      const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(LAST_BACKUP_MS)]);
+      await room.locks.urgent(set, signal, async (s) => {
+        const stamp = of && (await stampOf(of, s));
+        if (owed !== undefined) await handOver(room, owed, s);
+        else if (stamp !== undefined) await backUp(room, stamp, undefined, s);
+      });
+    } catch (error) {
+      log.warn({ set, error: String(error) }, 'the last backup of a stopped copy failed; its data stays here');
+    } finally {
+      stopping.delete(copyId);
+    }
+  }
+
+  return {
+    beforeStart: async (copy, runtime, signal, tell) => {
+      if (copy.spec.backup === undefined) return;
+      const set = dataSetOf(copy.spec.name, copy.slot);
+      const root = copy.base?.root;
+      const layOut = (s: AbortSignal) =>
+        withRefetch(room, root, s, () => restoreData(room, copy, runtime, s, tell), tell);
+      await room.locks.urgent(set, signal, layOut, root);
+    },
+    bringsAll: async (copy, signal) => {
+      const { base, spec } = copy;
+      return (
+        spec.backup !== undefined &&
+        base !== undefined &&
+        (await hasAllVolumes(room, room.runtime(spec.runtime), base.root, copy, signal))
+      );
+    },
+    beforeStop,
+    keepMemory: async (set) => {
+      const { of } = need(set);
+      const { name } = of.copy.spec;
+      if ((await local.stamp(set))?.parts.some((part) => part.name === 'memory') !== true)
+        throw new TaskOrgError('refused', `${name} cannot take its memory along without the files that it has open`, {
+          hint: `a container can: task-org backup policy ${name} --what layer; then, once, task-org restart ${name}`,
+        });
+      withMemory.set(of.copyId, (clock.mono() + MEMORY_WANTED_MS) as MonoMs);
+    },
+    takesMemory: (copyId) => {
+      const until = withMemory.get(copyId);
+      withMemory.delete(copyId);
+      const copy = stopping.get(copyId)?.copy;
+      const slot = copy && peer.state().tasks.get(copy.taskId)?.slots[copy.slot];
+      // Whoever restarts it, or stops it, wants it to begin anew.
+      const isMoved = slot?.state.kind === 'closed' && slot.state.move !== undefined;
+      return isMoved && until !== undefined && clock.mono() < until;
+    },
+    afterStop,
+    copiesChanged,
+    backUpNow: async (set, memory) => {
+      const entry = need(set);
+      // One under way may have looked before the caller's last write.
+      while (entry.work !== undefined) await entry.work.done.catch(() => {});
+      log.debug({ set, generation: formatGeneration(entry.of.copy.generation) }, 'a backup was asked for');
+      const backup = await begin(entry, memory || undefined).catch((cause: unknown) => {
+        if (entries.get(set) === entry && !closing.signal.aborted) throw cause;
+        const why = closing.signal.aborted ? 'the peer is shutting down' : 'the task stopped or moved';
+        throw new TaskOrgError('busy', `interrupted because ${why}`, { retryable: true, cause });
+      });
+      if (memory && entry.look.error !== '') throw new TaskOrgError('refused', entry.look.error);
+      return backup;
+    },
+    looked: () => new Map([...entries].map(([set, { look }]) => [set, look])),
+    isBackingUp: () => underWay > 0 || stopping.size > 0,
+    stop: async () => {
+      closing.abort();
+      cancelTimer?.();
+      await Promise.allSettled([...entries.values()].map((e) => e.work?.done));
+    },
+  };
+}

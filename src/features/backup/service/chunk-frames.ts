@@ -1,0 +1,29 @@
+import { chunkId } from '../../../model/backups.ts';
+import type { StoredBytes } from '../../../ports/chunk-store.ts';
+import type { ByteStream } from '../../../ports/transport.ts';
+
+// A chunk on its way: a frame (`splitFrames`) of one byte of length, the id, the stored bytes.
+
+export const encodeChunk = (chunk: StoredBytes): Uint8Array => Buffer.concat([headOf(chunk), chunk.stored]);
+
+/** The same into a stream, without a copy of the stored bytes. */
+export async function writeChunk(stream: Pick<ByteStream, 'write'>, chunk: StoredBytes): Promise<void> {
+  await stream.write(headOf(chunk));
+  await stream.write(chunk.stored);
+}
+
+/** All of its frame but the stored bytes. */
+export function headOf({ id, stored }: StoredBytes): Uint8Array {
+  const head = Buffer.alloc(4 + 1 + id.length);
+  head.writeUInt32BE(1 + id.length + stored.length, 0);
+  head[4] = id.length;
+  head.write(id, 5, 'latin1');
+  return head;
+}
+
+/** The stored bytes are a part of `body`. */
+export function decodeChunk(body: Uint8Array): StoredBytes {
+  const length = body[0] ?? 0;
+  const id = chunkId(new TextDecoder().decode(body.subarray(1, 1 + length)));
+  return { id, stored: body.subarray(1 + length) };
+}

@@ -1,0 +1,34 @@
+import type { Peer } from '../../../core/peer/peer.ts';
+import type { ClientResult } from '../../../core/peer/types.ts';
+import type { DataSetId, VerifiedRestore } from '../../../model/backups.ts';
+import type { Command } from '../../../model/commands.ts';
+import type { ChunkStore } from '../../../ports/chunk-store.ts';
+import type { Clock } from '../../../ports/clock.ts';
+import type { DataTrees } from '../../../ports/data-trees.ts';
+import type { LocalData } from '../../../ports/local-data.ts';
+import type { Log } from '../../../ports/log.ts';
+import type { Runtime } from '../../../ports/runtime.ts';
+import type { ChunkExchange } from './chunk-exchange.ts';
+import type { InitialTransfers } from './initial-transfers.ts';
+import type { SetLocks } from './set-locks.ts';
+
+/** What the parts of the data layer work with. */
+export interface BackupContext {
+  readonly peer: Peer;
+  readonly propose: (command: Command) => Promise<ClientResult>;
+  readonly runtime: (kind: 'docker' | 'process') => Runtime | undefined;
+  readonly store: ChunkStore;
+  readonly exchange: ChunkExchange;
+  readonly trees: DataTrees;
+  readonly local: LocalData;
+  readonly locks: SetLocks;
+  readonly newcomers: InitialTransfers;
+  /** Trial restores under way here. */
+  readonly trials: Map<DataSetId, Promise<VerifiedRestore>>;
+  /** For data that is laid out for a moment. */
+  readonly scratchDir: string;
+  /** Largest data set that lies laid out here while its copy runs elsewhere. */
+  readonly standbyBytes: number;
+  readonly clock: Clock;
+  readonly log: Log;
+}

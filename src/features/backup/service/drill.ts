@@ -1,0 +1,213 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { runsOn } from '../../../core/backup/recovery-estimate.ts';
+import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
+import type { ReplicaId, DesiredReplica } from '../../../core/reconcile/types.ts';
+import { nextGeneration, ownerOf } from '../../../core/state/state.ts';
+import { type BackupRecord, type DataSetRecord, type Drill, newestBackup } from '../../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { type MonoMs, taskId } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import type { Runtime, RuntimeEvent } from '../../../ports/runtime.ts';
+import type { Sandbox } from '../../../ports/sandbox.ts';
+import type { HealthChecker } from '../../../driver/runtime-driver.ts';
+import type { Sandboxes } from '../../../driver/sandboxes.ts';
+import { partsOf } from './image-parts.ts';
+import { hasAllVolumes } from './restore.ts';
+import type { BackupContext } from './context.ts';
+import { fetchSnapshot } from './scratch.ts';
+import { OWN_TROUBLE } from './trial-restore.ts';
+import { withHealthCheck } from '../../../core/reconcile/health.ts';
+
+// The death of a machine, rehearsed: the newest backup is laid out here, and the task started on it as a throw-away copy that
+// reaches nobody. README.md beside this file says what that proves, and what not.
+
+/** For the copy alone, and what its health check asks for at the start. */
+const START_MS = 300_000;
+/** A task without a health check, that is to go on running, has to do so for this long. */
+const STAY_MS = 3_000;
+/** A health check is asked this often, or as often as it says if that is more: its own interval would be most of the time measured. */
+const CHECK_EVERY_MS = 200;
+/** Boot ends the copy so long after this agent should have. */
+const BOOT_SLACK_MS = 30_000;
+/** Of the copy's last words, where it failed. */
+const LAST_LINES = 3;
+const LAST_CHARACTERS = 400;
+
+export interface DrillTools {
+  readonly sandboxes: Sandboxes;
+  readonly checkHealth: (sandbox: Sandbox) => HealthChecker;
+  readonly bringImage: (spec: DesiredReplica['spec'], signal: AbortSignal) => Promise<void>;
+}
+
+/** Rehearses the start of a slot's next copy on this machine, and records how it went. Throws when it could not be tried here. */
+export async function runDrill(
+  room: BackupContext,
+  tools: DrillTools,
+  set: DataSetRecord,
+  closing: AbortSignal,
+): Promise<Drill> {
+  const { peer, clock, log } = room;
+  const owner = ownerOf(peer.state(), set.id);
+  const backup = newestBackup(set);
+  if (owner === undefined) throw new TaskOrgError('not_found', `no task has the data ${set.id} now`);
+  if (backup === undefined) throw new TaskOrgError('not_found', `${set.id} has no backup yet`);
+  const { task, slot } = owner;
+  const copy: DesiredReplica = {
+    // Of no task: whatever reads its name elsewhere finds nothing that it could mean.
+    taskId: taskId(`drill-${clock.wall()}`),
+    slot: slot.slot,
+    generation: nextGeneration(peer.state(), slot),
+    specVersion: task.specVersion,
+    spec: task.spec,
+    exclusive: false,
+  };
+  const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+  const times = { restoreMs: 0, startMs: 0 };
+  let error = '';
+  try {
+    await tools.sandboxes.use(task.spec.runtime, async (sandbox) => {
+      if (task.spec.runtime === 'docker') await bringImage(tools, sandbox, copy, signal);
+      times.restoreMs = await layOut(room, sandbox, copy, { set, backup }, signal);
+      const isWhole = await hasAllVolumes(room, sandbox.runtime, backup.root, copy, signal);
+      times.startMs = await startAndWait(room, tools, sandbox, { copy, isWhole }, signal);
+    });
+  } catch (cause) {
+    const failure = toTaskOrgError(cause);
+    if (signal.aborted || failure.code === 'no_runtime' || OWN_TROUBLE.has(failure.code)) throw failure;
+    error = failure.message;
+  }
+  const at = clock.wall();
+  const { root, sizeBytes } = backup;
+  const drilled: Drill = { root, at, by: peer.self, sizeBytes, ...times, error };
+  log.info({ set: set.id, root, ...times, error }, error === '' ? 'a drill passed' : 'a drill failed');
+  const done = await room.propose({ type: 'backup.drill', by: peer.self, at, set: set.id, drilled });
+  if (!done.ok) throw new TaskOrgError('no_quorum', `the drill was not recorded: ${done.message}`, { retryable: true });
+  return drilled;
+}
+
+/** Before anything is measured: it stays, so the next copy that starts here needs no time for it. */
+async function bringImage(tools: DrillTools, { runtime }: Sandbox, copy: DesiredReplica, signal: AbortSignal) {
+  try {
+    await runtime.prepare(copy, signal);
+  } catch (error) {
+    if (toTaskOrgError(error).code !== 'image_missing') throw error;
+    await tools.bringImage(copy.spec, signal);
+  }
+}
+
+/** From what would be left: the machine that runs the task now is not asked for anything. */
+async function layOut(
+  room: BackupContext,
+  { runtime }: Sandbox,
+  copy: DesiredReplica,
+  { set, backup }: { readonly set: DataSetRecord; readonly backup: BackupRecord },
+  signal: AbortSignal,
+): Promise<number> {
+  const { peer, store, clock } = room;
+  const runner = runsOn(peer.state(), set);
+  const holders = backup.holders.filter((id) => id !== runner);
+  const isLeft = holders.some((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
+  if (!isLeft) throw new TaskOrgError('not_found', 'no other machine in reach holds its data');
+  const { roomBytes } = await store.usage(signal);
+  if (backup.sizeBytes > roomBytes)
+    throw new TaskOrgError('disk_full', `there is no room on that machine for a second copy of ${set.id}`, {
+      hint: 'choose another machine with --on',
+    });
+  const begun = clock.mono();
+  await fetchSnapshot(room, { root: backup.root, holders }, signal);
+  await room.trees.restore(backup.root, await partsOf(room, runtime, copy, { root: backup.root }, signal), signal);
+  return Math.max(1, Math.round(clock.mono() - begun));
+}
+
+/** Resolves with the time until the copy was well; throws runtime_failed with its last words when it was not. */
+async function startAndWait(
+  { clock }: BackupContext,
+  { sandboxes, checkHealth }: DrillTools,
+  sandbox: Sandbox,
+  { copy, isWhole }: { readonly copy: DesiredReplica; readonly isWhole: boolean },
+  signal: AbortSignal,
+): Promise<number> {
+  const { runtime } = sandbox;
+  const copyId = formatReplicaId(copy);
+  const { restart } = copy.spec;
+  const limitMs = START_MS + (copy.spec.healthCheck?.startPeriodMs ?? 0);
+  const over = new AbortController();
+  const within = AbortSignal.any([signal, over.signal, AbortSignal.timeout(limitMs)]);
+  const ended = endOf(runtime, copyId, over.signal);
+  try {
+    await runtime.prepare(copy, within);
+    const begun = clock.mono();
+    const took = (): number => Math.max(1, Math.round(clock.mono() - begun));
+    const deadline = (begun + limitMs + BOOT_SLACK_MS) as MonoMs;
+    const ready = isWhole ? Promise.resolve() : undefined;
+    const observed = await runtime.start(copy, sandboxes.registrar(copyId, deadline), within, ready);
+    const healthCheck = copy.spec.healthCheck ?? observed.imageHealthCheck;
+    const startedMs = took();
+    const end = await Promise.race([
+      untilWell(checkHealth(sandbox), runtime, withHealthCheck(copy, healthCheck), within),
+      ended,
+    ]);
+    if (end === 'well') return healthCheck === undefined ? startedMs : took();
+    if (end.exitCode === 0 && restart.policy !== 'always') return took();
+    const how = end.oomKilled ? 'ran out of memory' : `ended with exit code ${end.exitCode ?? 'unknown'}`;
+    throw new TaskOrgError('runtime_failed', `it ${how}`);
+  } catch (cause) {
+    if (signal.aborted) throw cause;
+    const { code, message } = toTaskOrgError(cause);
+    throw new TaskOrgError(code, `${message}${await lastWords(runtime, copyId, signal)}`, { cause });
+  } finally {
+    over.abort();
+  }
+}
+
+type End = Extract<RuntimeEvent, { type: 'exited' }>;
+
+function endOf(runtime: Runtime, copyId: ReplicaId, signal: AbortSignal): Promise<End> {
+  const end = new Promise<End>((resolve, reject) => {
+    const told = (event: RuntimeEvent): void => {
+      if (event.type === 'exited' && event.copyId === copyId) resolve(event);
+    };
+    runtime.events(told, signal).catch(reject);
+  });
+  end.catch(() => {}); // for whoever still waits
+  return end;
+}
+
+/** Throws runtime_failed, with what its health check said last, when `within` is over. */
+async function untilWell(
+  check: HealthChecker,
+  runtime: Runtime,
+  copy: DesiredReplica,
+  within: AbortSignal,
+): Promise<'well'> {
+  const { healthCheck, restart } = copy.spec;
+  let said = 'it has not ended';
+  try {
+    // One run, and then it is over: only its end tells.
+    if (healthCheck === undefined)
+      return await delay(restart.policy === 'no' ? LIMITS.dataWorkMs : STAY_MS, 'well', { signal: within });
+    for (;;) {
+      const once = AbortSignal.any([within, AbortSignal.timeout(healthCheck.timeoutMs)]);
+      const { ok, output } = await check(copy, runtime, formatReplicaId(copy), once).catch((error: unknown) => ({
+        ok: false,
+        output: toTaskOrgError(error).message,
+      }));
+      if (ok) return 'well';
+      if (!within.aborted) said = `its health check fails: ${output}`;
+      await delay(Math.min(CHECK_EVERY_MS, healthCheck.intervalMs), undefined, { signal: within });
+    }
+  } catch (cause) {
+    throw new TaskOrgError('runtime_failed', `it is not well in time: ${said}`, { cause });
+  }
+}
+
+async function lastWords(runtime: Runtime, copyId: ReplicaId, signal: AbortSignal): Promise<string> {
+  let words = '';
+  try {
+    for await (const { data } of runtime.logs(copyId, { follow: false, tail: LAST_LINES, timestamps: false }, signal))
+      words += new TextDecoder().decode(data);
+  } catch {
+    // It never began, or is gone with its engine: the reason stands without them.
+  }
+  return words.trim() === '' ? '' : `; its last words: ${words.trim().slice(-LAST_CHARACTERS)}`;
+}

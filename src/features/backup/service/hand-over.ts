@@ -1,0 +1,64 @@
+import { isToHandOver, owedHere, type OwedSlot } from '../../../core/backup/hand-over.ts';
+import { termsOf } from '../../../core/lease/terms.ts';
+import { epochIdOf } from '../../../core/state/epoch-id.ts';
+import type { TakenBackup } from '../../../model/backups.ts';
+import type { Command } from '../../../model/commands.ts';
+import type { SlotRecord } from '../../../model/records.ts';
+import { isExclusive } from '../../../model/task-spec.ts';
+import { backUp, commit } from './back-up.ts';
+import { isInUse } from './orphaned-data.ts';
+import type { BackupContext } from './context.ts';
+
+// The end of a planned move on the machine that is left. The rule is in `core/backup/hand-over.ts`.
+
+/** The caller holds the data set's lock, and knows that no copy of it runs here. Throws when it is not known to be recorded. */
+export async function handOver(room: BackupContext, { set, task, slot }: OwedSlot, signal: AbortSignal): Promise<void> {
+  const { peer, clock } = room;
+  const { generation } = slot;
+  let isReleased = false;
+  const release = (backup?: TakenBackup): Command => {
+    isReleased = true;
+    const key = { taskId: task.id, slot: slot.slot, generation };
+    const reason = 'all that it wrote is backed up';
+    return { type: 'slot.release', by: peer.self, at: clock.wall(), ...key, reason, ...(backup && { backup }) };
+  };
+  const stamp = await room.local.stamp(set);
+  if (stamp !== undefined && isToHandOver(peer.state(), task, slot, stamp)) {
+    const epochId = epochIdOf(peer.state().cluster, generation.epoch);
+    await backUp(room, { ...stamp, taskId: task.id, generation, epochId }, undefined, signal, release);
+  }
+  // Nothing was written since the newest backup.
+  if (!isReleased) await commit(room, `the hand-over of ${set}`, release());
+}
+
+/** Those that the stop of a copy did not hand over: it failed, the agent died, or no copy had begun. */
+export async function handOverOwed(room: BackupContext, signal: AbortSignal): Promise<void> {
+  const { peer, locks, log } = room;
+  for (const key of [...peer.state().closedSlots.values()]) {
+    const set = owedHere(peer, key)?.set;
+    if (set === undefined) continue;
+    await locks
+      .run(set, signal, async (s) => {
+        const owed = owedHere(peer, key);
+        if (owed !== undefined && hasNoWriter(room, owed)) await handOver(room, owed, s);
+      })
+      .catch((error: unknown) =>
+        log.warn({ set, error: String(error) }, 'a task cannot leave this machine until its last backup succeeds'),
+      );
+  }
+}
+
+/** When a closed slot was first seen without any replica here that renews its lease. */
+const unleasedSince = new WeakMap<SlotRecord, number>();
+
+function hasNoWriter(room: BackupContext, { set, task, slot }: OwedSlot): boolean {
+  const { peer, clock } = room;
+  if (peer.facts().get(peer.self)?.runtimes.includes(task.spec.runtime))
+    return !isInUse(room, { set, taskId: task.id });
+  // A runtime that does not answer may run a replica that this agent never saw. An exclusive one is fenced once its lease has run out.
+  const renews = peer.copies().some((c) => c.taskId === task.id && c.slot === slot.slot && c.state !== 'preparing');
+  if (!isExclusive(task.spec) || renews) return false;
+  const since = unleasedSince.get(slot) ?? clock.mono();
+  unleasedSince.set(slot, since);
+  return clock.mono() - since > 2 * termsOf(peer.state().cluster).leaseMs;
+}

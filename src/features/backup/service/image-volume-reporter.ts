@@ -1,0 +1,77 @@
+import { sameValue } from '../../../core/state/stable.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import type { ReplicaFact } from '../../../model/facts.ts';
+import type { MonoMs } from '../../../model/ids.ts';
+import { KNOWS_IMAGE_VOLUMES } from '../../../model/image-volumes.ts';
+import type { BackupContext } from './context.ts';
+
+const RETRY_MS = 2_000;
+
+/**
+ * Records the image volumes of containers that run here, so that every peer can show them. No start waits for this.
+ * Returns the function to call when the local replicas may have changed.
+ */
+export function createImageVolumeReporter(room: BackupContext, closing: AbortSignal): () => void {
+  const { peer, clock, log } = room;
+  /** Containers that were reported, or are being reported. */
+  const handled = new Set<string>();
+  let cancelRetry: (() => void) | undefined;
+  closing.addEventListener('abort', () => cancelRetry?.());
+
+  /** False: it has to be tried again. */
+  async function report({ taskId, slot, generation, handle }: ReplicaFact): Promise<boolean> {
+    const task = peer.state().tasks.get(taskId);
+    const runtime = task && room.runtime(task.spec.runtime);
+    if (task === undefined || runtime?.imageVolumes === undefined) return true;
+    if (!clusterSupports(peer.state(), KNOWS_IMAGE_VOLUMES)) return false;
+    const { spec, specVersion } = task;
+    const volumes = await runtime.imageVolumes(
+      { taskId, slot, generation, specVersion, spec, exclusive: false },
+      closing,
+      handle,
+    );
+    if (volumes === undefined) return false;
+    if (sameValue(volumes, task.imageVolumes ?? [])) return true;
+    const done = await room.propose({
+      type: 'task.image-volumes',
+      by: peer.self,
+      at: clock.wall(),
+      taskId,
+      specVersion,
+      volumes,
+    });
+    return done.ok && done.result.ok;
+  }
+
+  async function reportOrRetry(copy: ReplicaFact): Promise<void> {
+    try {
+      if (await report(copy)) return;
+    } catch (error) {
+      log.debug({ taskId: copy.taskId, error: String(error) }, 'image volumes were not recorded; retrying');
+    }
+    handled.delete(copy.handle);
+    if (closing.aborted) return;
+    cancelRetry ??= clock.at((clock.mono() + RETRY_MS) as MonoMs, () => {
+      cancelRetry = undefined;
+      check();
+    });
+  }
+
+  function check(): void {
+    if (closing.aborted) return;
+    const running = new Map(
+      peer
+        .copies()
+        .filter(({ state }) => state === 'running')
+        .map((copy) => [copy.handle, copy]),
+    );
+    for (const handle of handled) if (!running.has(handle)) handled.delete(handle);
+    for (const [handle, copy] of running) {
+      if (handled.has(handle)) continue;
+      handled.add(handle);
+      void reportOrRetry(copy);
+    }
+  }
+
+  return check;
+}

@@ -1,0 +1,73 @@
+import { mkdir } from 'node:fs/promises';
+import { type BackupRecord, dataSetOf, LAYER_PARTS, newestBackup, type TakenBackup } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { volumesOf } from '../../../model/image-volumes.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { keepsLayer } from '../../../model/task-spec.ts';
+import type { DataPart } from '../../../ports/data-trees.ts';
+import type { BackupContext } from './context.ts';
+import { fetchSnapshot, inScratch } from './scratch.ts';
+import { replicateSnapshot } from './replicate.ts';
+
+/** Names the memory of what was read last; nothing is read by it. */
+const MEMORY = 'laid-in';
+
+export interface FileImport {
+  /** False: it begins with empty parts. */
+  readonly onNewest: boolean;
+  /** Parts besides those that the task declares and its newest backup has. */
+  readonly names?: readonly string[];
+  /** May write anything below the parts, which stand in `dir` under their names. */
+  change(parts: readonly DataPart[], dir: string): Promise<void>;
+}
+
+/**
+ * Changes the data of a stopped slot: its newest backup is laid out beside, changed there, and becomes the next backup, which the
+ * copy begins with wherever it starts.
+ */
+export async function importFiles(
+  room: BackupContext,
+  task: TaskRecord,
+  slot: number,
+  { onNewest, names = [], change }: FileImport,
+  signal: AbortSignal,
+): Promise<Pick<BackupRecord, 'root' | 'files' | 'sizeBytes' | 'newBytes' | 'holders'>> {
+  const { peer, trees, clock } = room;
+  const { name, backup: policy, runtime } = task.spec;
+  if (policy === undefined)
+    throw new TaskOrgError('refused', `the data of ${name} is not backed up, so nothing can be laid into it`, {
+      hint: `task-org backup policy ${name} --every 10s`,
+    });
+  const set = dataSetOf(name, slot);
+  const before = newestBackup(peer.state().dataSets.get(set));
+  if (before !== undefined) await fetchSnapshot(room, before, signal);
+  const held = before === undefined ? [] : await trees.parts(before.root, signal);
+  const declared = [
+    ...(runtime === 'process' ? ['work'] : []),
+    ...volumesOf(task).map((v) => `volume/${v.name}`),
+    ...(keepsLayer(task.spec) ? LAYER_PARTS : []),
+  ];
+  // What ran knew its files as they were.
+  const all = [...new Set([...held, ...declared, ...names])].filter((name) => name !== 'memory');
+  return await inScratch(room, all, async (parts, dir) => {
+    if (before !== undefined && onNewest) await trees.restore(before.root, parts, signal);
+    for (const { path } of parts) await mkdir(path, { recursive: true });
+    await change(parts, dir);
+    const taken = await trees.capture({ set: MEMORY, parts, previous: null }, signal);
+    const holders = await replicateSnapshot(room, set, taken.root, policy.copies, signal);
+    const { root, files, sizeBytes, newBytes } = taken;
+    const at = clock.wall();
+    const by = peer.self;
+    const backup: TakenBackup = {
+      ...{ root, files, sizeBytes, newBytes, holders, at, source: by },
+      ...{ generation: before?.generation ?? { epoch: 0, g: 0 }, sequence: 1, parent: before?.root ?? null },
+    };
+    const done = await room.propose({
+      ...{ type: 'backup.commit', by, at, taskId: task.id, slot, set, backup },
+      laidIn: true,
+    });
+    if (!done.ok) throw new TaskOrgError('no_quorum', `nothing was changed: ${done.message}`, { retryable: true });
+    if (!done.result.ok) throw new TaskOrgError('refused', `nothing was changed: ${done.result.reason}`);
+    return backup;
+  });
+}

@@ -1,0 +1,35 @@
+import type { BackupRecord, ChunkId } from '../../../model/backups.ts';
+import type { Frame } from '../../../model/framing.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import type { ChunkStore } from '../../../ports/chunk-store.ts';
+import type { DataTrees } from '../../../ports/data-trees.ts';
+import { takeChunks } from './chunk-exchange.ts';
+import { importFiles } from './import-files.ts';
+import type { BackupContext } from './context.ts';
+
+/** Chunks that another cluster's data keys open, for as long as somebody works with them. */
+export interface ForeignChunks {
+  readonly store: Pick<ChunkStore, 'accept' | 'flush'>;
+  readonly trees: Pick<DataTrees, 'parts' | 'restore'>;
+  /** They are gone afterwards. */
+  close(): Promise<void>;
+}
+
+/**
+ * A snapshot of another cluster becomes the data of a stopped slot: laid out as it was there, and captured anew under this
+ * cluster's own key. `chunks`: all that are below `root`.
+ */
+export async function importSnapshot(
+  room: BackupContext,
+  { store, trees }: ForeignChunks,
+  to: { readonly task: TaskRecord; readonly slot: number; readonly root: ChunkId },
+  chunks: AsyncIterable<Frame>,
+  signal: AbortSignal,
+): Promise<Pick<BackupRecord, 'root' | 'files' | 'sizeBytes'>> {
+  await takeChunks(store, chunks, signal);
+  const names = await trees.parts(to.root, signal);
+  const change = async (parts: Parameters<typeof trees.restore>[1]): Promise<void> => {
+    await trees.restore(to.root, parts, signal);
+  };
+  return await importFiles(room, to.task, to.slot, { onNewest: false, names, change }, signal);
+}

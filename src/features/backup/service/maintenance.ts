@@ -1,0 +1,105 @@
+import { runsOn } from '../../../core/backup/recovery-estimate.ts';
+import { newestBackup } from '../../../model/backups.ts';
+import type { MonoMs } from '../../../model/ids.ts';
+import { type CollectionDeps, collectChunks } from './garbage-collection.ts';
+import { handOverOwed } from './hand-over.ts';
+import { reconcileOrphanedData } from './orphaned-data.ts';
+import { refillBackups, repairBackups } from './repair.ts';
+import type { BackupContext } from './context.ts';
+import { createStandbys } from './standbys.ts';
+import { createThinning } from './thinning.ts';
+import { createTrials } from './trial-restore.ts';
+
+// What the data of a machine needs that nobody waits for, one thing after another.
+
+const ROUND_MS = 10_000;
+const ROUNDS_PER_COLLECTION = 60;
+const ROUNDS_PER_SCRUB = 6;
+/** Verified in one go: at this pace a terabyte takes ten weeks, and costs no disk its rest. */
+const SCRUB_BYTES = 16 * 1024 * 1024;
+
+export interface Maintenance {
+  stop(): Promise<void>;
+}
+
+export function startMaintenance(room: BackupContext, deps: CollectionDeps): Maintenance {
+  const closing = new AbortController();
+  const { signal } = closing;
+  const trials = createTrials(room, signal);
+  const tend = createRounds(room, deps, signal);
+  let round = 0;
+  let cancelTimer = room.clock.at((room.clock.mono() + ROUND_MS) as MonoMs, begin);
+  let working: Promise<void> = Promise.resolve();
+
+  function begin(): void {
+    working = work()
+      .catch((error: unknown) => {
+        if (!signal.aborted) room.log.warn({ error: String(error) }, 'upkeep of data failed; it is tried again');
+      })
+      .finally(() => {
+        if (!signal.aborted) cancelTimer = room.clock.at((room.clock.mono() + ROUND_MS) as MonoMs, begin);
+      });
+  }
+
+  async function work(): Promise<void> {
+    round++;
+    if (isNext(room)) await room.trees.standBy();
+    const due = { scrub: round % ROUNDS_PER_SCRUB === 0, collect: round % ROUNDS_PER_COLLECTION === 0 };
+    if (await tend(due)) trials.begin();
+  }
+
+  return {
+    stop: async () => {
+      closing.abort();
+      cancelTimer();
+      await working;
+      await trials.done;
+    },
+  };
+}
+
+/** This machine has the newest data of something that runs elsewhere: should that machine die, it is likely to go on here. */
+function isNext({ peer }: BackupContext): boolean {
+  for (const set of peer.state().dataSets.values()) {
+    const on = runsOn(peer.state(), set);
+    if (on !== null && on !== peer.self && newestBackup(set)?.holders.includes(peer.self) === true) return true;
+  }
+  return false;
+}
+
+/** One round of upkeep each time it is called. Resolves with false where there is nothing to keep, or nobody knows what is current. */
+export function createRounds(
+  room: BackupContext,
+  deps: CollectionDeps,
+  signal: AbortSignal,
+): (due: { readonly scrub: boolean; readonly collect: boolean }) => Promise<boolean> {
+  const followBackups = createStandbys(room, signal);
+  const thin = createThinning(room, () => collectChunks(room, deps, signal), signal);
+  let scrubbed: string | null = null;
+  let damaged = 0;
+
+  /** `again`: also what could not be had when it was found. */
+  async function scrub(again: boolean): Promise<void> {
+    const { next, spoiled } = await room.store.scrub(scrubbed, SCRUB_BYTES, signal);
+    scrubbed = next;
+    if (spoiled.length > damaged)
+      room.log.error({ chunks: spoiled.length }, 'damaged chunks were found on this disk; they are fetched again');
+    if (spoiled.length > damaged || (again && spoiled.length > 0)) await refillBackups(room, signal);
+    damaged = spoiled.length;
+  }
+
+  return async (due) => {
+    await handOverOwed(room, signal);
+    const keepsData = room.peer.state().dataSets.size > 0 || (await room.local.stamps()).length > 0;
+    // What moves data is decided on current records only: an old holder that comes back knows nothing of its successor yet.
+    if (!keepsData || !(await deps.current())) return false;
+    // First, because the other steps may fail for lack of space.
+    await thin().catch((error: unknown) => room.log.debug({ error: String(error) }, 'thinning of backups postponed'));
+    await reconcileOrphanedData(room, signal);
+    await followBackups();
+    await repairBackups(room, signal);
+    if (due.scrub || due.collect) await scrub(due.collect);
+    if (due.collect && !deps.isBackingUp()) await collectChunks(room, deps, signal);
+    return true;
+  };
+}

@@ -1,0 +1,49 @@
+import { rm } from 'node:fs/promises';
+import type { ReplicaId } from '../../../core/reconcile/types.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import type { Capture, CaptureRequest, DataTrees } from '../../../ports/data-trees.ts';
+import type { Runtime } from '../../../ports/runtime.ts';
+import { pausesOf } from '../../../driver/pause-watch.ts';
+
+/** A copy stands still no longer for its memory: then it goes on, and its data is backed up alone. */
+const MAX_STILL_MS = 20_000;
+
+/** A copy whose memory is wanted too. */
+export interface Remembering {
+  readonly copyId: ReplicaId;
+  readonly runtime: Runtime;
+  /** Told why its memory is not in the snapshot. */
+  readonly lacks: (why: string) => void;
+}
+
+/**
+ * A snapshot of a running copy's memory and data at one instant; of its data alone where that cannot be had. The copy stands still while
+ * its memory is written down and read.
+ */
+export async function captureWithMemory(
+  trees: DataTrees,
+  request: CaptureRequest,
+  { copyId, runtime, lacks }: Remembering,
+  signal: AbortSignal,
+): Promise<Capture> {
+  // Its data first, while it runs: little of that is left for the pause.
+  const data = await trees.capture(request, signal);
+  const inTime = AbortSignal.any([signal, AbortSignal.timeout(MAX_STILL_MS)]);
+  let memory: string | undefined;
+  try {
+    if (runtime.saveMemory === undefined || request.parts.every((part) => part.name !== 'memory'))
+      throw new TaskOrgError('refused', 'that begins with its next start');
+    await pausesOf(runtime).pause(copyId, inTime, true);
+    const path = await runtime.saveMemory(copyId, inTime);
+    memory = path;
+    const parts = request.parts.map((part) => (part.name === 'memory' ? { ...part, path } : part));
+    return await trees.capture({ set: request.set, parts, previous: data.root }, inTime);
+  } catch (error) {
+    signal.throwIfAborted();
+    lacks(inTime.aborted ? `it takes longer than ${MAX_STILL_MS / 1000} s` : toTaskOrgError(error).message);
+    return data;
+  } finally {
+    await pausesOf(runtime).resume(copyId);
+    if (memory !== undefined) await rm(memory, { recursive: true, force: true });
+  }
+}

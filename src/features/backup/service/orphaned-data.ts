@@ -1,0 +1,105 @@
+import { isSaved, type LocalStamp } from '../../../core/backup/start.ts';
+import { epochIdOf } from '../../../core/state/epoch-id.ts';
+import { ownerOf } from '../../../core/state/state.ts';
+import { newestBackup, partsOfDataSet } from '../../../model/backups.ts';
+import { toTaskOrgError } from '../../../model/errors.ts';
+import type { AsideData } from '../../../ports/local-data.ts';
+import { backUp } from './back-up.ts';
+import type { BackupContext } from './context.ts';
+import { isStandby } from './standbys.ts';
+
+// Data that stands on this machine though no copy of its slot does: written after the last backup by a copy that was killed or
+// lost, or set aside for a newer one. It is backed up, so that it becomes the newest backup or a branch, and then makes room.
+
+/** One pass over all of it, one after another. */
+export async function reconcileOrphanedData(room: BackupContext, signal: AbortSignal): Promise<void> {
+  const { local, locks, log } = room;
+  for (const stamp of await local.stamps()) {
+    signal.throwIfAborted();
+    if (isInUse(room, stamp)) continue;
+    await locks
+      .run(stamp.set, signal, async (s) => {
+        const now = await local.stamp(stamp.set);
+        if (now === undefined) await local.forget(stamp.set);
+        else if (!isInUse(room, now)) await tend(room, now, s);
+      })
+      .catch((error: unknown) =>
+        log.debug({ set: stamp.set, error: String(error) }, 'data left on this machine waits to be backed up'),
+      );
+  }
+  for (const aside of await local.aside()) {
+    signal.throwIfAborted();
+    const { set, partial } = aside.stamp;
+    // Of no worth by itself; a restore may be taking from it just now.
+    const done = partial ? locks.run(set, signal, () => local.discard(aside)) : branchOff(room, aside, signal);
+    await done.catch((error: unknown) =>
+      log.debug({ set, error: String(error) }, 'data set aside waits to be kept as a branch, or removed'),
+    );
+  }
+}
+
+/** A copy of the slot is here in some phase, or is to come: assigned, or moved by an operator. */
+export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' | 'taskId'>): boolean {
+  const { slot } = partsOfDataSet(stamp.set);
+  const held = peer.state().tasks.get(stamp.taskId)?.slots[slot]?.state;
+  if (held?.kind === 'assigned' && held.node === peer.self) return true;
+  if (held !== undefined && 'move' in held && held.move?.to === peer.self) return true;
+  return peer
+    .copies()
+    .some((c) => c.taskId === stamp.taskId && c.slot === slot && c.state !== 'finished' && c.state !== 'failed');
+}
+
+async function tend(room: BackupContext, stamp: LocalStamp, signal: AbortSignal): Promise<void> {
+  const set = room.peer.state().dataSets.get(stamp.set);
+  if (wasRemoved(room, stamp)) return await removeData(room, stamp);
+  if (stamp.partial !== true && (!stamp.settled || awaitsRecord(room, stamp))) {
+    await backUp(room, stamp, undefined, signal);
+    return;
+  }
+  // The newest stays: a copy that comes here finds it in place. A standby grows out of what is older; else that takes room for nothing, and
+  // so does what was laid out ahead for a task that is gone.
+  const isNewest = stamp.settled && stamp.root !== null && newestBackup(set)?.root === stamp.root;
+  const isWanted = stamp.partial !== true || ownerOf(room.peer.state(), stamp.set) !== undefined;
+  const isFollowing = stamp.settled && isStandby(room, stamp.set);
+  if ((isNewest && isWanted) || isFollowing || (stamp.partial !== true && !isSavedHere(room, stamp))) return;
+  await removeData(room, stamp);
+}
+
+/** Its last snapshot was taken, but reached no other machine or no master; and the records would still take it. */
+function awaitsRecord(room: BackupContext, stamp: LocalStamp): boolean {
+  if (stamp.parent === stamp.root || isSavedHere(room, stamp)) return false;
+  const { tasks, dataSets } = room.peer.state();
+  const task = tasks.get(stamp.taskId);
+  return task === undefined ? dataSets.has(stamp.set) : task.spec.backup !== undefined;
+}
+
+export const isSavedHere = ({ peer }: Pick<BackupContext, 'peer'>, stamp: LocalStamp): boolean =>
+  isSaved(stamp, epochIdOf(peer.state().cluster, stamp.generation.epoch), peer.state().dataSets.get(stamp.set));
+
+/**
+ * By order, with its task or after it, whether or not another task bears the name now. What was never recorded is not removed for
+ * want of a record.
+ */
+export const wasRemoved = ({ peer }: Pick<BackupContext, 'peer'>, { set, taskId, recorded }: LocalStamp): boolean =>
+  recorded === true && !peer.state().dataSets.has(set) && !peer.state().tasks.has(taskId);
+
+export async function removeData(room: BackupContext, stamp: LocalStamp): Promise<void> {
+  const aside = await room.local.setAside(stamp, stamp.parts);
+  await room.local.forget(stamp.set);
+  if (aside !== undefined) await room.local.discard(aside);
+}
+
+async function branchOff(room: BackupContext, aside: AsideData, signal: AbortSignal): Promise<void> {
+  const { stamp, parts } = aside;
+  if (parts.length > 0) {
+    try {
+      // Under a name of its own: the stamp of the slot's present data is not touched.
+      const local = { ...room.local, write: async () => {} };
+      await backUp({ ...room, local }, { ...stamp, parts }, undefined, signal);
+    } catch (error) {
+      // The data was removed by order, with its task: then this goes as well.
+      if (toTaskOrgError(error).code !== 'not_found' || !wasRemoved(room, stamp)) throw error;
+    }
+  }
+  await room.local.discard(aside);
+}

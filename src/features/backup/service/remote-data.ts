@@ -1,0 +1,194 @@
+import { encode } from '@ipld/dag-cbor';
+import { type Static, Type } from 'typebox';
+import { runsOn } from '../../../core/backup/recovery-estimate.ts';
+import { prefetchData } from './restore.ts';
+import { tryRestore } from './trial-restore.ts';
+import type { BackupScheduler, Look } from './backup-scheduler.ts';
+import type { BackupContext } from './context.ts';
+import {
+  type ChunkId,
+  type DataSetId,
+  type DataSetRecord,
+  type Drill,
+  newestBackup,
+  type VerifiedRestore,
+} from '../../../model/backups.ts';
+import { decodeCbor } from '../../../model/cbor.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { type NodeId, wallMs } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import {
+  ChunkIdSchema,
+  checker,
+  DataSetIdSchema,
+  DrillSchema,
+  Null,
+  Str,
+  VerifiedSchema,
+  Whole,
+} from '../../../model/record-schemas.ts';
+import type { Transport } from '../../../ports/transport.ts';
+
+// What only the machine that runs a copy, or one that holds its backups, can do or know about a slot's data; asked of it from
+// any other.
+
+export const METHOD_LOOKS = 'data.looks';
+export const METHOD_BACK_UP = 'data.back-up';
+export const METHOD_CHECKPOINT = 'data.checkpoint';
+export const METHOD_KEEP_MEMORY = 'data.keep-memory';
+export const METHOD_LAY_AHEAD = 'data.lay-ahead';
+export const METHOD_TRY = 'data.try-restore';
+export const METHOD_DRILL = 'data.drill';
+const LOOKS_TIMEOUT_MS = 400;
+/** Data sets in one answer, at about 100 bytes each. */
+const MAX_LOOKS = 5000;
+
+const SetQuestion = checker(Type.Object({ set: DataSetIdSchema }));
+const Looks = checker(
+  Type.Array(Type.Object({ set: DataSetIdSchema, agoMs: Null(Whole()), error: Str(1024) }), { maxItems: MAX_LOOKS }),
+);
+const BackedUp = Type.Object({ root: ChunkIdSchema });
+const BackedUpAnswer = checker(BackedUp);
+const DoneAnswer = checker(Type.Object({}));
+const TrialAnswer = checker(VerifiedSchema);
+const DrillAnswer = checker(DrillSchema);
+
+export interface RemoteData {
+  /** How the last backup of running copies went, from their machines; those that do not answer in time are left out. */
+  looks(): Promise<ReadonlyMap<DataSetId, Look>>;
+  /** Resolves with the newest backup once all that was written until now is in it. Throws not_found when no copy runs. */
+  backUpNow(set: DataSetId, on: NodeId, signal: AbortSignal, memory?: boolean): Promise<ChunkId>;
+  /** A copy that is stopped right after this takes its memory along. */
+  keepMemory(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
+  /** The newest backup is laid out on that machine, for a copy that is to come. Throws when that cannot be done. */
+  prefetchData(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
+  /** A trial restore of the newest backup, on a machine that holds it. */
+  tryRestore(set: DataSetRecord, signal: AbortSignal): Promise<VerifiedRestore>;
+  /** A throw-away start from the newest backup, on that machine. */
+  drill(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<Drill>;
+  onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
+}
+
+export function createRemoteData(deps: {
+  readonly room: BackupContext;
+  readonly keeper: Pick<BackupScheduler, 'looked' | 'backUpNow' | 'keepMemory'>;
+  readonly drills: { run(set: DataSetId): Promise<Drill> };
+  readonly transport: Transport;
+  /** Resolves when the records here are those of now; false where nobody can say. */
+  readonly current: () => Promise<boolean>;
+}): RemoteData {
+  const { room, keeper, drills, transport } = deps;
+  const { peer, clock } = room;
+
+  function ownLooks(): { set: DataSetId; agoMs: number | null; error: string }[] {
+    const now = clock.wall();
+    return [...keeper.looked()].slice(0, MAX_LOOKS).map(([set, { at, error }]) => ({
+      set,
+      agoMs: at === null ? null : Math.max(0, Math.round(now - at)),
+      error: error.slice(0, 1024),
+    }));
+  }
+
+  async function looksOf(node: NodeId): Promise<ReturnType<typeof ownLooks>> {
+    if (node === peer.self) return ownLooks();
+    const options = { timeoutMs: LOOKS_TIMEOUT_MS };
+    const bytes = await transport.request(node, METHOD_LOOKS, new Uint8Array(0), options).catch(() => undefined);
+    const decoded = bytes && decodeCbor(bytes, LIMITS.rpcFrameBytes);
+    const checked = decoded?.ok ? Looks(decoded.value, bytes?.length) : undefined;
+    return checked?.ok ? checked.value : [];
+  }
+
+  /** Machines that run copies with a backup. */
+  function keepers(): Set<NodeId> {
+    const found = new Set<NodeId>();
+    for (const [node, slots] of peer.state().assignments)
+      if (node === peer.self || peer.members().get(node)?.status === 'alive')
+        for (const { taskId } of slots.values())
+          if (peer.state().tasks.get(taskId)?.spec.backup !== undefined) {
+            found.add(node);
+            break;
+          }
+    return found;
+  }
+
+  async function ask<T>(
+    to: NodeId,
+    method: string,
+    set: DataSetId,
+    check: (
+      value: unknown,
+    ) => { readonly ok: true; readonly value: T } | { readonly ok: false; readonly error: string },
+    signal: AbortSignal,
+  ): Promise<T> {
+    // Much data takes its time; when its machine goes, the connection tells.
+    const options = { timeoutMs: LIMITS.dataWorkMs, signal };
+    const bytes = await transport.request(to, method, encode({ set }), options);
+    const decoded = decodeCbor(bytes, LIMITS.rpcFrameBytes);
+    const checked = decoded.ok ? check(decoded.value) : decoded;
+    if (!checked.ok) throw new TaskOrgError('internal', `another machine's answer is not understood: ${checked.error}`);
+    return checked.value;
+  }
+
+  async function tryHere(id: DataSetId, signal: AbortSignal): Promise<VerifiedRestore> {
+    // Whoever asks may know of a backup that is not in the records here yet. Without a majority, what is here is tried.
+    const isCurrent = await deps.current();
+    const set = peer.state().dataSets.get(id);
+    if (!isCurrent && newestBackup(set) === undefined)
+      throw new TaskOrgError('no_quorum', 'the machine that holds the backup has not heard of it yet', {
+        retryable: true,
+      });
+    if (set === undefined) throw new TaskOrgError('not_found', `nothing is kept of ${id}`);
+    return await tryRestore(room, set, signal);
+  }
+
+  const setIn = (payload: Uint8Array): DataSetId => {
+    const decoded = decodeCbor(payload, LIMITS.rpcFrameBytes);
+    const checked = decoded.ok ? SetQuestion(decoded.value) : decoded;
+    if (!checked.ok) throw new TaskOrgError('invalid_input', `the name of a data set: ${checked.error}`);
+    return checked.value.set;
+  };
+
+  return {
+    looks: async () => {
+      const answers = await Promise.all([...keepers()].map(looksOf));
+      const now = clock.wall();
+      return new Map(
+        answers
+          .flat()
+          .map(({ set, agoMs, error }) => [set, { at: agoMs === null ? null : wallMs(now - agoMs), error }]),
+      );
+    },
+    backUpNow: async (set, on, signal, memory = false) => {
+      if (on === peer.self) return (await keeper.backUpNow(set, memory)).root;
+      const method = memory ? METHOD_CHECKPOINT : METHOD_BACK_UP;
+      return (await ask<Static<typeof BackedUp>>(on, method, set, BackedUpAnswer, signal)).root;
+    },
+    keepMemory: async (set, on, signal) => {
+      if (on === peer.self) await keeper.keepMemory(set);
+      else await ask(on, METHOD_KEEP_MEMORY, set, DoneAnswer, signal);
+    },
+    prefetchData: async (set, on, signal) => {
+      if (on === peer.self) await prefetchData(room, set, signal, 'soon');
+      else await ask(on, METHOD_LAY_AHEAD, set, DoneAnswer, signal);
+    },
+    tryRestore: async (set, signal) => {
+      const runner = runsOn(peer.state(), set);
+      const holders = (newestBackup(set)?.holders ?? []).filter(
+        (id) => id === peer.self || peer.members().get(id)?.status === 'alive',
+      );
+      const on = holders.find((id) => id !== runner) ?? holders[0] ?? peer.self;
+      return on === peer.self ? tryHere(set.id, signal) : ask(on, METHOD_TRY, set.id, TrialAnswer, signal);
+    },
+    drill: (set, on, signal) => (on === peer.self ? drills.run(set) : ask(on, METHOD_DRILL, set, DrillAnswer, signal)),
+    onRequest: (method, payload, signal) => {
+      if (method === METHOD_LOOKS) return Promise.resolve(encode(ownLooks()));
+      if (method === METHOD_BACK_UP || method === METHOD_CHECKPOINT)
+        return keeper.backUpNow(setIn(payload), method === METHOD_CHECKPOINT).then(({ root }) => encode({ root }));
+      if (method === METHOD_KEEP_MEMORY) return keeper.keepMemory(setIn(payload)).then(() => encode({}));
+      if (method === METHOD_LAY_AHEAD) return prefetchData(room, setIn(payload), signal, 'soon').then(() => encode({}));
+      if (method === METHOD_TRY) return tryHere(setIn(payload), signal).then((verified) => encode({ ...verified }));
+      if (method === METHOD_DRILL) return drills.run(setIn(payload)).then((drilled) => encode({ ...drilled }));
+      return undefined;
+    },
+  };
+}

@@ -1,0 +1,81 @@
+import { holdersFor, storeCandidates } from '../../../core/backup/holders.ts';
+import { DEFAULT_COPIES, runsOn as runnerOf } from '../../../core/backup/recovery-estimate.ts';
+import { backupsHeldBy, repairNeeded } from '../../../core/backup/repair.ts';
+import type { DataSetRecord } from '../../../model/backups.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { askedLately } from './chunk-exchange.ts';
+import type { BackupContext } from './context.ts';
+import { fetchSnapshot } from './scratch.ts';
+
+/** A machine that is away for less is not replaced: it has its chunks when it is back. */
+const REPLACE_AFTER_MS = 10_000;
+
+/**
+ * Brings backups that have lost a holder to another machine. Each set has one peer that sees to it: the one that runs its copy, else
+ * the first of those that hold the backup, by id.
+ */
+export async function repairBackups(room: BackupContext, signal: AbortSignal): Promise<void> {
+  const { peer, clock, log } = room;
+  const healthy = new Set<NodeId>([peer.self]);
+  for (const [id, member] of peer.members())
+    if (member.status === 'alive' || (member.status !== 'left' && clock.mono() - member.since < REPLACE_AFTER_MS))
+      healthy.add(id);
+  for (const set of peer.state().dataSets.values()) {
+    signal.throwIfAborted();
+    await repairSet(room, set, healthy, signal).catch((error: unknown) =>
+      log.debug({ set: set.id, error: String(error) }, 'backup not repaired; it is tried again'),
+    );
+  }
+}
+
+/** Fetches what has gone missing here of the backups that this machine is to hold. */
+export async function refillBackups(room: BackupContext, signal: AbortSignal): Promise<void> {
+  for (const backup of backupsHeldBy(room.peer.state(), room.peer.self)) {
+    signal.throwIfAborted();
+    await fetchSnapshot(room, backup, signal).catch((error: unknown) =>
+      room.log.warn({ root: backup.root, error: String(error) }, 'a damaged backup is not whole again yet'),
+    );
+  }
+}
+
+async function repairSet(
+  room: BackupContext,
+  set: DataSetRecord,
+  healthy: ReadonlySet<NodeId>,
+  signal: AbortSignal,
+): Promise<void> {
+  const { peer, exchange, log, clock, newcomers } = room;
+  const task = peer.state().tasks.get(set.taskId);
+  const runsOn = runnerOf(peer.state(), set);
+  for (const { root, missing, from } of repairNeeded(
+    set,
+    healthy,
+    task?.spec.backup?.copies ?? DEFAULT_COPIES,
+    runsOn,
+  )) {
+    const alive = from.filter((id) => id === peer.self || peer.members().get(id)?.status === 'alive').sort();
+    const sees = runsOn !== null && alive.includes(runsOn) ? runsOn : alive[0];
+    if (sees !== peer.self) continue;
+    const candidates = storeCandidates(peer.state(), peer.facts(), (id) => peer.members().get(id)?.status === 'alive');
+    const exclude = new Set(runsOn === null ? from : [...from, runsOn]);
+    const added: NodeId[] = [];
+    const begun = clock.mono();
+    for (const to of holdersFor(set.id, candidates, missing, exclude)) {
+      if (newcomers.isComing(set.id, to)) continue;
+      await newcomers.bring(set.id, to, () => exchange.push(root, to, signal));
+      added.push(to);
+    }
+    await askedLately(clock, begun, () => Promise.all(added.map((to) => exchange.push(root, to, signal))));
+    if (added.length === 0) continue;
+    const holders = [...from, ...added];
+    const done = await room.propose({
+      type: 'backup.holders',
+      by: peer.self,
+      at: clock.wall(),
+      set: set.id,
+      root,
+      holders,
+    });
+    if (done.ok && done.result.ok) log.info({ set: set.id, root, holders: added }, 'a backup has new holders');
+  }
+}

@@ -1,0 +1,235 @@
+import { goesOnHere, isSameCopy, type LocalStamp } from '../../../core/backup/start.ts';
+import { epochIdOf } from '../../../core/state/epoch-id.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { nextGeneration, ownerOf } from '../../../core/state/state.ts';
+import {
+  backupOf,
+  baseOf,
+  type ChunkId,
+  type DataBase,
+  type DataPart,
+  type DataSetId,
+  dataSetOf,
+  newestBackup,
+} from '../../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { formatBytes } from '../../../model/human-units.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import type { AsideData } from '../../../ports/local-data.ts';
+import type { Runtime } from '../../../ports/runtime.ts';
+import { hasOtherImageVolumes, partsOf, retryWithImageParts, splitByStamp } from './image-parts.ts';
+import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts';
+import { withRefetch } from './refetch-damaged.ts';
+import type { BackupContext } from './context.ts';
+import { fetchSnapshot } from './scratch.ts';
+
+// A copy's data, laid out as it should be before the copy starts.
+
+const RESTORED = 'data restored from its backup';
+/** Each word of a restore travels to all machines: only of one that takes longer, or brings more, and not too often. */
+const TELL_MS = 5_000;
+const MUCH_BYTES = 1024 ** 3;
+/** Fetched, before what comes is laid out while the rest is on its way: that takes threads of its own. */
+const ALONGSIDE_BYTES = 64 * 1024 * 1024;
+/** Of data that nothing is remembered of: older than whatever the records know. */
+const UNKNOWN = { epoch: 0, g: 0 } as const;
+
+/** Throws when a backup that the copy needs cannot be had; nothing of what was here is lost then. */
+export async function restoreData(
+  room: BackupContext,
+  copy: DesiredReplica,
+  runtime: Runtime,
+  signal: AbortSignal,
+  tell: (words: string) => void = () => {},
+): Promise<void> {
+  await retryWithImageParts(room, copy.base?.root, signal, () => prepareData(room, copy, runtime, signal, tell));
+}
+
+async function prepareData(
+  room: BackupContext,
+  copy: DesiredReplica,
+  runtime: Runtime,
+  signal: AbortSignal,
+  tell: (words: string) => void,
+): Promise<void> {
+  const { local } = room;
+  const set = dataSetOf(copy.spec.name, copy.slot);
+  const { taskId, generation, base } = copy;
+  const found = await local.stamp(set);
+  const isRemoved = found !== undefined && wasRemoved(room, found);
+  if (isRemoved) await removeData(room, found);
+  const stamp = isRemoved ? undefined : found;
+  const parts = await partsOf(room, runtime, copy, { stamp, root: base?.root }, signal);
+  const recorded = base !== undefined || stamp?.recorded === true ? { recorded: true as const } : {};
+  const epochId = epochIdOf(room.peer.state().cluster, generation.epoch);
+  const next = { set, taskId, parts, generation, epochId, settled: false, ...recorded };
+  const parent = stamp !== undefined && isSameCopy(copy, epochId, stamp) ? stamp.parent : (base?.root ?? null);
+  const goesOn = stamp === undefined ? base === undefined : goesOnHere(copy, epochId, stamp);
+  const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
+  if (goesOn && !isElsewhere) return await local.write({ ...next, root: stamp?.root ?? null, parent });
+  if (base !== undefined) room.trees.standBy().catch(() => {}); // whatever hinders them is said when they are needed
+  const former = await makeRoom(room, set, taskId, parts);
+  if (base !== undefined) {
+    await local.write({ ...next, root: base.root, parent: base.root, partial: true });
+    const restored = await restoreBase(room, set, base, parts, former, signal, tell);
+    room.log.info(restored, RESTORED);
+  }
+  await local.write({ ...next, root: base?.root ?? null, parent: base?.root ?? null });
+  if (former !== undefined) await local.discard(former);
+}
+
+/** Whether a backup has all volumes that a task or its image declares: no engine has to fill a new one from its image. False while its index is not here. */
+export async function hasAllVolumes(
+  { trees }: Pick<BackupContext, 'trees'>,
+  runtime: Runtime | undefined,
+  root: ChunkId,
+  copy: DesiredReplica,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const names = await trees.parts(root, signal).catch((): readonly string[] => []);
+  const adopted = await runtime?.imageVolumes?.(copy, signal);
+  const volumes = [...copy.spec.volumes, ...(adopted ?? [])];
+  return names.length > 0 && volumes.every(({ name }) => names.includes(`volume/${name}`));
+}
+
+/**
+ * Lays the newest backup of a slot out on this machine while its copy runs elsewhere: should it come here, only what changed until then
+ * has to be brought. Throws when nothing can be done ahead; nothing is lost or in the way then. `soon`: somebody waits for it, and what else
+ * is done to the data here (an older copy's last writes may be on their way to a machine that has just died) is called off.
+ */
+export async function prefetchData(
+  room: BackupContext,
+  set: DataSetId,
+  closing: AbortSignal,
+  turn: 'run' | 'soon' = 'run',
+): Promise<void> {
+  const { peer, local } = room;
+  const newest = newestBackup(peer.state().dataSets.get(set));
+  const work = async (signal: AbortSignal): Promise<void> => {
+    const owner = ownerOf(peer.state(), set);
+    const backup = newestBackup(peer.state().dataSets.get(set));
+    if (owner === undefined || backup === undefined)
+      throw new TaskOrgError('not_found', `there is no backup of ${set} that a task has now`);
+    const { task, slot } = owner;
+    const runtime = room.runtime(task.spec.runtime);
+    const stamp = await local.stamp(set);
+    const { id: taskId, specVersion, spec } = task;
+    const next = nextGeneration(peer.state(), slot);
+    const nextEpoch = epochIdOf(peer.state().cluster, next.epoch);
+    // It would go on with what is here.
+    if (stamp !== undefined && goesOnHere({ taskId, generation: next, base: baseOf(backup) }, nextEpoch, stamp)) return;
+    if (runtime === undefined || (stamp !== undefined && stamp.partial !== true && isInUse(room, stamp)))
+      throw new TaskOrgError('refused', `this machine cannot take ${set} now`);
+    const copy = { taskId, slot: slot.slot, generation: next, specVersion, spec, exclusive: false };
+    const parts = await partsOf(room, runtime, copy, { stamp, root: backup.root }, signal);
+    const { root, generation } = backup;
+    const epochId = epochIdOf(peer.state().cluster, generation.epoch);
+    const ahead: LocalStamp = {
+      set,
+      taskId,
+      parts,
+      generation,
+      epochId,
+      root,
+      parent: root,
+      settled: false,
+      partial: true,
+    };
+    const former = await makeRoom(room, set, taskId, parts);
+    await local.write({ ...ahead, recorded: true });
+    const restored = await restoreBase(room, set, backup, parts, former, signal);
+    // A standby follows its backup again and again, and has all of it already.
+    if (restored.fetchedBytes > 0) room.log.info(restored, RESTORED);
+    else room.log.debug(restored, RESTORED);
+    await local.write({ ...ahead, recorded: true, settled: true });
+    if (former !== undefined) await local.discard(former);
+  };
+  const root = newest?.root;
+  await room.locks[turn](
+    set,
+    closing,
+    (signal) => withRefetch(room, root, signal, () => retryWithImageParts(room, root, signal, () => work(signal))),
+    root,
+  );
+}
+
+/**
+ * What stands in the way is set aside, unless it is worth nothing or stands in a backup as it is. Returns what is a whole backup, for a
+ * restore to take from; to be discarded after that.
+ */
+async function makeRoom(
+  room: BackupContext,
+  set: DataSetId,
+  taskId: TaskId,
+  parts: readonly DataPart[],
+): Promise<AsideData | undefined> {
+  const { local, log } = room;
+  const unknown = { set, taskId, parts, generation: UNKNOWN, epochId: '', root: null, parent: null, settled: false };
+  const of: LocalStamp = (await local.stamp(set)) ?? unknown;
+  const { tracked, untracked } = splitByStamp(of, parts);
+  if (untracked.length > 0 && (await local.setAside(unknown, untracked)) !== undefined)
+    log.warn({ set }, 'image volumes that are in no backup are set aside as a branch');
+  if (of.partial !== true && !isSavedHere(room, of)) {
+    if ((await local.setAside(of, tracked)) !== undefined)
+      log.warn({ set, generation: of.generation }, 'data of this slot that another copy outlived is set aside here');
+    return undefined;
+  }
+  // Else a crash could leave an empty directory that is said to be that backup.
+  await local.write({ ...of, partial: true, settled: false });
+  const aside = await local.setAside({ ...of, partial: true }, tracked);
+  if (aside === undefined || of.settled) return aside;
+  await local.discard(aside);
+  return undefined;
+}
+
+/** Returns what is to be said of it. */
+async function restoreBase(
+  room: BackupContext,
+  set: DataSetId,
+  base: Pick<DataBase, 'root' | 'holders' | 'sizeBytes'>,
+  parts: readonly DataPart[],
+  former: AsideData | undefined,
+  signal: AbortSignal,
+  tell: (words: string) => void = () => {},
+): Promise<{ readonly fetchedBytes: number; readonly [what: string]: unknown }> {
+  const { peer, clock, trees } = room;
+  // Repaired since the slot was assigned, maybe.
+  const now = backupOf(peer.state().dataSets.get(set), base.root)?.holders ?? [];
+  const begun = clock.mono();
+  let toldAt = begun;
+  let came = 0;
+  const isLong = Promise.withResolvers<void>();
+  const onBytes = (bytes: number): void => {
+    came += bytes;
+    if (came >= ALONGSIDE_BYTES) isLong.resolve();
+    if (clock.mono() - toldAt < TELL_MS) return;
+    toldAt = clock.mono();
+    tell(`fetching its data, ${formatBytes(came)} so far`);
+  };
+  const over = new AbortController();
+  const from = { root: base.root, holders: [...now, ...base.holders] };
+  let fetchMs: number | undefined;
+  const fetching = fetchSnapshot(room, from, AbortSignal.any([signal, over.signal]), onBytes).then((bytes) => {
+    fetchMs = Math.round(clock.mono() - begun);
+    if (base.sizeBytes >= MUCH_BYTES) tell(`laying out its data, ${formatBytes(base.sizeBytes)}`);
+    return bytes;
+  });
+  // What is there already is used up only when all that it lacks is here.
+  await (former === undefined ? Promise.race([fetching, isLong.promise]) : fetching);
+  const isAlongside = fetchMs === undefined;
+  const beside = former?.stamp.root ? { root: former.stamp.root, parts: former.parts } : undefined;
+  const { files, sizeBytes } = await trees
+    .restore(base.root, parts, signal, { set, former: beside, ...(isAlongside ? { coming: fetching } : {}) })
+    .catch(async (error: unknown) => {
+      over.abort(error);
+      await fetching.catch(() => {});
+      if (former === undefined || toTaskOrgError(error).code !== 'disk_full') throw error;
+      // There is no room for both. Where that showed only in the middle, the next start begins anew.
+      await room.local.discard(former);
+      return await trees.restore(base.root, parts, signal, { set }).catch((again: unknown) => {
+        throw toTaskOrgError(again).code === 'already_exists' ? error : again;
+      });
+    });
+  const fetchedBytes = await fetching;
+  return { set, files, sizeBytes, fetchedBytes, fetchMs, ms: Math.round(clock.mono() - begun) };
+}

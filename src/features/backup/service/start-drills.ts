@@ -1,0 +1,61 @@
+import { join } from 'node:path';
+import { openDockerSandbox } from '../../../adapters/docker/docker-sandbox.ts';
+import { checkInside } from '../../../adapters/process/check-inside.ts';
+import { openProcessSandbox } from '../../../adapters/process/process-sandbox.ts';
+import { type DrillTools, runDrill } from './drill.ts';
+import type { BackupContext } from './context.ts';
+import { createSandboxes } from '../../../driver/sandboxes.ts';
+import type { DataSetId, Drill } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { ClusterId } from '../../../model/ids.ts';
+import type { SupervisorLink } from '../../../ports/boot.ts';
+
+export interface AgentDrills {
+  run(set: DataSetId): Promise<Drill>;
+  stop(): Promise<void>;
+}
+
+/** Drills on this machine. Nothing of them is there between two. */
+export function openDrills(deps: {
+  readonly dataDir: string;
+  readonly clusterId: ClusterId;
+  readonly room: BackupContext;
+  /** Resolves with whether the records here are as new as every commit before the call. */
+  readonly current: () => Promise<boolean>;
+  readonly boot: SupervisorLink;
+  readonly bringImage: DrillTools['bringImage'];
+}): AgentDrills {
+  const { room, boot, clusterId, bringImage } = deps;
+  const { clock, log } = room;
+  const closing = new AbortController();
+  const sandboxes = createSandboxes({
+    dir: join(deps.dataDir, 'sandbox'),
+    open: async (kind, dataDir) => {
+      if (room.runtime(kind) === undefined)
+        throw new TaskOrgError('no_runtime', `that machine has no ${kind} runtime`, { hint: 'task-org node ls' });
+      const own = { clusterId, nodeId: room.peer.self, log };
+      return kind === 'docker' ? openDockerSandbox(own) : await openProcessSandbox({ ...own, dataDir });
+    },
+    boot,
+    clock,
+    log,
+  });
+  const tools: DrillTools = { sandboxes, checkHealth: checkInside, bringImage };
+  return {
+    run: async (id) => {
+      // Whoever asks may just have backed up. And where nothing can be committed, nobody would hear of it.
+      if (!(await deps.current()))
+        throw new TaskOrgError('no_quorum', 'no majority is in reach: a drill could not be recorded', {
+          retryable: true,
+          hint: 'task-org cluster status shows the master and the quorum',
+        });
+      const set = room.peer.state().dataSets.get(id);
+      if (set === undefined) throw new TaskOrgError('not_found', `nothing is kept of ${id}`);
+      return await runDrill(room, tools, set, closing.signal);
+    },
+    stop: async () => {
+      closing.abort();
+      await sandboxes.stop();
+    },
+  };
+}

@@ -1,0 +1,78 @@
+import { everySecond, thinnable } from '../../../core/backup/retention.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import type { BackupRecord, DataSetId } from '../../../model/backups.ts';
+import type { ChunkUsage } from '../../../ports/chunk-store.ts';
+import { commit } from './back-up.ts';
+import type { BackupContext } from './context.ts';
+
+// Thins tiered history while this machine's chunk store is nearly full, so that old backups do not crowd out new ones.
+
+/** Thinning starts when less than this share of the store's capacity is left. */
+const RESERVE_SHARE = 0.2;
+/** A history that cannot free this share of what the store uses is not worth losing. */
+const WORTHWHILE_SHARE = 0.01;
+/** Histories halved in one pass. */
+const SETS_PER_PASS = 8;
+const CHECK_EVERY_MS = 60_000;
+/** Recently used chunks outlive their backup for a while, so the effect of a pass shows late. */
+const PAUSE_AFTER_PASS_MS = 5 * 60_000;
+
+type Deps = Pick<BackupContext, 'peer' | 'propose' | 'clock'> & {
+  readonly store: Pick<BackupContext['store'], 'usage'>;
+};
+
+interface History {
+  readonly set: DataSetId;
+  readonly backups: readonly BackupRecord[];
+}
+
+const total = ({ backups }: History, field: 'sizeBytes' | 'newBytes'): number =>
+  backups.reduce((sum, backup) => sum + backup[field], 0);
+
+function needsThinning({ usedBytes, roomBytes, freeBytes, ballastBytes }: ChunkUsage): boolean {
+  // Other files have filled the disk: even an empty store could not take a backup.
+  if (usedBytes + freeBytes <= ballastBytes) return false;
+  return roomBytes < RESERVE_SHARE * (usedBytes + roomBytes);
+}
+
+/** What may be thinned of the backups held here, the history that added most bytes first. */
+function historiesHere({ peer }: Deps): History[] {
+  const state = peer.state();
+  const histories = [...(state.heldData.get(peer.self) ?? [])].flatMap((id) => {
+    const set = state.dataSets.get(id);
+    const candidates = set === undefined ? [] : thinnable(set, ownerOf(state, id)?.task.spec.backup);
+    const backups = candidates.filter(({ holders }) => holders.includes(peer.self));
+    return backups.length === 0 ? [] : [{ set: id, backups }];
+  });
+  return histories.sort((a, b) => total(b, 'newBytes') - total(a, 'newBytes'));
+}
+
+/** Returns a function to call in every upkeep round. `collect` deletes unreferenced chunks; what it throws is passed on. */
+export function createThinning(deps: Deps, collect: () => Promise<void>, signal: AbortSignal): () => Promise<void> {
+  const { peer, store, clock } = deps;
+  let dueAt = Number.NEGATIVE_INFINITY;
+
+  return async () => {
+    if (clock.mono() < dueAt) return;
+    if (historiesHere(deps).length === 0 || !needsThinning(await store.usage(signal))) {
+      dueAt = clock.mono() + CHECK_EVERY_MS;
+      return;
+    }
+    // Garbage goes before any history does.
+    await collect();
+    dueAt = clock.mono() + PAUSE_AFTER_PASS_MS;
+    const thinned = new Set<DataSetId>();
+    while (thinned.size < SETS_PER_PASS) {
+      const usage = await store.usage(signal);
+      const next = historiesHere(deps).find(
+        (history) => !thinned.has(history.set) && total(history, 'sizeBytes') >= WORTHWHILE_SHARE * usage.usedBytes,
+      );
+      if (next === undefined || !needsThinning(usage)) return;
+      const { set } = next;
+      const roots = everySecond(next.backups).map((backup) => backup.root);
+      await commit(deps, `thinning of ${set}`, { type: 'backup.thin', by: peer.self, at: clock.wall(), set, roots });
+      thinned.add(set);
+      await collect();
+    }
+  };
+}

@@ -1,0 +1,111 @@
+import { nextTrial } from '../../../core/backup/trials.ts';
+import { type BackupRecord, type DataSetRecord, newestBackup, type VerifiedRestore } from '../../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import type { BackupContext } from './context.ts';
+import { fetchSnapshot, inScratch } from './scratch.ts';
+
+// A backup is worth what a restore of it is worth: tried on a machine that holds it, beside everything else.
+
+/** The disk or the order of things here, not the backup: nothing is said about it then. */
+export const OWN_TROUBLE = new Set(['disk_full', 'aborted', 'busy', 'unreachable', 'timeout']);
+/** Restored by itself; larger ones when somebody asks. */
+const LARGEST_UNASKED_BYTES = 8 * 1024 ** 3;
+/** After a trial this machine rests so many times as long. */
+const REST = 20;
+
+/**
+ * Lays the newest backup out, compares it with what was saved, and records how it went. Throws when it could not be tried here. One trial
+ * of a data set at a time: whoever asks for what is under way waits for that.
+ */
+export async function tryRestore(
+  room: BackupContext,
+  set: DataSetRecord,
+  signal: AbortSignal,
+): Promise<VerifiedRestore> {
+  const backup = newestBackup(set);
+  if (backup === undefined) throw new TaskOrgError('not_found', `${set.id} has no backup yet`);
+  for (let underWay = room.trials.get(set.id); underWay !== undefined; underWay = room.trials.get(set.id)) {
+    const verified = await underWay.catch(() => undefined);
+    if (verified?.root === backup.root) return verified;
+    signal.throwIfAborted();
+  }
+  const trial = restoreAndCompare(room, set, backup, signal);
+  room.trials.set(set.id, trial);
+  try {
+    return await trial;
+  } finally {
+    room.trials.delete(set.id);
+  }
+}
+
+async function restoreAndCompare(
+  room: BackupContext,
+  set: DataSetRecord,
+  backup: BackupRecord,
+  signal: AbortSignal,
+): Promise<VerifiedRestore> {
+  const { peer, trees, clock, log } = room;
+  const { root, sizeBytes } = backup;
+  let ms = 0;
+  let error = '';
+  try {
+    await fetchSnapshot(room, backup, signal);
+    error = await inScratch(room, await trees.parts(root, signal), async (parts) => {
+      const begun = clock.mono();
+      await trees.restore(root, parts, signal);
+      ms = Math.max(1, Math.round(clock.mono() - begun));
+      return await trees.difference(root, parts, signal);
+    });
+  } catch (cause) {
+    const failure = toTaskOrgError(cause);
+    if (signal.aborted || OWN_TROUBLE.has(failure.code)) throw failure;
+    error = failure.message;
+  }
+  const at = clock.wall();
+  const verified: VerifiedRestore = { root, at, by: peer.self, sizeBytes, ms, error };
+  if (error === '')
+    log.info({ set: set.id, root, sizeBytes, ms }, 'a backup was restored on trial, and is as it was saved');
+  else log.error({ set: set.id, root, error }, 'a backup cannot be restored as it was saved');
+  const done = await room.propose({ type: 'backup.verify', by: peer.self, at, set: set.id, verified });
+  if (!done.ok) throw new TaskOrgError('no_quorum', `the trial was not recorded: ${done.message}`, { retryable: true });
+  return verified;
+}
+
+/** Sees to it that every data set is tried once in a while, by one of its holders, one at a time. */
+export function createTrials(
+  room: BackupContext,
+  closing: AbortSignal,
+): { begin(): void; readonly done: Promise<void> } {
+  const { peer, clock, log } = room;
+  let restUntil = 0;
+  let under: Promise<void> | undefined;
+
+  async function next(): Promise<void> {
+    const isAlive = (id: typeof peer.self): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
+    const set = nextTrial(peer.state(), peer.self, isAlive, clock.wall(), LARGEST_UNASKED_BYTES);
+    if (set === undefined) return;
+    const begun = clock.mono();
+    const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+    try {
+      const { roomBytes } = await room.store.usage(signal);
+      if ((newestBackup(set)?.sizeBytes ?? 0) < roomBytes) await tryRestore(room, set, signal);
+    } catch (error) {
+      if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'no trial restore now');
+    } finally {
+      restUntil = clock.mono() + REST * (clock.mono() - begun);
+    }
+  }
+
+  return {
+    begin: () => {
+      if (under !== undefined || clock.mono() < restUntil || closing.aborted) return;
+      under = next().finally(() => {
+        under = undefined;
+      });
+    },
+    get done() {
+      return under ?? Promise.resolve();
+    },
+  };
+}

@@ -1,0 +1,50 @@
+import { createInterface } from 'node:readline';
+import type { Command } from 'commander';
+import type { BringLine } from '../routes.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { note, print } from '../../../terminal/output.ts';
+
+interface Options {
+  readonly format: string;
+}
+
+export function bringCommands(image: Command): void {
+  const push = image
+    .command('push <image> <node...>')
+    .description('copy the newest build of an image to machines that lack it or have another one')
+    .addOption(formatOption('text, or json (one object a line, as it goes on)'));
+  push.addHelpText('after', examples('task-org image push shop:3 node2 node3'));
+  push.action(
+    withClient(push, async (client, name: string, nodes: string[], options: Options) => {
+      await bring(client, { image: name, nodes }, options);
+    }),
+  );
+  const pull = image
+    .command('pull <image>')
+    .description("copy the newest build of an image to this peer's machine, or pull it if no machine has one")
+    .addOption(formatOption('text, or json (one object a line, as it goes on)'));
+  pull.addHelpText('after', examples('task-org image pull shop:3'));
+  pull.action(
+    withClient(pull, async (client, name: string, options: Options) => {
+      await bring(client, { image: name }, options);
+    }),
+  );
+}
+
+/** Exit code 1 when a machine did not get it. */
+async function bring(client: ApiClient, body: { image: string; nodes?: string[] }, options: Options): Promise<void> {
+  const headers = { 'content-type': 'application/json' };
+  const text = async function* (): AsyncGenerator<Uint8Array> {
+    yield new TextEncoder().encode(JSON.stringify(body));
+  };
+  const response = await client.stream('POST', '/v1/images/bring', headers, text());
+  for await (const line of createInterface({ input: response })) {
+    if (line === '') continue;
+    const told = JSON.parse(line) as BringLine;
+    if (told.state === 'failed') process.exitCode = 1;
+    if (options.format === 'json') print(line);
+    else if (told.state === 'there') print(`${told.node}: ${told.words}`);
+    else note(`${told.node}: ${told.words}`);
+  }
+}

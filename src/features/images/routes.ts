@@ -1,0 +1,95 @@
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import { ImageView, viewImages } from '../../services/api/views-images.ts';
+import { toTaskOrgError } from '../../model/errors.ts';
+import type { ApiContext } from '../../services/api/context.ts';
+import { errors } from '../../services/api/openapi.ts';
+import { listOf } from '../../services/api/schemas.ts';
+import { findNode, knowledge, nodeName, oldestFactMs } from '../../services/api/views.ts';
+
+const MAX_NODES = 64;
+
+export type { ImageView };
+
+/** One line of the answer to `POST /images/bring`. The last one of each machine says `there` or `failed`. */
+export interface BringLine {
+  readonly node: string;
+  readonly state: 'working' | 'there' | 'failed';
+  readonly words: string;
+  readonly percent: number;
+}
+
+export function imageRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const { peer } = ctx.driver;
+
+  app.get(
+    '/images',
+    { schema: { summary: 'Images of all machines', response: { 200: listOf(ImageView), ...errors } } },
+    async () => {
+      const lists = await ctx.images.list(new AbortController().signal);
+      const specs = [...peer.state().tasks.values()].map(({ spec }) => spec);
+      const items = viewImages(
+        [...lists].map(([node, images]) => [nodeName(peer, node), images]),
+        specs,
+      );
+      return { items, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, ctx.clock.mono()) };
+    },
+  );
+
+  app.post<{ Body: { image: string; nodes?: string[] } }>(
+    '/images/bring',
+    {
+      schema: {
+        summary:
+          'Bring an image to machines, from those that have it; a stream of one JSON object a line tells how it goes',
+        body: Type.Object(
+          {
+            image: Type.String({ minLength: 1, maxLength: 512 }),
+            nodes: Type.Optional(
+              Type.Array(Type.String({ maxLength: 128 }), {
+                minItems: 1,
+                maxItems: MAX_NODES,
+                description: 'this machine unless said',
+              }),
+            ),
+          },
+          { additionalProperties: false },
+        ),
+      },
+    },
+    async (request, reply) => {
+      const { image, nodes } = request.body;
+      const to = [...new Set(nodes === undefined ? [ctx.self] : nodes.map((node) => findNode(peer, node)))];
+      reply.hijack();
+      const { raw } = reply;
+      const gone = new AbortController();
+      raw.on('close', () => gone.abort());
+      raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
+      const line = (one: BringLine): void => void raw.write(`${JSON.stringify(one)}\n`);
+      await Promise.all(
+        to.map(async (id) => {
+          const node = nodeName(peer, id);
+          let last = -1;
+          try {
+            const remark = await ctx.images.push(
+              image,
+              id,
+              (words, percent) => {
+                if (percent === last) return;
+                last = percent;
+                line({ node, state: 'working', words, percent });
+              },
+              gone.signal,
+            );
+            line({ node, state: 'there', words: `${image} is there${remark && ` (${remark})`}`, percent: 100 });
+          } catch (cause) {
+            const { message, hint } = toTaskOrgError(cause);
+            line({ node, state: 'failed', words: hint ? `${message} (${hint})` : message, percent: 0 });
+          }
+        }),
+      );
+      raw.end();
+      return reply;
+    },
+  );
+}

@@ -1,0 +1,45 @@
+import type { NodeId } from '../../../model/ids.ts';
+import { type ImagePin, type ImageVersion, MAX_PLATFORMS } from '../../../model/image-pin.ts';
+
+// Decides what a tag means when machines disagree. Pure.
+
+/** What the tag names on one machine. */
+export interface TaggedImage extends ImageVersion {
+  readonly node: NodeId;
+}
+
+/** Images with the same build time keep their order. */
+export const newestFirst = <T extends ImageVersion>(images: readonly T[]): T[] =>
+  images.toSorted((a, b) => b.builtAt - a.builtAt);
+
+export function pinOf({ platform, id, fingerprint, builtAt, repoDigest }: ImageVersion, source: string): ImagePin {
+  return { platform, id, fingerprint, builtAt, source, newestSeenAt: builtAt, ...(repoDigest ? { repoDigest } : {}) };
+}
+
+/**
+ * One pin per platform. A pin moves only to a build newer than any seen before, or to whatever the tag now names on the machine it
+ * came from (a rollback). A tag that was merely left behind on some machine never replaces it.
+ */
+export function choosePins(before: readonly ImagePin[], found: readonly TaggedImage[]): ImagePin[] {
+  const platforms = [...new Set([...before, ...found].map(({ platform }) => platform))].slice(0, MAX_PLATFORMS);
+  const pins = platforms.flatMap(
+    (platform) =>
+      choosePin(
+        before.find((pin) => pin.platform === platform),
+        newestFirst(found.filter((image) => image.platform === platform)),
+      ) ?? [],
+  );
+  const isNewRelease = before.some((pin) => !pin.outdated && !pins.includes(pin));
+  // Otherwise a failover to another architecture would run the old release on the new one's data.
+  return pins.map((pin) => (isNewRelease && before.includes(pin) ? { ...pin, outdated: true } : pin));
+}
+
+function choosePin(old: ImagePin | undefined, found: readonly TaggedImage[]): ImagePin | undefined {
+  const chosen = found.find(
+    ({ builtAt, node }) => old === undefined || builtAt > old.newestSeenAt || node === old.source,
+  );
+  if (chosen === undefined || chosen.fingerprint === old?.fingerprint) return old;
+  // Only the machine that pulled an image knows its registry digest.
+  const pulled = found.find(({ fingerprint, repoDigest }) => fingerprint === chosen.fingerprint && repoDigest);
+  return { ...pinOf(pulled ?? chosen, chosen.node), newestSeenAt: Math.max(chosen.builtAt, old?.newestSeenAt ?? 0) };
+}

@@ -1,0 +1,271 @@
+import { encode } from '@ipld/dag-cbor';
+import { Type } from 'typebox';
+import type { ChunkId } from '../../../model/backups.ts';
+import { decodeCbor } from '../../../model/cbor.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { type Frame, frame, splitFrames } from '../../../model/framing.ts';
+import { GrowingList } from '../../../model/growing-list.ts';
+import { type NodeId, nodeId } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import { checker } from '../../../model/record-schemas.ts';
+import type { Clock } from '../../../ports/clock.ts';
+import type { StoredBytes } from '../../../ports/chunk-store.ts';
+import type { ArrivedChunk } from '../../../ports/direct-chunks.ts';
+import {
+  blocksIn,
+  type ImageStore,
+  type ImageOutline,
+  type LayerOutline,
+  type PackedImage,
+} from '../../../ports/images.ts';
+import { type Log, SILENT_LOG } from '../../../ports/log.ts';
+import type { ByteStream, StreamServer, Transport } from '../../../ports/transport.ts';
+import { slices } from '../../backup/service/chunk-exchange.ts';
+import { decodeChunk, writeChunk } from '../../backup/service/chunk-frames.ts';
+import { idsIn } from '../../backup/service/chunk-messages.ts';
+import { createDirectChannel } from '../../backup/service/direct-channel.ts';
+
+// Images between peers: one describes an image (it takes it out of its engine for that), then its blocks come from whoever has them.
+
+export const METHOD_DESCRIBE = 'image.describe';
+export const METHOD_FIND = 'image.find';
+export const METHOD_BLOCKS = 'image.blocks';
+export const METHOD_DIRECT = 'image.direct';
+
+/** Blocks of an image are kept so long after somebody wanted them: whoever needs it at the same time finds them. */
+export const KEEP_BLOCKS_MS = 10 * 60_000;
+/** Peers that fetch the same image, told to the next one who asks. */
+const MAX_SOURCES = 16;
+const FIND_TIMEOUT_MS = 2_000;
+/** A stream of blocks that takes longer is given up, and the blocks are asked for elsewhere. */
+const BLOCKS_TIMEOUT_MS = 60_000;
+const READ_BYTES = 4 * 1024 * 1024;
+/** 1 MiB each: an image of 1 TiB. */
+const MAX_BLOCKS = 1024 * 1024;
+
+const Digest = Type.String({ pattern: '^sha256:[0-9a-f]{64}$' });
+const HeadMessage = Type.Object({
+  config: Type.Unsafe<Uint8Array>(Type.Any()),
+  layers: Type.Array(
+    Type.Object({
+      diffId: Digest,
+      sizeBytes: Type.Integer({ minimum: 0 }),
+      blocks: Type.Integer({ minimum: 0, maximum: MAX_BLOCKS }),
+    }),
+    { maxItems: 1024 },
+  ),
+  manifest: Type.Optional(Type.Unsafe<Uint8Array>(Type.Any())),
+  others: Type.Array(Type.String({ maxLength: 128 }), { maxItems: MAX_SOURCES }),
+});
+const Head = checker(HeadMessage);
+export const Wanted = checker(Type.Object({ image: Type.String({ minLength: 1, maxLength: 512 }) }));
+
+/** An image whose blocks become known one after the other, lowest layer first. */
+export interface ComingImage {
+  readonly image: ImageOutline;
+  readonly blocks: GrowingList<ChunkId>;
+}
+
+export interface CountedLayer extends LayerOutline {
+  readonly blockCount: number;
+}
+
+export interface CountedImage extends ImageOutline {
+  readonly layers: readonly CountedLayer[];
+}
+
+export interface DescribedImage extends ComingImage {
+  readonly image: CountedImage;
+  /** Who fetched it lately or is about to: they have some of its blocks. */
+  readonly others: readonly NodeId[];
+}
+
+export interface ImageExchange {
+  /** Whether the peer has the image now, which its facts tell some seconds later. Not in time, or not understood: false. */
+  isThere(reference: string, at: NodeId, signal: AbortSignal): Promise<boolean>;
+  /** Resolves once the peer knows what layers the image has. It goes on telling their blocks, as long as the signal allows. */
+  describe(reference: string, by: NodeId, signal: AbortSignal): Promise<DescribedImage>;
+  /** Brings those of the blocks here that the peer has, and says which came, as they do. At most LIMITS.chunkIdsPerCall. */
+  take(blocks: readonly ChunkId[], from: NodeId, onBlock: (id: ChunkId) => void, signal: AbortSignal): Promise<void>;
+  onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
+  readonly onStream: StreamServer;
+}
+
+export function createImageExchange(deps: {
+  readonly transport: Transport;
+  readonly imageStore: ImageStore;
+  readonly clock: Clock;
+  readonly log?: Log;
+  /** The image; the blocks that are known are here. Throws image_missing. */
+  readonly packed: (reference: string, signal: AbortSignal) => Promise<ComingImage>;
+  /** Blocks stay here as long as the work goes on. */
+  readonly using: <T>(work: () => Promise<T>) => Promise<T>;
+}): ImageExchange {
+  const { transport, imageStore, clock, log = SILENT_LOG } = deps;
+  const direct = createDirectChannel({ transport, chunks: imageStore, clock, method: METHOD_DIRECT, log });
+  /** By the image's name: who asked for it and when, newest last. */
+  const askers = new Map<string, Map<NodeId, number>>();
+
+  function noteAsker(from: NodeId, reference: string): void {
+    const known = askers.get(reference) ?? new Map();
+    askers.delete(reference);
+    askers.set(reference, known);
+    for (const [oldest] of askers) if (askers.size > MAX_SOURCES) askers.delete(oldest);
+    known.delete(from);
+    known.set(from, clock.mono());
+    for (const oldest of known.keys()) if (known.size > MAX_SOURCES) known.delete(oldest);
+  }
+
+  async function serveDescription(from: NodeId, payload: Uint8Array, stream: ByteStream, signal: AbortSignal) {
+    const { image: reference } = readMessage(payload, Wanted, 'an image wanted');
+    // Before it is taken out of the engine: who asks meanwhile is told of all the others.
+    noteAsker(from, reference);
+    const { image, blocks } = await deps.packed(reference, signal);
+    const since = clock.mono() - KEEP_BLOCKS_MS;
+    const others = [...(askers.get(reference) ?? [])].flatMap(([id, at]) => (id !== from && at > since ? [id] : []));
+    const layers = image.layers.map(({ diffId, sizeBytes }) => ({ diffId, sizeBytes, blocks: blocksIn(sizeBytes) }));
+    const { config, manifest } = image;
+    const head = { config, layers, others, ...(manifest && { manifest }) };
+    await stream.write(frame(encode(head)));
+    for await (const known of blocks.from(0, signal))
+      for (const ids of slices(known, LIMITS.chunkIdsPerCall)) await stream.write(frame(encode(ids)));
+  }
+
+  async function serveBlocks(payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
+    const ids = idsIn(payload);
+    for (let at = 0; at < ids.length; ) {
+      const some = await imageStore.raw(ids.slice(at), READ_BYTES, signal);
+      if (some.length === 0) throw new TaskOrgError('internal', 'the image depot answered with nothing');
+      for (const [i, stored] of some.entries())
+        if (stored !== undefined) await writeChunk(stream, { id: ids[at + i] as ChunkId, stored });
+      at += some.length;
+    }
+  }
+
+  async function serve(stream: ByteStream, work: Promise<void>): Promise<void> {
+    try {
+      await work;
+      await stream.end();
+    } catch (error) {
+      stream.abort(toTaskOrgError(error));
+    }
+  }
+
+  return {
+    isThere: async (reference, at, signal) => {
+      const options = { timeoutMs: FIND_TIMEOUT_MS, signal };
+      const answer = await transport
+        .request(at, METHOD_FIND, encode({ image: reference }), options)
+        .catch(() => undefined);
+      return answer?.[0] === 1;
+    },
+    describe: (reference, by, signal) => describeImage(transport, reference, by, signal),
+    take: async (blocks, from, onBlock, signal) => {
+      const limited = AbortSignal.any([signal, AbortSignal.timeout(BLOCKS_TIMEOUT_MS)]);
+      const wanted = new Set(blocks);
+      const onArrived = (arrived: readonly ArrivedChunk[]): void => {
+        for (const { id } of arrived) if (wanted.delete(id)) onBlock(id);
+      };
+      if (await direct.fetch(blocks, from, KEEP_BLOCKS_MS, onArrived, limited)) return;
+      const stream = await transport.openStream(from, METHOD_BLOCKS, encode([...wanted]), limited);
+      await stream.end();
+      let batch: StoredBytes[] = [];
+      const store = async (): Promise<void> => {
+        await imageStore.accept(batch, limited);
+        for (const { id } of batch) onBlock(id);
+        batch = [];
+      };
+      for await (const { body } of splitFrames(stream.source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes })) {
+        const block = decodeChunk(body);
+        if (!wanted.delete(block.id)) throw new TaskOrgError('invalid_input', 'a block came that nobody asked for');
+        batch.push(block);
+        if (batch.length >= 4) await store();
+      }
+      if (batch.length > 0) await store();
+    },
+    onRequest: (method, payload, signal) => {
+      if (method === METHOD_FIND) {
+        const { image } = readMessage(payload, Wanted, 'an image looked for');
+        return imageStore.find(image, signal).then((id) => Uint8Array.of(id === undefined ? 0 : 1));
+      }
+      return direct.onRequest(method, signal);
+    },
+    onStream: (from, method, payload, stream, signal) => {
+      if (method === METHOD_DESCRIBE)
+        return serve(
+          stream,
+          deps.using(() => serveDescription(from, payload, stream, signal)),
+        );
+      if (method === METHOD_BLOCKS)
+        return serve(
+          stream,
+          deps.using(() => serveBlocks(payload, stream, signal)),
+        );
+      return undefined;
+    },
+  };
+}
+
+/** As `ImageExchange.describe`. */
+export async function describeImage(
+  transport: Pick<Transport, 'openStream'>,
+  reference: string,
+  by: NodeId,
+  signal: AbortSignal,
+): Promise<DescribedImage> {
+  const stream = await transport.openStream(by, METHOD_DESCRIBE, encode({ image: reference }), signal);
+  await stream.end();
+  const frames = splitFrames(stream.source, { prefixBytes: 0, maxBodyBytes: 8 * LIMITS.rpcFrameBytes });
+  const broken = (): TaskOrgError =>
+    new TaskOrgError('unreachable', `the peer did not describe ${reference}`, { retryable: true });
+  const headIn = ({ done, value }: IteratorResult<Frame>) => {
+    if (done) throw broken();
+    const head = readMessage(value.body, Head, 'the description of an image');
+    const total = head.layers.reduce((sum, { blocks }) => sum + blocks, 0);
+    const { config, manifest = config } = head;
+    if (!(config instanceof Uint8Array && manifest instanceof Uint8Array) || total > MAX_BLOCKS) throw broken();
+    return { ...head, total };
+  };
+  const { config, manifest, layers, others, total } = await frames
+    .next()
+    .then(headIn)
+    .catch((error: unknown) => {
+      stream.abort(toTaskOrgError(error));
+      throw error;
+    });
+  const blocks = new GrowingList<ChunkId>();
+  const follow = async (): Promise<void> => {
+    for await (const { body } of frames) {
+      blocks.add(idsIn(body));
+      if (blocks.items.length > total) break;
+    }
+    if (blocks.items.length !== total) throw broken();
+  };
+  follow().then(
+    () => blocks.end(),
+    (error: unknown) => blocks.end(error),
+  );
+  const counted = layers.map(({ blocks: blockCount, ...layer }) => ({ ...layer, blockCount }));
+  return { image: { config, manifest, layers: counted }, blocks, others: others.map(nodeId) };
+}
+
+/** All of it, when its last block is known. */
+export async function wholeImage({ image, blocks }: DescribedImage, signal: AbortSignal): Promise<PackedImage> {
+  for await (const _ of blocks.from(0, signal));
+  let at = 0;
+  const layers = image.layers.map(({ blockCount: count, ...layer }) => ({
+    ...layer,
+    blocks: blocks.items.slice(at, (at += count)),
+  }));
+  return { ...image, layers };
+}
+
+type Check<T> = (value: unknown, sizeBytes?: number) => { ok: true; value: T } | { ok: false; error: string };
+
+/** Throws invalid_input. */
+export function readMessage<T>(payload: Uint8Array, check: Check<T>, what: string): T {
+  const decoded = decodeCbor(payload, 8 * LIMITS.rpcFrameBytes);
+  const checked = decoded.ok ? check(decoded.value, payload.length) : decoded;
+  if (!checked.ok) throw new TaskOrgError('invalid_input', `${what}: ${checked.error}`);
+  return checked.value;
+}

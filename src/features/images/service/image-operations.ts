@@ -1,0 +1,113 @@
+import { encode } from '@ipld/dag-cbor';
+import { type Static, Type } from 'typebox';
+import type { Peer } from '../../../core/peer/peer.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { frame, splitFrames } from '../../../model/framing.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import { checker } from '../../../model/record-schemas.ts';
+import type { ImageStore, LocalImage } from '../../../ports/images.ts';
+import type { ByteStream, Transport } from '../../../ports/transport.ts';
+import { readMessage, Wanted } from './image-exchange.ts';
+import type { ImageFetcher, OnProgress } from './image-fetcher.ts';
+
+// What one machine asks of another about images: to fetch one, and which it has.
+
+export const METHOD_BRING = 'image.bring';
+export const METHOD_LIST = 'image.list';
+const LIST_TIMEOUT_MS = 3_000;
+const MAX_LISTED = 1024;
+
+const Progress = Type.Object({ words: Type.String({ maxLength: 256 }), percent: Type.Integer(), done: Type.Boolean() });
+type Progress = Static<typeof Progress>;
+const checkProgress = checker(Progress);
+const checkList = checker(
+  Type.Array(
+    Type.Object({
+      id: Type.String({ maxLength: 128 }),
+      references: Type.Array(Type.String({ maxLength: 512 }), { maxItems: 256 }),
+      sizeBytes: Type.Integer({ minimum: 0 }),
+    }),
+    { maxItems: MAX_LISTED },
+  ),
+);
+
+export interface ImageOperations {
+  /** Resolves when the image is on that machine, this one or another. */
+  bring(reference: string, to: NodeId, onProgress: OnProgress, signal: AbortSignal): Promise<void>;
+  /** Of every machine that answers in time. */
+  list(signal: AbortSignal): Promise<ReadonlyMap<NodeId, readonly LocalImage[]>>;
+  onRequest(method: string, signal: AbortSignal): Promise<Uint8Array> | undefined;
+  onStream(method: string, payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> | undefined;
+}
+
+export function createImageOperations(deps: {
+  readonly peer: Peer;
+  readonly transport: Transport;
+  readonly imageStore: ImageStore;
+  readonly keeper: ImageFetcher;
+}): ImageOperations {
+  const { peer, transport, imageStore, keeper } = deps;
+
+  async function serveBring(payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
+    // One word after the other; those that come while one is being written are left out but for the last.
+    let next: Progress | undefined;
+    let writing: Promise<void> | undefined;
+    const tell = (progress: Progress): void => {
+      next = progress;
+      writing ??= (async () => {
+        for (let now: Progress | undefined = next; now !== undefined; now = next) {
+          next = undefined;
+          await stream.write(frame(encode(now)));
+        }
+      })().finally(() => {
+        writing = undefined;
+      });
+      writing.catch(() => {});
+    };
+    try {
+      const { image } = readMessage(payload, Wanted, 'an image to fetch');
+      await keeper.bring(image, signal, (words, percent) => tell({ words, percent, done: false }));
+      await writing;
+      await stream.write(frame(encode({ words: 'there', percent: 100, done: true })));
+      await stream.end();
+    } catch (error) {
+      stream.abort(toTaskOrgError(error));
+    }
+  }
+
+  const localList = async (signal: AbortSignal): Promise<readonly LocalImage[]> =>
+    (await imageStore.list(signal).catch(() => [])).slice(0, MAX_LISTED);
+
+  return {
+    bring: async (reference, to, onProgress, signal) => {
+      if (to === peer.self) return keeper.bring(reference, signal, onProgress);
+      const stream = await transport.openStream(to, METHOD_BRING, encode({ image: reference }), signal);
+      await stream.end();
+      let isThere = false;
+      for await (const { body } of splitFrames(stream.source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes })) {
+        const { words, percent, done } = readMessage(body, checkProgress, 'the progress of an image');
+        isThere = done;
+        if (!done) onProgress(words, percent);
+      }
+      if (!isThere) throw new TaskOrgError('unreachable', 'the machine did not say whether it has the image');
+    },
+    list: async (signal) => {
+      const limited = AbortSignal.any([signal, AbortSignal.timeout(LIST_TIMEOUT_MS)]);
+      const others = transport.connected().map(async (node): Promise<[NodeId, readonly LocalImage[]]> => {
+        const options = { timeoutMs: LIST_TIMEOUT_MS, signal };
+        try {
+          const answer = await transport.request(node, METHOD_LIST, new Uint8Array(0), options);
+          return [node, readMessage(answer, checkList, 'a list of images')];
+        } catch {
+          return [node, []];
+        }
+      });
+      return new Map(await Promise.all([localList(limited).then((all) => [peer.self, all] as const), ...others]));
+    },
+    onRequest: (method, signal) =>
+      method === METHOD_LIST ? localList(signal).then((all) => encode(all.map((one) => ({ ...one })))) : undefined,
+    onStream: (method, payload, stream, signal) =>
+      method === METHOD_BRING ? serveBring(payload, stream, signal) : undefined,
+  };
+}

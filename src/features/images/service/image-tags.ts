@@ -1,0 +1,157 @@
+import { encode } from '@ipld/dag-cbor';
+import { Type } from 'typebox';
+import type { Peer } from '../../../core/peer/peer.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { IMAGE_PINS_SINCE, ImageVersion, pinnedReference } from '../../../model/image-pin.ts';
+import { isTag, shortImageId } from '../../../model/image-reference.ts';
+import { bestFor, platformOf } from '../../../model/platform.ts';
+import { checker } from '../../../model/record-schemas.ts';
+import type { ImageCatalog } from '../../../ports/image-catalog.ts';
+import type { Transport } from '../../../ports/transport.ts';
+import { newestFirst, type TaggedImage } from './choose-pins.ts';
+import { readMessage, Wanted } from './image-exchange.ts';
+import type { OnProgress } from './image-fetcher.ts';
+import type { ImageOperations } from './image-operations.ts';
+
+// What a tag names on each machine, and making it name the same image on another one.
+
+const METHOD_RESOLVE = 'image.resolve';
+const METHOD_RETAG = 'image.retag';
+/** A machine that takes longer is left out of a survey. */
+const RESOLVE_TIMEOUT_MS = 5_000;
+const RETAG_TIMEOUT_MS = 30_000;
+
+const checkVersion = checker(Type.Union([ImageVersion, Type.Null()]));
+const checkRetag = checker(
+  Type.Object({
+    image: Type.String({ minLength: 1, maxLength: 512 }),
+    fingerprint: ImageVersion.properties.fingerprint,
+  }),
+);
+
+export interface ImageTags {
+  /** What `image` names here. That version also gets its pinned reference, so that a rebuild of the tag cannot lose it. */
+  resolveHere(image: string, signal: AbortSignal): Promise<ImageVersion | undefined>;
+  /** `resolveHere` on every live machine, this one first. Concurrent callers share one survey. */
+  survey(image: string): Promise<readonly TaggedImage[]>;
+  /** Makes `image` name on `to` the newest build that it can run. Resolves with a remark on what changed, or ''. */
+  push(image: string, to: NodeId, onProgress: OnProgress, signal: AbortSignal): Promise<string>;
+  onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
+}
+
+interface Dependencies {
+  readonly peer: Peer;
+  readonly transport: Pick<Transport, 'connected' | 'request'>;
+  readonly catalog: ImageCatalog;
+  readonly orders: Pick<ImageOperations, 'bring'>;
+  /** This machine's list of images has changed. */
+  readonly onChanged: () => void;
+}
+
+export function createImageTags(deps: Dependencies): ImageTags {
+  const { peer, transport, catalog } = deps;
+  const surveys = new Map<string, Promise<readonly TaggedImage[]>>();
+
+  const resolveHere: ImageTags['resolveHere'] = async (image, signal) => {
+    const version = await catalog.identify(image, signal);
+    if (version === undefined) return undefined;
+    const reference = pinnedReference(image, version);
+    if ((await catalog.identify(reference, signal)) === undefined) {
+      await catalog.tag(version.id, reference, signal);
+      deps.onChanged();
+    }
+    return version;
+  };
+
+  async function ask(node: NodeId, image: string): Promise<TaggedImage[]> {
+    const options = { timeoutMs: RESOLVE_TIMEOUT_MS, signal: AbortSignal.timeout(RESOLVE_TIMEOUT_MS) };
+    const version =
+      node === peer.self
+        ? await resolveHere(image, options.signal)
+        : readMessage(
+            await transport.request(node, METHOD_RESOLVE, encode({ image }), options),
+            checkVersion,
+            'an image',
+          );
+    return version ? [{ ...version, node }] : [];
+  }
+
+  const survey: ImageTags['survey'] = (image) => {
+    const running = surveys.get(image);
+    if (running !== undefined) return running;
+    const others = transport.connected().filter((node) => peer.members().get(node)?.status !== 'dead');
+    const nodes = [peer.self, ...others.sort()].filter(
+      (node) => peer.facts().get(node)?.runtimes.includes('docker') ?? true,
+    );
+    const started = Promise.all(nodes.map((node) => ask(node, image).catch(() => [])))
+      .then((answers) => answers.flat())
+      .finally(() => surveys.delete(image));
+    surveys.set(image, started);
+    return started;
+  };
+
+  return {
+    resolveHere,
+    survey,
+    push: async (image, to, onProgress, signal) => {
+      const found = clusterSupports(peer.state(), IMAGE_PINS_SINCE) && isTag(image) ? await survey(image) : [];
+      return push(deps, { image, to, found }, onProgress, signal);
+    },
+    onRequest: (method, payload, signal) => {
+      if (method === METHOD_RESOLVE)
+        return resolveHere(readMessage(payload, Wanted, 'a tag').image, signal).then((version) =>
+          encode(version ?? null),
+        );
+      if (method !== METHOD_RETAG) return undefined;
+      return retag(deps, readMessage(payload, checkRetag, 'a tag'), signal).then(() => new Uint8Array(0));
+    },
+  };
+}
+
+async function retag(
+  deps: Dependencies,
+  tag: { image: string; fingerprint: string },
+  signal: AbortSignal,
+): Promise<void> {
+  await deps.catalog.tag(pinnedReference(tag.image, tag), tag.image, signal);
+  deps.onChanged();
+}
+
+async function push(
+  deps: Dependencies,
+  { image, to, found }: { image: string; to: NodeId; found: readonly TaggedImage[] },
+  onProgress: OnProgress,
+  signal: AbortSignal,
+): Promise<string> {
+  const { peer, transport, orders } = deps;
+  const arch = peer.facts().get(to)?.arch;
+  if (arch === undefined) throw new TaskOrgError('unreachable', 'the machine has not reported its architecture yet');
+  const wanted = bestFor(newestFirst(found), arch);
+  const there = found.find(({ node }) => node === to);
+  if (wanted === undefined) {
+    // A registry may have it for this architecture too.
+    if (found.length > 0 && (there !== undefined || !found.some(({ repoDigest }) => repoDigest)))
+      throw wrongPlatform(image, found, arch);
+    await orders.bring(image, to, onProgress, signal);
+    return '';
+  }
+  if (there?.fingerprint === wanted.fingerprint) return '';
+  await orders.bring(pinnedReference(image, wanted), to, onProgress, signal);
+  const tag = { image, fingerprint: wanted.fingerprint };
+  if (to === peer.self) await retag(deps, tag, signal);
+  else await transport.request(to, METHOD_RETAG, encode(tag), { timeoutMs: RETAG_TIMEOUT_MS, signal });
+  return there === undefined ? '' : `${shortImageId(wanted.id)} replaces ${shortImageId(there.id)}`;
+}
+
+export function wrongPlatform(image: string, versions: readonly { platform: string }[], arch: string): TaskOrgError {
+  const platforms = [...new Set(versions.map(({ platform }) => platform))].join(', ');
+  return new TaskOrgError(
+    'image_missing',
+    `${image} is built for ${platforms}, which a ${platformOf(arch)} machine cannot run`,
+    {
+      hint: `docker build --platform ${platformOf(arch)}`,
+    },
+  );
+}

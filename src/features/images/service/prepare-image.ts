@@ -1,0 +1,42 @@
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import type { Runtime } from '../../../ports/runtime.ts';
+import type { TaskImages } from './task-images.ts';
+
+export type ImageSource = Pick<TaskImages, 'pin' | 'fetch'>;
+
+const ENGINE_TIMEOUT_MS = 300_000;
+/** Every progress report is gossiped to all machines. */
+const PROGRESS_STEP_PERCENT = 10;
+
+/** The first step of a container's start. Resolves, however long the transfer takes, with the copy pinned to an image that is here. */
+export async function prepareImage(
+  images: ImageSource | undefined,
+  runtime: Runtime,
+  copy: DesiredReplica,
+  signal: AbortSignal,
+  onProgress: (words: string) => void,
+): Promise<DesiredReplica> {
+  if (images === undefined) return copy;
+  let reported = -PROGRESS_STEP_PERCENT;
+  const report = (words: string, percent: number): void => {
+    if (percent > 0 && percent < 100 && percent < reported + PROGRESS_STEP_PERCENT) return;
+    reported = percent;
+    onProgress(words);
+  };
+  try {
+    const pinned = await images.pin(copy, signal, report);
+    await runtime
+      .prepare(pinned, AbortSignal.any([signal, AbortSignal.timeout(ENGINE_TIMEOUT_MS)]))
+      .catch((error: unknown) => {
+        if (toTaskOrgError(error).code !== 'image_missing') throw error;
+        return images.fetch(pinned.spec, signal, report);
+      });
+    return pinned;
+  } catch (cause) {
+    const { code, message, hint } = toTaskOrgError(cause);
+    // Retrying here will not help, but another machine may have room.
+    if (code !== 'disk_full') throw cause;
+    throw new TaskOrgError('image_missing', message, { cause, ...(hint === undefined ? {} : { hint }) });
+  }
+}

@@ -1,0 +1,51 @@
+import { placeElsewhere } from '../../core/master/what-if.ts';
+import { dataSetOf } from '../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { LIMITS } from '../../model/limits.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import type { ApiContext } from './context.ts';
+import { outlookOf } from './task-data.ts';
+
+/** The last pass brings what was written during the one before: no more are made once one was as quick as that. */
+const PASSES = 4;
+const QUICK_MS = 1_000;
+
+/**
+ * Before a move: the slot's data is laid out where it is to go while its copy still runs, which then stands still only for what changed
+ * last. `to` null: on the machine that would be chosen. Returns where it lies; undefined: the move has to bring all of it.
+ * Throws disk_full when there is no room for it here or there: the copy would be stopped for nothing.
+ */
+export async function prefetchForMove(
+  { data, driver, clock, log }: ApiContext,
+  task: TaskRecord,
+  record: SlotRecord,
+  to: NodeId | null,
+): Promise<NodeId | undefined> {
+  const { slot, state } = record;
+  if (task.spec.backup === undefined || state.kind !== 'assigned') return undefined;
+  const placement = placeElsewhere(outlookOf(driver.peer), task, record, to ?? undefined);
+  if (!placement.ok) return undefined;
+  const set = dataSetOf(task.spec.name, slot);
+  const signal = AbortSignal.timeout(LIMITS.dataWorkMs);
+  try {
+    for (let pass = 1; pass <= PASSES; pass++) {
+      const begun = clock.mono();
+      await data.backUpNow(set, state.node, signal);
+      await data.prefetchData(set, placement.node, signal);
+      const ms = Math.round(clock.mono() - begun);
+      log.info({ set, on: placement.node, pass, ms }, 'data laid out ahead of a move');
+      if (ms < QUICK_MS) break;
+    }
+    return placement.node;
+  } catch (error) {
+    const { code, message, hint = `task-org backup ls ${task.spec.name}` } = toTaskOrgError(error);
+    if (code === 'disk_full')
+      throw new TaskOrgError(code, `${task.spec.name} runs on where it is, as its data cannot go along: ${message}`, {
+        hint,
+        cause: error,
+      });
+    log.info({ set, on: placement.node, error: String(error) }, 'data is not laid out ahead of a move');
+    return undefined;
+  }
+}

@@ -1,9 +1,0 @@
-/** A rule did not hold: what a seed is searched for. */
-export class InvariantBroken extends Error {
-  readonly rule: string;
-  constructor(rule: string, message: string) {
-    super(`${rule}: ${message}`);
-    this.name = 'InvariantBroken';
-    this.rule = rule;
-  }
-}

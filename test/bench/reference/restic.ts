@@ -1,0 +1,58 @@
+import { mkdirSync } from 'node:fs';
+import { getPriority } from 'node:os';
+import { join } from 'node:path';
+import { HIGH_PRIORITY } from '../../../src/adapters/trees/priority.ts';
+import { NICENESS } from '../../../src/adapters/worker/serve.ts';
+import { mustRun } from '../../../src/chaos/scenario/hosts/command.ts';
+import { findTool } from '../../../src/chaos/scenario/hosts/requirements.ts';
+
+const TIMEOUT_MS = 3_600_000;
+
+/**
+ * A repository of restic as it makes them by itself: compressed, encrypted, deduplicated. It works at the priority that our own threads
+ * have for the same: on a busy machine the time would tell little else.
+ */
+export class Restic {
+  /** Its files. */
+  readonly repository: string;
+  readonly #env: NodeJS.ProcessEnv;
+
+  constructor(dir: string) {
+    this.repository = join(dir, 'repository');
+    this.#env = {
+      ...process.env,
+      RESTIC_REPOSITORY: this.repository,
+      RESTIC_PASSWORD: 'bench',
+      RESTIC_CACHE_DIR: join(dir, 'cache'),
+    };
+    mkdirSync(dir, { recursive: true });
+  }
+
+  /** Throws, with what to do, where there is none. */
+  static async version(): Promise<string> {
+    if (findTool('restic') === undefined)
+      throw new Error(
+        'restic is not installed (on Debian: apt-get install restic); or measure ours alone: --only ours',
+      );
+    return /restic \S+/.exec(await mustRun(['restic', 'version']))?.[0] ?? 'restic';
+  }
+
+  async init(): Promise<void> {
+    await this.#run(NICENESS, ['init']);
+  }
+
+  async backUp(path: string): Promise<void> {
+    await this.#run(NICENESS, ['backup', '--quiet', path]);
+  }
+
+  /** On disk when it resolves, as what task-org restores is. */
+  async restore(into: string): Promise<void> {
+    await this.#run(HIGH_PRIORITY, ['restore', 'latest', '--quiet', '--target', into]);
+    await mustRun(['sync', '-f', into], { timeoutMs: TIMEOUT_MS });
+  }
+
+  async #run(niceness: number, args: readonly string[]): Promise<void> {
+    const nice = ['nice', '-n', String(niceness - getPriority())];
+    await mustRun([...nice, 'restic', ...args], { env: this.#env, timeoutMs: TIMEOUT_MS });
+  }
+}

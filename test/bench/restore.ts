@@ -1,0 +1,89 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { nodeName } from '../../src/chaos/scenario/fleet.ts';
+import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
+import { OurCluster } from './ours.ts';
+import { copyByTcp } from './reference/tcp.ts';
+import { type BenchReport, compare, type Series } from './report.ts';
+import { type BenchContext, onHosts, repeat } from './rig.ts';
+
+const HOSTS = 4;
+const MEGABYTES = 1000;
+const SHARE_OF_TCP = 0.7;
+const TIMEOUT_MS = 900_000;
+const METRIC = `${MEGABYTES} MB to a host that has none of them`;
+const RESTORED = 'data restored from its backup';
+
+/** A task moves to a host that has none of its data, which comes from two others; beside a copy of as much over plain TCP. */
+export async function benchRestore(context: BenchContext): Promise<BenchReport> {
+  const hosts = context.hosts ?? HOSTS;
+  const series = await onHosts(context, hosts, false, async (lab, all) => {
+    const found: Series[] = [];
+    const rate = (ms: number): number => (MEGABYTES * 1000) / ms;
+    if (context.sides.has('reference')) {
+      const samples = await repeat(context, 'TCP, MB/s', context.referenceTrials, async () =>
+        rate(await copyByTcp(lab, 1, 2, MEGABYTES)),
+      );
+      found.push({ subject: 'plain TCP', metric: METRIC, unit: 'MB/s', samples });
+    }
+    if (context.sides.has('ours')) {
+      const cluster = new OurCluster(lab, all);
+      try {
+        await cluster.form();
+        const samples = await repeat(context, 'task-org, MB/s', context.trials, async (round) =>
+          rate(await timeRestore(context, lab, cluster, all, `data${round}`)),
+        );
+        found.push({ subject: 'task-org', metric: METRIC, unit: 'MB/s', samples });
+      } finally {
+        cluster.close();
+      }
+    }
+    return found;
+  });
+  const find = (subject: string): Series | undefined => series.find((one) => one.subject === subject);
+  const comparison = compare('rate: plain TCP', find('task-org'), find('plain TCP'), 'larger', SHARE_OF_TCP);
+  return {
+    name: 'restore',
+    setting: [
+      `${hosts} hosts of one machine, which share its cores and its disk; random bytes, which do not compress`,
+      'from the first question to the holders until all is laid out and on disk; TCP: one stream from file to file, on disk too',
+    ],
+    series,
+    comparisons: comparison === undefined ? [] : [comparison],
+  };
+}
+
+/** Milliseconds, as the host that restores says in its log. */
+async function timeRestore(
+  context: BenchContext,
+  lab: HostLab,
+  cluster: OurCluster,
+  all: readonly number[],
+  name: string,
+): Promise<number> {
+  const fill = `[ -f whole ] || { head -c ${MEGABYTES}000000 /dev/urandom >data && mv data whole; }; exec sleep 1000000`;
+  // One copy beside its own: two holders.
+  const backup = { every: '1s', copies: 1 };
+  await cluster.fleet.submit({ name, runtime: 'process', command: ['/bin/sh', '-c', fill], backup });
+  const client = cluster.fleet.client(1);
+  const holders = await until(`${name} is backed up`, TIMEOUT_MS, async () => {
+    const newest = (await client.backups(name)).items[0];
+    return newest !== undefined && newest.sizeBytes >= MEGABYTES * 1e6 && newest.holders.length > 1 && newest.holders;
+  });
+  const target = all.find((host) => !holders.includes(nodeName(host)));
+  if (target === undefined) throw new Error(`every host holds ${name}`);
+  // A holder would do it by itself now, and on this machine's cores, which the three hosts share.
+  await client.tryRestore(`${name}.0`, TIMEOUT_MS);
+  await client.moveTask(name, nodeName(target), TIMEOUT_MS);
+  const log = join(lab.paths(target).log, 'task-org-peer');
+  const line = await until(`${name} is restored on ${nodeName(target)}`, TIMEOUT_MS, async () =>
+    (existsSync(log) ? readFileSync(log, 'utf8') : '')
+      .split('\n')
+      .find((one) => one.includes(RESTORED) && one.includes(`"${name}`)),
+  );
+  await client.removeTask(name);
+  const { ms, fetchMs } = JSON.parse(line) as { readonly ms: number; readonly fetchMs: number };
+  context.log(`fetched in ${fetchMs} ms, laid out in ${ms - fetchMs} ms`);
+  return ms;
+}

@@ -1,0 +1,71 @@
+import { describe, expect, test } from 'vitest';
+import type { RunningCopy } from '../../../src/chaos/sim/boot.ts';
+import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { unsettled } from '../../../src/chaos/sim/settled.ts';
+import type { World } from '../../../src/chaos/sim/world.ts';
+
+const settles = (world: World): boolean => world.run(world.now + 10_000, () => unsettled(world) === undefined);
+const replicas = (world: World): RunningCopy[] => world.machines.flatMap((m) => [...m.copies.values()]);
+
+/** Three machines with one exclusive replica each. */
+function cluster(seed: string): { world: World; before: RunningCopy[]; last: Machine } {
+  const world = makeWorld(seed, 3, {});
+  formCluster(world);
+  for (const m of world.machines) {
+    m.boot.unfreezableShare = 0;
+    world.submit(m, makeSpec(`db${m.index}`, true));
+  }
+  world.run(world.now + 15_000);
+  expect(world.machines.map((m) => m.copies.size)).toEqual([1, 1, 1]);
+  return { world, before: replicas(world), last: world.machines[2] as Machine };
+}
+
+function isolate(world: World, machines: readonly Machine[]): void {
+  world.network.heal();
+  for (const m of machines) for (const other of world.machines) if (other !== m) world.network.cut(m, other);
+}
+
+function expectSameProcesses(world: World, before: readonly RunningCopy[]): void {
+  world.run(world.now + 10_000);
+  expect(unsettled(world)).toBeUndefined();
+  expect(replicas(world).map((copy) => before.includes(copy))).toEqual([true, true, true]);
+}
+
+describe('fencing by freezing', () => {
+  test.each([2000, 3000, 5000, 10_000])('the same processes go on after a switch outage of %i ms', (outageMs) => {
+    for (const late of [0, 1, 2]) {
+      const { world, before } = cluster(`switch-${outageMs}-${late}`);
+      isolate(world, world.machines);
+      world.run(world.now + outageMs);
+      if (outageMs > 4000) expect(before.map((copy) => copy.interval?.fenced)).toEqual([true, true, true]);
+      // One port comes up later than the others.
+      isolate(world, world.machines.slice(late, late + 1));
+      world.run(world.now + 1500);
+      isolate(world, []);
+      expectSameProcesses(world, before);
+    }
+  });
+
+  test('a frozen replica survives a restart of its agent', () => {
+    const { world, before, last } = cluster('restart');
+    isolate(world, world.machines);
+    world.run(world.now + 6000);
+    last.killAgent(1000);
+    world.run(world.now + 4000);
+    isolate(world, []);
+    expectSameProcesses(world, before);
+    expect(world.tally.thaws).toBe(3);
+  });
+
+  test('a superseded replica is killed without being thawed', () => {
+    const { world, last } = cluster('superseded');
+    const [old] = last.copies.values();
+    isolate(world, [last]);
+    world.run(world.now + 7000);
+    expect(replicas(world)).toHaveLength(4);
+    isolate(world, []);
+    expect(settles(world)).toBe(true);
+    expect(old?.interval).toMatchObject({ fenced: true, to: expect.any(Number) });
+  });
+});

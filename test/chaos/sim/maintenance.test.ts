@@ -1,0 +1,158 @@
+import { describe, expect, test } from 'vitest';
+import { RESTART_WAIT_MS } from '../../../src/core/master/fleet.ts';
+import { durationMs, taskId } from '../../../src/model/ids.ts';
+import type { TaskSpec } from '../../../src/model/task-spec.ts';
+import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { stopCleanly } from '../../../src/chaos/sim/clean-stop.ts';
+import { admit } from '../../../src/chaos/sim/faults.ts';
+import type { Machine } from '../../../src/chaos/sim/machine.ts';
+
+const DB = taskId('t-db');
+const STOP_MS = 12_000;
+
+/** A cluster with an exclusive task that takes STOP_MS to stop, and a record of every later start and end. */
+function started(machines: number, spec: Partial<TaskSpec> = {}, backup = 'off') {
+  const world = makeWorld(`maintenance-${machines}`, machines);
+  formCluster(world);
+  const first = world.machines[0] as Machine;
+  const wait = (ms: number) => world.run(world.now + ms);
+  const db = { ...makeSpec('db', true, 1, backup), stopGraceMs: durationMs(30_000), ...spec };
+  world.submit(first, db);
+  // Until the best ranked machine has become master.
+  wait(15_000);
+  for (const m of world.machines) m.engine.stopMs = STOP_MS;
+  const from = world.now;
+  const starts: Machine[] = [];
+  const ends: number[] = [];
+  world.observers.add({
+    onCopyRuns: (m) => void starts.push(m),
+    onCopyGone: (_m, _c, at) => void ends.push(at - from),
+  });
+  const holder = world.machines.find((m) => m.copies.size > 0) as Machine;
+  return { world, first, db, holder, starts, ends, wait };
+}
+
+describe('an exclusive replica gets its whole stop grace', () => {
+  const move = { type: 'slot.move', taskId: DB, slot: 0, to: null };
+  const desire = (desired: string, restart = false) => ({ type: 'task.desire', taskId: DB, desired, restart });
+
+  test.each([
+    ['move', 'off', () => [move]],
+    ['move with data', '10s', () => [move]],
+    ['drain', '10s', (m: Machine) => [{ type: 'peer.update', nodeId: m.id, patch: { availability: 'drain' } }]],
+    ['restart', 'off', () => [desire('running', true)]],
+    ['stop and start at once', 'off', () => [desire('stopped'), desire('running')]],
+  ])('%s', (_name, backup, commands) => {
+    const { world, first, holder, starts, ends, wait } = started(3, {}, backup);
+    world.faultsOn = false;
+    for (const command of commands(holder)) {
+      world.propose(first, command);
+      wait(100);
+    }
+    wait(STOP_MS + 1500);
+    expect(ends[0]).toBeGreaterThanOrEqual(STOP_MS);
+    expect(starts).toHaveLength(1);
+  });
+
+  test('scaling down', () => {
+    const { world, first, db, ends, wait } = started(3, { replicas: 2 });
+    world.propose(first, { type: 'task.update', taskId: DB, spec: { ...db, replicas: 1 } });
+    wait(STOP_MS + 1500);
+    expect(ends.map((at) => at >= STOP_MS)).toEqual([true, true]);
+  });
+
+  test('but a machine that dies meanwhile costs one lease', () => {
+    const { world, first, holder, starts, wait } = started(3);
+    world.propose(first, move);
+    wait(5000);
+    holder.powerOff();
+    wait(6000);
+    expect(starts).toHaveLength(1);
+  });
+
+  test('but a stop that hangs does not hold the slot for ever', () => {
+    const { world, first, holder, starts, wait } = started(3, { stopGraceMs: durationMs(1000) });
+    holder.engine.stopMs = 3_600_000;
+    world.propose(first, move);
+    wait(22_000);
+    expect(starts).toHaveLength(1);
+  });
+});
+
+describe('one machine', () => {
+  test('is not fenced while its agent is away', () => {
+    const { world, first, starts, ends, wait } = started(1);
+    first.killAgent(60_000);
+    wait(70_000);
+    expect([starts.length, ends.length, world.tally.leaseExpiries]).toEqual([0, 0, 0]);
+  });
+
+  test('is fenced again once others have joined', () => {
+    const { world, first, starts, ends, wait } = started(1);
+    for (const m of [world.addMachine(), world.addMachine()]) {
+      m.powerOn();
+      admit(world, m);
+    }
+    wait(8000);
+    expect([ends.length, world.tally.leaseExpiries]).toEqual([0, 0]);
+    first.killAgent(60_000);
+    wait(20_000);
+    expect([starts.length, world.tally.leaseExpiries]).toEqual([1, 1]);
+  });
+});
+
+describe('a clean stop', () => {
+  test('of the only voter leaves the other machine as master', () => {
+    const { world, first, wait } = started(2);
+    stopCleanly(first, 'restart', 60_000);
+    wait(2000);
+    expect(first.up).toBe(false);
+    expect(world.leader()?.index).toBe(1);
+  });
+
+  test.each([1, 2, 3])('of each of %i peers in turn, for 20 s, moves and kills nothing', (machines) => {
+    const { world, first, starts, ends, wait } = started(machines, { replicas: machines });
+    world.submit(first, makeSpec('web', false, machines));
+    wait(2000);
+    for (const m of world.machines) {
+      stopCleanly(m, 'restart', 20_000);
+      wait(26_000);
+    }
+    expect([starts.length, ends.length]).toEqual([machines, 0]);
+    expect([...(first.peer?.state().peers.values() ?? [])].filter((p) => p.maintenance !== undefined)).toEqual([]);
+  });
+
+  test('of a peer that stays away ends in failover', () => {
+    const { holder, starts, wait } = started(3);
+    stopCleanly(holder, 'restart', 600_000);
+    wait(RESTART_WAIT_MS + 7000);
+    expect(starts).toHaveLength(1);
+  });
+});
+
+describe('a shutdown', () => {
+  test.each([2, 3])('of one of %i machines stops its replica gracefully, and another takes over', (machines) => {
+    const { holder, starts, ends, wait } = started(machines);
+    stopCleanly(holder, 'shutdown', 600_000);
+    wait(STOP_MS + 6000);
+    expect(ends[0]).toBeGreaterThanOrEqual(STOP_MS);
+    expect([holder.powered, starts.length]).toEqual([false, 1]);
+  });
+
+  test('leaves a task that waits for its machine unassigned elsewhere', () => {
+    const { holder, starts, wait } = started(3, { onNodeLoss: 'wait' });
+    stopCleanly(holder, 'shutdown', 20_000);
+    wait(STOP_MS + 19_000);
+    expect(starts).toHaveLength(0);
+    wait(10_000);
+    expect(starts.map((m) => m.id)).toEqual([holder.id]);
+  });
+
+  test.each([1, 2, 3])('of all %i machines keeps the majority until the last replica has stopped', (machines) => {
+    const { world, starts, ends, wait } = started(machines);
+    for (const m of world.machines) stopCleanly(m, 'shutdown', 5000);
+    wait(STOP_MS + 20_000);
+    expect(ends[0]).toBeGreaterThanOrEqual(STOP_MS);
+    expect(starts).toHaveLength(1);
+  });
+});

@@ -1,0 +1,124 @@
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { encode } from '@ipld/dag-cbor';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { layoutOf, pathOf } from '../../../../src/adapters/chunks/layout.ts';
+import { chunksIn } from '../../../../src/features/backup/export/export-dir.ts';
+import { newRecoveryKey } from '../../../../src/features/backup/export/recovery-key.ts';
+import { restoreExport } from '../../../../src/features/backup/export/restore-export.ts';
+import { verifyExports } from '../../../../src/features/backup/export/verify-export.ts';
+import { readManifests } from '../../../../src/features/backup/export/export-dir.ts';
+import type { ChunkId } from '../../../../src/model/backups.ts';
+import { nobody, silent, type TestExport, testExport } from './directory.ts';
+
+// What is wrong with an export is found before the cluster is touched, or even asked.
+
+const MONDAY = Date.parse('2026-05-25T08:00:00Z');
+const DAY = 86_400_000;
+
+let made: TestExport;
+let roots: ReadonlyMap<string, ChunkId>;
+beforeEach(async () => {
+  made = await testExport();
+  await made.add(MONDAY, ['old']);
+  roots = await made.add(MONDAY + DAY, ['web', 'db']);
+});
+afterEach(() => made.remove());
+
+const restore = (more: Partial<Parameters<typeof restoreExport>[1]> = {}) =>
+  restoreExport(nobody, { dir: made.dir, at: undefined, only: [], key: made.key, ...more }, silent);
+const manifests = (): string[] => readdirSync(join(made.dir, 'manifests')).sort();
+const newest = (): string => join(made.dir, 'manifests', manifests().at(-1) as string);
+const ASKED = /the cluster was asked/;
+
+describe('an export that is restored', () => {
+  it('is sound: then the cluster is asked', async () => {
+    await expect(restore()).rejects.toThrow(ASKED);
+    await expect(restore({ at: MONDAY, only: ['old'] })).rejects.toThrow(ASKED);
+  });
+
+  it('wants its own key', async () => {
+    await expect(restore({ key: newRecoveryKey() })).rejects.toMatchObject({
+      code: 'refused',
+      message: `this is not the recovery key of ${made.dir}`,
+    });
+    rmSync(join(made.dir, 'export.json'));
+    await expect(restore({ key: newRecoveryKey() })).rejects.toThrow(/sealed with another recovery key/);
+  });
+
+  it('needs no header: a lost or damaged one takes nothing from it', async () => {
+    writeFileSync(join(made.dir, 'export.json'), '{"version":');
+    await expect(restore()).rejects.toThrow(ASKED);
+  });
+
+  it('of a later release says so', async () => {
+    const header = JSON.parse(readFileSync(join(made.dir, 'export.json'), 'utf8')) as object;
+    writeFileSync(join(made.dir, 'export.json'), JSON.stringify({ ...header, version: 2 }));
+    await expect(restore()).rejects.toMatchObject({ code: 'wrong_version', hint: expect.stringMatching(/release/) });
+  });
+
+  it('that is damaged is never taken for an older one without a word', async () => {
+    const bytes = readFileSync(newest());
+    for (const broken of [
+      bytes.subarray(0, bytes.length / 2),
+      Buffer.alloc(0),
+      encode({ version: 2, about: {}, sealed: new Uint8Array(1) }),
+    ]) {
+      writeFileSync(newest(), broken);
+      await expect(restore()).rejects.toThrow(newest());
+      await expect(restore({ at: MONDAY + 2 * DAY })).rejects.toThrow(ASKED);
+    }
+    // What may be read without the key cannot be changed without it.
+    const at = bytes.indexOf('tasks') + 'tasks'.length;
+    bytes[at] = (bytes[at] as number) + 1;
+    writeFileSync(newest(), bytes);
+    await expect(restore()).rejects.toThrow(/was changed, or sealed with another recovery key/);
+  });
+
+  it('names the tasks whose data it lacks; the others can be had alone', async () => {
+    rmSync(pathOf(layoutOf(chunksIn(made.dir)), roots.get('db') as ChunkId));
+    await expect(restore()).rejects.toMatchObject({
+      code: 'refused',
+      message: `nothing was changed: ${made.dir} lacks data of db.0 (1 chunks)`,
+    });
+    rmSync(join(made.dir, 'whole', roots.get('web') as ChunkId));
+    await expect(restore()).rejects.toThrow(/web\.0 \(all chunks\), db\.0 \(1 chunks\)/);
+    await expect(restore({ at: MONDAY })).rejects.toThrow(ASKED);
+  });
+
+  it('has no task of that name, or none that old, or is none at all', async () => {
+    await expect(restore({ only: ['web', 'shop'] })).rejects.toMatchObject({
+      message: 'the export has no task shop',
+      hint: 'it has web, db',
+    });
+    await expect(restore({ at: MONDAY - 1 })).rejects.toThrow(/no export that old/);
+    const empty = mkdtempSync(join(made.dir, 'empty-'));
+    await expect(restore({ dir: empty })).rejects.toThrow(`${empty} holds no export`);
+    await expect(restore({ dir: join(empty, 'not-there') })).rejects.toThrow(/holds no export/);
+    writeFileSync(join(empty, 'file'), '');
+    await expect(restore({ dir: join(empty, 'file') })).rejects.toMatchObject({ code: 'store_failed' });
+  });
+
+  it('has its lists only where they belong', async () => {
+    const outside = join(made.dir, 'secret');
+    mkdirSync(outside);
+    await expect(made.add(MONDAY + 2 * DAY, [])).resolves.toBeDefined();
+    const { readList } = await import('../../../../src/features/backup/export/export-dir.ts');
+    await expect(readList(made.dir, '../secret' as ChunkId)).rejects.toMatchObject({ code: 'invalid_input' });
+  });
+});
+
+describe('a verification', () => {
+  it('finds a flipped byte without the key, says which exports it is in, and makes room for a good one', async () => {
+    const path = pathOf(layoutOf(chunksIn(made.dir)), roots.get('db') as ChunkId);
+    const stored = readFileSync(path);
+    const verify = async () => verifyExports(made.dir, (await readManifests(made.dir)).sound, silent);
+    expect(await verify()).toEqual({ damaged: 0, lacking: new Map() });
+    stored[50] = (stored[50] as number) ^ 1;
+    writeFileSync(path, stored);
+    const expected = { damaged: 1, lacking: new Map([[MONDAY + DAY, 1]]) };
+    expect(await verify()).toEqual(expected);
+    await expect(restore()).rejects.toThrow(/lacks data of db\.0/);
+    expect(readdirSync(join(made.dir, 'whole'))).not.toContain(roots.get('db'));
+  });
+});

@@ -1,0 +1,138 @@
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
+import { handOverOwed } from '../../../src/features/backup/service/hand-over.ts';
+import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
+import type { BackupContext } from '../../../src/features/backup/service/context.ts';
+import { monoMs, nodeId } from '../../../src/model/ids.ts';
+import { factsOf } from '../../../src/chaos/sim/chunks/world.ts';
+import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import { never } from '../../fixtures/trees.ts';
+
+vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
+
+// A copy on `source` has a backup, and has written once more since.
+
+const SOURCE = nodeId('source');
+let cluster: DataCluster;
+let running: BackupContext;
+/** The same machine when no copy is there. */
+let idle: BackupContext;
+let target: BackupContext;
+let copyId: string;
+const write = (text: string): void => writeFileSync(join(cluster.volume('source'), 'n'), text);
+
+beforeEach(async () => {
+  cluster = new DataCluster(['source', 'target'], 1);
+  cluster.records.assign(cluster.slot, SOURCE);
+  target = await cluster.room(cluster.machines.add('target'));
+  running = await cluster.room(cluster.machines.add('source'));
+  idle = { ...running, peer: { ...running.peer, copies: () => [] } };
+  const { id: taskId, specVersion } = cluster.records.task;
+  copyId = formatReplicaId({ ...cluster.slot, taskId, specVersion });
+  mkdirSync(cluster.volume('source'), { recursive: true });
+  write('first');
+  await cluster.keeper(running).backUpNow(SET);
+  write('last');
+});
+afterEach(() => cluster.machines.end());
+
+function move(): void {
+  cluster.records.commit({ type: 'slot.move', taskId: cluster.records.task.id, slot: 0, to: null });
+  cluster.records.close(cluster.slot);
+}
+
+async function stop(room: BackupContext, inOrder: boolean): Promise<void> {
+  const keeper = cluster.keeper(room);
+  await keeper.beforeStop(copyId);
+  await keeper.afterStop(copyId, inOrder);
+}
+
+const stopWithoutMaster = (): Promise<void> =>
+  stop({ ...running, propose: () => Promise.reject(new Error('no master')) }, true);
+const isReleased = (): boolean => 'released' in cluster.slot.state;
+
+async function foundByNextCopy(): Promise<string> {
+  cluster.records.assign(cluster.slot, nodeId('target'));
+  await cluster.layOut(target);
+  return readFileSync(join(cluster.volume('target'), 'n'), 'utf8');
+}
+
+it.each([true, false])(
+  'a moved slot is released with its last backup in one entry (ended in order: %s)',
+  async (inOrder) => {
+    move();
+    const entries = cluster.records.last;
+    await stop(running, inOrder);
+    expect([isReleased(), cluster.records.last]).toEqual([true, entries + 1]);
+    expect(await foundByNextCopy()).toBe('last');
+  },
+);
+
+it('one whose copy has written nothing new is released without a backup', async () => {
+  const { root } = await cluster.keeper(running).backUpNow(SET);
+  move();
+  await stop(running, true);
+  expect([isReleased(), cluster.newest?.root]).toEqual([true, root]);
+});
+
+it('a hand-over that failed is tried again, but not while a copy may run there', async () => {
+  move();
+  await stopWithoutMaster();
+  await handOverOwed(running, never);
+  const facts = () => new Map([[SOURCE, { ...factsOf(SOURCE, 100), runtimes: [] }]]);
+  await handOverOwed({ ...idle, peer: { ...idle.peer, facts } }, never);
+  expect(isReleased()).toBe(false);
+  await handOverOwed(idle, never);
+  expect(isReleased()).toBe(true);
+  expect(await foundByNextCopy()).toBe('last');
+});
+
+it('without a runtime, an exclusive slot is handed over once its lease has run out', async () => {
+  move();
+  const facts = () => new Map([[SOURCE, { ...factsOf(SOURCE, 100), runtimes: [] }]]);
+  const after = (ms: number, room: BackupContext): Promise<void> => {
+    const clock = { ...room.clock, mono: () => monoMs(room.clock.mono() + ms) };
+    return handOverOwed({ ...room, clock, peer: { ...room.peer, facts } }, never);
+  };
+  await after(0, idle);
+  await after(60_000, running);
+  expect(isReleased()).toBe(false);
+  await after(60_000, idle);
+  expect(isReleased()).toBe(true);
+  expect(await foundByNextCopy()).toBe('last');
+});
+
+it('a slot that came back, and is moved again before its copy began, takes along what the one before wrote', async () => {
+  move();
+  await stopWithoutMaster();
+  cluster.records.assign(cluster.slot, SOURCE);
+  move();
+  await handOverOwed(idle, never);
+  expect(await foundByNextCopy()).toBe('last');
+});
+
+it('the last backup of a stopped task that no master recorded is tried again', async () => {
+  cluster.records.close(cluster.slot);
+  await stopWithoutMaster();
+  await reconcileOrphanedData(idle, never);
+  expect(await foundByNextCopy()).toBe('last');
+});
+
+it('a last backup does not overtake the one that is being recorded', async () => {
+  const asked = Promise.withResolvers<void>();
+  const answer = Promise.withResolvers<void>();
+  const propose: BackupContext['propose'] = async (command) => {
+    asked.resolve();
+    await answer.promise;
+    return await running.propose(command);
+  };
+  const keeper = cluster.keeper({ ...running, propose });
+  const before = keeper.backUpNow(SET);
+  await asked.promise;
+  const calledOff = keeper.beforeStop(copyId);
+  setImmediate(answer.resolve);
+  await calledOff;
+  expect(await before).toMatchObject({ root: cluster.newest?.root });
+});

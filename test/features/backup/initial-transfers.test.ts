@@ -1,0 +1,67 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, expect, it, vi } from 'vitest';
+import type { BackupContext } from '../../../src/features/backup/service/context.ts';
+import { type NodeId, nodeId } from '../../../src/model/ids.ts';
+import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import { bytesOf } from '../../fixtures/random-trees.ts';
+
+vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
+
+const NAMES = ['n1', 'n2', 'n3', 'n4'];
+const cluster = new DataCluster(NAMES, 2);
+afterAll(() => cluster.machines.end());
+
+it('backups go on while a machine that takes the place of a lost one is brought all of the data, and it is brought once', async () => {
+  const { machines, records } = cluster;
+  const real = new Map(
+    await Promise.all(NAMES.map(async (name) => [nodeId(name), await cluster.room(machines.add(name))] as const)),
+  );
+  const room = real.get(nodeId('n1')) as BackupContext;
+  const isWhole = Promise.withResolvers<void>();
+  const pushes: NodeId[] = [];
+  let newcomer: NodeId | undefined;
+  let isWaitedFor = false;
+  const slow: BackupContext = {
+    ...room,
+    exchange: {
+      ...room.exchange,
+      push: async (root, to, signal) => {
+        pushes.push(to);
+        if (to === newcomer) {
+          isWaitedFor = true;
+          await isWhole.promise;
+        }
+        return await room.exchange.push(root, to, signal);
+      },
+    },
+    // Whoever waits for the newcomer loses patience at once.
+    clock: {
+      ...room.clock,
+      at: (_, callback) => {
+        if (isWaitedFor) setImmediate(callback, 0);
+        isWaitedFor = false;
+        return () => {};
+      },
+    },
+  };
+  const volume = cluster.volume('n1');
+  mkdirSync(volume);
+  records.assign(cluster.slot, nodeId('n1'));
+  const keeper = cluster.keeper(slow);
+  const backUp = async (round: number): Promise<readonly NodeId[]> => {
+    writeFileSync(join(volume, 'file'), bytesOf(200_000, round));
+    return (await keeper.backUpNow(SET)).holders;
+  };
+  const first = await backUp(1);
+  expect(first).toHaveLength(3);
+  const [, lost, kept] = first as [NodeId, NodeId, NodeId];
+  newcomer = NAMES.map(nodeId).find((id) => !first.includes(id)) as NodeId;
+  machines.down.add(lost);
+
+  expect(await backUp(2)).toEqual([nodeId('n1'), kept]);
+  expect(await backUp(3)).toEqual([nodeId('n1'), kept]);
+  expect(pushes.filter((to) => to === newcomer)).toHaveLength(1);
+  isWhole.resolve();
+  await vi.waitFor(async () => expect(await backUp(pushes.length)).toEqual([nodeId('n1'), kept, newcomer]));
+});

@@ -1,0 +1,44 @@
+import { existsSync, mkdtempSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, it } from 'vitest';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
+import { captureWithMemory } from '../../../src/features/backup/service/memory.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import type { CaptureRequest, DataTrees } from '../../../src/ports/data-trees.ts';
+import type { Runtime } from '../../../src/ports/runtime.ts';
+
+const copyId = formatReplicaId({ taskId: taskId('t'), slot: 0, generation: { epoch: 1, g: 1 }, specVersion: 1 });
+
+it('a copy is paused for its memory, and goes on when that was saved and read', async () => {
+  const saved = mkdtempSync(join(tmpdir(), 'memory-'));
+  const steps: unknown[][] = [];
+  const runtime: Partial<Runtime> = {
+    pause: async (id, _signal, forMemory) => void steps.push(['pause', id, forMemory]),
+    saveMemory: async (id) => {
+      steps.push(['save', id]);
+      return saved;
+    },
+    resume: async (id) => void steps.push(['resume', id]),
+  };
+  const trees = {
+    capture: async ({ parts, previous }: CaptureRequest) => {
+      steps.push(['capture', parts[0]?.path, previous]);
+      return { root: 'data' };
+    },
+  } as unknown as DataTrees;
+  const lacks = (why: string): void => void steps.push(['lacks', why]);
+
+  const request = { set: 't.0', parts: [{ name: 'memory', path: '/none' }], previous: null };
+  const copy = { copyId, runtime: runtime as Runtime, lacks };
+  await captureWithMemory(trees, request, copy, new AbortController().signal);
+
+  expect(steps).toEqual([
+    ['capture', '/none', null],
+    ['pause', copyId, true],
+    ['save', copyId],
+    ['capture', saved, 'data'],
+    ['resume', copyId],
+  ]);
+  expect(existsSync(saved)).toBe(false);
+});

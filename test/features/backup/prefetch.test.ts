@@ -1,0 +1,188 @@
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import { prefetchData } from '../../../src/features/backup/service/restore.ts';
+import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
+import type { BackupContext } from '../../../src/features/backup/service/context.ts';
+import { createSetLocks } from '../../../src/features/backup/service/set-locks.ts';
+import { createStandbys } from '../../../src/features/backup/service/standbys.ts';
+import { backupOf, type ChunkId } from '../../../src/model/backups.ts';
+import { type MonoMs, nodeId } from '../../../src/model/ids.ts';
+import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import { describeTree, never } from '../../fixtures/trees.ts';
+
+// Data that waits on a machine for a copy that is to come: of a planned move, or of a machine whose lease runs out.
+
+vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
+
+let cluster: DataCluster;
+beforeEach(async () => {
+  cluster = new DataCluster(['source', 'second', 'target'], 1);
+  cluster.records.assign(cluster.slot, nodeId('source'));
+  mkdirSync(cluster.volume('source'), { recursive: true });
+  cluster.machines.add('second');
+});
+afterEach(() => cluster.machines.end());
+
+/** No copy of the slot is on that machine. */
+async function bystander(name: string): Promise<BackupContext> {
+  const room = await cluster.room(cluster.machines.add(name));
+  return { ...room, peer: { ...room.peer, copies: () => [] } };
+}
+async function backUp(text: string, on = 'source'): Promise<void> {
+  writeFileSync(join(cluster.volume(on), 'n'), text);
+  await cluster.keeper(await cluster.room(cluster.machines.add(on))).backUpNow(SET);
+}
+/** Its copy has gone on to the second machine, and what is recorded since has taken the place of the source's own backups. */
+async function moveAway(): Promise<BackupContext> {
+  await backUp('one');
+  const room = await bystander('source');
+  cluster.records.release(cluster.slot);
+  cluster.records.assign(cluster.slot, nodeId('second'));
+  await reconcileOrphanedData(room, never);
+  await cluster.layOut(await cluster.room(cluster.machines.add('second')));
+  for (const text of ['two', 'three', 'four']) await backUp(text, 'second');
+  const left = (await room.local.stamp(SET))?.root as ChunkId;
+  expect(backupOf(cluster.records.latest.dataSets.get(SET), left)).toBeUndefined();
+  return room;
+}
+
+it('stays for as long as it is the newest backup, and then makes room', async () => {
+  await backUp('one');
+  const room = await bystander('target');
+  await prefetchData(room, SET, never);
+  await reconcileOrphanedData(room, never);
+  expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
+  await backUp('two');
+  await reconcileOrphanedData(room, never);
+  expect(await room.local.stamp(SET)).toBeUndefined();
+});
+
+it('makes room when its task is gone, though the data is kept', async () => {
+  await backUp('one');
+  const room = await bystander('target');
+  await prefetchData(room, SET, never);
+  cluster.records.commit({ type: 'task.remove', taskId: cluster.records.task.id });
+  await reconcileOrphanedData(room, never);
+  expect(cluster.newest).toBeDefined();
+  expect(await room.local.stamp(SET)).toBeUndefined();
+});
+
+it('stays where it is a standby, and follows the newest backup', async () => {
+  await backUp('one');
+  const room = { ...(await bystander('second')), standbyBytes: 1000 };
+  let now = 0;
+  const clock = { ...room.clock, mono: () => now as MonoMs };
+  const follow = createStandbys({ ...room, clock }, never);
+  const isAsSource = (): void =>
+    expect(describeTree(cluster.volume('second'))).toEqual(describeTree(cluster.volume('source')));
+  await follow();
+  isAsSource();
+  await backUp('two');
+  await reconcileOrphanedData(room, never);
+  await follow();
+  expect(readFileSync(join(cluster.volume('second'), 'n'), 'utf8')).toBe('one');
+  now += 30_000;
+  await follow();
+  isAsSource();
+});
+
+it.each([
+  ['holds no backup of it', 'target', 1000],
+  ['is not to use so much room for it', 'second', 2],
+])('is no standby where the machine %s', async (_why, name, standbyBytes) => {
+  await backUp('one');
+  const room = { ...(await bystander(name)), standbyBytes };
+  await createStandbys(room, never)();
+  expect(await room.local.stamp(SET)).toBeUndefined();
+});
+
+/** An outlived copy has written there what is nowhere else. */
+async function leaveThere(room: BackupContext): Promise<void> {
+  const volume = cluster.volume('target');
+  mkdirSync(volume, { recursive: true });
+  writeFileSync(join(volume, 'n'), 'nowhere else');
+  const { generation } = cluster.slot;
+  const old = { ...generation, g: generation.g - 1 };
+  const stamp = { set: SET, taskId: cluster.records.task.id, parts: cluster.parts('target'), generation: old };
+  await room.local.write({ ...stamp, epochId: 'e1', root: null, parent: null, settled: false });
+}
+
+it('takes the place of what an outlived copy left there, which is kept', async () => {
+  await backUp('one');
+  const room = await bystander('target');
+  await leaveThere(room);
+  await prefetchData(room, SET, never);
+  expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
+  expect(await room.local.aside()).toHaveLength(1);
+});
+
+it('does not wait for the answer of a master that died while it recorded a backup of what was left there', async () => {
+  await backUp('one');
+  const room = await bystander('target');
+  await leaveThere(room);
+  const asked = Promise.withResolvers<void>();
+  const propose = (): Promise<never> => {
+    asked.resolve();
+    return new Promise(() => {});
+  };
+  const tending = reconcileOrphanedData({ ...room, propose }, never);
+  await asked.promise;
+  await prefetchData(room, SET, never, 'soon');
+  await tending;
+  expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
+  expect(await room.local.aside()).toHaveLength(1);
+});
+
+it('takes the place of what was recorded there once, which is worth nothing any more', async () => {
+  const room = await moveAway();
+  await prefetchData(room, SET, never);
+  expect(await room.local.aside()).toEqual([]);
+});
+
+it('makes room once what was recorded there has given way to newer backups', async () => {
+  const room = await moveAway();
+  await reconcileOrphanedData(room, never);
+  expect(await room.local.stamp(SET)).toBeUndefined();
+});
+
+it('is waited for by the start that needs it; other work gives way', async () => {
+  const locks = createSetLocks();
+  const ahead = Promise.withResolvers<string>();
+  const called: string[] = [];
+  const run = (aim: string) =>
+    locks.run(
+      SET,
+      never,
+      async (signal) => {
+        signal.addEventListener('abort', () => called.push(aim));
+        return await ahead.promise;
+      },
+      aim,
+    );
+  const first = run('root1');
+  const start = locks.urgent(SET, never, async () => 'started', 'root1');
+  expect(called).toEqual([]);
+  ahead.resolve('laid out');
+  expect([await first, await start]).toEqual(['laid out', 'started']);
+  const other = run('root2');
+  await locks.urgent(SET, never, async () => 'started', 'root3');
+  expect(called).toEqual(['root2']);
+  expect(await other).toBe('laid out');
+});
+
+it('does not wait for what else is done to the data, where somebody waits for it; and a start does not wait for it', async () => {
+  await backUp('one');
+  const room = await bystander('target');
+  const { locks } = room;
+  // The last writes of an older copy, on their way to a machine that has died.
+  const stuck = (signal: AbortSignal): Promise<void> =>
+    new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)));
+  const before = locks.run(SET, never, stuck).catch(() => 'called off');
+  await prefetchData(room, SET, never, 'soon');
+  expect(await before).toBe('called off');
+  expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
+  const ahead = locks.soon(SET, never, stuck).catch(() => 'called off');
+  expect(await locks.urgent(SET, never, async () => 'started')).toBe('started');
+  expect(await ahead).toBe('called off');
+});

@@ -1,0 +1,30 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, expect, it, vi } from 'vitest';
+import { tryRestore } from '../../../src/features/backup/service/trial-restore.ts';
+import type { DataSetRecord } from '../../../src/model/backups.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import { never } from '../../fixtures/trees.ts';
+
+vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
+
+const cluster = new DataCluster(['n1'], 0);
+afterAll(() => cluster.machines.end());
+
+it('whoever asks for a trial that is under way waits for that one', async () => {
+  const { machines, records } = cluster;
+  const room = await cluster.room(machines.add('n1'));
+  mkdirSync(cluster.volume('n1'));
+  writeFileSync(join(cluster.volume('n1'), 'file'), 'text');
+  records.assign(cluster.slot, nodeId('n1'));
+  await cluster.keeper(room).backUpNow(SET);
+  const restore = vi.spyOn(room.trees, 'restore');
+  const set = records.latest.dataSets.get(SET) as DataSetRecord;
+  const [first, second] = await Promise.all([tryRestore(room, set, never), tryRestore(room, set, never)]);
+  expect(second).toBe(first);
+  expect(first).toMatchObject({ root: cluster.newest?.root, error: '' });
+  expect(restore).toHaveBeenCalledTimes(1);
+  await tryRestore(room, set, never);
+  expect(restore).toHaveBeenCalledTimes(2);
+});
