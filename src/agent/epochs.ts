@@ -8,6 +8,7 @@ import { type NodeId, nodeId } from '../model/ids.ts';
 import { KNOWS_PROVISIONAL } from '../model/wire.ts';
 import type { Log } from '../ports/log.ts';
 import type { Store, StoreContents } from '../ports/store.ts';
+import { FEATURE_CORES } from '../features/cores.ts';
 
 // Recovery by force, on disk. Every step may be cut short by a crash and is then done again: the epoch file moves on only
 // when the step is done. What is left behind stays under `epochs/` in the data directory, for inspection.
@@ -60,7 +61,7 @@ export async function beginEpoch(
     return await store.load();
   }
   if (epoch?.step !== 'recover') return contents;
-  await store.write({ ...nothing, ...beginningOf(self, epoch.number, contents) });
+  await store.write({ ...nothing, ...beginningOf(self, epoch.number, contents, FEATURE_CORES) });
   await saveEpoch(dataDir, { ...epoch, step: 'lead' });
   return await store.load();
 }

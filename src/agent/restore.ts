@@ -10,6 +10,7 @@ import type { PeerSettings } from '../model/config-schema.ts';
 import { type DurationMs, incarnation, type MonoMs, type NodeId, nodeId, type WallMs } from '../model/ids.ts';
 import { LIMITS } from '../model/limits.ts';
 import type { Store, StoreContents } from '../ports/store.ts';
+import { FEATURE_CORES } from '../features/cores.ts';
 
 /** Priorities lie within +- this (config schema). */
 const PRIORITY_SPAN = 1000;
@@ -95,6 +96,7 @@ export function restoredPeer(o: {
   }
   return {
     self: o.self,
+    features: FEATURE_CORES,
     config: o.enforcesLeases ? config : { ...config, lease: { ...config.lease, unsafeHolderMs: UNENFORCED_MS } },
     seed: o.seed,
     // Higher than any used before: a restarted agent overrides what was said of its earlier life.

@@ -69,7 +69,7 @@ export function createCatchUp(deps: {
   const snapshotFrom = async (effect: Extract<PeerEffect, { type: 'fetch-snapshot' }>): Promise<void> => {
     const signal = AbortSignal.timeout(SNAPSHOT_TIMEOUT_MS);
     const stream = await transport.openStream(effect.from, METHOD_SNAPSHOT, encode({ index: effect.index }), signal);
-    const { index, term, membership, epoch, pairs } = await decodeSnapshot(stream.source);
+    const { index, term, membership, epoch, pairs } = await decodeSnapshot(stream.source, peer.state().catalog);
     if (index < effect.index)
       throw new TaskOrgError('refused', 'the snapshot offered is older than the one announced', { retryable: true });
     if ((epoch ?? '') !== (peer.stamp().epoch ?? ''))

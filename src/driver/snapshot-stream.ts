@@ -8,7 +8,8 @@ import { frame, splitFrames } from '../model/framing.ts';
 import { type LogIndex, logIndex, type Term } from '../model/ids.ts';
 import { LIMITS } from '../model/limits.ts';
 import { checker, EpochStamp, IndexSchema, NodeIdSchema, Null, TermSchema } from '../model/record-schemas.ts';
-import { checkStatePair } from '../model/state-schemas.ts';
+import { checkStatePair, KERNEL_CATALOG } from '../core/state/catalog.ts';
+import type { Catalog } from '../core/state/descriptors.ts';
 
 // A snapshot on its stream: parts of dag-cbor, each `u32 length | bytes`. First {h: header}, then {p: [[key, value], ...]}.
 // All of it is checked before any of it is kept.
@@ -46,7 +47,10 @@ export function* encodeSnapshot(header: SnapshotHeader, pairs: readonly StatePut
 }
 
 /** Throws refused | too_large: cut short, malformed, or holding what no peer keeps. */
-export async function decodeSnapshot(source: AsyncIterable<Uint8Array>): Promise<ReceivedSnapshot> {
+export async function decodeSnapshot(
+  source: AsyncIterable<Uint8Array>,
+  catalog = KERNEL_CATALOG,
+): Promise<ReceivedSnapshot> {
   let header: Static<typeof Header> | undefined;
   const pairs: StatePut[] = [];
   for await (const { body: bytes } of splitFrames(source, { prefixBytes: 0, maxBodyBytes: MAX_PART_BYTES })) {
@@ -58,15 +62,15 @@ export async function decodeSnapshot(source: AsyncIterable<Uint8Array>): Promise
       if (!checked.ok) throw refused(`its header: ${checked.error}`);
       header = checked.value;
     } else if (!Array.isArray(p)) throw refused('a part holds no records');
-    else for (const pair of p) pairs.push(checkedPair(pair));
+    else for (const pair of p) pairs.push(checkedPair(pair, catalog));
   }
   if (header === undefined) throw refused('it is empty');
   return { ...header, index: logIndex(header.index), pairs };
 }
 
-function checkedPair(pair: unknown): StatePut {
+function checkedPair(pair: unknown, catalog: Catalog): StatePut {
   const [key, value] = Array.isArray(pair) ? (pair as unknown[]) : [];
-  const checked = checkStatePair(key, value);
+  const checked = checkStatePair(key, value, catalog);
   if (!checked.ok) throw refused(checked.error);
   return checked.value;
 }

@@ -37,8 +37,7 @@ import {
 } from './record-schemas.ts';
 import { TaskSpec } from './task-spec.ts';
 
-// Commands as bytes of a log entry: dag-cbor of {v: 1, ...command}. What does not decode is an entry all the same: it is
-// applied as nothing, on every peer alike.
+// Commands as bytes of a log entry: dag-cbor of {v: 1, ...command}.
 
 /** Longest command, bytes: a task document at its limit and what goes with it. */
 export const COMMAND_BYTES = LIMITS.gossipFrameBytes;
@@ -53,6 +52,7 @@ const slot = { taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSch
 
 /** One schema per type of command. */
 export const COMMAND_SCHEMAS = {
+  feature: define('feature', { name: Str(64), body: Type.Unknown() }),
   'cluster.init': define('cluster.init', { cluster: ClusterSchema, founder: PeerSchema }),
   'cluster.recover': define('cluster.recover', EpochFields),
   'cluster.account': define('cluster.account', {

@@ -16,8 +16,16 @@ export interface CommandMeta {
   readonly at: WallMs;
 }
 
+/** A command that a feature declared with `defineCommand`; its descriptor validates and applies the body. */
+export interface FeatureCommand {
+  readonly type: 'feature';
+  readonly name: string;
+  readonly body: unknown;
+}
+
 export type Command = CommandMeta &
   (
+    | FeatureCommand
     | {
         readonly type: 'cluster.init';
         readonly cluster: ClusterRecord;

@@ -1,10 +1,8 @@
 import { Type } from 'typebox';
 import {
   BackupSchema,
-  type Checked,
   ChunkIdSchema,
   ClusterSchema,
-  checker,
   DataSetIdSchema,
   DrillSchema,
   GenerationSchema,
@@ -70,7 +68,7 @@ const SlotState = Type.Union([
   Type.Object({ kind: Type.Literal('failed'), ...ended }),
 ]);
 
-const RECORDS = {
+export const RECORD_SCHEMAS = {
   cluster: ClusterSchema,
   peer: Type.Object({ ...PeerSchema.properties, admittedAt: IndexSchema }),
   invitation: InvitationSchema,
@@ -129,24 +127,3 @@ const RECORDS = {
     evidence: Type.Array(Type.String()),
   }),
 };
-
-const checks = new Map<string, (value: unknown) => Checked<unknown>>(
-  Object.entries(RECORDS).map(([kind, schema]) => [kind, checker(schema)]),
-);
-
-/** Whether a pair is one that a peer of this version keeps. Never throws. */
-export function checkStatePair(
-  key: unknown,
-  value: unknown,
-): Checked<{ readonly key: string; readonly value: unknown }> {
-  if (typeof key !== 'string' || key.length > 1024) return { ok: false, error: 'a key is not a text' };
-  const at = key.indexOf('/');
-  const kind = at < 0 ? key : key.slice(0, at);
-  const check = checks.get(kind);
-  if (check === undefined || (kind === 'cluster') !== at < 0)
-    return { ok: false, error: `a record of an unknown kind: ${key.slice(0, 64)}` };
-  const checked = check(value);
-  return checked.ok
-    ? { ok: true, value: { key, value } }
-    : { ok: false, error: `${key.slice(0, 64)}: ${checked.error}` };
-}

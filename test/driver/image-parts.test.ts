@@ -1,8 +1,8 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { layOutAhead } from '../../src/driver/data/lay-out.ts';
-import type { DataRoom } from '../../src/driver/data/room.ts';
+import { prefetchData } from '../../src/features/backup/service/restore.ts';
+import type { BackupContext } from '../../src/features/backup/service/context.ts';
 import { nodeId } from '../../src/model/ids.ts';
 import type { Runtime } from '../../src/ports/runtime.ts';
 import { DataCluster, SET } from '../fixtures/data-cluster.ts';
@@ -37,7 +37,7 @@ async function machine(name: string, { version = 8, imageHasVolume = true, dir =
     const tasks = new Map([[task.id, version < 8 ? task : { ...task, imageVolumes: [VOLUME] }]]);
     return { ...latest, tasks, cluster: { ...latest.cluster, version } };
   };
-  const room = { ...plain, runtime: () => runtime, peer: { ...plain.peer, state } } as DataRoom;
+  const room = { ...plain, runtime: () => runtime, peer: { ...plain.peer, state } } as BackupContext;
   return { room, file: join(path, 'rows') };
 }
 
@@ -76,7 +76,7 @@ it("restores into a new task's volume although the machine has the data in the o
 
 it('sets aside an image volume that is in no backup instead of overwriting it', async () => {
   await backUp('old', 7);
-  await layOutAhead((await machine('target', { version: 7 })).room, SET, never);
+  await prefetchData((await machine('target', { version: 7 })).room, SET, never);
   const { room, file } = await machine('target');
   writeFileSync(file, 'only here');
   await backUp('new');

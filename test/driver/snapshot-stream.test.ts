@@ -3,7 +3,7 @@ import { dumpState } from '../../src/core/state/state.ts';
 import type { StatePut } from '../../src/core/state/types.ts';
 import { decodeSnapshot, encodeSnapshot } from '../../src/driver/snapshot-stream.ts';
 import { logIndex, nodeId, term } from '../../src/model/ids.ts';
-import { checkStatePair } from '../../src/model/state-schemas.ts';
+import { checkStatePair } from '../../src/core/state/catalog.ts';
 import { formCluster, makeSpec, makeWorld } from '../../src/chaos/sim/campaign.ts';
 import type { Machine } from '../../src/chaos/sim/machine.ts';
 import { admit, assign, close, end, init, release, remove, story, submit, update } from '../core/state/fixtures.ts';

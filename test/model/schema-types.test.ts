@@ -43,5 +43,5 @@ it('schemas and types say the same', () => {
   expectTypeOf<
     { [K in CommandType]: Omit<Static<(typeof COMMAND_SCHEMAS)[K]>, 'v'> }[CommandType]
   >().toExtend<Command>();
-  expect(Object.keys(COMMAND_SCHEMAS)).toHaveLength(26);
+  for (const [type, schema] of Object.entries(COMMAND_SCHEMAS)) expect(schema.properties.type.const).toBe(type);
 });

@@ -8,6 +8,7 @@ import { readCommand } from './frozen.ts';
 import type { Machine } from './machine.ts';
 import { RenewalWatch } from './renewal-watch.ts';
 import { sleepGuard, TIMER_MS } from './sleep-guard.ts';
+import { FEATURE_CORES } from '../../features/cores.ts';
 
 // The agent of a simulated machine: the real peer core, and around it the driver's rules (persist, then send, then notify) as the
 // real agent keeps them.
@@ -66,6 +67,7 @@ export class SimAgent {
         rank: machine.index / 100,
         adoptedLeases: machine.boot.kept(),
         read: readCommand,
+        features: FEATURE_CORES,
       },
       machine.now(),
     );

@@ -8,6 +8,8 @@ import { isExclusive } from '../../model/task-spec.ts';
 import { InvariantViolation } from './invariant-violation.ts';
 import { CommittedData, type DataHistory } from './data-history.ts';
 import { readCommand } from './frozen.ts';
+import { FEATURE_CORES } from '../../features/cores.ts';
+import { createCatalog } from '../../core/state/catalog.ts';
 
 // What must hold of one log and those who keep it. A recovery by force begins another, with the survivor's log as its past.
 
@@ -53,7 +55,7 @@ export class LogRules {
   /** Entry i is committed[i - 1]. */
   readonly #committed: LogEntry[] = [];
   /** Every committed entry applied once: what all peers' records have to be. */
-  readonly #reference: ClusterState = createState();
+  readonly #reference: ClusterState = createState(createCatalog(FEATURE_CORES));
   readonly #appended = new Map<string, { readonly entry: LogEntry; readonly prevTerm: Term | undefined }>();
   /** The newest term, the vote in it, and the last entry that others were told of. */
   readonly #promised = new Map<NodeId, { term: Term; votedFor: NodeId | null; index: number }>();

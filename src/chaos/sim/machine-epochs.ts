@@ -5,6 +5,7 @@ import type { PeerOptions } from '../../core/peer/types.ts';
 import { type NodeId, nodeId } from '../../model/ids.ts';
 import { Disk } from './disk.ts';
 import type { Machine } from './machine.ts';
+import { FEATURE_CORES } from '../../features/cores.ts';
 
 // Which epoch of its cluster a simulated machine is of, and what its agent does about orders to begin or join one: what
 // src/agent/epochs.ts and src/agent/adapters.ts do with files.
@@ -60,7 +61,7 @@ export class MachineEpochs {
     const found = disk.restore();
     const { entries, snapshot } = found.consensus;
     world.invariants.recovered(this.#last, file.id, machine.id, entries, snapshot.index);
-    const { consensus: ops, state: puts, applied } = beginningOf(machine.id, file.number, found);
+    const { consensus: ops, state: puts, applied } = beginningOf(machine.id, file.number, found, FEATURE_CORES);
     disk.setUp({ ops, puts, applied });
     world.jumped(machine, applied);
     world.tally.recoveries += 1;

@@ -1,7 +1,9 @@
 import { type LogIndex, logIndex, type NodeId, term } from '../../model/ids.ts';
 import type { ConsensusRestore, PersistOp } from '../consensus/types.ts';
-import { applyEntry, createState, restoreState } from '../state/state.ts';
+import { applyEntry, restoreState } from '../state/state.ts';
 import type { StatePut } from '../state/types.ts';
+import { createCatalog } from '../state/catalog.ts';
+import type { FeatureCore } from './feature.ts';
 
 // What a peer's store is to hold when it begins an epoch, or joins one. The agent and the simulator write it.
 
@@ -22,9 +24,9 @@ export function beginningOf(
   self: NodeId,
   number: number,
   { consensus, state }: { readonly consensus: ConsensusRestore; readonly state: readonly StatePut[] },
+  features: readonly FeatureCore[],
 ): EpochBeginning {
-  const records = state.length > 0 ? restoreState(state, consensus.applied) : createState();
-  records.applied = consensus.applied;
+  const records = restoreState(state, consensus.applied, createCatalog(features));
   const puts: StatePut[] = [];
   for (const entry of consensus.entries) {
     if (entry.index <= consensus.applied) continue;

@@ -85,6 +85,8 @@ export function createLogApplier(
         }
       }
       hub.emit({ type: 'write-state', puts, applied: state.applied });
+      if (puts.length > 0)
+        hub.emit({ type: 'notify', notice: { type: 'records-changed', keys: puts.map((put) => put.key) } });
       spread(results);
     },
   };

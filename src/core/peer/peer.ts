@@ -4,7 +4,7 @@ import { createConsensus } from '../consensus/consensus.ts';
 import type { ConsensusEffect, ConsensusEvent, ConsensusView, LogEntry, Membership } from '../consensus/types.ts';
 import { createMembership } from '../membership/membership.ts';
 import type { MemberChange, MembershipEvent, MemberView } from '../membership/types.ts';
-import { createState, restoreState } from '../state/state.ts';
+import { restoreState } from '../state/state.ts';
 import type { ClusterState } from '../state/types.ts';
 import { createCaretaking } from './caretaking.ts';
 import { createDeparture } from './departure.ts';
@@ -30,6 +30,7 @@ import type { PeerEffect, PeerEvent, PeerOptions } from './types.ts';
 import { createLocalReplicas } from './local-replicas.ts';
 import { createControllers } from './controllers.ts';
 import { versionController } from './version-gate.ts';
+import { createCatalog } from '../state/catalog.ts';
 
 export type { PeerOptions } from './types.ts';
 
@@ -41,7 +42,7 @@ const FETCH_FROM = 3;
 export type Peer = ReturnType<typeof createPeer>;
 
 export function createPeer(options: PeerOptions, startedAt: MonoMs) {
-  const { self, config } = options;
+  const { self, config, features = [] } = options;
   const rng = createRng(`${options.seed}/peer`);
   let now = startedAt;
   let wall = 0 as WallMs;
@@ -65,9 +66,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     },
     startedAt,
   );
-  let state: ClusterState =
-    options.state.length > 0 ? restoreState(options.state, options.consensus.applied) : createState();
-  state.applied = options.consensus.applied;
+  let state: ClusterState = restoreState(options.state, options.consensus.applied, createCatalog(features));
   const topology = createTopology(self, options.seeds);
   const hub: PeerContext = {
     self,
@@ -146,7 +145,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     alone: localReplicas.setAlone,
   });
 
-  const controllers = createControllers(hub, [versionController], {
+  const controllers = createControllers(hub, [versionController, ...features.flatMap((one) => one.controllers ?? [])], {
     context: () => ({ ...known(), self, isAlive: (id) => id === self || membership.view(id)?.status === 'alive' }),
     propose: (commands) => proposals.propose(commands, { kind: 'master' }),
   });
@@ -283,7 +282,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   function onSnapshot(event: Extract<PeerEvent, { type: 'snapshot-installed' }>): void {
     // Overtaken by entries that came by other ways: those give the same records, and records never go back.
     if (event.index <= consensus.view().commit) return;
-    state = restoreState(event.pairs, event.index);
+    state = restoreState(event.pairs, event.index, state.catalog);
+    hub.emit({ type: 'notify', notice: { type: 'records-changed', keys: 'all' } });
     stepConsensus({ type: 'snapshot-installed', index: event.index, term: event.term, membership: event.membership });
     peersChanged();
     hub.emit({ type: 'credentials-changed' });

@@ -11,6 +11,7 @@ import type { ClientProposal } from './types.ts';
 import type { LocalReplicasEffect } from './local-replicas.ts';
 import { VERSION_SETTING } from '../../model/cluster-version.ts';
 import { checkProposal } from './version-gate.ts';
+import type { Catalog } from '../state/descriptors.ts';
 
 // The way of an intent into the log and of its outcome back: from a local client, from another peer, or from the master core.
 
@@ -23,8 +24,10 @@ const MASTER_ONLY: ReadonlySet<Command['type']> = new Set([
   'cluster.recover',
 ]);
 
-const isMasterOnly = (command: Command): boolean =>
-  MASTER_ONLY.has(command.type) || (command.type === 'setting.set' && command.key === VERSION_SETTING);
+const isMasterOnly = (catalog: Catalog, command: Command): boolean =>
+  (command.type === 'feature' && catalog.commands.get(command.name)?.leaderOnly === true) ||
+  MASTER_ONLY.has(command.type) ||
+  (command.type === 'setting.set' && command.key === VERSION_SETTING);
 
 export interface Proposals {
   propose(commands: readonly Command[], origin: Origin): void;
@@ -192,7 +195,7 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
       if (term !== forwardedIn) forwarded.clear();
       forwardedIn = term;
       const waiting = forwarded.get(from) ?? 0;
-      const refusal = isMasterOnly(message.command)
+      const refusal = isMasterOnly(hub.state().catalog, message.command)
         ? 'refused'
         : hub.leader() !== hub.self
           ? 'no-master'

@@ -22,6 +22,7 @@ import type { ReadCommand, StatePut } from '../state/types.ts';
 
 import type { ProvisionalDecision } from './caretaking.ts';
 import type { KnownPeer } from './topology.ts';
+import type { FeatureCore } from './feature.ts';
 
 export interface PeerConfig {
   readonly membership: MembershipConfig;
@@ -185,6 +186,8 @@ export type PeerNotice =
   | { readonly type: 'upgrade-required'; readonly message: string }
   /** A command that the master itself made failed the proposal check: a defect. */
   | { readonly type: 'command-refused'; readonly command: string; readonly reason: string }
+  /** Keys (`PREFIX/ID`) of the records written or deleted; 'all' after a snapshot. */
+  | { readonly type: 'records-changed'; readonly keys: readonly string[] | 'all' }
   | { readonly type: 'copies-changed' }
   /** Another recovery of this cluster, or one that left a majority behind, is in reach: an operator must choose. */
   | { readonly type: 'epoch-conflict'; readonly peer: NodeId; readonly epoch: EpochFact; readonly at: WallMs }
@@ -202,6 +205,7 @@ export type PeerNotice =
   | { readonly type: 'provisional'; readonly decision: ProvisionalDecision };
 
 export interface PeerOptions {
+  readonly features?: readonly FeatureCore[];
   readonly self: NodeId;
   readonly config: PeerConfig;
   readonly seed: string;

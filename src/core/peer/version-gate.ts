@@ -7,6 +7,7 @@ import { unreadableAt } from '../../model/released/commands.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { LeaderController } from './controllers.ts';
+import { featureCommandError } from '../state/catalog.ts';
 
 // Nothing enters the log that a member could not apply. README.md, "Cluster version", has the argument.
 
@@ -14,10 +15,15 @@ import type { LeaderController } from './controllers.ts';
 export function checkProposal(state: ClusterState, bytes: Uint8Array): Extract<ApplyResult, { ok: false }> | undefined {
   const decoded = decodeCommand(bytes);
   if (!decoded.ok) return { ok: false, code: 'refused', reason: `invalid command: ${decoded.error}` };
+  const { command } = decoded;
+  const error = command.type === 'feature' ? featureCommandError(state.catalog, command) : undefined;
+  if (error !== undefined) return { ok: false, code: 'refused', reason: `invalid command: ${error}` };
   // A peer that has just joined does not know the version yet; the master checks again.
   if (state.cluster === undefined) return undefined;
   const version = clusterVersion(state);
-  const feature = unreadableAt(version, decoded.command);
+  const descriptor = command.type === 'feature' ? state.catalog.commands.get(command.name) : undefined;
+  const feature =
+    descriptor !== undefined && descriptor.since > version ? descriptor.name : unreadableAt(version, command);
   if (feature === undefined) return undefined;
   return {
     ok: false,

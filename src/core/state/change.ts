@@ -30,9 +30,10 @@ export interface Change {
 
 export const slotText = (taskId: TaskId, slot: number): SlotText => `${taskId}/${slot}`;
 
-/** At most one event per command, so the index names it. */
+/** At most one event per command, so the index names it: a command made of several changes keeps the last. */
 export function addEvent(c: Change, type: string, subject: string, message: string): void {
   const event: ClusterEvent = { index: c.index, at: c.at, type, subject, message };
+  if (c.events.pop() !== undefined) c.state.events.pop();
   c.state.events.push(event);
   c.events.push(event);
   c.puts.set(eventKey(event), event);

@@ -26,3 +26,8 @@ export function taskMeta(task: TaskRecord): TaskMeta {
   const { slots: _slots, decisions: _decisions, ...meta } = task;
   return meta;
 }
+
+export function splitKey(key: string): { readonly prefix: string; readonly id: string } {
+  const at = key.indexOf('/');
+  return at < 0 ? { prefix: key, id: '' } : { prefix: key.slice(0, at), id: key.slice(at + 1) };
+}

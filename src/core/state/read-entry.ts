@@ -5,6 +5,7 @@ import { COMMAND_VERSION } from '../../model/commands.ts';
 import type { LogIndex } from '../../model/ids.ts';
 import { isReleasedCommand, unreadableAt } from '../../model/released/commands.ts';
 import type { ClusterState, ReadCommand } from './types.ts';
+import { featureCommandError } from './catalog.ts';
 
 /**
  * Decodes a committed entry as every other member does. Throws UpgradeRequired for a command that this release cannot read.
@@ -22,6 +23,8 @@ export function readEntry(state: ClusterState, index: LogIndex, bytes: Uint8Arra
     throw new UpgradeRequired(`log entry ${index} is from a newer release (${decoded.error})`);
   }
   const { command } = decoded;
+  const error = command.type === 'feature' ? featureCommandError(state.catalog, command) : undefined;
+  if (error !== undefined) throw new UpgradeRequired(`log entry ${index} is from a newer release (${error})`);
   if (command.type === 'cluster.init') requireSupported(command.cluster.version ?? version);
   if (command.type === 'setting.set' && command.key === VERSION_SETTING) requireSupported(Number(command.value));
   const unsupported = state.cluster === undefined ? undefined : unreadableAt(version, command);

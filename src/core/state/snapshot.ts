@@ -21,6 +21,7 @@ import {
   peerKey,
   settingKey,
   slotKey,
+  splitKey,
   type TaskMeta,
   taskKey,
   taskMeta,
@@ -30,11 +31,15 @@ import {
 import { createHash, stableText } from './stable.ts';
 import type { ClusterState, StatePut } from './types.ts';
 import { clusterVersion, requireSupported, UpgradeRequired, VERSION_SETTING } from '../../model/cluster-version.ts';
+import { KERNEL_CATALOG } from './catalog.ts';
+import { tableOf } from './descriptors.ts';
 
 // The state as durable pairs and back.
 
-export function createState(): ClusterState {
+export function createState(catalog = KERNEL_CATALOG): ClusterState {
   return {
+    catalog,
+    tables: new Map(),
     cluster: undefined,
     peers: new Map(),
     invitations: new Map(),
@@ -55,7 +60,7 @@ export function createState(): ClusterState {
   };
 }
 
-/** All durable pairs in key order: what replaying every put so far into an empty map gives. */
+/** All durable pairs, the kernel's and then the features', each in key order: what replaying every put so far into an empty map gives. */
 export function* dumpState(state: ClusterState): Generator<StatePut> {
   if (state.cluster !== undefined) yield { key: CLUSTER_KEY, value: state.cluster };
   for (const id of sorted(state.dataSets)) yield { key: dataKey(id), value: state.dataSets.get(id) };
@@ -72,6 +77,10 @@ export function* dumpState(state: ClusterState): Generator<StatePut> {
   for (const id of sorted(state.tasks)) yield { key: taskKey(id), value: taskMeta(state.tasks.get(id) as TaskRecord) };
   for (const id of sorted(state.verdicts)) yield { key: verdictKey(id), value: state.verdicts.get(id) };
   if (state.cluster?.version !== undefined) yield { key: VERSION_KEY, value: state.cluster.version };
+  for (const prefix of sorted(state.tables)) {
+    const table = tableOf(state, prefix);
+    for (const id of sorted(table)) yield { key: `${prefix}/${id}`, value: table.get(id) };
+  }
 }
 
 const compare = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0);
@@ -81,17 +90,15 @@ const sorted = <K extends string>(map: ReadonlyMap<K, unknown>): K[] => [...map.
  * Inverse of dumpState; pairs in any order, `null` values are left out. Takes the values as its own. Throws on a key that no
  * version of this program wrote: better no state than half of one.
  */
-export function restoreState(pairs: Iterable<StatePut>, applied: LogIndex): ClusterState {
-  const state = createState();
+export function restoreState(pairs: Iterable<StatePut>, applied: LogIndex, catalog = KERNEL_CATALOG): ClusterState {
+  const state = createState(catalog);
   state.applied = applied;
   const metas = new Map<TaskId, TaskMeta>();
   const slots = new Map<string, SlotRecord[]>();
   const decisions = new Map<string, Decision[]>();
   for (const { key, value } of pairs) {
     if (value === null) continue;
-    const at = key.indexOf('/');
-    const kind = at < 0 ? key : key.slice(0, at);
-    const id = at < 0 ? '' : key.slice(at + 1);
+    const { prefix: kind, id } = splitKey(key);
     const owner = id.slice(0, Math.max(0, id.lastIndexOf('/')));
     switch (kind) {
       case 'cluster':
@@ -130,7 +137,9 @@ export function restoreState(pairs: Iterable<StatePut>, applied: LogIndex): Clus
       case 'version':
         break;
       default:
-        throw new UpgradeRequired(`the state holds a record of an unknown kind: ${key}`);
+        if (!catalog.records.has(kind))
+          throw new UpgradeRequired(`the state holds a record of an unknown kind: ${key}`);
+        tableOf(state, kind).set(id, value);
     }
   }
   restoreVersion(state);

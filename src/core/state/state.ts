@@ -1,7 +1,7 @@
 import { taskPin } from './apply-image-pins.ts';
 import { decodeCommand } from '../../model/command-codec.ts';
-import type { ApplyResult, Command } from '../../model/commands.ts';
-import { assertNever, type LogIndex } from '../../model/ids.ts';
+import type { ApplyResult, Command, CommandType } from '../../model/commands.ts';
+import type { LogIndex } from '../../model/ids.ts';
 import {
   clusterInit,
   invitationAdd,
@@ -23,6 +23,7 @@ import { refused } from './results.ts';
 import type { Applied, ClusterState, ReadCommand } from './types.ts';
 import { readEntry } from './read-entry.ts';
 import { autoRemove } from './auto-remove.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 
 // The replicated state machine (Ongaro & Ousterhout 2014, section 2): the log's commands, applied in order, give every peer
 // the same state, the same results and the same durable puts. Departure: none; the rules of fencing that commands obey here
@@ -89,71 +90,45 @@ export function applyEntry(
   };
 }
 
+const HANDLERS: { readonly [T in CommandType]: (c: Change, command: Extract<Command, { type: T }>) => ApplyResult } = {
+  'cluster.init': clusterInit,
+  'cluster.recover': clusterRecover,
+  'cluster.account': clusterAccount,
+  'peer.admit': peerAdmit,
+  'peer.update': peerUpdate,
+  'peer.remove': peerRemove,
+  'invitation.add': invitationAdd,
+  'invitation.remove': invitationRemove,
+  'task.submit': taskSubmit,
+  'task.refuse': taskRefuse,
+  'task.update': taskUpdate,
+  'task.image-volumes': taskImageVolumes,
+  'task.desire': (c, command) => autoRemove(c, command, taskDesire(c, command)),
+  'task.pin': taskPin,
+  'task.remove': taskRemove,
+  'slot.assign': slotAssign,
+  'slot.close': slotClose,
+  'slot.move': slotMove,
+  'slot.drop': slotDrop,
+  'slot.release': slotRelease,
+  'slot.end': (c, command) => autoRemove(c, command, slotEnd(c, command)),
+  'slot.incident': slotIncident,
+  'backup.commit': backupCommit,
+  'backup.holders': backupHolders,
+  'backup.verify': backupVerify,
+  'backup.drill': backupDrill,
+  'backup.drop': backupDrop,
+  'backup.pin': backupPin,
+  'backup.thin': backupThin,
+  'backup.choose': backupChoose,
+  'setting.set': settingSet,
+  feature: (c, { name, body }) =>
+    c.state.catalog.commands.get(name)?.apply(c, body) ?? refused('refused', `unknown command '${name}'`),
+};
+
 function run(c: Change, command: Command): ApplyResult {
-  switch (command.type) {
-    case 'cluster.init':
-      return clusterInit(c, command);
-    case 'cluster.recover':
-      return clusterRecover(c, command);
-    case 'cluster.account':
-      return clusterAccount(c, command);
-    case 'peer.admit':
-      return peerAdmit(c, command);
-    case 'peer.update':
-      return peerUpdate(c, command);
-    case 'peer.remove':
-      return peerRemove(c, command);
-    case 'invitation.add':
-      return invitationAdd(c, command);
-    case 'invitation.remove':
-      return invitationRemove(c, command);
-    case 'task.submit':
-      return taskSubmit(c, command);
-    case 'task.refuse':
-      return taskRefuse(c, command);
-    case 'task.update':
-      return taskUpdate(c, command);
-    case 'task.image-volumes':
-      return taskImageVolumes(c, command);
-    case 'task.desire':
-      return autoRemove(c, command, taskDesire(c, command));
-    case 'task.pin':
-      return taskPin(c, command);
-    case 'task.remove':
-      return taskRemove(c, command);
-    case 'slot.assign':
-      return slotAssign(c, command);
-    case 'slot.close':
-      return slotClose(c, command);
-    case 'slot.move':
-      return slotMove(c, command);
-    case 'slot.drop':
-      return slotDrop(c, command);
-    case 'slot.release':
-      return slotRelease(c, command);
-    case 'slot.end':
-      return autoRemove(c, command, slotEnd(c, command));
-    case 'slot.incident':
-      return slotIncident(c, command);
-    case 'backup.commit':
-      return backupCommit(c, command);
-    case 'backup.holders':
-      return backupHolders(c, command);
-    case 'backup.verify':
-      return backupVerify(c, command);
-    case 'backup.drill':
-      return backupDrill(c, command);
-    case 'backup.drop':
-      return backupDrop(c, command);
-    case 'backup.pin':
-      return backupPin(c, command);
-    case 'backup.thin':
-      return backupThin(c, command);
-    case 'backup.choose':
-      return backupChoose(c, command);
-    case 'setting.set':
-      return settingSet(c, command);
-    default:
-      return assertNever(command, 'command');
-  }
+  const result = HANDLERS[command.type](c, command as never);
+  if (result.ok)
+    for (const hook of c.state.catalog.hooks) if (clusterSupports(c.state, hook.since)) hook.run(c, command);
+  return result;
 }

@@ -10,6 +10,7 @@ import type {
   SubmissionVerdict,
   TaskRecord,
 } from '../../model/records.ts';
+import type { Catalog } from './descriptors.ts';
 
 // The replicated state machine: apply(state, index, command) changes the maps in place and says what changed. Everything
 // here is deterministic: the same log gives the same state, puts and results on every peer.
@@ -28,6 +29,9 @@ export interface ClusterState {
   readonly settings: Map<string, string>;
   /** Ring of the newest cluster events, oldest first; bounded by LIMITS.eventsKept. */
   readonly events: ClusterEvent[];
+  /** Features' records by prefix, then id. Read and written through their descriptors. */
+  readonly tables: Map<string, Map<string, unknown>>;
+  readonly catalog: Catalog;
   applied: LogIndex;
 
   // Indexes over the records above, kept by every change, so that nobody scans all tasks for one event. Not stored.
@@ -95,15 +99,4 @@ export interface UnreadableCommand {
   readonly error: string;
 }
 
-/*
- * Functions of this room (state.ts):
- *   createState(): ClusterState
- *   apply(state, index, command): Applied
- *   applyEntry(state, index, bytes): Applied                                 decodes, then applies; never throws
- *   nextGeneration(state, slot): Generation                                  the only one slot.assign may bear
- *   slotText(taskId, slot): SlotText
- *   restoreState(pairs: Iterable<StatePut>, applied): ClusterState          from LevelDB or a snapshot
- *   dumpState(state): Iterable<StatePut>                                     a snapshot, in key order
- *   stateDigest(state): string                                               same on all peers at the same index
- */
 export type { ClusterId };

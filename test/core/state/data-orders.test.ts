@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { dumpState, restoreState, stateDigest } from '../../../src/core/state/state.ts';
-import { checkStatePair } from '../../../src/model/state-schemas.ts';
+import { checkStatePair } from '../../../src/core/state/catalog.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import { logIndex, nodeId, wallMs } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';

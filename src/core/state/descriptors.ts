@@ -1,0 +1,108 @@
+import type { Static, TSchema } from 'typebox';
+import type { ApplyResult, Command, CommandMeta, FeatureCommand } from '../../model/commands.ts';
+import { type Checked, checker } from '../../model/record-schemas.ts';
+import type { Change } from './change.ts';
+import type { ClusterState } from './types.ts';
+
+// How a kind of record or command is declared. One declaration covers storage, snapshots, validation, export and change notices.
+
+export interface RecordDescriptor {
+  /** Its keys are `PREFIX/ID`. */
+  readonly prefix: string;
+  /** First records version that has it. */
+  readonly since: number;
+  /** Included in `backup export --all`, and imported by `cluster restore`. */
+  readonly exported: boolean;
+  check(value: unknown): Checked<unknown>;
+}
+
+export interface RecordTable<T> extends RecordDescriptor {
+  /** Iteration order differs between peers: a command must sort before its result depends on it. */
+  all(state: ClusterState): ReadonlyMap<string, T>;
+  get(state: ClusterState, id: string): T | undefined;
+  /** Records are immutable, and hold no `undefined`. The value must fit the schema, or other peers refuse snapshots. */
+  put(change: Change, id: string, value: T): void;
+  delete(change: Change, id: string): void;
+}
+
+const NONE: ReadonlyMap<string, unknown> = new Map();
+
+export function tableOf(state: ClusterState, prefix: string): Map<string, unknown> {
+  let table = state.tables.get(prefix);
+  if (table === undefined) state.tables.set(prefix, (table = new Map()));
+  return table;
+}
+
+export function defineRecord<S extends TSchema>(definition: {
+  readonly prefix: string;
+  readonly schema: S;
+  readonly since: number;
+  readonly exported?: boolean;
+}): RecordTable<Static<S>> {
+  const { prefix, schema, since, exported = false } = definition;
+  const all = (state: ClusterState) => (state.tables.get(prefix) ?? NONE) as ReadonlyMap<string, Static<S>>;
+  return {
+    prefix,
+    since,
+    exported,
+    check: checker(schema),
+    all,
+    get: (state, id) => all(state).get(id),
+    put: (change, id, value) => {
+      tableOf(change.state, prefix).set(id, value);
+      change.puts.set(`${prefix}/${id}`, value);
+    },
+    delete: (change, id) => {
+      if (change.state.tables.get(prefix)?.delete(id)) change.puts.set(`${prefix}/${id}`, null);
+    },
+  };
+}
+
+export interface CommandDescriptor<T = unknown> {
+  readonly name: string;
+  /** First records version that has it. It is refused at proposal until the cluster is at that version. */
+  readonly since: number;
+  /** Refused when another peer forwards it: only the leader's controllers may decide it. */
+  readonly leaderOnly: boolean;
+  check(body: unknown): Checked<unknown>;
+  /** Deterministic, and must not throw. A refusal must leave the state unchanged, so check everything first. */
+  apply(change: Change, body: T): ApplyResult;
+  create(meta: CommandMeta, body: T): CommandMeta & FeatureCommand;
+}
+
+export function defineCommand<S extends TSchema>(definition: {
+  readonly name: string;
+  readonly schema: S;
+  readonly since: number;
+  readonly leaderOnly?: boolean;
+  readonly apply: (change: Change, body: Static<S>) => ApplyResult;
+}): CommandDescriptor<Static<S>> {
+  const { name, schema, since, leaderOnly = false, apply } = definition;
+  return {
+    name,
+    since,
+    leaderOnly,
+    apply,
+    check: checker(schema),
+    create: ({ by, at }, body) => ({ type: 'feature', by, at, name, body }),
+  };
+}
+
+/** Runs after each successful command, in the same change, to keep a feature's records in step with others. Must be cheap. */
+export interface ApplyHook {
+  readonly since: number;
+  run(change: Change, command: Command): void;
+}
+
+/** What a feature adds to the replicated state machine. */
+export interface StateExtension {
+  readonly records?: readonly RecordDescriptor[];
+  readonly commands?: readonly CommandDescriptor[];
+  readonly afterApply?: ApplyHook;
+}
+
+export interface Catalog {
+  readonly records: ReadonlyMap<string, RecordDescriptor>;
+  readonly commands: ReadonlyMap<string, CommandDescriptor>;
+  readonly hooks: readonly ApplyHook[];
+}
