@@ -3,7 +3,6 @@ import { openAdapters } from './agent/adapters.ts';
 import { openApi } from './agent/api.ts';
 import { depart } from './agent/departure.ts';
 import { createExitHandlers } from './agent/exit-handlers.ts';
-import { type AgentStorage, openAgentStorage } from './agent/storage.ts';
 import { publishHostFacts } from './agent/host-facts.ts';
 import type { HostWatch } from './agent/host-watch.ts';
 import { createAgentLog } from './agent/log.ts';
@@ -12,6 +11,7 @@ import { createAgentPeer } from './agent/peer.ts';
 import { loadSettings, NO_ENFORCEMENT } from './agent/settings.ts';
 import type { Maintenance } from './model/records.ts';
 import { createNoticeBus } from './services/api/context.ts';
+import { createFeatureServices, type FeatureServices } from './features/services.ts';
 
 // Composition root of the agent: builds the parts, starts them, stops them. No rule of the system is decided here.
 
@@ -41,10 +41,11 @@ export async function startAgent(
   const { credentials, runtimes, transport } = adapters;
 
   // Opened after the peer, which does without them until then.
-  let storage: AgentStorage | undefined;
+  let features: FeatureServices | undefined;
+  const created = Promise.withResolvers<FeatureServices>();
   let host: HostWatch | undefined;
   const onHostChanged = (): void => host?.changed();
-  const drills = () => storage?.data.drills;
+  const drills = () => features?.backup.drills;
   const exits = createExitHandlers({ dataDir, driver: () => peer.driver, runtimes, drills, log });
   const notices = createNoticeBus();
   const peer = createAgentPeer({
@@ -55,16 +56,36 @@ export async function startAgent(
     exits,
     notices,
     log,
-    data: () => storage?.data.keeper,
-    images: () => storage?.images.tasks,
+    data: () => features?.backup.keeper,
+    preStart: async (desired, start) => {
+      let replica = desired;
+      for (const { preStart } of (await created.promise).all) if (preStart) replica = await preStart(replica, start);
+      return replica;
+    },
     onAvailable: onHostChanged,
   });
   await peer.driver.ready;
-  storage = await openAgentStorage({ settings, dataDir, adapters, peer, notices, log, onImage: onHostChanged });
-  const others = await startPeerServices({ adapters, peer, storage, exits, notices, log });
+  const { clusterId, dataKeys } = credentials.current();
+  features = await createFeatureServices({
+    settings,
+    dataDir,
+    clusterId,
+    dataKeys,
+    driver: peer.driver,
+    transport,
+    supervisor: adapters.supervisors.link,
+    runtime: peer.copies.runtime,
+    notices,
+    clock: adapters.clock,
+    random: adapters.random,
+    log,
+    onHostChanged,
+  });
+  created.resolve(features);
+  const others = await startPeerServices({ adapters, peer, features: features.all, exits, notices, log });
   host = await publishHostFacts({ settings, dataDir, name, adapters, peer, log });
-  const api = await openApi({ loaded, adapters, peer, storage, others, exits, notices, log });
-  const about = { id: transport.self, clusterId: credentials.current().clusterId, addresses: transport.addresses() };
+  const api = await openApi({ loaded, adapters, peer, features, others, exits, notices, log });
+  const about = { id: transport.self, clusterId, addresses: transport.addresses() };
   log.info({ ...about, api: api.socketPath, runtimes: runtimes.map((r) => r.kind) }, 'peer is up');
 
   let stopping: Promise<void> | undefined;
@@ -73,7 +94,7 @@ export async function startAgent(
       host?.stop();
       peer.driver.post({ type: 'leave' });
       await api.close();
-      await storage?.stop();
+      for (const feature of features.all.toReversed()) await feature.stop?.();
       await peer.driver.stop();
       await adapters.close();
       exits.finish(0);

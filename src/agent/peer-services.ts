@@ -1,25 +1,21 @@
 import type { Log } from '../ports/log.ts';
 import type { Transport } from '../ports/transport.ts';
 import type { NoticeBus } from '../services/api/context.ts';
-import { createPrefetcher } from '../services/remote/prefetch.ts';
 import { createPeerViews, type PeerViews } from '../services/remote/peer-views.ts';
 import { createRemoteReplicas, type RemoteReplicas } from '../services/remote/remote-replicas.ts';
-import { createRemoteData, type RemoteData } from '../features/backup/service/remote-data.ts';
 import { createWaitingTasks, type WaitingTasksAsker } from '../services/remote/waiting.ts';
 import type { AgentAdapters } from './adapters.ts';
 import { type Admission, createAdmission } from './admission.ts';
 import type { ExitHandlers } from './exit-handlers.ts';
-import { streamsToAll } from './foreign.ts';
-import type { AgentStorage } from './storage.ts';
 import type { AgentPeer } from './peer.ts';
-import { createRpcRouter } from './rpc-router.ts';
+import { createRpcRouter, streamsToAll } from './rpc-router.ts';
+import type { RpcHandler } from '../services/feature-service.ts';
 
 const START_TIMEOUT_MS = 30_000;
 
 /** What this peer can ask of every machine, itself included. */
 export interface PeerServices {
   readonly remote: RemoteReplicas;
-  readonly remoteData: RemoteData;
   readonly views: PeerViews;
   readonly waiting: WaitingTasksAsker;
   readonly openStream: Transport['openStream'];
@@ -30,7 +26,7 @@ export interface PeerServices {
 interface PeerServicesDeps {
   readonly adapters: AgentAdapters;
   readonly peer: AgentPeer;
-  readonly storage: AgentStorage;
+  readonly features: readonly RpcHandler[];
   readonly exits: ExitHandlers;
   readonly notices: NoticeBus;
   readonly log: Log;
@@ -40,15 +36,12 @@ interface PeerServicesDeps {
 export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerServices> {
   const { exits, notices } = deps;
   const { clock, random, credentials, transport } = deps.adapters;
-  const { data, images } = deps.storage;
   const { driver, copies } = deps.peer;
   const { peer } = driver;
   const remote = createRemoteReplicas({ peer, transport, runtimes: () => copies });
-  const remoteData = createRemoteData({ ...data, transport, current: async () => (await driver.readCurrent()).ok });
   const views = createPeerViews({ peer, transport });
   const waiting = createWaitingTasks({ peer, transport });
-  const { exchange } = data;
-  const serving = createRpcRouter({ driver, exchange, images, remote, remoteData, views, waiting });
+  const serving = createRpcRouter({ driver, features: deps.features, remote, views, waiting });
   const { admit, makeToken } = createAdmission({
     boot: deps.adapters.supervisors.link,
     driver,
@@ -57,7 +50,6 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
     clock,
     random,
   });
-  prefetchData(deps, remoteData);
   credentials.refresh(driver.peer.state());
   await transport.start(
     {
@@ -77,20 +69,5 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
   );
   driver.post({ type: 'tick', lateMs: 0 });
   const openStream = streamsToAll(transport, serving.onStream);
-  return { remote, remoteData, views, waiting, openStream, makeToken };
-}
-
-/** As long as this peer is the master: the data of slots whose machine died, where they will go on. */
-function prefetchData({ peer, notices, log }: PeerServicesDeps, data: RemoteData): void {
-  const { driver } = peer;
-  const prefetcher = createPrefetcher({
-    peer: driver.peer,
-    data,
-    tell: (slot, node) => driver.post({ type: 'laid-ahead', slot, node }),
-    log,
-  });
-  notices.subscribe((notice) => {
-    const isOfDeath = notice.type === 'member' && (notice.change.to === 'dead' || notice.change.to === 'alive');
-    if (isOfDeath || notice.type === 'role') prefetcher.look();
-  });
+  return { remote, views, waiting, openStream, makeToken };
 }

@@ -1,8 +1,6 @@
 import type { PeerNotice } from '../core/peer/types.ts';
 import { parseReplicaId } from '../core/reconcile/replica-id.ts';
-import type { BackupScheduler } from '../features/backup/service/backup-scheduler.ts';
 import { runHealthCheck } from '../driver/health-check.ts';
-import type { TaskImages } from '../features/images/service/task-images.ts';
 import { createPeerDriver, type PeerDriver } from '../driver/peer-driver.ts';
 import { createRuntimeDriver, type RuntimeDriver } from '../driver/runtime-driver.ts';
 import type { Log } from '../ports/log.ts';
@@ -14,6 +12,7 @@ import { logNotice } from './notice-log.ts';
 import { restoredPeer } from './restore.ts';
 import type { LoadedSettings } from './settings.ts';
 import { GpuReader } from '../adapters/host/devices.ts';
+import type { DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
 
 export interface AgentPeer {
   readonly driver: PeerDriver;
@@ -30,15 +29,15 @@ interface AgentPeerDeps {
   readonly notices: NoticeBus;
   readonly log: Log;
   /** Undefined until they are opened: they need the peer. */
-  readonly data: () => BackupScheduler | undefined;
-  readonly images: () => TaskImages | undefined;
+  readonly data: () => DataHooks | undefined;
+  readonly preStart: PreStartHook;
   /** A runtime began or ceased to answer. */
   readonly onAvailable: () => void;
 }
 
 /** The peer, as its last life left it, and the copies that it runs. */
 export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
-  const { adapters, exits, notices, log, data, images, onAvailable } = deps;
+  const { adapters, exits, notices, log, data, preStart, onAvailable } = deps;
   const { clock, random, store, credentials, transport, runtimes } = adapters;
   const { link, prober } = adapters.supervisors;
   const { settings, enforcesLeases } = deps.loaded;
@@ -79,7 +78,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
           log,
           onAvailable,
           data,
-          images,
+          preStart,
         });
         return copies;
       },

@@ -1,15 +1,14 @@
 import type { ReplicaId, DesiredReplica, ReconcileEffect, ReconcileEvent } from '../core/reconcile/types.ts';
-import { TaskOrgError, toTaskOrgError } from '../model/errors.ts';
+import { toTaskOrgError } from '../model/errors.ts';
 import type { MonoMs } from '../model/ids.ts';
 import { isExclusive } from '../model/task-spec.ts';
 import type { SupervisorLink } from '../ports/boot.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
-import type { BackupScheduler } from '../features/backup/service/backup-scheduler.ts';
-import { type ImageSource, prepareImage } from '../features/images/service/prepare-image.ts';
 import { healthEvent } from './health-check.ts';
 import { GpuAllocator } from './gpu-allocator.ts';
 import { isMachineFault } from './machine-fault.ts';
+import type { DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
 
 // Carries out what reconciliation decides, through the runtimes, and reports what came of it.
 
@@ -49,11 +48,8 @@ export function createRuntimeDriver(deps: {
   /** A runtime began or ceased to answer. */
   readonly onAvailable?: () => void;
   /** Keeps the data of copies with backup; undefined where this machine keeps none. */
-  readonly data?: () =>
-    | Pick<BackupScheduler, 'beforeStart' | 'bringsAll' | 'beforeStop' | 'takesMemory' | 'afterStop'>
-    | undefined;
-  /** Brings images that are not here; undefined where they have to be. */
-  readonly images?: () => ImageSource | undefined;
+  readonly data?: () => DataHooks | undefined;
+  readonly preStart?: PreStartHook;
 }): RuntimeDriver {
   const { boot, post, log } = deps;
   const byKind = new Map(deps.runtimes.map((r) => [r.kind, r]));
@@ -106,16 +102,13 @@ export function createRuntimeDriver(deps: {
     let ready: Promise<void> | undefined;
     let timer: NodeJS.Timeout | undefined;
     try {
-      if (copy.spec.runtime === 'docker')
-        copy = await prepareImage(deps.images?.(), runtime, copy, calledOff, (words) =>
-          post({ type: 'start-progress', copyId, words }),
-        );
+      const onProgress = (words: string): void => post({ type: 'start-progress', copyId, words });
+      if (deps.preStart) copy = await deps.preStart(copy, { runtime, signal: calledOff, onProgress });
       const late = new AbortController();
       const signal = AbortSignal.any([calledOff, late.signal]);
-      const layOut = async (): Promise<void> => {
+      const restore = async (): Promise<void> => {
         // As long as it takes: there may be much of it.
-        const tell = (words: string): void => post({ type: 'start-progress', copyId, words });
-        await deps.data?.()?.beforeStart(copy, runtime, calledOff, tell);
+        await deps.data?.()?.beforeStart(copy, runtime, calledOff, onProgress);
         log.debug({ copyId }, 'data of the copy is in place');
         timer = setTimeout(
           () => late.abort(new Error(`no start within ${START_TIMEOUT_MS / 1000} s`)),
@@ -124,7 +117,7 @@ export function createRuntimeDriver(deps: {
         // Its program may be part of its data.
         await runtime.prepare(copy, signal);
       };
-      ready = layOut();
+      ready = restore();
       ready.catch(() => {}); // whoever waits for it tells
       // A container can be made meanwhile, unless an engine has to fill a new volume from its image: it does so when it makes it.
       const inPlace = ready.then(

@@ -1,6 +1,11 @@
-import type { ProgressReporter } from '../features/backup/export/write-export.ts';
 import { bytes, note } from './output.ts';
 import { escapeLine } from '../model/terminal-text.ts';
+
+export interface ProgressReporter {
+  step(text: string): void;
+  /** Bytes that went over the line so far. */
+  moved(bytes: number): void;
+}
 
 const EVERY_MS = 250;
 

@@ -1,6 +1,6 @@
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
-import { decodeChunk } from '../../features/backup/service/chunk-frames.ts';
+import { decodeChunk } from '../../driver/chunk-frames.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
 
 const LENGTH_BYTES = 4;

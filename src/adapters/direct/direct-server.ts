@@ -7,7 +7,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { frame, splitFrames } from '../../model/framing.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { free } from '../chunks/free.ts';
-import { headOf } from '../../features/backup/service/chunk-frames.ts';
+import { headOf } from '../../driver/chunk-frames.ts';
 import { DIRECT_OFFER_MS, type DirectOffer } from '../../ports/direct-chunks.ts';
 import { IDLE_MS, readIds, TLS } from './wire.ts';
 

@@ -4,7 +4,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { frame } from '../../model/framing.ts';
 import { LIMITS } from '../../model/limits.ts';
 
-// A request is a frame with the ids of chunks, by line. The answer has a frame for each that is there (`features/backup/service/chunk-frames.ts`), then
+// A request is a frame with the ids of chunks, by line. The answer has a frame for each that is there (`driver/chunk-frames.ts`), then
 // an empty one.
 
 /** With a pre-shared key there are no certificates. Of the ciphers of TLS 1.3 it is the one that processors do fastest. */

@@ -1,7 +1,6 @@
 import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import type { DrillTools } from './service/drill.ts';
 import { openChunkStore } from '../../adapters/chunks/chunk-store.ts';
 import { steadyTime } from '../../adapters/chunks/steady-time.ts';
 import { directListen } from '../../adapters/direct/direct-server.ts';
@@ -14,41 +13,27 @@ import { InitialTransfers } from './service/initial-transfers.ts';
 import type { BackupContext } from './service/context.ts';
 import { createSetLocks } from './service/set-locks.ts';
 import { startMaintenance } from './service/maintenance.ts';
-import type { PeerDriver } from '../../driver/peer-driver.ts';
-import type { PeerSettings } from '../../model/config-schema.ts';
-import type { ClusterId } from '../../model/ids.ts';
-import type { SupervisorLink } from '../../ports/boot.ts';
-import type { Clock } from '../../ports/clock.ts';
-import type { Log } from '../../ports/log.ts';
-import type { Runtime } from '../../ports/runtime.ts';
-import type { Transport } from '../../ports/transport.ts';
 import { type AgentDrills, openDrills } from './service/start-drills.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import type { ImageService } from '../images/start.ts';
+import { backupRoutes } from './routes/index.ts';
+import { createForeignStores } from './service/foreign-stores.ts';
+import { createPrefetcher } from './service/prefetch.ts';
+import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
-export interface AgentData {
+export interface BackupService extends FeatureService {
   readonly room: BackupContext;
   readonly keeper: BackupScheduler;
   readonly exchange: ChunkExchange;
   readonly drills: AgentDrills;
-  stop(): Promise<void>;
+  readonly remote: RemoteData;
 }
 
 /** The data layer of this machine. Its threads start when there is data. */
-export async function openData(deps: {
-  readonly dataDir: string;
-  readonly settings: PeerSettings['data'];
-  /** Multiaddrs of the agent. */
-  readonly listen: readonly string[];
-  readonly clusterId: ClusterId;
-  readonly dataKeys: readonly Uint8Array[];
-  readonly driver: PeerDriver;
-  readonly transport: Transport;
-  readonly runtime: (kind: 'docker' | 'process') => Runtime | undefined;
-  readonly boot: SupervisorLink;
-  readonly bringImage: DrillTools['bringImage'];
-  readonly clock: Clock;
-  readonly log: Log;
-}): Promise<AgentData> {
-  const { dataDir, settings, dataKeys, driver, transport, clock, log } = deps;
+export async function createBackupService(deps: FeatureContext, images: ImageService): Promise<BackupService> {
+  const { dataDir, clusterId, dataKeys, driver, transport, clock, log } = deps;
+  const settings = deps.settings.data;
   const dir = join(dataDir, 'chunks');
   const chunks = {
     dir,
@@ -59,7 +44,7 @@ export async function openData(deps: {
   };
   const scratchDir = join(dataDir, 'scratch');
   await rm(scratchDir, { recursive: true, force: true });
-  const store = openChunkStore({ ...chunks, direct: directListen(deps.listen, 1) });
+  const store = openChunkStore({ ...chunks, direct: directListen(deps.settings.listen, 1) });
   const trees = openDirectoryTrees({
     dir: join(dataDir, 'trees'),
     chunks,
@@ -87,17 +72,53 @@ export async function openData(deps: {
   const keeper = createBackupScheduler(room);
   const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
   const maintenance = startMaintenance(room, { current, isBackingUp: keeper.isBackingUp });
-  const { clusterId, boot, bringImage } = deps;
-  const drills = openDrills({ dataDir, clusterId, room, current, boot, bringImage });
+  const drills = openDrills({
+    dataDir,
+    clusterId,
+    room,
+    current,
+    boot: deps.supervisor,
+    bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
+  });
+  const remote = createRemoteData({ room, keeper, drills, transport, current });
+  deps.notices.subscribe(({ type }) => {
+    if (type === 'copies-changed' || type === 'tasks-changed') keeper.copiesChanged();
+  });
+  prefetchData(deps, remote);
   return {
     room,
     keeper,
     exchange,
     drills,
+    remote,
+    routes: (app, api) =>
+      backupRoutes(app, {
+        ...api,
+        data: { ...remote, room },
+        images: images.operations,
+        foreign: createForeignStores(scratchDir, settings),
+      }),
+    onRequest: (method, payload, signal) =>
+      exchange.onRequest(method, payload, signal) ?? remote.onRequest(method, payload, signal),
+    onStream: exchange.onStream,
     stop: async () => {
       await Promise.all([keeper.stop(), maintenance.stop(), drills.stop()]);
       await trees.close();
       await store.close();
     },
   };
+}
+
+/** As long as this peer is the master: the data of slots whose machine died, where they will go on. */
+function prefetchData({ driver, notices, log }: FeatureContext, data: RemoteData): void {
+  const prefetcher = createPrefetcher({
+    peer: driver.peer,
+    data,
+    tell: (slot, node) => driver.post({ type: 'laid-ahead', slot, node }),
+    log,
+  });
+  notices.subscribe((notice) => {
+    const isOfDeath = notice.type === 'member' && (notice.change.to === 'dead' || notice.change.to === 'alive');
+    if (isOfDeath || notice.type === 'role') prefetcher.look();
+  });
 }

@@ -6,6 +6,12 @@ import type { ApiContext } from '../../services/api/context.ts';
 import { errors } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { findNode, knowledge, nodeName, oldestFactMs } from '../../services/api/views.ts';
+import type { ImageOperations } from './service/image-operations.ts';
+import type { ImageTags } from './service/image-tags.ts';
+
+export interface ImageApiContext extends ApiContext {
+  readonly images: ApiContext['images'] & ImageOperations & Pick<ImageTags, 'push'>;
+}
 
 const MAX_NODES = 64;
 
@@ -19,7 +25,7 @@ export interface BringLine {
   readonly percent: number;
 }
 
-export function imageRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
   const { peer } = ctx.driver;
 
   app.get(

@@ -1,21 +1,16 @@
-import type { ImageTags } from '../../features/images/service/image-tags.ts';
-import type { TaskImages } from '../../features/images/service/task-images.ts';
 import type { Waiting } from '../../core/master/types.ts';
 import type { ClientResult, PeerNotice } from '../../core/peer/types.ts';
-import type { ImageOperations } from '../../features/images/service/image-operations.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import type { Command } from '../../model/commands.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId, TaskId } from '../../model/ids.ts';
 import type { Clock, RandomSource } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import type { BackupContext } from '../../features/backup/service/context.ts';
-import type { ForeignChunks } from '../../features/backup/service/import-snapshot.ts';
-import type { ImageStore } from '../../ports/images.ts';
 import type { Misconduct, RejectedPeer, Transport } from '../../ports/transport.ts';
 import type { RemoteReplicas } from '../remote/remote-replicas.ts';
-import type { RemoteData } from '../../features/backup/service/remote-data.ts';
 import type { ChangeView } from './schemas.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import type { TaskBackups } from '../../ports/task-backups.ts';
 
 /** What the routes need of the agent. */
 export interface ApiContext {
@@ -24,17 +19,13 @@ export interface ApiContext {
   readonly self: NodeId;
   readonly driver: PeerDriver;
   readonly remote: RemoteReplicas;
-  readonly data: RemoteData & { readonly room: BackupContext };
-  readonly images: ImageOperations & Pick<ImageTags, 'push'> & Pick<TaskImages, 'resolve'>;
+  readonly data: TaskBackups;
+  /** Pins the image that a spec's tag names now. `before`: the spec that it replaces. */
+  readonly images: { resolve(spec: TaskSpec, before?: TaskSpec): Promise<TaskSpec> };
   /** Newest first. */
   readonly dataKeys: readonly Uint8Array[];
   /** As the transport's, also to this peer itself. */
   readonly openStream: Transport['openStream'];
-  /** Empty stores for what another cluster's data keys open; gone when they are closed. */
-  readonly foreign: {
-    chunks(dataKeys: readonly Uint8Array[]): Promise<ForeignChunks>;
-    images(dataKeys: readonly Uint8Array[]): Promise<Pick<ImageStore, 'prepare' | 'accept' | 'load' | 'close'>>;
-  };
   readonly clock: Clock;
   readonly random: RandomSource;
   readonly log: Log;

@@ -13,7 +13,7 @@ import { type ApiContext, expectAllKnow, expectOk, proposeOrThrow } from './cont
 import { withDefaultRetention } from './default-retention.ts';
 import { isThere } from './task-data.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
-import { stopInOrder, untilGone } from '../../features/backup/routes/restore.ts';
+import { stopInOrder, untilGone } from './stop-task.ts';
 import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyView } from './schemas.ts';
 import { findTask, knowledge, type Look, look, oldestFactMs, viewDecisions, viewTask, viewWaiting } from './views.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';

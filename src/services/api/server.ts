@@ -8,14 +8,10 @@ import { registerJsonParser } from './json-body.ts';
 import { compileSerializer, compileValidator } from './openapi.ts';
 import { clusterRoutes } from './routes-cluster.ts';
 import { replicaRoutes } from './routes-replicas.ts';
-import { dataRoutes } from '../../features/backup/routes/volumes.ts';
-import { drillRoutes } from '../../features/backup/routes/drill.ts';
-import { exportRoutes } from '../../features/backup/routes/export.ts';
-import { fileRoutes } from '../../features/backup/routes/files.ts';
 import { settingRoutes } from './routes-settings.ts';
-import { imageRoutes } from '../../features/images/routes.ts';
 import { moveRoutes } from './routes-moves.ts';
 import { taskRoutes } from './routes-tasks.ts';
+import type { FeatureService } from '../feature-service.ts';
 
 // The client API: HTTP and JSON on a Unix socket (mode 0600) in the data directory. The network API of later versions is
 // the same routes behind authentication.
@@ -43,7 +39,7 @@ export interface ApiServer {
 }
 
 /** The routes, not listening anywhere yet. */
-export async function createApi(ctx: ApiContext): Promise<FastifyInstance> {
+export async function createApi(ctx: ApiContext, features: readonly FeatureService[]): Promise<FastifyInstance> {
   const app: FastifyInstance = Fastify({
     logger: false,
     bodyLimit: LIMITS.rpcFrameBytes,
@@ -87,12 +83,8 @@ export async function createApi(ctx: ApiContext): Promise<FastifyInstance> {
       taskRoutes(v1, ctx);
       moveRoutes(v1, ctx);
       replicaRoutes(v1, ctx);
-      imageRoutes(v1, ctx);
       settingRoutes(v1, ctx);
-      dataRoutes(v1, ctx);
-      drillRoutes(v1, ctx);
-      fileRoutes(v1, ctx);
-      exportRoutes(v1, ctx);
+      for (const feature of features) feature.routes?.(v1, ctx);
       v1.get('/openapi.json', { schema: { hide: true } }, () => app.swagger());
     },
     { prefix: '/v1' },
@@ -104,8 +96,12 @@ export async function createApi(ctx: ApiContext): Promise<FastifyInstance> {
   return app;
 }
 
-export async function startApi(ctx: ApiContext, socketPath: string): Promise<ApiServer> {
-  const app = await createApi(ctx);
+export async function startApi(
+  ctx: ApiContext,
+  features: readonly FeatureService[],
+  socketPath: string,
+): Promise<ApiServer> {
+  const app = await createApi(ctx, features);
   await rm(socketPath, { force: true });
   await app.listen({ path: socketPath });
   await chmod(socketPath, 0o600);

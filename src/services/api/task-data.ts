@@ -1,16 +1,16 @@
 import { copiesHeld, DEFAULT_COPIES, expectedRecoveryMs, runsOn } from '../../core/backup/recovery-estimate.ts';
 import type { Outlook } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
-import type { Look as LastLook } from '../../features/backup/service/backup-scheduler.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import type { TaskDataView } from './schemas-data.ts';
+import type { LastBackup } from '../../ports/task-backups.ts';
 
 // What a slot's data is worth if its machine dies now, out of the records and of what the machines that run copies said last.
 
-export type LastLooks = ReadonlyMap<DataSetId, LastLook>;
+export type LastLooks = ReadonlyMap<DataSetId, LastBackup>;
 type Sight = Pick<Peer, 'self' | 'state' | 'members'>;
 
 export const isThere =

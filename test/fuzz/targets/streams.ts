@@ -21,7 +21,7 @@ import {
   encodeGrant,
   encodeJoinRequest,
 } from '../../../src/adapters/libp2p/join-messages.ts';
-import { encodeChunk } from '../../../src/features/backup/service/chunk-frames.ts';
+import { encodeChunk } from '../../../src/driver/chunk-frames.ts';
 import { chunkIdOf } from '../../../src/model/chunk-id.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
 import { clusterId, nodeId } from '../../../src/model/ids.ts';

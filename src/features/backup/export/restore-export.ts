@@ -4,7 +4,7 @@ import { basename, join } from 'node:path';
 import { DigestSet } from '../../../adapters/chunks/digest-set.ts';
 import { isChunkName, layoutOf, pathOf } from '../../../adapters/chunks/layout.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { encodeChunk } from '../service/chunk-frames.ts';
+import { encodeChunk } from '../../../driver/chunk-frames.ts';
 import type { ChunkId } from '../../../model/backups.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
 import { chunkDigest } from '../../../model/chunk-id.ts';
@@ -16,7 +16,7 @@ import type { TaskView } from '../../../services/api/schemas.ts';
 import { chunksIn, dirError, readHeader, readList, readManifests } from './export-dir.ts';
 import type { ExportedTask, Manifest } from './manifest.ts';
 import { recoveryKeyId } from './recovery-key.ts';
-import type { ProgressReporter } from './write-export.ts';
+import type { ProgressReporter } from '../../../terminal/progress.ts';
 
 // Order: all is checked that can be; then settings, images, and task by task: taken in without a copy, stopped, given its copies,
 // their data, and only then started. Each step finds out whether it was done before, so that the same command goes on.

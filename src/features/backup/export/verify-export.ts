@@ -4,7 +4,7 @@ import { layoutOf, pathOf } from '../../../adapters/chunks/layout.ts';
 import type { ChunkId } from '../../../model/backups.ts';
 import { chunkDigest } from '../../../model/chunk-id.ts';
 import { chunksIn, dirError, type FoundManifest, readList, removeList } from './export-dir.ts';
-import type { ProgressReporter } from './write-export.ts';
+import type { ProgressReporter } from '../../../terminal/progress.ts';
 
 export interface Verified {
   /** Chunks that are missing, or have not the bytes of their ids. */

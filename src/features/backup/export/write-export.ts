@@ -18,6 +18,7 @@ import {
   type Manifest,
   sealManifest,
 } from './manifest.ts';
+import type { ProgressReporter } from '../../../terminal/progress.ts';
 
 // Order: backups of what runs, chunks, the list of each snapshot's chunks, the manifest, and only then what no manifest needs any
 // more goes. Whatever ends it in between, the exports before are whole, and the next one goes on.
@@ -49,12 +50,6 @@ export interface Exported {
   readonly problems: readonly string[];
   /** Data that no export takes along, and why. */
   readonly leftOut: readonly string[];
-}
-
-export interface ProgressReporter {
-  step(text: string): void;
-  /** Bytes that went over the line so far. */
-  moved(bytes: number): void;
 }
 
 type TaskView = ExportView['tasks'][number];

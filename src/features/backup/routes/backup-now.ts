@@ -3,10 +3,11 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { RETENTION_VERSION } from '../../../model/retention.ts';
-import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { expectOk } from '../../../services/api/context.ts';
 import type { BackupView } from '../../../services/api/schemas-data.ts';
 import { findSlot, type SlotData, viewBackups } from '../../../services/api/views-data.ts';
 import { named, nodeName } from '../../../services/api/views.ts';
+import type { BackupApiContext } from './context.ts';
 
 const NEVER = new AbortController().signal;
 /** With a short interval and a small `keep`, a backup can rotate away before it is pinned. */
@@ -19,7 +20,7 @@ export interface BackupNowOptions {
 
 /** Backs up a running slot. `warning` says why the backup, though taken, could not be pinned. */
 export async function backUpSlot(
-  ctx: ApiContext,
+  ctx: BackupApiContext,
   slot: SlotData,
   options: BackupNowOptions,
 ): Promise<{ readonly backup: BackupView; readonly warning: string | undefined }> {
@@ -57,7 +58,7 @@ function runningOn({ id, task, slot }: SlotData): NodeId {
 }
 
 /** Resolves with the reason if the backup cannot be pinned. */
-async function pin(ctx: ApiContext, set: DataSetId, root: ChunkId): Promise<string | undefined> {
+async function pin(ctx: BackupApiContext, set: DataSetId, root: ChunkId): Promise<string | undefined> {
   if (!clusterSupports(ctx.driver.peer.state(), RETENTION_VERSION)) return 'upgrade all peers to keep manual backups';
   const done = await ctx.driver.propose({ type: 'backup.pin', by: ctx.self, at: ctx.clock.wall(), set, root });
   if (done.ok && !done.result.ok) return `${done.result.reason}; see task-org backup rm`;

@@ -7,17 +7,18 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import { KNOWS_DRILLS_AND_JOBS } from '../../../model/wire.ts';
-import { type ApiContext, expectAllKnow } from '../../../services/api/context.ts';
+import { expectAllKnow } from '../../../services/api/context.ts';
 import { errors } from '../../../services/api/openapi.ts';
 import { VolumeParam, type VolumeParams } from './volumes.ts';
 import { DrillView } from '../../../services/api/schemas-data.ts';
 import { isThere, outlookOf } from '../../../services/api/task-data.ts';
 import { findNode, named, nodeName } from '../../../services/api/views.ts';
 import { findSlot, viewDrill } from '../../../services/api/views-data.ts';
+import type { BackupApiContext } from './context.ts';
 
 const NEVER = new AbortController().signal;
 
-export function drillRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function drillRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   app.post<VolumeParams & { Body: { on?: string } }>(
     '/volumes/:volume/drill',

@@ -11,13 +11,14 @@ import type { TaskRecord } from '../../../model/records.ts';
 import { Bytes, ChunkIdSchema, CLOSED, checker, SlotNumber, Whole } from '../../../model/record-schemas.ts';
 import { documentOf } from '../../../model/task-document-of.ts';
 import { blocksOf } from '../../../ports/images.ts';
-import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { expectOk } from '../../../services/api/context.ts';
 import { bytesOf, errors, NodeParam, query, TaskParam } from '../../../services/api/openapi.ts';
-import { untilGone } from './restore.ts';
+import { untilGone } from '../../../services/api/stop-task.ts';
 import { Nullable } from '../../../services/api/schemas-data.ts';
 import { streamOf, whileWaited, withBody } from '../../../services/api/streaming.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import { findNode, findTask } from '../../../services/api/views.ts';
+import type { BackupApiContext } from './context.ts';
 
 // What `backup export` takes out of a cluster, and `cluster restore` brings into another (src/features/backup/export).
 
@@ -83,7 +84,7 @@ export type ImageHead = Static<typeof ImageMessage>;
 const SnapshotHead = checker(SnapshotMessage);
 const ImageHead = checker(ImageMessage);
 
-export function exportRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function exportRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));
 
@@ -138,7 +139,7 @@ export function exportRoutes(app: FastifyInstance, ctx: ApiContext): void {
   takingRoutes(app, ctx);
 }
 
-function viewExported({ driver: { peer } }: ApiContext, task: TaskRecord): ExportView['tasks'][number] {
+function viewExported({ driver: { peer } }: BackupApiContext, task: TaskRecord): ExportView['tasks'][number] {
   const { spec, desired } = task;
   const data = task.slots.map(({ slot, state }) => {
     const set = peer.state().dataSets.get(dataSetOf(spec.name, slot));
@@ -170,7 +171,7 @@ function viewExported({ driver: { peer } }: ApiContext, task: TaskRecord): Expor
 }
 
 /** What comes out of an export: first a frame that says what it is, with the keys that open the rest. */
-function takingRoutes(app: FastifyInstance, ctx: ApiContext): void {
+function takingRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const body = bytesOf(FRAMES_TYPE, 'frames: its description, then its chunks');
   app.put<{ Params: { task: string }; Querystring: { slot: number } }>(
     '/tasks/:task/snapshot',

@@ -11,12 +11,12 @@ import { keepsLayer } from '../../../model/task-spec.ts';
 import type { DataPart } from '../../../ports/data-trees.ts';
 import { packFiles } from '../../../services/archive/pack.ts';
 import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
-import type { ApiContext } from '../../../services/api/context.ts';
 import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
-import { untilGone } from './restore.ts';
+import { untilGone } from '../../../services/api/stop-task.ts';
 import { streamOf, whileWaited, withBody } from '../../../services/api/streaming.ts';
 import { type VolumeParams, VolumeParam } from './volumes.ts';
 import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
+import type { BackupApiContext } from './context.ts';
 
 // Files in and out of backups. What this peer lacks of a backup is fetched from its holders first.
 
@@ -29,7 +29,7 @@ const Path = Type.Optional(
   }),
 );
 
-export function fileRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   const { room } = ctx.data;
   app.addContentTypeParser(TAR_TYPE, (_request, payload, done) => done(null, payload));
@@ -113,7 +113,7 @@ export function fileRoutes(app: FastifyInstance, ctx: ApiContext): void {
 }
 
 async function putFiles(
-  ctx: ApiContext,
+  ctx: BackupApiContext,
   { id, task, slot }: SlotData,
   at: string | undefined,
   source: AsyncIterable<Uint8Array>,

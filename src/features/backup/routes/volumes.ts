@@ -9,10 +9,10 @@ import { backupDocumentOf } from '../../../model/task-document-backup.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type BackupNowOptions, backUpSlot } from './backup-now.ts';
-import { type ApiContext, proposeOrThrow } from '../../../services/api/context.ts';
+import { proposeOrThrow } from '../../../services/api/context.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { errors, NodeParam, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
-import { restoreSlot } from './restore.ts';
+import { restoreSlot } from './restore-slot.ts';
 import {
   BackupView,
   RestoreView,
@@ -34,6 +34,7 @@ import {
   viewVolume,
   viewWhatIf,
 } from '../../../services/api/views-data.ts';
+import type { BackupApiContext } from './context.ts';
 
 export const VolumeParam = Type.Object({
   volume: Type.String({ description: 'TASK.SLOT, or a task with one copy (name, id, or a part of the id)' }),
@@ -44,7 +45,7 @@ const OfTask = query({ task: Type.Optional(Type.String({ description: 'of this t
 const BackupId = Type.String({ description: 'id, or a unique start or end of it (6 characters or more)' });
 const NEVER = new AbortController().signal;
 
-export function dataRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   const listing = <T>(items: T[]) => ({
     items,
@@ -121,7 +122,7 @@ export function dataRoutes(app: FastifyInstance, ctx: ApiContext): void {
 }
 
 /** Backups now, and how they are made from now on. */
-function policyRoutes(app: FastifyInstance, ctx: ApiContext): void {
+function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   app.post<TaskParams & { Querystring: BackupNowOptions & { slot?: number } }>(
     '/tasks/:task/backup',
@@ -187,7 +188,7 @@ function policyRoutes(app: FastifyInstance, ctx: ApiContext): void {
 }
 
 /** What is not said stays as it is. */
-function policyOf(ctx: ApiContext, spec: TaskSpec, body: unknown): TaskSpec['backup'] {
+function policyOf(ctx: BackupApiContext, spec: TaskSpec, body: unknown): TaskSpec['backup'] {
   const asked = (body as { backup?: unknown } | null)?.backup;
   if (asked === undefined || Object.keys(body as object).length !== 1)
     throw new TaskOrgError('invalid_input', "expected {backup: ...} with the words of a task document's backup");
@@ -206,7 +207,7 @@ function policyOf(ctx: ApiContext, spec: TaskSpec, body: unknown): TaskSpec['bac
 }
 
 /** What an operator does with what is kept. */
-function changeRoutes(app: FastifyInstance, ctx: ApiContext): void {
+function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   app.post<VolumeParams & { Body: { backup?: string; stop?: boolean } }>(
     '/volumes/:volume/restore',

@@ -6,9 +6,8 @@ import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import { type BackupRecord, type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { formatGeneration, sameGeneration } from '../../../model/generation.ts';
-import type { MonoMs, WallMs } from '../../../model/ids.ts';
+import type { MonoMs } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
-import type { Runtime } from '../../../ports/runtime.ts';
 import { backUp } from './back-up.ts';
 import { handOver } from './hand-over.ts';
 import { partsOf, withImageParts } from './image-parts.ts';
@@ -17,6 +16,8 @@ import { hasAllVolumes, restoreData } from './restore.ts';
 import { withRefetch } from './refetch-damaged.ts';
 import type { BackupContext } from './context.ts';
 import type { Writer } from './snapshots.ts';
+import type { DataHooks } from '../../../ports/replica-hooks.ts';
+import type { LastBackup } from '../../../ports/task-backups.ts';
 
 // The data of this machine's copies: laid out before they start, backed up while they run, and once more when they have stopped,
 // before their slot is given back. README.md beside this file has the order of things.
@@ -32,30 +33,9 @@ const LAST_BACKUP_MS = 120_000;
 /** A move that was asked for begins sooner, or is given up. */
 const MEMORY_WANTED_MS = 300_000;
 
-export interface BackupScheduler {
-  /** Before a copy starts: its data as it should be. `tell`: how far that is, where it takes long. Throws when a backup that it needs cannot be had. */
-  beforeStart(
-    copy: DesiredReplica,
-    runtime: Runtime,
-    signal: AbortSignal,
-    tell?: (words: string) => void,
-  ): Promise<void>;
-  /** Whether all of a copy's volumes stand in the backup that it begins with. False also where nobody here can tell yet. */
-  bringsAll(copy: DesiredReplica, signal: AbortSignal): Promise<boolean>;
-  /**
-   * Before a copy is stopped: a snapshot under way is called off, so that nothing is paused when it resolves. True: its data is
-   * kept here, so nobody else needs to set it aside.
-   */
-  beforeStop(copyId: ReplicaId): Promise<boolean>;
+export interface BackupScheduler extends DataHooks {
   /** When an operator moves the copy soon, its memory comes along. Throws not_found when it does not run here, refused when it cannot. */
   keepMemory(set: DataSetId): Promise<void>;
-  /** Whether a copy that is being stopped is to be stopped with its memory. */
-  takesMemory(copyId: ReplicaId): boolean;
-  /**
-   * After the copy is gone. `inOrder`: it ended by itself or by its signal; what it wrote last is backed up. A slot that is
-   * moved is handed over, however its copy ended. Never throws.
-   */
-  afterStop(copyId: ReplicaId, inOrder: boolean): Promise<void>;
   /** Copies that run here may have changed. */
   copiesChanged(): void;
   /**
@@ -64,16 +44,9 @@ export interface BackupScheduler {
    */
   backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord>;
   /** Of each copy that runs here with a backup: how its last one went. */
-  looked(): ReadonlyMap<DataSetId, Look>;
+  looked(): ReadonlyMap<DataSetId, LastBackup>;
   isBackingUp(): boolean;
   stop(): Promise<void>;
-}
-
-export interface Look {
-  /** All that was written before is in the newest backup; null: nothing was looked at yet. */
-  readonly at: WallMs | null;
-  /** Why there is none since, or what it lacks; empty when all is well. */
-  readonly error: string;
 }
 
 interface RunningCopy extends Writer {
@@ -86,7 +59,7 @@ interface Entry {
   of: RunningCopy;
   /** False: it is being stopped, and only its last backup is to come. */
   isRunning: boolean;
-  look: Look;
+  look: LastBackup;
   dueAt: MonoMs;
   /** A backup under way, and how to call it off. */
   work: { readonly done: Promise<BackupRecord>; readonly callOff: AbortController } | undefined;

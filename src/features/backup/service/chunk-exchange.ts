@@ -9,7 +9,7 @@ import type { Clock } from '../../../ports/clock.ts';
 import type { DataTrees } from '../../../ports/data-trees.ts';
 import type { ArrivedChunk } from '../../../ports/direct-chunks.ts';
 import type { ByteStream, StreamServer, Transport } from '../../../ports/transport.ts';
-import { decodeChunk, writeChunk } from './chunk-frames.ts';
+import { decodeChunk, writeChunk } from '../../../driver/chunk-frames.ts';
 import { type Fetched, idsIn, readFetched } from './chunk-messages.ts';
 import { type DirectChannel, NO_DIRECT_LINE } from './direct-channel.ts';
 

@@ -3,10 +3,9 @@ import { type Static, Type } from 'typebox';
 import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { prefetchData } from './restore.ts';
 import { tryRestore } from './trial-restore.ts';
-import type { BackupScheduler, Look } from './backup-scheduler.ts';
+import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
 import {
-  type ChunkId,
   type DataSetId,
   type DataSetRecord,
   type Drill,
@@ -28,6 +27,7 @@ import {
   Whole,
 } from '../../../model/record-schemas.ts';
 import type { Transport } from '../../../ports/transport.ts';
+import type { TaskBackups } from '../../../ports/task-backups.ts';
 
 // What only the machine that runs a copy, or one that holds its backups, can do or know about a slot's data; asked of it from
 // any other.
@@ -53,15 +53,7 @@ const DoneAnswer = checker(Type.Object({}));
 const TrialAnswer = checker(VerifiedSchema);
 const DrillAnswer = checker(DrillSchema);
 
-export interface RemoteData {
-  /** How the last backup of running copies went, from their machines; those that do not answer in time are left out. */
-  looks(): Promise<ReadonlyMap<DataSetId, Look>>;
-  /** Resolves with the newest backup once all that was written until now is in it. Throws not_found when no copy runs. */
-  backUpNow(set: DataSetId, on: NodeId, signal: AbortSignal, memory?: boolean): Promise<ChunkId>;
-  /** A copy that is stopped right after this takes its memory along. */
-  keepMemory(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
-  /** The newest backup is laid out on that machine, for a copy that is to come. Throws when that cannot be done. */
-  prefetchData(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
+export interface RemoteData extends TaskBackups {
   /** A trial restore of the newest backup, on a machine that holds it. */
   tryRestore(set: DataSetRecord, signal: AbortSignal): Promise<VerifiedRestore>;
   /** A throw-away start from the newest backup, on that machine. */

@@ -21,7 +21,7 @@ import {
 import { type Log, SILENT_LOG } from '../../../ports/log.ts';
 import type { ByteStream, StreamServer, Transport } from '../../../ports/transport.ts';
 import { slices } from '../../backup/service/chunk-exchange.ts';
-import { decodeChunk, writeChunk } from '../../backup/service/chunk-frames.ts';
+import { decodeChunk, writeChunk } from '../../../driver/chunk-frames.ts';
 import { idsIn } from '../../backup/service/chunk-messages.ts';
 import { createDirectChannel } from '../../backup/service/direct-channel.ts';
 

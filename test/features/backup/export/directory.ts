@@ -5,7 +5,7 @@ import { openChunkFiles } from '../../../../src/adapters/chunks/chunk-files.ts';
 import type { ApiClient } from '../../../../src/client/api-client.ts';
 import { chunksIn, keyFor, writeList, writeManifest } from '../../../../src/features/backup/export/export-dir.ts';
 import { aboutOf, type ExportedTask, sealManifest } from '../../../../src/features/backup/export/manifest.ts';
-import type { ProgressReporter } from '../../../../src/features/backup/export/write-export.ts';
+import type { ProgressReporter } from '../../../../src/terminal/progress.ts';
 import type { ChunkId } from '../../../../src/model/backups.ts';
 import { encodeCbor } from '../../../../src/model/cbor.ts';
 import { wallMs } from '../../../../src/model/ids.ts';

@@ -1,15 +1,15 @@
-import type { SlotKey } from '../../core/lease/types.ts';
-import { whatIf } from '../../core/master/what-if.ts';
-import type { Peer } from '../../core/peer/peer.ts';
-import { dataSetOf } from '../../model/backups.ts';
-import { formatGeneration } from '../../model/generation.ts';
-import type { NodeId, TaskId } from '../../model/ids.ts';
-import { LIMITS } from '../../model/limits.ts';
-import type { TaskRecord } from '../../model/records.ts';
-import { isExclusive } from '../../model/task-spec.ts';
-import type { Log } from '../../ports/log.ts';
-import { outlookOf } from '../api/task-data.ts';
-import type { RemoteData } from '../../features/backup/service/remote-data.ts';
+import type { SlotKey } from '../../../core/lease/types.ts';
+import { whatIf } from '../../../core/master/what-if.ts';
+import type { Peer } from '../../../core/peer/peer.ts';
+import { dataSetOf } from '../../../model/backups.ts';
+import { formatGeneration } from '../../../model/generation.ts';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { isExclusive } from '../../../model/task-spec.ts';
+import type { Log } from '../../../ports/log.ts';
+import { outlookOf } from '../../../services/api/task-data.ts';
+import type { RemoteData } from './remote-data.ts';
 
 // An exclusive slot whose machine has died stands still until its lease has run out. Meanwhile the master has its data laid out where it
 // will go on, so that only the start is left to do then.

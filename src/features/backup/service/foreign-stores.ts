@@ -1,18 +1,15 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import type { ChunkFilesOptions } from '../adapters/chunks/chunk-files.ts';
-import { openChunkStore } from '../adapters/chunks/chunk-store.ts';
-import { openImageStore } from '../adapters/docker/images/image-store.ts';
-import { bytePipe } from '../driver/byte-pipe.ts';
-import { openDirectoryTrees } from '../adapters/trees/directory-trees.ts';
-import type { PeerSettings } from '../model/config-schema.ts';
-import { toTaskOrgError } from '../model/errors.ts';
-import type { ApiContext } from '../services/api/context.ts';
-import type { Transport, TransportHandlers } from '../ports/transport.ts';
+import type { ChunkFilesOptions } from '../../../adapters/chunks/chunk-files.ts';
+import { openChunkStore } from '../../../adapters/chunks/chunk-store.ts';
+import { openImageStore } from '../../../adapters/docker/images/image-store.ts';
+import { openDirectoryTrees } from '../../../adapters/trees/directory-trees.ts';
+import type { PeerSettings } from '../../../model/config-schema.ts';
+import type { BackupApiContext } from '../routes/context.ts';
 
 /** Stores for what comes out of an export, below `scratchDir`, which is emptied at every start of the agent. */
-export function createForeignStores(scratchDir: string, settings: PeerSettings['data']): ApiContext['foreign'] {
+export function createForeignStores(scratchDir: string, settings: PeerSettings['data']): BackupApiContext['foreign'] {
   const optionsFor = async (dataKeys: readonly Uint8Array[]): Promise<ChunkFilesOptions> => {
     await mkdir(scratchDir, { recursive: true, mode: 0o700 });
     return {
@@ -49,15 +46,5 @@ export function createForeignStores(scratchDir: string, settings: PeerSettings['
         },
       };
     },
-  };
-}
-
-/** `transport.openStream`, and for this peer itself what it would serve to others. */
-export function streamsToAll(transport: Transport, onStream: TransportHandlers['onStream']): Transport['openStream'] {
-  return async (to, method, payload, signal) => {
-    if (to !== transport.self) return await transport.openStream(to, method, payload, signal);
-    const [near, far] = bytePipe(() => {});
-    onStream(to, method, payload, far, signal).catch((error: unknown) => far.abort(toTaskOrgError(error)));
-    return near;
   };
 }

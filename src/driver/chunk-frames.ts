@@ -1,6 +1,6 @@
-import { chunkId } from '../../../model/backups.ts';
-import type { StoredBytes } from '../../../ports/chunk-store.ts';
-import type { ByteStream } from '../../../ports/transport.ts';
+import { chunkId } from '../model/backups.ts';
+import type { StoredBytes } from '../ports/chunk-store.ts';
+import type { ByteStream } from '../ports/transport.ts';
 
 // A chunk on its way: a frame (`splitFrames`) of one byte of length, the id, the stored bytes.
 

@@ -1,0 +1,29 @@
+import type { PeerDriver } from '../driver/peer-driver.ts';
+import type { PeerSettings } from '../model/config-schema.ts';
+import type { ClusterId } from '../model/ids.ts';
+import type { SupervisorLink } from '../ports/boot.ts';
+import type { Clock, RandomSource } from '../ports/clock.ts';
+import type { Log } from '../ports/log.ts';
+import type { Runtime } from '../ports/runtime.ts';
+import type { Transport } from '../ports/transport.ts';
+import type { NoticeBus } from '../services/api/context.ts';
+
+/** What the agent gives to a feature's service. */
+export interface FeatureContext {
+  readonly settings: PeerSettings;
+  readonly dataDir: string;
+  readonly clusterId: ClusterId;
+  /** Newest first. */
+  readonly dataKeys: readonly Uint8Array[];
+  readonly driver: PeerDriver;
+  /** Not connected to anybody before the service's `start`. */
+  readonly transport: Transport;
+  readonly supervisor: SupervisorLink;
+  readonly runtime: (kind: 'docker' | 'process') => Runtime | undefined;
+  readonly notices: NoticeBus;
+  readonly clock: Clock;
+  readonly random: RandomSource;
+  readonly log: Log;
+  /** Publishes this machine's facts again. */
+  readonly onHostChanged: () => void;
+}

@@ -1,0 +1,36 @@
+import type { DesiredReplica, ReplicaId } from '../core/reconcile/types.ts';
+import type { Runtime } from './runtime.ts';
+
+/**
+ * Runs before every start of a replica, ahead of the restore of its data, and returns the replica as it is to be started. Changes
+ * stay on this machine. It may wait for as long as `signal` allows; throwing fails the start.
+ */
+export type PreStartHook = (
+  replica: DesiredReplica,
+  start: { readonly runtime: Runtime; readonly signal: AbortSignal; readonly onProgress: (message: string) => void },
+) => Promise<DesiredReplica>;
+
+/** Restores a replica's data before it starts and saves it after it stops. */
+export interface DataHooks {
+  /** Before a copy starts: its data as it should be. `tell`: how far that is, where it takes long. Throws when a backup that it needs cannot be had. */
+  beforeStart(
+    copy: DesiredReplica,
+    runtime: Runtime,
+    signal: AbortSignal,
+    tell?: (words: string) => void,
+  ): Promise<void>;
+  /** Whether all of a copy's volumes stand in the backup that it begins with. False also where nobody here can tell yet. */
+  bringsAll(copy: DesiredReplica, signal: AbortSignal): Promise<boolean>;
+  /**
+   * Before a copy is stopped: a snapshot under way is called off, so that nothing is paused when it resolves. True: its data is
+   * kept here, so nobody else needs to set it aside.
+   */
+  beforeStop(copyId: ReplicaId): Promise<boolean>;
+  /** Whether a copy that is being stopped is to be stopped with its memory. */
+  takesMemory(copyId: ReplicaId): boolean;
+  /**
+   * After the copy is gone. `inOrder`: it ended by itself or by its signal; what it wrote last is backed up. A slot that is
+   * moved is handed over, however its copy ended. Never throws.
+   */
+  afterStop(copyId: ReplicaId, inOrder: boolean): Promise<void>;
+}

@@ -1,0 +1,22 @@
+import type { FastifyInstance } from 'fastify';
+import type { NodeId } from '../model/ids.ts';
+import type { PreStartHook } from '../ports/replica-hooks.ts';
+import type { StreamServer } from '../ports/transport.ts';
+import type { ApiContext } from './api/context.ts';
+
+/** A part of the peer RPC. Both return undefined for a method that is not theirs. */
+export interface RpcHandler {
+  onRequest?(method: string, payload: Uint8Array, signal: AbortSignal, from: NodeId): Promise<Uint8Array> | undefined;
+  onStream?: StreamServer;
+}
+
+/** The part of a feature that runs in the agent. Creating it must be cheap: load heavy code on first use. */
+export interface FeatureService extends RpcHandler {
+  /** Adds routes below `/v1`. */
+  routes?(app: FastifyInstance, api: ApiContext): void;
+  readonly preStart?: PreStartHook;
+  /** Called in list order, once the transport runs and before the API listens. */
+  start?(api: ApiContext): Promise<void> | void;
+  /** Called in reverse order. Replicas keep running. */
+  stop?(): Promise<void> | void;
+}
