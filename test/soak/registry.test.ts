@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -13,11 +14,14 @@ import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { withEnvironment } from '../fixtures/environment.ts';
 
-// Needs Docker 24, and Debian's docker-registry and apache2-utils. The registry listens on the loopback of host 1; lab hosts have no route out.
+// Needs Debian's docker-registry and apache2-utils. The registry listens on the loopback of host 1; lab hosts have no route out.
 
 const REGISTRY = '127.0.0.1:5000';
 const WAIT_MS = 45_000;
 const CLI = new URL('../../dist/task-org.js', import.meta.url).pathname;
+
+const hasContainerdStore = (): boolean =>
+  Number(/\d+/.exec(execFileSync('dockerd', ['--version'], { encoding: 'utf8' }))?.[0]) >= 24;
 
 describe.skipIf(process.env.TASKORG_TEST_DOCKER !== '1')(
   'images on hosts with a private registry',
@@ -83,7 +87,7 @@ describe.skipIf(process.env.TASKORG_TEST_DOCKER !== '1')(
         subnet: '10.87.0.0/24',
         docker: true,
         // The two stores give one image different ids.
-        imageStore: (host) => (host === 2 ? 'containerd' : 'overlay2'),
+        imageStore: (host) => (host === 2 && hasContainerdStore() ? 'containerd' : 'overlay2'),
       });
       fleet = fleetOnHosts(lab);
       await lab.up();

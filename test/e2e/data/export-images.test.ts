@@ -56,9 +56,9 @@ else
       expect(await run()).toMatchObject({ images: 1, copiedBytes: 0 });
       await ok(lost, 'rm', '-f', '--volumes', 'shop');
       await lost.dispose();
-      // By id, so that its pinned reference goes too.
-      const { Id } = (await api.call('GET', `/images/${BUSYBOX}/json`)) as { Id: string };
-      await api.call('DELETE', `/images/${Id}?force=true`);
+      // Its pinned reference goes too.
+      const { RepoTags } = (await api.call('GET', `/images/${BUSYBOX}/json`)) as { RepoTags: string[] };
+      for (const tag of RepoTags) await api.call('DELETE', `/images/${tag}?force=true`);
 
       const found = await begin();
       expect(await ok(found, 'image', 'ls', '-q')).not.toContain(BUSYBOX);

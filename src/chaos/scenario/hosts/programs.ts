@@ -73,6 +73,8 @@ export class LabPrograms {
   environment(host: number): NodeJS.ProcessEnv {
     const { DOCKER_HOST: _outside, ...env } = process.env;
     return {
+      // Lab hosts have no route to a public registry.
+      TASKORG_IMAGES_REGISTRY: 'never',
       ...env,
       PATH: LAB_PATH,
       HOME: HOME_INSIDE,
