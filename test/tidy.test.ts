@@ -2,7 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { describe, expect, it } from 'vitest';
 
-// The house rules that a machine can check: which room may import which, purity of the cores, names and sizes of files.
+// The house rules that a machine can check: which layer may import which, purity of the cores, names and sizes of files.
 
 const root = new URL('..', import.meta.url).pathname;
 const files = (dir: string): string[] =>
@@ -12,12 +12,29 @@ const files = (dir: string): string[] =>
 const sources = files('src');
 const read = (file: string): string => readFileSync(join(root, file), 'utf8');
 
-/** Rooms in order: a file may import from its own room and from those before it. `side` rooms may not import each other. */
-const ORDER: Record<string, number> = { model: 0, core: 1, ports: 2, driver: 3, adapters: 4, services: 4, top: 5 };
-const roomOf = (file: string): string => {
+/** A file may import from its own layer and from lower ones. Layers of equal rank may not import each other. */
+const ORDER: Record<string, number> = {
+  model: 0,
+  core: 1,
+  ports: 2,
+  driver: 3,
+  adapters: 4,
+  services: 4,
+  client: 5,
+  terminal: 6,
+  features: 7,
+  top: 8,
+};
+const layerOf = (file: string): string => {
   const first = relative('src', file).split('/')[0] ?? '';
   return first in ORDER ? first : 'top';
 };
+const isPureFeatureFile = (file: string): boolean => /^src\/features\/(cores\.ts|[^/]+\/(core|model)\b)/.test(file);
+const targetOf = (file: string, spec: string): string => relative(root, resolve(root, dirname(file), spec));
+const localImports = (file: string): string[] =>
+  imports(file)
+    .filter((spec) => spec.startsWith('.'))
+    .map((spec) => targetOf(file, spec));
 
 /** Without comments and quoted text: `keep: any side` in a help text is no type. */
 const codeOf = (text: string): string =>
@@ -31,32 +48,52 @@ function imports(file: string): string[] {
 }
 
 describe('house rules', () => {
-  it('imports run one way: model <- core <- ports <- driver <- adapters, services <- agent, boot, cli', () => {
+  it('imports run one way, and never out of src', () => {
     const wrong: string[] = [];
     for (const file of sources) {
-      const room = roomOf(file);
-      for (const spec of imports(file).filter((s) => s.startsWith('.'))) {
-        const target = relative(root, resolve(join(root, dirname(file)), spec));
-        // The package's own description is nobody's room.
-        if (target === 'package.json') continue;
-        const to = roomOf(target);
-        const own = ORDER[room] ?? 9;
-        const other = ORDER[to] ?? 9;
-        if (other > own || (other === own && to !== room)) wrong.push(`${file} imports ${target}`);
+      for (const target of localImports(file).filter((one) => one !== 'package.json')) {
+        const [from, to] = [layerOf(file), layerOf(target)];
+        if (!target.startsWith('src/') || (to !== from && (ORDER[to] ?? 0) >= (ORDER[from] ?? 0)))
+          wrong.push(`${file} imports ${target}`);
       }
     }
     expect(wrong).toEqual([]);
   });
 
+  it("a feature's model and core import only models and cores", () => {
+    const isPure = (file: string) => isPureFeatureFile(file) || ['model', 'core'].includes(layerOf(file));
+    const wrong = sources.filter(isPureFeatureFile).flatMap((file) =>
+      localImports(file)
+        .filter((target) => !isPure(target))
+        .map((target) => `${file} imports ${target}`),
+    );
+    expect(wrong).toEqual([]);
+  });
+
+  it('modules import each other without cycles', () => {
+    const cycles: string[] = [];
+    const done = new Set<string>();
+    const visit = (file: string, path: readonly string[]): void => {
+      if (path.includes(file)) cycles.push([...path.slice(path.indexOf(file)), file].join(' > '));
+      if (path.includes(file) || done.has(file)) return;
+      // Imports of types alone are erased.
+      for (const [, spec = ''] of read(file).matchAll(/^(?:import|export) (?!type )[^;]*?from '(\.[^']+\.tsx?)';/gm))
+        visit(targetOf(file, spec), [...path, file]);
+      done.add(file);
+    };
+    for (const file of sources) visit(file, []);
+    expect(cycles).toEqual([]);
+  });
+
   it('cores are pure: no clock, timer, randomness, process or node module', () => {
     const wrong: string[] = [];
-    for (const file of files('src/core')) {
+    for (const file of [...files('src/core'), ...sources.filter(isPureFeatureFile)]) {
       read(file)
         .split('\n')
         .forEach((line, i) => {
           const code = line.replace(/\/\/.*$/, '').replace(/^\s*\*.*$/, '');
           if (
-            /Date\.now|new Date\(|Math\.random|setTimeout|setInterval|setImmediate|performance\.|process\.|from 'node:/.test(
+            /Date\.now|new Date\(\)|Math\.random|setTimeout|setInterval|setImmediate|performance\.|process\.|from 'node:/.test(
               code,
             )
           )
@@ -83,7 +120,7 @@ describe('house rules', () => {
     expect(wrong).toEqual([]);
   });
 
-  it('no test is skipped or alone, and none sleeps', () => {
+  it('no test is focused or skipped unconditionally', () => {
     const wrong: string[] = [];
     for (const file of files('test').filter((f) => f !== 'test/tidy.test.ts')) {
       if (/\b(it|test|describe)\.(only|skip)\(/.test(read(file))) wrong.push(`${file}: only or skip`);

@@ -1,20 +1,8 @@
 #!/usr/bin/env node
 import { Command, CommanderError } from 'commander';
 import { VERSION } from '../model/version.ts';
-import { examples, finish } from '../terminal/command.ts';
-import { eventsCommand } from './commands/cluster/events.ts';
-import { clusterCommands } from './commands/cluster/status.ts';
-import { backupCommands } from '../features/backup/cli/backup/index.ts';
-import { tokenCommand } from './commands/cluster/token.ts';
-import { completionCommand } from './commands/completion.ts';
-import { configCommands } from './commands/config/show.ts';
-import { imageCommands } from '../features/images/cli/index.ts';
-import { nodeCommands } from './commands/node/index.ts';
-import { whatIfCommand } from './commands/node/what-if.ts';
-import { scenarioCommands } from './commands/scenario/run.ts';
-import { taskCommands } from './commands/task/index.ts';
-import { volumeCommands } from '../features/backup/cli/volume/index.ts';
-import { endWithReader, printError } from '../terminal/output.ts';
+import { endWithReader, examples } from '../terminal/help.ts';
+import { VERBS } from './verbs.ts';
 import { escapeText } from '../model/terminal-text.ts';
 
 endWithReader();
@@ -38,30 +26,35 @@ const program = new Command('task-org')
     ),
   );
 
-for (const add of [
-  nodeCommands,
-  imageCommands,
-  taskCommands,
-  backupCommands,
-  volumeCommands,
-  whatIfCommand,
-  clusterCommands,
-  tokenCommand,
-  eventsCommand,
-  configCommands,
-  scenarioCommands,
-  completionCommand,
-])
-  add(program);
+/** The first argument that is neither a global option, the value of one, nor `help`. */
+function typedVerb(args: readonly string[]): string | undefined {
+  const takesValue = (flag: string | undefined): boolean =>
+    program.options.some(
+      (option) => option.required && flag !== undefined && [option.long, option.short].includes(flag),
+    );
+  return args.find((arg, i) => !arg.startsWith('-') && arg !== 'help' && !takesValue(args[i - 1]));
+}
 
-finish(program, 'task-org');
+async function defineCommands(typed: string | undefined): Promise<void> {
+  const needed = Object.values(VERBS)
+    .flat()
+    .filter(([name]) => name === typed || typed === '__complete');
+  if (needed.length === 0) {
+    for (const [heading, verbs] of Object.entries(VERBS))
+      for (const [name, summary] of verbs) program.command(name).summary(summary).helpGroup(`${heading}:`);
+    program.commandsGroup('Tools:').helpCommand(true).showHelpAfterError('Hint: task-org --help');
+    return;
+  }
+  for (const define of new Set(await Promise.all(needed.map(([, , load]) => load())))) define(program);
+  (await import('../terminal/command.ts')).finish(program, 'task-org');
+}
 
-program.parseAsync(process.argv).catch((error: unknown) => {
-  // Commander has said what is wrong already; help and version end well.
-  process.exitCode =
-    error instanceof CommanderError
-      ? error.exitCode === 0 || error.code === 'commander.help'
-        ? error.exitCode
-        : 2
-      : printError(error);
-});
+try {
+  await defineCommands(typedVerb(process.argv.slice(2)));
+  await program.parseAsync(process.argv);
+} catch (error) {
+  // Commander has printed its own message already.
+  if (error instanceof CommanderError)
+    process.exitCode = error.exitCode === 0 || error.code === 'commander.help' ? error.exitCode : 2;
+  else process.exitCode = (await import('../terminal/output.ts')).printError(error);
+}

@@ -68,4 +68,4 @@ export function listOptions(command: Command): Command {
     .option('--no-trunc', 'do not cut long fields');
 }
 
-export const examples = (...lines: string[]): string => `\nExamples:\n${lines.map((l) => `  $ ${l}`).join('\n')}`;
+export { examples } from './help.ts';

@@ -1,6 +1,6 @@
 import { TaskOrgError } from '../model/errors.ts';
 import { escapeLine, escapeText } from '../model/terminal-text.ts';
-import { formatTable } from '../cli/table.ts';
+import { formatTable } from './table.ts';
 
 // What a person sees: Docker-like tables, JSON on request, plain words. No colour, so nothing changes when piped.
 
@@ -134,16 +134,6 @@ export function bytes(n: number): string {
 
 export const shortId = (id: string): string => id.slice(-12);
 export const time = (epochMs: number): string => new Date(epochMs).toISOString().replace('T', ' ').replace('Z', '');
-
-/** A reader that has seen enough (`| head`) ends the program quietly. */
-export function endWithReader(): void {
-  for (const stream of [process.stdout, process.stderr]) {
-    stream.on('error', (error: NodeJS.ErrnoException) => {
-      if (error.code === 'EPIPE') process.exit();
-      throw error;
-    });
-  }
-}
 
 /** Prints an error the way a person can act on, and gives the exit code. */
 export function printError(error: unknown): number {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { logWriter } from '../../src/cli/log-output.ts';
-import { formatTable } from '../../src/cli/table.ts';
+import { formatTable } from '../../src/terminal/table.ts';
 import { escapeLine, escapeText } from '../../src/model/terminal-text.ts';
 
 it('escapes control characters, and JSON keeps its value', () => {

@@ -80,6 +80,8 @@ const ManifestSchema = Type.Object(
   {
     clusterId: Str(128),
     dataKeys: Type.Array(Bytes, { minItems: 1, maxItems: 64 }),
+    /** Features' records, each as base64url of dag-cbor. */
+    records: Type.Optional(Type.Array(Type.Object({ key: Str(1024), value: Type.String() }, CLOSED))),
     settings: Type.Record(Str(128), Str(4096)),
     tasks: Type.Array(TaskSchema, { maxItems: LIMITS.tasks }),
     images: Type.Array(ImageSchema, { maxItems: MAX_IMAGES }),

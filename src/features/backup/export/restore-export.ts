@@ -149,6 +149,7 @@ async function restoreSettings({ client, manifest }: Work): Promise<void> {
   const there = new Set(items.map(({ key }) => key));
   for (const [key, value] of Object.entries(manifest.settings))
     if (!there.has(key)) await client.json('PUT', `/v1/settings/${encodeURIComponent(key)}`, { value });
+  for (const record of manifest.records ?? []) await client.json('POST', '/v1/import/records', record);
 }
 
 /** Those that no machine has. A task whose image does not come waits for it. */

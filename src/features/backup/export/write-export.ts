@@ -143,6 +143,7 @@ async function contentsOf(
   return {
     clusterId: now.clusterId,
     dataKeys: [...dataKeys],
+    ...(now.records?.length ? { records: now.records } : {}),
     settings: Object.fromEntries(now.settings.map(({ key, value }) => [key, value])),
     tasks,
     images: options.images ? await exportImages(work, tasks) : [],

@@ -19,6 +19,9 @@ import { streamOf, whileWaited, withBody } from '../../../services/api/streaming
 import { isThere } from '../../../services/api/task-data.ts';
 import { findNode, findTask } from '../../../services/api/views.ts';
 import type { BackupApiContext } from './context.ts';
+import { importRecord } from '../../../core/state/catalog.ts';
+import { decodeCbor, encodeCbor } from '../../../model/cbor.ts';
+import { COMMAND_BYTES } from '../../../model/command-codec.ts';
 
 // What `backup export` takes out of a cluster, and `cluster restore` brings into another (src/features/backup/export).
 
@@ -26,10 +29,13 @@ export const FRAMES_TYPE = 'application/x-task-org-chunks';
 /** Its description is one frame: 60 bytes for each block of 1 MiB. */
 const MAX_HEAD_BYTES = 8 * LIMITS.rpcFrameBytes;
 
+const ExportedRecord = Type.Object({ key: Type.String(), value: Type.String({ description: 'dag-cbor, base64url' }) });
+
 export const ExportView = Type.Object({
   clusterId: Type.String(),
   at: Type.Number({ description: 'epoch ms' }),
   dataKeys: Type.Array(Type.String(), { description: 'base64url, newest first: they open every chunk' }),
+  records: Type.Optional(Type.Array(ExportedRecord)),
   settings: Type.Array(Type.Object({ key: Type.String(), value: Type.String() })),
   tasks: Type.Array(
     Type.Object({
@@ -88,6 +94,27 @@ export function exportRoutes(app: FastifyInstance, ctx: BackupApiContext): void 
   const { peer } = ctx.driver;
   app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));
 
+  app.post<{ Body: Static<typeof ExportedRecord> }>(
+    '/import/records',
+    {
+      schema: {
+        summary: 'Import one record of an export; an existing one is kept',
+        body: ExportedRecord,
+        response: { 200: Type.Object({ imported: Type.Boolean() }), ...errors },
+      },
+    },
+    async ({ body: { key, value } }) => {
+      const decoded = decodeCbor(Buffer.from(value, 'base64url'), COMMAND_BYTES);
+      if (!decoded.ok) throw new TaskOrgError('invalid_input', `value: ${decoded.error}`);
+      const outcome = await ctx.driver.propose(
+        importRecord.create({ by: ctx.self, at: ctx.clock.wall() }, { key, value: decoded.value }),
+      );
+      if (outcome.ok && !outcome.result.ok && outcome.result.code === 'already_exists') return { imported: false };
+      expectOk(outcome, `import of ${key}`);
+      return { imported: true };
+    },
+  );
+
   app.get<{ Querystring: { task?: string } }>(
     '/export',
     {
@@ -99,13 +126,21 @@ export function exportRoutes(app: FastifyInstance, ctx: BackupApiContext): void 
     },
     async (request) => {
       expectOk(await ctx.driver.readCurrent(), 'export');
-      const { tasks, settings, dataSets, taskNames } = peer.state();
+      const { tasks, settings, dataSets, taskNames, tables, catalog } = peer.state();
       const chosen = request.query.task === undefined ? [...tasks.values()] : [findTask(peer, request.query.task)];
       return {
         clusterId: ctx.clusterId,
         at: ctx.clock.wall(),
         dataKeys: ctx.dataKeys.map((key) => Buffer.from(key).toString('base64url')),
         settings: [...settings].filter(([key]) => key.startsWith('user.')).map(([key, value]) => ({ key, value })),
+        records: [...tables]
+          .filter(([prefix]) => catalog.records.get(prefix)?.exported)
+          .flatMap(([prefix, table]) =>
+            [...table].map(([id, value]) => ({
+              key: `${prefix}/${id}`,
+              value: Buffer.from(encodeCbor(value)).toString('base64url'),
+            })),
+          ),
         tasks: chosen.map((task) => viewExported(ctx, task)),
         removed: [...dataSets.keys()].filter((id) => !taskNames.has(partsOfDataSet(id).taskName)),
       };

@@ -1,0 +1,92 @@
+import type { Command } from 'commander';
+
+/** A top-level command: its name, its line in `task-org --help`, and a loader for the function that defines it. */
+export type Verb = readonly [name: string, summary: string, load: () => Promise<(program: Command) => void>];
+
+/** By help heading. Only the verb that was typed is loaded, so import nothing here statically. */
+export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
+  Tasks: [
+    ['run', 'run a container or a process as a task', async () => (await import('./commands/task/run.ts')).runCommand],
+    [
+      'apply',
+      'create or update tasks from a file',
+      async () => (await import('./commands/task/apply.ts')).applyCommand,
+    ],
+    [
+      'publish',
+      'submit a task without waiting for a master',
+      async () => (await import('./commands/task/publish.ts')).publishCommand,
+    ],
+    ['ps', 'list tasks', async () => (await import('./commands/task/ps.ts')).psCommand],
+    [
+      'inspect',
+      'show details of tasks as JSON',
+      async () => (await import('./commands/task/inspect.ts')).inspectCommand,
+    ],
+    ['logs', 'show the output of a task', async () => (await import('./commands/task/logs.ts')).logsCommand],
+    ['exec', 'run a command in a running task', async () => (await import('./commands/task/exec.ts')).execCommand],
+    ['stop', 'stop tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
+    ['start', 'start stopped tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
+    ['restart', 'restart tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
+    ['rm', 'remove tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
+    [
+      'migrate',
+      'move tasks to another machine with their data',
+      async () => (await import('./commands/task/migrate.ts')).migrateCommand,
+    ],
+    ['stats', 'show resource usage of tasks', async () => (await import('./commands/task/stats.ts')).statsCommand],
+    [
+      'top',
+      'show live resource usage of machines and tasks',
+      async () => (await import('./commands/task/stats.ts')).statsCommand,
+    ],
+    ['why', 'explain what happened to a task', async () => (await import('./commands/task/why.ts')).whyCommand],
+  ],
+  'Data and images': [
+    [
+      'backup',
+      'manage backups and exports',
+      async () => (await import('../features/backup/cli/backup/index.ts')).backupCommands,
+    ],
+    [
+      'volume',
+      'manage volumes and their branches',
+      async () => (await import('../features/backup/cli/volume/index.ts')).volumeCommands,
+    ],
+    [
+      'checkpoint',
+      'back up containers with their memory (CRIU)',
+      async () => (await import('../features/backup/cli/checkpoint.ts')).checkpointCommand,
+    ],
+    [
+      'drill',
+      'test a failover from the newest backup',
+      async () => (await import('../features/backup/cli/drill.ts')).drillCommand,
+    ],
+    [
+      'image',
+      'manage images on all machines',
+      async () => (await import('../features/images/cli/index.ts')).imageCommands,
+    ],
+  ],
+  Cluster: [
+    ['node', 'manage machines', async () => (await import('./commands/node/index.ts')).nodeCommands],
+    ['cluster', 'manage the cluster', async () => (await import('./commands/cluster/status.ts')).clusterCommands],
+    ['token', 'create a join token', async () => (await import('./commands/cluster/token.ts')).tokenCommand],
+    ['events', 'show cluster events', async () => (await import('./commands/cluster/events.ts')).eventsCommand],
+    [
+      'what-if',
+      'show what the loss of a machine would cost',
+      async () => (await import('./commands/node/what-if.ts')).whatIfCommand,
+    ],
+    ['config', "show this machine's settings", async () => (await import('./commands/config/show.ts')).configCommands],
+  ],
+  Tools: [
+    ['scenario', 'run failure scenarios', async () => (await import('./commands/scenario/run.ts')).scenarioCommands],
+    [
+      'completion',
+      'print a shell completion script',
+      async () => (await import('./commands/completion.ts')).completionCommand,
+    ],
+  ],
+};
