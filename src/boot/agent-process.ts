@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
 import type { Log } from '../ports/log.ts';
 import type { BootOptions } from './options.ts';
-import { nameProcess, writeProcessFile } from './process-file.ts';
+import { nameProcess, writeProcessFile } from '../adapters/process/process-file.ts';
 
 export const FIRST_RESTART_MS = 100;
 export const LONGEST_RESTART_MS = 5_000;

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { KillTarget } from '../model/boot-protocol.ts';
 import type { Log } from '../ports/log.ts';
-import { killNamed, nameProcess, readProcessFile, writeProcessFile } from './process-file.ts';
+import { killNamed, nameProcess, readProcessFile, writeProcessFile } from '../adapters/process/process-file.ts';
 
 // The guard: a shell script in a session of its own that fences exclusive copies at their deadline should boot be killed (or
 // stopped) itself. While there is nothing to watch it sleeps in a read from boot's pipe and costs nothing; otherwise it

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { accessSync, constants, mkdirSync, realpathSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { killNamed, readProcessFile } from './process-file.ts';
+import { killNamed, readProcessFile } from '../adapters/process/process-file.ts';
 
 const RUNTIME_ROOT = '/run/task-org';
 

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Log } from '../ports/log.ts';
 import { Guard } from './guard.ts';
 import { openLeaseDir } from './lease-dir.ts';
-import { isRunning, killNamed, readProcessFile } from './process-file.ts';
+import { isRunning, killNamed, readProcessFile } from '../adapters/process/process-file.ts';
 
 // Under a service manager (config/systemd): it hears that boot is alive, and has what a dead boot left behind put in order.
 

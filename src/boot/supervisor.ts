@@ -23,7 +23,7 @@ import { Guard } from './guard.ts';
 import { openLeaseDir, retireLeaseFiles } from './lease-dir.ts';
 import type { BootOptions } from './options.ts';
 import { ProbeResponder } from './probe-responder.ts';
-import { killNamed, lockDataDir, readProcessFile } from './process-file.ts';
+import { killNamed, lockDataDir, readProcessFile } from '../adapters/process/process-file.ts';
 import { type Copy, Registry } from './registry.ts';
 import { selfTest } from './self-test.ts';
 

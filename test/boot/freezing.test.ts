@@ -16,7 +16,7 @@ import { freeze } from '../../src/adapters/process/freeze-target.ts';
 import { isAlive } from '../../src/adapters/process/kill-target.ts';
 import { bootId } from '../../src/adapters/process/proc-fs.ts';
 import { openLeaseDir } from '../../src/boot/lease-dir.ts';
-import { nameProcess, writeProcessFile } from '../../src/boot/process-file.ts';
+import { nameProcess, writeProcessFile } from '../../src/adapters/process/process-file.ts';
 import type { KillTarget, PausedBy } from '../../src/model/boot-protocol.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { BootBed } from './boot-bed.ts';

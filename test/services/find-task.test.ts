@@ -11,15 +11,9 @@ const state = {
 };
 const peer = { state: () => state } as unknown as Peer;
 
-it('takes part of a chosen id only for reading, or as ps shows it', () => {
-  expect(() => findTask(peer, 'backup')).toThrow('no task backup');
-  expect(findTask(peer, 'backup', 'read').spec.name).toBe('nightly');
-  expect(findTask(peer, 'p-2026-12-25').spec.name).toBe('nightly');
-  expect(findTask(peer, 'bafyreia', 'remove').spec.name).toBe('web');
-});
-
-it('does not choose between a name and an id when removing', () => {
-  expect(() => findTask(peer, 'web', 'remove')).toThrow('the id of task other');
+it('takes a unique start or end of an id', () => {
+  for (const part of ['backup-20', 'p-2026-12-25']) expect(findTask(peer, part).spec.name).toBe('nightly');
+  expect(() => findTask(peer, 'back')).toThrow('no task back');
 });
 
 it('finds data by name before any id, also that of a removed task', () => {

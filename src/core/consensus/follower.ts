@@ -1,7 +1,7 @@
 import { logIndex, type NodeId, term } from '../../model/ids.ts';
 import { heedsLeader } from './claims.ts';
 import { type Core, forgetDurable, hardStatePending, note, send } from './core.ts';
-import { noteGap } from './learner.ts';
+import { noteGap } from './log-gap.ts';
 import { appendEntries, noteCommittedMembership, resetHistory, truncateFrom } from './membership.ts';
 import { becomeFollower, heardLeader, updatePart } from './roles.ts';
 import type { LogEntry, Membership, RaftMessage } from './types.ts';

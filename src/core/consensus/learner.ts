@@ -4,24 +4,15 @@ import { type Core, NEVER, note } from './core.ts';
 import { commitTo, takeEntries, wellFormed } from './follower.ts';
 import { becomeFollower } from './roles.ts';
 import type { ConsensusEvent } from './types.ts';
+import { follows, noteGap } from './log-gap.ts';
 
 // Learners (thesis 4.2.1) that follow the log topic: committed entries arrive by gossip, in any order, some not at all.
 // They are taken only where they join on; a gap is filled from any neighbour, so the leader's fan-out does not grow. A
 // peer whose old log still calls it a voter is a learner as soon as the leader treats it as one.
 
-/** A gap is given this long to close by itself (messages overtake each other; a direct append may be on its way). */
-const FETCH_PATIENCE_MS = 150;
 const FETCH_RETRY_MS = 500;
 
 type CommittedEntries = Extract<ConsensusEvent, { type: 'committed-entries' }>;
-
-const follows = (c: Core): boolean => c.role === 'learner' || (c.asLearner && c.role !== 'leader');
-
-/** Somebody's commit index is ahead of what this learner holds. */
-export function noteGap(c: Core, commit: number): void {
-  if (commit > c.knownCommit) c.knownCommit = commit;
-  if (follows(c) && c.knownCommit > c.commit && c.fetchAt === NEVER) c.fetchAt = (c.now + FETCH_PATIENCE_MS) as MonoMs;
-}
 
 export function onFetchDue(c: Core): void {
   if (c.now < c.fetchAt) return;

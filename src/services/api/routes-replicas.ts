@@ -45,7 +45,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request, reply) => {
-      const task = findTask(peer, request.params.task, 'read');
+      const task = findTask(peer, request.params.task);
       const q = request.query;
       ctx.remote.expectCopy(task, q.slot ?? 0);
       const gone = new AbortController();

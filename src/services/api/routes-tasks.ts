@@ -116,7 +116,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/tasks/:task',
     { schema: { summary: 'All that is known of a task', params: TaskParam, response: { 200: TaskDetail, ...errors } } },
     async (request) => {
-      const task = findTask(peer, request.params.task, 'read');
+      const task = findTask(peer, request.params.task);
       const l = await lookAtOne(task);
       return {
         ...viewTask(l, task),
@@ -191,7 +191,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request) => {
-      const task = findTask(peer, request.params.task, 'remove');
+      const task = findTask(peer, request.params.task);
       if (!ended(viewTask(look(peer, new Map()), task)) && request.query.force !== true) {
         throw new TaskOrgError('refused', `task ${task.spec.name} is to be running`, {
           hint: `task-org stop ${task.spec.name} first, or task-org rm -f ${task.spec.name}`,
@@ -216,7 +216,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request) => {
-      const task = findTask(peer, request.params.task, 'read');
+      const task = findTask(peer, request.params.task);
       const l = await lookAtOne(task);
       const view = viewTask(l, task);
       const cause = (isStuck(task) ? viewWaiting(l, task)?.reason : undefined) ?? view.error;

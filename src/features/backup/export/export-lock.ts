@@ -1,7 +1,7 @@
 import { open, readFile, rename, rm } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
-import { isRunning, nameProcess, type ProcessName } from '../../../boot/process-file.ts';
+import { isRunning, nameProcess, type ProcessName } from '../../../adapters/process/process-file.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 
 /** To take the place of a dead one. */

@@ -6,7 +6,7 @@ import { toTaskOrgError } from '../../../model/errors.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
 import { backUp } from './back-up.ts';
 import type { BackupContext } from './context.ts';
-import { isStandby } from './standbys.ts';
+import { isStandby } from './standby-policy.ts';
 
 // Data that stands on this machine though no copy of its slot does: written after the last backup by a copy that was killed or
 // lost, or set aside for a newer one. It is backed up, so that it becomes the newest backup or a branch, and then makes room.

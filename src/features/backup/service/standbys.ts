@@ -1,9 +1,8 @@
-import { couldGoOn } from '../../../core/master/what-if.ts';
-import { ownerOf } from '../../../core/state/state.ts';
 import { type DataSetId, type DataSetRecord, newestBackup } from '../../../model/backups.ts';
 import type { MonoMs } from '../../../model/ids.ts';
 import { prefetchData } from './restore.ts';
 import type { BackupContext } from './context.ts';
+import { isStandby } from './standby-policy.ts';
 
 // Warm standbys: what runs elsewhere lies laid out on the machines that hold its newest backup and could run it. When its machine dies,
 // all that has to be laid out is what changed since.
@@ -14,17 +13,6 @@ const FOLLOWS_MS = 30_000;
 const REST = 20;
 /** Of the free disk that one may take. */
 const SHARE = 0.1;
-
-/** Whether the data of a set is to lie laid out here though its copy runs elsewhere. */
-export function isStandby({ peer, standbyBytes }: BackupContext, set: DataSetId): boolean {
-  const state = peer.state();
-  const newest = newestBackup(state.dataSets.get(set));
-  const owner = ownerOf(state, set);
-  const held = owner?.slot.state;
-  if (newest === undefined || newest.sizeBytes > standbyBytes || !newest.holders.includes(peer.self)) return false;
-  if (owner === undefined || held?.kind !== 'assigned' || held.node === peer.self) return false;
-  return couldGoOn({ state, facts: peer.facts() }, owner.task, owner.slot, peer.self);
-}
 
 /** One pass over all of them each time it is called. */
 export function createStandbys(room: BackupContext, signal: AbortSignal): () => Promise<void> {

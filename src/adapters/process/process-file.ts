@@ -1,6 +1,6 @@
 import { linkSync, readFileSync, renameSync, rmSync, unlinkSync, writeFileSync } from 'node:fs';
-import { isSameProcess, readProcStat } from '../adapters/process/proc-fs.ts';
-import { TaskOrgError } from '../model/errors.ts';
+import { isSameProcess, readProcStat } from './proc-fs.ts';
+import { TaskOrgError } from '../../model/errors.ts';
 
 /** A process by a name that is never given again on this boot of the machine. */
 export interface ProcessName {
