@@ -7,6 +7,7 @@ import { slotRecord, slotText } from '../lease/keys.ts';
 import type { ReplicaId, DesiredReplica, PresentReplica } from '../reconcile/types.ts';
 import { hasLost, nextBase } from '../state/state.ts';
 import type { ClusterState } from '../state/types.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 
 // The provisional copies of this machine: ordered by a caretaker, or found running after a restart of the agent. Each goes on,
 // caretaker or not, until a committed record says that it lost, or that it was adopted; or until a caretaker drops it.
@@ -123,6 +124,7 @@ export function createProvisional(self: NodeId): Provisional {
             specVersion: task.specVersion,
             spec: task.spec,
             exclusive: false,
+            ...(clusterSupports(state, 8) ? {} : { ignoreImageHealth: true }),
             ...(base === undefined ? {} : { base }),
           });
         }

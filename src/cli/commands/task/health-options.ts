@@ -28,14 +28,14 @@ export function addHealthOptions(command: Command): void {
 const integer = (text: string | undefined): number | string | undefined =>
   /^\d+$/.test(text ?? '') ? Number(text) : text;
 
-/** The task document's `healthCheck`; options that were not given are undefined. */
+/** The task document's `healthCheck`. Of several kinds of check, the first of command, HTTP and TCP applies. */
 export function healthDocument(o: HealthOptions & { runtime?: string }): Record<string, unknown> | undefined {
   // A process has no image whose check the other options could adjust.
   if (o.runtime === 'process' && (o.healthCmd ?? o.healthHttp ?? o.healthTcp) === undefined) return undefined;
   return {
     command: o.healthCmd,
-    http: o.healthHttp,
-    tcp: integer(o.healthTcp),
+    http: o.healthCmd === undefined ? o.healthHttp : undefined,
+    tcp: (o.healthCmd ?? o.healthHttp) === undefined ? integer(o.healthTcp) : undefined,
     interval: o.healthInterval,
     timeout: o.healthTimeout,
     retries: integer(o.healthRetries),
