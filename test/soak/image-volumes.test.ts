@@ -66,7 +66,9 @@ async function startReleasedCluster(): Promise<void> {
     launch: async (node, options) => {
       mkdirSync(peerDataDir(lab, node), { recursive: true, mode: 0o700 });
       const command = peerCommand({ dataDir: join(lab.homeInside, 'task-org'), name: nodeName(node), ...options });
-      peers.set(node, await lab.spawn(node, 'released-peer', command.with(1, join(released, 'task-org-peer.js'))));
+      // The release refuses settings that it does not know.
+      const program = ['env', '-u', 'TASKORG_IMAGES_REGISTRY', ...command.with(1, join(released, 'task-org-peer.js'))];
+      peers.set(node, await lab.spawn(node, 'released-peer', program));
     },
   });
   await lab.up();
