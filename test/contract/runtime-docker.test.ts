@@ -13,6 +13,7 @@ import { socketProxy, testEngine } from '../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../fixtures/images.ts';
 import { BASE_SPEC, copyFrom, LOOP, nextEvent, run, runtimeContract, text } from './runtime-contract.ts';
 import { sandboxContract } from './sandbox-contract.ts';
+import { imageSettingsContract } from './image-settings-contract.ts';
 
 const engine = await testEngine([
   '--bip',
@@ -47,6 +48,7 @@ else {
   });
 
   runtimeContract('docker', () => ({ open: () => open(), spec }));
+  imageSettingsContract({ socketPath, owner, spec });
   sandboxContract('docker', () => ({
     open: async () => openDockerSandbox({ ...owner, socketPath, log: SILENT_LOG }),
     machine: () => open(),

@@ -180,7 +180,8 @@ class ProcessRuntime implements Runtime {
       if (child.exitCode !== null || child.signalCode !== null) over();
       else child.once('exit', over);
       launched.open();
-      return copy.observe() as ObservedReplica;
+      const note = `limits not enforced on this machine: ${launched.unmet.join(', ')}`;
+      return { ...(copy.observe() as ObservedReplica), ...(launched.unmet.length > 0 ? { note } : {}) };
     } catch (error) {
       // A former run stays to be seen, with its logs.
       if (!before) await rm(dir, { recursive: true, force: true });

@@ -28,6 +28,8 @@ export interface StartContext {
 
 export interface StartedCopy extends Launched {
   readonly record: ReplicaRecord;
+  /** Limits that this machine cannot enforce. */
+  readonly unmet: readonly string[];
 }
 
 /**
@@ -95,7 +97,7 @@ export async function startReplica(
     await unlessAborted(register(target), signal);
     // Given up just as it was registered.
     signal.throwIfAborted();
-    return { ...launched, record };
+    return { ...launched, record, unmet };
   } catch (error) {
     if (target) await killTarget(target);
     await removeCgroup(group?.dirs ?? []);

@@ -79,6 +79,21 @@ describe('filters', () => {
     expect(p).toMatchObject({ ok: false, rejections: [{ node: 'id-node2', filter, reason: `node2: ${reason}` }] });
     expect(place([want('t', {})], [machine('node2')])[0]?.ok).toBe(true);
   });
+  it.each<[Partial<TaskSpec>, Partial<Candidate>, boolean]>([
+    [{ constraints: ['node.platform.os==linux'] }, { os: 'Ubuntu 24.04 LTS' }, true],
+    [{ constraints: ['node.platform.os==Ubuntu 24.04 LTS'] }, { os: 'Ubuntu 24.04 LTS' }, true],
+    [{ constraints: ['node.platform.os!=linux'] }, { os: 'Ubuntu 24.04 LTS' }, false],
+    [{ constraints: ['node.platform.os==linux'] }, { os: 'Darwin' }, false],
+    [{ devices: ['/dev/ttyUSB0:/dev/radio:rw'] }, { devices: ['/dev/ttyUSB0'] }, true],
+    [{ devices: ['/dev/ttyUSB1'] }, { devices: ['serial', '/dev/ttyUSB0'] }, false],
+  ])('%j fits %j: %s', (spec, fields, fits) => {
+    expect(place([want('t', spec)], [machine('node2', fields)])[0]?.ok).toBe(fits);
+  });
+  it('a task with all GPUs shares its machine with no other GPU task', () => {
+    const tasks = [want('all', { gpus: 1, allGpus: true }), want('one', { gpus: 1 })];
+    for (const order of [tasks, [...tasks].reverse()])
+      expect(place(order, [machine('node2', { gpus: 4 })]).map((p) => p.ok)).toEqual([true, false]);
+  });
   it('take nothing away that would do', () => {
     const fits = {
       runtime: 'docker',
