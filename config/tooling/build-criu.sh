@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # CRIU as Debian's newest suite has it, built from its source into /usr/local/sbin: that of Debian 12 fails on newer kernels. For the
-# tests of containers that move with their memory; without it they say that they did not run. Root, on Debian; a minute.
+# tests of containers that move with their memory; without it they are skipped. Root, on Debian; a minute.
 set -euo pipefail
 list=/etc/apt/sources.list.d/criu-source.sources
 work=$(mktemp -d)

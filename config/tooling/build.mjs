@@ -1,6 +1,6 @@
 // Bundles the programs into dist/. Bundling cuts the start of the agent (module load) by more than half.
 // Packages with native code or with files read at run time stay outside the bundle.
-import { chmod, mkdir, rename, rm, stat, access, readFile, writeFile } from 'node:fs/promises';
+import { chmod, mkdir, rename, rm, stat, readFile, writeFile } from 'node:fs/promises';
 import { build } from 'esbuild';
 
 const entries = {
@@ -11,20 +11,18 @@ const entries = {
   'data-worker': 'src/data-worker.ts',
   'port-check': 'src/port-check.ts',
   demo: 'src/cli/demo.ts',
-  bench: 'test/bench/cli.ts',
   simulate: 'src/cli/simulate.ts',
-  campaign: 'test/campaign/cli.ts',
-  fuzz: 'test/fuzz/cli.ts',
 };
-const present = {};
-for (const [name, path] of Object.entries(entries)) {
-  if (await access(path).then(() => true, () => false)) present[name] = path;
-}
+// With --test: the same programs plus the test tools, in dist-test/, which is never packaged.
+const isTestBuild = process.argv.includes('--test');
+const tools = { bench: 'test/bench/cli.ts', campaign: 'test/campaign/cli.ts', fuzz: 'test/fuzz/cli.ts' };
+const target = isTestBuild ? 'dist-test' : 'dist';
 // Built beside and swapped in: a failed build leaves the old programs, and nobody meets half of the new ones.
 const fresh = `dist.new-${process.pid}`;
 await mkdir(fresh, { recursive: true });
 await build({
-  entryPoints: present,
+  entryPoints: isTestBuild ? { ...entries, ...tools } : entries,
+  define: { TEST_BUILD: String(isTestBuild) },
   outdir: fresh,
   bundle: true,
   splitting: true,
@@ -53,8 +51,8 @@ for (const name of ['task-org-peer', 'task-org']) {
 }
 // Removed only afterwards: a program that is just starting goes on finding its parts.
 const old = `dist.old-${process.pid}`;
-await rename('dist', old).catch((error) => {
+await rename(target, old).catch((error) => {
   if (error.code !== 'ENOENT') throw error;
 });
-await rename(fresh, 'dist');
+await rename(fresh, target);
 await rm(old, { recursive: true, force: true });

@@ -2,15 +2,18 @@ import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 
 /** Clusters of processes, which mostly wait: as many at a time as there are processors. */
-const CLUSTERS = ['cli', 'data', 'faults', 'recovery'].map((room) => `test/e2e/${room}/**/*.test.ts`);
+const CLUSTERS = ['cli', 'data', 'faults', 'recovery', 'upgrade'].map((room) => `test/e2e/${room}/**/*.test.ts`);
 
 /** These have real machines, engines and processes, whose clocks run: one file after another keeps each of them quiet. */
 const MACHINES = ['adapters/docker', 'adapters/host', 'boot', 'campaign', 'contract', 'e2e', 'integration'].map(
   (room) => `test/${room}/**/*.test.ts`,
 );
 
-/** Long runs on lab hosts: only with TASKORG_TEST_SOAK=1. */
+/** Long runs: only with TASKORG_TEST_SOAK=1. */
 const SOAK = ['test/soak/**/*.test.ts'];
+
+// Workers, peers and commands share compiled code; otherwise each new peer compiles the whole agent again.
+process.env.NODE_COMPILE_CACHE ??= new URL('../../node_modules/.cache/compiled', import.meta.url).pathname;
 
 export default defineConfig({
   root: new URL('../..', import.meta.url).pathname,
@@ -19,8 +22,6 @@ export default defineConfig({
     testTimeout: 60_000,
     hookTimeout: 120_000,
     pool: 'forks',
-    // Real processes on a shared machine: what fails there is run once more, and the report names it. At home nothing is.
-    retry: process.env.CI ? 1 : 0,
     reporters: ['default'],
     projects: [
       {

@@ -12,6 +12,10 @@ import { readTextFile } from '../adapters/host/text-file.ts';
  */
 export const NO_ENFORCEMENT = 'TASKORG_UNSAFE_NO_ENFORCEMENT';
 
+/** Defined by the bundler. Only a test build honours NO_ENFORCEMENT. */
+declare const TEST_BUILD: boolean | undefined;
+const isTestBuild = (): boolean => typeof TEST_BUILD !== 'undefined' && TEST_BUILD;
+
 /** Environment names that other programs of task-org read. */
 const OTHER_ENV = ['TASKORG_HOST', 'TASKORG_TEST_DOCKER', 'TASKORG_TEST_SOAK', 'TASKORG_NODE_ARGS', NO_ENFORCEMENT];
 
@@ -86,7 +90,12 @@ export function loadSettings(
       hint: 'task-org-peer --help lists the flags',
     });
   const dataDir = resolve(resolved.config.dataDir === '' ? join(homedir(), '.task-org') : resolved.config.dataDir);
-  return { settings: resolved.config, origins: resolved.origins, dataDir, enforcesLeases: env[NO_ENFORCEMENT] !== '1' };
+  return {
+    settings: resolved.config,
+    origins: resolved.origins,
+    dataDir,
+    enforcesLeases: !isTestBuild() || env[NO_ENFORCEMENT] !== '1',
+  };
 }
 
 function parse(argv: readonly string[]) {

@@ -20,6 +20,7 @@ const USAGE = `Usage: npm run simulate -- [options]
   --seconds N      simulated seconds under faults per seed (default 1800)
   --fault-every S  seconds between faults, on average (default 10)
   --at-most S      begin no further seed after S real seconds, however few hours that makes
+  --min-seeds N    fail if fewer seeds of the random campaign complete (default 1)
   --workers N      processes (default: one per core)
   --replay SEED    run one seed, and say what broke
   --replay-check N run N seeds twice each (of 20 simulated seconds unless --seconds says otherwise), and compare the traces
@@ -91,7 +92,11 @@ function traceOf(traces: ReadonlyMap<string, string>): string {
   return all.digest();
 }
 
-async function lead(settings: Settings, workers: number): Promise<number> {
+async function lead(settings: Settings, workers: number, minSeeds: number): Promise<number> {
+  if (!Number.isInteger(minSeeds) || minSeeds < 1) {
+    process.stderr.write('--min-seeds must be a whole number, 1 or more\n');
+    return 2;
+  }
   const startedAt = performance.now();
   const total: Tally = { ...NO_TALLY };
   let simulatedMs = 0;
@@ -144,8 +149,13 @@ async function lead(settings: Settings, workers: number): Promise<number> {
     process.stdout.write(
       `BROKEN with seed ${b.seed} (npm run simulate -- --replay ${b.seed} ${replayFlags(settings)}):\n${b.error}\n`,
     );
-  if (broken.length === 0) process.stdout.write('every invariant held after every event\n');
-  return broken.length === 0 ? 0 : 1;
+  if (broken.length > 0) return 1;
+  if (seeds < minSeeds) {
+    process.stderr.write(`only ${seeds} of at least ${minSeeds} seeds completed: raise --hours or --at-most\n`);
+    return 1;
+  }
+  process.stdout.write('every invariant held after every event\n');
+  return 0;
 }
 
 /** Each seed twice: the same events and effects, or it is no replay. */
@@ -234,6 +244,7 @@ const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: {
     hours: { type: 'string', default: '1' },
+    'min-seeds': { type: 'string', default: '1' },
     'at-most': { type: 'string' },
     machines: { type: 'string', default: '5' },
     seed: { type: 'string', default: new Date().toISOString().slice(0, 10) },
@@ -275,4 +286,4 @@ else if (values['replay-check'] !== undefined)
   process.exitCode = checkReplays(settings, Number(values['replay-check']));
 else if (values.replay !== undefined)
   process.stdout.write(`${JSON.stringify(runSeed(settings, values.replay), null, 2)}\n`);
-else process.exitCode = await lead(settings, Number(values.workers));
+else process.exitCode = await lead(settings, Number(values.workers), Number(values['min-seeds']));

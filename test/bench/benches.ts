@@ -1,5 +1,6 @@
 import { benchBackup } from './backup.ts';
 import { benchCommit } from './commit.ts';
+import { benchCore } from './core.ts';
 import { benchDeploy } from './deploy.ts';
 import { benchDetect } from './detect.ts';
 import { benchElect } from './elect.ts';
@@ -83,5 +84,6 @@ export const BENCHES: ReadonlyMap<
     'pause',
     { about: 'how long a task stands still for its backups, with 1 GB that it writes to', run: benchPause, trials: 30 },
   ],
+  ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
   ['footprint', { about: 'memory, idle CPU and traffic of a peer', run: benchFootprint, trials: 1 }],
 ]);

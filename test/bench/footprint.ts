@@ -65,6 +65,7 @@ function growth(series: readonly Series[], sizes: readonly number[]): readonly C
       metric: `${metric} (${one.unit}): ${GROWTH_LIMIT} times that of ${small}`,
       ours,
       reference,
+      isLimit: true,
       ratio: reference / ours,
       target: 1,
     };
@@ -73,7 +74,7 @@ function growth(series: readonly Series[], sizes: readonly number[]): readonly C
 
 const peers = (size: number): string => `, ${size} peers`;
 
-/** The limits, read as references: a ratio of at least 1 keeps them. */
+/** A ratio of at least 1 is within the limit. */
 function againstLimit(one: Series): Comparison | undefined {
   const limit = one.metric.startsWith('memory, PSS')
     ? LIMIT.memoryMiB
@@ -82,7 +83,7 @@ function againstLimit(one: Series): Comparison | undefined {
       : undefined;
   if (limit === undefined || one.subject !== 'task-org') return undefined;
   const ours = percentile(one.samples, 50);
-  return { metric: `${one.metric}: limit`, ours, reference: limit, ratio: limit / ours, target: 1 };
+  return { metric: `${one.metric}: limit`, ours, reference: limit, isLimit: true, ratio: limit / ours, target: 1 };
 }
 
 async function measure(

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { pool, share } from './pool.ts';
-import { compare, formatReport, targetsReached } from './report.ts';
+import { compare, formatReport, limit, targetsReached } from './report.ts';
 import { percentile, summarize } from '../../src/chaos/scenario/statistics.ts';
 
 const series = (subject: string, samples: number[]) => ({ subject, metric: 'time', unit: 'ms', samples });
@@ -31,6 +31,12 @@ test('the report shows both sides, the ratio and whether the target is reached',
   expect(text).toMatch(/ours +time +ms +2 +200 +200 +210\.5/);
   expect(text).toMatch(/recovery +200 +1000 +5 +>= 10 +MISSED/);
   expect(targetsReached(report)).toBe(false);
+});
+
+test('a fixed limit is not called a reference', () => {
+  const text = formatReport({ name: 'x', setting: [], series: [], comparisons: [limit('move', 500, 1000)] });
+  expect(text).toMatch(/limits +ours +limit/);
+  expect(text).not.toContain('reference');
 });
 
 test('the pool never has more in work than its width, and does everything once', async () => {

@@ -16,6 +16,8 @@ export interface Comparison {
   readonly metric: string;
   readonly ours: number;
   readonly reference: number;
+  /** `reference` is a fixed limit, not a measurement of another system. */
+  readonly isLimit?: true;
   readonly ratio: number;
   /** The ratio that must be reached; null = none stated. */
   readonly target: number | null;
@@ -49,7 +51,7 @@ export function compare(
 /** A limit that must not be passed, as a ratio: 1 and more is within it. */
 export function limit(metric: string, worst: number, allowed: number): Comparison {
   const ratio = worst <= allowed ? Math.max(1, allowed / Math.max(worst, 1)) : allowed / worst;
-  return { metric, ours: worst, reference: allowed, ratio, target: 1 };
+  return { metric, ours: worst, reference: allowed, isLimit: true, ratio, target: 1 };
 }
 
 /** True when every stated target is reached. */
@@ -76,13 +78,14 @@ export function formatReport(report: BenchReport): string {
   lines.push(
     formatTable(['subject', 'metric', 'unit', 'n', 'min', 'p50', 'p90', 'p99', 'max'], report.series.map(seriesRow)),
   );
-  if (report.comparisons.length > 0) {
+  const measured = report.comparisons.filter((one) => !one.isLimit);
+  const limits = report.comparisons.filter((one) => one.isLimit);
+  if (limits.length > 0)
+    lines.push('', formatTable(['limits', 'ours', 'limit', 'ratio', 'target', ''], limits.map(comparisonRow)));
+  if (measured.length > 0) {
     lines.push(
       '',
-      formatTable(
-        ['compared', 'ours (p50)', 'reference (p50)', 'ratio', 'target', ''],
-        report.comparisons.map(comparisonRow),
-      ),
+      formatTable(['compared', 'ours (p50)', 'reference (p50)', 'ratio', 'target', ''], measured.map(comparisonRow)),
     );
   }
   return lines.join('\n');

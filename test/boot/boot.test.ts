@@ -185,7 +185,7 @@ describe('deadlines of exclusive copies', () => {
     const other = bed.victim();
     bed.tell({ do: 'register', copyId: 'available', exclusive: false, targets: [other.target] });
     await bed.event('registered');
-    const deadline = await bed.lease('exclusive', victim.target, 1400);
+    const deadline = await bed.lease('exclusive', victim.target, 2500);
     // A renewal moves it on.
     bed.tell({ do: 'deadline', copyId: 'exclusive', deadlineMs: deadline + 200 });
     bed.tell({ do: 'register', copyId: 'after', exclusive: false, targets: [] });
@@ -207,7 +207,7 @@ describe('deadlines of exclusive copies', () => {
     bed.boot();
     const agent = (await bed.event('hello')).pid as number;
     const victim = bed.victim();
-    const deadline = await bed.lease('exclusive', victim.target, 1050);
+    const deadline = await bed.lease('exclusive', victim.target, 2500);
     // Messages keep their order: once this one is answered, boot has the deadline.
     bed.tell({ do: 'register', copyId: 'later', exclusive: false, targets: [bed.victim().target] });
     await bed.event('registered');

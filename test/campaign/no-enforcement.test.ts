@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { loadSettings, NO_ENFORCEMENT } from '../../src/agent/settings.ts';
 import { granterWaitMs, holderLeaseMs } from '../../src/core/lease/keys.ts';
 import { DEFAULT_LEASE_CONFIG } from '../../src/core/lease/types.ts';
@@ -7,8 +7,11 @@ import type { DurationMs } from '../../src/model/ids.ts';
 // What the campaign's proof of its witness rests on, and that nothing less than the exact words turns it on.
 
 describe('leases that are not enforced', () => {
-  it('are, unless the environment says 1', () => {
+  it('are, unless the environment of a test build says 1', () => {
     const enforces = (env: Readonly<Record<string, string>>): boolean => loadSettings([], env).enforcesLeases;
+    expect(enforces({ [NO_ENFORCEMENT]: '1' })).toBe(true);
+    vi.stubGlobal('TEST_BUILD', true);
+    onTestFinished(() => void vi.unstubAllGlobals());
     expect(enforces({})).toBe(true);
     expect(enforces({ [NO_ENFORCEMENT]: '' })).toBe(true);
     expect(enforces({ [NO_ENFORCEMENT]: '0' })).toBe(true);

@@ -21,6 +21,7 @@ import { buildLayeredImage, buildTar, type TarEntry } from '../../src/chaos/scen
 import { until } from '../../src/chaos/scenario/until.ts';
 import { Blocks } from '../fixtures/blocks.ts';
 import { testEngine } from '../fixtures/docker-engine.ts';
+import { skipWithoutEngine } from '../fixtures/prerequisites.ts';
 
 // Images into and out of a real engine. One engine is enough: what is taken out is removed before it is given back.
 
@@ -34,8 +35,7 @@ async function* pieces(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
 const BASE = [file('base', 'x'.repeat(1.5 * LIMITS.chunkBytes))];
 const name = (what: string): string => `taskorg-test/${what}:${process.pid}`;
 
-if (engine === undefined)
-  test('Docker tests did not run: no engine answers', () => expect(process.env.TASKORG_TEST_DOCKER).not.toBe('1'));
+if (engine === undefined) skipWithoutEngine('images of an engine');
 else
   describe('images of an engine', () => {
     const dir = mkdtempSync(join(tmpdir(), 'toimages-'));

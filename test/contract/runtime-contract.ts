@@ -127,9 +127,8 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       // The first process of a container ignores a signal that it has no handler for yet.
       const output = runtime.logs(observed.copyId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
       expect(await text(output, (all) => all.includes('ready'))).toContain('ready');
-      const before = performance.now();
-      await runtime.stop(observed.copyId, { stopSignal: 'SIGTERM', graceMs: 20_000 }, SIGNAL());
-      expect(performance.now() - before).toBeLessThan(15_000);
+      // The grace period outlasts the test: only the signal can have ended it.
+      await runtime.stop(observed.copyId, { stopSignal: 'SIGTERM', graceMs: 600_000 }, SIGNAL());
       expect(await listed(runtime, copy)).toBeUndefined();
       await runtime.stop(observed.copyId, { stopSignal: 'SIGTERM', graceMs: 1000 }, SIGNAL());
       await runtime.kill(observed.copyId, SIGNAL());

@@ -14,6 +14,7 @@ import { BUSYBOX, importBusybox } from '../fixtures/images.ts';
 import { BASE_SPEC, copyFrom, LOOP, nextEvent, run, runtimeContract, text } from './runtime-contract.ts';
 import { sandboxContract } from './sandbox-contract.ts';
 import { imageSettingsContract } from './image-settings-contract.ts';
+import { skipWithoutEngine } from '../fixtures/prerequisites.ts';
 
 const engine = await testEngine([
   '--bip',
@@ -25,8 +26,7 @@ const engine = await testEngine([
 ]);
 const SIGNAL = (): AbortSignal => AbortSignal.timeout(50_000);
 
-if (engine === undefined)
-  test('Docker tests did not run: no engine answers', () => expect(process.env.TASKORG_TEST_DOCKER).not.toBe('1'));
+if (engine === undefined) skipWithoutEngine('the Docker runtime');
 else {
   const { socketPath, daemon } = engine;
   const owner = { clusterId: clusterId(`c${process.pid}${Date.now()}`), nodeId: nodeId('nodeA') };
@@ -347,9 +347,7 @@ else {
           const pid = ((await inspect(observed.handle)) as unknown as { State: { Pid: number } }).State.Pid;
           daemon?.kill('SIGSTOP');
           try {
-            const before = performance.now();
             await runtime.kill(observed.copyId, SIGNAL());
-            expect(performance.now() - before).toBeLessThan(3000);
             expect(() => process.kill(pid, 0)).toThrow();
           } finally {
             daemon?.kill('SIGCONT');

@@ -6,6 +6,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { raisePriority } from '../../src/adapters/host/priority.ts';
 import { LogSampler, timeAt } from '../../src/adapters/process/log-files.ts';
 import { execOptions, lives, Machine, never, sh } from './runtime-process-bed.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 let m: Machine;
 beforeEach(() => {
@@ -45,7 +46,7 @@ async function otherAgent(
 }
 
 describe('a copy and its peer', () => {
-  it.runIf(process.getuid?.() === 0)('a peer goes before its tasks, and they before nobody', async () => {
+  it.skipIf(lacks('root'))('a peer goes before its tasks, and they before nobody', async () => {
     const before = getPriority();
     try {
       expect(raisePriority()).toBe(true);

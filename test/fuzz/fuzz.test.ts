@@ -7,6 +7,7 @@ import { shrink } from './shrink.ts';
 import { type FuzzTarget, LIMIT_MS } from './target.ts';
 import { allTargets } from './targets.ts';
 import { encodeMessage } from '../../src/model/message-schemas.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 // A short turn of `npm run fuzz` (ten million inputs take longer), and every input that once failed.
 
@@ -33,22 +34,17 @@ describe('decoders', () => {
     expect(await failureOf(named(name), Uint8Array.from(Buffer.from(hex, 'hex')))).toBeUndefined();
   });
 
-  it.each(targets.map((t) => [t.name, t] as const))(
-    '%s takes its sound inputs and survives broken ones',
-    async (_n, t) => {
-      const verdicts: string[] = [];
-      for (const seed of t.seeds) verdicts.push(await judge(t, t.seal ? t.seal.wrap(seed) : seed));
-      // Nobody is admitted by frames that were made before the other side's nonce.
-      if (t.name !== 'admission-frames') expect(verdicts).toContain('accepted');
-      const tally = noTally();
-      const failure = await runChunk(
-        t,
-        { seed: 'test', index: 0, inputs: Math.ceil(t.weight * INPUTS_BY_WEIGHT) },
-        tally,
-      );
-      expect(failure).toBeUndefined();
-    },
-  );
+  it.each(targets)('$name accepts valid inputs', async (t) => {
+    const verdicts: string[] = [];
+    for (const seed of t.seeds) verdicts.push(await judge(t, t.seal ? t.seal.wrap(seed) : seed));
+    // Nobody is admitted by frames that were made before the other side's nonce.
+    expect(verdicts).toContain(t.name === 'admission-frames' ? 'refused' : 'accepted');
+  });
+
+  it.skipIf(lacks('soak')).each(targets)('$name survives mutated inputs', async (t) => {
+    const inputs = Math.ceil(t.weight * INPUTS_BY_WEIGHT);
+    expect(await runChunk(t, { seed: 'test', index: 0, inputs }, noTally())).toBeUndefined();
+  });
 });
 
 // Too long to stand in the corpus.

@@ -5,14 +5,12 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
-import { findTool, whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
 import { RunBook } from '../../src/chaos/scenario/run-book.ts';
 import type { CopyRun } from '../../src/chaos/scenario/types.ts';
 import { EngineWitness } from '../../src/chaos/scenario/witness.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
-const possible = whyNoHostLab(true) === undefined && findTool('busybox') !== undefined;
-
-describe.runIf(possible)('a host with its own engine', () => {
+describe.skipIf(lacks('soak', 'lab'))('a host with its own engine', () => {
   const dir = mkdtempSync(join(tmpdir(), 'tolab-'));
   const lab = createHostLab({
     hosts: 1,

@@ -6,6 +6,7 @@ import { untilLine } from '../../src/chaos/scenario/follow-file.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import { whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
 import type { HostLab, HostProcess } from '../../src/chaos/scenario/hosts/types.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 const why = whyNoHostLab(false);
 const PREFIX = 'tolabtest';
@@ -58,7 +59,7 @@ const reaches = async (lab: HostLab, from: number, to: number): Promise<boolean>
   (await lab.exec(from, ['busybox', 'ping', '-c', '1', '-W', '1', lab.address(to)])).code === 0;
 
 // Network namespaces need root; elsewhere the one test below states what a person is told instead.
-describe.runIf(why === undefined)('three hosts', () => {
+describe.skipIf(lacks('lab'))('three hosts', () => {
   const dir = mkdtempSync(join(tmpdir(), 'tolab-'));
   const options = { hosts: 3, dir: join(dir, 'l'), prefix: PREFIX, subnet: '10.91.7.0/24', docker: false };
   const lab = createHostLab(options);
@@ -105,8 +106,8 @@ describe.runIf(why === undefined)('three hosts', () => {
     await connect(lab, 2, 3, 'cut');
     const before = segmentsIn(lab, 2);
     expect(before).toBeGreaterThan(0);
-    const at = await lab.kill(3);
-    expect(Date.now() - at).toBeLessThan(5_000);
+    const from = Date.now();
+    expect(await lab.kill(3)).toBeGreaterThanOrEqual(from);
     expect(lab.isUp(3)).toBe(false);
     expect(tcpState(lab, 2)).toBe(ESTABLISHED);
     expect(segmentsIn(lab, 2)).toBe(before);

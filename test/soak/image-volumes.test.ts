@@ -6,11 +6,11 @@ import { Fleet, nodeName } from '../../src/chaos/scenario/fleet.ts';
 import { launchPeer, peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
-import { whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
 import type { HostLab, HostProcess } from '../../src/chaos/scenario/hosts/types.ts';
 import { apiSocket, peerCommand } from '../../src/chaos/scenario/peer-command.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { cli } from '../fixtures/cluster.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 // Data that release 0.1.0 (EARLIER_DIST) left in anonymous volumes. Each test continues from the one before.
 
@@ -67,7 +67,14 @@ async function startReleasedCluster(): Promise<void> {
       mkdirSync(peerDataDir(lab, node), { recursive: true, mode: 0o700 });
       const command = peerCommand({ dataDir: join(lab.homeInside, 'task-org'), name: nodeName(node), ...options });
       // The release refuses settings that it does not know.
-      const program = ['env', '-u', 'TASKORG_IMAGES_REGISTRY', ...command.with(1, join(released, 'task-org-peer.js'))];
+      const program = [
+        'env',
+        '-u',
+        'TASKORG_IMAGES_REGISTRY',
+        '-u',
+        'TASKORG_TEST_SOAK',
+        ...command.with(1, join(released, 'task-org-peer.js')),
+      ];
       peers.set(node, await lab.spawn(node, 'released-peer', program));
     },
   });
@@ -80,7 +87,7 @@ async function startReleasedCluster(): Promise<void> {
   await fleet.form({ peers: HOSTS.length, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
 }
 
-describe.skipIf(released === '' || whyNoHostLab(true) !== undefined)("an image's VOLUME", { timeout: TEST_MS }, () => {
+describe.skipIf(lacks('release', 'lab'))("an image's VOLUME", { timeout: TEST_MS }, () => {
   beforeAll(startReleasedCluster, TEST_MS);
   afterAll(async () => {
     fleet.close();

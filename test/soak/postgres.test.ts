@@ -5,11 +5,11 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { fleetOnHosts, peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
-import { whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { cli } from '../fixtures/cluster.ts';
 import { hasPostgres, loadPostgresImage, PGDATA, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 // PostgreSQL under pgbench on three hosts with default settings. The task names no volume and no stop signal: both come from
 // the image. Host 1 runs the clients, and the database alternates between hosts 2 and 3.
@@ -108,62 +108,58 @@ async function startDatabase(): Promise<void> {
   await lab.run(CLIENT, [postgresProgram('pgbench'), '--initialize', connection(await serverAmong(2, 3))]);
 }
 
-describe.skipIf(!hasPostgres || whyNoHostLab(true) !== undefined)(
-  'PostgreSQL under pgbench',
-  { timeout: TEST_MS },
-  () => {
-    beforeAll(startDatabase, TEST_MS);
-    afterEach(async ({ task }) => {
-      if (task.result?.state === 'fail') process.stdout.write(await taskOrg('why', 'db'));
-    });
-    afterAll(async () => {
-      fleet.close();
-      await lab.down();
-    }, TEST_MS);
+describe.skipIf(!hasPostgres || lacks('lab'))('PostgreSQL under pgbench', { timeout: TEST_MS }, () => {
+  beforeAll(startDatabase, TEST_MS);
+  afterEach(async ({ task }) => {
+    if (task.result?.state === 'fail') process.stdout.write(await taskOrg('why', 'db'));
+  });
+  afterAll(async () => {
+    fleet.close();
+    await lab.down();
+  }, TEST_MS);
 
-    it('moves with a clean shutdown and loses no commit', async () => {
-      const { host, acknowledged } = await startLoad('move');
-      expect(JSON.parse(await taskOrg('inspect', 'db'))).toMatchObject([
-        { imageVolumes: [{ path: PGDATA }], unprotected: [] },
-      ]);
-      const since = Date.now();
-      await taskOrg('migrate', 'db');
-      await expectRecovered('move', otherThan(host), await acknowledged(), since);
-      const log = await lab.run(otherThan(host), ['sh', '-c', 'docker logs $(docker ps --quiet) 2>&1']);
-      expect(log).toContain('database system was shut down at');
-      expect(log).not.toContain('automatic recovery');
-    });
+  it('moves with a clean shutdown and loses no commit', async () => {
+    const { host, acknowledged } = await startLoad('move');
+    expect(JSON.parse(await taskOrg('inspect', 'db'))).toMatchObject([
+      { imageVolumes: [{ path: PGDATA }], unprotected: [] },
+    ]);
+    const since = Date.now();
+    await taskOrg('migrate', 'db');
+    await expectRecovered('move', otherThan(host), await acknowledged(), since);
+    const log = await lab.run(otherThan(host), ['sh', '-c', 'docker logs $(docker ps --quiet) 2>&1']);
+    expect(log).toContain('database system was shut down at');
+    expect(log).not.toContain('automatic recovery');
+  });
 
-    it('keeps its process and its connections through a switch outage of 10 s', async ({ onTestFinished }) => {
-      const { host, stop } = await startLoad('outage');
-      onTestFinished(stop);
-      const startedAt = await sql(host, 'select pg_postmaster_start_time()');
-      const before = await commits(host);
-      await lab.partition([[1], [2], [3]]);
-      await delay(OUTAGE_MS);
-      const since = await lab.heal();
-      expect(await sql(await serverAmong(2, 3), 'select pg_postmaster_start_time()')).toBe(startedAt);
-      await expectRecovered('switch outage', host, before, since);
-      // pgbench never reconnects.
-      await moreCommits(host);
-    });
+  it('keeps its process and its connections through a switch outage of 10 s', async ({ onTestFinished }) => {
+    const { host, stop } = await startLoad('outage');
+    onTestFinished(stop);
+    const startedAt = await sql(host, 'select pg_postmaster_start_time()');
+    const before = await commits(host);
+    await lab.partition([[1], [2], [3]]);
+    await delay(OUTAGE_MS);
+    const since = await lab.heal();
+    expect(await sql(await serverAmong(2, 3), 'select pg_postmaster_start_time()')).toBe(startedAt);
+    await expectRecovered('switch outage', host, before, since);
+    // pgbench never reconnects.
+    await moreCommits(host);
+  });
 
-    it('leaves a machine whose engine has stopped, and loses no commit', async () => {
-      const { host, acknowledged } = await startLoad('engine');
-      const since = await lab.dockerd(host, 'stop');
-      try {
-        await expectRecovered('dead engine', otherThan(host), await acknowledged(), since);
-      } finally {
-        await lab.dockerd(host, 'start');
-      }
-    });
+  it('leaves a machine whose engine has stopped, and loses no commit', async () => {
+    const { host, acknowledged } = await startLoad('engine');
+    const since = await lab.dockerd(host, 'stop');
+    try {
+      await expectRecovered('dead engine', otherThan(host), await acknowledged(), since);
+    } finally {
+      await lab.dockerd(host, 'start');
+    }
+  });
 
-    it('recovers from a power cut with everything that was backed up', async ({ onTestFinished }) => {
-      const { host, stop } = await startLoad('power');
-      onTestFinished(stop);
-      const backedUp = await commits(host);
-      await taskOrg('backup', 'now', 'db');
-      await expectRecovered('power cut', otherThan(host), backedUp, await lab.kill(host));
-    });
-  },
-);
+  it('recovers from a power cut with everything that was backed up', async ({ onTestFinished }) => {
+    const { host, stop } = await startLoad('power');
+    onTestFinished(stop);
+    const backedUp = await commits(host);
+    await taskOrg('backup', 'now', 'db');
+    await expectRecovered('power cut', otherThan(host), backedUp, await lab.kill(host));
+  });
+});

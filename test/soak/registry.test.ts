@@ -13,6 +13,7 @@ import { BUSYBOX_IMAGE, buildTar, busyboxImage } from '../../src/chaos/scenario/
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { withEnvironment } from '../fixtures/environment.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 // Needs Debian's docker-registry and apache2-utils. The registry listens on the loopback of host 1; lab hosts have no route out.
 
@@ -23,7 +24,7 @@ const CLI = new URL('../../dist/task-org.js', import.meta.url).pathname;
 const hasContainerdStore = (): boolean =>
   Number(/\d+/.exec(execFileSync('dockerd', ['--version'], { encoding: 'utf8' }))?.[0]) >= 24;
 
-describe.skipIf(process.env.TASKORG_TEST_DOCKER !== '1')(
+describe.skipIf(lacks('lab', 'program:docker-registry', 'program:htpasswd'))(
   'images on hosts with a private registry',
   { timeout: 120_000 },
   () => {

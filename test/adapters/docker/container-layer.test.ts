@@ -18,6 +18,7 @@ import { BASE_SPEC, copyFrom, run, text } from '../../contract/runtime-contract.
 import { privateEngine, type TestEngine, testEngine } from '../../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../../fixtures/images.ts';
 import { all, never, treesForTest } from '../../fixtures/trees.ts';
+import { lacks, skipWithoutEngine } from '../../fixtures/prerequisites.ts';
 
 const IMAGE = 'taskorg-test/layered:1';
 const SIGNAL = (): AbortSignal => AbortSignal.timeout(50_000);
@@ -37,8 +38,7 @@ function containerdConfig(): string | undefined {
   return Number(/version (\d+)/.exec(version)?.[1]) >= 24 ? '{"features":{"containerd-snapshotter":true}}' : undefined;
 }
 
-const isAsked = process.env.TASKORG_TEST_DOCKER === '1';
-const config = isAsked ? containerdConfig() : undefined;
+const config = lacks('lab') ? undefined : containerdConfig();
 const dir = mkdtempSync(join(tmpdir(), 'tolayer-'));
 afterAll(() => rmSync(dir, { recursive: true, force: true }));
 
@@ -51,7 +51,7 @@ if (config !== undefined) {
 
 describe.each(engines)("a container's writable layer, in %s", (_name, engine) => {
   if (engine === undefined) {
-    test('did not run: no engine answers', () => expect(isAsked).toBe(false));
+    skipWithoutEngine('is captured and restored');
     return;
   }
   const { socketPath } = engine;

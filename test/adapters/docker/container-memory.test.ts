@@ -13,24 +13,19 @@ import type { LocalData } from '../../../src/ports/local-data.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
 import type { Runtime } from '../../../src/ports/runtime.ts';
 import { BASE_SPEC, copyFrom, nextEvent, run, text } from '../../contract/runtime-contract.ts';
-import { canTakeUp, hasCriu } from '../../fixtures/criu.ts';
 import { privateEngine } from '../../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../../fixtures/images.ts';
 import { all, never, treesForTest } from '../../fixtures/trees.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
-const isAsked = process.env.TASKORG_TEST_DOCKER === '1';
 const SIGNAL = (): AbortSignal => AbortSignal.timeout(100_000);
 /** Counts in a variable: only memory has it. */
 const COUNTER = 'echo begins; i=0; while :; do i=$((i+1)); echo $i; echo $i >/count; sleep 0.05; done';
 
-const criu = isAsked && hasCriu();
-const takesUp = isAsked && canTakeUp();
+const criu = !lacks('soak', 'criu');
+const takesUp = !lacks('soak', 'criu-restore');
 
-describe("a container's memory", () => {
-  if (!isAsked) {
-    test('did not run: TASKORG_TEST_DOCKER=1 turns it on', () => expect(isAsked).toBe(false));
-    return;
-  }
+describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
   const { trees, end } = treesForTest();
   let stopEngine: (() => Promise<void>) | undefined;
   let here: Runtime;
@@ -83,10 +78,6 @@ describe("a container's memory", () => {
     );
     await trees.restore(root, await there.dataParts(next, SIGNAL()), never);
   };
-
-  test.runIf(!takesUp)('did not come along: it needs a CRIU that works here, and an engine before 28', () =>
-    expect(takesUp).toBe(false),
-  );
 
   test.runIf(takesUp)('comes along: the program goes on in the middle of its work', async () => {
     const [copy, next] = [counter('goes-on'), counter('goes-on')];

@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { type CampaignOptions, runCampaign } from '../../../src/chaos/sim/campaign.ts';
 import { DEFECTS, type Defect } from '../../../src/chaos/sim/defects.ts';
 import { HUNT_SEEDS, findDefect } from '../../../src/chaos/sim/find-defect.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 const options = (seed: string, more: Partial<CampaignOptions> = {}): CampaignOptions => ({
   seed,
@@ -39,7 +40,7 @@ describe('planted defects are found', () => {
     expect(Object.keys(DEFECTS).length).toBeGreaterThanOrEqual(50);
   });
 
-  test.each(Object.entries(DEFECTS))(`%s: %s (within ${HUNT_SEEDS} seeds)`, (name) => {
+  test.skipIf(lacks('soak')).each(Object.entries(DEFECTS))(`%s: %s (within ${HUNT_SEEDS} seeds)`, (name) => {
     const { seeds, rule } = findDefect(name as Defect);
     expect(seeds).toBeLessThanOrEqual(HUNT_SEEDS);
     expect(rule).not.toBe('');

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest';
 import { ALL_DEFECTS, HUNT_RUNS, findChunkDefect, runInterleavings } from '../../../src/chaos/sim/chunks/campaign.ts';
 import type { ChunkDefect } from '../../../src/chaos/sim/chunks/defects.ts';
 import { runInterleaving } from '../../../src/chaos/sim/chunks/interleaving.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Backups, collections and failures of real chunk stores in any order: src/chaos/sim/chunks/README.md.
 
@@ -29,18 +30,25 @@ test.each([
   expect((await runInterleaving(seed)).turns).toBeGreaterThan(100);
 });
 
-test('no live chunk is lost in a thousand interleavings, and all happens that can', { timeout: 180_000 }, async () => {
-  const { runs, counts, broken } = await runInterleavings('short', 0, 1000);
-  expect(broken).toBeUndefined();
-  expect(runs).toBe(1000);
-  // That all holders of a backup are lost is too rare to be counted on here.
-  const { beyondRescue: _, ...common } = counts;
-  expect(Object.entries(common).filter(([, count]) => count === 0)).toEqual([]);
-});
+test.skipIf(lacks('soak'))(
+  'no live chunk is lost in a thousand interleavings, and all happens that can',
+  { timeout: 180_000 },
+  async () => {
+    const { runs, counts, broken } = await runInterleavings('short', 0, 1000);
+    expect(broken).toBeUndefined();
+    expect(runs).toBe(1000);
+    // That all holders of a backup are lost is too rare to be counted on here.
+    const { beyondRescue: _, ...common } = counts;
+    expect(Object.entries(common).filter(([, count]) => count === 0)).toEqual([]);
+  },
+);
 
 /** Where the rare ones were found last, so that nobody waits for them; when the simulation changes, the hunt goes on from there. */
 const FOUND_AT: Partial<Record<ChunkDefect, number>> = { 'no-grace': 190, 'ages-with-the-clock': 900 };
 
-test.each(ALL_DEFECTS)(`planted: %s is caught within ${HUNT_RUNS} interleavings`, async (defect) => {
-  expect((await findChunkDefect(defect, FOUND_AT[defect])).error).toMatch(/is not whole there/);
-});
+test.skipIf(lacks('soak')).each(ALL_DEFECTS)(
+  `planted: %s is caught within ${HUNT_RUNS} interleavings`,
+  async (defect) => {
+    expect((await findChunkDefect(defect, FOUND_AT[defect])).error).toMatch(/is not whole there/);
+  },
+);

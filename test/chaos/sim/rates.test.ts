@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { NodeId } from '../../../src/model/ids.ts';
 import { formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // What an idle peer says must not grow with the cluster.
 
@@ -41,7 +42,7 @@ describe('messages of idle peers', () => {
   it('five: at most 15 a second each', () => {
     expect(Math.max(...few.others, few.master)).toBeLessThan(15);
   });
-  it.each([20, 50])(
+  it.skipIf(lacks('soak')).each([20, 50])(
     '%i: a peer sends at most 1.5 times as many; the master, to its voters, three times',
     (machines) => {
       const many = idleRates(machines);

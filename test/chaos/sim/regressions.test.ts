@@ -3,6 +3,7 @@ import { DEFAULT_PEER_CONFIG, formCluster, makeSpec, makeWorld, runCampaign } fr
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { checkRecords, unsettled } from '../../../src/chaos/sim/settled.ts';
 import type { World } from '../../../src/chaos/sim/world.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Seeds that once found something. Each names what it was.
 
@@ -34,7 +35,7 @@ test('a snapshot over a log that does not reach it is taken, and the log goes on
 });
 
 /** The campaign's seeds that found it. */
-test.each(['y-21', 'y-31', 'z-1', 'z-11'])('%s', (seed) => {
+test.skipIf(lacks('soak')).each(['y-21', 'y-31', 'z-1', 'z-11'])('%s', (seed) => {
   expect(runCampaign({ seed, seconds: 120, faultEveryMs: 10_000, tasks: 6 }).accepted).toBeGreaterThan(5);
 });
 
@@ -45,7 +46,7 @@ test.each(['y-21', 'y-31', 'z-1', 'z-11'])('%s', (seed) => {
  * f20-10-28: a generation that machines of the other epoch had given up was refused its lease for ever. g23-1-11: a machine that read
  * its log again from the beginning wrote a second history under a generation of long ago, and it buried the first.
  */
-test.each([
+test.skipIf(lacks('soak')).each([
   ['ci-1-32', 700],
   ['ci-1-91', 450],
   ['r7-182', 690],
@@ -56,7 +57,7 @@ test.each([
 });
 
 /** Majorities lost for good: exclusive tasks ran in two epochs at once, or no epoch was left with a log. */
-test.each(['r-40', 'r-41', 'r-52', 'r-55', 'r-59'])('recoveries by force: %s', (seed) => {
+test.skipIf(lacks('soak')).each(['r-40', 'r-41', 'r-52', 'r-55', 'r-59'])('recoveries by force: %s', (seed) => {
   const { tally } = runCampaign({ seed, seconds: 120, faultEveryMs: 10_000, tasks: 6, losses: true });
   expect(tally.recoveries).toBeGreaterThan(0);
 });

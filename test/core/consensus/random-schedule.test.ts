@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { NodeId } from '../../../src/model/ids.ts';
 import { CALM, Cluster, ROUGH } from './cluster-sim.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Random schedules: crashes with loss of what was not fsynced, restarts, partitions, a bad network, voter changes,
 // transfers, false alarms. The checker watches every step. When the faults stop there must be progress within 10 s of
@@ -112,7 +113,7 @@ function settles(c: Cluster): void {
   if (crashed === 0) expect(open).toBe(0);
 }
 
-const SEEDS = Number(globalThis.process?.env.CONSENSUS_SEEDS ?? 12);
+const SEEDS = Number(globalThis.process?.env.CONSENSUS_SEEDS ?? (lacks('soak') ? 4 : 24));
 const seeds = Array.from({ length: SEEDS }, (_, i) => `seed-${i}`);
 
 describe('random schedules keep the invariants of Raft', () => {

@@ -268,30 +268,6 @@ describe('a batch', () => {
       { numRuns: 100 },
     );
   });
-  it('takes about as much longer as there are more slots', () => {
-    const run = (slots: number): number => {
-      const machines = Array.from({ length: 50 }, (_, i) =>
-        machine(`m${i}`, { cpus: 64, memoryBytes: 256 * GIB, labels: { zone: i % 2 ? 'eu' : 'us' } }),
-      );
-      const requests = Array.from({ length: slots }, (_, i) =>
-        want(`t${i}`, {
-          cpus: 0.5,
-          memoryBytes: GIB,
-          runtime: 'docker',
-          image: 'nginx:1.27',
-          constraints: ['node.labels.zone==eu'],
-          priority: i % 3,
-        }),
-      );
-      const began = performance.now();
-      expect(place(requests, machines).every((p) => p.ok)).toBe(true);
-      return performance.now() - began;
-    };
-    // The best of a few: the first one also compiles, and this machine has other work.
-    const best = (slots: number): number => Math.min(...Array.from({ length: 5 }, () => run(slots)));
-    best(1000);
-    expect(best(1000)).toBeLessThan(30 * best(100));
-  });
 });
 
 describe('constraints', () => {

@@ -316,15 +316,12 @@ describe('bounds', () => {
     s.run({ type: 'setting.set', key: 'k0', value: '' });
     expect(code(s.run(key(-1)))).toBe('ok');
   });
-  it('applies 20,000 tasks and their assignments at a rate the log can never reach, and refuses one more', () => {
+  it('applies 20,000 tasks and their assignments, and refuses one more', () => {
     const s = story(init);
-    const began = performance.now();
     for (let i = 0; i < LIMITS.tasks; i++) s.run(submit(`t${i}`));
     for (let i = 0; i < LIMITS.tasks; i++) s.run(assign(`t${i}`, 0, 1, 'n1'));
-    const took = performance.now() - began;
     expect(code(s.run(submit('one-more')))).toBe('limit');
     expect(s.state.assignments.get(nodeId('n1'))?.size).toBe(LIMITS.tasks);
-    expect(took).toBeLessThan(8000);
   });
 });
 

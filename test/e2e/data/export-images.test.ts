@@ -6,13 +6,13 @@ import { EngineApi } from '../../../src/chaos/scenario/hosts/engine-api.ts';
 import { TestCluster } from '../../fixtures/cluster.ts';
 import { testEngine } from '../../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../../fixtures/images.ts';
+import { skipWithoutEngine } from '../../fixtures/prerequisites.ts';
 
 // An image that no registry has, taken along into a cluster whose engine lacks it.
 
 const engine = await testEngine();
 
-if (engine === undefined)
-  test('Docker tests did not run: no engine answers', () => expect(process.env.TASKORG_TEST_DOCKER).not.toBe('1'));
+if (engine === undefined) skipWithoutEngine('an export with images');
 else
   describe('an export with images', { timeout: 240_000 }, () => {
     const home = mkdtempSync(join(tmpdir(), 'task-org-off-'));

@@ -5,6 +5,7 @@ import { decodeToken } from '../../../src/model/token.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { UNHURRIED, withEnvironment } from '../../fixtures/environment.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 async function startUnhurried(peers: number): Promise<TestCluster> {
   const cluster = await withEnvironment(UNHURRIED, () => TestCluster.start(peers));
@@ -77,7 +78,7 @@ describe('an agent that is killed', () => {
   });
 });
 
-describe('a machine whose clock is an hour off', () => {
+describe.skipIf(lacks('soak'))('a machine whose clock is an hour off', () => {
   let cluster: TestCluster;
   const env = (offsetMs: number): Readonly<Record<string, string>> => {
     const file = join(cluster.dir, `clock${offsetMs}.mjs`);

@@ -5,6 +5,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { reasonOfStop } from '../../../src/agent/departure.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // One exclusive task, from a single machine to a shutdown. It logs each start with what it finds in its volume.
 
@@ -47,7 +48,7 @@ test('the only machine runs its task without its peer, and through a join', asyn
   expect(lines('starts')).toHaveLength(1);
 });
 
-test.skipIf(process.env.TASKORG_TEST_SOAK !== '1')('a peer restart of 20 s keeps the same process', async () => {
+test.skipIf(lacks('soak'))('a peer restart of 20 s keeps the same process', async () => {
   await cluster.stop(1);
   await sleep(10_000);
   const fenced = lines('ticks').length;

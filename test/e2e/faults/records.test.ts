@@ -6,6 +6,7 @@ import { commandLine } from '../../../src/chaos/scenario/hosts/processes.ts';
 import { processesOfPeer } from '../../../src/chaos/scenario/processes-of-peer.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // What stands in the records outlives the peers that hold them.
 
@@ -92,7 +93,7 @@ describe('three peers', () => {
     keeper = (await cluster.untilRunning(1, 'keeper')).slots[0]?.startedAt;
   });
 
-  test.runIf(isRoot)(
+  test.skipIf(lacks('root'))(
     'a disk that fills up: the peer stops and says so, comes back with room, and has every record',
     async () => {
       const filler = join(cluster.dataDir(3), 'filler');
@@ -171,7 +172,7 @@ describe('a peer that is removed', () => {
   });
 });
 
-describe('a master that is killed again and again', () => {
+describe.skipIf(lacks('soak'))('a master that is killed again and again', () => {
   const COUNT = Number(process.env.FAULTS_TASKS ?? 300);
   const EVERY_MS = 2000;
   const IN_FLIGHT = 6;

@@ -10,11 +10,11 @@ import { until } from '../../../src/chaos/scenario/until.ts';
 import { commandLine } from '../../../src/chaos/scenario/hosts/processes.ts';
 import { type Ended, sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { freePort } from '../../fixtures/free-port.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // What a person sees when a peer cannot start, and that it then neither tries again by itself nor harms what is there.
 
 const FINAL = 78;
-const isRoot = process.getuid?.() === 0;
 const local = ['--listen', '/ip4/127.0.0.1/tcp/0', '--runtime', 'process'];
 
 /** It said why and what to do, ended for good after one start of the agent, and left no process behind. */
@@ -174,7 +174,7 @@ describe('a peer that cannot start', () => {
   });
 
   // Modes do not bind root, and mounts are root's alone: for others the mode is the test.
-  describe.runIf(isRoot)('as root', () => {
+  describe.skipIf(lacks('root'))('as root', () => {
     const mount = (dir: string, options: string): void => {
       mkdirSync(dir, { recursive: true });
       const done = spawnSync('mount', ['-t', 'tmpfs', '-o', options, 'tmpfs', dir]);

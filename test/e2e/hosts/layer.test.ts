@@ -5,32 +5,23 @@ import { describe, expect, it } from 'vitest';
 import { fleetOnHosts, peerDataDir } from '../../../src/chaos/scenario/host-peer.ts';
 import { createHostLab } from '../../../src/chaos/scenario/hosts/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../../src/chaos/scenario/hosts/image.ts';
-import { whyNoHostLab } from '../../../src/chaos/scenario/hosts/requirements.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { cli } from '../../fixtures/cluster.ts';
-import { canTakeUp } from '../../fixtures/criu.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // A container without a volume, whose machine loses its power: what it changed in its own file system is there where it comes back.
 
-const wanted = process.env.TASKORG_TEST_DOCKER === '1';
 /** Else it does not move with its memory before. */
-const criu = wanted && canTakeUp();
+const criu = !lacks('soak', 'criu-restore');
 const WAIT_MS = 90_000;
 /** Counts in its own files; the applet that it removes is the image's. */
 const COUNTER = `rm -f /bin/zcat; i=$(cat /count 2>/dev/null || echo 0); echo "from $i"
 while :; do i=$((i+1)); echo $i >/count.new; mv /count.new /count; sleep 0.05; done`;
 
-describe("a container's writable layer on real hosts", () => {
-  if (!wanted) {
-    it('did not run: TASKORG_TEST_DOCKER=1 turns it on', () => {
-      expect(wanted).toBe(false);
-    });
-    return;
-  }
-  it(criu ? 'outlives a move and a power cut, with its memory' : 'outlives a power cut; no CRIU that works here', {
+describe.skipIf(lacks('lab'))("a container's writable layer on real hosts", () => {
+  it(criu ? 'outlives a move and a power cut, with its memory' : 'outlives a power cut', {
     timeout: 300_000,
   }, async () => {
-    expect(whyNoHostLab(true)).toBeUndefined();
     const prefix = 'tolayt';
     const lab = createHostLab({
       hosts: 3,

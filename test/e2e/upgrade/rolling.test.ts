@@ -6,17 +6,20 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { RECORDS_VERSION } from '../../../src/model/wire.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // A cluster of the last release is upgraded one peer at a time; each test continues from the one before.
 //   config/tooling/build-release.sh DIR && EARLIER_DIST=DIR/dist npm test -- upgrade
 
 const released = process.env.EARLIER_DIST ?? '';
 
-describe.skipIf(released === '')('an upgrade from the last release', { timeout: 120_000 }, () => {
+describe.skipIf(lacks('release'))('an upgrade from the last release', { timeout: 120_000 }, () => {
   let cluster: TestCluster;
   beforeAll(async () => {
     cluster = new TestCluster();
-    for (const node of [1, 2, 3, 4]) cluster.extras.set(node, { programs: released });
+    // The release refuses variables that it does not know.
+    const env = { TASKORG_IMAGES_REGISTRY: undefined, TASKORG_TEST_SOAK: undefined };
+    for (const node of [1, 2, 3, 4]) cluster.extras.set(node, { programs: released, env });
     await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
   });
   afterAll(async () => await cluster?.dispose());

@@ -1,25 +1,13 @@
 import { describe, expect, it } from 'vitest';
-import { whyNoHostLab } from '../../../src/chaos/scenario/hosts/requirements.ts';
-import { scenarioMain } from '../../../src/chaos/scenario/main.ts';
-import { UNHURRIED, withEnvironment } from '../../fixtures/environment.ts';
+import { scenarioMain } from '../../src/chaos/scenario/main.ts';
+import { UNHURRIED, withEnvironment } from '../fixtures/environment.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 // Chaos on real hosts: network namespaces with their own Docker Engines, made and removed by the test. The long campaign
-// (all scenarios, many rounds) is `npm run scenario -- --hosts ...`; these show in CI that the way there works. Lost hosts and engines that
+// (all scenarios, many rounds) is `npm run scenario -- --hosts ...`; these show that the way there works. Lost hosts and engines that
 // crash are in campaign.test.ts.
 
-const wanted = process.env.TASKORG_TEST_DOCKER === '1';
-const missing = whyNoHostLab(true);
-
-describe('scenarios on real hosts', () => {
-  if (!wanted) {
-    it('did not run: TASKORG_TEST_DOCKER=1 turns them on', () => {
-      expect(wanted).toBe(false);
-    });
-    return;
-  }
-  it('can be made here', () => {
-    expect(missing).toBeUndefined();
-  });
+describe.skipIf(lacks('lab'))('scenarios on real hosts', () => {
   for (const name of ['kill-master', 'agent-crash', 'cut-and-heal']) {
     // How fast is `npm run bench`'s to say, beside a reference: here it is shown, since the hosts share what CPU there is.
     it(`${name} holds`, { timeout: 240_000 }, async () => {

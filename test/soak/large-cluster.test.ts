@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
-import { admit } from '../../../src/chaos/sim/faults.ts';
-import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { formCluster, makeWorld } from '../../src/chaos/sim/campaign.ts';
+import { admit } from '../../src/chaos/sim/faults.ts';
+import type { Machine } from '../../src/chaos/sim/machine.ts';
 
 // Beyond the full mesh a machine is connected to few others, and need not know who votes.
 

@@ -1,26 +1,15 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { playRows, ROWS, type Row, rowName } from '../../campaign/few-machines.ts';
-import { whyNoHostLab } from '../../../src/chaos/scenario/hosts/requirements.ts';
+import { playRows, ROWS, type Row, rowName } from '../campaign/few-machines.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
-// The table of src/core/caretaker/README.md on real hosts. CI plays the rows in which one machine has to know what it may do
+// The table of src/core/caretaker/README.md on real hosts. This plays the rows in which one machine has to know what it may do
 // alone; `npm run campaign -- --few-machines` plays them all.
 
-const wanted = process.env.TASKORG_TEST_DOCKER === '1';
-const missing = whyNoHostLab(true);
 const alone = (row: Row): boolean => row.dies === 'voter' && !row.witness && ['power', 'cut'].includes(row.how);
 
-describe('two machines', () => {
-  if (!wanted) {
-    it('did not run: TASKORG_TEST_DOCKER=1 turns them on', () => {
-      expect(wanted).toBe(false);
-    });
-    return;
-  }
-  it('can be made here', () => {
-    expect(missing).toBeUndefined();
-  });
+describe.skipIf(lacks('lab'))('two machines', () => {
   it('do what the table says', { timeout: 240_000 }, async () => {
     const said: string[] = [];
     const results = await playRows(ROWS.filter(alone), {

@@ -1,26 +1,18 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { fleetOnHosts } from '../../../src/chaos/scenario/host-peer.ts';
-import { createHostLab } from '../../../src/chaos/scenario/hosts/host-lab.ts';
-import { BUSYBOX_IMAGE, busyboxImage } from '../../../src/chaos/scenario/hosts/image.ts';
-import { whyNoHostLab } from '../../../src/chaos/scenario/hosts/requirements.ts';
-import { until } from '../../../src/chaos/scenario/until.ts';
+import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
+import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 // An image that one host has, without a registry and without a hand: a task takes it along.
 
-const wanted = process.env.TASKORG_TEST_DOCKER === '1';
 const WAIT_MS = 90_000;
 
-describe('images on real hosts', () => {
-  if (!wanted) {
-    it('did not run: TASKORG_TEST_DOCKER=1 turns it on', () => {
-      expect(wanted).toBe(false);
-    });
-    return;
-  }
+describe.skipIf(lacks('lab'))('images on real hosts', () => {
   it('a task runs where its image was not', { timeout: 240_000 }, async () => {
-    expect(whyNoHostLab(true)).toBeUndefined();
     const prefix = 'toimgt';
     const lab = createHostLab({
       hosts: 2,

@@ -1,39 +1,29 @@
-import { describe, expect, it } from 'vitest';
-import { campaignMain } from '../../campaign/main.ts';
-import type { CampaignReport } from '../../campaign/report.ts';
-import { whyNoHostLab } from '../../../src/chaos/scenario/hosts/requirements.ts';
+import { execFile, execFileSync } from 'node:child_process';
+import { beforeAll, describe, expect, it } from 'vitest';
+import type { CampaignReport } from '../campaign/report.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 // A short piece of the safety campaign on real hosts. The long one is `npm run campaign`.
 
-const wanted = process.env.TASKORG_TEST_DOCKER === '1';
 /** Not the hosts of a campaign that may be running on this machine. */
 const APART = ['--prefix', 'tocampt', '--subnet', '10.72.0.0/24'];
-const missing = whyNoHostLab(true);
 
-async function campaign(args: readonly string[]): Promise<{ code: number; report: CampaignReport; said: string }> {
-  const said: string[] = [];
-  let report = '{}';
-  const code = await campaignMain([...args, '--json', ...APART], {
-    out: (text) => {
-      report = text;
-      said.push(text);
-    },
-    err: (text) => said.push(text),
+/** Runs the test build, the only one whose peers can be told not to enforce leases. */
+async function campaign(args: readonly string[]): Promise<{ code: unknown; report: CampaignReport; said: string }> {
+  const { code, stdout, stderr } = await new Promise<{ code: unknown; stdout: string; stderr: string }>((resolve) => {
+    execFile(
+      process.execPath,
+      ['dist-test/campaign.js', ...args, '--json', ...APART],
+      { timeout: 380_000 },
+      (error, stdout, stderr) => resolve({ code: error ? error.code : 0, stdout, stderr }),
+    );
   });
-  return { code, report: JSON.parse(report) as CampaignReport, said: said.join('\n') };
+  return { code, report: JSON.parse(stdout || '{}') as CampaignReport, said: stderr + stdout };
 }
 const sum = (counts: Readonly<Record<string, number>>): number => Object.values(counts).reduce((a, b) => a + b, 0);
 
-describe('the safety campaign on real hosts', () => {
-  if (!wanted) {
-    it('did not run: TASKORG_TEST_DOCKER=1 turns it on', () => {
-      expect(wanted).toBe(false);
-    });
-    return;
-  }
-  it('can be made here', () => {
-    expect(missing).toBeUndefined();
-  });
+describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
+  beforeAll(() => void execFileSync(process.execPath, ['config/tooling/build.mjs', '--test']));
 
   it('a kill of every kind and 3 partitions lose nothing and double nothing', { timeout: 400_000 }, async () => {
     const { code, report, said } = await campaign([
@@ -55,7 +45,7 @@ describe('the safety campaign on real hosts', () => {
     expect(report.copies).toBeGreaterThan(7);
   });
 
-  it('the witness sees the overlaps of a cluster that does not enforce its leases', { timeout: 300_000 }, async () => {
+  it('the witness sees the overlaps of a cluster that does not enforce its leases', { timeout: 400_000 }, async () => {
     const { code, report, said } = await campaign([
       '--kills',
       '0',
