@@ -3,6 +3,18 @@
 import { chmod, mkdir, rename, rm, stat, readFile, writeFile } from 'node:fs/promises';
 import { build } from 'esbuild';
 
+/** Keeps dockerode's BuildKit support (gRPC, protobuf) outside the bundle, to be loaded on use. */
+const lazyBuildKit = {
+  name: 'lazy-buildkit',
+  setup({ onResolve }) {
+    onResolve({ filter: /^\.\/(session|buildkit)$/ }, ({ path, importer }) => {
+      if (!importer.includes('/dockerode/')) return undefined;
+      if (path === './buildkit') return { path: 'dockerode/lib/buildkit.js', external: true };
+      return { path: `${import.meta.dirname}/dockerode-session-later.cjs` };
+    });
+  },
+};
+
 const entries = {
   'task-org-peer': 'src/cli/task-org-peer.ts',
   'task-org': 'src/cli/task-org.ts',
@@ -32,7 +44,8 @@ await build({
   sourcemap: 'linked',
   sourcesContent: false,
   alias: { ssh2: './config/tooling/ssh2-later.cjs' },
-  external: ['classic-level', '@fastify/swagger-ui', 'dockerode', 'systeminformation'],
+  plugins: [lazyBuildKit],
+  external: ['classic-level', '@fastify/swagger-ui', 'dockerode/lib/*', 'systeminformation'],
   banner: { js: "import { createRequire as __cr } from 'node:module'; const require = __cr(import.meta.url);" },
   logLevel: 'warning',
 }).catch(async (error) => {

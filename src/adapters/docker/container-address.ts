@@ -1,5 +1,6 @@
 import { networkInterfaces } from 'node:os';
 import { TaskOrgError } from '../../model/errors.ts';
+import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 
 interface NetworkSettings {
@@ -18,11 +19,9 @@ export async function containerEndpoint(
   port: number,
   signal: AbortSignal,
 ): Promise<{ host: string; port: number }> {
-  const { NetworkSettings: settings } = await api.call<{ NetworkSettings: NetworkSettings }>({
-    method: 'GET',
-    path: `/containers/${id}/json`,
-    signal,
-  });
+  const { NetworkSettings: settings }: { NetworkSettings: NetworkSettings } = await dockerClient(api, { signal })
+    .getContainer(id)
+    .inspect();
   const local = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
   for (const { IPAddress, Gateway } of Object.values(settings.Networks ?? {}))
     if (IPAddress && local.some(({ address }) => address === Gateway)) return { host: IPAddress, port };

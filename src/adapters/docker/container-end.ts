@@ -1,6 +1,7 @@
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import { isAlive } from '../process/kill-target.ts';
 import { targetStands } from './container-cgroup.ts';
+import { dockerClient } from './docker-client.ts';
 import { CALL_TIMEOUT_MS, type EngineApi, EngineError, runtimeFailed } from './engine-api.ts';
 
 // The end of a container that was told to stop.
@@ -13,9 +14,8 @@ const LOOK_GROWTH = 1.1;
 
 /** False: it does not run. */
 export async function passSignal(api: EngineApi, id: string, name: string, signal: AbortSignal): Promise<boolean> {
-  const path = `/containers/${id}/kill`;
   try {
-    await api.call({ method: 'POST', path, query: { signal: name }, signal, timeoutMs: SIGNAL_PATIENCE_MS });
+    await dockerClient(api, { signal, timeoutMs: SIGNAL_PATIENCE_MS }).getContainer(id).kill({ signal: name });
     return true;
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
@@ -55,13 +55,12 @@ export async function untilStopped(api: EngineApi, id: string, graceMs: number, 
   const grace = new AbortController();
   const timer = setTimeout(() => grace.abort(), graceMs);
   try {
-    await api.call({
-      method: 'POST',
-      path: `/containers/${id}/wait`,
-      query: { condition: 'not-running' },
+    await dockerClient(api, {
       signal: AbortSignal.any([signal, grace.signal]),
       timeoutMs: graceMs + CALL_TIMEOUT_MS,
-    });
+    })
+      .getContainer(id)
+      .wait({ condition: 'not-running' });
     return true;
   } catch (error) {
     signal.throwIfAborted();

@@ -4,17 +4,12 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ExecOptions, ExecSession, LogChunk } from '../../ports/runtime.ts';
 import { cgroupsOf } from '../process/cgroup-fs.ts';
 import { demultiplex } from './demux.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 
 /** The engine notes the exit code a moment after the output has ended. */
 const EXIT_LOOK_MS = 5;
 const EXIT_LOOKS = 400;
-
-interface ExecState {
-  readonly Running: boolean;
-  readonly ExitCode: number | null;
-  readonly Pid: number;
-}
 
 /** Runs a command in a running container. When `signal` aborts, the connection closes and the command is killed if it can be seen. */
 export async function execInContainer(
@@ -23,27 +18,21 @@ export async function execInContainer(
   options: ExecOptions,
   signal: AbortSignal,
 ): Promise<ExecSession> {
-  const { Id: execId } = await api.call<{ Id: string }>({
-    method: 'POST',
-    path: `/containers/${containerId}/exec`,
-    body: {
+  const { id: execId } = await dockerClient(api, { signal })
+    .getContainer(containerId)
+    .exec({
       AttachStdin: options.interactive,
       AttachStdout: true,
       AttachStderr: true,
       Tty: options.tty,
-      Cmd: options.command,
+      Cmd: [...options.command],
       Env: Object.entries(options.env).map(([name, value]) => `${name}=${value}`),
       ...(options.user ? { User: options.user } : {}),
       ...(options.workdir ? { WorkingDir: options.workdir } : {}),
-    },
-    signal,
-  });
-  const socket = await api.hijack({
-    method: 'POST',
-    path: `/exec/${execId}/start`,
-    body: { Detach: false, Tty: options.tty },
-    signal,
-  });
+    });
+  const socket = await dockerClient(api, { signal })
+    .getExec(execId)
+    .start({ Detach: false, Tty: options.tty, hijack: true });
   const onAbort = (): void => {
     socket.destroy();
     void killExec(api, execId, containerId);
@@ -60,7 +49,7 @@ export async function execInContainer(
   exitCode.catch(() => {}); // a caller that does not ask is not told
   const resize = async (columns: number, rows: number): Promise<void> => {
     try {
-      await api.call({ method: 'POST', path: `/exec/${execId}/resize`, query: { w: columns, h: rows } });
+      await dockerClient(api).getExec(execId).resize({ w: columns, h: rows });
     } catch (error) {
       // Not started yet in the engine's eyes, or over.
       if (!(error instanceof EngineError)) throw error;
@@ -99,7 +88,7 @@ async function* rawOutput(socket: Duplex): AsyncGenerator<LogChunk> {
 
 async function exitCodeOf(api: EngineApi, execId: string): Promise<number> {
   for (let i = 0; i < EXIT_LOOKS; i++) {
-    const state = await api.call<ExecState>({ method: 'GET', path: `/exec/${execId}/json` });
+    const state = await dockerClient(api).getExec(execId).inspect();
     if (!state.Running && state.ExitCode !== null) return state.ExitCode;
     await delay(EXIT_LOOK_MS);
   }
@@ -109,7 +98,7 @@ async function exitCodeOf(api: EngineApi, execId: string): Promise<number> {
 /** The API has no way to end a command: its process is killed, if it really is one of this container. */
 async function killExec(api: EngineApi, execId: string, containerId: string): Promise<void> {
   try {
-    const { Running, Pid } = await api.call<ExecState>({ method: 'GET', path: `/exec/${execId}/json` });
+    const { Running, Pid } = await dockerClient(api).getExec(execId).inspect();
     if (!Running || Pid <= 1) return;
     const groups = [...(cgroupsOf(Pid)?.values() ?? [])];
     if (groups.some((group) => group.includes(containerId))) process.kill(Pid, 'SIGKILL');

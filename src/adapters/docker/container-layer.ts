@@ -21,9 +21,10 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import { volumeDirectory } from './container-data.ts';
-import { type ContainerSummary, isRunning, LABEL, LAYER_VOLUME, type Owner, volumeName } from './container-spec.ts';
+import { isRunning, LABEL, LAYER_VOLUME, type Owner, volumeName } from './container-spec.ts';
 import { type Beginning, giveMemory, noteWhyNot, type Program, saveMemory, wordsIn } from './container-memory.ts';
 import { mountOptions } from './containerd-mounts.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import { inspectImage } from './images/engine-images.ts';
 
@@ -73,7 +74,7 @@ export async function layerParts(
   const dir = await volumeDirectory(api, owner, copy, LAYER_VOLUME, signal);
   const label = `${LABEL.layer}=${volumeName(owner, copy, LAYER_VOLUME)}`;
   const query = { all: true, filters: JSON.stringify({ label: [label] }) };
-  const had = await api.call<readonly ContainerSummary[]>({ method: 'GET', path: '/containers/json', query, signal });
+  const had = await dockerClient(api, { signal }).listContainers(query);
   for (const { Id, State } of had) if (!isRunning(State)) await takeLayerBack(api, Id);
   const parts = LAYER_PARTS.map((name) => ({ name, path: join(dir, name) }));
   // One that is there stays as it is, a link too.
@@ -123,7 +124,7 @@ export async function stopWithMemory(api: EngineApi, id: string, signal: AbortSi
   if (dir === undefined) return false;
   const memory = join(dir, 'memory');
   try {
-    await api.call({ method: 'POST', path: `/containers/${id}/pause`, signal });
+    await dockerClient(api, { signal }).getContainer(id).pause();
     await saveMemory(api, container, memory, signal);
     await expectPaused(api, id);
     return true;
@@ -160,9 +161,8 @@ export async function takeLayerBack(api: EngineApi, id: string): Promise<boolean
   const container = await inspect(api, id);
   if (container?.Config?.Labels?.[LABEL.layer] === undefined) return false;
   if (isRunning(container.State.Status)) {
-    await unlessRefused(api.call({ method: 'POST', path: `/containers/${id}/kill` }));
-    const query = { condition: 'not-running' };
-    await unlessRefused(api.call({ method: 'POST', path: `/containers/${id}/wait`, query }));
+    await unlessRefused(dockerClient(api).getContainer(id).kill());
+    await unlessRefused(dockerClient(api).getContainer(id).wait({ condition: 'not-running' }));
   }
   const dir = await homeOf(api, container);
   if (dir === undefined) return false;
@@ -234,7 +234,7 @@ async function expectWholeLayers(): Promise<void> {
 async function upperOf(api: EngineApi, { Id, Driver, GraphDriver }: Container): Promise<string> {
   const told = GraphDriver?.Data?.UpperDir;
   if (told !== undefined) return told;
-  const info = await api.call<Info>({ method: 'GET', path: '/info' });
+  const info: Info = await dockerClient(api).info();
   if (info.DriverStatus?.some(([, value]) => value?.startsWith('io.containerd.snapshotter')) === true) {
     const socketPath = info.Containerd?.Address ?? CONTAINERD_SOCKET;
     const namespace = info.Containerd?.Namespaces?.Containers ?? CONTAINERD_NAMESPACE;
@@ -248,13 +248,13 @@ async function upperOf(api: EngineApi, { Id, Driver, GraphDriver }: Container): 
 }
 
 async function inspect(api: EngineApi, id: string): Promise<Container | undefined> {
-  return await unlessRefused(api.call<Container>({ method: 'GET', path: `/containers/${id}/json` }));
+  return await unlessRefused(dockerClient(api).getContainer(id).inspect() as Promise<Container>);
 }
 
 /** Directory of the volume that is the layer's home; undefined when somebody removed it. */
 async function homeOf(api: EngineApi, { Config }: Container): Promise<string | undefined> {
-  const path = `/volumes/${Config?.Labels?.[LABEL.layer]}`;
-  return (await unlessRefused(api.call<{ Mountpoint: string }>({ method: 'GET', path })))?.Mountpoint;
+  const volume = dockerClient(api).getVolume(`${Config?.Labels?.[LABEL.layer]}`);
+  return (await unlessRefused(volume.inspect()))?.Mountpoint;
 }
 
 /** Undefined where there is no such thing, or it is so already. */

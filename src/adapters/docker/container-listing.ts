@@ -1,6 +1,7 @@
 import type { ObservedReplica } from '../../core/reconcile/types.ts';
 import { wallMs } from '../../model/ids.ts';
 import { type ContainerSummary, isBranch, type Owner, ownLabels } from './container-spec.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 
@@ -17,7 +18,7 @@ export async function ownContainers(
 ): Promise<readonly ContainerSummary[]> {
   const label = Object.entries({ ...ownLabels(owner), ...more }).map(([name, value]) => `${name}=${value}`);
   const query = { all: true, filters: JSON.stringify({ label }) };
-  const all = await api.call<readonly ContainerSummary[]>({ method: 'GET', path: '/containers/json', query, signal });
+  const all = (await dockerClient(api, { signal }).listContainers(query)) as readonly ContainerSummary[];
   return all.filter((summary) => !isBranch(summary));
 }
 
@@ -41,14 +42,10 @@ export async function learnStarts(
   const next = async (): Promise<void> => {
     for (let s = unknown.pop(); s; s = unknown.pop()) {
       try {
-        const { State, Config } = await api.call<{
+        const { State, Config } = (await dockerClient(api, { signal }).getContainer(s.Id).inspect()) as {
           Config?: { StopSignal?: string };
           State: { StartedAt: string; Pid: number };
-        }>({
-          method: 'GET',
-          path: `/containers/${s.Id}/json`,
-          signal,
-        });
+        };
         const at = Date.parse(State.StartedAt);
         if (at > 0) startedAt.set(s.Id, wallMs(at));
         if (Config?.StopSignal) stopSignals.set(s.Id, Config.StopSignal);

@@ -1,6 +1,8 @@
+import type { Readable } from 'node:stream';
 import { LIMITS } from '../../model/limits.ts';
 import type { LogChunk } from '../../ports/runtime.ts';
 import { demultiplex } from './demux.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, runtimeFailed } from './engine-api.ts';
 
 export interface LogOptions {
@@ -19,10 +21,10 @@ export async function* containerLogs(
 ): AsyncGenerator<LogChunk> {
   const { follow, timestamps } = options;
   const tail = options.tail < 0 ? LIMITS.logsTailLines : Math.min(Math.floor(options.tail), LIMITS.logsTailLines);
-  const path = `/containers/${containerId}/logs`;
+  const container = dockerClient(api, { signal, stream: true }).getContainer(containerId);
   const query = { stdout: true, stderr: true, follow, timestamps, tail };
   try {
-    const stream = await api.stream({ method: 'GET', path, query, signal });
+    const stream = (await container.logs(query as { follow: true })) as Readable;
     try {
       yield* demultiplex(stream);
     } finally {

@@ -4,6 +4,7 @@ import { mkdir, open, readdir, readFile, rename, rm, writeFile } from 'node:fs/p
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 
 // What runs in a container, written down and taken up again (CRIU, through the engine's checkpoints). It stands beside the container's
@@ -92,25 +93,25 @@ export async function begin(
   id: string,
   { checkpoint, note }: Beginning,
 ): Promise<{ readonly note?: string }> {
-  const start = { method: 'POST', path: `/containers/${id}/start` } as const;
+  const container = dockerClient(api).getContainer(id);
   if (checkpoint !== undefined) {
     try {
-      await api.call({ ...start, query: { checkpoint } });
+      await container.start({ checkpoint } as object);
       return {};
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      await api.call(start);
+      await container.start();
       return { note: anew(await reasonOf(error)) };
     }
   }
-  await api.call(start);
+  await container.start();
   return note === undefined ? {} : { note };
 }
 
 const anew = (why: string): string => `began anew, without its memory: ${why}`;
 
 async function checkpointsOf(api: EngineApi, id: string): Promise<string> {
-  const { DockerRootDir } = await api.call<{ DockerRootDir: string }>({ method: 'GET', path: '/info' });
+  const { DockerRootDir } = (await dockerClient(api).info()) as { DockerRootDir: string };
   return join(DockerRootDir, 'containers', id, 'checkpoints');
 }
 

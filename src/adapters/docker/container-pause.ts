@@ -2,6 +2,7 @@ import type { ReplicaId } from '../../core/reconcile/types.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import type { PauseArbiter } from '../../ports/boot.ts';
 import { BackupPauses } from '../process/backup-pauses.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 
 interface Paused {
@@ -27,7 +28,7 @@ export class ContainerPauses {
   async pause(copyId: ReplicaId, { id, target }: Paused, signal: AbortSignal, forMemory: boolean): Promise<void> {
     if (forMemory) await this.allowEnginePause(copyId);
     this.#by.set(copyId, forMemory ? 'engine' : 'freezer');
-    if (forMemory) await this.#api.call({ method: 'POST', path: `/containers/${id}/pause`, signal });
+    if (forMemory) await dockerClient(this.#api, { signal }).getContainer(id).pause();
     else await this.#pauses.pause(copyId, target);
   }
 
@@ -57,7 +58,7 @@ export class ContainerPauses {
   /** No error when it is not paused, or gone. */
   async #unpause(id: string): Promise<void> {
     try {
-      await this.#api.call({ method: 'POST', path: `/containers/${id}/unpause` });
+      await dockerClient(this.#api).getContainer(id).unpause();
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
     }

@@ -2,6 +2,7 @@ import type { ReplicaId, DesiredReplica } from '../../core/reconcile/types.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import { killTarget } from '../process/kill-target.ts';
 import { takeLayerBack } from './container-layer.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import { isEngineGone } from './engine-outage.ts';
 
@@ -30,12 +31,8 @@ export class ContainerRemovals {
   async remove(id: string, signal?: AbortSignal): Promise<void> {
     await takeLayerBack(this.#api, id);
     try {
-      await this.#api.call({
-        method: 'DELETE',
-        path: `/containers/${id}`,
-        query: { force: true }, // without `v`: an anonymous volume holds the task's data (image-volumes.ts)
-        ...(signal ? { signal } : {}),
-      });
+      // Without `v`: an anonymous volume holds the task's data (image-volumes.ts).
+      await dockerClient(this.#api, { signal }).getContainer(id).remove({ force: true });
     } catch (error) {
       if (!(error instanceof EngineError && (error.status === 404 || /already in progress/.test(error.message))))
         throw error;

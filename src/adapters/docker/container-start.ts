@@ -18,6 +18,7 @@ import {
   type Owner,
   ownLabels,
 } from './container-spec.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import { readHealthLabel, withImageHealth } from './image-health.ts';
@@ -157,7 +158,7 @@ function isOf(owner: Owner, copyId: string, container: Inspection): boolean {
 
 async function inspect(api: EngineApi, idOrName: string): Promise<Inspection | undefined> {
   try {
-    return await api.call<Inspection>({ method: 'GET', path: `/containers/${idOrName}/json` });
+    return await dockerClient(api).getContainer(idOrName).inspect();
   } catch (error) {
     if (error instanceof EngineError && error.status === 404) return undefined;
     throw error;

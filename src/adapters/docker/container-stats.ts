@@ -1,5 +1,6 @@
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ReplicaStats } from '../../ports/runtime.ts';
+import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 
 export interface CpuSample {
@@ -35,12 +36,9 @@ export async function containerStats(
   totalMemoryBytes: number,
   signal: AbortSignal,
 ): Promise<{ stats: ReplicaStats; sample: CpuSample }> {
-  const s = await api.call<EngineStats>({
-    method: 'GET',
-    path: `/containers/${containerId}/stats`,
-    query: { stream: false, 'one-shot': last !== undefined },
-    signal,
-  });
+  const s: EngineStats = await dockerClient(api, { signal })
+    .getContainer(containerId)
+    .stats({ stream: false, 'one-shot': last !== undefined });
   const atMs = Date.parse(s.read);
   // An engine answers for a container that is over with zeros and the year 1.
   if (!(atMs > 0)) throw new TaskOrgError('not_found', 'the copy is not running');

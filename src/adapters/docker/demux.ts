@@ -1,26 +1,39 @@
+import { EventEmitter } from 'node:events';
+import Docker from 'dockerode';
 import type { LogChunk } from '../../ports/runtime.ts';
 
-/** Larger frames do not come from an engine: the stream is not what it should be. */
-const FRAME_LIMIT_BYTES = 64 * 1024 * 1024;
-const HEADER_BYTES = 8;
+/** An engine's frames are tens of KiB. dockerode buffers an unfinished frame without limit. */
+const FRAME_LIMIT_BYTES = 4 * 1024 * 1024;
+/** dockerode recurses twice per frame: a whole socket read of short lines would overflow the stack. */
+const SLICE_BYTES = 4096;
 
-/**
- * Splits the engine's multiplexed output: frames of one byte stream number (1 = stdout, 2 = stderr), three of zero, four of
- * length (big endian), then the bytes. Docker Engine API, "Attach to a container". Throws on anything else.
- */
+/** Splits the engine's multiplexed output into stdout and stderr, at the reader's pace. Throws on any other format. */
 export async function* demultiplex(source: AsyncIterable<Uint8Array>): AsyncGenerator<LogChunk> {
-  let held: Buffer = Buffer.alloc(0);
+  const ready: LogChunk[] = [];
+  let pendingBytes = 0;
+  let malformed = false;
+  const sink = (stream: LogChunk['stream']): NodeJS.WritableStream =>
+    ({
+      write: (data: Uint8Array): boolean => {
+        pendingBytes = 0;
+        if (data.length > 0) ready.push({ stream, data });
+        return true;
+      },
+    }) as NodeJS.WritableStream;
+  // After a bad header, dockerode writes the raw bytes to stdout and removes its parser.
+  const input = new EventEmitter().once('removeListener', () => {
+    ready.pop();
+    malformed = true;
+  });
+  new Docker().modem.demuxStream(input as NodeJS.ReadableStream, sink('stdout'), sink('stderr'));
   for await (const chunk of source) {
-    held =
-      held.length === 0 ? Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength) : Buffer.concat([held, chunk]);
-    while (held.length >= HEADER_BYTES) {
-      const length = held.readUInt32BE(4);
-      const kind = held[0] ?? 255;
-      if (kind > 2 || length > FRAME_LIMIT_BYTES) throw new Error('unexpected frame in the output of a container');
-      if (held.length < HEADER_BYTES + length) break;
-      const data = held.subarray(HEADER_BYTES, HEADER_BYTES + length);
-      held = held.subarray(HEADER_BYTES + length);
-      if (data.length > 0) yield { stream: kind === 2 ? 'stderr' : 'stdout', data };
+    for (let at = 0; at < chunk.length; at += SLICE_BYTES) {
+      const slice = chunk.subarray(at, at + SLICE_BYTES);
+      pendingBytes += slice.length;
+      input.emit('data', slice);
+      yield* ready.splice(0);
+      if (malformed || pendingBytes > FRAME_LIMIT_BYTES)
+        throw new Error('unexpected frame in the output of a container');
     }
   }
 }

@@ -27,6 +27,7 @@ import { asTold, learnStarts, ownContainers } from './container-listing.ts';
 import { containerLogs, type LogOptions } from './container-logs.ts';
 import { branchName, type ContainerSummary, LABEL, readSummary } from './container-spec.ts';
 import { type CpuSample, containerStats } from './container-stats.ts';
+import { dockerClient } from './docker-client.ts';
 import { CALL_TIMEOUT_MS, EngineApi, runtimeFailed } from './engine-api.ts';
 import { volumeParts } from './container-data.ts';
 import { ContainerRemovals } from './container-removal.ts';
@@ -179,13 +180,8 @@ class DockerRuntime implements Runtime {
   async #setAside(id: string, copyId: ReplicaId, signal: AbortSignal): Promise<void> {
     await passSignal(this.#api, id, 'SIGKILL', signal);
     await untilStopped(this.#api, id, CALL_TIMEOUT_MS, signal);
-    const rename = {
-      method: 'POST',
-      path: `/containers/${id}/rename`,
-      query: { name: branchName(copyId, id) },
-      signal,
-    } as const;
-    await this.#do(`setting aside of ${copyId}`, this.#api.call(rename));
+    const name = branchName(copyId, id);
+    await this.#do(`setting aside of ${copyId}`, dockerClient(this.#api, { signal }).getContainer(id).rename({ name }));
     this.#forget(copyId);
   }
 
@@ -378,14 +374,7 @@ class DockerRuntime implements Runtime {
   }
 
   async images(signal: AbortSignal): Promise<readonly string[]> {
-    const images = await this.#do(
-      'images',
-      this.#api.call<readonly { RepoTags?: readonly string[] | null }[]>({
-        method: 'GET',
-        path: '/images/json',
-        signal,
-      }),
-    );
+    const images = await this.#do('images', dockerClient(this.#api, { signal }).listImages());
     return images.flatMap((image) => image.RepoTags ?? []).filter((tag) => !tag.startsWith('<none>'));
   }
 

@@ -4,6 +4,7 @@ import type { Sandbox } from '../../ports/sandbox.ts';
 import { inNetworkOf } from '../process/own-network.ts';
 import { type Owner, ownLabels } from './container-spec.ts';
 import { createDockerRuntime, type DockerRuntimeOptions } from './docker-runtime.ts';
+import { dockerClient } from './docker-client.ts';
 import { EngineApi, runtimeFailed } from './engine-api.ts';
 
 /** Throw-away containers, labelled as of another machine, so that nothing takes them for copies of this one. */
@@ -14,8 +15,7 @@ export function openDockerSandbox(options: Omit<DockerRuntimeOptions, 'isolated'
   return {
     runtime,
     inNetworkOf: async ({ handle, copyId }, signal) => {
-      const path = `/containers/${handle}/json`;
-      const { State } = await api.call<{ State: { Pid: number } }>({ method: 'GET', path, signal });
+      const { State } = await dockerClient(api, { signal }).getContainer(handle).inspect();
       if (State.Pid > 0) return inNetworkOf(State.Pid);
       throw new TaskOrgError('not_found', `${copyId} is not running`);
     },
@@ -32,12 +32,7 @@ export function openDockerSandbox(options: Omit<DockerRuntimeOptions, 'isolated'
 async function removeVolumes(api: EngineApi, owner: Owner, signal: AbortSignal): Promise<void> {
   const label = Object.entries(ownLabels(owner)).map(([name, value]) => `${name}=${value}`);
   const query = { filters: JSON.stringify({ label }) };
-  const found = await api.call<{ Volumes?: readonly { Name: string }[] | null }>({
-    method: 'GET',
-    path: '/volumes',
-    query,
-    signal,
-  });
+  const found = await dockerClient(api, { signal }).listVolumes(query);
   for (const { Name } of found.Volumes ?? [])
-    await api.call({ method: 'DELETE', path: `/volumes/${encodeURIComponent(Name)}`, signal });
+    await dockerClient(api, { signal }).getVolume(encodeURIComponent(Name)).remove();
 }

@@ -1,9 +1,10 @@
 import { EventEmitter } from 'node:events';
 import type { Duplex, Readable, Writable } from 'node:stream';
-import DockerModem from 'docker-modem';
+import Docker from 'dockerode';
 import { TaskOrgError } from '../../model/errors.ts';
 
-// The engine's HTTP API by dockerode's connection (docker-modem), without a version in the path: every engine from 1.41 on
+// The connection under `dockerClient`: dockerode's modem with timeouts, cancellation and our errors.
+// Paths carry no version: every engine from 1.41 on
 // then answers with its own newest version, and the fields read here are in all of them.
 
 /** A call that has not answered by then is given up, unless it names its own time. */
@@ -59,7 +60,7 @@ export class EngineApi {
   /** `socketPath` undefined: DOCKER_HOST, or the default socket. */
   constructor(socketPath?: string) {
     // An empty host keeps DOCKER_HOST from winning over a socket that was named.
-    this.#modem = new DockerModem(socketPath === undefined ? {} : { socketPath, host: '' }) as unknown as Modem;
+    this.#modem = new Docker(socketPath === undefined ? {} : { socketPath, host: '' }).modem as unknown as Modem;
   }
 
   /** Throws EngineError for an answer, no_runtime where none came, aborted and timeout. */

@@ -5,6 +5,7 @@ import { BOOT_LIMITS } from '../../model/boot-protocol.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { RuntimeEvent } from '../../ports/runtime.ts';
 import { type Owner, ownLabels, readLabels } from './container-spec.ts';
+import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 import { RecentIds } from './waiting.ts';
 
@@ -74,13 +75,9 @@ export async function followEvents(
     let reason = 'the engine closed the event stream';
     try {
       const since = `${lastNano / NANOS}.${String(lastNano % NANOS).padStart(9, '0')}`;
-      const stream = await api.stream({
-        method: 'GET',
-        path: '/events',
-        query: { since, filters },
-        signal,
-        timeoutMs: CONNECT_TIMEOUT_MS,
-      });
+      // dockerode's types allow only a number, which cannot hold nanoseconds.
+      const query: object = { since, filters };
+      const stream = (await dockerClient(api, { signal, timeoutMs: CONNECT_TIMEOUT_MS }).getEvents(query)) as Readable;
       if (connected === false) onEvent({ type: 'up' });
       connected = true;
       pauseMs = RECONNECT_MS;
@@ -103,7 +100,7 @@ export async function followEvents(
 
 async function answers(api: EngineApi, signal: AbortSignal, timeoutMs = PING_TIMEOUT_MS): Promise<boolean> {
   try {
-    await api.call({ method: 'GET', path: '/_ping', signal, timeoutMs });
+    await dockerClient(api, { signal, timeoutMs }).ping();
     return true;
   } catch {
     return false;

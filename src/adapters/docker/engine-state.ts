@@ -3,6 +3,7 @@ import type { KillTarget } from '../../model/boot-protocol.ts';
 import type { WallMs } from '../../model/ids.ts';
 import { CpuPins, usableCores } from '../process/cpu-pins.ts';
 import { ContainerCgroups } from './container-cgroup.ts';
+import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 
 const OPEN_TIMEOUT_MS = 10_000;
@@ -28,13 +29,16 @@ export interface Engine {
 
 /** Asks the engine once who it is. */
 export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<Engine> {
-  const how = { method: 'GET', signal, timeoutMs: OPEN_TIMEOUT_MS } as const;
+  const docker = dockerClient(api, { signal, timeoutMs: OPEN_TIMEOUT_MS });
   const [version, info] = await Promise.all([
-    api.call<{ Version?: string; ApiVersion?: string }>({ ...how, path: '/version' }),
-    api.call<{ Driver?: string; CgroupDriver?: string; CgroupVersion?: string; NCPU?: number; MemTotal?: number }>({
-      ...how,
-      path: '/info',
-    }),
+    docker.version(),
+    docker.info() as Promise<{
+      Driver?: string;
+      CgroupDriver?: string;
+      CgroupVersion?: string;
+      NCPU?: number;
+      MemTotal?: number;
+    }>,
   ]);
   const cores = usableCores();
   const count = info.NCPU ?? cores.length;

@@ -1,4 +1,5 @@
 import { TaskOrgError } from '../../model/errors.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError, imageMissing, runtimeFailed } from './engine-api.ts';
 
 /** An image seen is taken for present this long: a start that finds it missing says so itself. */
@@ -19,9 +20,9 @@ export class ImageCheck {
     if ((this.#seen.get(image) ?? 0) > performance.now()) return;
     if (image === '' || /(^|\/)\.{1,2}(\/|$)/.test(image))
       throw new TaskOrgError('invalid_input', `'${image}' is not an image reference`, { hint: 'write NAME:TAG' });
-    const path = `/images/${image.split('/').map(encodeURIComponent).join('/')}/json`;
+    const name = image.split('/').map(encodeURIComponent).join('/');
     try {
-      await this.#api.call({ method: 'GET', path, signal });
+      await dockerClient(this.#api, { signal }).getImage(name).inspect();
     } catch (error) {
       if (error instanceof EngineError && error.status === 404) throw imageMissing(image, error);
       throw runtimeFailed(error, `image ${image}`);

@@ -1,6 +1,7 @@
 import { checkValue } from '../../model/schema-check.ts';
 import { commandOfTest } from '../../model/task-document-health.ts';
 import { HealthCheck, type TaskSpec } from '../../model/task-spec.ts';
+import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
 
 // The agent runs an image's HEALTHCHECK itself, because the engine's checker knows nothing of backup pauses.
@@ -51,8 +52,8 @@ export async function withImageHealth(api: EngineApi, body: ContainerBody, spec:
 /** The value of HEALTH_LABEL for a new container of `image`; empty when no check of the image applies. */
 async function healthLabel(api: EngineApi, image: string, spec: TaskSpec): Promise<string> {
   if (spec.healthCheck !== undefined || spec.imageHealthCheck === 'off') return '';
-  const path = `/images/${image.split('/').map(encodeURIComponent).join('/')}/json`;
-  const { Config } = await api.call<{ Config?: ImageHealthConfig | null }>({ method: 'GET', path });
+  const name = image.split('/').map(encodeURIComponent).join('/');
+  const { Config } = (await dockerClient(api).getImage(name).inspect()) as { Config?: ImageHealthConfig | null };
   const check = healthCheckOfImage(Config ?? {});
   return check === undefined ? '' : JSON.stringify({ ...check, ...spec.imageHealthCheck });
 }

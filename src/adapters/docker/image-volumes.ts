@@ -14,6 +14,7 @@ import {
   readLabels,
   volumeLabels,
 } from './container-spec.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError, imageMissing } from './engine-api.ts';
 
 // The engine gives each VOLUME of an image an anonymous volume, which the next container does not get. We mount a named
@@ -40,8 +41,8 @@ function volumeAt(path: string): Volume {
 }
 
 /** The image's paths that need a volume. A volume at a parent directory does not cover one: the engine mounts over it. */
-export function volumesToAdopt(imagePaths: readonly string[], declared: readonly Volume[]): Volume[] {
-  const paths = new Set(imagePaths.map(normalize));
+export function volumesToAdopt(escapedReferences: readonly string[], declared: readonly Volume[]): Volume[] {
+  const paths = new Set(escapedReferences.map(normalize));
   for (const { path } of declared) paths.delete(normalize(path));
   if (paths.size > MAX_IMAGE_VOLUMES)
     throw new TaskOrgError(
@@ -69,8 +70,10 @@ export class ImageVolumes {
   /** Undefined when the image is not on this machine. An existing container is asked instead: its tag may have moved since. */
   async of({ spec }: DesiredReplica, signal: AbortSignal, containerId?: string): Promise<Volume[] | undefined> {
     const reference = imageFor(spec, process.arch).split('/').map(encodeURIComponent).join('/');
-    const path = containerId === undefined ? `/images/${reference}/json` : `/containers/${containerId}/json`;
-    const image = await this.#get<{ Config?: { Volumes?: object | null } | null }>(path, signal);
+    const docker = dockerClient(this.#api, { signal });
+    const inspection =
+      containerId === undefined ? docker.getImage(reference).inspect() : docker.getContainer(containerId).inspect();
+    const image = await this.#get<{ Config?: { Volumes?: object | null } | null }>(inspection);
     return image && volumesToAdopt(Object.keys(image.Config?.Volumes ?? {}), spec.volumes);
   }
 
@@ -127,8 +130,7 @@ export class ImageVolumes {
 
   async #readPointer(volume: string, signal: AbortSignal): Promise<string | undefined> {
     const found = await this.#get<{ Labels?: Record<string, string> | null }>(
-      `/volumes/${pointerName(volume)}`,
-      signal,
+      dockerClient(this.#api, { signal }).getVolume(pointerName(volume)).inspect(),
     );
     return found?.Labels?.[SOURCE_LABEL];
   }
@@ -137,14 +139,14 @@ export class ImageVolumes {
     const before = await this.#readPointer(volume, signal);
     if (before === source) return;
     const Name = pointerName(volume);
-    if (before !== undefined) await this.#api.call({ method: 'DELETE', path: `/volumes/${Name}`, signal });
+    if (before !== undefined) await dockerClient(this.#api, { signal }).getVolume(Name).remove();
     const body = { Name, Labels: { ...volumeLabels(this.#owner), [SOURCE_LABEL]: source } };
-    await this.#api.call({ method: 'POST', path: '/volumes/create', body, signal });
+    await dockerClient(this.#api, { signal }).createVolume(body);
   }
 
-  async #get<T>(path: string, signal: AbortSignal): Promise<T | undefined> {
+  async #get<T>(request: Promise<T>): Promise<T | undefined> {
     try {
-      return await this.#api.call<T>({ method: 'GET', path, signal });
+      return await request;
     } catch (error) {
       if (error instanceof EngineError && error.status === 404) return undefined;
       throw error;

@@ -1,4 +1,5 @@
 import { DEFAULT_STOP_SIGNAL } from '../../model/stop-signal.ts';
+import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 
 const INSPECT_TIMEOUT_MS = 2_000;
@@ -7,12 +8,9 @@ const INSPECT_TIMEOUT_MS = 2_000;
 export async function stopSignalOf(api: EngineApi, id: string, asked: string, signal: AbortSignal): Promise<string> {
   if (asked !== DEFAULT_STOP_SIGNAL) return asked;
   try {
-    const { Config } = await api.call<{ Config?: { StopSignal?: string } }>({
-      method: 'GET',
-      path: `/containers/${id}/json`,
-      signal,
-      timeoutMs: INSPECT_TIMEOUT_MS,
-    });
+    const { Config } = (await dockerClient(api, { signal, timeoutMs: INSPECT_TIMEOUT_MS })
+      .getContainer(id)
+      .inspect()) as { Config?: { StopSignal?: string } };
     return Config?.StopSignal || asked;
   } catch (error) {
     if (error instanceof EngineError) return asked; // already removed

@@ -1,5 +1,6 @@
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { LocalImage } from '../../../ports/images.ts';
+import { dockerClient } from '../docker-client.ts';
 import { type EngineApi, EngineError, runtimeFailed } from '../engine-api.ts';
 
 // Short questions to the engine about its images.
@@ -13,20 +14,13 @@ export interface InspectedImage {
     readonly Data?: { readonly UpperDir?: string; readonly LowerDir?: string } | null;
   } | null;
 }
-interface Summary {
-  readonly Id: string;
-  readonly Size: number;
-  readonly RepoTags?: readonly string[] | null;
-  readonly Labels?: Readonly<Record<string, string>> | null;
-}
-
 /** Of an image that is here for a moment only: `lowest-layer.ts`. */
 export const PASSING = 'org.task-org.passing';
 
 /** Newest first. */
 export async function listImages(api: EngineApi, signal: AbortSignal): Promise<readonly LocalImage[]> {
   try {
-    const all = await api.call<readonly Summary[]>({ method: 'GET', path: '/images/json', signal });
+    const all = await dockerClient(api, { signal }).listImages();
     const lasting = all.filter(({ Labels }) => Labels?.[PASSING] === undefined);
     return lasting.map(({ Id, Size, RepoTags }) => ({
       id: Id,
@@ -45,7 +39,7 @@ export async function inspectImage(
   signal: AbortSignal,
 ): Promise<InspectedImage | undefined> {
   try {
-    return await api.call<InspectedImage>({ method: 'GET', path: `${imagePath(reference)}/json`, signal });
+    return (await dockerClient(api, { signal }).getImage(escapedReference(reference)).inspect()) as InspectedImage;
   } catch (error) {
     if (error instanceof EngineError && error.status === 404) return undefined;
     throw runtimeFailed(error, `image ${reference}`);
@@ -53,8 +47,8 @@ export async function inspectImage(
 }
 
 /** Slashes stand in the path as they are. Throws invalid_input for what is no reference. */
-export function imagePath(reference: string): string {
+export function escapedReference(reference: string): string {
   if (reference === '' || /(^|\/)\.{1,2}(\/|$)/.test(reference))
     throw new TaskOrgError('invalid_input', `'${reference}' is not an image reference`, { hint: 'write NAME:TAG' });
-  return `/images/${reference.split('/').map(encodeURIComponent).join('/')}`;
+  return reference.split('/').map(encodeURIComponent).join('/');
 }

@@ -4,8 +4,9 @@ import { normalizeImage, repositoryOf } from '../../../model/image-reference.ts'
 import { platformOf } from '../../../model/platform.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import { LABEL } from '../container-spec.ts';
-import { type Call, EngineApi, runtimeFailed } from '../engine-api.ts';
-import { imagePath, inspectImage } from './engine-images.ts';
+import { dockerClient } from '../docker-client.ts';
+import { EngineApi, runtimeFailed } from '../engine-api.ts';
+import { escapedReference, inspectImage } from './engine-images.ts';
 import { registryPlatforms } from './registry.ts';
 
 export interface ImageDetails {
@@ -63,8 +64,8 @@ export function versionOf(reference: string, image: ImageDetails): ImageVersion 
 /** `socketPath` undefined: DOCKER_HOST, or the default socket. */
 export function createImageCatalog(socketPath?: string): ImageCatalog {
   const api = new EngineApi(socketPath);
-  const call = <T>(what: string, request: Call): Promise<T> =>
-    api.call<T>(request).catch((error: unknown) => Promise.reject(runtimeFailed(error, what)));
+  const call = <T>(what: string, request: Promise<T>): Promise<T> =>
+    request.catch((error: unknown) => Promise.reject(runtimeFailed(error, what)));
   const identify: ImageCatalog['identify'] = async (reference, signal) => {
     const image = await inspectImage(api, reference, signal);
     return image && versionOf(reference, image);
@@ -73,17 +74,16 @@ export function createImageCatalog(socketPath?: string): ImageCatalog {
     identify,
     runningImage: async (taskId, specVersion, signal) => {
       const filters = JSON.stringify({ label: [`${LABEL.task}=${taskId}`, `${LABEL.specVersion}=${specVersion}`] });
-      const request = { method: 'GET', path: '/containers/json', query: { filters }, signal } as const;
-      const [container] = await call<{ ImageID: string }[]>('containers', request);
+      const [container] = await call('containers', dockerClient(api, { signal }).listContainers({ filters }));
       return container && (await identify(container.ImageID, signal));
     },
     tag: async (image, as, signal) => {
       const repo = repositoryOf(as);
       const query = { repo, tag: normalizeImage(as).slice(repo.length + 1) };
-      await call(`tagging ${as}`, { method: 'POST', path: `${imagePath(image)}/tag`, query, signal });
+      await call(`tagging ${as}`, dockerClient(api, { signal }).getImage(escapedReference(image)).tag(query));
     },
     untag: async (reference, signal) => {
-      await call(`removing ${reference}`, { method: 'DELETE', path: imagePath(reference), signal });
+      await call(`removing ${reference}`, dockerClient(api, { signal }).getImage(escapedReference(reference)).remove());
     },
     registryPlatforms: (reference, signal) => registryPlatforms(api, reference, signal),
   };

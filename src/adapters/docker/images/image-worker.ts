@@ -1,3 +1,4 @@
+import type { Readable } from 'node:stream';
 import { rmSync, statfsSync } from 'node:fs';
 import type { MessagePort } from 'node:worker_threads';
 import type { ChunkId } from '../../../model/backups.ts';
@@ -13,8 +14,9 @@ import { framed } from '../../chunks/unencrypted-format.ts';
 import { DirectEnd } from '../../direct/direct-end.ts';
 import type { DirectListen } from '../../direct/direct-server.ts';
 import { serve } from '../../worker/serve.ts';
+import { dockerClient } from '../docker-client.ts';
 import { EngineApi, runtimeFailed } from '../engine-api.ts';
-import { imagePath, type InspectedImage, inspectImage, listImages } from './engine-images.ts';
+import { escapedReference, type InspectedImage, inspectImage, listImages } from './engine-images.ts';
 import { imageInContainerd } from './content-store.ts';
 import { imageArchive, layerBytes, oneByOne } from './image-archive.ts';
 import { digestOf, manifestOf } from './image-manifest.ts';
@@ -130,13 +132,13 @@ export class ImageWorkerMethods {
   }
 
   #info(signal: AbortSignal): Promise<Info> {
-    return this.#engine('info', this.#api.call<Info>({ method: 'GET', path: '/info', signal }));
+    return this.#engine('info', dockerClient(this.#api, { signal }).info());
   }
 
   /** What every engine does, one elsewhere too; it takes longer. */
   async save(reference: string, signal: AbortSignal): Promise<PackedImage> {
-    const call = { method: 'GET', path: `${imagePath(reference)}/get`, signal, timeoutMs: TRANSFER_MS } as const;
-    const archive = await this.#engine(`image ${reference}`, this.#api.stream(call));
+    const image = dockerClient(this.#api, { signal, timeoutMs: TRANSFER_MS }).getImage(escapedReference(reference));
+    const archive = await this.#engine(`image ${reference}`, image.get() as Promise<Readable>);
     try {
       return await this.#intoBlocks((sink) => readSavedImage(archive, sink));
     } finally {

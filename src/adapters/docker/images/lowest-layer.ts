@@ -1,5 +1,6 @@
+import { dockerClient } from '../docker-client.ts';
 import type { EngineApi } from '../engine-api.ts';
-import { imagePath, inspectImage, PASSING } from './engine-images.ts';
+import { escapedReference, inspectImage, PASSING } from './engine-images.ts';
 
 // What an engine is to load, it writes to its disk whole before it looks at the first layer. What it is to import, it unpacks as it
 // comes. That makes an image of one layer, and where the engine then loads an image that begins with that layer, it has it already.
@@ -29,13 +30,17 @@ export async function importLayer(
 
 /** The layer stays where another image has it. An image that cannot be removed now is left to `removeLeftovers`. */
 export async function removeImported(api: EngineApi, id: string): Promise<void> {
-  await api.call({ method: 'DELETE', path: imagePath(id), timeoutMs: SHORT_MS }).catch(() => undefined);
+  await dockerClient(api, { timeoutMs: SHORT_MS })
+    .getImage(escapedReference(id))
+    .remove()
+    .catch(() => undefined);
 }
 
 /** Of agents that were ended while they imported. Only those made before `beforeMs`, by the engine's clock: others may be in use. */
 export async function removeLeftovers(api: EngineApi, beforeMs: number): Promise<void> {
   const query = { filters: JSON.stringify({ label: [PASSING] }) };
-  const call = { method: 'GET', path: '/images/json', query, timeoutMs: SHORT_MS } as const;
-  const left = await api.call<readonly { readonly Id: string; readonly Created: number }[]>(call).catch(() => []);
+  const left = await dockerClient(api, { timeoutMs: SHORT_MS })
+    .listImages(query)
+    .catch(() => []);
   for (const { Id, Created } of left) if (Created * 1000 < beforeMs) await removeImported(api, Id);
 }

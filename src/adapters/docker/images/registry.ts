@@ -1,9 +1,11 @@
+import type { Readable } from 'node:stream';
 import { createInterface } from 'node:readline';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { normalizeImage, registryOf } from '../../../model/image-reference.ts';
 import { platformOf } from '../../../model/platform.ts';
+import { dockerClient } from '../docker-client.ts';
 import type { EngineApi } from '../engine-api.ts';
-import { imagePath } from './engine-images.ts';
+import { escapedReference } from './engine-images.ts';
 import { credentialsFor, type RegistryAuth } from './registry-credentials.ts';
 
 // What the engine asks of a registry on our behalf.
@@ -41,7 +43,7 @@ export async function pullImage(
   // Without a tag, the engine would pull every tag of the repository.
   const query = { fromImage: normalizeImage(reference) };
   try {
-    const body = await api.stream({ method: 'POST', path: '/images/create', query, registryAuth: auth, signal });
+    const body = (await dockerClient(api, { signal }).createImage({ ...query, authconfig: auth })) as Readable;
     const stall = setTimeout(() => body.destroy(new Error(`no progress for ${STALL_MS / 1000} s`)), STALL_MS);
     const track = progressTracker(onPercent);
     try {
@@ -93,13 +95,9 @@ export async function registryPlatforms(
   signal: AbortSignal,
 ): Promise<readonly string[]> {
   const { auth } = await login(reference, signal);
-  const path = `${imagePath(reference).replace('/images/', '/distribution/')}/json`;
-  const { Platforms } = await api.call<{ Platforms?: { os: string; architecture: string }[] | null }>({
-    method: 'GET',
-    path,
-    registryAuth: auth,
-    signal,
-  });
+  const { Platforms } = await dockerClient(api, { signal })
+    .getImage(escapedReference(reference))
+    .distribution(auth ? { authconfig: auth } : {});
   const linux = (Platforms ?? []).filter(({ os, architecture }) => os === 'linux' && /^\w{1,32}$/.test(architecture));
   return [...new Set(linux.map(({ architecture }) => platformOf(architecture)))];
 }

@@ -1,0 +1,31 @@
+import { Readable } from 'node:stream';
+import { expect, test, vi } from 'vitest';
+import { demultiplex } from '../../../src/adapters/docker/demux.ts';
+import { dockerClient } from '../../../src/adapters/docker/docker-client.ts';
+import type { EngineApi } from '../../../src/adapters/docker/engine-api.ts';
+
+test('each option is sent once, in the query or the body, and credentials in neither', async () => {
+  const call = vi.fn().mockResolvedValue({ Id: 'c' });
+  const docker = dockerClient({ call, stream: call } as unknown as EngineApi, { timeoutMs: 5 });
+  const authconfig = { username: 'u', password: 'p' };
+  await docker.createContainer({ name: 'web', Env: ['A=secret'] });
+  await docker.createImage({ fromImage: 'i', authconfig });
+  await docker.getImage('i').distribution({ authconfig });
+  expect(call.mock.calls.flat()).toEqual(
+    [
+      { method: 'POST', path: '/containers/create', query: { name: 'web' }, body: { Env: ['A=secret'] } },
+      { method: 'POST', path: '/images/create', query: { fromImage: 'i' }, body: {}, registryAuth: authconfig },
+      { method: 'GET', path: '/distribution/i/json', query: {}, body: {}, registryAuth: authconfig },
+    ].map((request) => ({ ...request, timeoutMs: 5 })),
+  );
+});
+
+test('many short frames in one read are split, up to a bad header', async () => {
+  const frame = (kind: number): Buffer => Buffer.from([kind, 0, 0, 0, 0, 0, 0, 1, 120]);
+  const bytes = Buffer.concat([...Array(20_000).fill(frame(1)), frame(2), frame(9)]);
+  const output = { stdout: '', stderr: '' };
+  await expect(async () => {
+    for await (const { stream, data } of demultiplex(Readable.from([bytes]))) output[stream] += Buffer.from(data);
+  }).rejects.toThrow('unexpected frame');
+  expect(output).toEqual({ stdout: 'x'.repeat(20_000), stderr: 'x' });
+});
