@@ -1,4 +1,5 @@
 import type { FeatureCore } from '../core/peer/feature.ts';
+import { backupCore } from './backup/core.ts';
 
 /** Every feature's records, commands and leader controllers. Apply hooks run in this order, so append only. */
-export const FEATURE_CORES: readonly FeatureCore[] = [];
+export const FEATURE_CORES: readonly FeatureCore[] = [backupCore];

@@ -8,8 +8,7 @@ import { dataOf } from '../backup/data-locations.ts';
 import { slotText } from '../lease/keys.ts';
 import { type Condition, conditionOf, createFleet } from '../master/fleet.ts';
 import { hasEnded, isLive, longestRunning } from '../master/provisional.ts';
-import { place } from '../scheduling/scheduling.ts';
-import type { Candidate, PlacementRequest } from '../scheduling/types.ts';
+import type { PlacementRequest } from '../scheduling/types.ts';
 import { hasLost } from '../state/state.ts';
 import {
   type CaretakerConfig,
@@ -18,6 +17,7 @@ import {
   type Orders,
   type ProvisionalOrder,
 } from './types.ts';
+import { placeOnCluster } from '../master/place-on-cluster.ts';
 
 // What this side lacks: every available slot of the records is to have one copy among the machines in reach. Level-triggered and
 // rebuilt whole, since a side without a majority is rare and short-lived; the facts of its machines are its only memory.
@@ -231,14 +231,6 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
   ) {
     const decided: { order: ProvisionalOrder; node: NodeId; evidence: readonly string[] }[] = [];
     if (lacking.length === 0) return decided;
-    const candidates: Candidate[] = [];
-    const imagesElsewhere: string[] = [];
-    for (const id of ctx.state.peers.keys()) {
-      if (condition(id).kind !== 'ok') continue;
-      const candidate = fleet.candidate(ctx, id);
-      if (candidate !== undefined) candidates.push(candidate);
-      else imagesElsewhere.push(...(ctx.facts.get(id)?.images ?? []));
-    }
     const requests = lacking.map(
       (l): PlacementRequest => ({
         taskId: l.task.id,
@@ -248,9 +240,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
         ...dataOf(ctx.state, l.task, l.slot),
       }),
     );
-    const found = new Map(
-      place(requests, candidates, { imagesElsewhere }).map((p) => [slotText(p.request as never), p]),
-    );
+    const found = placeOnCluster(ctx, requests, { fleet, isReachable: (id) => condition(id).kind === 'ok' });
     for (const l of lacking) {
       const placed = found.get(l.text);
       ordered.delete(l.text);

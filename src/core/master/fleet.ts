@@ -59,16 +59,16 @@ export function conditionOf(
   }
 }
 
-interface Holding {
+interface Reservation {
   readonly node: NodeId;
   readonly task: TaskRecord;
 }
 
 interface Usage {
-  readonly storage: Set<string>;
+  readonly reservations: Set<string>;
   used: Candidate['used'];
   copiesOf: Map<string, number>;
-  /** Something was taken away: recomputed from `holdings` when next needed. */
+  /** Something was taken away: recomputed from `reservations` when next needed. */
   stale: boolean;
 }
 
@@ -107,13 +107,13 @@ export interface Fleet {
 
 export function createFleet(): Fleet {
   const usages = new Map<NodeId, Usage>();
-  const storage = new Map<string, Holding>();
+  const reservations = new Map<string, Reservation>();
   const heads = new Map<NodeId, string>();
 
   const usageOf = (node: NodeId): Usage => {
     let usage = usages.get(node);
     if (usage === undefined) {
-      usage = { storage: new Set(), used: emptyUsed(), copiesOf: new Map(), stale: false };
+      usage = { reservations: new Set(), used: emptyUsed(), copiesOf: new Map(), stale: false };
       usages.set(node, usage);
     }
     return usage;
@@ -124,34 +124,34 @@ export function createFleet(): Fleet {
     usage.stale = false;
     usage.used = emptyUsed();
     usage.copiesOf = new Map();
-    for (const slot of usage.storage) {
-      const holding = storage.get(slot);
-      if (holding !== undefined) reserve(usage, holding.task);
+    for (const slot of usage.reservations) {
+      const reservation = reservations.get(slot);
+      if (reservation !== undefined) reserve(usage, reservation.task);
     }
     return usage;
   };
 
   return {
-    slotsOn: (node) => usages.get(node)?.storage ?? [],
-    holderOf: (slot) => storage.get(slot)?.node,
+    slotsOn: (node) => usages.get(node)?.reservations ?? [],
+    holderOf: (slot) => reservations.get(slot)?.node,
     hold(slot, node, task, placed) {
-      const old = storage.get(slot);
+      const old = reservations.get(slot);
       if (old !== undefined && task !== undefined && old.node === node) {
-        // A new spec version may need more or less; the records in `holdings` are what a recount reads.
-        storage.set(slot, { node, task });
+        // A new spec version may need more or less; the records in `reservations` are what a recount reads.
+        reservations.set(slot, { node, task });
         if (old.task.spec !== task.spec || placed) usageOf(node).stale = true;
         return old.task.spec !== task.spec;
       }
       if (old !== undefined) {
         const usage = usageOf(old.node);
-        usage.storage.delete(slot);
+        usage.reservations.delete(slot);
         usage.stale = true;
-        storage.delete(slot);
+        reservations.delete(slot);
       }
       if (node !== undefined && task !== undefined) {
         const usage = usageOf(node);
-        usage.storage.add(slot);
-        storage.set(slot, { node, task });
+        usage.reservations.add(slot);
+        reservations.set(slot, { node, task });
         if (!placed && !usage.stale) reserve(usage, task);
       }
       return old !== undefined;
@@ -168,7 +168,7 @@ export function createFleet(): Fleet {
     },
     forget: (node) => {
       heads.delete(node);
-      if (usages.get(node)?.storage.size === 0) usages.delete(node);
+      if (usages.get(node)?.reservations.size === 0) usages.delete(node);
     },
     candidate(ctx, node) {
       const facts = ctx.facts.get(node);
@@ -197,7 +197,7 @@ export function createFleet(): Fleet {
     },
     clear: () => {
       usages.clear();
-      storage.clear();
+      reservations.clear();
       heads.clear();
     },
   };

@@ -1,9 +1,9 @@
 import type { Command } from '../../model/commands.ts';
-import type { MonoMs } from '../../model/ids.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { dataOf } from '../backup/data-locations.ts';
-import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
+import type { Placement, PlacementRequest } from '../scheduling/types.ts';
 import { nextGeneration } from '../state/state.ts';
 import type { MasterState } from './master-state.ts';
 import { GIVEN_UP } from './slots.ts';
@@ -17,6 +17,7 @@ import {
   type PendingPlacement,
 } from './tasks.ts';
 import type { MasterContext } from './types.ts';
+import { placeOnCluster } from './place-on-cluster.ts';
 
 // All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
 
@@ -36,14 +37,6 @@ export function placeAll(m: MasterState, ctx: MasterContext, { placements, out }
     m.dirtyTasks.add(w.task.id);
     m.unfinished = true;
   }
-  const candidates: Candidate[] = [];
-  const imagesElsewhere: string[] = [];
-  for (const id of ctx.state.peers.keys()) {
-    if (m.condition(ctx, id, now).kind !== 'ok') continue;
-    const candidate = m.fleet.candidate(ctx, id);
-    if (candidate !== undefined) candidates.push(candidate);
-    else imagesElsewhere.push(...(ctx.facts.get(id)?.images ?? []));
-  }
   const requests = placements.map(
     (w): PlacementRequest => ({
       taskId: w.task.id,
@@ -54,9 +47,8 @@ export function placeAll(m: MasterState, ctx: MasterContext, { placements, out }
       ...dataNow(m, ctx, w),
     }),
   );
-  const byText = new Map(
-    m.place(requests, candidates, { imagesElsewhere }).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),
-  );
+  const isReachable = (id: NodeId): boolean => m.condition(ctx, id, now).kind === 'ok';
+  const byText = placeOnCluster(ctx, requests, { fleet: m.fleet, isReachable }, m.place);
   for (const w of placements) {
     const placement = byText.get(w.text);
     if (placement?.ok) carryOut(m, ctx, w, placement, now, out);

@@ -7,9 +7,10 @@ import type { DurationMs, NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { place } from '../scheduling/scheduling.ts';
-import type { Candidate, Placement, PlacementRequest, Rejection } from '../scheduling/types.ts';
+import type { Placement, PlacementRequest, Rejection } from '../scheduling/types.ts';
 import type { ClusterState } from '../state/types.ts';
 import { createFleet } from './fleet.ts';
+import { fleetOf, placeOnCluster } from './place-on-cluster.ts';
 
 // What the master would do if a machine died now: the same placement, on the same facts, and nothing is done.
 
@@ -56,9 +57,7 @@ export function whatIf(now: Outlook, node: NodeId): WhatIf {
   const held = victims.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
   const movable = held.filter((v) => whyNot(v, hasMajority) === undefined);
   const requests = movable.map((v) => requestOf(state, v));
-  const placed = new Map(
-    place(requests, candidates(now, node, isLeft)).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),
-  );
+  const placed = placeOnCluster(now, requests, { fleet: fleetOf(state), isReachable: isLeft });
   const losses = held.map((v): Loss => {
     const { task, slot } = v;
     const of = { task, slot: slot.slot };
@@ -101,10 +100,8 @@ export function placeElsewhere(now: Outlook, task: TaskRecord, slot: SlotRecord,
   const isOther = (id: NodeId): boolean => id !== runsOn && now.isAlive(id);
   const losses = runsOn === undefined ? [] : whatIf(now, runsOn).losses;
   const next = on ?? losses.find((l) => l.task.id === task.id && l.slot === slot.slot)?.to;
-  const all = candidates(now, runsOn, isOther);
-  const [placement] = place([requestOf(now.state, { task, slot })], next ? all.filter((c) => c.id === next) : all, {
-    imagesElsewhere: all.flatMap((c) => c.images),
-  });
+  const where = { fleet: fleetOf(now.state), isReachable: isOther, only: next ?? undefined };
+  const [placement] = placeOnCluster(now, [requestOf(now.state, { task, slot })], where).values();
   return placement as Placement;
 }
 
@@ -158,18 +155,6 @@ function whyNot(
   if (!hasMajority && isExclusive(task.spec))
     return 'no majority of the voters would be left, which onPartition: stop needs';
   return undefined;
-}
-
-function candidates({ state, facts }: Outlook, node: NodeId | undefined, isLeft: (id: NodeId) => boolean): Candidate[] {
-  const fleet = createFleet();
-  for (const [holder, slots] of state.assignments)
-    if (holder !== node)
-      for (const { taskId, slot } of slots.values())
-        fleet.hold(`${taskId}.${slot}`, holder, state.tasks.get(taskId), false);
-  return [...state.peers.keys()]
-    .filter(isLeft)
-    .map((id) => fleet.candidate({ state, facts }, id))
-    .filter((c) => c !== undefined);
 }
 
 /** Sets of running slots are told with their tasks. */

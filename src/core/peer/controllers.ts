@@ -4,6 +4,8 @@ import { type MonoMs, monoMs, type NodeId, type Term, type WallMs } from '../../
 import type { MemberView } from '../membership/types.ts';
 import type { ClusterState } from '../state/types.ts';
 import { earlier, type PeerContext } from './context.ts';
+import type { ConsensusView } from '../consensus/types.ts';
+import type { SlotKey } from '../lease/types.ts';
 
 // Leader controllers: pure, level-triggered functions from the records and observed facts to commands. They run on the established
 // leader only, in the agent and in the simulator alike.
@@ -13,12 +15,20 @@ export interface ControllerContext {
   readonly state: ClusterState;
   readonly members: ReadonlyMap<NodeId, MemberView>;
   readonly facts: ReadonlyMap<NodeId, NodeFacts>;
+  readonly consensus: ConsensusView;
   readonly wall: WallMs;
   /** True for this peer too. */
   isAlive(id: NodeId): boolean;
 }
 
+/** Restore a slot's data on a machine, which placement then prefers. Null withdraws the preference. */
+export interface Prefetch {
+  readonly slot: SlotKey;
+  readonly node: NodeId | null;
+}
+
 export interface ControllerResult {
+  readonly prefetch?: readonly Prefetch[];
   readonly commands?: readonly Command[];
   /** Run again at this time even if nothing changes. */
   readonly wakeAt?: MonoMs;
@@ -61,7 +71,7 @@ export interface Controllers {
 export function createControllers(
   hub: PeerContext,
   controllers: readonly LeaderController[],
-  deps: { context(): ControllerContext; propose(commands: readonly Command[]): void },
+  deps: { context(): ControllerContext; propose(commands: readonly Command[]): void; prefetch(order: Prefetch): void },
 ): Controllers {
   let running: readonly Running[] = [];
   let term: Term | undefined;
@@ -75,7 +85,8 @@ export function createControllers(
   }
 
   function run(one: Running): void {
-    const { commands = [], wakeAt } = one.step(deps.context(), hub.now());
+    const { commands = [], prefetch = [], wakeAt } = one.step(deps.context(), hub.now());
+    for (const order of prefetch) deps.prefetch(order);
     one.notBefore = hub.now() + MIN_INTERVAL_MS;
     one.dueAt = wakeAt === undefined ? undefined : monoMs(Math.max(wakeAt, one.notBefore));
     if (commands.length === 0) return;

@@ -181,8 +181,8 @@ export function createEventRouter(
         return dispatch.localReplicas(localReplicas.runtimeEvent(event.event, hub.now(), hub.wall()));
       case 'proven-dead':
         return dispatch.localReplicas(localReplicas.provenDead(event.keys, hub.now(), hub.wall()));
-      case 'laid-ahead':
-        return leaderRole.mark({ ahead: event });
+      case 'prefetch-failed':
+        return leaderRole.mark({ ahead: { slot: event.slot, node: null } });
       case 'range-reply':
         return epochs.accepts(event.entries)
           ? hub.stepConsensus({ type: 'committed-entries', ...event.entries })

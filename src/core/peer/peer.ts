@@ -146,6 +146,10 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   });
 
   const controllers = createControllers(hub, [versionController, ...features.flatMap((one) => one.controllers ?? [])], {
+    prefetch: ({ slot, node }) => {
+      leaderRole.mark({ ahead: { slot, node } });
+      if (node !== null) hub.emit({ type: 'notify', notice: { type: 'prefetch', slot, node } });
+    },
     context: () => ({ ...known(), self, isAlive: (id) => id === self || membership.view(id)?.status === 'alive' }),
     propose: (commands) => proposals.propose(commands, { kind: 'master' }),
   });

@@ -102,8 +102,7 @@ export type PeerEvent =
   | { readonly type: 'runtime'; readonly event: ReconcileEvent }
   /** Boot proves these copies dead (all processes reaped). */
   | { readonly type: 'proven-dead'; readonly keys: readonly LeaseKey[] }
-  /** The slot's data is being laid out on that machine while the slot has to wait; null: it need not wait any more, or that failed. */
-  | { readonly type: 'laid-ahead'; readonly slot: SlotKey; readonly node: NodeId | null }
+  | { readonly type: 'prefetch-failed'; readonly slot: SlotKey }
   | { readonly type: 'range-reply'; readonly entries: CommittedEntries }
   | {
       readonly type: 'snapshot-installed';
@@ -188,6 +187,8 @@ export type PeerNotice =
   | { readonly type: 'command-refused'; readonly command: string; readonly reason: string }
   /** Keys (`PREFIX/ID`) of the records written or deleted; 'all' after a snapshot. */
   | { readonly type: 'records-changed'; readonly keys: readonly string[] | 'all' }
+  /** The slot's newest backup is to be restored on that machine ahead of its start. */
+  | { readonly type: 'prefetch'; readonly slot: SlotKey; readonly node: NodeId }
   | { readonly type: 'copies-changed' }
   /** Another recovery of this cluster, or one that left a majority behind, is in reach: an operator must choose. */
   | { readonly type: 'epoch-conflict'; readonly peer: NodeId; readonly epoch: EpochFact; readonly at: WallMs }

@@ -35,7 +35,38 @@ export function place(
 ): Placement[] {
   const machines = prepareMachines(candidates, options.imagesElsewhere ?? []);
   const byPriority = [...requests].sort((a, b) => b.spec.priority - a.spec.priority);
-  return byPriority.map((request) => placeOne(prepare(request), machines, FILTERS));
+  const units = Map.groupBy(byPriority, (request) => request.group?.id ?? request);
+  return [...units].flatMap(([key, members]) =>
+    typeof key === 'string' ? placeGroup(members.map(prepare), machines) : placeOne(prepare(key), machines, FILTERS),
+  );
+}
+
+const scratchCopy = ({ candidate, ...rest }: Machine): Machine => ({
+  ...rest,
+  candidate: {
+    ...candidate,
+    used: { ...candidate.used, hostPorts: new Set(candidate.used.hostPorts) },
+    copiesOf: new Map(candidate.copiesOf),
+  },
+});
+
+/** Tries on copies of the machines first, so that a group that does not fit reserves nothing. Greedy, in the order given. */
+function placeGroup(members: readonly Prepared[], machines: readonly Machine[]): Placement[] {
+  const placeAll = (on: readonly Machine[]): Placement[] => members.map((member) => placeOne(member, on, FILTERS));
+  const first = members[0] as Prepared;
+  const choices = first.request.group?.colocate
+    ? machines.toSorted((a, b) => compareScore(scoreOf(first, a), scoreOf(first, b))).map((machine) => [machine])
+    : [machines];
+  const rejections: Rejection[] = [];
+  let cause: string | undefined;
+  for (const choice of choices) {
+    const failed = placeAll(choice.map(scratchCopy)).find((placement) => !placement.ok);
+    if (failed === undefined) return placeAll(choice);
+    cause ??= `${failed.request.spec.name}: ${choices.length > 1 ? failed.rejections[0]?.reason : failed.reason}`;
+    rejections.push(...failed.rejections);
+  }
+  const reason = cause === undefined ? 'no machine is available' : `its group does not fit as a whole (${cause})`;
+  return members.map(({ request }) => ({ ok: false, request, reason, rejections }));
 }
 
 function placeOne(prepared: Prepared, machines: readonly Machine[], filters: readonly Filter[]): Placement {

@@ -32,6 +32,8 @@ export interface PlacementRequest {
   readonly avoid: ReadonlyMap<NodeId, string>;
   /** An operator moves it to this machine (null: to any other) from that one. Not `must`: if it can be. */
   readonly target?: { readonly to: NodeId | null; readonly from: NodeId; readonly must: boolean };
+  /** Requests with the same id are placed all or not at all; with `colocate`, on one machine. */
+  readonly group?: { readonly id: string; readonly colocate: boolean };
   /** Absent: it has no data that follows it. */
   readonly data?: DataPlaces;
 }

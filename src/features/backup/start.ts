@@ -19,7 +19,7 @@ import type { FeatureContext } from '../context.ts';
 import type { ImageService } from '../images/start.ts';
 import { backupRoutes } from './routes/index.ts';
 import { createForeignStores } from './service/foreign-stores.ts';
-import { createPrefetcher } from './service/prefetch.ts';
+import { runPrefetches } from './service/prefetch.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
 export interface BackupService extends FeatureService {
@@ -84,7 +84,7 @@ export async function createBackupService(deps: FeatureContext, images: ImageSer
   deps.notices.subscribe(({ type }) => {
     if (type === 'copies-changed' || type === 'tasks-changed') keeper.copiesChanged();
   });
-  prefetchData(deps, remote);
+  runPrefetches(deps, remote);
   return {
     room,
     keeper,
@@ -107,18 +107,4 @@ export async function createBackupService(deps: FeatureContext, images: ImageSer
       await store.close();
     },
   };
-}
-
-/** As long as this peer is the master: the data of slots whose machine died, where they will go on. */
-function prefetchData({ driver, notices, log }: FeatureContext, data: RemoteData): void {
-  const prefetcher = createPrefetcher({
-    peer: driver.peer,
-    data,
-    tell: (slot, node) => driver.post({ type: 'laid-ahead', slot, node }),
-    log,
-  });
-  notices.subscribe((notice) => {
-    const isOfDeath = notice.type === 'member' && (notice.change.to === 'dead' || notice.change.to === 'alive');
-    if (isOfDeath || notice.type === 'role') prefetcher.look();
-  });
 }

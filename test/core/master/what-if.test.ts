@@ -4,6 +4,7 @@ import { type NodeId, nodeId } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { admit, assign, commit, init, POLICY, story, submit, taken } from '../state/fixtures.ts';
 import { nodeFacts } from './harness.ts';
+import { prefetchController } from '../../../src/features/backup/core.ts';
 
 // What would follow the death of a machine, against what the records and facts say.
 
@@ -24,7 +25,7 @@ function outlook(spec: Partial<TaskSpec>, holders: readonly NodeId[] = [], voter
     const slot = task.slots[0] as (typeof task.slots)[0];
     return placeElsewhere({ state: s.state, facts, isAlive: (id) => alive.includes(id), voters }, task, slot, on);
   };
-  return { ...s, now, drill };
+  return { ...s, facts, now, drill };
 }
 const ALL = [N1, N2, N3];
 const exclusive: Partial<TaskSpec> = {
@@ -90,4 +91,13 @@ test('a drill tries what would have to wait, and what runs nowhere, where there 
   const s = outlook(exclusive, [N1, N3]);
   s.run({ type: 'task.desire', taskId: s.task('db').id, desired: 'stopped', restart: false });
   expect(s.drill()).toMatchObject({ ok: true });
+});
+
+test("a dead machine's data is prefetched once, until the machine is back", () => {
+  const { state, facts } = outlook(exclusive, [N1, N3]);
+  const step = prefetchController.create();
+  const ctx = { state, facts, isAlive: (id: NodeId) => id !== N1, consensus: { membership: { voters: ALL } } };
+  const targets = (status: string) =>
+    step({ ...ctx, members: new Map([[N1, { status }]]) } as never, 0 as never).prefetch?.map((one) => one.node);
+  expect(['suspect', 'dead', 'dead', 'alive'].map(targets)).toEqual([[], [N3], [], [null]]);
 });

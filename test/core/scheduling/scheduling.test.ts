@@ -300,3 +300,19 @@ describe('constraints', () => {
     expect(parsed.ok ? '' : parsed.error).toContain(message);
   });
 });
+
+describe('groups', () => {
+  const group = (colocate: boolean, ...cores: number[]) =>
+    cores.map((cpus, i) => ({ ...want(`t${i}`, { cpus }), group: { id: 'g', colocate } }));
+
+  it('reserve nothing unless every member fits', () => {
+    const placed = place([...group(false, 3, 3, 3), want('single', { cpus: 4 })], [machine('a'), machine('b')]);
+    expect(placed.map((p) => p.ok)).toEqual([false, false, false, true]);
+    expect(place(group(false, 3, 3), [machine('a'), machine('b')]).map(nodeOf)).toEqual(['a', 'b']);
+  });
+
+  it('that are colocated go to a machine with room for all', () => {
+    expect(place(group(true, 3, 3), [machine('a'), machine('b', { cpus: 6 })]).map(nodeOf)).toEqual(['b', 'b']);
+    expect(nodeOf(place(group(true, 3, 3), [machine('a'), machine('b')])[0])).toContain('does not fit as a whole');
+  });
+});

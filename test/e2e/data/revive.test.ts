@@ -108,6 +108,6 @@ describe('a task with data', () => {
     expect(first).toBeGreaterThan(10);
     expect(first).toBeLessThanOrEqual(last + 1);
     const said = [1, 2, 3, 4].map((peer) => cluster.peer(peer).text).join('');
-    expect(said).toMatch(/"set":"ledger\.0".*data laid out while a lease runs out/);
+    expect(said).toMatch(/"set":"ledger\.0".*data prefetched while a lease expires/);
   });
 });

@@ -1,0 +1,60 @@
+import type { SlotKey } from '../../core/lease/types.ts';
+import { whatIf } from '../../core/master/what-if.ts';
+import type { ControllerContext, LeaderController, Prefetch } from '../../core/peer/controllers.ts';
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import { formatGeneration } from '../../model/generation.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { isExclusive } from '../../model/task-spec.ts';
+
+// An exclusive replica whose machine died cannot start elsewhere until its lease has expired. Its data is restored on the next
+// machine meanwhile, so that only the start is left to do.
+
+/** Identifies the current assignment of a slot that has data and a lease. */
+function assignmentKey(task: TaskRecord | undefined, slot: number): string | undefined {
+  const generation = task?.slots[slot]?.generation;
+  if (generation === undefined || task?.spec.backup === undefined || !isExclusive(task.spec)) return undefined;
+  return `${task.id}.${slot}.${formatGeneration(generation)}`;
+}
+
+function* targets(ctx: ControllerContext, dead: NodeId, handled: ReadonlyMap<string, SlotKey>): Generator<Prefetch> {
+  const isAlive = (id: NodeId): boolean => ctx.isAlive(id) || ctx.members.get(id)?.status === 'suspect';
+  for (const { task, slot, to, data } of whatIf({ ...ctx, isAlive, voters: ctx.consensus.membership.voters }, dead)
+    .losses) {
+    const key = assignmentKey(task, slot);
+    if (key !== undefined && !handled.has(key) && to !== null && data !== 'only-there')
+      yield { slot: { taskId: task.id, slot }, node: to };
+  }
+}
+
+export const prefetchController: LeaderController = {
+  name: 'prefetch',
+  isActive: (state) => state.dataSets.size > 0,
+  create: () => {
+    let handled = new Map<string, SlotKey>();
+    return (ctx) => {
+      const waiting = new Map<string, SlotKey>();
+      const dead = new Set<NodeId>();
+      for (const [node, slots] of ctx.state.assignments) {
+        if (ctx.members.get(node)?.status !== 'dead') continue;
+        for (const slot of slots.values()) {
+          const key = assignmentKey(ctx.state.tasks.get(slot.taskId), slot.slot);
+          if (key === undefined) continue;
+          waiting.set(key, slot);
+          if (!handled.has(key)) dead.add(node);
+        }
+      }
+      const prefetch: Prefetch[] = [];
+      for (const [key, slot] of handled) {
+        // A closed slot is still waiting for its next machine.
+        if (ctx.state.tasks.get(slot.taskId)?.slots[slot.slot]?.state.kind === 'closed') waiting.set(key, slot);
+        if (!waiting.has(key)) prefetch.push({ slot, node: null });
+      }
+      for (const node of dead) prefetch.push(...targets(ctx, node, handled));
+      handled = waiting;
+      return { prefetch };
+    };
+  },
+};
+
+export const backupCore: FeatureCore = { controllers: [prefetchController] };
