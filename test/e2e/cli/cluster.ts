@@ -5,7 +5,7 @@ import { mkdir } from 'node:fs/promises';
 import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect } from 'vitest';
+import { afterAll, beforeAll, expect, vi } from 'vitest';
 
 // Three real peers on this machine's loopback, and the built program as its user runs it. Nothing sleeps: --wait and streams tell when
 // things are so.
@@ -162,7 +162,17 @@ export function clusterForTests(): TestCluster {
     const where = ['--runtime', 'process', '--constraint', 'node.name==n3'];
     const script = 'i=0; while :; do i=$((i+1)); echo line $i; sleep 0.1; done';
     await ok(1, 'run', '--wait', '--name', 'talk', ...where, '--', 'sh', '-c', script);
-  }, 60_000);
+    // Tests read from any peer, so wait until the news has reached all of them.
+    for (const n of [1, 2, 3]) {
+      const list = async (path: string): Promise<unknown> =>
+        JSON.parse((await cluster.http(n, 'GET', path)).body).items;
+      await vi.waitFor(
+        async () => expect(await list('/v1/nodes')).toMatchObject(Array(3).fill({ status: 'alive' })),
+        30_000,
+      );
+      await vi.waitFor(async () => expect(await list('/v1/tasks')).toMatchObject([{ state: 'running' }]), 30_000);
+    }
+  });
   afterAll(async () => {
     // What runs is stopped before its machine goes.
     await cli(1, 'rm', '-f', ...(await cli(1, 'ps', '-aq')).out.split('\n').filter(Boolean));

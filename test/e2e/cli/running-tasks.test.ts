@@ -31,6 +31,7 @@ describe('running tasks', () => {
   });
 
   it('logs of a task on another machine: tail, follow, and a reader that leaves', async () => {
+    await until('talk has two lines', 30_000, async () => (await ok(1, 'logs', 'talk')).includes('line 2'));
     expect((await ok(1, 'logs', '--tail', '2', 'talk')).trim().split('\n')).toHaveLength(2);
     const following = cluster().follow(1, ['logs', '-f', '--tail', '1', 'talk']);
     const seen: string[] = [];

@@ -58,14 +58,15 @@ describe('three peers', () => {
         .sort((a, b) => statSync(b).size - statSync(a).size)[0] ?? '';
     truncateSync(log, Math.floor(statSync(log).size / 2));
     let left = false;
-    await cluster.restart(2);
-    expect(cluster.peer(2).text).toMatch(/the store has a problem/);
-    await expectRecords(cluster, 2, known);
+    // Watch from before the restart: it is out of the voters only briefly.
     const readmitted = until('it votes again', 2 * WAIT_MS, async () => {
       const voters = (await cluster.cluster(1)).voters;
       if (!voters.includes('node2')) left = true;
       return left && voters.includes('node2');
     });
+    await cluster.restart(2);
+    expect(cluster.peer(2).text).toMatch(/the store has a problem/);
+    await expectRecords(cluster, 2, known);
     await cluster.fleet.submit(waiting('after-loss'));
     known.push('after-loss');
     for (const node of [1, 2, 3]) await expectRecords(cluster, node, known);
@@ -87,6 +88,7 @@ describe('three peers', () => {
     await cluster.kill(3); // what was published stands on its disk
     await Promise.all([1, 2, 3].map((node) => cluster.restart(node)));
     await cluster.untilRunning(1, 'hopeful');
+    await cluster.untilRunning(2, 'hopeful');
     expect((await cluster.tasks(2)).filter((task) => task.name === 'hopeful')).toHaveLength(1);
     known.push('hopeful');
     for (const node of [1, 2, 3]) await expectRecords(cluster, node, known);

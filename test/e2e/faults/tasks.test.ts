@@ -50,7 +50,11 @@ test('two tasks with one name at the same moment on two peers: exactly one', asy
     expect(answers.filter((answer) => answer.startsWith('name_in_use'))).toHaveLength(1);
   }
   for (const node of [1, 2, 3])
-    expect((await cluster.tasks(node)).filter((task) => task.name.startsWith('same-'))).toHaveLength(5);
+    await expect
+      .poll(async () => (await cluster.tasks(node)).filter((task) => task.name.startsWith('same-')), {
+        timeout: WAIT_MS,
+      })
+      .toHaveLength(5);
 });
 
 test('the same submission twice, on one peer and on two at once: one task, and both are told it is accepted', async () => {
@@ -129,7 +133,7 @@ test('a task that exits soon with restart no has failed, or finished, and is not
   });
   expect(await run('fails', 5)).toMatch(/Error: task fails failed: .*5[\s\S]*Hint: task-org logs fails/);
   expect(await run('ends', 0)).toBe('');
-  const [fails, ends] = await Promise.all(['fails', 'ends'].map((name) => cluster.task(1, name)));
+  const [fails, ends] = await Promise.all(['fails', 'ends'].map((name) => cluster.task(2, name)));
   expect([fails?.state, fails?.slots[0]?.exitCode, fails?.slots[0]?.restarts]).toEqual(['failed', 5, 0]);
   expect([ends?.state, ends?.slots[0]?.exitCode]).toEqual(['finished', 0]);
 });

@@ -74,7 +74,9 @@ describe.skipIf(lacks('lab'))("a container's writable layer on real hosts", () =
       }
       await lab.kill(first);
       const second = await runsOn(first);
-      const said = await ask(second, 'docker logs $ID');
+      const logs = () => ask(second, 'docker logs $ID');
+      if (!criu) await until('it has logged its start', WAIT_MS, async () => (await logs()) !== '');
+      const said = await logs();
       // With its memory it did not even begin again.
       if (criu) expect(said).toBe('');
       else expect(Number(/from (\d+)/.exec(said)?.[1])).toBeGreaterThan(5);

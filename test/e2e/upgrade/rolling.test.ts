@@ -13,12 +13,13 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 
 const released = process.env.EARLIER_DIST ?? '';
 
+// The release refuses variables that it does not know.
+const env = { TASKORG_IMAGES_REGISTRY: undefined, TASKORG_TEST_SOAK: undefined };
+
 describe.skipIf(lacks('release'))('an upgrade from the last release', { timeout: 120_000 }, () => {
   let cluster: TestCluster;
   beforeAll(async () => {
     cluster = new TestCluster();
-    // The release refuses variables that it does not know.
-    const env = { TASKORG_IMAGES_REGISTRY: undefined, TASKORG_TEST_SOAK: undefined };
     for (const node of [1, 2, 3, 4]) cluster.extras.set(node, { programs: released, env });
     await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
   });
@@ -126,7 +127,7 @@ describe.skipIf(lacks('release'))('an upgrade from the last release', { timeout:
     expect((await joiner.ended).stderr).toContain('upgrade this peer');
     expect((await cluster.cluster(1)).peers).toHaveLength(3);
     await cluster.kill(3);
-    cluster.extras.set(3, { programs: released });
+    cluster.extras.set(3, { programs: released, env });
     await (await cluster.launch(3)).says(/record of an unknown kind/);
     for (const node of [1, 2, 3]) await cluster.kill(node);
   });

@@ -48,6 +48,7 @@ function context(): ApiContext {
     waiting: async () => new Map(),
     viewsOfPeers: async () => new Map(),
     misconduct: () => [],
+    rejectedPeers: () => [],
     images: { resolve: async (spec: unknown) => spec },
   } as unknown as ApiContext;
 }
