@@ -31,6 +31,8 @@ export type Gpu = NodeResources['gpus'][number] &
   NodeLoad['gpus'][number] & {
     /** The index of an NVIDIA card, or the path of another card's render node. */
     readonly id: string;
+    /** The PCI slot of a card that the kernel names only by number. */
+    readonly unnamedSlot?: string;
   };
 
 /** GPUs by nvidia-smi where it is installed, else by the kernel's DRM classes. */
@@ -117,13 +119,13 @@ export function readDrm(root: string): Gpu[] {
     const vendor = readText(join(device, 'vendor')) ?? '';
     const busy = readNumber(join(device, 'gpu_busy_percent'));
     const renderNode = list(join(device, 'drm')).find((name) => name.startsWith('renderD')) ?? card;
+    const slot = /^PCI_SLOT_NAME=(.*)$/m.exec(uevent)?.[1];
+    const product = readText(join(device, 'product_name'));
     gpus.push({
+      ...(slot && !product ? { unnamedSlot: slot } : {}),
       id: driver === 'nvidia' ? String(nvidiaCards++) : `/dev/dri/${renderNode}`,
       name:
-        [
-          VENDORS[vendor] ?? vendor,
-          readText(join(device, 'product_name')) || (readText(join(device, 'device')) ?? driver),
-        ]
+        [VENDORS[vendor] ?? vendor, product || (readText(join(device, 'device')) ?? driver)]
           .filter((s) => s !== '')
           .join(' ') || card,
       memoryBytes: readNumber(join(device, 'mem_info_vram_total')) ?? 0,

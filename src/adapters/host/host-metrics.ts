@@ -7,13 +7,14 @@ import { type CpuTimes, cpuUsage, readCgroupLimits, readCpuTimes, readFrequencyM
 import { type Gpu, GpuReader, readOfferedDevices } from './devices.ts';
 import { readBattery, readFansRpm, readTemperatureC } from './sensors.ts';
 import { readText } from './sysfs.ts';
+import { HardwareProbe } from './hardware-probe.ts';
 
 export interface HostMetricsOptions {
   /** Its file system is the disk that is reported. */
   readonly dataDir: string;
   /** Where /proc and /sys are found; tests give a tree of their own. Default `/`. */
   readonly root?: string;
-  /** PATH that nvidia-smi is looked for in. Default that of this process. */
+  /** PATH that nvidia-smi, lspci and sensors are looked for in. Default that of this process. */
   readonly path?: string;
   readonly cpus?: number;
 }
@@ -25,6 +26,11 @@ export interface HostMetricsOptions {
 export function createHostMetrics(options: HostMetricsOptions): HostMetrics {
   const root = options.root ?? '/';
   const gpus = new GpuReader(root, options.path);
+  const probe = new HardwareProbe(options.path);
+  const gpuName = ({ name, unnamedSlot }: Gpu): string => {
+    const model = unnamedSlot && probe.gpuModel(unnamedSlot);
+    return model ? `${name} (${model})` : name;
+  };
   let before: CpuTimes = { busy: 0, total: 0 };
   let usage = 0;
 
@@ -50,7 +56,7 @@ export function createHostMetrics(options: HostMetricsOptions): HostMetrics {
           cpus: Math.min(options.cpus ?? availableParallelism(), readCgroupLimits(root).cpus),
           memoryBytes: memory().total,
           diskBytes,
-          gpus: cards.map(({ name, memoryBytes }) => ({ name, memoryBytes })),
+          gpus: cards.map((card) => ({ name: gpuName(card), memoryBytes: card.memoryBytes })),
           devices: readOfferedDevices(root, cards.length),
         },
         os: osName(root),
@@ -69,7 +75,7 @@ export function createHostMetrics(options: HostMetricsOptions): HostMetrics {
         cpuFrequencyMHz: readFrequencyMHz(root),
         memoryUsedBytes: memory().used,
         diskUsedBytes: (await disk()).used,
-        temperatureC: readTemperatureC(root),
+        temperatureC: readTemperatureC(root) ?? probe.temperatureC(),
         battery: readBattery(root),
         fansRpm: readFansRpm(root),
         gpus: (await gpus.read()).map(({ usage: use, memoryUsedBytes, temperatureC }: Gpu) => ({

@@ -1,4 +1,5 @@
 import type { Connection } from '@libp2p/interface';
+import { requireInternals } from './internals.ts';
 
 /** What is used of node:net's Socket. */
 interface Corkable {
@@ -9,13 +10,15 @@ interface Corkable {
 
 /**
  * Gathers what one callback writes to a connection's socket into one system call, and so into one packet: every frame
- * otherwise takes a write each for its length, its text and its tag, and wakes the other end as often. libp2p gives no door
- * to the socket, so it is looked for; where it is not found, or looks different, everything stays as it was.
+ * otherwise takes a write each for its length, its text and its tag, and wakes the other end as often. libp2p keeps
+ * the socket private.
  */
 export function corkWrites(connection: Connection): void {
-  const { maConn } = connection as unknown as { readonly maConn?: { readonly socket?: Corkable } };
-  const socket = maConn?.socket;
-  if (typeof socket?.write !== 'function' || typeof socket.cork !== 'function') return;
+  const { socket } = requireInternals<{ maConn: { socket: Corkable } }>('libp2p', connection, {
+    'maConn.socket.write': 'function',
+    'maConn.socket.cork': 'function',
+    'maConn.socket.uncork': 'function',
+  }).maConn;
   const write = socket.write.bind(socket);
   let corked = false;
   const uncork = (): void => {

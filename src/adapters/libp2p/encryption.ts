@@ -2,6 +2,7 @@ import type { ConnectionEncrypter } from '@libp2p/interface';
 import { type NoiseComponents, type NoiseExtensions, noise } from '@libp2p/noise';
 import { Uint8ArrayList } from 'uint8arraylist';
 import { bulkCrypto } from './bulk-cipher.ts';
+import { requireInternals } from './internals.ts';
 
 // Noise, less two costs.
 //
@@ -31,23 +32,24 @@ function lengthOf(bytes: Bytes): number {
 
 /** What is used of the encrypted stream. */
 interface Decrypting {
-  decoder?: { lengthDecoder?: unknown };
-  decrypt?: (message: Bytes) => Uint8ArrayList;
-  readonly handshake?: { decrypt?: (message: Bytes) => Uint8Array | Uint8ArrayList };
+  decoder: { lengthDecoder: unknown };
+  decrypt: (message: Bytes) => Uint8ArrayList;
+  readonly handshake: { decrypt: (message: Bytes) => Uint8Array | Uint8ArrayList };
 }
 
-/** Where the stream's decoder is not found, or looks different, everything stays as it was. */
 function lighten<T extends { readonly connection: unknown }>(secured: T): T {
-  const stream = secured.connection as Decrypting;
-  const { decoder, handshake } = stream;
-  if (typeof decoder?.lengthDecoder === 'function') decoder.lengthDecoder = lengthOf;
-  const careful = stream.decrypt?.bind(stream);
-  const open = handshake?.decrypt;
-  if (careful !== undefined && typeof open === 'function')
-    stream.decrypt = (message) =>
-      message.byteLength < LARGE_BYTES || message.byteLength > LONGEST
-        ? careful(message)
-        : new Uint8ArrayList(open(message));
+  const stream = requireInternals<Decrypting>('@libp2p/noise', secured.connection, {
+    'decoder.lengthDecoder': 'function',
+    decrypt: 'function',
+    'handshake.decrypt': 'function',
+  });
+  stream.decoder.lengthDecoder = lengthOf;
+  const careful = stream.decrypt.bind(stream);
+  const open = stream.handshake.decrypt;
+  stream.decrypt = (message) =>
+    message.byteLength < LARGE_BYTES || message.byteLength > LONGEST
+      ? careful(message)
+      : new Uint8ArrayList(open(message));
   return secured;
 }
 

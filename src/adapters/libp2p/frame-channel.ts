@@ -1,5 +1,8 @@
+import { Readable } from 'node:stream';
 import type { Stream } from '@libp2p/interface';
-import { FrameError, FrameReader, frame, type StreamData } from './frame-reader.ts';
+import { pipe } from 'it-pipe';
+import { FrameError, type StreamData } from './frame-reader.ts';
+import { decodeFrames, frame } from './length-prefix.ts';
 
 const MAX_WAITING = 16;
 
@@ -12,24 +15,24 @@ export class FrameChannel {
 
   constructor(stream: Stream, maxFrameBytes: number) {
     this.#stream = stream;
-    const reader = new FrameReader(maxFrameBytes, (next) => this.#onFrame(next));
-    const ended = (): void =>
-      this.#fail(
-        reader.pendingBytes > 0
-          ? new FrameError('truncated', 'the stream ended within a frame')
-          : new Error('the peer closed the stream'),
-      );
+    const input = new Readable({ objectMode: true, read: () => {} });
+    const received = ({ data }: { readonly data: StreamData }): void => {
+      if (!this.#failure) input.push(data);
+    };
+    const ended = (): void => {
+      stream.removeEventListener('message', received);
+      input.push(null);
+    };
     stream.addEventListener('remoteCloseWrite', ended);
     stream.addEventListener('close', ended);
-    stream.addEventListener('message', (event: { readonly data: StreamData }) => {
-      if (this.#failure) return;
-      try {
-        reader.push(event.data);
-      } catch (cause) {
-        this.#fail(cause instanceof Error ? cause : new Error(String(cause)));
-      }
-    });
+    stream.addEventListener('message', received);
     if (stream.status !== 'open') ended();
+    pipe(input as AsyncIterable<StreamData>, decodeFrames(maxFrameBytes), async (frames) => {
+      for await (const next of frames) if (!this.#failure) this.#onFrame(next);
+    }).then(
+      () => this.#fail(new Error('the peer closed the stream')),
+      (error: Error) => this.#fail(error),
+    );
   }
 
   /** Rejects with FrameError for broken frames, or when the stream or the connection has ended. */

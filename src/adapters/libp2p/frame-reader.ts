@@ -17,7 +17,10 @@ export function chunksOf(data: StreamData): Iterable<Uint8Array> {
   return data instanceof Uint8Array ? [data] : data;
 }
 
-/** Cuts a byte stream into `u32 length | bytes` frames. Holds at most one frame and one chunk. */
+/**
+ * Cuts a byte stream into `u32 length | bytes` frames. Holds at most one frame and one chunk.
+ * Synchronous, for the stream that carries heartbeats and leases; other protocols use `decodeFrames`.
+ */
 export class FrameReader {
   readonly #maxBytes: number;
   readonly #onFrame: (frame: Uint8Array) => void;
@@ -48,11 +51,7 @@ export class FrameReader {
     for (;;) {
       if (this.#expected < 0) {
         if (this.#queue.bytes < 4) return;
-        const prefix = this.#queue.take(4);
-        const length = readUint32(prefix, 0);
-        if (length === 0) throw new FrameError('malformed', 'empty frame');
-        if (length > this.#maxBytes) throw new FrameError('oversized', `frame over ${this.#maxBytes} bytes`);
-        this.#expected = length;
+        this.#expected = checkFrameLength(readUint32(this.#queue.take(4), 0), this.#maxBytes);
       }
       if (this.#queue.bytes < this.#expected) return;
       const frame = this.#queue.take(this.#expected);
@@ -69,10 +68,8 @@ export function readUint32(bytes: Uint8Array, at: number): number {
   );
 }
 
-/** One frame with its prefix. */
-export function frame(payload: Uint8Array): Uint8Array {
-  const out = Buffer.allocUnsafe(4 + payload.length);
-  out.writeUInt32BE(payload.length, 0);
-  out.set(payload, 4);
-  return out;
+export function checkFrameLength(length: number, maxBytes: number): number {
+  if (length === 0) throw new FrameError('malformed', 'empty frame');
+  if (length > maxBytes) throw new FrameError('oversized', `frame over ${maxBytes} bytes`);
+  return length;
 }

@@ -26,6 +26,7 @@ import { FrameError } from './frame-reader.ts';
 import { decodeJoinRequest, encodeGrant } from './join-messages.ts';
 import type { MemberChecks } from './member-checks.ts';
 import type { PeerInfo } from './peer-info.ts';
+import { requireInternals } from './internals.ts';
 
 // Every connection starts as a stranger. It is admitted, or it is closed when its time is up. All other protocols ask
 // `admitted(connection)` first.
@@ -378,12 +379,14 @@ export class AdmissionGate {
   }
 }
 
-/** Each stream the other end opens, of whatever protocol. Where a connection looks different, none is counted. */
+/** Each stream the other end opens, of whatever protocol. */
 function countStreams(connection: Connection, accepts: () => boolean): void {
-  const { muxer } = connection as unknown as { readonly muxer?: Partial<EventTarget> };
-  muxer?.addEventListener?.('stream', (event) => {
-    const { detail } = event as CustomEvent<{ abort?(error: Error): void }>;
-    if (!accepts()) detail?.abort?.(new Error('more streams than a peer may open'));
+  const { muxer } = requireInternals<{ muxer: EventTarget }>('libp2p', connection, {
+    'muxer.addEventListener': 'function',
+  });
+  muxer.addEventListener('stream', (event) => {
+    const { detail } = event as CustomEvent<Stream>;
+    if (!accepts()) detail.abort(new Error('more streams than a peer may open'));
   });
 }
 

@@ -8,6 +8,7 @@ import type { Topic } from '../../ports/transport.ts';
 import type { RateLimiter } from './rate-limiter.ts';
 import type { Counters } from './counters.ts';
 import type { NodeComponents } from './node.ts';
+import { requireInternals } from './internals.ts';
 
 // Gossip among admitted peers only. gossipsub is handed a registrar of ours: its stream handler is behind the admission
 // check, and it learns of a peer from us, once its framed stream is open, instead of from identify. So it never opens a
@@ -207,9 +208,12 @@ export class GossipService {
    * handles all that has come without a pause, as long as that takes: here it is handed over bit by bit.
    */
   #pace(): void {
-    const gossip = this.#gossip as unknown as { handleReceivedRpc?(from: PeerId, rpc: ReceivedRpc): Promise<void> };
-    const receive = gossip.handleReceivedRpc?.bind(gossip);
-    if (receive === undefined) return;
+    const gossip = requireInternals<{ handleReceivedRpc(from: PeerId, rpc: ReceivedRpc): Promise<void> }>(
+      '@libp2p/gossipsub',
+      this.#gossip,
+      { handleReceivedRpc: 'function' },
+    );
+    const receive = gossip.handleReceivedRpc.bind(gossip);
     gossip.handleReceivedRpc = async (from, { messages = [], ...rest }) => {
       await this.#turn();
       if (!this.#conduct.spend(nodeId(from.toString()), 'gossip', Math.max(1, messages.length))) return;

@@ -6,10 +6,11 @@ import { type ClusterId, type NodeId, nodeId } from '../../model/ids.ts';
 import { ipOf, isLoopback, peerIdOf, withoutPeerId } from './address-book.ts';
 import type { Counters, TransportLog } from './counters.ts';
 import { isContainerNetwork } from './listen-addresses.ts';
+import { type LibraryDiscovery, libraryAddress, startLibraryDiscovery } from './mdns-library.ts';
 
-// mDNS (RFC 6762) in libp2p's wire form (PTR query for the service tag; PTR plus TXT `dnsaddr=<multiaddr>` in answer), with
-// one socket per IPv4 interface: the stock module sends through the default route's interface only, and without one not at
-// all. The service tag is a hash of the cluster id, so clusters on one LAN do not see each other. Nothing heard here is
+// mDNS (RFC 6762) in libp2p's wire form (PTR query for the service tag; PTR plus TXT `dnsaddr=<multiaddr>` in answer).
+// @libp2p/mdns serves the interface it can (mdns-library.ts); every other IPv4 interface gets a socket of ours.
+// The service tag is a hash of the cluster id, so clusters on one LAN do not see each other. Nothing heard here is
 // trusted: it is an address to try, and admission follows.
 
 const SCAN_MS = 5_000;
@@ -48,6 +49,8 @@ export interface MdnsOptions {
 interface Socket {
   readonly address: string;
   readonly mdns: ReturnType<typeof multicastDns>;
+  /** Set where @libp2p/mdns owns the socket, and writes and reads the answers. */
+  readonly library: LibraryDiscovery | undefined;
   /** Answers that may be sent now; refilled by one each ANSWER_GAP_MS. */
   answers: number;
   refilledAt: number;
@@ -120,26 +123,33 @@ export class Mdns {
   /** Sockets follow the interfaces: new ones ask and announce at once, those gone or broken are closed. */
   #scan(): void {
     const wanted = new Set(interfaceAddresses(this.#options.addresses()));
+    const served = libraryAddress();
     for (const [address, socket] of this.#sockets) {
-      if (wanted.has(address) && !socket.broken) continue;
+      if (wanted.has(address) && !socket.broken && (address === served) === (socket.library !== undefined)) continue;
       this.#sockets.delete(address);
       void destroy(socket);
     }
-    for (const address of wanted) if (!this.#sockets.has(address)) this.#open(address);
+    for (const address of wanted) if (!this.#sockets.has(address)) this.#open(address, address === served);
   }
 
-  #open(address: string): void {
-    const mdns = multicastDns({
-      interface: address,
-      bind: '0.0.0.0',
-      ttl: 255,
-      loopback: true,
-      reuseAddr: true,
-      ...(this.#options.port === undefined ? {} : { port: this.#options.port }),
-    });
+  #open(address: string, useLibrary: boolean): void {
+    const port = this.#options.port === undefined ? {} : { port: this.#options.port };
+    const library = useLibrary
+      ? startLibraryDiscovery({ serviceTag: this.#tag, peerName: this.#name, ...port }, ({ id, multiaddrs }) =>
+          this.#found(
+            id.toString(),
+            multiaddrs.flatMap((found) => withoutPeerId(found.toString()) ?? []),
+          ),
+        )
+      : undefined;
+    const mdns =
+      library?.socket ??
+      multicastDns({ interface: address, bind: '0.0.0.0', ttl: 255, loopback: true, reuseAddr: true, ...port });
+    this.#counters.add(library ? 'mdns_library_sockets' : 'mdns_own_sockets');
     const socket: Socket = {
       address,
       mdns,
+      library,
       answers: ANSWER_BURST,
       refilledAt: performance.now(),
       heldBack: null,
@@ -163,9 +173,10 @@ export class Mdns {
       this.#lastQueryHeardAt = performance.now();
       this.#answer(socket);
     });
-    mdns.on('response', (packet) =>
-      this.#onResponse([...(packet.answers ?? []), ...(packet.additionals ?? [])] as DnsRecord[]),
-    );
+    if (!library)
+      mdns.on('response', (packet) =>
+        this.#onResponse([...(packet.answers ?? []), ...(packet.additionals ?? [])] as DnsRecord[]),
+      );
     mdns.on('ready', () => {
       this.#query([socket]);
       this.#answer(socket);
@@ -206,6 +217,10 @@ export class Mdns {
     if (texts.length === 0) return;
     socket.answers--;
     this.#counters.add('mdns_answers_out');
+    if (socket.library) {
+      socket.library.announce(texts.map((text) => text.slice('dnsaddr='.length)));
+      return;
+    }
     socket.mdns.respond({
       answers: [
         { name: this.#tag, type: 'PTR', class: 'IN', ttl: TTL_S, data: name },
@@ -225,16 +240,18 @@ export class Mdns {
         if (!text.startsWith('dnsaddr=')) continue;
         const peer = peerIdOf(text.slice('dnsaddr='.length));
         const address = withoutPeerId(text.slice('dnsaddr='.length));
-        if (peer === null || address === null || peer === this.#options.self) continue;
+        if (peer === null || address === null) continue;
         const list = byPeer.get(peer) ?? [];
         if (list.push(address) === 1) byPeer.set(peer, list);
       }
     }
-    for (const [peer, addresses] of byPeer) {
-      if (!isPeerId(peer)) continue;
-      this.#counters.add('mdns_answers_in');
-      this.#onPeer(nodeId(peer), addresses.slice(0, MAX_ANSWER_ADDRESSES));
-    }
+    for (const [peer, addresses] of byPeer) if (isPeerId(peer)) this.#found(peer, addresses);
+  }
+
+  #found(peer: string, addresses: readonly string[]): void {
+    if (peer === this.#options.self || addresses.length === 0) return;
+    this.#counters.add('mdns_answers_in');
+    this.#onPeer(nodeId(peer), addresses.slice(0, MAX_ANSWER_ADDRESSES));
   }
 }
 
@@ -266,6 +283,7 @@ function isPeerId(text: string): boolean {
 
 function destroy(socket: Socket): Promise<void> {
   if (socket.heldBack) clearTimeout(socket.heldBack);
+  if (socket.library) return socket.library.stop().catch(() => {});
   return new Promise((resolve) => {
     try {
       socket.mdns.destroy(() => resolve());

@@ -8,6 +8,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { RawConnection, PreAuthLimits } from './pre-auth-limits.ts';
 import { encryption } from './encryption.ts';
+import { requireInternals } from './internals.ts';
 
 // The one place that builds the libp2p node, with every setting and why it is not the default.
 // There is no identify, no ping, no autodial and no peer discovery service: admission, the redial loop, the gossip room
@@ -76,7 +77,7 @@ export async function createNode(options: {
     connectionGater: {
       denyDialMultiaddr: () => false,
       denyInboundConnection: (raw) => {
-        const connection = raw as unknown as RawConnection;
+        const connection = requireInternals<RawConnection>('@libp2p/tcp', raw, { onData: 'function' });
         if (options.allowance?.admits(connection) === false) return true;
         options.allowance?.watch(connection);
         return false;
@@ -85,7 +86,11 @@ export async function createNode(options: {
     logger: process.env.DEBUG?.includes('libp2p') ? (undefined as never) : quietLogger,
     services: { internals: (components: NodeComponents) => ({ components }) },
   });
-  return { libp2p, components: libp2p.services.internals.components };
+  const components = requireInternals<NodeComponents>('libp2p', libp2p.services.internals.components, {
+    'transportManager.dial': 'function',
+    'transportManager.getAddrs': 'function',
+  });
+  return { libp2p, components };
 }
 
 /** Starts it. Throws port_in_use or invalid_input for addresses it cannot listen on. */
@@ -109,4 +114,4 @@ export async function startNode(node: BuiltNode, listen: readonly string[]): Pro
 
 /** libp2p makes a named logger per connection and stream; this one costs nothing. DEBUG=libp2p* brings the real one back. */
 const quiet: Logger = Object.assign(() => {}, { error() {}, trace() {}, enabled: false, newScope: () => quiet });
-const quietLogger: ComponentLogger = { forComponent: () => quiet };
+export const quietLogger: ComponentLogger = { forComponent: () => quiet };

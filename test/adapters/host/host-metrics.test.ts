@@ -130,6 +130,18 @@ describe('host facts', () => {
     expect((await host().load()).gpus).toEqual([]);
   });
 
+  it('asks systeminformation for a temperature and a GPU model that /sys lacks', async () => {
+    put('sys/class/drm/card0/device/uevent', 'DRIVER=i915\nPCI_SLOT_NAME=0000:00:02.0\n');
+    put('sys/class/drm/card0/device/vendor', '0x8086');
+    put('sys/class/drm/card0/device/device', '0x5917');
+    put('bin/lspci', '#!/bin/sh\necho "00:02.0 VGA compatible controller: Intel Corporation UHD Graphics 620"\n');
+    put('bin/sensors', '#!/bin/sh\necho "Core 0:  +47.0°C"\n');
+    for (const name of ['lspci', 'sensors']) chmodSync(join(root, 'bin', name), 0o755);
+    const metrics = host();
+    const facts = async () => [(await metrics.load()).temperatureC, (await metrics.describe()).resources.gpus[0]?.name];
+    await expect.poll(facts, { timeout: 20_000 }).toEqual([47, 'Intel 0x5917 (UHD Graphics 620)']);
+  });
+
   it('reads this very machine', async () => {
     const metrics = createHostMetrics({ dataDir: root });
     const { resources } = await metrics.describe();

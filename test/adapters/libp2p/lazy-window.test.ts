@@ -36,9 +36,8 @@ describe('room to send', () => {
     expect(updates).toEqual([1]);
   });
 
-  test('a stream that looks different is left as it is', () => {
+  test('a stream without the patched members is an error', () => {
     const other = { sendWindowUpdate: (): string => 'its own' };
-    lazyWindow(other as unknown as Stream);
-    expect(other.sendWindowUpdate()).toBe('its own');
+    expect(() => lazyWindow(other as unknown as Stream)).toThrow('@libp2p/yamux: state is not a number');
   });
 });

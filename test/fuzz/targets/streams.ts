@@ -13,7 +13,8 @@ import { readIds, writeIds } from '../../../src/adapters/direct/wire.ts';
 import { BulkStream } from '../../../src/adapters/libp2p/bulk.ts';
 import { Counters } from '../../../src/adapters/libp2p/counters.ts';
 import { FrameChannel } from '../../../src/adapters/libp2p/frame-channel.ts';
-import { FrameError, frame } from '../../../src/adapters/libp2p/frame-reader.ts';
+import { FrameError } from '../../../src/adapters/libp2p/frame-reader.ts';
+import { frame } from '../../../src/adapters/libp2p/length-prefix.ts';
 import { decodeError, encodeError, FramedStream } from '../../../src/adapters/libp2p/framed-stream.ts';
 import {
   decodeGrant,

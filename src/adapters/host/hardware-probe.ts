@@ -1,0 +1,70 @@
+import { spawn } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { join } from 'node:path';
+import { json } from 'node:stream/consumers';
+import type { Systeminformation } from 'systeminformation';
+
+const TEMPERATURE_EVERY_MS = 60_000;
+/** A machine without sensors is asked again rarely. */
+const NO_SENSOR_EVERY_MS = 3_600_000;
+const TIMEOUT_MS = 20_000;
+const MAX_MODEL_CHARS = 128;
+const SCRIPT = 'require(process.argv[1])[process.argv[2]]().then((data) => console.log(JSON.stringify(data)))';
+
+/**
+ * What /sys does not tell, from systeminformation. It runs programs synchronously and without timeouts, so it gets a process of
+ * its own, and only where those programs are installed. Methods never wait: they return the last known value.
+ */
+export class HardwareProbe {
+  readonly #path: string;
+  #temperatureC: number | null = null;
+  #temperatureAt = Number.NEGATIVE_INFINITY;
+  #controllers: readonly Systeminformation.GraphicsControllerData[] | undefined;
+
+  constructor(path = process.env.PATH ?? '') {
+    this.#path = path;
+  }
+
+  /** From lm-sensors or a Raspberry Pi's firmware. */
+  temperatureC(): number | null {
+    const everyMs = this.#temperatureC === null ? NO_SENSOR_EVERY_MS : TEMPERATURE_EVERY_MS;
+    if (performance.now() - this.#temperatureAt >= everyMs) {
+      this.#temperatureAt = performance.now();
+      void this.#query<Systeminformation.CpuTemperatureData>('cpuTemperature', ['sensors', 'vcgencmd']).then((data) => {
+        this.#temperatureC = data && data.max > 0 && data.max < 150 ? data.max : null;
+      });
+    }
+    return this.#temperatureC;
+  }
+
+  /** The model of the card in a PCI slot such as `0000:03:00.0`. Cards are listed once. */
+  gpuModel(slot: string): string | undefined {
+    if (this.#controllers === undefined) {
+      this.#controllers = [];
+      void this.#query<Systeminformation.GraphicsData>('graphics', ['lspci']).then((data) => {
+        this.#controllers = data?.controllers ?? [];
+      });
+    }
+    const card = this.#controllers.find(({ busAddress }) => slot === busAddress || slot === `0000:${busAddress}`);
+    return card?.model?.slice(0, MAX_MODEL_CHARS);
+  }
+
+  /** Undefined if none of `programs` is installed, or on any failure: these facts are optional. */
+  async #query<T>(method: 'cpuTemperature' | 'graphics', programs: readonly string[]): Promise<T | undefined> {
+    if (!this.#path.split(':').some((dir) => programs.some((name) => existsSync(join(dir, name))))) return undefined;
+    try {
+      const require = createRequire(import.meta.url);
+      const child = spawn(process.execPath, ['-e', SCRIPT, require.resolve('systeminformation'), method], {
+        env: { PATH: this.#path },
+        stdio: ['ignore', 'pipe', 'ignore'],
+        timeout: TIMEOUT_MS,
+        killSignal: 'SIGKILL',
+      });
+      child.on('error', () => child.stdout?.destroy());
+      return (await json(child.stdout)) as T;
+    } catch {
+      return undefined;
+    }
+  }
+}
