@@ -70,7 +70,7 @@ async function startReleasedCluster(): Promise<void> {
       const program = [
         'env',
         '-u',
-        'TASKORG_IMAGES_REGISTRY',
+        'TASKORG_TEST_SOAK',
         '-u',
         'TASKORG_TEST_SOAK',
         ...command.with(1, join(released, 'task-org-peer.js')),
