@@ -81,7 +81,7 @@ export function createExitHandlers(deps: {
       finish(1);
     },
     bootLost: () => {
-      log.warn({}, 'boot is gone; this agent stops so that a new boot can start one');
+      log.warn({}, 'the supervisor is gone; this agent stops so that a new supervisor can start one');
       finish(1);
     },
     rejoin: async (epochId) => {

@@ -45,6 +45,6 @@ export function createSupervisors(
 }
 
 function fenceProblems(own: IpcSupervisorLink | undefined): readonly string[] {
-  if (own === undefined) return ['not started by boot: exclusive tasks are not run here'];
+  if (own === undefined) return ['not started by the supervisor: exclusive tasks are not run here'];
   return own.facts.selfTest.ok ? [] : own.facts.selfTest.problems;
 }

@@ -114,7 +114,7 @@ export class Enforcer {
     const { copyId } = due;
     this.#sweeping.set(copyId, Promise.resolve());
     registry.update(copyId, { condemned: true });
-    log.info({ copyId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a copy');
+    log.info({ copyId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
     try {
       for (;;) {
         const copy = registry.get(copyId);
@@ -127,7 +127,7 @@ export class Enforcer {
         if (now?.condemned === true && gone.every(Boolean) && now.killedAtMs === null) {
           const atMs = nowMs() + BOOT_TIME_ERROR_MS;
           registry.update(copyId, { killedAtMs: atMs });
-          log.info({ copyId, atMs }, 'a copy is dead');
+          log.info({ copyId, atMs }, 'a replica is dead');
           this.#deps.onKilled(copyId, atMs);
         }
         await new Promise((resolve) => setTimeout(resolve, gone.every(Boolean) ? SWEEP_AGAIN_MS : RETRY_MS).unref());

@@ -119,7 +119,7 @@ export class Registry {
     nowMs: number,
   ): string | undefined {
     if (this.#copies.size >= BOOT_LIMITS.copies && !this.#copies.has(copy.copyId))
-      return `more than ${BOOT_LIMITS.copies} copies`;
+      return `more than ${BOOT_LIMITS.copies} replicas`;
     this.#copies.set(copy.copyId, { ...copy, registeredAtMs: nowMs, killedAtMs: null, condemned: false });
     return undefined;
   }

@@ -18,8 +18,8 @@ export async function runBoot(argv: readonly string[]): Promise<number> {
     return EXIT_CONFIGURATION;
   }
   // A supervisor that dies of its own fault would leave the machine to its guard.
-  process.on('uncaughtException', (error) => log.error({ error: error.stack }, 'fault in boot'));
-  process.on('unhandledRejection', (error) => log.error({ error: String(error) }, 'fault in boot'));
+  process.on('uncaughtException', (error) => log.error({ error: error.stack }, 'fault in the supervisor'));
+  process.on('unhandledRejection', (error) => log.error({ error: String(error) }, 'fault in the supervisor'));
   for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGUSR2'] as const) {
     process.on(signal, () => supervisor.stop(signal === 'SIGHUP' ? 'SIGTERM' : signal));
   }

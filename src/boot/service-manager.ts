@@ -27,7 +27,7 @@ export function feedWatchdog(env: NodeJS.ProcessEnv, log: Log): () => void {
       { env: { PATH: env.PATH, NOTIFY_SOCKET }, timeout: periodMs },
       (error) => {
         if (error !== null && !failed)
-          log.warn({ error: error.message }, 'the service manager could not be told that boot is alive');
+          log.warn({ error: error.message }, 'the service manager could not be told that the supervisor is alive');
         failed = error !== null;
       },
     );

@@ -131,7 +131,7 @@ export class Supervisor {
     const { probePort, probeHost } = this.#options;
     // The agent of a boot that was killed: it holds the store, and nobody enforces for it any more.
     const orphan = readProcessFile(join(this.#runDir, 'agent.pid'));
-    if (killNamed(orphan)) this.#log.warn({ agentPid: orphan?.pid }, 'killed the agent of an earlier boot');
+    if (killNamed(orphan)) this.#log.warn({ agentPid: orphan?.pid }, 'killed the agent of an earlier supervisor');
     this.#enforcer.look();
     const saved = (await this.#save()) === undefined;
     this.#guard.start();
@@ -176,7 +176,7 @@ export class Supervisor {
     try {
       await this.#registry.save();
     } catch (error) {
-      this.#log.error({ error: String(error) }, 'the registry of copies could not be written');
+      this.#log.error({ error: String(error) }, 'the registry of replicas could not be written');
       return `the registry could not be written (${error instanceof Error ? error.message : String(error)})`;
     }
     return undefined;

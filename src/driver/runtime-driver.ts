@@ -87,7 +87,7 @@ export function createRuntimeDriver(deps: {
   async function start(effect: Extract<RuntimeEffect, { type: 'start' }>): Promise<void> {
     const { copyId } = effect;
     let { copy } = effect;
-    log.debug({ copyId }, 'copy is to start');
+    log.debug({ copyId }, 'starting replica');
     const runtime = byKind.get(copy.spec.runtime);
     if (!runtime)
       return post({
@@ -109,7 +109,7 @@ export function createRuntimeDriver(deps: {
       const restore = async (): Promise<void> => {
         // As long as it takes: there may be much of it.
         await deps.data?.()?.beforeStart(copy, runtime, calledOff, onProgress);
-        log.debug({ copyId }, 'data of the copy is in place');
+        log.debug({ copyId }, 'data of the replica is in place');
         timer = setTimeout(
           () => late.abort(new Error(`no start within ${START_TIMEOUT_MS / 1000} s`)),
           START_TIMEOUT_MS,
@@ -143,13 +143,13 @@ export function createRuntimeDriver(deps: {
       );
       // Of a copy that ran already.
       await ready;
-      log.debug({ copyId }, 'copy started');
+      log.debug({ copyId }, 'replica started');
       post({ type: 'started', copy: observed });
     } catch (cause) {
       controller.abort(cause);
       await ready?.catch(() => {});
       const error = toTaskOrgError(cause);
-      log.warn({ copyId, code: error.code, error: error.message }, 'copy did not start');
+      log.warn({ copyId, code: error.code, error: error.message }, 'replica did not start');
       const retryable =
         error.retryable ||
         (error.code !== 'image_missing' && error.code !== 'no_runtime' && error.code !== 'invalid_input');
@@ -178,7 +178,7 @@ export function createRuntimeDriver(deps: {
   /** `inOrder`: the stop that this one cuts short, as a lease has run out. The copy counts as stopped only after that one's last backup. */
   async function end(effect: StopEffect, inOrder: Promise<boolean> | undefined): Promise<boolean> {
     const { copyId } = effect;
-    log.debug({ copyId, inOrder: effect.graceful, reason: effect.reason }, 'copy is to stop');
+    log.debug({ copyId, inOrder: effect.graceful, reason: effect.reason }, 'stopping replica');
     starting.get(copyId)?.abort();
     const runtime = byKind.get(effect.runtime);
     try {
@@ -197,19 +197,19 @@ export function createRuntimeDriver(deps: {
         if (effect.graceful || keep)
           await runtime.stop(copyId, { stopSignal, graceMs, keep, memory, onGraceExpired }, signal);
         else await runtime.kill(copyId, signal);
-        log.debug({ copyId, inOrder: effect.graceful }, 'copy ended');
+        log.debug({ copyId, inOrder: effect.graceful }, 'replica ended');
         // Before the slot is given back: whoever takes it goes on from there.
         const isBackedUp = (await called) && (await inOrder);
         if (!isBackedUp) await data?.afterStop(copyId, effect.graceful || inOrder !== undefined);
-        if (keep) log.warn({ copyId }, 'the copy lost against another of its slot; what it wrote is set aside here');
+        if (keep) log.warn({ copyId }, 'the replica lost against another of its slot; what it wrote is set aside here');
       }
       copies.delete(copyId);
       boot.forget(copyId);
-      log.debug({ copyId }, 'copy stopped, and its last backup recorded');
+      log.debug({ copyId }, 'replica stopped, and its last backup recorded');
       post({ type: 'stopped', copyId });
       return true;
     } catch (cause) {
-      log.warn({ copyId, error: String(cause) }, 'copy did not stop');
+      log.warn({ copyId, error: String(cause) }, 'replica did not stop');
       post({ type: 'stop-failed', copyId, error: toTaskOrgError(cause).message });
       return false;
     }

@@ -54,7 +54,7 @@ export function createSandboxes(deps: {
     } finally {
       await clear(sandbox, own).catch((error: unknown) => {
         // An engine that does not answer, for one.
-        log.warn({ kind, error: String(error) }, 'throw-away copies are not gone yet; it is tried again');
+        log.warn({ kind, error: String(error) }, 'temporary replicas are not gone yet; it is tried again');
         clearLater();
       });
       await sandbox.close();
@@ -79,7 +79,7 @@ export function createSandboxes(deps: {
       for (const kind of await readdir(dir)) await inside(kind as Kind, async () => {});
     }).catch((error: unknown) => {
       // No sandbox of that kind can be had any more: the settings are others, say.
-      log.warn({ dir, error: String(error) }, 'what is left of throw-away copies cannot be removed by this agent');
+      log.warn({ dir, error: String(error) }, 'what is left of temporary replicas cannot be removed by this agent');
     });
   }
 

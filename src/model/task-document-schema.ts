@@ -56,7 +56,7 @@ const Port = Type.Union(
         container: Whole(1, 65535, 'Port the task listens on.'),
         host: Type.Optional(Whole(0, 65535, 'Port of the machine; 0 or left out means a free one.')),
         hostIp: Type.Optional(Text('Address of the machine to publish on; all by default.', { maxLength: 45 })),
-        protocol: Type.Optional(OneOf(['tcp', 'udp'], 'tcp unless said otherwise.')),
+        protocol: Type.Optional(OneOf(['tcp', 'udp'], 'tcp by default.')),
       },
       { ...closed, aliases: { target: 'container', published: 'host', host_ip: 'hostIp' } },
     ),
@@ -71,7 +71,7 @@ const Volume = Type.Union(
       {
         name: Type.String({ maxLength: 4096, description: 'Name of the volume.', expected: 'the name of a volume' }),
         path: Text('Where the task sees it.', { expected: 'an absolute path inside the container' }),
-        readOnly: Type.Optional(Type.Boolean({ description: 'false unless said otherwise.' })),
+        readOnly: Type.Optional(Type.Boolean({ description: 'false by default.' })),
       },
       { ...closed, aliases: { source: 'name', target: 'path', read_only: 'readOnly' } },
     ),
@@ -95,9 +95,9 @@ const Restart = Type.Union(
           Whole(0, 1_000_000, 'Restarts before the task counts as failed; 0 (default): no limit.'),
         ),
         backoff: Type.Optional(
-          Duration(10, 3_600_000, 'Wait before the first restart, doubled each time; 100ms unless said otherwise.'),
+          Duration(10, 3_600_000, 'Wait before the first restart, doubled each time; 100ms by default.'),
         ),
-        backoffCap: Type.Optional(Duration(10, 3_600_000, 'Longest wait between restarts; 30s unless said otherwise.')),
+        backoffCap: Type.Optional(Duration(10, 3_600_000, 'Longest wait between restarts; 30s by default.')),
       },
       { ...closed, aliases: { condition: 'policy', delay: 'backoff', max_attempts: 'maxAttempts', cap: 'backoffCap' } },
     ),
@@ -122,7 +122,7 @@ const HealthCheckDoc = Type.Object(
           Type.Object(
             {
               port: Whole(1, 65535, 'Port of the task.'),
-              path: Type.Optional(Type.String({ maxLength: 1024, description: '/ unless said otherwise.' })),
+              path: Type.Optional(Type.String({ maxLength: 1024, description: '/ by default.' })),
             },
             closed,
           ),
@@ -142,11 +142,11 @@ const HealthCheckDoc = Type.Object(
         { description: 'Healthy when the port takes a connection.', expected: 'a port from 1 to 65535' },
       ),
     ),
-    interval: Type.Optional(Duration(50, 3_600_000, 'Between two checks; 10s unless said otherwise.')),
-    timeout: Type.Optional(Duration(50, 600_000, 'A check that takes longer has failed; 3s unless said otherwise.')),
-    retries: Type.Optional(Whole(1, 1000, 'Failures in a row that make the task unhealthy; 3 unless said otherwise.')),
+    interval: Type.Optional(Duration(50, 3_600_000, 'Between two checks; 10s by default.')),
+    timeout: Type.Optional(Duration(50, 600_000, 'A check that takes longer has failed; 3s by default.')),
+    retries: Type.Optional(Whole(1, 1000, 'Failures in a row that make the task unhealthy; 3 by default.')),
     startPeriod: Type.Optional(
-      Duration(0, 3_600_000, 'Failures do not count for this long after the start; 0 unless said otherwise.'),
+      Duration(0, 3_600_000, 'Failures do not count for this long after the start; 0 by default.'),
     ),
   },
   {
@@ -187,10 +187,8 @@ const BackupDoc = Type.Union(
     Duration(500, 86_400_000, ''),
     Type.Object(
       {
-        every: Type.Optional(Duration(500, 86_400_000, 'From one backup to the next; 10s unless said otherwise.')),
-        copies: Type.Optional(
-          Whole(1, 7, 'Machines that hold it besides the one it runs on; 2 unless said otherwise.'),
-        ),
+        every: Type.Optional(Duration(500, 86_400_000, 'From one backup to the next; 10s by default.')),
+        copies: Type.Optional(Whole(1, 7, 'Machines that hold it besides the one it runs on; 2 by default.')),
         keep: Type.Optional(KeepDoc),
         powerCutWait: Type.Optional(
           Duration(
@@ -200,13 +198,13 @@ const BackupDoc = Type.Union(
           ),
         ),
         before: Type.Optional(
-          Words('Run inside the copy before each backup, to flush a database, say; it must exit with 0.'),
+          Words('Run inside the replica before each backup, to flush a database, say; it must exit with 0.'),
         ),
-        after: Type.Optional(Words('Run inside the copy after each backup.')),
+        after: Type.Optional(Words('Run inside the replica after each backup.')),
         what: Type.Optional(
           Type.Union([Part, Type.Array(Part, { minItems: 1, maxItems: BACKED_UP.length })], {
             description:
-              'volumes (the default), layer: also what a container changed in its own file system, or memory: also what runs in it (CRIU). From its next start on.',
+              'volumes (the default), layer: also what a container changed in its own file system, or memory: also its memory (CRIU). From its next start on.',
             expected: `one or more of ${BACKED_UP.join(', ')}`,
           }),
         ),
@@ -216,7 +214,7 @@ const BackupDoc = Type.Union(
   ],
   {
     description:
-      'Copies of its data on other machines, from which it goes on when its own dies: what is in its volumes, the work directory of a process, and on demand the writable layer of a container. On with volumes, unless off.',
+      'Backups to other machines, restored at a failover: volumes, the work directory of a process, and optionally the writable layer. On by default with volumes.',
     expected: 'off, an interval from 500ms to 1d such as 10s, or {every, copies, keep, before, after, what}',
   },
 );
@@ -263,7 +261,7 @@ export const TaskDocument = Type.Object(
         },
       ),
     ),
-    workdir: Type.Optional(Text('Working directory; the image decides unless said otherwise.')),
+    workdir: Type.Optional(Text('Working directory; the image decides by default.')),
     user: Type.Optional(
       Type.Union([Type.String({ maxLength: 64 }), Type.Integer({ minimum: 0, maximum: 4_294_967_295 })], {
         description: 'User, or user:group, by name or number.',
@@ -282,7 +280,7 @@ export const TaskDocument = Type.Object(
         },
       ),
     ),
-    memory: Type.Optional(Size(0, Number.MAX_SAFE_INTEGER, 'Most memory it may use; 0 or left out: no limit.')),
+    memory: Type.Optional(Size(0, Number.MAX_SAFE_INTEGER, 'Memory limit; 0 or omitted: none.')),
     gpus: Type.Optional(
       Type.Union([Whole(0, 64, ''), Type.Literal('all')], {
         description: 'Number of GPUs, or all of those in its machine.',
@@ -301,7 +299,7 @@ export const TaskDocument = Type.Object(
       Strings(
         32,
         256,
-        "Machines that will do, in Docker's form: node.labels.x==y, node.name!=n, node.platform.arch==arm64. All must hold.",
+        "Placement constraints, in Docker's form: node.labels.x==y, node.name!=n, node.platform.arch==arm64. All must hold.",
       ),
     ),
     ports: Type.Optional(Type.Array(Port, { maxItems: 64, description: 'Ports to publish.' })),
@@ -311,7 +309,7 @@ export const TaskDocument = Type.Object(
         description: 'Named volumes. Paths of the machine are refused: data must be able to move with the task.',
       }),
     ),
-    replicas: Type.Optional(Whole(0, 500, 'Copies wanted; 1 unless said otherwise.')),
+    replicas: Type.Optional(Whole(0, 500, 'Number of replicas; 1 by default.')),
     restart: Type.Optional(Restart),
     autoRemove: Type.Optional(
       Type.Boolean({
@@ -325,14 +323,14 @@ export const TaskDocument = Type.Object(
       }),
     ),
     stopGrace: Type.Optional(
-      Duration(0, 600_000, 'Time to end after the signal, before it is killed; 10s unless said otherwise.'),
+      Duration(0, 600_000, 'Time to end after the signal, before it is killed; 10s by default.'),
     ),
     healthCheck: Type.Optional(HealthCheckDoc),
     backup: Type.Optional(BackupDoc),
     onPartition: Type.Optional(
       OneOf(
         ['stop', 'keep'],
-        'stop (default with volumes or backup): never two copies at once. keep: each side of a cut network runs it.',
+        'stop (default with volumes or backup): a replica never runs twice. keep: it may run on both sides of a partition.',
       ),
     ),
     onNodeLoss: Type.Optional(
@@ -341,7 +339,7 @@ export const TaskDocument = Type.Object(
         'reschedule (default): run elsewhere when its machine dies. wait: stay down until it is back.',
       ),
     ),
-    priority: Type.Optional(Whole(-1000, 1000, 'Higher first when not all fit; 0 unless said otherwise.')),
+    priority: Type.Optional(Whole(-1000, 1000, 'Higher first when not all fit; 0 by default.')),
     job: Type.Optional(
       Type.String({
         pattern: NAME_PATTERN,
@@ -352,7 +350,7 @@ export const TaskDocument = Type.Object(
     labels: Type.Optional(
       Type.Record(Type.String({ pattern: '^.{1,128}$' }), Scalar, {
         names: 'a label of 1 to 128 characters',
-        description: 'Free words of yours, shown and filterable.',
+        description: 'Your own metadata, shown in listings and usable in filters.',
       }),
     ),
   },

@@ -64,8 +64,8 @@ export function listOptions(command: Command): Command {
   return command
     .addOption(formatOption('table, or json (one object a line)'))
     .option('-q, --quiet', 'only ids')
-    .option('-f, --filter <key=value>', 'only rows where it holds; may be repeated', collect, [])
-    .option('--no-trunc', 'do not cut long fields');
+    .option('-f, --filter <key=value>', 'filter rows (repeatable)', collect, [])
+    .option('--no-trunc', 'do not truncate output');
 }
 
 export { examples } from './help.ts';

@@ -157,7 +157,7 @@ describe('after the death of the agent', () => {
     const path = join(m.dataDir, 'copies', copy.copyId, 'record.json');
     await m.restart(() => writeFileSync(path, readFileSync(path, 'utf8').slice(0, 40)));
     expect(await m.runtime.list(never)).toEqual([]);
-    expect(m.warnings).toEqual([expect.stringContaining('record of a process copy cannot be read')]);
+    expect(m.warnings).toEqual([expect.stringContaining('record of a process replica cannot be read')]);
     expect(lives(pidOf(copy.handle))).toBe(false);
     expect(readdirSync(join(m.dataDir, 'copies'))).toEqual([]);
   });

@@ -131,7 +131,7 @@ describe('start', () => {
     const refusal = {
       code: 'port_in_use',
       retryable: true,
-      message: expect.stringContaining(`tcp port ${tcp} is in use on this machine by the copy`),
+      message: expect.stringContaining(`tcp port ${tcp} is in use on this machine by the replica`),
     };
     await expect(m.runtime.start(held, async () => {}, never)).rejects.toMatchObject(refusal);
     const server = createServer();

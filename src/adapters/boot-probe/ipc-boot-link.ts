@@ -103,7 +103,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
     return await new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
         channel.off('message', listen);
-        reject(new TaskOrgError('timeout', `boot did not answer within ${HELLO_TIMEOUT_MS} ms`));
+        reject(new TaskOrgError('timeout', `the supervisor did not answer within ${HELLO_TIMEOUT_MS} ms`));
       }, HELLO_TIMEOUT_MS);
       const listen = (message: unknown): void => {
         if (!isFromBoot(message) || message.type !== 'hello') return;
@@ -114,7 +114,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
           resolve(new IpcSupervisorLink(channel, message));
           return;
         }
-        const text = `boot speaks version ${message.version}, this agent ${BOOT_PROTOCOL_VERSION}`;
+        const text = `the supervisor speaks version ${message.version}, this agent ${BOOT_PROTOCOL_VERSION}`;
         reject(new TaskOrgError('wrong_version', text, { hint: 'restart the whole peer after an update' }));
       };
       channel.on('message', listen);
@@ -156,7 +156,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
       const timer = setTimeout(() => {
         this.#waiting.delete(seq);
         reject(
-          new TaskOrgError('timeout', `boot did not take ${copyId} within ${REGISTER_TIMEOUT_MS} ms`, {
+          new TaskOrgError('timeout', `the supervisor did not take ${copyId} within ${REGISTER_TIMEOUT_MS} ms`, {
             retryable: true,
           }),
         );
@@ -215,7 +215,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
       this.#waiting.delete(message.seq);
       clearTimeout(waiting.timer);
       if (message.error === null) waiting.resolve();
-      else waiting.reject(new TaskOrgError('runtime_failed', `boot refused the copy: ${message.error}`));
+      else waiting.reject(new TaskOrgError('runtime_failed', `the supervisor refused the replica: ${message.error}`));
     } else if (message.type === 'killed' && this.#registered.has(message.copyId)) {
       this.#killed.add(message.copyId);
       for (const callback of this.#killedCallbacks) callback(message.copyId);
@@ -225,7 +225,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   #disconnected(): void {
     for (const waiting of this.#waiting.values()) {
       clearTimeout(waiting.timer);
-      waiting.reject(new TaskOrgError('unreachable', 'boot is gone'));
+      waiting.reject(new TaskOrgError('unreachable', 'the supervisor is gone'));
     }
     this.#waiting.clear();
   }

@@ -35,7 +35,7 @@ const Stored = Compile(
   }),
 );
 
-const hint = 'choose another with --data-dir, or mend the owner and mode of this one';
+const hint = 'choose another with --data-dir, or fix the owner and mode of this one';
 
 /** Creates the directory (0700) and checks that it can be used. Throws data_dir_unusable. */
 export async function prepareDataDir(dir: string): Promise<void> {

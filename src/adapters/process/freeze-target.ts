@@ -23,13 +23,13 @@ export async function freeze(
   }
   // One of them: a process that one freezer holds never gets to the other's.
   const [group] = freezers(target.paths);
-  if (group === undefined) throw new TaskOrgError('runtime_failed', 'the cgroup of the copy has no freezer');
+  if (group === undefined) throw new TaskOrgError('runtime_failed', 'the cgroup of the replica has no freezer');
   writeFileSync(group.file, group.on);
   const until = performance.now() + FREEZE_TIMEOUT_MS;
   while (!group.frozen()) {
     if (performance.now() > until) {
       await resume();
-      throw new TaskOrgError('busy', 'the copy could not be paused: one of its processes waits in the kernel', {
+      throw new TaskOrgError('busy', 'the replica could not be paused: one of its processes waits in the kernel', {
         retryable: true,
       });
     }

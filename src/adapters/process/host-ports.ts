@@ -71,7 +71,7 @@ export class HostPorts {
 
   #inUse(protocol: Protocol, port: number): TaskOrgError {
     const holder = this.#holders.get(`${protocol} ${port}`);
-    const by = holder === undefined ? '' : ` by the copy ${holder}`;
+    const by = holder === undefined ? '' : ` by the replica ${holder}`;
     return port === 0
       ? new TaskOrgError('port_in_use', `no free ${protocol} port on this machine`, { retryable: true })
       : new TaskOrgError('port_in_use', `${protocol} port ${port} is in use on this machine${by}`, {

@@ -103,7 +103,7 @@ class ProcessRuntime implements Runtime {
     mkdirSync(this.#copiesDir, { recursive: true, mode: 0o700 });
     this.#ready = this.#adopt();
     this.#ready.catch((error: unknown) =>
-      options.log.error({ error: String(error) }, 'process copies could not be read back'),
+      options.log.error({ error: String(error) }, 'process replicas could not be read back'),
     );
     this.#timer = setInterval(() => this.#look(), LOOK_MS);
     this.#timer.unref();
@@ -159,7 +159,9 @@ class ProcessRuntime implements Runtime {
     if (before?.running && before.isAlive()) return before.observe() as ObservedReplica;
     if (before) await this.#over(before);
     if (this.#copies.size >= BOOT_LIMITS.copies)
-      throw new TaskOrgError('busy', `${BOOT_LIMITS.copies} copies stand on this machine already`, { retryable: true });
+      throw new TaskOrgError('busy', `${BOOT_LIMITS.copies} replicas exist on this machine already`, {
+        retryable: true,
+      });
     const dir = join(this.#copiesDir, copyId);
     try {
       signal.throwIfAborted();
@@ -317,7 +319,7 @@ class ProcessRuntime implements Runtime {
 
   async #find(copyId: ReplicaId): Promise<ProcessReplica> {
     const copy = await this.#settled(copyId);
-    if (!copy) throw new TaskOrgError('not_found', `there is no copy ${copyId} on this machine`);
+    if (!copy) throw new TaskOrgError('not_found', `there is no replica ${copyId} on this machine`);
     return copy;
   }
 
@@ -361,7 +363,7 @@ class ProcessRuntime implements Runtime {
       if (!copy || (!alive && !readExit(dir).begun)) {
         // Never begun: the agent died before it let the command run.
         if (!copy)
-          log.warn({ copyId }, 'record of a process copy cannot be read: what is left of it is ended and removed');
+          log.warn({ copyId }, 'record of a process replica cannot be read: what is left of it is ended and removed');
         await endUnrecorded(dir, groups.get(copyId) ?? []);
         groups.delete(copyId);
         await rm(dir, { recursive: true, force: true });
@@ -398,7 +400,7 @@ class ProcessRuntime implements Runtime {
       copy.logs.sample(Date.now());
       await copy.logs.rotate();
     } catch (error) {
-      this.#o.log.warn({ copyId: copy.copyId, error: String(error) }, 'log of a process copy could not be rotated');
+      this.#o.log.warn({ copyId: copy.copyId, error: String(error) }, 'log of a process replica could not be rotated');
     }
   }
 }

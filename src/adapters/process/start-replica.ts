@@ -92,7 +92,7 @@ export async function startReplica(
     }
     const unmet = entered ? (group?.unmet ?? []) : limitsOf(desired);
     if (unmet.length > 0)
-      room.log.warn({ copyId, limits: unmet }, 'limits of a process copy are not enforced on this machine');
+      room.log.warn({ copyId, limits: unmet }, 'limits of a process replica are not enforced on this machine');
     target = targetOf(record);
     await unlessAborted(register(target), signal);
     // Given up just as it was registered.
@@ -119,7 +119,7 @@ async function enter(
     await enterCgroup(group.dirs, pid);
     return true;
   } catch (error) {
-    room.log.warn({ copyId, error: String(error) }, 'process copy could not enter its cgroup');
+    room.log.warn({ copyId, error: String(error) }, 'process replica could not enter its cgroup');
     return false;
   }
 }

@@ -51,7 +51,7 @@ export class Pause {
         return;
       } catch (cause) {
         if (tries < RESUME_TRIES) continue;
-        throw new TaskOrgError('runtime_failed', 'the copy could not be resumed after its data was read', {
+        throw new TaskOrgError('runtime_failed', 'the replica could not be resumed after its data was read', {
           hint: 'unpause its container by hand, or restart the task',
           cause,
         });

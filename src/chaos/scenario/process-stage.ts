@@ -41,7 +41,10 @@ class ProcessBackend implements LiveBackend {
 
   async prepare(topology: Topology): Promise<void> {
     if (process.platform !== 'linux')
-      throw new TaskOrgError('refused', 'killing a peer with all its copies is told from /proc, which only Linux has');
+      throw new TaskOrgError(
+        'refused',
+        'killing a peer with all its replicas is told from /proc, which only Linux has',
+      );
     if (topology.runtime !== 'process')
       throw new TaskOrgError('invalid_input', 'local peers share one Docker Engine, so none can lose its own', {
         hint: 'run the scenario with --runtime process, or on hosts: --stage hosts',

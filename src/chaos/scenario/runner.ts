@@ -225,7 +225,7 @@ class Run {
       if (!holder)
         throw new TaskOrgError(
           'not_found',
-          `${this.#scenario.name}: no copy of ${task} is witnessed anywhere; say whenSettled for the fault`,
+          `${this.#scenario.name}: no replica of ${task} is witnessed anywhere; say whenSettled for the fault`,
         );
       return [holder.node];
     }

@@ -179,7 +179,7 @@ function settleProvisional(v: SlotView, node: NodeId, name: string): Need {
     return {
       kind: 'drop',
       generation: highest,
-      reason: `the copy on ${name} still runs, and it was committed`,
+      reason: `the replica on ${name} still runs, and it was committed`,
       about: node,
     };
   }

@@ -236,7 +236,7 @@ function adopt(
     generation,
     node,
     adopts: fact.generation,
-    reason: `${need.reason}; the copy that ${nameOf(ctx, node)} runs goes on as it is`,
+    reason: `${need.reason}; the replica that ${nameOf(ctx, node)} runs goes on as it is`,
     evidence: [...about, describe(ctx, need.copy)].slice(-MAX_EVIDENCE),
   });
   m.markInFlight(task, text, generation, node, now);
@@ -278,7 +278,7 @@ function fence(
     return;
   }
   m.wakes.setEarlier(`t${w.task.id}`, at);
-  m.wait(w.task, w.slot, `waits until the lease of its old copy has run out (${need.reason})`, []);
+  m.wait(w.task, w.slot, `waits until the lease of its old replica has run out (${need.reason})`, []);
 }
 
 function closeWhenDue(m: MasterState, ctx: MasterContext, w: PendingPlacement, now: MonoMs, out: Command[]): void {
@@ -288,7 +288,7 @@ function closeWhenDue(m: MasterState, ctx: MasterContext, w: PendingPlacement, n
     return;
   }
   m.wakes.setEarlier(`t${w.task.id}`, at);
-  m.wait(w.task, w.slot, `waits until the lease of its old copy has run out (${w.need.reason})`, []);
+  m.wait(w.task, w.slot, `waits until the lease of its old replica has run out (${w.need.reason})`, []);
 }
 
 /** Closes a slot whose successor cannot be named yet. */

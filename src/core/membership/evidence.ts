@@ -14,8 +14,8 @@ export function ownEvidence(ctx: Context, m: Member): string[] {
   if (hint === 'refused') words.push('port refused');
   const check = m.check;
   if (check?.boot === 'silent')
-    words.push(`boot silent after ${count(ctx.config.bootProbeAttempts, 'probe', 'probes')}`);
-  if (check?.boot === 'answered') words.push('boot answers');
+    words.push(`supervisor silent after ${count(ctx.config.bootProbeAttempts, 'probe', 'probes')}`);
+  if (check?.boot === 'answered') words.push('supervisor answers');
   if (check !== undefined && check.asked.length > 0) {
     const found = check.foundNothing.size > 0 ? `, not reached by ${[...check.foundNothing].join(', ')}` : '';
     words.push(`asked ${check.asked.join(', ')} to reach it${found}`);

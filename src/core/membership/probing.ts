@@ -251,7 +251,7 @@ export function helperAnswered(
     if (!settled(m.view.status)) setStatus(ctx, m, 'alive', [`reached through ${from}`]);
   } else if (answer.boot) {
     setClaim(ctx, m, from, 'agent-down');
-    showClaims(ctx, m, () => [...ownEvidence(ctx, m), `boot answers ${from}`]);
+    showClaims(ctx, m, () => [...ownEvidence(ctx, m), `supervisor answers ${from}`]);
   } else check.foundNothing.add(from);
 }
 

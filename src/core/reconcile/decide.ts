@@ -39,7 +39,7 @@ function decide(room: ReconcileState, c: Replica): void {
           // One that a restarted agent found, of a slot that was closed meanwhile: in order, where boot kept its lease.
           c.exclusive !== undefined || room.leaseValid(c),
           c.lost
-            ? 'another copy of its slot is the one to run'
+            ? 'another replica of its slot is the one to run'
             : c.exclusive === undefined
               ? 'unknown to the record'
               : 'no longer assigned here',
@@ -205,7 +205,7 @@ export function waitsFor(room: ReconcileState, c: Replica): string {
   if (runtime.state === 'down') return `the ${c.runtime} runtime does not answer: ${runtime.reason}`;
   if (room.released.has(c.keyText))
     return 'given up here under this generation; waits for the master to assign it anew';
-  if (room.slotBusy(c)) return 'waits until an older copy of this slot has stopped';
+  if (room.slotBusy(c)) return 'waits until an older replica of this slot has stopped';
   if (c.exclusive === true && !room.leaseValid(c)) return 'waits for its lease from the master';
   return '';
 }

@@ -94,8 +94,8 @@ export const isTarget = ({ target }: PlacementRequest, node: NodeId): boolean =>
 const target: Filter = {
   name: 'target',
   passes: (r, { candidate }) => r.request.target?.must !== true || isTarget(r.request, candidate.id),
-  reason: (r) => (r.request.target?.to === null ? 'is what it is moved away from' : 'is not where it is to go'),
-  summary: (_r, one) => `${verb(one, 'is', 'are')} not where it is to go`,
+  reason: (r) => (r.request.target?.to === null ? 'is what it is moved away from' : 'is not the target of the move'),
+  summary: (_r, one) => `${verb(one, 'is', 'are')} not the target of the move`,
 };
 
 const constraint: Filter = {
@@ -116,7 +116,7 @@ const runtime: Filter = {
 const fence: Filter = {
   name: 'fence',
   passes: (r, { candidate }) => candidate.canFence || !isExclusive(r.spec),
-  reason: () => 'cannot guarantee to stop a copy in time (its self-test failed), which onPartition: stop needs',
+  reason: () => 'cannot guarantee to stop a replica in time (its self-test failed), which onPartition: stop needs',
   summary: (_r, one) => `${verb(one, 'has', 'have')} failed the self-test that onPartition: stop needs`,
 };
 

@@ -104,7 +104,7 @@ const DATA_ORDER = { none: 0, ready: 0, ahead: 1, held: 2, elsewhere: 3 } as con
 const DATA_WORDS = {
   none: '',
   ready: ', ran it last: its data is there',
-  ahead: ', its data is laid out there',
+  ahead: ', its data is restored there',
   held: ', holds its newest backup',
   elsewhere: ', its data has to come from others',
 } as const;
@@ -171,7 +171,7 @@ const percent = (steps: number, step: number): string => `${Math.round(steps * s
 
 function describeScore(s: Score): string {
   const image = s.imageMissing === 0 ? 'image present' : 'its image has to come from others';
-  return `${s.ofTask} copies of this task${DATA_WORDS[s.data]}, ${image}, about ${percent(s.share, SHARE_STEP)} reserved, about ${percent(s.load, LOAD_STEP)} load, ${s.copies} copies`;
+  return `${s.ofTask} replicas of this task${DATA_WORDS[s.data]}, ${image}, about ${percent(s.share, SHARE_STEP)} reserved, about ${percent(s.load, LOAD_STEP)} load, ${s.copies} replicas`;
 }
 
 function reasonFor(fits: number, score: Score): string {

@@ -46,8 +46,7 @@ export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
     '/images/bring',
     {
       schema: {
-        summary:
-          'Bring an image to machines, from those that have it; a stream of one JSON object a line tells how it goes',
+        summary: 'Copy an image between machines; streams progress as JSON lines',
         body: Type.Object(
           {
             image: Type.String({ minLength: 1, maxLength: 512 }),

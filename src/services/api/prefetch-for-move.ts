@@ -34,7 +34,7 @@ export async function prefetchForMove(
       await data.backUpNow(set, state.node, signal);
       await data.prefetchData(set, placement.node, signal);
       const ms = Math.round(clock.mono() - begun);
-      log.info({ set, on: placement.node, pass, ms }, 'data laid out ahead of a move');
+      log.info({ set, on: placement.node, pass, ms }, 'data restored ahead of a move');
       if (ms < QUICK_MS) break;
     }
     return placement.node;
@@ -45,7 +45,7 @@ export async function prefetchForMove(
         hint,
         cause: error,
       });
-    log.info({ set, on: placement.node, error: String(error) }, 'data is not laid out ahead of a move');
+    log.info({ set, on: placement.node, error: String(error) }, 'data is not restored ahead of a move');
     return undefined;
   }
 }

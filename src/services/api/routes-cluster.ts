@@ -123,7 +123,7 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/nodes/:node',
     {
       schema: {
-        summary: 'Strike a machine from the cluster; the cluster secret is changed',
+        summary: 'Remove a machine and rotate the cluster secret',
         params: NodeParam,
         querystring: query({ force: Type.Optional(Type.Boolean({ description: 'also one that is alive' })) }),
         response: { 200: ChangeView, ...errors },
@@ -180,7 +180,7 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/events',
     {
       schema: {
-        summary: 'What happened; with follow=true a stream of one JSON event a line that goes on as they come',
+        summary: 'List events; follow=true streams them as JSON lines',
         querystring: query({
           since: Type.Optional(Type.Number({ description: 'epoch ms' })),
           follow: Type.Optional(Type.Boolean()),

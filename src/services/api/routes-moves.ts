@@ -48,7 +48,7 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/tasks/:task/move',
     {
       schema: {
-        summary: 'Move a running copy to another machine, with its data',
+        summary: 'Move a running replica to another machine, with its data',
         params: TaskParam,
         body: MoveBody,
         response: { 200: ChangeView, ...errors },

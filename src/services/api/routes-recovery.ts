@@ -18,8 +18,7 @@ export function recoveryRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/cluster/recover',
     {
       schema: {
-        summary:
-          'Begin a new epoch from the records of this peer: its majority is gone for good. The agent starts again',
+        summary: "Recover from the permanent loss of a majority with this peer's records; restarts the agent",
         body: Type.Object(
           {
             force: Type.Optional(Type.Boolean({ description: 'must be true' })),
@@ -62,8 +61,7 @@ export function recoveryRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/cluster/rejoin',
     {
       schema: {
-        summary:
-          'Leave the epoch of this peer for another in reach; its records so far are kept aside. The agent starts again',
+        summary: "Join another epoch, setting this peer's records aside; restarts the agent",
         body: Type.Object({ epochId: Type.String({ minLength: 1, maxLength: 128 }) }, { additionalProperties: false }),
         response: { 200: Type.Object({ epochId: Type.String() }), ...errors },
       },

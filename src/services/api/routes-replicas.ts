@@ -25,7 +25,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/tasks/:task/logs',
     {
       schema: {
-        summary: 'Output of a copy, wherever it runs',
+        summary: 'Output of a replica, wherever it runs',
         params: TaskParam,
         response: {
           200: bytesOf(
@@ -79,7 +79,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/tasks/:task/exec',
     {
       schema: {
-        summary: 'Run a command inside a copy, wherever it runs',
+        summary: 'Run a command inside a replica, wherever it runs',
         description: `Options in the ${EXEC_HEADER} header: JSON in base64url with command, env, tty, interactive, user, workdir, size.`,
         params: TaskParam,
         querystring: query({ slot: Type.Optional(Type.Integer({ minimum: 0 })) }),
@@ -118,7 +118,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/stats',
     {
       schema: {
-        summary: 'What running copies use, on all machines in reach',
+        summary: 'Resource usage of replicas on all reachable machines',
         response: { 200: listOf(StatsView), ...errors },
       },
     },

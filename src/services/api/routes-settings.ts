@@ -39,7 +39,7 @@ export function settingRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/settings/:key',
     {
       schema: {
-        summary: 'One value, as new as every change that was answered before this request; empty when there is none',
+        summary: 'Read one value (linearizable); empty if unset',
         params: Params,
         response: { 200: Type.Object({ key: Type.String(), value: Type.String() }), ...errors },
       },

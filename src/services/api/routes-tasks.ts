@@ -29,7 +29,7 @@ function parse(ctx: ApiContext, document: unknown): TaskSpec {
   if (!parsed.ok)
     throw new TaskOrgError('invalid_input', 'the task document is not as expected', {
       details: parsed.issues,
-      hint: 'nothing was changed; mend the fields and submit again',
+      hint: 'nothing was changed; fix the fields and submit again',
     });
   expectKnown(ctx, parsed.spec);
   return clusterSupports(ctx.driver.peer.state(), 8)
@@ -91,9 +91,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       schema: {
         summary: 'Tasks',
         querystring: query({
-          all: Type.Optional(
-            Type.Boolean({ description: 'also stopped and finished ones; true unless said otherwise' }),
-          ),
+          all: Type.Optional(Type.Boolean({ description: 'include stopped and finished tasks' })),
         }),
         response: { 200: listOf(TaskView), ...errors },
       },
@@ -114,7 +112,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
 
   app.get<TaskParams>(
     '/tasks/:task',
-    { schema: { summary: 'All that is known of a task', params: TaskParam, response: { 200: TaskDetail, ...errors } } },
+    { schema: { summary: 'Inspect a task', params: TaskParam, response: { 200: TaskDetail, ...errors } } },
     async (request) => {
       const task = findTask(peer, request.params.task);
       const l = await lookAtOne(task);
@@ -131,7 +129,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/tasks/:task',
     {
       schema: {
-        summary: 'Update a task; nothing happens when the document says what is so already',
+        summary: 'Update a task; an unchanged document has no effect',
         params: TaskParam,
         body: TaskDocumentBody,
         response: { 200: ChangeView, ...errors },
@@ -193,7 +191,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     async (request) => {
       const task = findTask(peer, request.params.task);
       if (!ended(viewTask(look(peer, new Map()), task)) && request.query.force !== true) {
-        throw new TaskOrgError('refused', `task ${task.spec.name} is to be running`, {
+        throw new TaskOrgError('refused', `task ${task.spec.name} is running`, {
           hint: `task-org stop ${task.spec.name} first, or task-org rm -f ${task.spec.name}`,
         });
       }
@@ -234,7 +232,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/submissions/:id',
     {
       schema: {
-        summary: 'What became of a submission',
+        summary: 'Status of a submission',
         params: Type.Object({ id: Type.String() }),
         response: { 200: VerdictView, ...errors },
       },

@@ -21,7 +21,7 @@ export const NodeView = Type.Object({
     Type.String({ description: 'ok, or what keeps it from running tasks; empty unless it is alive' }),
   ),
   problems: Type.Array(Type.String()),
-  copies: Type.Number({ description: 'running copies' }),
+  copies: Type.Number({ description: 'running replicas' }),
   priority: Type.Number(),
   incarnation: Type.Number(),
   factAgeMs: Nullable(Type.Number({ description: 'age of the newest fact heard of it; null = never heard' })),

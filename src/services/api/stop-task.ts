@@ -12,7 +12,7 @@ export async function stopInOrder(ctx: ApiContext, task: TaskRecord): Promise<vo
   if (task.desired === 'running')
     await proposeOrThrow(ctx, 'stop', { type: 'task.desire', taskId: task.id, desired: 'stopped', restart: false });
   await untilGone(ctx, task).catch((error: unknown) =>
-    ctx.log.warn({ task: task.spec.name, error: String(error) }, 'a task is removed before its copies have stopped'),
+    ctx.log.warn({ task: task.spec.name, error: String(error) }, 'a task is removed before its replicas have stopped'),
   );
 }
 

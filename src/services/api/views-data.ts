@@ -71,9 +71,9 @@ export function findSlots(peer: Peer, text: string): SlotData[] {
 export function findSlot(peer: Peer, text: string): SlotData {
   const found = findSlots(peer, text);
   const [one] = found;
-  if (one === undefined) throw new TaskOrgError('not_found', `task ${text} has no copies`);
+  if (one === undefined) throw new TaskOrgError('not_found', `task ${text} has no replicas`);
   if (found.length === 1) return one;
-  throw new TaskOrgError('invalid_input', `${text} has ${found.length} copies, each with data of its own`, {
+  throw new TaskOrgError('invalid_input', `${text} has ${found.length} replicas, each with data of its own`, {
     hint: `name one of them: ${one.id}`,
   });
 }

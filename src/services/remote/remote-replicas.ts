@@ -126,10 +126,10 @@ export function createRemoteReplicas(deps: {
     const placed = placedReplica(peer, task, slot, copyOf, provisionalCopies(peer));
     if (!placed)
       throw slot.state.kind === 'pending'
-        ? new TaskOrgError('not_found', `no copy of task ${task.spec.name} is on any machine now`, {
+        ? new TaskOrgError('not_found', `no replica of task ${task.spec.name} is on any machine now`, {
             hint: `task-org why ${task.spec.name} says why`,
           })
-        : new TaskOrgError('not_found', `no copy of ${task.spec.name} is reported yet`, {
+        : new TaskOrgError('not_found', `no replica of ${task.spec.name} is reported yet`, {
             retryable: true,
             hint: 'task-org ps shows when it runs',
           });

@@ -110,7 +110,7 @@ describe('detection on five machines', () => {
     net.run(1000);
     const words = changesTo(net, 'dead')[0]?.change.evidence.join('; ');
     expect(words).toMatch(
-      /no answer for \d+ ms; port refused; boot silent after 3 probes; asked .*; [234] of 4 peers agree: n\d, n\d/,
+      /no answer for \d+ ms; port refused; supervisor silent after 3 probes; asked .*; [234] of 4 peers agree: n\d, n\d/,
     );
   });
 });

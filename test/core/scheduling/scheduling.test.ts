@@ -54,7 +54,7 @@ describe('filters', () => {
       'fence',
       { onPartition: 'stop' },
       { canFence: false },
-      'cannot guarantee to stop a copy in time (its self-test failed), which onPartition: stop needs',
+      'cannot guarantee to stop a replica in time (its self-test failed), which onPartition: stop needs',
     ],
     ['image', { ...docker, image: 'redis' }, {}, 'has no image redis, and no other machine has it'],
     [
@@ -188,7 +188,7 @@ describe('scores, in order', () => {
     expect(told(ask('last', 'held', 'last'))).toEqual([
       'last',
       'best of 4 machines that fit, ran it last: its data is there',
-      expect.stringContaining('last: 0 copies of this task, ran it last: its data is there, image present'),
+      expect.stringContaining('last: 0 replicas of this task, ran it last: its data is there, image present'),
     ]);
     expect(told(ask('gone', 'twin', 'held')).slice(0, 2)).toEqual([
       'held',

@@ -59,7 +59,7 @@ describe('a task with data', () => {
       node = next;
     }
     // Most of it was there before the copy stopped.
-    expect(cluster.peer(1).text).toContain('data laid out ahead of a move');
+    expect(cluster.peer(1).text).toContain('data restored ahead of a move');
   });
 
   test('goes on with its data when it is stopped and started', async () => {

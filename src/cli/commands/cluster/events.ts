@@ -20,9 +20,9 @@ function since(text: string | undefined): number {
 export function eventsCommand(program: Command): void {
   const command = program
     .command('events')
-    .description('what happened in the cluster')
-    .option('-f, --follow', 'go on as events come')
-    .option('--since <when>', 'a duration back, or a date')
+    .description('show cluster events')
+    .option('-f, --follow', 'follow new events')
+    .option('--since <when>', 'only events since this age or date')
     .addOption(formatOption('table, or json (one object a line)'));
   command.addHelpText('after', examples('task-org events -f', 'task-org events --since 10m'));
   command.action(

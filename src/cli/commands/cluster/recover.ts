@@ -8,9 +8,9 @@ import { note, print } from '../../../terminal/output.ts';
 export function recoveryCommands(cluster: Command): void {
   const recover = cluster
     .command('recover')
-    .description('go on without the majority, when it is gone for good')
-    .option('--force', 'really: see what is said without it')
-    .option('--dead <node>', 'a machine that certainly runs nothing any more (may be given again)', collect, []);
+    .description('recover from the permanent loss of a majority')
+    .option('--force', 'recover now; without it, only explain the risks')
+    .option('--dead <node>', 'a machine known to be off for good (repeatable)', collect, []);
   recover.addHelpText(
     'after',
     examples(
@@ -49,7 +49,7 @@ export function recoveryCommands(cluster: Command): void {
       }
       const done = await client.json<RecoveryView>('POST', '/v1/cluster/recover', { force: true, dead: options.dead });
       if (done.started) {
-        print(`epoch ${done.epoch} begins on this peer; its agent starts again (copies go on)`);
+        print(`epoch ${done.epoch} begins on this peer; its agent starts again (replicas keep running)`);
         note('task-org cluster status shows who has joined it');
       } else print(`noted: ${options.dead.join(', ')} dead`);
     }),
@@ -57,7 +57,7 @@ export function recoveryCommands(cluster: Command): void {
 
   const rejoin = cluster
     .command('rejoin')
-    .description('give up the epoch of this peer for another one in reach, after two recoveries')
+    .description("abandon this peer's epoch and join another, after two conflicting recoveries")
     .requiredOption('--epoch <id>', 'id of the epoch to join, from task-org cluster status');
   rejoin.addHelpText('after', examples('task-org cluster rejoin --epoch 5f0c2a9b11d3e874'));
   rejoin.action(

@@ -6,12 +6,12 @@ import { recoveryCommands } from './recover.ts';
 import { restoreCommand } from '../../../features/backup/cli/cluster-restore.ts';
 
 export function clusterCommands(program: Command): void {
-  const cluster = program.command('cluster').description('the cluster as a whole');
+  const cluster = program.command('cluster').description('manage the cluster');
   recoveryCommands(cluster);
   restoreCommand(cluster);
   const command = cluster
     .command('status')
-    .description('peers seen and by whom, master, term, quorum, oldest fact')
+    .description('show the master, term, quorum and connectivity between peers')
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org cluster status', 'task-org cluster status --format json'));
   command.action(

@@ -7,8 +7,8 @@ import { note, print } from '../../../terminal/output.ts';
 export function tokenCommand(program: Command): void {
   const command = program
     .command('token')
-    .description('make a join token for another machine')
-    .option('--expires <duration>', 'how long it is good for', '1h')
+    .description('create a join token')
+    .option('--expires <duration>', 'time until the token expires', '1h')
     .option('--uses <n>', 'how many machines may join with it', whole(1, 10_000), 1);
   command.addHelpText(
     'after',

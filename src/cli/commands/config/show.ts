@@ -4,7 +4,7 @@ import { printList, type Listing, type ListOptions } from '../../../terminal/out
 
 export function configCommands(program: Command): void {
   const config = program.command('config').description("this machine's settings");
-  const command = listOptions(config.command('show').description('each value and where it came from'));
+  const command = listOptions(config.command('show').description("show each setting and its source"));
   command.addHelpText('after', examples('task-org config show', 'task-org config show --filter origin=flag'));
   command.action(withClient(command, async (client, options: ListOptions) => {
     const listing = await client.get<Listing<{ key: string; value: string; origin: string }>>('/v1/config');

@@ -12,9 +12,9 @@ const pathOf = (node: string): string => `/v1/nodes/${encodeURIComponent(node)}`
 export function drainCommand(node: Command): void {
   const drain = node
     .command('drain <node...>')
-    .description('move its tasks away and give it nothing new; waits for those with data')
+    .description('move all tasks off a machine and stop scheduling on it; waits for tasks with data')
     .option('-d, --detach', 'do not wait, and copy no data ahead: the master moves what can be moved')
-    .option('--timeout <seconds>', 'waits so long for each to run elsewhere', whole(1), MOVE_TIMEOUT_S)
+    .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S)
     .addHelpText('after', examples('task-org node drain node2', 'task-org node drain --detach node2 node3'));
   drain.action(
     withClient(drain, async (client, nodes: string[], options: { detach?: boolean; timeout: number }) => {
@@ -27,7 +27,7 @@ export function drainCommand(node: Command): void {
   );
   const undrain = node
     .command('undrain <node...>')
-    .description('let it run tasks again')
+    .description('resume scheduling on a machine')
     .addHelpText('after', examples('task-org node undrain node2'));
   undrain.action(
     withClient(undrain, async (client, nodes: string[]) => {
@@ -56,9 +56,9 @@ async function moveData(client: ApiClient, node: string, timeout: number): Promi
   if (failed > 0)
     throw new TaskOrgError(
       'refused',
-      `${name} is not drained: ${failed} of ${copies.length} copies with data did not move`,
+      `${name} is not drained: ${failed} of ${copies.length} replicas with data did not move`,
       {
-        hint: `mend that and try again, or drain it all the same: task-org node drain --detach ${name}`,
+        hint: `fix that and try again, or drain it all the same: task-org node drain --detach ${name}`,
       },
     );
 }

@@ -5,6 +5,6 @@ import { lsCommand } from './ls.ts';
 import { rmCommand } from './rm.ts';
 
 export function nodeCommands(program: Command): void {
-  const node = program.command('node').description('machines of the cluster');
+  const node = program.command('node').description('manage machines');
   for (const add of [lsCommand, inspectCommand, drainCommand, rmCommand]) add(node);
 }

@@ -3,7 +3,7 @@ import { examples, withClient } from '../../../terminal/command.ts';
 import { print } from '../../../terminal/output.ts';
 
 export function inspectCommand(node: Command): void {
-  const command = node.command('inspect <node...>').description('everything known of machines, as JSON');
+  const command = node.command('inspect <node...>').description('show details of machines as JSON');
   command.addHelpText('after', examples('task-org node inspect node2'));
   command.action(
     withClient(command, async (client, nodes: string[]) => {

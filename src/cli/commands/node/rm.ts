@@ -5,8 +5,8 @@ import { print } from '../../../terminal/output.ts';
 export function rmCommand(node: Command): void {
   const command = node
     .command('rm <node...>')
-    .description('strike machines from the cluster; the cluster secret is changed')
-    .option('--force', 'also a machine that is alive');
+    .description('remove machines and rotate the cluster secret')
+    .option('--force', 'remove a machine even if it is alive');
   command.addHelpText('after', examples('task-org node rm node2', 'task-org node rm --force node2'));
   command.action(
     withClient(command, async (client, nodes: string[], options: { force?: boolean }) => {

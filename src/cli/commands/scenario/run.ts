@@ -17,13 +17,11 @@ interface RunOptions {
 }
 
 export function scenarioCommands(program: Command): void {
-  const scenario = program
-    .command('scenario')
-    .description('chaos scenarios: machines are killed, and the run says what held');
+  const scenario = program.command('scenario').description('run fault scenarios on a temporary cluster');
   const stages = new Map([...STAGES, ['simulated', simulatedStage] as const]);
   const command = scenario
     .command('run <scenario...>')
-    .description('play scenarios, by name or file')
+    .description('run scenarios by name or file')
     .option('--simulated', 'on virtual time')
     .option('--processes', 'as processes of this machine (default)')
     .option('--hosts', 'on hosts made here, each with its own network and engine (root)')
@@ -31,10 +29,7 @@ export function scenarioCommands(program: Command): void {
     .option('--seed <text>', 'of every random choice')
     .option('--dir <dir>', 'disks and logs')
     .addOption(
-      new Option(
-        '--times <mode>',
-        'limits of time are judged, or only shown where the machine is short of CPU',
-      ).choices(['judged', 'shown']),
+      new Option('--times <mode>', 'whether time limits are enforced or only reported').choices(['judged', 'shown']),
     )
     .option('--keep', 'leave everything as it is at the end')
     .addOption(new Option('--format <format>', 'text, or json').choices(['text', 'json']));
@@ -62,7 +57,7 @@ export function scenarioCommands(program: Command): void {
     if (o.format === 'json') argv.push('--json');
     process.exitCode = await scenarioMain(argv, { stages });
   });
-  const ls = scenario.command('ls').description('list the scenarios that come with it');
+  const ls = scenario.command('ls').description('list the built-in scenarios');
   ls.addHelpText('after', examples('task-org scenario ls'));
   ls.action(async () => {
     process.exitCode = await scenarioMain(['list'], { stages });

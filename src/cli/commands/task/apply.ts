@@ -11,7 +11,7 @@ export function applyCommand(program: Command): void {
     .description('create or update tasks from a file, and start those that are stopped')
     .requiredOption('-f, --file <file>', 'YAML (one or many documents) or JSON; - for standard input')
     .option('--wait', 'return when all have run for a second, or ended')
-    .option('--wait-timeout <seconds>', 'for --wait', whole(1), 60);
+    .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60);
   command.addHelpText(
     'after',
     examples('task-org apply -f web.yaml --wait', 'cat web.yaml db.yaml | task-org apply -f -'),

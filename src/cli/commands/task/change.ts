@@ -24,8 +24,8 @@ export function changeCommands(program: Command): void {
   const rm = program
     .command('rm <task...>')
     .description('remove tasks; their data stays, and the next task of that name finds it')
-    .option('-f, --force', 'also running ones')
-    .option('-v, --volumes', 'their data too, for good');
+    .option('-f, --force', 'remove running tasks too')
+    .option('-v, --volumes', 'permanently remove their data too');
   rm.addHelpText(
     'after',
     examples('task-org rm web', 'task-org rm -f --volumes web', 'task-org rm -f $(task-org ps -aq)'),

@@ -3,7 +3,7 @@ import { examples, withClient } from '../../../terminal/command.ts';
 import { print } from '../../../terminal/output.ts';
 
 export function inspectCommand(program: Command): void {
-  const command = program.command('inspect <task...>').description('everything known of tasks, as JSON');
+  const command = program.command('inspect <task...>').description('show details of tasks as JSON');
   command.addHelpText('after', examples('task-org inspect web'));
   command.action(
     withClient(command, async (client, tasks: string[]) => {

@@ -7,12 +7,12 @@ import { logWriter } from '../../log-output.ts';
 export function logsCommand(program: Command): void {
   const command = program
     .command('logs <task>')
-    .description('output of a task, wherever it runs')
-    .option('-f, --follow', 'go on as it comes')
+    .description('show the output of a task on any machine')
+    .option('-f, --follow', 'follow the output')
     .option('-n, --tail <lines>', 'only the last lines, or all', (text) =>
       text === 'all' ? undefined : whole(0, LIMITS.logsTailLines)(text),
     )
-    .option('-t, --timestamps', 'with times')
+    .option('-t, --timestamps', 'show timestamps')
     .option('--raw', 'do not escape control characters on a terminal')
     .option('--slot <n>', 'which replica', whole(0), 0);
   command.addHelpText('after', examples('task-org logs web', 'task-org logs -f --tail 20 web'));

@@ -15,15 +15,12 @@ export function migrateCommand(program: Command): void {
   const command = program
     .command('migrate [task...]')
     .description('move running tasks to another machine, with all their data')
-    .option('--to <node>', 'machine; any other one unless said')
-    .option('--slot <n>', 'which of its copies; the first unless said', whole(0))
-    .option('--job <name>', 'all running copies of all tasks of this job, one after the other')
-    .option(
-      '--memory',
-      'as they run, with what they have in memory (CRIU); where that cannot be done, they begin anew there',
-    )
+    .option('--to <node>', 'target machine (default: chosen by the scheduler)')
+    .option('--slot <n>', 'which replica (default: the first)', whole(0))
+    .option('--job <name>', 'all running replicas of all tasks of this job, one after the other')
+    .option('--memory', 'move memory too (CRIU); restarts the task where that is not possible')
     .option('--without-data', 'also tasks with backup: off, whose volumes stay behind')
-    .option('--timeout <seconds>', 'waits so long for each to run there', whole(1), MOVE_TIMEOUT_S);
+    .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S);
   command.addHelpText(
     'after',
     examples(
@@ -62,5 +59,6 @@ async function migrateJob(client: ApiClient, job: string, options: Options): Pro
   const elsewhere = running.filter(({ nodeId }) => nodeId !== target);
   const failed = await moveAll(client, elsewhere, options);
   if (running.length === 0) note(`nothing of job ${job} runs now`);
-  if (failed > 0) throw new TaskOrgError('refused', `${failed} of ${running.length} copies of job ${job} did not move`);
+  if (failed > 0)
+    throw new TaskOrgError('refused', `${failed} of ${running.length} replicas of job ${job} did not move`);
 }

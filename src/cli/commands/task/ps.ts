@@ -45,7 +45,7 @@ const BRANCH_COLUMN: Column<TaskView> = {
 
 export function psCommand(program: Command): void {
   const command = listOptions(
-    program.command('ps').description('list tasks').option('-a, --all', 'also stopped and finished ones'),
+    program.command('ps').description('list tasks').option('-a, --all', 'include stopped and finished tasks'),
   );
   command.addHelpText(
     'after',

@@ -8,10 +8,10 @@ import { waitForVerdict } from './wait.ts';
 export function publishCommand(program: Command): void {
   const command = program
     .command('publish')
-    .description('put a task straight onto the gossip topic; it is taken up as soon as there is a master')
+    .description('publish a task on the gossip topic; it is scheduled once there is a master')
     .requiredOption('-f, --file <file>', 'YAML or JSON; - for standard input')
     .option('--wait', 'return when a master has accepted it')
-    .option('--wait-timeout <seconds>', 'for --wait', whole(1), 60);
+    .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60);
   command.addHelpText('after', examples('task-org publish -f task.yaml', 'task-org publish --wait -f task.yaml'));
   command.action(
     withClient(command, async (client, options: { file: string; wait?: boolean; waitTimeout: number }) => {

@@ -65,7 +65,7 @@ async function showTop(client: ApiClient): Promise<void> {
 
 /** stats: one look at every running copy of the cluster; top: again and again, machines first. */
 export function statsCommand(program: Command): void {
-  const stats = listOptions(program.command('stats').description('what running tasks use, on all machines'));
+  const stats = listOptions(program.command('stats').description('show resource usage of tasks on all machines'));
   stats.addHelpText('after', examples('task-org stats', 'task-org stats --filter node=node2'));
   stats.action(
     withClient(stats, async (client, options: ListOptions) =>
@@ -75,8 +75,8 @@ export function statsCommand(program: Command): void {
 
   const top = program
     .command('top')
-    .description('machines and tasks by use, refreshed')
-    .option('-n, --iterations <n>', 'stop after so many', whole(1));
+    .description('show live resource usage of machines and tasks')
+    .option('-n, --iterations <n>', 'exit after this many refreshes', whole(1));
   top.addHelpText('after', examples('task-org top', 'task-org top -n 1'));
   top.action(
     withClient(top, async (client, options: { iterations?: number }) => {

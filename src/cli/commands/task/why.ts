@@ -6,7 +6,7 @@ import { print, time } from '../../../terminal/output.ts';
 export function whyCommand(program: Command): void {
   const command = program
     .command('why <task>')
-    .description('the recorded decisions: who suspected, who confirmed, what was chosen and why')
+    .description("explain a task's placement, restarts and failovers")
     .addOption(formatOption('text, or json'));
   command.addHelpText('after', examples('task-org why web', 'task-org why web --format json'));
   command.action(

@@ -5,9 +5,7 @@ import { backUpNow } from './backup/now.ts';
 export function checkpointCommand(program: Command): void {
   const command = program
     .command('checkpoint <task...>')
-    .description(
-      'back up running containers with what they have in memory (CRIU); they stand still meanwhile, and go on',
-    )
+    .description('back up running containers with their memory (CRIU), pausing them meanwhile')
     .addHelpText(
       'after',
       examples(

@@ -19,11 +19,11 @@ interface Options {
 export function restoreCommand(cluster: Command): void {
   const command = cluster
     .command('restore')
-    .description('bring tasks, data, settings and images out of an export (task-org backup export) into this cluster')
+    .description('restore tasks, data, settings and images from an export (task-org backup export)')
     .requiredOption('--from <dir>', 'directory of the export')
     .option('--key-file <file>', 'file with its recovery key; -: standard input')
     .option('--key <key>', 'the recovery key itself; other users of this machine may see it')
-    .option('--at <time>', 'the newest export that is not younger, such as 2026-05-31T08:00Z; the newest unless said')
+    .option('--at <time>', 'the last export at or before this time, e.g. 2026-05-31T08:00Z (default: the newest)')
     .option('--only <task...>', 'these tasks alone, and no settings')
     .addOption(formatOption('text, or json (one task a line)'));
   command.addHelpText(
@@ -61,7 +61,7 @@ async function restore(client: ApiClient, options: Options): Promise<void> {
   if (problems.length > 0)
     throw new TaskOrgError('refused', `not everything was restored as of ${new Date(done.at).toISOString()}`, {
       details: problems,
-      hint: 'mend it, then the same command again: it goes on with what is left',
+      hint: 'fix it, then the same command again: it goes on with what is left',
     });
   if (format !== 'json') note(`as of ${new Date(done.at).toISOString()}; task-org ps shows how they start`);
 }

@@ -19,13 +19,15 @@ const COLUMNS: readonly Column<DrillView>[] = [
 export function drillCommand(program: Command): void {
   const command = program
     .command('drill <task>')
-    .description('prove that a task would come back: start a throw-away copy from its newest backup on another machine')
-    .option('--on <node>', 'machine; where it would go on if its own died now, unless said')
+    .description(
+      'prove that a task would come back: start a temporary replica from its newest backup on another machine',
+    )
+    .option('--on <node>', 'machine to use (default: where the task would fail over)')
     .addOption(formatOption('table, or json (one object a line)'));
   command.addHelpText(
     'after',
     `
-The task goes on undisturbed. The copy reaches nothing and nobody: it has a network of its own, publishes no
+The task goes on undisturbed. The replica reaches nothing and nobody: it has a network of its own, publishes no
 port, and all of it is removed afterwards. It passes when its health check does; without one it has to stay up
 for 3 seconds, or, where restart is "no", to end with exit code 0.
 ${examples('task-org drill db', 'task-org drill db --on node3', 'task-org drill web.1 --format json')}`,

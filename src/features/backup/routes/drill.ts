@@ -24,7 +24,7 @@ export function drillRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/volumes/:volume/drill',
     {
       schema: {
-        summary: 'Start a throw-away copy from the newest backup where the task would go on if its machine died now',
+        summary: 'Start a temporary replica from the newest backup on the failover machine',
         params: VolumeParam,
         body: Type.Object(
           { on: Type.Optional(Type.String({ description: 'on this machine instead' })) },

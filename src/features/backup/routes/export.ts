@@ -119,7 +119,7 @@ export function exportRoutes(app: FastifyInstance, ctx: BackupApiContext): void 
     '/export',
     {
       schema: {
-        summary: 'All that an export of the cluster is made of, its data keys too; as new as every answered change',
+        summary: 'Read the records and data keys for an export (linearizable)',
         querystring: query({ task: Type.Optional(Type.String({ description: 'this task alone' })) }),
         response: { 200: ExportView, ...errors },
       },
@@ -151,7 +151,7 @@ export function exportRoutes(app: FastifyInstance, ctx: BackupApiContext): void 
     '/nodes/:node/stream',
     {
       schema: {
-        summary: 'Chunks and images as a machine gives them to other machines, in their stored form',
+        summary: "Stream a machine's stored chunks and images",
         params: NodeParam,
         body: Type.Object(
           {
@@ -229,7 +229,7 @@ function takingRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
         if (task.slots[slot] === undefined)
           throw new TaskOrgError('not_found', `task ${task.spec.name} has no slot ${slot}`);
         if (task.desired === 'running')
-          throw new TaskOrgError('refused', `task ${task.spec.name} is to be running`, {
+          throw new TaskOrgError('refused', `task ${task.spec.name} is running`, {
             hint: `task-org stop ${task.spec.name}`,
           });
         await untilGone(ctx, task);
@@ -250,7 +250,7 @@ function takingRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/images',
     {
       schema: {
-        summary: "Give this machine's engine an image out of an export",
+        summary: "Load an exported image into this machine's engine",
         body,
         response: { 200: Type.Object({ image: Type.String() }), ...errors },
       },

@@ -38,7 +38,7 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/volumes/:volume/changes',
     {
       schema: {
-        summary: 'What a backup or branch has otherwise than the newest backup: one JSON change a line',
+        summary: 'Compare a backup or branch with the newest backup, as JSON lines',
         params: VolumeParam,
         querystring: query({ backup: Type.String() }),
         response: {
@@ -64,7 +64,7 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/volumes/:volume/files',
     {
       schema: {
-        summary: 'Files of a backup (the newest unless told) as a tar stream',
+        summary: 'Files of a backup (default: the newest) as a tar stream',
         params: VolumeParam,
         querystring: query({ path: Path, backup: Type.Optional(Type.String()) }),
         response: { 200: bytesOf(TAR_TYPE, 'the last word of the path, and all below it'), ...errors },
@@ -91,7 +91,7 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/volumes/:volume/files',
     {
       schema: {
-        summary: 'Put files into the data of a stopped task: they are in its next backup, which it begins with',
+        summary: 'Copy files into the data of a stopped task',
         description:
           'With a path as `docker cp` does: into it when it is a directory, else under that name. Without: all data is replaced by that of an archive made without a path.',
         params: VolumeParam,
@@ -123,7 +123,7 @@ async function putFiles(
     throw new TaskOrgError('refused', `the task of ${id} was removed`, { hint: 'run one of that name first' });
   const { name } = task.spec;
   if (task.desired === 'running')
-    throw new TaskOrgError('refused', `task ${name} is to be running: files are put into stopped tasks only`, {
+    throw new TaskOrgError('refused', `task ${name} is running: files are put into stopped tasks only`, {
       hint: `task-org stop ${name}; for a running one: task-org exec -i ${name} tar x`,
     });
   await untilGone(ctx, task);

@@ -37,7 +37,7 @@ import {
 import type { BackupApiContext } from './context.ts';
 
 export const VolumeParam = Type.Object({
-  volume: Type.String({ description: 'TASK.SLOT, or a task with one copy (name, id, or a part of the id)' }),
+  volume: Type.String({ description: 'TASK.SLOT, or a task with one replica (name, id, or a part of the id)' }),
 });
 export type VolumeParams = { Params: { volume: string } };
 type TaskParams = { Params: { task: string } };
@@ -128,7 +128,7 @@ function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/tasks/:task/backup',
     {
       schema: {
-        summary: 'Back its data up now; answered when all that was written until now is elsewhere too',
+        summary: 'Back up now; returns once other machines have the backup',
         params: TaskParam,
         querystring: query({
           slot: Type.Optional(SlotNumber),
@@ -159,7 +159,7 @@ function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/tasks/:task/backup',
     {
       schema: {
-        summary: "Change how its data is backed up; copies go on as they run. Words as in a task document's `backup`",
+        summary: "Change the backup policy without a restart; takes a task document's `backup` field",
         params: TaskParam,
         body: TaskDocumentBody,
         response: { 200: ChangeView, ...errors },
@@ -213,7 +213,7 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/volumes/:volume/restore',
     {
       schema: {
-        summary: 'Let the task go on from a backup or branch; its present state is kept as a branch',
+        summary: 'Restore a backup or branch; the current data is kept as a branch',
         params: VolumeParam,
         body: Type.Object(
           {
@@ -235,7 +235,7 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/volumes/:volume/verify',
     {
       schema: {
-        summary: 'Restore the newest backup on trial, on a machine that holds it, and compare it with what was saved',
+        summary: 'Test-restore the newest backup and verify it',
         params: VolumeParam,
         response: { 200: TrialView, ...errors },
       },
@@ -278,7 +278,7 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/volumes/:volume',
     {
       schema: {
-        summary: 'Discard all that is kept of a removed task: backups, branches, and what machines still have of it',
+        summary: "Delete a removed task's backups, branches and local data",
         params: VolumeParam,
         response: { 200: ChangeView, ...errors },
       },

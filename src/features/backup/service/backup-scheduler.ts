@@ -186,7 +186,7 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
   function need(set: DataSetId): Entry {
     const entry = entries.get(set);
     if (entry === undefined)
-      throw new TaskOrgError('not_found', `no copy with data called ${set} runs on this machine`);
+      throw new TaskOrgError('not_found', `no replica with data called ${set} runs on this machine`);
     return entry;
   }
 
@@ -217,7 +217,7 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
         else if (stamp !== undefined) await backUp(room, stamp, undefined, s);
       });
     } catch (error) {
-      log.warn({ set, error: String(error) }, 'the last backup of a stopped copy failed; its data stays here');
+      log.warn({ set, error: String(error) }, 'the last backup of a stopped replica failed; its data stays here');
     } finally {
       stopping.delete(copyId);
     }

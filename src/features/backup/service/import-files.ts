@@ -35,7 +35,7 @@ export async function importFiles(
   const { peer, trees, clock } = room;
   const { name, backup: policy, runtime } = task.spec;
   if (policy === undefined)
-    throw new TaskOrgError('refused', `the data of ${name} is not backed up, so nothing can be laid into it`, {
+    throw new TaskOrgError('refused', `the data of ${name} is not backed up, so nothing can be imported into it`, {
       hint: `task-org backup policy ${name} --every 10s`,
     });
   const set = dataSetOf(name, slot);

@@ -171,7 +171,7 @@ async function makeRoom(
     log.warn({ set }, 'image volumes that are in no backup are set aside as a branch');
   if (of.partial !== true && !isSavedHere(room, of)) {
     if ((await local.setAside(of, tracked)) !== undefined)
-      log.warn({ set, generation: of.generation }, 'data of this slot that another copy outlived is set aside here');
+      log.warn({ set, generation: of.generation }, 'data of this slot that another replica outlived is set aside here');
     return undefined;
   }
   // Else a crash could leave an empty directory that is said to be that backup.
@@ -211,7 +211,7 @@ async function restoreBase(
   let fetchMs: number | undefined;
   const fetching = fetchSnapshot(room, from, AbortSignal.any([signal, over.signal]), onBytes).then((bytes) => {
     fetchMs = Math.round(clock.mono() - begun);
-    if (base.sizeBytes >= MUCH_BYTES) tell(`laying out its data, ${formatBytes(base.sizeBytes)}`);
+    if (base.sizeBytes >= MUCH_BYTES) tell(`restoring its data, ${formatBytes(base.sizeBytes)}`);
     return bytes;
   });
   // What is there already is used up only when all that it lacks is here.

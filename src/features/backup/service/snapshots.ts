@@ -81,6 +81,6 @@ async function runHook(
   if (exitCode !== 0)
     throw new TaskOrgError('refused', `the backup's ${name} command exited with ${exitCode}: ${output.trim()}`, {
       retryable: true,
-      hint: `mend backup.${name} in the task's document`,
+      hint: `fix backup.${name} in the task's document`,
     });
 }

@@ -23,14 +23,12 @@ const KEPT = 7;
 export function exportCommands(backup: Command): void {
   const command = backup
     .command('export [task]')
-    .description(
-      'copy a task, or all with their data, settings and images, into a directory off the cluster: encrypted, and only what it lacks',
-    )
+    .description('export tasks, data, settings and images to a directory, encrypted and incrementally')
     .requiredOption('--to <dir>', 'a directory of its own, on a disk that the cluster does not need')
     .option('--all', 'every task, and the settings')
-    .option('--keep <n>', 'exports kept there, the newest ones', whole(1, 10_000), KEPT)
-    .option('--key-file <file>', 'the recovery key: written there when the file is not there yet, else read from it')
-    .option('--without-images', "leave the tasks' images out: they can be had elsewhere")
+    .option('--keep <n>', 'number of exports to keep', whole(1, 10_000), KEPT)
+    .option('--key-file <file>', 'recovery key file; created if missing')
+    .option('--without-images', 'do not export images')
     .addOption(formatOption('text, or json'));
   command.addHelpText(
     'after',
@@ -79,7 +77,7 @@ async function exportTasks(client: ApiClient, task: string | undefined, options:
   if (done.problems.length === 0) return;
   throw new TaskOrgError('refused', 'the export is made, but not all of it is as of now', {
     details: done.problems.map((message) => ({ path: 'export', message })),
-    hint: 'mend it, then the same again: only what has changed is copied',
+    hint: 'fix it, then the same again: only what has changed is copied',
   });
 }
 

@@ -8,7 +8,7 @@ import { rmCommand } from './rm.ts';
 import { verifyCommand } from './verify.ts';
 
 export function backupCommands(program: Command): void {
-  const backup = program.command('backup').description("copies of tasks' data on other machines");
+  const backup = program.command('backup').description('manage backups');
   for (const add of [lsCommand, nowCommand, policyCommand, restoreCommand, rmCommand, verifyCommand, exportCommands])
     add(backup);
 }

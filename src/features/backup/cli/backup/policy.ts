@@ -48,7 +48,7 @@ function describe({ everyMs, copies, keep, tiers, powerCutWaitMs, before, after,
 export function policyCommand(backup: Command): void {
   const command = backup
     .command('policy <task>')
-    .description('show or change how a task is backed up; it goes on as it runs')
+    .description("show or change a task's backup policy, without a restart")
     .addArgument(new Argument('[off]', 'no backups any more; those there stay').choices(['off']))
     .option('--every <duration>', 'from one backup to the next, 500ms to 1d')
     .option('--copies <n>', 'machines that hold them besides the one it runs on', whole(1, 7))
@@ -65,7 +65,7 @@ export function policyCommand(backup: Command): void {
     .option('--after <command>', 'run in the task after each backup')
     .option(
       '--what <part>',
-      'volumes, layer (also what a container changed in its own files) or memory (also what runs in it)',
+      'volumes, layer (also what a container changed in its own files) or memory (also its memory)',
     );
   command.addHelpText(
     'after',

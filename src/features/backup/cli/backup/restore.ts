@@ -33,7 +33,7 @@ export async function goOnFrom(
 export function restoreCommand(backup: Command): void {
   const command = backup
     .command('restore <task> [backup]')
-    .description('let a task go on from a backup (the newest unless named); its present state is kept as a branch')
+    .description('restore a task from a backup (default: the newest); its current data is kept as a branch')
     .option(
       '--at <time>',
       'the last backup at or before this: an age (10m) or a time (2026-05-31T08:00, local unless it has a zone)',

@@ -7,7 +7,7 @@ import { bytes, type Listing, print } from '../../../../terminal/output.ts';
 export function verifyCommand(backup: Command): void {
   const command = backup
     .command('verify [task]')
-    .description('restore the newest backups on trial, on machines that hold them, and compare them file by file')
+    .description('test-restore the newest backups and compare them file by file')
     .addHelpText('after', examples('task-org backup verify db', 'task-org backup verify    # all, one after another'));
   command.action(
     withClient(command, async (client, task: string | undefined) => {

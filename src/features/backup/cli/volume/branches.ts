@@ -13,7 +13,7 @@ const MARKS = { added: '+', removed: '-', changed: '~' } as const;
 /** Data that lost against another copy: looked at, taken up again, or let go. */
 export function branchCommands(volume: Command): void {
   const branches = listOptions(
-    volume.command('branches [task]').description('list states of data that another one outlived, with the reason'),
+    volume.command('branches [task]').description('list branches: data set aside by a failover or a restore'),
   );
   branches.addHelpText('after', examples('task-org volume branches db', 'task-org volume branches --format json'));
   branches.action(
@@ -26,7 +26,7 @@ export function branchCommands(volume: Command): void {
 
   const diff = volume
     .command('diff <task> [branch]')
-    .description('what a branch (the latest unless named) has otherwise than the newest backup')
+    .description('compare a branch (default: the latest) with the newest backup')
     .addOption(formatOption('table, or json (one object a line)'));
   diff.addHelpText(
     'after',
@@ -53,7 +53,7 @@ export function branchCommands(volume: Command): void {
 
   const promote = volume
     .command('promote <task> <branch>')
-    .description('let a task go on from a branch; its present state becomes one')
+    .description('restore a task from a branch; its current data becomes a branch')
     .option('-y, --yes', 'do not ask');
   promote.addHelpText('after', examples('task-org volume promote db 4x7aqz2ldm3e'));
   promote.action(
@@ -64,7 +64,7 @@ export function branchCommands(volume: Command): void {
 
   const discard = volume
     .command('discard <task> <branch...>')
-    .description('let branches, or backups other than the newest, go for good')
+    .description('permanently remove branches, or backups other than the newest')
     .option('-y, --yes', 'do not ask');
   discard.addHelpText('after', examples('task-org volume discard db 4x7aqz2ldm3e'));
   discard.action(

@@ -6,6 +6,6 @@ import { lsCommand } from './ls.ts';
 import { rmCommand } from './rm.ts';
 
 export function volumeCommands(program: Command): void {
-  const volume = program.command('volume').description('data of tasks: what there is, branches, files in and out');
+  const volume = program.command('volume').description('manage volumes and branches');
   for (const add of [lsCommand, branchCommands, cpCommand, archiveCommands, rmCommand]) add(volume);
 }

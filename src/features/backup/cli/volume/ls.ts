@@ -35,7 +35,7 @@ export function lsCommand(volume: Command): void {
     }),
   );
 
-  const inspect = volume.command('inspect <task...>').description('everything known of the data of tasks, as JSON');
+  const inspect = volume.command('inspect <task...>').description('show details of volumes as JSON');
   inspect.addHelpText('after', examples('task-org volume inspect db', 'task-org volume inspect web.1'));
   inspect.action(
     withClient(inspect, async (client, tasks: string[]) => {

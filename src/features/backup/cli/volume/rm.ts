@@ -7,7 +7,7 @@ import { type Listing, print } from '../../../../terminal/output.ts';
 export function rmCommand(volume: Command): void {
   const command = volume
     .command('rm <task...>')
-    .description('remove for good what is kept of removed tasks')
+    .description('permanently remove the data of removed tasks')
     .option('-y, --yes', 'do not ask');
   command.addHelpText('after', examples('task-org volume rm db', 'task-org volume ls --filter removed=true'));
   command.action(
