@@ -2,6 +2,7 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { DURATION_PATTERN, SIZE_PATTERN } from './human-units.ts';
 import { LIMITS } from './limits.ts';
 import { BACKED_UP, ENV_NAME_PATTERN, NAME_PATTERN } from './task-spec.ts';
+import { STACK_DOCUMENT_FIELDS } from './task-stack.ts';
 
 // The task document as people write it. One schema: the types, the checks (schema-check.ts) and the documentation.
 
@@ -347,6 +348,7 @@ export const TaskDocument = Type.Object(
         expected: 'a name of 1 to 63 letters, digits, _ . and -, the first a letter or digit',
       }),
     ),
+    ...STACK_DOCUMENT_FIELDS,
     labels: Type.Optional(
       Type.Record(Type.String({ pattern: '^.{1,128}$' }), Scalar, {
         names: 'a label of 1 to 128 characters',

@@ -15,6 +15,7 @@ import { NAME_PATTERN, TaskSpec } from './task-spec.ts';
 import { readDevices } from './devices.ts';
 import { DEFAULT_STOP_SIGNAL } from './stop-signal.ts';
 import { readHealth } from './task-document-health.ts';
+import { readStackFields } from './task-stack.ts';
 
 // From the task document that people write to the TaskSpec that the cluster keeps: units resolved, defaults filled in,
 // and everything that is wrong said at once.
@@ -132,6 +133,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     constraints: readConstraints(doc, issues),
     priority: doc.priority ?? 0,
     ...(doc.job === undefined ? {} : { job: doc.job }),
+    ...readStackFields(doc, issues),
     labels: mapValues(doc.labels ?? {}, String),
   };
 }

@@ -2,6 +2,7 @@ import { type Static, Type } from 'typebox';
 import { ImagePins } from './image-pin.ts';
 import { LIMITS } from './limits.ts';
 import { RetentionTiers } from './retention.ts';
+import { STACK_SPEC_FIELDS } from './task-stack.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
 // `parseTaskDocument` (task-document.ts) turns what a person writes (YAML/JSON, '64m', '1.5s') into this.
@@ -136,6 +137,7 @@ export const TaskSpec = Type.Object(
     priority: Int(-1000, 1000),
     /** Tasks that belong together, by the name of the group. Absent: of none. */
     job: Type.Optional(Type.String({ pattern: NAME_PATTERN })),
+    ...STACK_SPEC_FIELDS,
     /** Free words of the user, shown and filterable. */
     labels: Type.Record(Type.String({ maxLength: 128 }), Str(1024)),
   },

@@ -6,6 +6,7 @@ import { ANY_IMAGE, normalizeImage } from '../../model/image-reference.ts';
 import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
 import type { Candidate, PlacementRequest } from './types.ts';
 import { requiredDevice } from '../../model/devices.ts';
+import { replicaLimitPerNode } from '../../model/task-stack.ts';
 
 // What keeps a machine from running a slot, in the order in which it is asked (swarmkit's pipeline of filters). A filter
 // says whether it passes; its words are made only when somebody must be told.
@@ -166,6 +167,13 @@ const hostPort: Filter = {
   summary: (r, one) => `${verb(one, 'has', 'have')} the port ${r.hostPorts.join(' or ')} taken`,
 };
 
+const replicaLimit: Filter = {
+  name: 'replicas per machine',
+  passes: (r, { candidate }) => (candidate.copiesOf.get(r.request.taskId) ?? 0) < replicaLimitPerNode(r.spec),
+  reason: (r) => `has its ${plural(replicaLimitPerNode(r.spec), 'replica')} already`,
+  summary: (r, one) => `${verb(one, 'has', 'have')} ${plural(replicaLimitPerNode(r.spec), 'replica')} already`,
+};
+
 export const FILTERS: readonly Filter[] = [
   avoid,
   target,
@@ -179,4 +187,5 @@ export const FILTERS: readonly Filter[] = [
   gpu,
   device,
   hostPort,
+  replicaLimit,
 ];

@@ -19,6 +19,7 @@ import {
 } from './change.ts';
 import { OK, refused } from './results.ts';
 import { sameValue } from './stable.ts';
+import { inheritReplicas } from '../../model/task-stack.ts';
 
 // Tasks: taken in, refused, updated, stopped, started, removed. A task's slots follow what is wanted; who runs them is
 // decided by slot commands.
@@ -128,7 +129,7 @@ export const wasChanged = ({ specVersion, amended }: TaskRecord): boolean => spe
 export function taskUpdate(c: Change, { taskId, spec: proposed }: Of<'task.update'>): ApplyResult {
   const before = c.state.tasks.get(taskId);
   if (before === undefined) return refused('not_found', `no task ${taskId}`);
-  const spec = inheritPins(before.spec, proposed);
+  const spec = inheritReplicas(before.spec, inheritPins(before.spec, proposed));
   const bearer = c.state.taskNames.get(spec.name);
   if (bearer !== undefined && bearer !== taskId) return refused('name_in_use', `a task called ${spec.name} exists`);
   const unfit = renameFault(c, before, spec) ?? dataRoom(c.state, spec);

@@ -1,0 +1,175 @@
+import { Type } from 'typebox';
+import { dataSetsOf } from '../../../core/state/apply-data.ts';
+import { taskDesire, taskRemove, taskSubmit, taskUpdate } from '../../../core/state/apply-tasks.ts';
+import { addEvent, type Change, deleteDataSet, putTask } from '../../../core/state/change.ts';
+import { defineCommand } from '../../../core/state/descriptors.ts';
+import { OK, refused } from '../../../core/state/results.ts';
+import { encodeCbor } from '../../../model/cbor.ts';
+import type { Command, CommandMeta } from '../../../model/commands.ts';
+import { wallMs } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import { CLOSED, Whole } from '../../../model/record-schemas.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { submissionId } from '../../../model/submission-id.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import {
+  DeploymentId,
+  STACK_LIMITS,
+  StackName,
+  StackSource,
+  StackSpecs,
+  stacks,
+  stackTasks,
+  stagedParts,
+} from '../model.ts';
+import { type Deployment, type PlanStep, planDeployment } from './plan.ts';
+
+// A stack changes in one log entry. Specs that do not fit in it are staged first, and staged parts have no effect by themselves.
+
+const PartNumber = Whole(0, STACK_LIMITS.services);
+
+export const stagePart = defineCommand({
+  name: 'stack.stage',
+  since: 8,
+  schema: Type.Object({ id: DeploymentId, part: PartNumber, specs: StackSpecs }, CLOSED),
+  apply: (change, { id, part, specs }) => {
+    if (stagedParts.all(change.state).size - expiredParts(change).length >= STACK_LIMITS.stagedParts)
+      return refused('limit', 'too many large deployments are under way; try again in ten minutes');
+    for (const key of expiredParts(change)) stagedParts.delete(change, key);
+    stagedParts.put(change, `${id}.${part}`, { at: change.at, specs });
+    return OK;
+  },
+});
+
+const expiredParts = ({ state, at }: Change): string[] =>
+  [...stagedParts.all(state)]
+    .filter(([, part]) => Math.abs(at - part.at) > STACK_LIMITS.stagedMs)
+    .map(([key]) => key)
+    .sort();
+
+export const deployStack = defineCommand({
+  name: 'stack.deploy',
+  since: 8,
+  schema: Type.Object(
+    {
+      name: StackName,
+      id: DeploymentId,
+      source: StackSource,
+      parts: PartNumber,
+      specs: StackSpecs,
+      recreate: Type.Boolean(),
+      remove: Type.Array(StackName, { maxItems: STACK_LIMITS.services }),
+    },
+    CLOSED,
+  ),
+  apply: (change, body) => {
+    const { name, id, source } = body;
+    const before = stacks.get(change.state, name);
+    if (before?.deployment === id) return OK;
+    const keys = Array.from({ length: body.parts }, (_, part) => `${id}.${part}`);
+    const parts = keys.flatMap((key) => stagedParts.get(change.state, key) ?? []);
+    if (parts.length < keys.length) return refused('stale', 'a part of the deployment was lost; deploy again');
+    const plan = planDeployment(change.state, {
+      ...body,
+      specs: [...parts.flatMap((part) => part.specs), ...body.specs],
+    });
+    if (!plan.ok) return plan;
+    for (const key of [...keys, ...expiredParts(change)]) stagedParts.delete(change, key);
+    for (const step of plan.steps) carryOut(change, step);
+    const removed = plan.steps.flatMap((step) => (step.action === 'remove' ? step.task : []));
+    const revision = (before?.revision ?? 0) + 1;
+    const dataOwners = dataOwnersAfter(change, name, removed);
+    stacks.put(change, name, { name, revision, deployment: id, updatedAt: change.at, source, dataOwners });
+    const counts = [...Map.groupBy(plan.steps, (step) => step.action)].map(
+      ([action, all]) => `${action} ${all.length}`,
+    );
+    addEvent(change, 'stack.deployed', name, `stack ${name}, revision ${revision}: ${counts.join(', ')}`);
+    return OK;
+  },
+});
+
+/** The plan has ruled out every refusal of these commands. */
+function carryOut(change: Change, { action, task, spec }: PlanStep): void {
+  const meta = { by: change.by, at: change.at };
+  if (action === 'create') {
+    const nonce = `stack.${change.index}`;
+    const expiresAt = wallMs(change.at + 1);
+    const submission = { id: submissionId(spec, nonce, expiresAt), spec, nonce, expiresAt, from: change.by };
+    taskSubmit(change, { type: 'task.submit', ...meta, submission });
+    return;
+  }
+  const target = { ...meta, taskId: task.id };
+  if (action === 'remove') taskRemove(change, { type: 'task.remove', ...target });
+  if (action === 'remove' || action === 'unchanged') return;
+  if (action === 'update') taskUpdate(change, { type: 'task.update', ...target, spec });
+  if (action === 'update' && task.desired === 'stopped') {
+    // One command records one decision per task: here, the start.
+    const updated = change.state.tasks.get(task.id) as TaskRecord;
+    putTask(change, updated, {
+      ...updated,
+      decisions: updated.decisions.filter(({ index }) => index !== change.index),
+    });
+  }
+  taskDesire(change, { type: 'task.desire', ...target, desired: 'running', restart: action === 'restart' });
+}
+
+function dataOwnersAfter({ state }: Change, stack: string, removed: readonly TaskRecord[]): string[] {
+  const hasData = (name: string): boolean => !state.taskNames.has(name) && dataSetsOf(state, name).length > 0;
+  const earlier = stacks.get(state, stack)?.dataOwners.filter(hasData) ?? [];
+  // A task's first backup may arrive after its removal.
+  const added = removed.filter(({ spec }) => spec.backup !== undefined || hasData(spec.name));
+  return [...new Set([...earlier, ...added.map(({ spec }) => spec.name)])].slice(-STACK_LIMITS.dataOwners);
+}
+
+/** Removes all tasks of a stack; with `data`, also their backups. Removing a stack that does not exist does nothing. */
+export const removeStack = defineCommand({
+  name: 'stack.remove',
+  since: 8,
+  schema: Type.Object({ name: StackName, data: Type.Boolean() }, CLOSED),
+  apply: (change, { name, data }) => {
+    const { state, by, at } = change;
+    const record = stacks.get(state, name);
+    const tasks = stackTasks(state, name);
+    if (record === undefined && tasks.length === 0) return OK;
+    for (const { id } of tasks) taskRemove(change, { type: 'task.remove', by, at, taskId: id, data });
+    const dataOwners = dataOwnersAfter(change, name, tasks);
+    if (data) for (const set of dataOwners.flatMap((owner) => dataSetsOf(state, owner))) deleteDataSet(change, set);
+    if (data || record === undefined || dataOwners.length === 0) stacks.delete(change, name);
+    else stacks.put(change, name, { ...record, deployment: 'removed', updatedAt: at, dataOwners });
+    addEvent(change, 'stack.removed', name, `stack ${name} removed${data ? ', with its data' : ''}`);
+    return OK;
+  },
+});
+
+/**
+ * The commands that deploy a stack, to be proposed in order. Pure, so a leader controller can return them. `id` names this
+ * deployment in the whole cluster: it is applied once `stacks.get(state, name).deployment` equals it, and repeating it is harmless.
+ */
+export function deploymentCommands(
+  meta: CommandMeta,
+  deployment: Deployment & { readonly id: string; readonly source: string },
+): Command[] {
+  const { name, id, recreate = false } = deployment;
+  const head = { name, id, source: deployment.source.slice(0, 1024), recreate, remove: [...(deployment.remove ?? [])] };
+  const staged: TaskSpec[][] = [];
+  let specs: TaskSpec[] = [];
+  let sizeBytes = 0;
+  const makeRoomFor = (value: unknown): void => {
+    const { length } = encodeCbor(value);
+    if (specs.length > 0 && sizeBytes + length > LIMITS.taskSpecBytes) {
+      staged.push(specs);
+      specs = [];
+      sizeBytes = 0;
+    }
+    sizeBytes += length;
+  };
+  for (const spec of deployment.specs) {
+    makeRoomFor(spec);
+    specs.push(spec);
+  }
+  makeRoomFor(head);
+  return [
+    ...staged.map((batch, part) => stagePart.create(meta, { id, part, specs: batch })),
+    deployStack.create(meta, { ...head, parts: staged.length, specs }),
+  ];
+}

@@ -1,0 +1,58 @@
+import { type Static, Type } from 'typebox';
+import { defineRecord } from '../../core/state/descriptors.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+import { CLOSED, Str, Whole } from '../../model/record-schemas.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { NAME_PATTERN, TaskSpec } from '../../model/task-spec.ts';
+
+export const STACK_LIMITS = {
+  stacks: 1000,
+  services: 200,
+  /** Parts of large deployments that wait for their final command, in the whole cluster. */
+  stagedParts: 400,
+  stagedMs: 10 * 60_000,
+  /** Task names remembered for `down -v`. */
+  dataOwners: 1000,
+} as const;
+
+export const StackName = Type.String({ pattern: NAME_PATTERN });
+export const DeploymentId = Type.String({ pattern: '^[A-Za-z0-9_.-]{1,128}$' });
+export const StackSpecs = Type.Array(TaskSpec, { maxItems: STACK_LIMITS.services });
+export const StackSource = Str(1024);
+
+const StackRecord = Type.Object(
+  {
+    name: StackName,
+    /** Counts deployments. */
+    revision: Whole(1),
+    /** The last one, so that a repeated command does nothing. */
+    deployment: DeploymentId,
+    updatedAt: Whole(),
+    /** Where it came from, for people: usually the paths of its Compose files. */
+    source: StackSource,
+    /** Its removed tasks whose data is kept. The record outlives `down` for as long as there are any. */
+    dataOwners: Type.Array(StackName, { maxItems: STACK_LIMITS.dataOwners }),
+  },
+  CLOSED,
+);
+export type StackRecord = Static<typeof StackRecord>;
+
+export const stacks = defineRecord({ prefix: 'stack', schema: StackRecord, since: 8, exported: true });
+
+/** By `DEPLOYMENT.PART`. */
+export const stagedParts = defineRecord({
+  prefix: 'stack-part',
+  schema: Type.Object({ at: Whole(), specs: StackSpecs }, CLOSED),
+  since: 8,
+});
+
+/** Sorted by name. A task's `stack` field alone makes it a member. */
+export const stackTasks = (state: Pick<ClusterState, 'tasks'>, stack: string): TaskRecord[] =>
+  [...state.tasks.values()]
+    .filter((task) => task.spec.stack === stack)
+    .sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1));
+
+export function taskNamed(state: Pick<ClusterState, 'tasks' | 'taskNames'>, name: string): TaskRecord | undefined {
+  const id = state.taskNames.get(name);
+  return id === undefined ? undefined : state.tasks.get(id);
+}
