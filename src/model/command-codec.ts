@@ -106,6 +106,7 @@ export const COMMAND_SCHEMAS = {
   'slot.close': define('slot.close', { ...slot, evidence: Evidence, evacuate: Type.Optional(Type.Literal(true)) }),
   'slot.release': define('slot.release', { ...slot, backup: Type.Optional(BackupSchema) }),
   'slot.end': define('slot.end', {
+    run: Type.Optional(Type.Object({ startedAt: WallSchema, interrupted: Type.Boolean() }, CLOSED)),
     taskId: TaskIdSchema,
     slot: SlotNumber,
     generation: GenerationSchema,

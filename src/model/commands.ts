@@ -23,6 +23,12 @@ export interface FeatureCommand {
   readonly body: unknown;
 }
 
+export interface RunReport {
+  readonly startedAt: WallMs;
+  /** Found killed after its machine or engine restarted. */
+  readonly interrupted: boolean;
+}
+
 export type Command = CommandMeta &
   (
     | FeatureCommand
@@ -124,6 +130,8 @@ export type Command = CommandMeta &
       }
     | {
         readonly type: 'slot.end';
+        /** Of tasks that belong to a job. Since version 8. */
+        readonly run?: RunReport;
         readonly taskId: TaskId;
         readonly slot: number;
         readonly generation: Generation;

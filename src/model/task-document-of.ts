@@ -25,6 +25,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     stopGraceMs,
     restart,
     allGpus,
+    cpuset,
     ...same
   } = withoutPins(spec);
   const { backoffMs, backoffCapMs, ...attempts } = restart;
@@ -36,6 +37,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     ...(args.length === 0 ? {} : { args }),
     ...(workdir === '' ? {} : { workdir }),
     ...(user === '' ? {} : { user }),
+    ...(cpuset && { cpuset: cpuset.join(',') }),
     memory: memoryBytes,
     stopGrace: `${stopGraceMs}ms`,
     restart: { ...attempts, backoff: `${backoffMs}ms`, backoffCap: `${backoffCapMs}ms` },

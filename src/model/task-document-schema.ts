@@ -281,6 +281,7 @@ export const TaskDocument = Type.Object(
         },
       ),
     ),
+    cpuset: Type.Optional(Text('Cores to pin it to, such as 0-2,5. A machine that lacks them chooses as many others.')),
     memory: Type.Optional(Size(0, Number.MAX_SAFE_INTEGER, 'Memory limit; 0 or omitted: none.')),
     gpus: Type.Optional(
       Type.Union([Whole(0, 64, ''), Type.Literal('all')], {

@@ -16,6 +16,7 @@ import { readDevices } from './devices.ts';
 import { DEFAULT_STOP_SIGNAL } from './stop-signal.ts';
 import { readHealth } from './task-document-health.ts';
 import { readStackFields } from './task-stack.ts';
+import { readCpus } from './cpuset.ts';
 
 // From the task document that people write to the TaskSpec that the cluster keeps: units resolved, defaults filled in,
 // and everything that is wrong said at once.
@@ -115,7 +116,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     env: readEnv(doc.env, runtime, issues),
     workdir: doc.workdir ?? '',
     user: String(doc.user ?? ''),
-    cpus: Number(doc.cpus ?? 0),
+    ...readCpus(doc, issues),
     memoryBytes,
     ...(doc.gpus === 'all' ? { gpus: 1, allGpus: true as const } : { gpus: doc.gpus ?? 0 }),
     devices: readDevices(doc.devices, issues),

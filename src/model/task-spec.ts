@@ -3,6 +3,7 @@ import { ImagePins } from './image-pin.ts';
 import { LIMITS } from './limits.ts';
 import { RetentionTiers } from './retention.ts';
 import { STACK_SPEC_FIELDS } from './task-stack.ts';
+import { Cpuset } from './cpuset.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
 // `parseTaskDocument` (task-document.ts) turns what a person writes (YAML/JSON, '64m', '1.5s') into this.
@@ -104,6 +105,8 @@ export const TaskSpec = Type.Object(
     user: Str(64),
     /** CPU share in cores, 0 = no limit. A whole number pins that many cores (cpuset). */
     cpus: Type.Number({ minimum: 0, maximum: 4096 }),
+    /** The cores to pin it to; `cpus` is their number. Absent: its machine chooses. */
+    cpuset: Type.Optional(Cpuset),
     /** Bytes, 0 = no limit. */
     memoryBytes: Int(0, Number.MAX_SAFE_INTEGER),
     gpus: Int(0, 64),

@@ -34,6 +34,8 @@ export interface Runtime {
   events(onEvent: (event: RuntimeEvent) => void, signal: AbortSignal): Promise<void>;
   /** Where this machine reaches a TCP port of the replica. Absent where replicas share the machine's network. */
   endpoint?(copyId: ReplicaId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }>;
+  /** Changes the limits of a running replica. Throws if they cannot be enforced. */
+  setLimits?(copyId: ReplicaId, limits: Limits, signal: AbortSignal): Promise<void>;
   stats(copyId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats>;
   /** Chunks of the copy's output; ends when the copy ends unless it is `follow` and the copy goes on. */
   logs(
@@ -71,6 +73,9 @@ export interface Runtime {
   images(signal: AbortSignal): Promise<readonly string[]>;
   close(): Promise<void>;
 }
+
+/** 0 leaves a limit as it is. */
+export type Limits = Pick<DesiredReplica['spec'], 'cpus' | 'cpuset' | 'memoryBytes'>;
 
 export interface StopOptions {
   readonly stopSignal: string;

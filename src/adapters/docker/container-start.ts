@@ -112,7 +112,7 @@ async function createContainer(deps: StartDependencies, copy: DesiredReplica): P
   const copyId = formatReplicaId(copy);
   const name = containerName(owner, copy);
   // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
-  const pins = owner.isolated ? undefined : engine.pins.take(copyId, copy.spec.cpus);
+  const pins = owner.isolated ? undefined : engine.pins.take(copyId, copy.spec.cpus, copy.spec.cpuset);
   const body = containerBody(owner, copy, pins, deps.untilReady === undefined, deps.imageMounts);
   const create = async (): Promise<Created> => {
     const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({

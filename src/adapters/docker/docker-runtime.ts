@@ -12,6 +12,7 @@ import type {
   ReplicaStats,
   ExecOptions,
   ExecSession,
+  Limits,
   LogChunk,
   Runtime,
   RuntimeEvent,
@@ -41,6 +42,7 @@ import { PendingStarts } from './pending-starts.ts';
 import { RecentIds, within } from './waiting.ts';
 import { stopSignalOf } from './stop-signal.ts';
 import { containerEndpoint } from './container-address.ts';
+import { updateLimits } from './container-limits.ts';
 
 // Copies as containers of the machine's Docker Engine. The engine keeps the truth: everything is read back from labels.
 
@@ -307,6 +309,13 @@ class DockerRuntime implements Runtime {
 
   async endpoint(copyId: ReplicaId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }> {
     return containerEndpoint(this.#api, await this.#need(copyId, signal), port, signal);
+  }
+
+  async setLimits(copyId: ReplicaId, limits: Limits, signal: AbortSignal): Promise<void> {
+    const id = await this.#need(copyId, signal);
+    const { pins } = await this.#opened(signal);
+    const cores = pins.take(copyId, limits.cpus, limits.cpuset) ?? pins.all;
+    await this.#do(`update of ${copyId}`, updateLimits(this.#api, id, limits, cores, signal));
   }
 
   async stats(copyId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {

@@ -14,11 +14,16 @@ export class CpuPins {
     return this.#load.size;
   }
 
-  /** `0,2` for two cores; held until released. Undefined when `count` is no whole number or more than there are. */
-  take(holder: string, count: number): string | undefined {
+  get all(): string {
+    return [...this.#load.keys()].join(',');
+  }
+
+  /** `0,2` for two cores, those of `cpuset` first; held until released. Undefined when `count` is no whole number or more than there are. */
+  take(holder: string, count: number, cpuset: readonly number[] = []): string | undefined {
     this.release(holder);
     if (!Number.isInteger(count) || count < 1 || count > this.#load.size) return undefined;
     const chosen = [...this.#load]
+      .map(([core, load], position): [number, number] => [core, cpuset.includes(position) ? -1 : load])
       .sort((a, b) => a[1] - b[1] || a[0] - b[0])
       .slice(0, count)
       .map(([core]) => core)

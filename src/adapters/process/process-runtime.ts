@@ -16,6 +16,7 @@ import type {
   ExecOptions,
   ExecSession,
   KillTarget,
+  Limits,
   LogChunk,
   Runtime,
   RuntimeEvent,
@@ -25,9 +26,9 @@ import type {
 import { BackupPauses } from './backup-pauses.ts';
 import { cgroupMounts } from './cgroup-fs.ts';
 import { findCommand } from './command-path.ts';
-import { copyCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
+import { changeLimits, copyCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
 import { type ReadLogsOptions, readReplicaLogs } from './replica-logs.ts';
-import { readRecord, recordDirectories } from './replica-record.ts';
+import { readRecord, recordDirectories, writeRecord } from './replica-record.ts';
 import { CpuPins, usableCores } from './cpu-pins.ts';
 import { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
@@ -280,6 +281,16 @@ class ProcessRuntime implements Runtime {
     this.#listeners.add(onEvent);
     await aborted(signal);
     this.#listeners.delete(onEvent);
+  }
+
+  async setLimits(copyId: ReplicaId, { cpus, cpuset, memoryBytes }: Limits): Promise<void> {
+    const { record, dir, running } = await this.#find(copyId);
+    if (!running) throw new TaskOrgError('not_found', `${copyId} is not running`);
+    const pins = this.#room.pins.take(copyId, cpus, cpuset);
+    const unmet = changeLimits(record.cgroupDirs, { cpus, pins, memoryBytes }, this.#room.pins.all);
+    if (unmet.length > 0)
+      throw new TaskOrgError('refused', `the kernel did not accept the limit on ${unmet.join(' and ')}`);
+    await writeRecord(dir, Object.assign(record, { pins: pins ?? '', memoryBytes }));
   }
 
   async stats(copyId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {

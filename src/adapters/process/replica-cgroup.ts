@@ -125,6 +125,18 @@ export function cgroupUsage(dirs: readonly string[]): {
   return { cpuMs, memoryBytes, memoryLimitBytes };
 }
 
+/** Changes the limits of a group in use, and returns those that the kernel did not take. */
+export function changeLimits(dirs: readonly string[], limits: CgroupLimits, allCores: string): string[] {
+  for (const dir of dirs) {
+    // v1 refuses a memory limit above the one for memory plus swap.
+    if (limits.memoryBytes > 0) write(join(dir, 'memory.memsw.limit_in_bytes'), String(limits.memoryBytes));
+    if (limits.cpus === 0) continue;
+    if (limits.pins === undefined) write(join(dir, 'cpuset.cpus'), allCores);
+    else if (!write(join(dir, 'cpu.cfs_quota_us'), '-1')) write(join(dir, 'cpu.max'), 'max');
+  }
+  return applyLimits(dirs, limits);
+}
+
 function applyLimits(dirs: readonly string[], limits: CgroupLimits): string[] {
   const unmet: string[] = [];
   const put = (file: string, value: string): boolean =>

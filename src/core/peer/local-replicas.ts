@@ -16,6 +16,7 @@ import { earlier } from './context.ts';
 import { IncidentQueue, type IncidentReport } from './incident-queue.ts';
 import { createProvisional, isSuperseded } from './provisional.ts';
 import type { PeerConfig } from './types.ts';
+import type { RunReport } from '../../model/commands.ts';
 
 // What this machine runs: its assignments out of the records, reconciled with what its runtimes report, and the leases that
 // let its exclusive copies live.
@@ -28,6 +29,7 @@ export type LocalReplicasEffect =
   | { readonly type: 'incident'; readonly report: IncidentReport }
   | {
       readonly type: 'end';
+      readonly run?: RunReport;
       readonly key: LeaseKey;
       readonly outcome: 'finished' | 'failed';
       readonly exitCode: number | null;
@@ -134,6 +136,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
             outcome: effect.outcome,
             exitCode: effect.exitCode,
             error: effect.error,
+            ...(effect.run && isUpgraded() ? { run: effect.run } : {}),
           });
           break;
         case 'incident':

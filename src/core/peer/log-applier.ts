@@ -36,6 +36,16 @@ export function createLogApplier(
 ): LogApplier {
   const { leaderRole, proposals, submissions } = parts;
 
+  function assignedByFeatures(results: readonly Applied[]): Set<NodeId> {
+    const nodes = new Set<NodeId>();
+    for (const { command, tasks, index } of results)
+      for (const id of command.type === 'feature' ? tasks : []) {
+        const last = hub.state().tasks.get(id)?.decisions.at(-1);
+        if (last?.what === 'assigned' && last.index === index && last.node !== null) nodes.add(last.node);
+      }
+    return nodes;
+  }
+
   function spread(results: readonly Applied[]): void {
     const tasks = new Set(results.flatMap((r) => r.tasks));
     for (const { command, result, events } of results) {
@@ -45,6 +55,7 @@ export function createLogApplier(
       else if (command.type === 'slot.end') listeners.ended(command);
       else if (command.type === 'slot.incident') listeners.incident(command);
     }
+    for (const node of assignedByFeatures(results)) listeners.assigned(node);
     if (results.some((r) => ofCredentials(r.command.type))) hub.emit({ type: 'credentials-changed' });
     submissions.settle(results);
     if (results.some((r) => r.peersChanged)) listeners.peersChanged();

@@ -176,9 +176,10 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
         else reply(requestId, ['no-master', 'no master is known here now']);
       }
     },
-    fromLocalReplicas: ({ key, outcome, exitCode, error }) => {
+    fromLocalReplicas: ({ key, outcome, exitCode, error, run }) => {
       const command: Command = {
         type: 'slot.end',
+        ...(run && { run }),
         by: hub.self,
         at: hub.wall(),
         taskId: key.taskId,

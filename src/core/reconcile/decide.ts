@@ -9,6 +9,8 @@ import { healthCheckOf, withHealthCheck } from './health.ts';
 
 /** How copies are stopped of which only the labels are known. */
 const UNKNOWN_STOP = { signal: 'SIGTERM', graceMs: 10_000 };
+/** Gone, SIGKILL, SIGTERM, and what Docker reports after a power cut. */
+const KILLED_EXIT_CODES = [null, 137, 143, 255];
 
 /** Decides upon every touched copy, then starts what may start. */
 export function settle(room: ReconcileState): void {
@@ -193,7 +195,9 @@ export function waitFor(room: ReconcileState, c: Replica, phase: 'backoff' | 'bl
 export function reportEnd(room: ReconcileState, c: Replica): void {
   if (c.phase !== 'ended' || c.endCommitted) return;
   const exitCode = c.exit?.exitCode ?? null;
-  room.effects.push({ type: 'end', copyId: c.id, key: c.key, outcome: c.outcome, exitCode, error: c.error });
+  const interrupted = c.exit?.unobserved === true && KILLED_EXIT_CODES.includes(exitCode);
+  const report = c.spec?.job === undefined ? {} : { run: { startedAt: c.startedAt ?? room.wall, interrupted } };
+  room.effects.push({ type: 'end', ...report, copyId: c.id, key: c.key, outcome: c.outcome, exitCode, error: c.error });
   room.timers.set(`e${c.id}`, room.now + backoffMs(room.config.endRetryMs, room.config.endRetryCapMs, c.endTries));
   c.endTries++;
 }

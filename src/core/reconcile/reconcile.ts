@@ -265,7 +265,7 @@ function onListing(room: ReconcileState, kind: RuntimeKind, copies: readonly Obs
     if (o.running) {
       if (c.phase !== 'ended') adopt(room, c);
     } else if (c.phase === 'running' || c.phase === 'lost' || (news && c.phase === 'waiting' && o.startedAt !== null)) {
-      ended(room, c, { exitCode: o.exitCode, error: '' });
+      ended(room, c, { exitCode: o.exitCode, error: '', unobserved: true });
     }
   }
   for (const c of room.copies.values()) {
@@ -274,7 +274,7 @@ function onListing(room: ReconcileState, kind: RuntimeKind, copies: readonly Obs
     if (seen.has(c.id)) continue;
     if (c.phase === 'running' || c.phase === 'lost') {
       c.present = false;
-      ended(room, c, { exitCode: null, error: `it is gone from the ${kind} runtime` });
+      ended(room, c, { exitCode: null, error: `it is gone from the ${kind} runtime`, unobserved: true });
     } else if (c.phase === 'stopping') {
       if (c.stopsOut === 0 && !c.startOut) stopDone(room, c);
     } else if (c.phase !== 'starting') c.present = false;

@@ -31,6 +31,8 @@ export type Phase =
   | 'ended';
 
 export interface Exit {
+  /** Learned from a listing: it ended while the agent or the runtime was down. */
+  readonly unobserved?: true;
   readonly exitCode: number | null;
   readonly error: string;
 }

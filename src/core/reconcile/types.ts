@@ -5,6 +5,7 @@ import type { MonoMs, TaskId, WallMs } from '../../model/ids.ts';
 import type { Incident, IncidentKind } from '../../model/incidents.ts';
 import type { HealthCheck, TaskSpec } from '../../model/task-spec.ts';
 import type { LeaseKey } from '../lease/types.ts';
+import type { RunReport } from '../../model/commands.ts';
 
 // Per-machine reconciliation: desired copies (from the replicated assignments of this node) against observed copies (from
 // the runtimes), copy by copy. Containers carry restart policy `no`: only this core starts anything.
@@ -127,6 +128,7 @@ export type ReconcileEffect =
   /** The run of this generation ended for good: ask the master to commit slot.end; repeated until end-committed. */
   | {
       readonly type: 'end';
+      readonly run?: RunReport;
       readonly copyId: ReplicaId;
       readonly key: LeaseKey;
       readonly outcome: 'finished' | 'failed';
