@@ -1,0 +1,45 @@
+import { existsSync, globSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { expect, it } from 'vitest';
+import { referencePages } from '../config/tooling/reference-pages.ts';
+
+const pages = globSync(['*.md', '{config,docs,examples,scenarios,src,test}/**/*.md']);
+const withoutCodeBlocks = (page: string): string => readFileSync(page, 'utf8').replaceAll(/```.*?```/gs, '');
+
+const linksOf = (page: string): string[] =>
+  [
+    ...withoutCodeBlocks(page)
+      .replaceAll(/`[^`\n]*`/g, '')
+      .matchAll(/\]\(([^)\s]+)\)/g),
+  ]
+    .map(([, link = '']) => link)
+    .filter((link) => !/^[a-z]+:/.test(link));
+
+const anchorsOf = (page: string): string[] =>
+  [...withoutCodeBlocks(page).matchAll(/^#+ (.+)$/gm)].map(([, title = '']) =>
+    title
+      .toLowerCase()
+      .replaceAll(/[^\w -]/g, '')
+      .replaceAll(' ', '-'),
+  );
+
+function resolves(page: string, link: string): boolean {
+  const [path, anchor] = link.split('#');
+  const target = path ? join(dirname(page), path) : page;
+  return existsSync(target) && (anchor === undefined || anchorsOf(target).includes(anchor));
+}
+
+it.each(Object.entries(referencePages()))('%s matches its schema', (path, text) => {
+  expect(readFileSync(path, 'utf8'), 'run: npm run docs').toBe(text);
+});
+
+it('relative links and their anchors resolve', () => {
+  const links = pages.flatMap((page) => linksOf(page).map((link) => ({ page, link })));
+  expect(links.length).toBeGreaterThan(0);
+  expect(links.filter(({ page, link }) => !resolves(page, link))).toEqual([]);
+});
+
+it('the README links to every page of the manual', () => {
+  const linked = linksOf('README.md');
+  expect(globSync('docs/*.md').filter((page) => !linked.includes(page))).toEqual([]);
+});
