@@ -29,11 +29,11 @@ export interface LoadedSettings {
 
 export const PEER_USAGE = `Usage: task-org-peer [options]
 
-Runs this machine's peer: the agent and its supervisor. Founds a cluster unless told to join one.
+Runs this machine's peer: the agent and its supervisor. Creates a cluster unless --join is given.
 
 Options:
   --join TOKEN           join token of a cluster (task-org token, on any of its machines); -: read from standard input
-  --join-file FILE       the same, out of a file
+  --join-file FILE       read the join token from a file
   --data-dir DIR         identity, log and state (default ~/.task-org; TASKORG_DATA_DIR)
   --name NAME            name of this machine in tables (default: its host name)
   --config FILE          settings as YAML or JSON
@@ -46,10 +46,10 @@ Options:
   --log-level LEVEL      error | warn | info | debug
   --set key=value        any other setting (task-org config show lists them)
   --shutdown             stop the running peer's tasks gracefully, back them up, then stop that peer
-  --after-stop           for service managers, after the peer has ended: puts in order what it left (config/systemd)
+  --after-stop           for service managers, cleans up after the peer has exited (config/systemd)
   --version, --help
 
-Every setting can stand in the file, or as TASKORG_NAME in the environment; flags go first.
+Every setting can also be given in the file, or as TASKORG_NAME in the environment; flags take precedence.
 
 Examples:
   $ task-org-peer                                  first machine

@@ -68,10 +68,7 @@ const section = <P extends Record<string, TSchema>>(description: string, propert
 const HOUR = 3_600_000;
 
 export const PeerConfigSchema = section('One peer of task-org.', {
-  dataDir: text(
-    '',
-    'Where this peer keeps its identity, log and state. One process at a time. Empty: ~/.task-org, or /var/lib/task-org for root.',
-  ),
+  dataDir: text('', 'Where this peer keeps its identity, log and state. One process at a time. Empty: ~/.task-org.'),
   name: text(
     '',
     "Human name of this peer, unique in the cluster (-2, -3 ... is added where it is taken). Empty: the host's name.",

@@ -41,7 +41,7 @@ export async function containerStats(
     .stats({ stream: false, 'one-shot': last !== undefined });
   const atMs = Date.parse(s.read);
   // An engine answers for a container that is over with zeros and the year 1.
-  if (!(atMs > 0)) throw new TaskOrgError('not_found', 'the copy is not running');
+  if (!(atMs > 0)) throw new TaskOrgError('not_found', 'the replica is not running');
   const sample = { atMs, cpuMs: (s.cpu_stats?.cpu_usage?.total_usage ?? 0) / 1e6 };
   const before = last ?? {
     atMs: Date.parse(s.preread ?? ''),

@@ -198,7 +198,7 @@ class DockerRuntime implements Runtime {
     // While a start is out at the engine, no process now does not mean none to come.
     if (known && (await killTarget(known)) && !this.#starting.has(copyId)) {
       const id = this.#state.containers.get(copyId)?.id;
-      this.#o.log.warn({ copyId }, 'the engine does not answer: the copy was killed by its cgroup');
+      this.#o.log.warn({ copyId }, 'the engine does not answer: the replica was killed by its cgroup');
       if (id !== undefined) void this.#removals.instead(id, byEngine);
       // The engine may only be slow: then the copy is gone from it, too, when this resolves.
       await within(
@@ -343,7 +343,7 @@ class DockerRuntime implements Runtime {
 
   async #need(copyId: ReplicaId, signal: AbortSignal): Promise<string> {
     const id = await this.#find(copyId, signal);
-    if (id === undefined) throw new TaskOrgError('not_found', `there is no copy ${copyId} on this machine`);
+    if (id === undefined) throw new TaskOrgError('not_found', `there is no replica ${copyId} on this machine`);
     return id;
   }
 

@@ -91,7 +91,7 @@ export class PendingStarts {
     try {
       const engine = await this.#deps.engine(signal);
       if (state.containers.size >= BOOT_LIMITS.copies)
-        throw new TaskOrgError('busy', `${BOOT_LIMITS.copies} copies stand on this machine already`, {
+        throw new TaskOrgError('busy', `${BOOT_LIMITS.copies} replicas exist on this machine already`, {
           retryable: true,
         });
       leave = await this.#slots.acquire(signal);

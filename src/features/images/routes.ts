@@ -54,7 +54,7 @@ export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
               Type.Array(Type.String({ maxLength: 128 }), {
                 minItems: 1,
                 maxItems: MAX_NODES,
-                description: 'this machine unless said',
+                description: 'this machine by default',
               }),
             ),
           },

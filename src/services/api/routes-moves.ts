@@ -23,14 +23,12 @@ const LOOK_MS = 20;
 const MoveBody = Type.Object(
   {
     to: Type.Optional(
-      Type.String({ maxLength: 128, description: 'name or id of a machine; any other one unless said' }),
+      Type.String({ maxLength: 128, description: 'name or id of a machine; any other one by default' }),
     ),
-    slot: Type.Optional(
-      Type.Integer({ minimum: 0, maximum: LIMITS.replicasPerTask - 1, description: '0 unless said' }),
-    ),
+    slot: Type.Optional(Type.Integer({ minimum: 0, maximum: LIMITS.replicasPerTask - 1, description: '0 by default' })),
     memory: Type.Optional(
       Type.Boolean({
-        description: 'with what runs in it as it is (CRIU); where that cannot be done, it begins anew there',
+        description: 'move memory too (CRIU); restarts the task where that is not possible',
       }),
     ),
     withoutData: Type.Optional(

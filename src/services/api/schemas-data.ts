@@ -85,7 +85,7 @@ export const VolumeDetail = Type.Object({
 export type VolumeDetail = Static<typeof VolumeDetail>;
 
 export const RestoreView = Type.Object({
-  backup: Type.String({ description: 'what the task goes on from' }),
+  backup: Type.String({ description: 'the backup that the task continues from' }),
   former: Nullable(Type.String({ description: 'the branch that keeps the state before; null: nothing differed' })),
   restarted: Type.Boolean(),
 });

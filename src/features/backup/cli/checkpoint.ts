@@ -11,7 +11,7 @@ export function checkpointCommand(program: Command): void {
       examples(
         'task-org checkpoint game',
         'task-org backup restore game 4x7aqz2ldm3e   # back to that moment; its name is printed by checkpoint',
-        'task-org backup policy game --what memory   # every backup is one, and a revived task goes on from it',
+        'task-org backup policy game --what memory   # every backup is one, and a failover resumes from it',
       ),
     );
   command.action(withClient(command, (client, tasks: string[]) => backUpNow(client, tasks, true)));

@@ -61,7 +61,7 @@ async function restore(client: ApiClient, options: Options): Promise<void> {
   if (problems.length > 0)
     throw new TaskOrgError('refused', `not everything was restored as of ${new Date(done.at).toISOString()}`, {
       details: problems,
-      hint: 'fix it, then the same command again: it goes on with what is left',
+      hint: 'fix it, then the same command again: it resumes',
     });
   if (format !== 'json') note(`as of ${new Date(done.at).toISOString()}; task-org ps shows how they start`);
 }

@@ -43,7 +43,7 @@ export function dirError(dir: string, cause: unknown): unknown {
   if (code === 'disk_full' || code === 'ENOSPC' || code === 'EDQUOT')
     return new TaskOrgError('disk_full', `${dir} is full; the exports that are there are unharmed`, {
       cause,
-      hint: 'free some space there, or keep fewer (--keep); then the same again: it goes on',
+      hint: 'free some space there, or keep fewer (--keep); then the same again: it resumes',
     });
   if (!own && !/^E[A-Z]+$/.test(code)) return cause;
   return new TaskOrgError('store_failed', `${dir} cannot be used: ${(cause as Error).message}`, {

@@ -179,7 +179,7 @@ function problemOf(error: unknown): string {
     throw new TaskOrgError(code, message, {
       cause: error,
       retryable: true,
-      hint: 'then the same command again: it goes on',
+      hint: 'then the same command again: it resumes',
     });
   return hint === undefined ? message : `${message} (${hint})`;
 }

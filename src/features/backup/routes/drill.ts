@@ -39,7 +39,7 @@ export function drillRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const record = task?.slots[slot];
       if (task === undefined || record === undefined)
         throw new TaskOrgError('refused', `the task of ${id} was removed: there is nothing to start`, {
-          hint: `task-org backup verify ${id} restores its data on trial`,
+          hint: `task-org backup verify ${id} test-restores its data`,
         });
       const { name, backup } = task.spec;
       if (set === undefined || newestBackup(set) === undefined)

@@ -95,7 +95,7 @@ function exportsCommand(backup: Command): void {
     backup
       .command('exports <dir>')
       .description('list the exports in a directory; no cluster and no key is needed')
-      .option('--verify', 'read all of them again; what is damaged is copied anew by the next export'),
+      .option('--verify', 'read all of them again; what is damaged is copied again by the next export'),
   );
   command.addHelpText(
     'after',

@@ -18,7 +18,7 @@ export async function goOnFrom(
   const volume = await client.get<VolumeDetail>(path);
   const { id, node } = volume;
   const chosen = typeof backup === 'object' ? backupAt(volume, backup.atMs) : backupById(volume, backup);
-  note(`${id} goes on from ${chosen.kind} ${shortId(chosen.id)} of ${time(chosen.at)} UTC (${age(chosen.at)}).`);
+  note(`${id} continues from ${chosen.kind} ${shortId(chosen.id)} of ${time(chosen.at)} UTC (${age(chosen.at)}).`);
   note('What it has written otherwise is not in it; its present state is kept as a branch.');
   if (node !== null) note(`It runs on ${node}: it is stopped for this, and started again.`);
   await confirm('Go on?', yes);

@@ -69,7 +69,10 @@ export function branchCommands(volume: Command): void {
   discard.addHelpText('after', examples('task-org volume discard db 4x7aqz2ldm3e'));
   discard.action(
     withClient(discard, async (client, task: string, ids: string[], options: { yes?: boolean }) => {
-      await confirm(`Discard ${ids.length === 1 ? ids[0] : `${ids.length} states`} of ${task} for good?`, options.yes);
+      await confirm(
+        `Discard ${ids.length === 1 ? ids[0] : `${ids.length} states`} of ${task} permanently?`,
+        options.yes,
+      );
       for (const id of ids) {
         await client.json('DELETE', `/v1/volumes/${encodeURIComponent(task)}/backups/${encodeURIComponent(id)}`);
         print(id);

@@ -46,7 +46,7 @@ export async function putIn(
   let text = '';
   for await (const part of response.setEncoding('utf8')) text += part as string;
   const done = JSON.parse(text) as { backup: string; files: number; sizeBytes: number };
-  print(`${task} goes on from ${shortId(done.backup)}: ${done.files} files, ${bytes(done.sizeBytes)}`);
+  print(`${task} continues from ${shortId(done.backup)}: ${done.files} files, ${bytes(done.sizeBytes)}`);
 }
 
 export function cpCommand(volume: Command): void {
@@ -76,7 +76,7 @@ export function cpCommand(volume: Command): void {
       if (target === undefined) return;
       if (backup !== undefined)
         throw new TaskOrgError('invalid_input', '--backup is for copies out of one', {
-          hint: `to go on from it: task-org backup restore ${target.task} ${backup}`,
+          hint: `to restore it: task-org backup restore ${target.task} ${backup}`,
         });
       const name = basename(resolve(from));
       await putIn(

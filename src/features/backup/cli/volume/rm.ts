@@ -12,7 +12,7 @@ export function rmCommand(volume: Command): void {
   command.addHelpText('after', examples('task-org volume rm db', 'task-org volume ls --filter removed=true'));
   command.action(
     withClient(command, async (client, tasks: string[], options: { yes?: boolean }) => {
-      await confirm(`Remove all data of ${tasks.join(', ')} for good?`, options.yes);
+      await confirm(`Remove all data of ${tasks.join(', ')} permanently?`, options.yes);
       for (const task of tasks) {
         const { items } = await client.get<Listing<VolumeView>>(`/v1/volumes?task=${encodeURIComponent(task)}`);
         for (const { id } of items) {
