@@ -135,6 +135,35 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       'fallback: an image that no machine has is pulled from its registry, with the credentials of docker login. never: no registry is contacted.',
     ),
   }),
+  network: section(
+    'The service network. Domain, range, transport and port are initial values for the whole cluster; change them with task-org network configure.',
+    {
+      enabled: flag(
+        true,
+        'false: leave the routes and firewall of this machine alone, as a peer that listens only on loopback does.',
+      ),
+      interface: text(
+        '',
+        'Interface that carries container traffic to other machines. Empty: the one on their network.',
+        { maxLength: 15 },
+      ),
+      domain: text('', 'DNS domain of the cluster. Empty: taskorg.internal.', {
+        maxLength: 120,
+        pattern: '^([a-z0-9-]{1,63}(\\.[a-z0-9-]{1,63})*)?$',
+        expected: 'a lower-case name such as lab.internal',
+      }),
+      range: text('', 'Private addresses for containers and tasks. Empty: a free /14.', {
+        pattern: '^(\\d{1,3}(\\.\\d{1,3}){3}/(1\\d|2[0-2]))?$',
+        expected: 'a range from /10 to /22 such as 10.200.0.0/14',
+      }),
+      transport: oneOf(
+        ['auto', 'wireguard', 'vxlan', 'routes'],
+        'auto',
+        'Only wireguard encrypts. auto: wireguard if the first machine has it, else vxlan.',
+      ),
+      port: whole(0, 0, 65535, 'UDP port of the tunnel. 0: a free one from 7500 to 7899.'),
+    },
+  ),
   reserved: section('Kept free of tasks for the machine itself.', {
     cpus: number(0, 0, 4096, 'Cores.'),
     memory: size('0', 'Memory.'),

@@ -55,6 +55,8 @@ export interface ReplicaFact {
   readonly error: string;
   /** Engine's id of the container, or `pid:N`. */
   readonly handle: string;
+  /** On the service network. Since version 8. */
+  readonly address?: string;
   /** Published ports: container port -> host port as bound. */
   readonly ports: readonly { readonly container: number; readonly host: number; readonly protocol: 'tcp' | 'udp' }[];
 }

@@ -4,6 +4,7 @@ import type { ChunkId, DataSetId } from './backups.ts';
 import type { ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from './ids.ts';
 import { LIMITS } from './limits.ts';
 import { TaskSpec } from './task-spec.ts';
+import { Ipv4 } from './task-network.ts';
 
 // Schemas of what stands in the log and travels between peers. Each has the type of its counterpart in records.ts and
 // facts.ts (test/model/schema-types.test.ts holds them together).
@@ -184,6 +185,7 @@ export const ReplicaFactSchema = Type.Object(
     restarts: Whole(),
     error: Str(8192),
     handle: Str(256),
+    address: Type.Optional(Ipv4),
     ports: Type.Array(
       Type.Object(
         {

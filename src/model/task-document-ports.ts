@@ -19,10 +19,7 @@ export function readPorts(entries: TaskDocument['ports'], runtime: TaskSpec['run
   for (const [i, entry] of (entries ?? []).entries()) {
     if (entry === null) continue;
     const path = joinPath('ports', i);
-    const parsed =
-      typeof entry === 'object'
-        ? [{ host: 0, protocol: 'tcp' as const, ...entry }]
-        : parseMapping(String(entry).trim());
+    const parsed = typeof entry === 'object' ? [readLongForm(entry)] : parseMapping(String(entry).trim());
     if (typeof parsed === 'string') {
       issues.push({ path, message: parsed });
       continue;
@@ -35,6 +32,10 @@ export function readPorts(entries: TaskDocument['ports'], runtime: TaskSpec['run
     else issues.push({ path, message });
   }
   return ports;
+}
+
+function readLongForm({ mode, ...port }: Extract<NonNullable<TaskDocument['ports']>[number], object>): Port {
+  return { host: 0, protocol: 'tcp', ...port, ...(mode === 'ingress' && { mode }) };
 }
 
 function parseMapping(text: string): Port[] | string {

@@ -3,6 +3,7 @@ import { DURATION_PATTERN, SIZE_PATTERN } from './human-units.ts';
 import { LIMITS } from './limits.ts';
 import { BACKED_UP, ENV_NAME_PATTERN, NAME_PATTERN } from './task-spec.ts';
 import { STACK_DOCUMENT_FIELDS } from './task-stack.ts';
+import { NETWORK_DOCUMENT_FIELDS } from './task-network.ts';
 
 // The task document as people write it. One schema: the types, the checks (schema-check.ts) and the documentation.
 
@@ -57,6 +58,7 @@ const Port = Type.Union(
         container: Whole(1, 65535, 'Port the task listens on.'),
         host: Type.Optional(Whole(0, 65535, 'Port of the machine; 0 or left out means a free one.')),
         hostIp: Type.Optional(Text('Address of the machine to publish on; all by default.', { maxLength: 45 })),
+        mode: Type.Optional(OneOf(['host', 'ingress'], 'ingress: answers on every machine; host by default.')),
         protocol: Type.Optional(OneOf(['tcp', 'udp'], 'tcp by default.')),
       },
       { ...closed, aliases: { target: 'container', published: 'host', host_ip: 'hostIp' } },
@@ -304,6 +306,7 @@ export const TaskDocument = Type.Object(
         "Placement constraints, in Docker's form: node.labels.x==y, node.name!=n, node.platform.arch==arm64. All must hold.",
       ),
     ),
+    ...NETWORK_DOCUMENT_FIELDS,
     ports: Type.Optional(Type.Array(Port, { maxItems: 64, description: 'Ports to publish.' })),
     volumes: Type.Optional(
       Type.Array(Volume, {

@@ -17,6 +17,7 @@ import { DEFAULT_STOP_SIGNAL } from './stop-signal.ts';
 import { readHealth } from './task-document-health.ts';
 import { readStackFields } from './task-stack.ts';
 import { readCpus } from './cpuset.ts';
+import { withNetworking } from './task-network.ts';
 
 // From the task document that people write to the TaskSpec that the cluster keeps: units resolved, defaults filled in,
 // and everything that is wrong said at once.
@@ -55,7 +56,8 @@ export function parseTaskDocument(document: unknown, source?: string): TaskDocum
   // Once the list is full, the remaining fields are unchecked and cannot be read.
   if (isRecord(input) && issues.length < MAX_ISSUES) {
     // Fields whose shape is wrong are already reported; the others are read all the same, so that all is said at once.
-    const spec = readDocument(soundFields(input, issues), input, issues);
+    const doc = soundFields(input, issues);
+    const spec = withNetworking(readDocument(doc, input, issues), doc, issues);
     if (issues.length === 0) {
       for (const e of specValidator.Errors(spec))
         issues.push({ path: pointerPath(e.instancePath), message: e.message });

@@ -4,6 +4,7 @@ import { LIMITS } from './limits.ts';
 import { RetentionTiers } from './retention.ts';
 import { STACK_SPEC_FIELDS } from './task-stack.ts';
 import { Cpuset } from './cpuset.ts';
+import { NETWORK_SPEC_FIELDS } from './task-network.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
 // `parseTaskDocument` (task-document.ts) turns what a person writes (YAML/JSON, '64m', '1.5s') into this.
@@ -22,6 +23,8 @@ export const PortSpec = Type.Object(
     protocol: Type.Union([Type.Literal('tcp'), Type.Literal('udp')]),
     /** Address of the machine to publish on. Absent: all. */
     hostIp: Type.Optional(Str(45)),
+    /** `host` answers on every machine. Absent: only where a replica runs. */
+    mode: Type.Optional(Type.Literal('ingress')),
   },
   closed,
 );
@@ -115,6 +118,7 @@ export const TaskSpec = Type.Object(
     /** Device classes wanted, e.g. `fpga`, as listed by the machine's facts. */
     devices: Type.Array(Str(128), { maxItems: 32 }),
     ports: Type.Array(PortSpec, { maxItems: 64 }),
+    ...NETWORK_SPEC_FIELDS,
     volumes: Type.Array(VolumeMount, { maxItems: 32 }),
     replicas: Int(0, 500),
     restart: RestartPolicy,

@@ -6,6 +6,7 @@ import type { Candidate } from '../scheduling/types.ts';
 import { isOfEpoch } from './recovery.ts';
 import type { MasterContext } from './types.ts';
 import { reservedGpus } from '../../model/devices.ts';
+import { takesHostPort } from '../../model/task-network.ts';
 
 // The machines as the master sees them: whether each is there, and what stands reserved on it. Reservations follow the
 // records (and the master's own proposals in flight) slot by slot, so that no placement has to read all tasks.
@@ -86,7 +87,7 @@ function reserve(usage: Usage, task: TaskRecord): void {
   usage.used.memoryBytes += spec.memoryBytes;
   usage.used.gpus += reservedGpus(spec);
   usage.used.copies += 1;
-  for (const p of spec.ports) if (p.host !== 0) usage.used.hostPorts.add(hostPortKey(p));
+  for (const p of spec.ports) if (takesHostPort(p)) usage.used.hostPorts.add(hostPortKey(p));
   usage.copiesOf.set(task.id, (usage.copiesOf.get(task.id) ?? 0) + 1);
 }
 

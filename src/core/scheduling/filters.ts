@@ -7,6 +7,7 @@ import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
 import type { Candidate, PlacementRequest } from './types.ts';
 import { requiredDevice } from '../../model/devices.ts';
 import { replicaLimitPerNode } from '../../model/task-stack.ts';
+import { takesHostPort } from '../../model/task-network.ts';
 
 // What keeps a machine from running a slot, in the order in which it is asked (swarmkit's pipeline of filters). A filter
 // says whether it passes; its words are made only when somebody must be told.
@@ -53,7 +54,7 @@ export function prepare(request: PlacementRequest): Prepared {
     constraints: parsed.flatMap((p) => (p.ok ? [p.constraint] : [])),
     badConstraint: bad?.ok === false ? bad.error : undefined,
     image: spec.image === '' ? '' : normalizeImage(spec.image),
-    hostPorts: spec.ports.filter((p) => p.host !== 0).map(hostPortKey),
+    hostPorts: spec.ports.filter(takesHostPort).map(hostPortKey),
   };
 }
 

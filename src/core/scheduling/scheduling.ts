@@ -12,6 +12,7 @@ import {
 } from './filters.ts';
 import type { Candidate, Placement, PlacementRequest, Rejection } from './types.ts';
 import { reservedGpus } from '../../model/devices.ts';
+import { takesHostPort } from '../../model/task-network.ts';
 
 // Which machine runs a slot: filters, then scores, as in swarmkit's scheduler (moby/swarmkit, manager/scheduler), with its
 // Explain: a slot that waits says why, machine by machine. README.md beside this file has the order of the scores.
@@ -92,7 +93,7 @@ function reserve(candidate: Candidate, { spec, taskId }: PlacementRequest): void
   used.memoryBytes += spec.memoryBytes;
   used.gpus += reservedGpus(spec);
   used.copies += 1;
-  for (const port of spec.ports) if (port.host !== 0) used.hostPorts.add(hostPortKey(port));
+  for (const port of spec.ports) if (takesHostPort(port)) used.hostPorts.add(hostPortKey(port));
   candidate.copiesOf.set(taskId, (candidate.copiesOf.get(taskId) ?? 0) + 1);
 }
 

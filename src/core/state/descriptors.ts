@@ -3,6 +3,10 @@ import type { ApplyResult, Command, CommandMeta, FeatureCommand } from '../../mo
 import { type Checked, checker } from '../../model/record-schemas.ts';
 import type { Change } from './change.ts';
 import type { ClusterState } from './types.ts';
+import type { TaskId } from '../../model/ids.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import type { Refusal } from './results.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 
 // How a kind of record or command is declared. One declaration covers storage, snapshots, validation, export and change notices.
 
@@ -92,6 +96,8 @@ export function defineCommand<S extends TSchema>(definition: {
 export interface ApplyHook {
   readonly since: number;
   run(change: Change, command: Command): void;
+  /** May refuse a new or updated task before anything changes. */
+  checkTask?(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined;
 }
 
 /** What a feature adds to the replicated state machine. */
@@ -105,4 +111,13 @@ export interface Catalog {
   readonly records: ReadonlyMap<string, RecordDescriptor>;
   readonly commands: ReadonlyMap<string, CommandDescriptor>;
   readonly hooks: readonly ApplyHook[];
+}
+
+/** The first objection of any feature to a new or updated task. */
+export function featureRefusal(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined {
+  for (const hook of state.catalog.hooks) {
+    const refusal = clusterSupports(state, hook.since) ? hook.checkTask?.(state, id, spec) : undefined;
+    if (refusal !== undefined) return refusal;
+  }
+  return undefined;
 }

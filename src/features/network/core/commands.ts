@@ -1,0 +1,182 @@
+import { Type } from 'typebox';
+import type { FeatureCore } from '../../../core/peer/feature.ts';
+import { addEvent, type Change } from '../../../core/state/change.ts';
+import { defineCommand } from '../../../core/state/descriptors.ts';
+import { OK, type Refusal, refused } from '../../../core/state/results.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
+import { CLOSED, Labels } from '../../../model/record-schemas.ts';
+import {
+  DEFAULT_NETWORK,
+  isIngress,
+  NetworkName,
+  networkIssues,
+  networkMode,
+  networksOf,
+} from '../../../model/task-network.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { Endpoint, NetworkConfig } from '../model.ts';
+import { contains, machineCapacity, nextFree, rangeProblem, vipCapacity } from './addresses.ts';
+import { CONFIG_ID, configOf, configs, machines, networks, vips } from './records.ts';
+
+export const BUILT_IN_NETWORKS: readonly string[] = [DEFAULT_NETWORK, 'host', 'none'];
+const MAX_CREATED_NETWORKS = 1000;
+const DOMAIN_LABEL = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/;
+const ENLARGE = 'choose a larger one with task-org network configure --range';
+
+const needsVip = (spec: TaskSpec | undefined): boolean => spec !== undefined && networkMode(spec) === 'bridge';
+
+/** The search starts at the log index, so a freed VIP is not reused while DNS answers for it may be cached. */
+function assignVips(change: Change, tasks: Iterable<TaskId>): void {
+  const { state } = change;
+  const { range } = configOf(state);
+  if (range === undefined) return;
+  const missing: TaskId[] = [];
+  for (const id of tasks) {
+    if (!needsVip(state.tasks.get(id)?.spec)) vips.delete(change, id);
+    else if (vips.get(state, id) === undefined) missing.push(id);
+  }
+  if (missing.length === 0) return;
+  const taken = new Set(Array.from(vips.all(state).values(), ({ index }) => index));
+  let index: number | undefined = change.index;
+  for (const id of missing.sort()) {
+    index = nextFree(index, vipCapacity(range), (i) => taken.has(i));
+    if (index === undefined) return;
+    taken.add(index);
+    vips.put(change, id, { index });
+  }
+}
+
+function rangeConflict(state: ClusterState, range: string): string | undefined {
+  const tasks = [...state.tasks.values()].filter(({ spec }) => needsVip(spec));
+  const members = [...machines.all(state).values()];
+  if (members.some(({ address }) => contains(range, address))) return `${range} overlaps the machines' own network`;
+  if (tasks.length > vipCapacity(range) || members.some(({ index }) => index >= machineCapacity(range)))
+    return `${range} is too small: it holds ${machineCapacity(range)} machines and ${vipCapacity(range)} tasks`;
+  if (members.length > 0 && tasks.some(({ slots }) => slots.some((slot) => slot.state.kind === 'assigned')))
+    return 'it cannot change while containers run; stop their tasks first';
+  return undefined;
+}
+
+export const configure = defineCommand({
+  name: 'network.configure',
+  since: 8,
+  schema: Type.Object({ values: NetworkConfig, overwrite: Type.Boolean() }, CLOSED),
+  apply: (change, { values, overwrite }) => {
+    const { state } = change;
+    const before = configOf(state);
+    const after = overwrite ? { ...before, ...values } : { ...values, ...before };
+    if (after.domain?.split('.').some((label) => !DOMAIN_LABEL.test(label)))
+      return refused('refused', `domain: expected a lower-case name such as lab.internal, found '${after.domain}'`);
+    const range = after.range === before.range ? undefined : after.range;
+    const problem = range === undefined ? undefined : (rangeProblem(range) ?? rangeConflict(state, range));
+    if (problem !== undefined) return refused('refused', `range: ${problem}`);
+    configs.put(change, CONFIG_ID, after);
+    if (range !== undefined) {
+      const tasks = [...state.tasks.keys()].sort();
+      for (const id of tasks) vips.delete(change, id);
+      assignVips(change, tasks);
+    }
+    if (overwrite)
+      addEvent(change, 'network.configured', 'network', `network ${Object.keys(values).sort().join(', ')} set`);
+    return OK;
+  },
+});
+
+/** A machine announces its endpoint. The first time, it is given a subnet. */
+export const registerMachine = defineCommand({
+  name: 'network.register',
+  since: 8,
+  schema: Endpoint,
+  apply: (change, endpoint) => {
+    const { state, by } = change;
+    const { range } = configOf(state);
+    if (range === undefined || !state.peers.has(by)) return refused('stale', 'the machine has not joined yet');
+    const taken = new Set(Array.from(machines.all(state).values(), ({ index }) => index));
+    const index = machines.get(state, by)?.index ?? nextFree(0, machineCapacity(range), (i) => taken.has(i));
+    if (index === undefined) return refused('limit', `the range ${range} has no subnet left; ${ENLARGE}`);
+    machines.put(change, by, { ...endpoint, index });
+    return OK;
+  },
+});
+
+/** The alphabetically first match, so that every peer words a refusal alike. */
+function findTask(state: ClusterState, matches: (spec: TaskSpec, id: TaskId) => boolean): string | undefined {
+  return [...state.tasks.values()]
+    .filter(({ spec, id }) => matches(spec, id))
+    .map(({ spec }) => spec.name)
+    .sort()[0];
+}
+
+export const createNetwork = defineCommand({
+  name: 'network.create',
+  since: 8,
+  schema: Type.Object({ name: NetworkName, labels: Labels }, CLOSED),
+  apply: (change, { name, labels }) => {
+    if (BUILT_IN_NETWORKS.includes(name) || networks.get(change.state, name))
+      return refused('already_exists', `the network ${name} exists already`);
+    if (networks.all(change.state).size >= MAX_CREATED_NETWORKS)
+      return refused('limit', `the cluster has ${MAX_CREATED_NETWORKS} networks; remove one first`);
+    networks.put(change, name, { labels });
+    addEvent(change, 'network.created', name, `network ${name} created`);
+    return OK;
+  },
+});
+
+export const removeNetwork = defineCommand({
+  name: 'network.remove',
+  since: 8,
+  schema: Type.Object({ name: NetworkName }, CLOSED),
+  apply: (change, { name }) => {
+    if (BUILT_IN_NETWORKS.includes(name)) return refused('refused', `${name} is built in and cannot be removed`);
+    const user = findTask(change.state, (spec) => networksOf(spec).some((network) => network.name === name));
+    if (user !== undefined) return refused('refused', `task ${user} uses the network ${name}; remove the task first`);
+    if (!networks.get(change.state, name)) return refused('not_found', `no network ${name}`);
+    networks.delete(change, name);
+    addEvent(change, 'network.removed', name, `network ${name} removed`);
+    return OK;
+  },
+});
+
+function checkTask(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined {
+  const [issue] = networkIssues(spec);
+  if (issue !== undefined) return refused('refused', `${issue.path}: ${issue.message}`);
+  const findOther = (matches: (other: TaskSpec) => boolean) =>
+    findTask(state, (other, otherId) => otherId !== id && matches(other));
+  for (const port of spec.ports.filter(({ host }) => host !== 0)) {
+    const owner = findOther(({ ports }) =>
+      ports.some((p) => p.host === port.host && p.protocol === port.protocol && (isIngress(p) || isIngress(port))),
+    );
+    if (owner !== undefined)
+      return refused('refused', `port ${port.host}/${port.protocol} is taken by task ${owner}; choose another`);
+  }
+  const { range } = configOf(state);
+  const { address } = spec;
+  if (address !== undefined) {
+    const owner = findOther((other) => other.address === address);
+    if (owner !== undefined) return refused('refused', `address ${address} is taken by task ${owner}; choose another`);
+    if ([...machines.all(state).values()].some((one) => one.address === address) || (range && contains(range, address)))
+      return refused(
+        'refused',
+        `address ${address} belongs to a machine or to the service network; choose a free LAN address`,
+      );
+  }
+  if (range && needsVip(spec) && !vips.get(state, id) && vips.all(state).size >= vipCapacity(range))
+    return refused('limit', `the range ${range} has no address left for a task; ${ENLARGE}`);
+  return undefined;
+}
+
+export const networkCore: FeatureCore = {
+  records: [configs, machines, vips, networks],
+  commands: [configure, registerMachine, createNetwork, removeNetwork],
+  afterApply: {
+    since: 8,
+    checkTask,
+    run: (change) => {
+      assignVips(change, change.tasks);
+      if (!change.peersChanged) return;
+      for (const id of [...machines.all(change.state).keys()].sort())
+        if (!change.state.peers.has(id as NodeId)) machines.delete(change, id);
+    },
+  },
+};

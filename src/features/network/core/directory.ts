@@ -1,0 +1,98 @@
+import type { MemberView } from '../../../core/membership/types.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import type { NodeFacts, ReplicaFact } from '../../../model/facts.ts';
+import { compareGeneration, type Generation, sameGeneration } from '../../../model/generation.ts';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
+import { type NetworkAttachment, networksOf } from '../../../model/task-network.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { vipOf } from './records.ts';
+
+// Where every task can be reached, as this peer sees it. It needs no quorum, so each side of a partition finds its own replicas.
+
+export interface ServiceReplica {
+  readonly taskId: TaskId;
+  readonly slot: number;
+  readonly generation: Generation;
+  readonly node: NodeId;
+  /** Absent when it is not on the service network. Every start gets a new one. */
+  readonly address?: string;
+  readonly ports: ReplicaFact['ports'];
+  /** Running and passing its health check, by its machine's last report. */
+  readonly healthy: boolean;
+}
+
+export interface Service {
+  readonly id: TaskId;
+  readonly spec: TaskSpec;
+  readonly vip: string | undefined;
+  readonly networks: readonly NetworkAttachment[];
+  /** Those that may have open connections: starting, unhealthy and stopping ones too. */
+  readonly replicas: readonly ServiceReplica[];
+  /** Those that get new connections, by slot. */
+  readonly ready: readonly ServiceReplica[];
+}
+
+export interface DirectoryInput {
+  readonly state: ClusterState;
+  readonly facts: ReadonlyMap<NodeId, NodeFacts>;
+  readonly members: ReadonlyMap<NodeId, Pick<MemberView, 'status'>>;
+  /** The replicas of the previous result. They bridge the gap in the facts while an agent restarts. */
+  readonly previous?: readonly ServiceReplica[];
+}
+
+export function serviceDirectory(input: DirectoryInput): Service[] {
+  const { state, members } = input;
+  const isReachable = ({ node }: ServiceReplica): boolean => {
+    const status = members.get(node)?.status;
+    return status === 'left' ? state.peers.get(node)?.maintenance === 'restart' : status !== 'dead';
+  };
+  const byTask = Map.groupBy(knownReplicas(input), ({ taskId }) => taskId);
+  return Array.from(state.tasks.values(), ({ id, spec }) => {
+    const known = (byTask.get(id) ?? []).sort(
+      (a, b) => a.slot - b.slot || compareGeneration(b.generation, a.generation),
+    );
+    const reachable = known.filter(isReachable);
+    const ready = reachable.filter(({ healthy }) => healthy).filter((one, i, all) => all[i - 1]?.slot !== one.slot);
+    // Connections to an unreachable replica are kept until there is another one to turn to: the outage may be brief.
+    return {
+      id,
+      spec,
+      vip: vipOf(state, id),
+      networks: networksOf(spec),
+      replicas: ready.length > 0 ? reachable : known,
+      ready,
+    };
+  });
+}
+
+function knownReplicas({ state, facts, previous = [] }: DirectoryInput): ServiceReplica[] {
+  const unreported = new Map(previous.map((one) => [`${one.node}/${one.taskId}/${one.slot}`, one]));
+  const wasHealthy = new Set(previous.filter((one) => one.healthy).map((one) => one.address));
+  const replicas: ServiceReplica[] = [];
+  for (const [node, { copies }] of facts) {
+    for (const { taskId, slot, generation, address, ports, health, state: phase } of copies) {
+      if (phase !== 'preparing') unreported.delete(`${node}/${taskId}/${slot}`);
+      if (phase !== 'running' && phase !== 'stopping') continue;
+      // A restarted agent reports `starting` until its first check.
+      const passes = health === 'starting' ? address !== undefined && wasHealthy.has(address) : health !== 'unhealthy';
+      replicas.push({
+        taskId,
+        slot,
+        generation,
+        node,
+        ...(address && { address }),
+        ports,
+        healthy: phase === 'running' && passes,
+      });
+    }
+  }
+  for (const one of unreported.values()) {
+    const slot = state.tasks.get(one.taskId)?.slots[one.slot];
+    const isAssigned =
+      slot?.state.kind === 'assigned' &&
+      slot.state.node === one.node &&
+      sameGeneration(slot.generation, one.generation);
+    if (isAssigned || (one.generation.provisional && !facts.has(one.node))) replicas.push(one);
+  }
+  return replicas.filter(({ node }) => state.peers.has(node));
+}

@@ -1,0 +1,33 @@
+import { type Static, Type } from 'typebox';
+import { CLOSED, Whole } from '../../model/record-schemas.ts';
+import { Ipv4 } from '../../model/task-network.ts';
+
+export const DEFAULT_DOMAIN = 'taskorg.internal';
+
+export const Transport = Type.Union([Type.Literal('wireguard'), Type.Literal('vxlan'), Type.Literal('routes')]);
+export type Transport = Static<typeof Transport>;
+
+/** Cluster-wide. A field is absent until a setting or the first machine on the service network decides it. */
+export const NetworkConfig = Type.Object(
+  {
+    domain: Type.Optional(Type.String({ maxLength: 120 })),
+    range: Type.Optional(Type.String({ maxLength: 64 })),
+    transport: Type.Optional(Transport),
+    /** UDP port of the tunnel. */
+    port: Type.Optional(Whole(1, 65535)),
+  },
+  CLOSED,
+);
+export type NetworkConfig = Static<typeof NetworkConfig>;
+export type CompleteConfig = Required<Omit<NetworkConfig, 'domain'>>;
+
+/** How other machines reach a machine's containers. */
+export const Endpoint = Type.Object(
+  { address: Ipv4, mtu: Whole(576, 65536), publicKey: Type.String({ pattern: '^[A-Za-z0-9+/]{43}=$' }) },
+  CLOSED,
+);
+export type Endpoint = Static<typeof Endpoint>;
+
+/** `index` selects its subnet. */
+export const Machine = Type.Object({ ...Endpoint.properties, index: Whole(0, 65535) }, CLOSED);
+export type Machine = Static<typeof Machine>;

@@ -1,0 +1,118 @@
+import { type Static, Type } from 'typebox';
+import { IsIPv4 } from 'typebox/format';
+import type { FieldIssue } from './errors.ts';
+import type { TaskSpec } from './task-spec.ts';
+
+// The `networks` and `address` fields of a task, and its ingress ports.
+
+const closed = { additionalProperties: false } as const;
+const MAX_NETWORKS = 16;
+
+export const DEFAULT_NETWORK = 'default';
+export const NetworkName = Type.String({
+  pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$',
+  expected: 'a name of 1 to 128 letters, digits, _ . and -',
+});
+const Aliases = Type.Array(NetworkName, { maxItems: 16, description: 'More names for the task in this network.' });
+const NetworkAttachment = Type.Object({ name: NetworkName, aliases: Aliases }, closed);
+export type NetworkAttachment = Static<typeof NetworkAttachment>;
+export const Ipv4 = Type.String({ pattern: '^((25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)(\\.(?!$)|$)){4}$' });
+
+export const NETWORK_SPEC_FIELDS = {
+  /** Absent: the default network. */
+  networks: Type.Optional(Type.Array(NetworkAttachment, { minItems: 1, maxItems: MAX_NETWORKS })),
+  /** Floating LAN address. */
+  address: Type.Optional(Ipv4),
+};
+
+const NetworkDocument = Type.Object({
+  networks: Type.Optional(
+    Type.Array(
+      Type.Union([NetworkName, Type.Object({ name: NetworkName, aliases: Type.Optional(Aliases) }, closed)], {
+        expected: 'the name of a network, or {name, aliases}',
+      }),
+      { maxItems: MAX_NETWORKS, description: 'Networks to join, or one of host and none. Left out: default.' },
+    ),
+  ),
+  address: Type.Optional(
+    Type.String({
+      maxLength: 64,
+      description: 'A free IPv4 address of the LAN that moves with the task. Implies onPartition: stop.',
+    }),
+  ),
+});
+export const NETWORK_DOCUMENT_FIELDS = NetworkDocument.properties;
+
+type Port = TaskSpec['ports'][number];
+
+export const isIngress = (port: Port): boolean => port.mode === 'ingress';
+/** Whether each replica occupies a fixed port of its machine. */
+export const takesHostPort = (port: Port): boolean => port.host !== 0 && !isIngress(port);
+
+/** `bridge`: on the service network. A process always uses its machine's network. */
+export function networkMode({ runtime, networks }: TaskSpec): 'bridge' | 'host' | 'none' {
+  const name = runtime === 'process' ? 'host' : networks?.[0]?.name;
+  return name === 'host' || name === 'none' ? name : 'bridge';
+}
+
+const DEFAULT_ATTACHMENTS: readonly NetworkAttachment[] = [{ name: DEFAULT_NETWORK, aliases: [] }];
+export const networksOf = (spec: TaskSpec): readonly NetworkAttachment[] => spec.networks ?? DEFAULT_ATTACHMENTS;
+
+/** Adds the document's network fields to a spec. Problems are appended to `issues`. */
+export function withNetworking(
+  base: TaskSpec,
+  doc: Static<typeof NetworkDocument> & { readonly onPartition?: TaskSpec['onPartition'] },
+  issues: FieldIssue[],
+): TaskSpec {
+  const networks = (doc.networks ?? [])
+    .filter((entry) => entry !== null)
+    .map((entry) => (typeof entry === 'string' ? { name: entry, aliases: [] } : { aliases: [], ...entry }));
+  const spec: TaskSpec = {
+    ...base,
+    ...(networks.length > 0 && { networks }),
+    ...(doc.address !== undefined && { address: doc.address, onPartition: doc.onPartition ?? 'stop' }),
+  };
+  issues.push(...networkIssues(spec));
+  return spec;
+}
+
+export function networkIssues(spec: TaskSpec): FieldIssue[] {
+  const problems = { networks: networksProblem(spec), ports: portsProblem(spec), address: addressProblem(spec) };
+  return Object.entries(problems).flatMap(([path, message]) => (message === undefined ? [] : [{ path, message }]));
+}
+
+function networksProblem({ networks = [], runtime }: TaskSpec): string | undefined {
+  for (const [i, { name, aliases }] of networks.entries()) {
+    if (networks.findIndex((other) => other.name === name) < i) return `${name} is given twice`;
+    if ((name === 'host' || name === 'none') && (networks.length > 1 || aliases.length > 0))
+      return `${name} cannot be combined with other networks or with aliases`;
+    if (name === 'none' && runtime === 'process') return "none needs a container: a process uses its machine's network";
+  }
+  return undefined;
+}
+
+function portsProblem(spec: TaskSpec): string | undefined {
+  if (spec.runtime === 'docker' && networkMode(spec) !== 'bridge' && spec.ports.length > 0)
+    return `cannot be published from the network ${networkMode(spec)}; leave them out`;
+  for (const { host, hostIp, container } of spec.ports.filter(isIngress)) {
+    if (host === 0) return `ingress port ${container} needs a fixed host port, such as 8080:${container}`;
+    if (hostIp !== undefined) return `ingress port ${host} answers on every address; leave out ${hostIp}`;
+  }
+  return undefined;
+}
+
+function addressProblem(spec: TaskSpec): string | undefined {
+  const { address, ports } = spec;
+  if (address === undefined) return undefined;
+  const first = Number.parseInt(address, 10);
+  if (!IsIPv4(address) || first === 0 || first === 127 || first >= 224)
+    return `expected an IPv4 address of the LAN such as 192.168.1.50, found '${address}'`;
+  if (spec.replicas > 1 || ('mode' in spec && spec.mode === 'global'))
+    return 'belongs to one replica; for several, use an ingress port';
+  if (spec.onPartition !== 'stop') return 'needs onPartition: stop, or both sides of a partition would hold it';
+  if (networkMode(spec) === 'none') return 'cannot be used with the network none';
+  if (ports.some(({ hostIp }) => hostIp === address)) return 'serves every published port; leave it out of ports';
+  if (networkMode(spec) === 'bridge' && ports.every(({ hostIp }) => hostIp !== undefined))
+    return 'serves only published ports; publish one, for example with -p 80';
+  return undefined;
+}
