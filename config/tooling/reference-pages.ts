@@ -15,7 +15,7 @@ interface Schema {
   readonly maxItems?: number;
   readonly anyOf?: readonly Schema[];
   readonly items?: Schema;
-  readonly required?: readonly string[];
+  readonly required?: readonly string[] | undefined;
   readonly properties?: Readonly<Record<string, Schema>>;
   readonly patternProperties?: Readonly<Record<string, Schema>>;
 }

@@ -128,7 +128,7 @@ describe('the data of a task', { timeout: 180_000 }, () => {
     expect(await refused('volume', 'import', '--yes', 'notes', join(home, 'deep/big'))).toContain('no tar archive');
     await ok('volume', 'cp', join(home, 'deep/big'), 'notes:/data/gone-with-the-import');
     expect(await ok('volume', 'import', '--yes', 'notes', archive)).toMatch(
-      /^notes goes on from \w{12}: .* 5\.7MiB\n$/,
+      /^notes continues from \w{12}: .* 5\.7MiB\n$/,
     );
     await ok('start', 'notes');
     await ok('apply', '--wait', '-f', await documentOf('notes'));
