@@ -83,10 +83,25 @@ function* tokens(text: string, lines: LineCounter): Generator<CST.Token> {
   yield* parser.end();
 }
 
+/** A value with one of the custom tags that the reader was asked to keep. */
+export class TaggedValue {
+  readonly tag: string;
+  readonly value: unknown;
+  constructor(tag: string, value: unknown) {
+    this.tag = tag;
+    this.value = value;
+  }
+}
+
 /** Converts the documents of one file to plain values, with numbers and booleans as SourceScalars. */
 export class YamlValueReader {
   readonly #anchors = new Map<string, { readonly value: unknown; readonly size: number }>();
+  readonly #tags: readonly string[];
   #size = 0;
+
+  constructor(tags: readonly string[] = []) {
+    this.#tags = tags;
+  }
 
   /** Throws YamlInputError on duplicate keys, bad aliases and bad merges. */
   read(document: Document.Parsed): unknown {
@@ -97,7 +112,8 @@ export class YamlValueReader {
   #node(node: ParsedNode | null): unknown {
     if (node === null) return null;
     const before = this.#size;
-    const value = this.#value(node);
+    const plain = this.#value(node);
+    const value = node.tag && this.#tags.includes(node.tag) ? new TaggedValue(node.tag, plain) : plain;
     this.#size += NODE_SIZE;
     if (this.#size > MAX_EXPANDED_SIZE)
       throw errorAt(node, `is larger than ${MAX_EXPANDED_SIZE / 1024 ** 2} MiB with its aliases expanded`);
@@ -122,7 +138,8 @@ export class YamlValueReader {
     const { value, source } = node;
     this.#size += source.length;
     // An unquoted `!secret` is a tag on an empty value: the text would be lost.
-    if (node.tag?.startsWith('!') && source === '') throw errorAt(node, 'text that starts with ! must be quoted');
+    if (node.tag?.startsWith('!') && source === '' && !this.#tags.includes(node.tag))
+      throw errorAt(node, 'text that starts with ! must be quoted');
     if (typeof value === 'number' || typeof value === 'boolean') return new SourceScalar(value, source);
     return value === null ? null : source;
   }
@@ -142,7 +159,7 @@ export class YamlValueReader {
         continue;
       }
       for (const base of [value].flat()) {
-        if (!isRecord(base) || base instanceof SourceScalar)
+        if (!isRecord(base) || base instanceof SourceScalar || base instanceof TaggedValue)
           throw errorAt(pair.key, 'expected a map or a list of maps after <<');
         for (const [name, item] of Object.entries(base)) if (!entries.has(name)) entries.set(name, item);
       }

@@ -27,6 +27,21 @@ const MAX_ERRORS = 20;
 
 /** `schema` decides the types of scalars (see coerceValue); it is not checked here. Empty documents are left out. */
 export function readSource(source: string, format: 'yaml' | 'json', schema: TSchema = {}): SourceResult {
+  const reader = new YamlValueReader();
+  return readDocuments(source, format, (document) => coerceValue(schema, reader.read(document)));
+}
+
+/** Leaves numbers and booleans as SourceScalars, and values with one of `tags` as TaggedValues. */
+export function readTaggedSource(source: string, tags: readonly string[]): SourceResult {
+  const reader = new YamlValueReader(tags);
+  return readDocuments(source, 'yaml', (document) => reader.read(document));
+}
+
+function readDocuments(
+  source: string,
+  format: 'yaml' | 'json',
+  read: (document: Document.Parsed) => unknown,
+): SourceResult {
   if (source.length > MAX_SOURCE_CHARS) return failure(1, 1, `is longer than ${MAX_SOURCE_CHARS / 1024 / 1024} MiB`);
   const text = source.replace(/^\ufeff/, '');
   if (format === 'json') {
@@ -46,7 +61,6 @@ export function readSource(source: string, format: 'yaml' | 'json', schema: TSch
       message: hasNoBreakSpace ? `${message}; this line contains a non-breaking space` : message,
     };
   };
-  const reader = new YamlValueReader();
   const documents: SourceDocument[] = [];
   const errors: SourceError[] = [];
   try {
@@ -55,7 +69,7 @@ export function readSource(source: string, format: 'yaml' | 'json', schema: TSch
       if (errors.length === MAX_ERRORS) break;
       if (errors.length > 0 || isEmpty(document)) continue;
       documents.push({
-        value: coerceValue(schema, reader.read(document)),
+        value: read(document),
         lineOf: (path) => lineOf(document, lines, path),
       });
     }

@@ -1,0 +1,83 @@
+import { relative } from 'node:path';
+import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
+import { MAX_ISSUES } from '../../../model/schema-check.ts';
+import { ValueError } from './interpolate.ts';
+
+/** `FILE:LINE: KEY`, computed only when a message needs it. */
+export type Location = () => string;
+
+/** All files of a project with their variables filled in, in characters. */
+const MAX_PROJECT_SIZE = 32 * 1024 * 1024;
+const MAX_WARNINGS = 1000;
+
+/** Collects a project's errors and warnings, and remembers where each key was written. */
+export class Diagnostics {
+  readonly warnings = new Set<string>();
+  readonly #errors: FieldIssue[] = [];
+  readonly #unset = new Set<string>();
+  readonly #keys = new WeakMap<object, Map<string, Location>>();
+  readonly #directory: string;
+  #size = 0;
+
+  constructor(directory: string) {
+    this.#directory = directory;
+  }
+
+  fileName(path: string): string {
+    const short = relative(this.#directory, path);
+    return short.startsWith('..') ? path : short;
+  }
+
+  remember(parent: object, key: string, where: Location): void {
+    this.#keys.set(parent, (this.#keys.get(parent) ?? new Map<string, Location>()).set(key, where));
+  }
+
+  /** For a merged object. Later sources win. */
+  inherit(merged: object, ...sources: readonly object[]): void {
+    this.#keys.set(merged, new Map(sources.flatMap((source) => [...(this.#keys.get(source) ?? [])])));
+  }
+
+  /** Where `parent[key]` was written, or else `parent` itself. */
+  locate(parent: object, key = ''): Location {
+    const keys = this.#keys.get(parent);
+    return keys?.get(key) ?? keys?.get('') ?? (() => key);
+  }
+
+  error(where: Location, message: string): void {
+    this.#errors.push({ path: where(), message });
+    if (this.#errors.length >= MAX_ISSUES) this.throwErrors();
+  }
+
+  warn(where: Location, message: string): void {
+    if (this.warnings.size < MAX_WARNINGS) this.warnings.add(`${where()}: ${message}`);
+  }
+
+  unsetVariable(where: Location, name: string): void {
+    if (!this.#unset.has(name)) this.warn(where, `the variable ${name} is not set; using an empty value`);
+    this.#unset.add(name);
+  }
+
+  /** Records a ValueError and returns undefined, so that one run reports every mistake. */
+  attempt<T>(where: Location, work: () => T): T | undefined {
+    try {
+      return work();
+    } catch (error) {
+      if (!(error instanceof ValueError)) throw error;
+      this.error(where, error.message);
+      return undefined;
+    }
+  }
+
+  spend(size: number): void {
+    this.#size += size;
+    if (this.#size > MAX_PROJECT_SIZE)
+      throw new TaskOrgError('invalid_input', 'the Compose project is larger than 32 MiB when expanded');
+  }
+
+  throwErrors(): void {
+    if (this.#errors.length > 0)
+      throw new TaskOrgError('invalid_input', 'the Compose project has errors; nothing was changed', {
+        details: this.#errors,
+      });
+  }
+}

@@ -1,0 +1,145 @@
+import { basename, dirname, join, resolve } from 'node:path';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { SourceScalar } from '../../../model/schema-coerce.ts';
+import { Diagnostics } from './diagnostics.ts';
+import type { ComposeFile, Service } from './file-schema.ts';
+import { interpolate, type Variables } from './interpolate.ts';
+import { addDefaults, resolveEnvFiles, resolveResources, selectServices } from './normalize.ts';
+import { ProjectReader, type ReadFile } from './read-files.ts';
+import { isMap } from './readers.ts';
+
+export interface LoadOptions {
+  readonly cwd: string;
+  readonly environment: Readonly<Record<string, string | undefined>>;
+  readonly readFile: ReadFile;
+  readonly files?: readonly string[] | undefined;
+  readonly name?: string | undefined;
+  readonly directory?: string | undefined;
+  readonly envFiles?: readonly string[] | undefined;
+  readonly profiles?: readonly string[] | undefined;
+  /** Only these services and their dependencies, whatever their profiles. */
+  readonly services?: readonly string[] | undefined;
+}
+
+export interface Project {
+  readonly name: string;
+  readonly directory: string;
+  readonly files: readonly string[];
+  /** In Docker's long form, with only the selected services and the resources that they use. */
+  readonly model: ComposeFile;
+  /** The selected services, each after its dependencies. */
+  readonly services: ReadonlyMap<string, Service>;
+  /** Also those that are not selected. */
+  readonly allServices: ReadonlyMap<string, Service>;
+  readonly variables: Variables;
+  readonly relativePaths: ReadonlySet<string>;
+  readonly diagnostics: Diagnostics;
+}
+
+const FILE_NAMES = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml'];
+const OVERRIDE_NAMES = [
+  'compose.override.yml',
+  'compose.override.yaml',
+  'docker-compose.override.yml',
+  'docker-compose.override.yaml',
+];
+
+/** Throws invalid_input with the file and line of every mistake. */
+export function loadProject(options: LoadOptions): Project {
+  const { reader, files, directory, variables, name } = locateProject(options);
+  const { diagnostics, relativePaths } = reader;
+  const model = reader.read(files, { directory, variables, trail: [] }, () => '--file');
+  diagnostics.throwErrors();
+  const allServices = new Map(Object.entries(model.services ?? {}));
+  for (const service of allServices.values()) addDefaults(service, directory);
+  const profiles = options.profiles?.length ? options.profiles : splitList(variables.get('COMPOSE_PROFILES'), ',');
+  const services = selectServices(allServices, profiles, options.services ?? [], diagnostics);
+  for (const [key, service] of services)
+    resolveEnvFiles(service, reader, reader.includedVariables.get(key) ?? variables);
+  model.name = name;
+  model.services = Object.fromEntries(services);
+  delete model.version;
+  resolveResources(model, diagnostics);
+  diagnostics.throwErrors();
+  return { name, directory, files, model, services, allServices, variables, relativePaths, diagnostics };
+}
+
+/** Needs no file if the name is given, and otherwise reads only `name`, so that `down` works on a project with mistakes. */
+export function findProjectName(options: LoadOptions): string {
+  const given = options.name || options.environment.COMPOSE_PROJECT_NAME;
+  return given ? checkName(given) : locateProject(options).name;
+}
+
+const splitList = (text: string | undefined, separator: string): string[] =>
+  (text ?? '')
+    .split(separator)
+    .map((item) => item.trim())
+    .filter(Boolean);
+
+function locateProject(options: LoadOptions) {
+  const { cwd, environment } = options;
+  const reader = new ProjectReader(options.readFile, new Diagnostics(cwd));
+  const absolute = (paths: readonly string[]): string[] => paths.map((path) => resolve(cwd, path));
+  const shell = new Map(
+    Object.entries(environment).filter((entry): entry is [string, string] => entry[1] !== undefined),
+  );
+  const envFiles = absolute(
+    options.envFiles?.length ? options.envFiles : splitList(environment.COMPOSE_ENV_FILES, ','),
+  );
+  const isEnvDisabled = envFiles.length === 0 && /^(1|true)$/i.test(environment.COMPOSE_DISABLE_ENV_FILE ?? '');
+  const withEnvFiles = (outer: Map<string, string>, directory: string): Map<string, string> =>
+    isEnvDisabled ? outer : reader.variables(outer, directory, envFiles, () => '--env-file');
+  let files = absolute(options.files ?? []);
+  const start = resolve(cwd, options.directory ?? dirname(files[0] ?? '.'));
+  // This first .env can itself name the files.
+  let variables = withEnvFiles(shell, start);
+  if (files.length === 0)
+    files = absolute(splitList(variables.get('COMPOSE_FILE'), variables.get('COMPOSE_PATH_SEPARATOR') || ':'));
+  if (files.length === 0) files = discoverFiles(start, options.readFile);
+  const directory = resolve(cwd, options.directory ?? dirname(files[0] ?? '.'));
+  if (directory !== start) variables = withEnvFiles(variables, directory);
+  const declared = declaredName(reader, files, variables);
+  reader.diagnostics.throwErrors();
+  const name = checkName(
+    options.name || variables.get('COMPOSE_PROJECT_NAME') || normalizeName(declared || basename(directory)),
+  );
+  return { reader, files, directory, name, variables: variables.set('COMPOSE_PROJECT_NAME', name) };
+}
+
+function discoverFiles(start: string, readFile: ReadFile): string[] {
+  for (let directory = start; ; directory = dirname(directory)) {
+    const [main, override] = [FILE_NAMES, OVERRIDE_NAMES].map((names) =>
+      names.map((name) => join(directory, name)).find((path) => readFile(path) !== undefined),
+    );
+    if (main !== undefined) return override === undefined ? [main] : [main, override];
+    if (dirname(directory) === directory)
+      throw new TaskOrgError('invalid_input', `there is no compose.yaml in ${start} or above it`, {
+        hint: 'name the file with -f, or a deployed project with -p',
+      });
+  }
+}
+
+function declaredName(reader: ProjectReader, files: readonly string[], variables: Variables): string | undefined {
+  const name = files
+    .flatMap((file) => reader.documents(file, () => '--file'))
+    .map(({ value }) => (isMap(value) ? value.name : undefined))
+    .findLast(Boolean);
+  if (typeof name !== 'string') return name instanceof SourceScalar ? name.text : undefined;
+  return reader.diagnostics.attempt(
+    () => 'name',
+    () => interpolate(name, { get: (key) => variables.get(key), onUnset: () => {} }),
+  );
+}
+
+const normalizeName = (name: string): string =>
+  name
+    .toLowerCase()
+    .replace(/[^a-z0-9_-]/g, '')
+    .replace(/^[_-]+/, '');
+
+function checkName(name: string): string {
+  if (name !== '' && name.length <= 63 && name === normalizeName(name)) return name;
+  throw new TaskOrgError('invalid_input', name ? `'${name}' is not a valid project name` : 'the project has no name', {
+    hint: 'set name: in the file, or use -p: up to 63 lowercase letters, digits, - and _, the first a letter or digit',
+  });
+}

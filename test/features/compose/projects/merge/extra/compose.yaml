@@ -1,0 +1,3 @@
+services:
+  extra: {image: "a:${TAG}", environment: [TAG], volumes: ["./x:/x", "store:/s"]}
+volumes: {store: }
