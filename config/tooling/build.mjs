@@ -22,6 +22,7 @@ const entries = {
   boot: 'src/boot.ts',
   'data-worker': 'src/data-worker.ts',
   'port-check': 'src/port-check.ts',
+  sidecar: 'src/features/sidecar/main.ts',
   demo: 'src/cli/demo.ts',
   simulate: 'src/cli/simulate.ts',
 };

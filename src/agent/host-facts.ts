@@ -2,6 +2,7 @@ import { createHostMetrics } from '../adapters/host/host-metrics.ts';
 import { otherTerms } from '../core/lease/terms.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import type { Log } from '../ports/log.ts';
+import type { FeatureService } from '../services/feature-service.ts';
 import type { AgentAdapters } from './adapters.ts';
 import { type HostWatch, probeAddresses, watchHost } from './host-watch.ts';
 import type { AgentPeer } from './peer.ts';
@@ -15,6 +16,7 @@ export function publishHostFacts(deps: {
   readonly name: string;
   readonly adapters: AgentAdapters;
   readonly peer: AgentPeer;
+  readonly features: readonly FeatureService[];
   readonly log: Log;
 }): Promise<HostWatch> {
   const { settings, dataDir, name, log } = deps;
@@ -33,7 +35,12 @@ export function publishHostFacts(deps: {
     available: copies.available,
     addresses: () => (settings.announce.length > 0 ? settings.announce : transport.addresses()),
     bootProbe: () => probeAddresses(boot?.facts.probePort ?? 0, loopbackOnly),
-    problems: () => [...engineProblems(), ...supervisors.fenceProblems, ...leaseProblems()],
+    problems: () => [
+      ...engineProblems(),
+      ...supervisors.fenceProblems,
+      ...leaseProblems(),
+      ...deps.features.flatMap((feature) => feature.problems?.() ?? []),
+    ],
     canFence: () => boot?.facts.selfTest.ok === true,
     log,
     post: (head) => driver.post({ type: 'host-facts', head }),

@@ -72,6 +72,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
   Cluster: [
     ['node', 'manage machines', async () => (await import('./commands/node/index.ts')).nodeCommands],
     ['cluster', 'manage the cluster', async () => (await import('./commands/cluster/status.ts')).clusterCommands],
+    [
+      'resolve',
+      "look up a name in the cluster's DNS",
+      async () => (await import('../features/dns/cli.ts')).resolveCommand,
+    ],
     ['token', 'create a join token', async () => (await import('./commands/cluster/token.ts')).tokenCommand],
     ['events', 'show cluster events', async () => (await import('./commands/cluster/events.ts')).eventsCommand],
     [

@@ -74,18 +74,18 @@ export class Demo {
       `${PEERS} peers found each other and elected node${await fleet.master()} master in ${seconds(performance.now() - from)}.`,
     );
 
-    const before = await this.#startTask();
+    const port = await freePort();
+    const before = await this.#startTask(port);
     const holder = Number(before.node.slice('node'.length));
     print(`Task "${TASK}" runs on ${before.node}, generation ${before.generation}. Its ledger takes lines:`);
-    const port = before.slots[0]?.ports[0]?.host ?? 0;
     await untilAnswers(port);
-    for (let i = 0; i < 3; i++) print(`  POST /append -> ${(await ask(port, 'POST')).trim()}`);
+    for (let i = 0; i < 3; i++) print(`  POST ${urlOf(port)}/append -> ${(await ask(port, 'POST')).trim()}`);
     const backup = await this.#backUp();
     print(
       `Its volume is backed up to ${backup.holders.filter((n) => n !== before.node).join(' and ')}, by itself every second.`,
     );
 
-    const { after, steps } = await this.#pullThePlug(holder, before);
+    const { after, steps } = await this.#pullThePlug(holder, before, port);
     print('');
     print(`Pulled the plug on ${before.node}: its peer and everything it ran were killed outright.`);
     print('');
@@ -95,7 +95,7 @@ export class Demo {
     print(
       `"${TASK}" runs again on ${after.node}, generation ${after.generation}, ${Math.round(recoveredMs)} ms after the plug was pulled, with its data.`,
     );
-    const lines = linesIn(await ask(after.slots[0]?.ports[0]?.host ?? 0, 'GET'));
+    const lines = linesIn(await ask(port, 'GET'));
     if (lines < 3) throw new Error(`the ledger has ${lines} lines on ${after.node}, 3 were backed up`);
     if (this.#options.exit) return 0;
     this.#invite(holder);
@@ -152,10 +152,10 @@ export class Demo {
     return new ApiClient({ host: `unix:${apiSocket(this.#dataDir(node))}` });
   }
 
-  async #startTask(): Promise<TaskView> {
+  async #startTask(port: number): Promise<TaskView> {
     const common = {
       name: TASK,
-      ports: ['0:8080'],
+      ports: [{ host: port, container: 8080, mode: 'ingress' }],
       volumes: [{ name: 'data', path: '/data' }],
       backup: { every: '1s' },
       // Any survivor may run it at once. Without this it would wait for its lease: never two copies, seconds later.
@@ -204,7 +204,7 @@ export class Demo {
   }
 
   /** Kills a peer with all it runs, and gathers what the survivors say of it, in milliseconds since the kill. */
-  async #pullThePlug(holder: number, before: TaskView): Promise<{ after: TaskView; steps: Step[] }> {
+  async #pullThePlug(holder: number, before: TaskView, port: number): Promise<{ after: TaskView; steps: Step[] }> {
     const survivors = Array.from({ length: PEERS }, (_, i) => i + 1).filter((n) => n !== holder);
     const watcher = survivors[0] as number;
     const masterKilled = (await this.#fleet?.master()) === holder;
@@ -253,10 +253,9 @@ export class Demo {
     for (const d of why.decisions)
       if (d.what === 'assigned' && d.generation === after.generation)
         note(d.at, 'assigned', `${d.by} assigns "${TASK}" to ${d.node}, generation ${d.generation}`);
-    const port = after.slots[0]?.ports[0]?.host ?? 0;
     note(runsAt, 'runs', `"${TASK}" is reported running on ${after.node}`);
     const answer = await untilAnswers(port);
-    note(Date.now(), 'answers', `its ledger answers there: ${answer.trim()}`);
+    note(Date.now(), 'answers', `its ledger answers at the same URL, ${urlOf(port)}: ${answer.trim()}`);
     for (const s of streams) s.destroy();
     return { after, steps: steps.sort((a, b) => a.atMs - b.atMs) };
   }
@@ -282,6 +281,7 @@ export class Demo {
       'npx task-org ps',
       `npx task-org why ${TASK}`,
       `npx task-org logs ${TASK}`,
+      `npx task-org resolve --type SRV ${TASK}`,
       'npx task-org run --runtime process --name tick -- sh -c "while :; do date; sleep 1; done"',
     ])
       print(`  ${line}`);
@@ -308,6 +308,8 @@ export class Demo {
     if (this.#dir !== '' && !keepFiles) await rm(this.#dir, { recursive: true, force: true });
   }
 }
+
+const urlOf = (port: number): string => `http://127.0.0.1:${port}`;
 
 const linesIn = (answer: string): number => (JSON.parse(answer) as { lines: number }).lines;
 

@@ -54,6 +54,10 @@ const number = (value: number, minimum: number, maximum: number, description: st
   Type.Number({ default: value, minimum, maximum, description });
 const text = (value: string, description: string, options: Readonly<Record<string, unknown>> = {}) =>
   Type.String({ default: value, maxLength: 4096, description, ...options });
+const list = (pattern: string, expected: string, description: string) =>
+  Type.Array(Type.String({ pattern, maxLength: 320, expected }), { default: [], maxItems: 16, description });
+const endpoints = (description: string) =>
+  list('^[0-9a-fA-F.:\\[\\]]+$', 'an address such as 192.168.1.10 or 127.0.0.1:7453', description);
 const flag = (value: boolean, description: string) => Type.Boolean({ default: value, description });
 const oneOf = <const T extends readonly string[]>(values: T, value: T[number], description: string) =>
   Type.Unsafe<T[number]>({
@@ -164,6 +168,22 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       port: whole(0, 0, 65535, 'UDP port of the tunnel. 0: a free one from 7500 to 7899.'),
     },
   ),
+  dns: section("This peer's DNS server.", {
+    port: whole(
+      0,
+      0,
+      65_535,
+      'Port on 127.0.0.1. 0: 7453 if the peer listens on its default address, else a free port on first use.',
+    ),
+    listen: endpoints('LAN addresses of this machine to answer on, as IP or IP:PORT.'),
+    forward: flag(true, 'Forward other names to the upstream resolvers, for containers and loopback clients only.'),
+    upstreams: endpoints('Upstream resolvers, as IP or IP:PORT. Empty: those of /etc/resolv.conf.'),
+    clusters: list(
+      '^[\\w-]+(\\.[\\w-]+)*\\.?=[^=]+$',
+      'a domain and a server such as lab.internal=127.0.0.1:7454',
+      'DNS servers of other clusters, as DOMAIN=IP:PORT.',
+    ),
+  }),
   reserved: section('Kept free of tasks for the machine itself.', {
     cpus: number(0, 0, 4096, 'Cores.'),
     memory: size('0', 'Memory.'),

@@ -94,7 +94,9 @@ function networksProblem({ networks = [], runtime }: TaskSpec): string | undefin
 function portsProblem(spec: TaskSpec): string | undefined {
   if (spec.runtime === 'docker' && networkMode(spec) !== 'bridge' && spec.ports.length > 0)
     return `cannot be published from the network ${networkMode(spec)}; leave them out`;
-  for (const { host, hostIp, container } of spec.ports.filter(isIngress)) {
+  for (const { host, hostIp, container, protocol } of spec.ports.filter(isIngress)) {
+    if (spec.runtime === 'process' && protocol === 'udp')
+      return `ingress port ${host} of a process must be TCP; use mode: host for UDP`;
     if (host === 0) return `ingress port ${container} needs a fixed host port, such as 8080:${container}`;
     if (hostIp !== undefined) return `ingress port ${host} answers on every address; leave out ${hostIp}`;
   }

@@ -15,6 +15,8 @@ export interface FeatureService extends RpcHandler {
   /** Adds routes below `/v1`. */
   routes?(app: FastifyInstance, api: ApiContext): void;
   readonly preStart?: PreStartHook;
+  /** What does not work on this machine, and what to do about it. Call `onHostChanged` after a change. */
+  problems?(): readonly string[];
   /** Called in list order, once the transport runs and before the API listens. */
   start?(api: ApiContext): Promise<void> | void;
   /** Called in reverse order. Replicas keep running. */

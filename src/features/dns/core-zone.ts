@@ -1,0 +1,128 @@
+import { reverseName, type Zone, type ZoneRecord } from './model.ts';
+
+export interface MachineEntry {
+  readonly name: string;
+  /** At most one for each IP version, IPv4 first. */
+  readonly addresses: readonly string[];
+}
+
+interface Port {
+  readonly container: number;
+  readonly host: number;
+  readonly protocol: 'tcp' | 'udp';
+}
+
+/** A replica that runs on a reachable machine. */
+export interface ReplicaEntry {
+  readonly slot: number;
+  readonly machine: MachineEntry;
+  readonly healthy: boolean;
+  /** In the service network. */
+  readonly address?: string | undefined;
+  /** As bound on its machine. */
+  readonly ports: readonly Port[];
+}
+
+export interface TaskEntry {
+  readonly name: string;
+  readonly vip?: string | undefined;
+  readonly floatingAddress?: string | undefined;
+  /** Empty: it uses its machine's network. */
+  readonly networks: readonly { readonly name: string; readonly aliases: readonly string[] }[];
+  readonly ingress: readonly Port[];
+  readonly replicas: readonly ReplicaEntry[];
+}
+
+/** What this peer knows of where everything is. */
+export interface Directory {
+  readonly domain: string;
+  readonly master: MachineEntry | undefined;
+  readonly machines: readonly MachineEntry[];
+  readonly tasks: readonly TaskEntry[];
+  readonly clients: Zone['clients'];
+}
+
+/** Tasks on their machine's network, which every container can reach. No real network can have this name. */
+const HOST_NETWORK = '(host)';
+
+export function buildZone({ domain, master, machines, tasks, clients }: Directory): Zone {
+  const local = new Set(clients.flatMap(([, names]) => names));
+  const networks = new Map<string, ZoneRecord[]>([...local, HOST_NETWORK].map((name) => [name, []]));
+  const external: ZoneRecord[] = [];
+  for (const task of tasks) {
+    const records = externalRecords(task);
+    external.push(...records);
+    if (local.size === 0) continue;
+    if (task.networks.length === 0) networks.get(HOST_NETWORK)?.push(...records);
+    for (const { name, aliases } of task.networks) networks.get(name)?.push(...internalRecords(task, aliases));
+  }
+  return {
+    domain,
+    machines: [address('master', master?.addresses ?? []), ...machines.flatMap(machineRecords)],
+    external,
+    networks: [...networks],
+    clients: clients.map(([ip, names]) => [ip, [...names, HOST_NETWORK]]),
+  };
+}
+
+/** Task and machine names may have upper case and stray dots, which would make empty labels. */
+const dnsName = (name: string): string => name.toLowerCase().replace(/\.(?=\.|$)/g, '-');
+
+const address = (name: string, addresses: readonly string[]): ZoneRecord => ({
+  name,
+  type: 'address',
+  addresses: [...new Set(addresses)],
+});
+
+const pointer = (ip: string | undefined, target: string): ZoneRecord[] =>
+  ip === undefined || ip.startsWith('127.') ? [] : [{ name: reverseName(ip), type: 'PTR', target }];
+
+/** Under the task's own name, and as `_PORT._PROTOCOL.NAME` (RFC 2782). */
+const services = (name: string, { container, protocol }: Port, port: number, target: string): ZoneRecord[] =>
+  [name, `_${container}._${protocol}.${name}`].map((owner) => ({ name: owner, type: 'SRV', port, target }));
+
+function machineRecords(machine: MachineEntry): ZoneRecord[] {
+  const name = dnsName(machine.name);
+  if (name === 'master') return [];
+  return [address(name, machine.addresses), ...machine.addresses.flatMap((ip) => pointer(ip, name))];
+}
+
+function externalRecords(task: TaskEntry): ZoneRecord[] {
+  const name = dnsName(task.name);
+  const healthy = task.replicas.filter((replica) => replica.healthy);
+  // A task may not listen on IPv6, so it gets its machine's first address only.
+  const addressOf = ({ machine }: ReplicaEntry): string[] => machine.addresses.slice(0, 1);
+  return [
+    address(name, task.floatingAddress ? [task.floatingAddress] : healthy.flatMap(addressOf)),
+    address(`tasks.${name}`, healthy.flatMap(addressOf)),
+    ...pointer(task.floatingAddress, name),
+    ...task.replicas.map((replica) => address(`${replica.slot}.${name}`, addressOf(replica))),
+    ...healthy.flatMap((replica) =>
+      portsOf(task, replica).flatMap((port) => services(name, port, port.host, `${replica.slot}.${name}`)),
+    ),
+  ];
+}
+
+function internalRecords(task: TaskEntry, aliases: readonly string[]): ZoneRecord[] {
+  const canonical = dnsName(task.name);
+  const healthy = task.replicas.filter((replica) => replica.healthy && replica.address);
+  const addresses = healthy.flatMap((replica) => replica.address ?? []);
+  const named = (name: string): ZoneRecord[] => [
+    address(name, task.vip ? [task.vip] : addresses),
+    address(`tasks.${name}`, addresses),
+    ...task.replicas.map((replica) => address(`${replica.slot}.${name}`, replica.address ? [replica.address] : [])),
+    ...healthy.flatMap((replica) =>
+      portsOf(task, replica).flatMap((port) => services(name, port, port.container, `${replica.slot}.${canonical}`)),
+    ),
+  ];
+  return [
+    ...[...new Set([canonical, ...aliases.map(dnsName)])].flatMap(named),
+    ...pointer(task.vip, canonical),
+    ...task.replicas.flatMap((replica) => pointer(replica.address, `${replica.slot}.${canonical}`)),
+  ];
+}
+
+/** One mapping for each of the task's own ports; the stable one where there is a choice. */
+const portsOf = (task: TaskEntry, replica: ReplicaEntry): Port[] => [
+  ...new Map([...replica.ports, ...task.ingress].map((port) => [`${port.container}/${port.protocol}`, port])).values(),
+];

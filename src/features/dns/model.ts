@@ -1,0 +1,63 @@
+export interface Endpoint {
+  readonly host: string;
+  readonly port: number;
+}
+
+/** Names are in lower case and relative to the domain, except for the owner of a PTR record. */
+export type ZoneRecord =
+  /** Without addresses the name exists, but has no data. */
+  | { readonly name: string; readonly type: 'address'; readonly addresses: readonly string[] }
+  | { readonly name: string; readonly type: 'SRV'; readonly port: number; readonly target: string }
+  | { readonly name: string; readonly type: 'PTR'; readonly target: string };
+
+/** Everything that the DNS server knows of the cluster. Plain data: it is sent to the sidecar as JSON. */
+export interface Zone {
+  readonly domain: string;
+  /** Visible to every client. */
+  readonly machines: readonly ZoneRecord[];
+  /** Tasks as the host and the LAN reach them. */
+  readonly external: readonly ZoneRecord[];
+  /** Tasks as the containers of each network reach them. */
+  readonly networks: readonly (readonly [network: string, records: readonly ZoneRecord[]])[];
+  /** The containers of this machine. Their networks are searched in order. */
+  readonly clients: readonly (readonly [address: string, networks: readonly string[]])[];
+}
+
+export interface DnsConfig {
+  readonly zone: Zone;
+  readonly listen: readonly Endpoint[];
+  /** This machine's part of the service network, and the range of the whole, in CIDR notation. */
+  readonly bridge?: { readonly gateway: string; readonly subnet: string; readonly range: string };
+  /** `system`: those of /etc/resolv.conf. */
+  readonly upstreams: readonly Endpoint[] | 'system';
+  /** The DNS servers of other clusters. */
+  readonly clusters: readonly { readonly domain: string; readonly server: Endpoint }[];
+}
+
+export const DNS_PORT = 53;
+
+export const formatEndpoint = ({ host, port }: Endpoint): string =>
+  host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+
+export const isLoopback = (address: string): boolean => address.startsWith('127.') || address === '::1';
+
+export const isInDomain = (name: string, domain: string): boolean => name === domain || name.endsWith(`.${domain}`);
+
+/** The owner of an address's PTR record (RFC 1035 section 3.5, RFC 3596 section 2.5). */
+export function reverseName(address: string): string {
+  if (!address.includes(':')) return `${address.split('.').reverse().join('.')}.in-addr.arpa`;
+  const [head = '', tail = ''] = address
+    .split('::')
+    .map((part) => part.replace(/[^:]+/g, (group) => group.padStart(4, '0')).replaceAll(':', ''));
+  return `${[...(head.padEnd(32 - tail.length, '0') + tail).toLowerCase()].reverse().join('.')}.ip6.arpa`;
+}
+
+/** Returns a membership test for an IPv4 range. */
+export function cidrMatcher(cidr: string): (address: string) => boolean {
+  const [base = '', bits] = cidr.split('/');
+  const size = 2 ** (32 - Number(bits));
+  const prefixOf = (address: string): number =>
+    Math.floor(address.split('.').reduce((sum, octet) => sum * 256 + Number(octet), 0) / size);
+  const prefix = prefixOf(base);
+  return (address) => prefixOf(address) === prefix;
+}

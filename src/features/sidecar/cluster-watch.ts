@@ -1,0 +1,146 @@
+import { isIP, isIPv4, isIPv6 } from 'node:net';
+import type { Peer } from '../../core/peer/peer.ts';
+import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import type { NodeId, TaskId } from '../../model/ids.ts';
+import { isIngress, networkMode } from '../../model/task-network.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { Directory, MachineEntry, TaskEntry } from '../dns/core-zone.ts';
+import { type DnsConfig, isLoopback } from '../dns/model.ts';
+import { type Service, serviceDirectory } from '../network/core/directory.ts';
+import { configOf, domainOf, machines, subnetOf } from '../network/core/records.ts';
+
+/** `master` keeps its address for this long without a leader, so that no lookup fails during an election. */
+const ELECTION_GRACE_MS = 10_000;
+
+export interface ClusterSnapshot {
+  readonly directory: Directory;
+  readonly bridge: DnsConfig['bridge'];
+  /** Tasks outside the service network, whose ingress ports the kernel does not serve. */
+  readonly proxied: readonly TaskEntry[];
+}
+
+/** Reads what DNS and the proxy need from this peer's records, facts and membership. */
+export class ClusterWatch {
+  readonly #peer: Peer;
+  readonly #clock: Clock;
+  /** Local containers by address, from before their first fact. One for each slot. */
+  readonly #started = new Map<string, { readonly taskId: TaskId; readonly slot: number }>();
+  #master: { readonly id: NodeId; readonly seenAt: number } | undefined;
+  #inputs: readonly unknown[] = [];
+  #checkedIndex = -1;
+  #services: readonly Service[] = [];
+
+  constructor(peer: Peer, clock: Clock) {
+    this.#peer = peer;
+    this.#clock = clock;
+  }
+
+  /** True when records that are new since the last call ask for a sidecar. */
+  needsSidecar(): boolean {
+    const state = this.#peer.state();
+    if (state.applied === this.#checkedIndex) return false;
+    this.#checkedIndex = state.applied;
+    return this.#bridge() !== undefined || [...state.tasks.values()].some(({ spec }) => spec.ports.some(isIngress));
+  }
+
+  /** Whether a restarted agent has heard of the master, and from every live machine that has replicas. */
+  isComplete(): boolean {
+    const peer = this.#peer;
+    const hasReported = ([node, slots]: [NodeId, ReadonlyMap<string, unknown>]): boolean =>
+      peer.members().get(node)?.status === 'dead' ||
+      (peer.facts().get(node)?.copies ?? []).filter(
+        ({ state, health }) => state !== 'preparing' && health !== 'starting',
+      ).length >= slots.size;
+    return peer.leader() !== null && [...peer.state().assignments].every(hasReported);
+  }
+
+  addClient(address: string, { taskId, slot }: DesiredReplica): void {
+    for (const [old, owner] of this.#started)
+      if (owner.taskId === taskId && owner.slot === slot) this.#started.delete(old);
+    this.#started.set(address, { taskId, slot });
+    this.#inputs = [];
+  }
+
+  /** Since the last call. Cheap: it does not look at tasks. */
+  hasChanged(): boolean {
+    const peer = this.#peer;
+    const leader = peer.leader();
+    const now = this.#clock.mono();
+    if (leader !== null) this.#master = { id: leader, seenAt: now };
+    else if (this.#master && now - this.#master.seenAt > ELECTION_GRACE_MS) this.#master = undefined;
+    const before = this.#inputs;
+    const inputs: unknown[] = [peer.state().applied, this.#master?.id];
+    for (const { copies, addresses } of peer.facts().values()) inputs.push(copies, ...addresses);
+    for (const { status } of peer.members().values()) inputs.push(status);
+    this.#inputs = inputs;
+    return inputs.length !== before.length || inputs.some((input, i) => input !== before[i]);
+  }
+
+  read(): ClusterSnapshot {
+    const peer = this.#peer;
+    const state = peer.state();
+    const previous = this.#services.flatMap(({ replicas }) => replicas);
+    const services = serviceDirectory({ state, facts: peer.facts(), members: peer.members(), previous });
+    this.#services = services;
+    const nodes = new Map<NodeId, MachineEntry>();
+    for (const { nodeId, name, addresses } of state.peers.values()) {
+      const multiaddrs = peer.facts().get(nodeId)?.addresses ?? addresses;
+      nodes.set(nodeId, { name, addresses: lanAddresses(multiaddrs, machines.get(state, nodeId)?.address) });
+    }
+    const tasks = services
+      .filter(({ spec }) => networkMode(spec) !== 'none')
+      .map((service) => taskEntry(service, nodes));
+    return {
+      directory: {
+        domain: domainOf(state),
+        master: this.#master && nodes.get(this.#master.id),
+        machines: [...nodes.values()],
+        tasks,
+        clients: this.#clients(services),
+      },
+      bridge: this.#bridge(),
+      proxied: tasks.filter(({ vip }) => vip === undefined),
+    };
+  }
+
+  #bridge(): DnsConfig['bridge'] {
+    const { range } = configOf(this.#peer.state());
+    const subnet = subnetOf(this.#peer.state(), this.#peer.self);
+    return range && subnet ? { ...subnet, range } : undefined;
+  }
+
+  #clients(services: readonly Service[]): Directory['clients'] {
+    const networks = new Map(services.map((service) => [service.id, service.networks.map(({ name }) => name)]));
+    const owners = new Map<string, TaskId>();
+    for (const { node, address, taskId } of services.flatMap(({ replicas }) => replicas))
+      if (node === this.#peer.self && address) owners.set(address, taskId);
+    for (const [address, { taskId }] of this.#started) {
+      if (networks.has(taskId)) owners.set(address, taskId);
+      else this.#started.delete(address);
+    }
+    return Array.from(owners, ([address, taskId]) => [address, networks.get(taskId) ?? []]);
+  }
+}
+
+function taskEntry(service: Service, nodes: ReadonlyMap<NodeId, MachineEntry>): TaskEntry {
+  const { spec, vip, networks, replicas } = service;
+  const ready = new Set(service.ready);
+  return {
+    name: spec.name,
+    vip,
+    floatingAddress: spec.address,
+    networks: networkMode(spec) === 'host' ? [] : networks,
+    ingress: spec.ports.filter(isIngress),
+    replicas: replicas.flatMap((replica) => {
+      const machine = nodes.get(replica.node);
+      return machine ? [{ ...replica, machine, healthy: ready.has(replica) }] : [];
+    }),
+  };
+}
+
+/** A peer lists its best addresses first. Loopback counts only where it has nothing else. */
+function lanAddresses(multiaddrs: readonly string[], preferred: string | undefined): string[] {
+  const all = multiaddrs.flatMap((multiaddr) => /^\/ip[46]\/([^/]+)/.exec(multiaddr)?.[1] ?? []).filter(isIP);
+  const usable = all.every(isLoopback) ? all : all.filter((ip) => !isLoopback(ip));
+  return [preferred ?? usable.find(isIPv4), usable.find(isIPv6)].filter((ip) => ip !== undefined);
+}

@@ -1,0 +1,31 @@
+import type { DnsConfig, Endpoint } from '../dns/model.ts';
+import type { ProxyRoute } from '../proxy/model.ts';
+
+// The agent and its sidecar exchange lines of JSON over a Unix socket.
+
+export interface SidecarConfig {
+  readonly dns: DnsConfig;
+  readonly proxy: readonly ProxyRoute[];
+}
+
+export interface SidecarRequest {
+  /** A sidecar of another release exits on reading this, and the agent starts its own. */
+  readonly version: string;
+  readonly id: number;
+  readonly supervisorPid: number;
+  readonly config: SidecarConfig;
+}
+
+export interface ListenerStatus extends Endpoint {
+  /** Why it is not listening. */
+  readonly error?: string;
+}
+
+/** Sent after each request, and when a listener's state changes. The lists follow the order of the configuration. */
+export interface SidecarStatus {
+  /** Of the newest request applied. */
+  readonly id: number;
+  readonly pid: number;
+  readonly dns: readonly ListenerStatus[];
+  readonly proxy: readonly ListenerStatus[];
+}

@@ -1,0 +1,127 @@
+import { join } from 'node:path';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import { buildZone } from '../dns/core-zone.ts';
+import { DNS_PORT, type Endpoint, formatEndpoint, isLoopback } from '../dns/model.ts';
+import { dnsRoutes } from '../dns/routes.ts';
+import { parseDnsSettings } from '../dns/settings.ts';
+import { vipOf } from '../network/core/records.ts';
+import { proxyRoutes, withFreePorts } from '../proxy/core.ts';
+import { ClusterWatch } from './cluster-watch.ts';
+import { SidecarLink } from './link.ts';
+import type { ListenerStatus, SidecarConfig, SidecarStatus } from './model.ts';
+
+const POLL_MS = 50;
+/** How long an adopted sidecar keeps its old configuration while a restarted agent learns the cluster again. */
+const CATCH_UP_MS = 5000;
+const DEFAULT_DNS_PORT = 7453;
+/** A bridge may still be coming up, or the port's previous owner going down. */
+const BIND_GRACE_MS = 2000;
+const MAX_PROBLEMS = 4;
+
+/** Keeps the sidecar, which runs the DNS server and the TCP proxy, in step with the cluster. */
+export class SidecarService implements FeatureService {
+  readonly #ctx: FeatureContext;
+  readonly #dns: ReturnType<typeof parseDnsSettings>;
+  readonly #loopback: Endpoint;
+  readonly #link: SidecarLink;
+  readonly #watch: ClusterWatch;
+  readonly #supervisorPid = process.ppid;
+  #isWanted: boolean;
+  /** Peers on one address, as in the demo, take turns at an ingress port: finding it taken is no problem. */
+  #sharesAddress = false;
+  #catchUpUntil = 0;
+  #config: SidecarConfig | undefined;
+  #problems: readonly string[] = [];
+  #status: SidecarStatus | undefined;
+  #poll: NodeJS.Timeout | undefined;
+  #report: NodeJS.Timeout | undefined;
+
+  constructor(ctx: FeatureContext) {
+    const { dns, listen } = ctx.settings;
+    this.#ctx = ctx;
+    this.#dns = parseDnsSettings(dns);
+    // Only one peer of a machine can have the default peer port, so only that one takes the default DNS port.
+    const port = dns.port || (listen.includes('/ip4/0.0.0.0/tcp/7420') ? DEFAULT_DNS_PORT : 0);
+    this.#loopback = { host: '127.0.0.1', port };
+    this.#isWanted = port !== 0 || dns.listen.length > 0;
+    this.#watch = new ClusterWatch(ctx.driver.peer, ctx.clock);
+    this.#link = new SidecarLink(join(ctx.dataDir, 'net.sock'), ctx.log, (status) => {
+      this.#status = status;
+      this.#report ??= setTimeout(() => this.#reportProblems(), BIND_GRACE_MS).unref();
+    });
+  }
+
+  readonly preStart: NonNullable<FeatureService['preStart']> = async (replica) =>
+    vipOf(this.#ctx.driver.peer.state(), replica.taskId) === undefined ? withFreePorts(replica) : replica;
+
+  readonly routes: NonNullable<FeatureService['routes']> = (app) => dnsRoutes(app, () => this.#localServer());
+
+  problems(): readonly string[] {
+    return this.#problems;
+  }
+
+  async start(): Promise<void> {
+    if (await this.#link.connect()) {
+      this.#isWanted = true;
+      this.#catchUpUntil = this.#ctx.clock.mono() + CATCH_UP_MS;
+    }
+    this.#poll = setInterval(() => this.#update(), POLL_MS).unref();
+  }
+
+  stop(): void {
+    clearInterval(this.#poll);
+    clearTimeout(this.#report);
+    this.#link.close();
+  }
+
+  #update(): void {
+    if (this.#ctx.clock.mono() < this.#catchUpUntil && !this.#watch.isComplete()) return;
+    this.#catchUpUntil = 0;
+    this.#isWanted ||= this.#watch.needsSidecar();
+    if (!this.#isWanted || !this.#watch.hasChanged()) return;
+    const { directory, bridge, proxied } = this.#watch.read();
+    const listen = [this.#loopback, ...this.#dns.listen, ...(bridge ? [{ host: bridge.gateway, port: DNS_PORT }] : [])];
+    // A peer that listens on loopback only must not open a port to the LAN.
+    const hosts = this.#ctx.settings.listen.map((address) => address.split('/')[2] ?? '');
+    const proxyHost = hosts.every(isLoopback) ? (hosts[0] ?? '127.0.0.1') : '0.0.0.0';
+    this.#sharesAddress = directory.machines.filter(({ addresses }) => addresses.includes(proxyHost)).length > 1;
+    this.#config = {
+      dns: { ...this.#dns, listen, zone: buildZone(directory), ...(bridge ? { bridge } : {}) },
+      proxy: proxyRoutes(proxied, proxyHost),
+    };
+    this.#link.configure(this.#config, this.#supervisorPid);
+  }
+
+  async #localServer(): Promise<{ domain: string; server: Endpoint }> {
+    this.#isWanted = true;
+    this.#update();
+    const [server] = (await this.#link.applied()).dns;
+    if (!server || server.error || !this.#config)
+      throw new TaskOrgError(
+        'port_in_use',
+        `DNS cannot listen on ${formatEndpoint(this.#loopback)}: ${server?.error}`,
+        {
+          hint: 'the setting is dns.port',
+        },
+      );
+    return { domain: this.#config.dns.zone.domain, server };
+  }
+
+  #reportProblems(): void {
+    this.#report = undefined;
+    const describe = (what: string, listener: ListenerStatus): string[] =>
+      listener.error ? [`${what} cannot listen on ${formatEndpoint(listener)}: ${listener.error}`] : [];
+    const problems = [
+      ...(this.#status?.dns ?? []).flatMap((listener) => describe('DNS', listener)),
+      ...(this.#sharesAddress ? [] : (this.#status?.proxy ?? [])).flatMap((listener) =>
+        describe('the ingress proxy', listener),
+      ),
+    ].slice(0, MAX_PROBLEMS);
+    if (problems.join() === this.#problems.join()) return;
+    this.#problems = problems;
+    if (problems.length > 0) this.#ctx.log.warn({ problems }, 'cannot listen; retrying');
+    this.#ctx.onHostChanged();
+  }
+}
