@@ -9,7 +9,7 @@ import { platformOf } from '../../src/model/platform.ts';
 import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
 import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
-import { BUSYBOX_IMAGE, buildTar, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
+import { BUSYBOX_IMAGE, buildLayeredImage, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { withEnvironment } from '../fixtures/environment.ts';
@@ -176,8 +176,13 @@ describe.skipIf(lacks('lab', 'program:docker-registry', 'program:htpasswd'))(
 
     it('neither places nor copies an image of another architecture', async () => {
       const image = `${REGISTRY}/foreign`;
-      const input = buildTar([{ kind: 'directory', path: 'bin', mode: 0o755 }]);
-      await lab.run(1, ['docker', 'import', '--platform', 'linux/s390x', '-', image], { input });
+      const input = buildLayeredImage(
+        `${image}:latest`,
+        [[{ kind: 'directory', path: 'bin', mode: 0o755 }]],
+        ['sh'],
+        's390x',
+      );
+      await lab.run(1, ['docker', 'load'], { input });
       await apply('foreign', image);
       await expect
         .poll(() => errorOf('foreign'), { timeout: WAIT_MS, interval: 250 })

@@ -51,6 +51,11 @@ class FakeStream {
   writableNeedsDrain = false;
   writeBufferLength = 0;
   sentBytes = 0;
+  // The yamux members that lazyWindow patches.
+  state = 0;
+  recvWindow = 0;
+  recvWindowCapacity = 0;
+  sendWindowUpdate(): void {}
   addEventListener(type: string, listener: Listener): void {
     const set = this.#listeners.get(type) ?? new Set();
     this.#listeners.set(type, set.add(listener));

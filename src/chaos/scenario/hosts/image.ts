@@ -59,12 +59,12 @@ export function buildLayeredImage(
   name: string,
   contents: readonly (readonly TarEntry[])[],
   command: readonly string[],
+  architecture = { x64: 'amd64', arm64: 'arm64' }[process.arch as string] ?? process.arch,
 ): Buffer {
   const layers = contents.map((files) => {
     const tar = buildTar(files);
     return { tar, digest: sha256(tar) };
   });
-  const architecture = { x64: 'amd64', arm64: 'arm64' }[process.arch as string] ?? process.arch;
   const config = Buffer.from(
     JSON.stringify({
       architecture,
