@@ -3,6 +3,7 @@ import { benchCommit } from './commit.ts';
 import { benchCore } from './core.ts';
 import { benchDeploy } from './deploy.ts';
 import { benchDetect } from './detect.ts';
+import { benchDns } from './dns.ts';
 import { benchElect } from './elect.ts';
 import { benchExclusive } from './exclusive.ts';
 import { benchFootprint } from './footprint.ts';
@@ -84,6 +85,7 @@ export const BENCHES: ReadonlyMap<
     'pause',
     { about: 'how long a task stands still for its backups, with 1 GB that it writes to', run: benchPause, trials: 30 },
   ],
+  ['dns', { about: 'DNS answers a second (against dnsmasq; needs no hosts)', run: benchDns, trials: 3 }],
   ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
   ['footprint', { about: 'memory, idle CPU and traffic of a peer', run: benchFootprint, trials: 1 }],
 ]);
