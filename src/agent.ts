@@ -56,7 +56,7 @@ export async function startAgent(
     exits,
     notices,
     log,
-    data: () => features?.backup.keeper,
+    data: () => features?.mounts.dataHooks,
     preStart: async (desired, start) => {
       let replica = desired;
       for (const { preStart } of (await created.promise).all) if (preStart) replica = await preStart(replica, start);

@@ -131,16 +131,18 @@ export function createRuntimeDriver(deps: {
         // What nobody here could tell before.
         isWhole = await bringsAll();
       }
-      const observed = await runtime.start(
-        copy.spec.gpus > 0 ? await gpus.assign(copy) : copy,
-        async (target) => {
-          copies.add(copyId);
-          await boot.register(copyId, isExclusive(copy.spec), [target]);
-          if (isExclusive(copy.spec)) boot.deadline(copyId, deadlines.get(prefixOf(copyId)));
-        },
-        signal,
-        isWhole ? ready : undefined,
-      );
+      const launch = async () =>
+        runtime.start(
+          copy.spec.gpus > 0 ? await gpus.assign(copy) : copy,
+          async (target) => {
+            copies.add(copyId);
+            await boot.register(copyId, isExclusive(copy.spec), [target]);
+            if (isExclusive(copy.spec)) boot.deadline(copyId, deadlines.get(prefixOf(copyId)));
+          },
+          signal,
+          isWhole ? ready : undefined,
+        );
+      const observed = await (deps.data?.()?.aroundStart?.(copy, runtime, signal, launch) ?? launch());
       // Of a copy that ran already.
       await ready;
       log.debug({ copyId }, 'replica started');

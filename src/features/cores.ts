@@ -2,6 +2,7 @@ import type { FeatureCore } from '../core/peer/feature.ts';
 import { backupCore } from './backup/core.ts';
 import { composeCore } from './compose/core/index.ts';
 import { networkCore } from './network/core/commands.ts';
+import { mountsCore } from './mounts/core.ts';
 
 /** Every feature's records, commands and leader controllers. Apply hooks run in this order, so append only. */
-export const FEATURE_CORES: readonly FeatureCore[] = [backupCore, composeCore, networkCore];
+export const FEATURE_CORES: readonly FeatureCore[] = [backupCore, composeCore, networkCore, mountsCore];

@@ -3,11 +3,13 @@ import { type BackupService, createBackupService } from './backup/start.ts';
 import type { FeatureContext } from './context.ts';
 import { createImageService, type ImageService } from './images/start.ts';
 import { SidecarService } from './sidecar/service.ts';
+import { createMountService, type MountService } from './mounts/service.ts';
 
 export interface FeatureServices {
-  /** These two also implement ports of the kernel. */
+  /** These also implement ports of the kernel. */
   readonly images: ImageService;
   readonly backup: BackupService;
+  readonly mounts: MountService;
   /** In start order, which is also the order of their pre-start hooks. */
   readonly all: readonly FeatureService[];
 }
@@ -16,6 +18,7 @@ export interface FeatureServices {
 export async function createFeatureServices(ctx: FeatureContext): Promise<FeatureServices> {
   const images = createImageService(ctx);
   const backup = await createBackupService(ctx, images);
-  const all: FeatureService[] = [images, backup, new SidecarService(ctx)];
-  return { images, backup, all };
+  const mounts = createMountService(ctx, backup);
+  const all: FeatureService[] = [images, backup, mounts, new SidecarService(ctx)];
+  return { images, backup, mounts, all };
 }

@@ -1,5 +1,6 @@
 import type { TaskRecord } from './records.ts';
 import type { TaskSpec } from './task-spec.ts';
+import { ownDataVolumes } from './task-mounts.ts';
 
 // Paths that an image declares with VOLUME and that the task mounts nothing at. They are adopted as volumes of the task.
 
@@ -21,4 +22,6 @@ export const volumesOf = ({ spec, imageVolumes = [] }: Pick<TaskRecord, 'spec' |
 
 /** Mount paths whose data exists on one machine only, because the task has no backup. */
 export const unprotectedPaths = (task: TaskRecord): string[] =>
-  task.spec.backup === undefined ? volumesOf(task).map(({ path }) => path) : [];
+  task.spec.backup === undefined
+    ? [...ownDataVolumes(task.spec), ...volumesOf(task).slice(task.spec.volumes.length)].map(({ path }) => path)
+    : [];

@@ -4,6 +4,7 @@ import { LIMITS } from './limits.ts';
 import { BACKED_UP, ENV_NAME_PATTERN, NAME_PATTERN } from './task-spec.ts';
 import { STACK_DOCUMENT_FIELDS } from './task-stack.ts';
 import { NETWORK_DOCUMENT_FIELDS } from './task-network.ts';
+import { MOUNT_OPTIONS } from './task-mounts.ts';
 
 // The task document as people write it. One schema: the types, the checks (schema-check.ts) and the documentation.
 
@@ -75,6 +76,7 @@ const Volume = Type.Union(
         name: Type.String({ maxLength: 4096, description: 'Name of the volume.', expected: 'the name of a volume' }),
         path: Text('Where the task sees it.', { expected: 'an absolute path inside the container' }),
         readOnly: Type.Optional(Type.Boolean({ description: 'false by default.' })),
+        ...MOUNT_OPTIONS,
       },
       { ...closed, aliases: { source: 'name', target: 'path', read_only: 'readOnly' } },
     ),
@@ -314,6 +316,7 @@ export const TaskDocument = Type.Object(
         description: 'Named volumes. Paths of the machine are refused: data must be able to move with the task.',
       }),
     ),
+    group: Type.Optional(Type.String({ ...Name, description: 'The task whose machine and volumes it shares.' })),
     replicas: Type.Optional(Whole(0, 500, 'Number of replicas; 1 by default.')),
     restart: Type.Optional(Restart),
     autoRemove: Type.Optional(

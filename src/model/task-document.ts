@@ -18,6 +18,7 @@ import { readHealth } from './task-document-health.ts';
 import { readStackFields } from './task-stack.ts';
 import { readCpus } from './cpuset.ts';
 import { withNetworking } from './task-network.ts';
+import { isReproducible, mountIssues } from './task-mounts.ts';
 
 // From the task document that people write to the TaskSpec that the cluster keeps: units resolved, defaults filled in,
 // and everything that is wrong said at once.
@@ -59,6 +60,7 @@ export function parseTaskDocument(document: unknown, source?: string): TaskDocum
     const doc = soundFields(input, issues);
     const spec = withNetworking(readDocument(doc, input, issues), doc, issues);
     if (issues.length === 0) {
+      issues.push(...mountIssues(spec));
       for (const e of specValidator.Errors(spec))
         issues.push({ path: pointerPath(e.instancePath), message: e.message });
       if (new TextEncoder().encode(JSON.stringify(spec)).length > LIMITS.taskSpecBytes) {
@@ -101,8 +103,8 @@ function soundFields(input: Record<string, unknown>, issues: readonly FieldIssue
 function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue[]): TaskSpec {
   const runtime = doc.runtime ?? (raw.image === undefined ? 'process' : 'docker');
   const volumes = readVolumes(doc, issues);
-  const hasVolumes = Array.isArray(raw.volumes) && raw.volumes.length > 0;
-  const backup = readBackup(doc.backup, runtime, hasVolumes, issues);
+  const hasVolumes = Array.isArray(raw.volumes) && raw.volumes.length > volumes.filter(isReproducible).length;
+  const backup = readBackup(doc.backup, runtime, hasVolumes && doc.group === undefined, issues);
   const command = readWords(doc.command, 'command', issues);
   const health = readHealth(doc.healthCheck, runtime, issues);
   const stopSignal = readSignal(doc.stopSignal, issues);
@@ -124,13 +126,15 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     devices: readDevices(doc.devices, issues),
     ports: readPorts(doc.ports, runtime, issues),
     volumes,
+    ...(doc.group === undefined ? {} : { group: doc.group }),
     replicas: doc.replicas ?? 1,
     ...readExitPolicy(doc, backup !== undefined, issues),
     stopSignal,
     ...(overridesImage ? { stopSignalExplicit: true } : {}),
     stopGraceMs: parseDurationMs(doc.stopGrace ?? '10s') ?? 0,
     ...health,
-    onPartition: doc.onPartition ?? (hasVolumes || asksForBackup(raw.backup) ? 'stop' : 'keep'),
+    onPartition:
+      doc.onPartition ?? (hasVolumes || doc.group !== undefined || asksForBackup(raw.backup) ? 'stop' : 'keep'),
     ...(backup === undefined ? {} : { backup }),
     onNodeLoss: doc.onNodeLoss ?? 'reschedule',
     constraints: readConstraints(doc, issues),
@@ -176,10 +180,7 @@ function readVolumes(doc: Doc, issues: FieldIssue[]): TaskSpec['volumes'] {
   for (const [i, value] of (doc.volumes ?? []).entries()) {
     if (value === null) continue;
     const at = joinPath('volumes', i);
-    const volume =
-      typeof value === 'string'
-        ? readVolume(value)
-        : { name: value.name, path: value.path, readOnly: value.readOnly ?? false };
+    const volume = typeof value === 'string' ? readVolume(value) : { ...value, readOnly: value.readOnly ?? false };
     const problem = typeof volume === 'string' ? volume : volumeProblem(volume);
     if (typeof volume === 'string' || problem !== undefined) {
       issues.push({ path: at, message: problem ?? '' });

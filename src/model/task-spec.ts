@@ -5,6 +5,7 @@ import { RetentionTiers } from './retention.ts';
 import { STACK_SPEC_FIELDS } from './task-stack.ts';
 import { Cpuset } from './cpuset.ts';
 import { NETWORK_SPEC_FIELDS } from './task-network.ts';
+import { MOUNT_OPTIONS } from './task-mounts.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
 // `parseTaskDocument` (task-document.ts) turns what a person writes (YAML/JSON, '64m', '1.5s') into this.
@@ -29,7 +30,7 @@ export const PortSpec = Type.Object(
   closed,
 );
 export const VolumeMount = Type.Object(
-  { name: Type.String({ pattern: NAME_PATTERN }), path: Str(), readOnly: Type.Boolean() },
+  { name: Type.String({ pattern: NAME_PATTERN }), path: Str(), readOnly: Type.Boolean(), ...MOUNT_OPTIONS },
   closed,
 );
 export const RestartPolicy = Type.Object(
@@ -120,6 +121,8 @@ export const TaskSpec = Type.Object(
     ports: Type.Array(PortSpec, { maxItems: 64 }),
     ...NETWORK_SPEC_FIELDS,
     volumes: Type.Array(VolumeMount, { maxItems: 32 }),
+    /** The task whose machine and volumes it shares. */
+    group: Type.Optional(Type.String({ pattern: NAME_PATTERN })),
     replicas: Int(0, 500),
     restart: RestartPolicy,
     /** Remove the task once all replicas have exited, or when it is stopped. Its data stays. */

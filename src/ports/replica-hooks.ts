@@ -19,6 +19,8 @@ export interface DataHooks {
     signal: AbortSignal,
     tell?: (words: string) => void,
   ): Promise<void>;
+  /** Wraps the runtime's start, which may have to wait for a snapshot of volumes that the replica shares. */
+  aroundStart?<T>(copy: DesiredReplica, runtime: Runtime, signal: AbortSignal, start: () => Promise<T>): Promise<T>;
   /** Whether all of a copy's volumes stand in the backup that it begins with. False also where nobody here can tell yet. */
   bringsAll(copy: DesiredReplica, signal: AbortSignal): Promise<boolean>;
   /**

@@ -15,7 +15,7 @@ export async function volumeParts(
   signal: AbortSignal,
 ): Promise<DataPart[]> {
   const parts: DataPart[] = [];
-  for (const { name } of copy.spec.volumes)
+  for (const name of new Set(copy.spec.volumes.map((volume) => volume.name)))
     parts.push({ name: `volume/${name}`, path: await volumeDirectory(api, owner, copy, name, signal) });
   return parts;
 }

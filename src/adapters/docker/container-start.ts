@@ -22,6 +22,7 @@ import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import { readHealthLabel, withImageHealth } from './image-health.ts';
+import { resolveMounts } from './shared-mounts.ts';
 
 export interface StartDependencies {
   readonly api: EngineApi;
@@ -126,6 +127,7 @@ async function createContainer(deps: StartDependencies, copy: DesiredReplica): P
     return { id: Id, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
   };
   try {
+    await resolveMounts(api, owner, copy, body);
     return await create();
   } catch (error) {
     if (error instanceof EngineError && error.status === 409) {

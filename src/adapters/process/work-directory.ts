@@ -8,6 +8,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import { resolveUser } from './users.ts';
+import { resolveSubPath } from '../data-dir/sub-path.ts';
 
 export interface Environment {
   readonly cwd: string;
@@ -43,8 +44,9 @@ export function prepareEnvironment(
   Object.assign(env, spec.env);
   if (copy.gpuIds !== undefined) env.TASKORG_GPUS = copy.gpuIds.join(',');
   for (const volume of spec.volumes) {
-    const dir = volumeDirectory(dataDir, copy, volume.name);
-    makeFor(dir, user);
+    const root = copy.sharedVolumes?.get(volume.name) ?? volumeDirectory(dataDir, copy, volume.name);
+    makeFor(root, user);
+    const dir = volume.subPath === undefined ? root : resolveSubPath(root, volume.subPath);
     env[`TASKORG_VOLUME_${volume.name.replace(/[^A-Za-z0-9]/g, '_').toUpperCase()}`] = dir;
     linkVolume(work, volume.path, dir);
   }
@@ -91,7 +93,10 @@ export function dataParts(dataDir: string, copy: DesiredReplica): DataPart[] {
   const user = resolveUser(copy.spec.user);
   const parts = [
     { name: 'work', path: workDirectory(dataDir, copy) },
-    ...copy.spec.volumes.map((v) => ({ name: `volume/${v.name}`, path: volumeDirectory(dataDir, copy, v.name) })),
+    ...[...new Set(copy.spec.volumes.map((v) => v.name))].map((name) => ({
+      name: `volume/${name}`,
+      path: volumeDirectory(dataDir, copy, name),
+    })),
   ];
   for (const part of parts) makeFor(part.path, user);
   return parts;

@@ -48,6 +48,8 @@ export class MasterState {
   readonly inFlight = new Map<string, InFlightDecision>();
   /** Slots of each task known to `fleet`, to let go of those that vanish. */
   readonly known = new Map<TaskId, readonly string[]>();
+  /** By owner, as last evaluated. */
+  readonly groupMembers = new Map<TaskId, readonly TaskId[]>();
   /** Provisional copies by machine, from its facts. */
   readonly provisionals = new Map<NodeId, readonly ReplicaFact[]>();
   /** Runtimes that do not answer, by `NODE/RUNTIME`. */
@@ -82,6 +84,7 @@ export class MasterState {
   }
 
   clear(): void {
+    this.groupMembers.clear();
     const {
       fleet,
       avoidance,

@@ -12,6 +12,7 @@ import { createSubmissionQueue } from './submissions.ts';
 import { accountFor } from './recovery.ts';
 import { type Decisions, evaluateTask } from './tasks.ts';
 import type { MasterContext, MasterEffect, MasterMark, Waiting } from './types.ts';
+import { markGroups } from './groups.ts';
 
 // The master's decisions, level-triggered: each is made from the applied records and what membership and facts say now,
 // so a lost proposal, a change of master or a repeated event costs nothing but another look. One pass over everything when
@@ -110,6 +111,7 @@ export function createMaster(
 
   function decide(ctx: MasterContext, now: MonoMs): Decisions['out'] {
     const to: Decisions = { placements: [], out: [] };
+    markGroups(m, ctx);
     const ids = [...m.dirtyTasks];
     m.dirtyTasks.clear();
     for (const id of ids) evaluateTask(m, ctx, id, now, to);

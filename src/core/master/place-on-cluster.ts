@@ -5,6 +5,7 @@ import type { Candidate, Placement, PlacementRequest } from '../scheduling/types
 import type { ClusterState } from '../state/types.ts';
 import { createFleet, type Fleet } from './fleet.ts';
 import type { MasterContext } from './types.ts';
+import { withGroups } from './groups.ts';
 
 /** The reservations that the records hold. */
 export function fleetOf(state: ClusterState): Fleet {
@@ -32,7 +33,8 @@ export function placeOnCluster(
     if (candidate !== undefined) candidates.push(candidate);
     else imagesElsewhere.push(...(ctx.facts.get(id)?.images ?? []));
   }
+  const grouped = withGroups(ctx.state, requests);
   return new Map(
-    schedule(requests, candidates, { imagesElsewhere }).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),
+    schedule(grouped, candidates, { imagesElsewhere }).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),
   );
 }

@@ -18,13 +18,17 @@ import {
 } from './tasks.ts';
 import type { MasterContext } from './types.ts';
 import { placeOnCluster } from './place-on-cluster.ts';
+import { unfencedMember } from './groups.ts';
+import { groupMachine, membersOf } from '../state/groups.ts';
 
 // All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
 
 /** Half of what consensus takes: clients' proposals need room too. */
 const MAX_IN_FLIGHT = LIMITS.proposalsInFlight / 2;
 
-export function placeAll(m: MasterState, ctx: MasterContext, { placements, out }: Decisions, now: MonoMs): void {
+export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decisions, now: MonoMs): void {
+  const { out } = decisions;
+  const placements = decisions.placements.filter((w) => !waitsForGroup(m, ctx, w, now));
   if (placements.length === 0) return;
   placements.sort(
     (a, b) =>
@@ -42,7 +46,7 @@ export function placeAll(m: MasterState, ctx: MasterContext, { placements, out }
       taskId: w.task.id,
       slot: w.slot.slot,
       spec: w.task.spec,
-      avoid: m.avoidance.of(w.text, now),
+      avoid: w.task.spec.group === undefined ? m.avoidance.of(w.text, now) : new Map(),
       ...targetOf(m, ctx, w, now),
       ...dataNow(m, ctx, w),
     }),
@@ -58,6 +62,23 @@ export function placeAll(m: MasterState, ctx: MasterContext, { placements, out }
       if (retry !== undefined) m.wakes.setEarlier(`t${w.task.id}`, retry);
     }
   }
+}
+
+/** A member waits for its owner's machine, and an owner for the end of its members' leases. */
+function waitsForGroup(
+  m: MasterState,
+  ctx: MasterContext,
+  { task, slot, dry }: PendingPlacement,
+  now: MonoMs,
+): boolean {
+  if (task.spec.group !== undefined) {
+    const { node, reason } = groupMachine(ctx.state, task.spec);
+    if (node === undefined) m.wait(task, slot, reason, []);
+    return node === undefined;
+  }
+  const member = dry ? undefined : unfencedMember(m, ctx, task, now);
+  if (member !== undefined) m.wait(task, slot, `waits until ${member} of its group has stopped`, []);
+  return member !== undefined;
 }
 
 function dataNow(
@@ -79,6 +100,8 @@ function targetOf(
   now: MonoMs,
 ): Pick<PlacementRequest, 'target'> {
   const { state } = slot;
+  const withOwner = task.spec.group === undefined ? undefined : groupMachine(ctx.state, task.spec).node;
+  if (withOwner !== undefined) return { target: { to: withOwner, from: withOwner, must: true } };
   const unsaved = unsavedOn(m, ctx, task, slot, now);
   if (unsaved !== undefined) return { target: { to: unsaved, from: unsaved, must: true } };
   // A task that waited for its machine through a reboot starts there again.
@@ -99,6 +122,8 @@ function carryOut(
   out: Command[],
 ): void {
   const { task, slot, need } = w;
+  // Its members were counted in, but are assigned only after it.
+  if (membersOf(ctx.state, task.spec.name).length > 0) m.fleet.discardReservation(p.node);
   if (need.drain && need.about !== null) {
     const move = m.drains.get(need.about);
     if (move !== undefined && move.text !== w.text) {

@@ -146,6 +146,8 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
     return move('it was granted before the cluster was recovered by force', 'always');
   if (exclusive && v.released) return move(`${name} ${GIVEN_UP}`, 'always');
   if (condition.kind === 'unsure') return NOTHING;
+  // A member moves only with its group's owner.
+  if (v.task.spec.group !== undefined) return NOTHING;
   const bound = whyBoundToMachine(v.task.spec);
   const fault = blockedHere(v.facts, v.task, v.slot) ?? (bound === undefined ? v.outage : undefined);
   if (fault !== undefined) {

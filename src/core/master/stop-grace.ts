@@ -4,6 +4,7 @@ import { isExclusive } from '../../model/task-spec.ts';
 import { lastHolder } from '../state/state.ts';
 import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
+import { membersOf } from '../state/groups.ts';
 
 // An exclusive replica keeps its lease while it stops, so that it gets its whole stop grace. This only postpones closing the
 // generation: the next one is still assigned after closing and waiting, or after proof of death (../lease/README.md).
@@ -29,7 +30,11 @@ export function closeLeaseUnlessStopping(
   if (node === undefined) return false;
   const key = { taskId: task.id, slot: slot.slot, generation };
   const canStop = m.condition(ctx, node, now).kind !== 'lost' && generation.epoch >= (ctx.state.cluster?.epoch ?? 0);
-  const until = canStop ? ctx.granter.stoppingUntil(key, node, task.spec.stopGraceMs + STOP_SLACK_MS, now) : now;
+  // The members of its group stop first.
+  const membersMs = Math.max(0, ...membersOf(ctx.state, task.spec.name).map(({ spec }) => spec.stopGraceMs));
+  const until = canStop
+    ? ctx.granter.stoppingUntil(key, node, membersMs + task.spec.stopGraceMs + STOP_SLACK_MS, now)
+    : now;
   if (now < until) m.wakes.setEarlier(`t${task.id}`, until);
   else ctx.granter.close(key, node, now);
   return now < until;

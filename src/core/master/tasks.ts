@@ -11,13 +11,14 @@ import type { LeaseKey } from '../lease/types.ts';
 import { lastHolder, nextGeneration } from '../state/state.ts';
 import { awaitNewestData } from './cold-start.ts';
 import { mayCloseAt } from './close-delay.ts';
-import { runtimeOutage } from './machine-fault.ts';
 import { landed, type MasterState, nameOf } from './master-state.ts';
 import { provisionalOf, REPORT_MS } from './provisional.ts';
 import { exclusiveBar } from './recovery.ts';
 import { blockedHere, type Need, needOf, type ProvisionalReplica } from './slots.ts';
 import { closeLeaseUnlessStopping } from './stop-grace.ts';
 import type { MasterContext } from './types.ts';
+import { groupOutage } from './groups.ts';
+import { groupMachine } from '../state/groups.ts';
 
 // From a task's record to what its slots need: commands that can be proposed at once go to `out`, slots that need a machine
 // to `wishes`.
@@ -87,6 +88,7 @@ function lookAtSlot(
     m.wakes.setEarlier(`t${task.id}`, flying.until);
     return;
   }
+  if (leaveWithOwner(m, ctx, { task, slot, text }, now, to.out)) return;
   const at = state.kind === 'assigned' ? state.node : undefined;
   const facts = at === undefined ? undefined : ctx.facts.get(at);
   const since = at === undefined ? m.masterSince : Math.max(m.masterSince, ctx.members.get(at)?.since ?? 0);
@@ -107,7 +109,7 @@ function lookAtSlot(
     condition: (id) => m.condition(ctx, id, now),
     nameOf: (id) => nameOf(ctx, id),
     draining: (id) => isDrainedFrom(ctx, task, id),
-    outage: at === undefined ? undefined : runtimeOutage(m, ctx, task, at, now),
+    outage: at === undefined ? undefined : groupOutage(m, ctx, task, at, now),
     leaving,
     unsaved: unsavedOn(m, ctx, task, slot, now),
     released: at !== undefined && isExclusive(task.spec) && ctx.granter.isReleased(keyOf(task, slot), at),
@@ -146,6 +148,23 @@ function lookAtSlot(
     default:
       assertNever(need, 'need');
   }
+}
+
+/** Closes a member's slot once its owner has left the machine. Like a planned move, this leaves it its stop grace. */
+function leaveWithOwner(
+  m: MasterState,
+  ctx: MasterContext,
+  of: Pick<PendingPlacement, 'task' | 'slot' | 'text'>,
+  now: MonoMs,
+  out: Command[],
+): boolean {
+  const { state } = of.slot;
+  if (of.task.spec.group === undefined || state.kind !== 'assigned') return false;
+  const { node, reason } = groupMachine(ctx.state, of.task.spec);
+  if (node === state.node) return false;
+  const need = { kind: 'fence', reason, about: state.node, close: true, only: 'always', drain: false } as const;
+  close(m, ctx, { ...of, need, dry: true }, now, out);
+  return true;
 }
 
 /** A machine that shuts down stops its replicas itself. Those that need neither a lease nor a last backup need not wait for that. */

@@ -1,4 +1,4 @@
-import { volumesOf } from '../../model/image-volumes.ts';
+import { unprotectedPaths } from '../../model/image-volumes.ts';
 import { copiesHeld, type DataDistance, recoveryMs } from '../backup/recovery-estimate.ts';
 import { dataOf } from '../backup/data-locations.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
@@ -55,7 +55,7 @@ export function whatIf(now: Outlook, node: NodeId): WhatIf {
   const hasMajority = left >= Math.floor(voters.length / 2) + 1;
   const victims = victimsOn(state, node);
   const held = victims.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
-  const movable = held.filter((v) => whyNot(v, hasMajority) === undefined);
+  const movable = held.filter((v) => v.task.spec.group === undefined && whyNot(v, hasMajority) === undefined);
   const requests = movable.map((v) => requestOf(state, v));
   const placed = placeOnCluster(now, requests, { fleet: fleetOf(state), isReachable: isLeft });
   const losses = held.map((v): Loss => {
@@ -67,7 +67,7 @@ export function whatIf(now: Outlook, node: NodeId): WhatIf {
       return {
         ...of,
         to: null,
-        reason: waits ?? placement?.reason ?? '',
+        reason: waits ?? placement?.reason ?? `it waits for its group's owner ${task.spec.group}`,
         rejections: placement?.rejections ?? [],
         data: v.data.kind,
         expectedMs: null,
@@ -138,7 +138,7 @@ function dataLeft(
   isLeft: (id: NodeId) => boolean,
 ): { readonly kind: Loss['data']; readonly stuck: boolean } {
   const { backup, name } = task.spec;
-  if (backup === undefined) return { kind: volumesOf(task).length > 0 ? 'only-there' : 'none', stuck: false };
+  if (backup === undefined) return { kind: unprotectedPaths(task).length > 0 ? 'only-there' : 'none', stuck: false };
   const newest = newestBackup(state.dataSets.get(dataSetOf(name, slot.slot)));
   if (newest === undefined) return { kind: 'only-there', stuck: false };
   return copiesHeld(newest, isLeft, null) > 0

@@ -3,6 +3,7 @@ import { afterExit, asNamed, backoffMs, type Replica, type Exit, mayRun } from '
 import { setFrozen } from './freezing.ts';
 import type { ReconcileState } from './reconcile-state.ts';
 import { healthCheckOf, withHealthCheck } from './health.ts';
+import { orderStops, orphanedMembers, waitsForGroup } from './groups.ts';
 
 // What to do about one copy, from what is wanted and what is known of it. Level-triggered: deciding twice does nothing
 // more the second time.
@@ -20,6 +21,8 @@ export function settle(room: ReconcileState): void {
     if (c.phase === 'waiting' && c.desired !== undefined && room.copies.get(c.id) === c) room.waiting.add(c);
     else room.waiting.delete(c);
   }
+  for (const c of orphanedMembers(room)) stop(room, c, room.leaseValid(c), "its group's owner stops");
+  orderStops(room);
   startWaiting(room);
 }
 
@@ -211,7 +214,7 @@ export function waitsFor(room: ReconcileState, c: Replica): string {
     return 'given up here under this generation; waits for the master to assign it anew';
   if (room.slotBusy(c)) return 'waits until an older replica of this slot has stopped';
   if (c.exclusive === true && !room.leaseValid(c)) return 'waits for its lease from the master';
-  return '';
+  return waitsForGroup(room, c);
 }
 
 function startWaiting(room: ReconcileState): void {

@@ -36,6 +36,9 @@ export class ReconcileState {
   readonly waiting = new Set<Replica>();
   /** Ended copies whose end is committed, oldest first. */
   readonly kept = new Set<Replica>();
+  /** Replicas that belong to a group, and the stops of owners that wait for them. */
+  readonly members = new Set<Replica>();
+  readonly heldStops: ReconcileEffect[] = [];
   readonly rng: Rng;
   readonly config: ReconcileConfig;
   now = monoMs(0);
@@ -69,6 +72,7 @@ export class ReconcileState {
     this.dirty.delete(c);
     this.waiting.delete(c);
     this.kept.delete(c);
+    this.members.delete(c);
     const siblings = this.bySlot.get(c.slotText);
     siblings?.delete(c);
     if (siblings?.size === 0) this.bySlot.delete(c.slotText);

@@ -204,6 +204,7 @@ function onDesired(room: ReconcileState, event: Extract<ReconcileEvent, { type: 
     c.lost = false;
     if (!sameGeneration(c.key.generation, d.generation)) promote(room, c, d);
     c.spec = d.spec;
+    if (d.spec.group !== undefined) room.members.add(c);
     c.exclusive = d.exclusive;
     // Only leases are given back for good. (Found here without a record, it was taken for one that had a lease.)
     if (!d.exclusive) room.released.delete(c.keyText);

@@ -25,6 +25,8 @@ export interface DesiredReplica {
   readonly base?: DataBase;
   /** Set while the cluster version is too low for a task to turn its image's HEALTHCHECK off. */
   readonly ignoreImageHealth?: true;
+  /** Directories of its group's volumes on this machine, by name. Set just before the start. */
+  readonly sharedVolumes?: ReadonlyMap<string, string>;
   /** GPUs chosen for this start: an NVIDIA index, or the path of a render node. */
   readonly gpuIds?: readonly string[];
 }

@@ -8,6 +8,7 @@ import { addEvent, type Change, type DecisionDraft, decided, putTask, withSlot }
 import { hasLost } from './provisional.ts';
 import { OK, refused } from './results.ts';
 import type { ClusterState } from './types.ts';
+import { canOwnGroup, groupOwner, splitsGroup } from './groups.ts';
 
 // Who runs a slot. The rules of fencing stand here: a generation is given once, to one node, and only when no other is open.
 
@@ -60,7 +61,7 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
   if (task.desired === 'stopped') return refused('refused', `task ${task.spec.name} is stopped`);
   if (slot.state.kind === 'finished' || slot.state.kind === 'failed')
     return refused('refused', `slot ${slot.slot} has ${slot.state.kind}; it runs again when it is restarted`);
-  const unfit = unfitness(c.state, command.node);
+  const unfit = unfitness(c.state, command.node) ?? splitsGroup(c.state, task, command.node);
   if (unfit !== undefined) return refused('refused', unfit);
   const wrong = adoptionFault(task, slot, command.adopts);
   if (wrong !== undefined) return refused('refused', wrong);
@@ -107,6 +108,8 @@ export function slotMove(c: Change, command: Of<'slot.move'>): ApplyResult {
   if (state.kind !== 'assigned')
     return refused('refused', `slot ${slot.slot} of ${task.spec.name} runs nowhere now: it is ${state.kind}`);
   const { to } = command;
+  const owner = groupOwner(c.state, task.spec);
+  if (owner !== undefined && canOwnGroup(owner.spec)) return slotMove(c, { ...command, taskId: owner.id, slot: 0 });
   const { move: _, ...stays } = state;
   const after = to === state.node ? stays : { ...stays, move: { to } };
   const unfit = to === null || to === state.node ? undefined : unfitness(c.state, to);

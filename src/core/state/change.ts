@@ -11,6 +11,7 @@ import type {
 } from '../../model/records.ts';
 import { dataKey, decisionKey, eventKey, peerKey, slotKey, taskKey, taskMeta, verdictKey } from './keys.ts';
 import type { ClusterState, SlotRef, SlotText } from './types.ts';
+import { invalidateGroups } from './groups.ts';
 
 // One command's change while it is made: the maps, their indexes and the durable puts move together, here and nowhere else.
 // Records are never changed in place (puts hand them to the store, which writes later); a new record replaces the old.
@@ -68,6 +69,7 @@ export function putTask(c: Change, before: TaskRecord | undefined, after: TaskRe
   if (after === undefined) c.state.tasks.delete(id);
   else c.state.tasks.set(id, after);
   putTaskName(c.state, before, after);
+  if (before?.spec.group !== after?.spec.group) invalidateGroups(c.state);
   putTaskMeta(c, id, before, after);
   const slots = Math.max(before?.slots.length ?? 0, after?.slots.length ?? 0);
   const sameDesire = before?.desired === after?.desired;

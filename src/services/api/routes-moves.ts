@@ -5,15 +5,15 @@ import { dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
-import { volumesOf } from '../../model/image-volumes.ts';
+import { unprotectedPaths } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { SlotRecord } from '../../model/records.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { prefetchForMove } from './prefetch-for-move.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { errors, TaskParam } from './openapi.ts';
 import { ChangeView } from './schemas.ts';
 import { findNode, findTask } from './views.ts';
+import { groupOwner, membersOf } from '../../core/state/groups.ts';
 
 const TELL_MS = 5_000;
 /** The master closes a slot that is to move as soon as it reads of it. */
@@ -53,8 +53,10 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request) => {
-      const task = findTask(peer, request.params.task);
-      const { to, slot = 0, memory = false, withoutData = false, cancel = false } = request.body;
+      const named = findTask(peer, request.params.task);
+      const task = groupOwner(peer.state(), named.spec) ?? named;
+      const slot = task === named ? (request.body.slot ?? 0) : 0;
+      const { to, memory = false, withoutData = false, cancel = false } = request.body;
       const record = task.slots[slot];
       const state = record?.state;
       if (record === undefined || state === undefined)
@@ -69,7 +71,7 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const move = (to: NodeId | null): Promise<Static<typeof ChangeView>> =>
         proposeOrThrow(ctx, `move of ${task.spec.name}`, { type: 'slot.move', taskId: task.id, slot, to });
       if (cancel) return await move(state.node);
-      if (!withoutData) expectDataGoesAlong({ ...task.spec, volumes: volumesOf(task) });
+      if (!withoutData) [task, ...membersOf(peer.state(), task.spec.name)].forEach(expectDataGoesAlong);
       const ahead = await prefetchForMove(ctx, task, record, target);
       // The machine that runs it is told before the move stops it there.
       if (memory) await ctx.data.keepMemory(dataSetOf(task.spec.name, slot), state.node, AbortSignal.timeout(TELL_MS));
@@ -81,8 +83,14 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
   );
 }
 
-function expectDataGoesAlong({ name, volumes, backup }: TaskSpec): void {
-  if (volumes.length === 0 || backup !== undefined) return;
+function expectDataGoesAlong(task: TaskRecord): void {
+  const { name, group } = task.spec;
+  const paths = unprotectedPaths(task);
+  if (paths.length === 0) return;
+  if (group !== undefined)
+    throw new TaskOrgError('refused', `${paths.join(', ')} of ${name} would stay behind`, {
+      hint: `mount a volume of ${group} there; or leave it: task-org migrate ${name} --without-data`,
+    });
   throw new TaskOrgError('refused', `${name} has no backup, so its volumes would stay behind`, {
     hint: `task-org backup policy ${name} --every 10s first; or leave them: task-org migrate ${name} --without-data`,
   });

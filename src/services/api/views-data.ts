@@ -19,6 +19,7 @@ import type { TaskRecord } from '../../model/records.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
 import { isThere, type LastLooks, viewSlotData } from './task-data.ts';
 import { findTask, named, nodeName } from './views.ts';
+import { ownDataVolumes } from '../../model/task-mounts.ts';
 
 // Backups, branches and data sets as people and programs see them, and found by what they type.
 
@@ -41,7 +42,7 @@ function slotData(peer: Peer, id: DataSetId): SlotData {
 export function allSlotData(peer: Peer): SlotData[] {
   const ids = new Set(peer.state().dataSets.keys());
   for (const { spec, slots, imageVolumes } of peer.state().tasks.values())
-    if (spec.backup !== undefined || spec.volumes.length > 0 || imageVolumes !== undefined)
+    if (spec.backup !== undefined || ownDataVolumes(spec).length > 0 || imageVolumes !== undefined)
       for (const { slot } of slots) ids.add(dataSetOf(spec.name, slot));
   const byName = new Intl.Collator('en', { numeric: true });
   return [...ids].sort(byName.compare).map((id) => slotData(peer, id));

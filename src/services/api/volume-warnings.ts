@@ -1,14 +1,15 @@
 import type { TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
+import { ownDataVolumes } from '../../model/task-mounts.ts';
 
 const TASKS_NAMED = 3;
 
 /** In Docker, containers that name the same volume share it. Here they do not, which must not come as a surprise. */
 export function reusedVolumeWarnings(tasks: Iterable<Pick<TaskRecord, 'spec'>>, spec: TaskSpec): string[] {
-  if (spec.volumes.length === 0) return [];
-  const users = new Map(spec.volumes.map(({ name }) => [name, new Set<string>()]));
+  if (ownDataVolumes(spec).length === 0) return [];
+  const users = new Map(ownDataVolumes(spec).map(({ name }) => [name, new Set<string>()]));
   for (const { spec: other } of tasks)
-    if (other.name !== spec.name) for (const { name } of other.volumes) users.get(name)?.add(other.name);
+    if (other.name !== spec.name) for (const { name } of ownDataVolumes(other)) users.get(name)?.add(other.name);
   return [...users]
     .filter(([, names]) => names.size > 0)
     .map(([volume, names]) => {

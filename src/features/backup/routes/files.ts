@@ -153,7 +153,7 @@ export function inBackup(task: TaskRecord | undefined, text: string): string {
     .filter(({ at }) => path === at || path.startsWith(`${at}/`))
     .sort((a, b) => b.at.length - a.at.length);
   const [volume] = over;
-  if (volume !== undefined) return `volume/${volume.name}${path.slice(volume.at.length)}`;
+  if (volume !== undefined) return `volume/${join(volume.name, volume.subPath ?? '')}${path.slice(volume.at.length)}`;
   if (task !== undefined && keepsLayer(task.spec)) return path === '' ? 'layer' : `layer/${path}`;
   throw new TaskOrgError('invalid_input', `${text} is in no volume of the task`, {
     hint: `volumes: ${mounts.map((v) => v.path).join(', ') || 'none'}; of a process task's work directory: work/FILE`,

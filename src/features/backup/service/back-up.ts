@@ -8,6 +8,7 @@ import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { BackupContext } from './context.ts';
 import { takeSnapshot, type Writer } from './snapshots.ts';
 import { replicateSnapshot } from './replicate.ts';
+import { groupWriters } from './group-writers.ts';
 
 /**
  * Snapshot, spread, record: in this order, so that a record never names chunks that nobody has. Resolves with the newest backup,
@@ -31,7 +32,13 @@ export async function backUp(
   // What is written from now on may not be in it.
   const at = clock.wall();
   const begunAt = clock.mono();
-  const taken = await takeSnapshot(room, heard(), writer, signal);
+  const group = partsOfDataSet(set).taskName;
+  if (writer === undefined) await groupWriters(room).untilStopped(group, signal);
+  const taken = await (writer === undefined
+    ? takeSnapshot(room, heard(), undefined, signal)
+    : groupWriters(room).snapshot(group, signal, (members) =>
+        takeSnapshot(room, heard(), { ...writer, members }, signal),
+      ));
   const takenAt = clock.mono();
   const settled = writer === undefined;
   const remember = (): Promise<void> =>

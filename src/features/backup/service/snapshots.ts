@@ -7,7 +7,7 @@ import type { Capture, DataPart, DataTrees } from '../../../ports/data-trees.ts'
 import type { LocalData } from '../../../ports/local-data.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import { captureWithMemory, type Remembering } from './memory.ts';
-import { pausesOf } from '../../../driver/pause-watch.ts';
+import { type Pausable, pauseTogether } from './group-writers.ts';
 
 // One snapshot of a slot's data on this machine, with its hooks around the pause of the copy that writes it.
 
@@ -21,6 +21,8 @@ export interface Writer {
   readonly copyId: ReplicaId;
   readonly runtime: Runtime;
   readonly policy: BackupPolicy;
+  /** Members of its group, which write to the same volumes. */
+  readonly members?: readonly Pausable[];
   /** Given: its memory is wanted too, and this is told why it is not in the snapshot. */
   readonly lacks?: Remembering['lacks'];
 }
@@ -39,14 +41,14 @@ export async function takeSnapshot(
   else {
     const { copyId, runtime, policy } = writer;
     const freeze = {
-      pause: () => pausesOf(runtime).pause(copyId, signal),
-      resume: () => pausesOf(runtime).resume(copyId),
+      ...pauseTogether([writer, ...(writer.members ?? [])], signal),
       maxMs: MAX_PAUSE_MS,
     };
     await runHook(writer, 'before', policy.before, signal);
     try {
       const request = { set, parts, previous, freeze };
-      const { lacks } = writer;
+      const lacks = writer.members?.length ? undefined : writer.lacks;
+      if (lacks === undefined) writer.lacks?.('other tasks share its volumes');
       taken = await (lacks === undefined
         ? deps.trees.capture(request, signal)
         : captureWithMemory(deps.trees, request, { copyId, runtime, lacks }, signal));

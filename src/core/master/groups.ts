@@ -1,0 +1,95 @@
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import type { PlacementRequest } from '../scheduling/types.ts';
+import { canOwnGroup, groupOwner, membersOf } from '../state/groups.ts';
+import { lastHolder } from '../state/state.ts';
+import type { ClusterState } from '../state/types.ts';
+import { runtimeOutage } from './machine-fault.ts';
+import type { MasterState } from './master-state.ts';
+import { closeLeaseUnlessStopping } from './stop-grace.ts';
+import type { MasterContext } from './types.ts';
+
+// The master's rules for groups. The safety argument is in src/features/mounts/README.md.
+
+const RECHECK_MS = 250;
+
+const hasEnded = ({ state }: SlotRecord): boolean => state.kind === 'finished' || state.kind === 'failed';
+
+/** A change to one task of a group concerns all of them. */
+export function markGroups(m: MasterState, { state }: MasterContext): void {
+  for (const id of m.dirtyTasks) {
+    const spec = state.tasks.get(id)?.spec;
+    const owner = spec && groupOwner(state, spec);
+    if (owner !== undefined) m.dirtyTasks.add(owner.id);
+    // Remembered, because a removed or renamed owner no longer leads to its members.
+    for (const member of m.groupMembers.get(id) ?? []) m.dirtyTasks.add(member);
+    const members = spec === undefined ? [] : membersOf(state, spec.name).map((member) => member.id);
+    for (const member of members) m.dirtyTasks.add(member);
+    if (members.length > 0) m.groupMembers.set(id, members);
+    else m.groupMembers.delete(id);
+  }
+}
+
+/** A member that may still run under a lease. Its owner gets no new generation until there is none. */
+export function unfencedMember(m: MasterState, ctx: MasterContext, owner: TaskRecord, now: MonoMs): string | undefined {
+  const fencedAt = (task: TaskRecord, slot: SlotRecord): number => {
+    if (hasEnded(slot) || slot.generation.g === 0 || 'neverHeld' in slot.state) return now;
+    if (slot.state.kind === 'assigned' || closeLeaseUnlessStopping(m, ctx, task, slot, now)) return now + RECHECK_MS;
+    const key = { taskId: task.id, slot: slot.slot, generation: slot.generation };
+    ctx.granter.close(key, lastHolder(task, slot) ?? null, now);
+    return ctx.granter.mayGrantAt(key) ?? now + RECHECK_MS;
+  };
+  let unfenced: string | undefined;
+  for (const task of membersOf(ctx.state, owner.spec.name))
+    for (const slot of task.slots) {
+      const at = fencedAt(task, slot);
+      if (at <= now) continue;
+      m.wakes.setEarlier(`t${owner.id}`, at);
+      unfenced = task.spec.name;
+    }
+  return unfenced;
+}
+
+/** An outage of the task's runtime, or of one that its members need. */
+export function groupOutage(
+  m: MasterState,
+  ctx: MasterContext,
+  task: TaskRecord,
+  node: NodeId,
+  now: MonoMs,
+): string | undefined {
+  const members = membersOf(ctx.state, task.spec.name).filter(
+    (t) => t.desired === 'running' && !t.slots.every(hasEnded),
+  );
+  return [task, ...members].map((t) => runtimeOutage(m, ctx, t, node, now)).find((outage) => outage !== undefined);
+}
+
+/** Extends an owner's request by its members, so that it goes where all fit. One that never had a machine blocks no failover. */
+function withMembers(state: ClusterState, request: PlacementRequest): PlacementRequest[] {
+  const members = canOwnGroup(request.spec) ? membersOf(state, request.spec.name) : [];
+  if (members[0] === undefined) return [request];
+  const isStarting = groupOwner(state, members[0].spec)?.slots[0]?.state.kind === 'pending';
+  const group = { id: request.taskId, colocate: true };
+  const followers = members
+    .filter((task) => task.desired === 'running')
+    .flatMap(({ id, spec, slots }) =>
+      slots
+        .filter((slot) => !hasEnded(slot) && (isStarting || slot.state.kind !== 'pending'))
+        // With equal priorities the owner stays first, so its data decides the order of the machines.
+        .map(({ slot }) => ({
+          taskId: id,
+          slot,
+          spec: { ...spec, priority: request.spec.priority },
+          avoid: new Map(),
+        })),
+    );
+  return [request, ...followers].map((one) => ({ ...one, group }));
+}
+
+/** Adds the members of every owner among the requests. A member that has a request of its own keeps it. */
+export function withGroups(state: ClusterState, requests: readonly PlacementRequest[]): PlacementRequest[] {
+  const requested = new Set(requests.map(({ taskId, slot }) => `${taskId}.${slot}`));
+  return requests.flatMap((request) =>
+    withMembers(state, request).filter(({ taskId, slot }, i) => i === 0 || !requested.has(`${taskId}.${slot}`)),
+  );
+}

@@ -1,0 +1,55 @@
+import type { NodeId, TaskId } from '../../model/ids.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { isShared } from '../../model/task-mounts.ts';
+import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
+import type { ClusterState } from './types.ts';
+
+// A group is an owner, which holds the volumes, and the members that name it in `group`. See src/features/mounts/README.md.
+
+/** Members by the name of their owner; built on demand. */
+const indexes = new WeakMap<ClusterState['tasks'], Map<string, TaskId[]>>();
+
+/** Call when a task joins or leaves a group. */
+export const invalidateGroups = (state: ClusterState): void => void indexes.delete(state.tasks);
+
+export function membersOf({ tasks }: ClusterState, owner: string): TaskRecord[] {
+  let index = indexes.get(tasks);
+  if (index === undefined) {
+    index = new Map();
+    for (const { id, spec } of tasks.values())
+      if (spec.group !== undefined) index.set(spec.group, [...(index.get(spec.group) ?? []), id].sort());
+    indexes.set(tasks, index);
+  }
+  return (index.get(owner) ?? []).flatMap((id) => tasks.get(id) ?? []);
+}
+
+export function groupOwner(state: ClusterState, { group }: TaskSpec): TaskRecord | undefined {
+  const id = group === undefined ? undefined : state.taskNames.get(group);
+  return id === undefined ? undefined : state.tasks.get(id);
+}
+
+export const canOwnGroup = (spec: TaskSpec): boolean =>
+  spec.group === undefined && spec.replicas === 1 && isExclusive(spec);
+
+/** The only machine on which a member may run, or why there is none. */
+export function groupMachine(state: ClusterState, member: TaskSpec): { node?: NodeId; reason: string } {
+  const owner = groupOwner(state, member);
+  const its = `its group's owner ${member.group}`;
+  if (owner === undefined) return { reason: `${its} does not exist` };
+  if (!canOwnGroup(owner.spec)) return { reason: `${its} needs one replica, onPartition: stop and no group` };
+  const missing = member.volumes.find((v) => isShared(member, v) && !owner.spec.volumes.some((o) => o.name === v.name));
+  if (missing !== undefined) return { reason: `${its} has no volume ${missing.name}` };
+  const held = owner.slots[0]?.state;
+  if (held?.kind === 'assigned') return { node: held.node, reason: `it follows ${its}` };
+  return { reason: `${its} has no machine; see task-org why ${member.group}` };
+}
+
+/** Why assigning the task to `node` would split its group. */
+export function splitsGroup(state: ClusterState, { spec }: TaskRecord, node: NodeId): string | undefined {
+  if (spec.group !== undefined) {
+    const machine = groupMachine(state, spec);
+    return machine.node === node ? undefined : machine.reason;
+  }
+  const open = membersOf(state, spec.name).find(({ slots }) => slots.some((slot) => slot.state.kind === 'assigned'));
+  return open && `${open.spec.name} of its group is still assigned`;
+}

@@ -1,0 +1,125 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { termsOf } from '../../../core/lease/terms.ts';
+import type { ReplicaId } from '../../../core/reconcile/types.ts';
+import { membersOf } from '../../../core/state/groups.ts';
+import { pausesOf } from '../../../driver/pause-watch.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { unlessAborted } from '../../../model/unless-aborted.ts';
+import type { Runtime } from '../../../ports/runtime.ts';
+import type { BackupContext } from './context.ts';
+
+// The members of a group write to their owner's volumes, so its snapshots and restores have to account for them.
+
+const POLL_MS = 20;
+const LIST_TIMEOUT_MS = 10_000;
+
+type Context = Pick<BackupContext, 'peer' | 'runtime' | 'clock'>;
+
+export interface Pausable {
+  readonly copyId: ReplicaId;
+  readonly runtime: Runtime;
+}
+
+interface Turn {
+  readonly group: string;
+  readonly kind: 'start' | 'snapshot';
+  readonly done: Promise<void>;
+}
+
+class GroupWriters {
+  readonly #ctx: Context;
+  readonly #turns = new Set<Turn>();
+  /** Members that this agent started: one that is being removed has no record any more. */
+  readonly #started = new Map<TaskId, { readonly group: string; readonly kind: Runtime['kind'] }>();
+
+  constructor(ctx: Context) {
+    this.#ctx = ctx;
+  }
+
+  /** Starts a member, but never during a snapshot, which would not pause it. */
+  start<T>(group: string, id: TaskId, { kind }: Runtime, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
+    this.#started.set(id, { group, kind });
+    return this.#inTurn(group, 'start', signal, work);
+  }
+
+  /** Runs `work` with the members that run here. No other starts meanwhile. */
+  snapshot<T>(group: string, signal: AbortSignal, work: (members: Pausable[]) => Promise<T>): Promise<T> {
+    return this.#inTurn(group, 'snapshot', signal, async () => {
+      const members = this.#members(group);
+      const running: Pausable[] = [];
+      for (const runtime of this.#runtimes(members))
+        for (const replica of await runtime.list(AbortSignal.any([signal, AbortSignal.timeout(LIST_TIMEOUT_MS)])))
+          if (replica.running && members.has(replica.taskId)) running.push({ copyId: replica.copyId, runtime });
+      return await work(running);
+    });
+  }
+
+  /** Waits until no member runs here. A runtime that does not answer may hide one, until its lease has expired. */
+  async untilStopped(group: string, signal: AbortSignal): Promise<void> {
+    const { peer, clock } = this.#ctx;
+    const members = this.#members(group);
+    if (members.size === 0) return;
+    const fencedAt = clock.mono() + 2 * termsOf(peer.state().cluster).leaseMs;
+    const isSilent = ({ kind }: Runtime): boolean => !peer.facts().get(peer.self)?.runtimes.includes(kind);
+    while (
+      peer.copies().some((c) => members.has(c.taskId) && ['starting', 'running', 'stopping'].includes(c.state)) ||
+      (clock.mono() < fencedAt && this.#runtimes(members).some(isSilent))
+    )
+      await delay(POLL_MS, undefined, { signal });
+  }
+
+  /** Those with a replica here, or whose runtime may hide one. */
+  #members(group: string): Map<TaskId, Runtime['kind']> {
+    const { peer } = this.#ctx;
+    const recorded = membersOf(peer.state(), group).filter(({ slots }) => slots.some((s) => s.generation.g > 0));
+    const members = new Map(recorded.map(({ id, spec }) => [id, spec.runtime]));
+    for (const [id, started] of this.#started) {
+      const replicas = peer.copies().filter((c) => c.taskId === id);
+      if (replicas.length === 0) this.#started.delete(id);
+      else if (started.group === group && replicas.some((c) => c.state === 'stopping')) members.set(id, started.kind);
+    }
+    return members;
+  }
+
+  #runtimes(members: ReadonlyMap<TaskId, Runtime['kind']>): Runtime[] {
+    return [...new Set(members.values())].flatMap((kind) => this.#ctx.runtime(kind) ?? []);
+  }
+
+  /** First come, first served; turns of one kind overlap. */
+  async #inTurn<T>(group: string, kind: Turn['kind'], signal: AbortSignal, work: () => Promise<T>): Promise<T> {
+    const earlier = [...this.#turns].filter((turn) => turn.group === group && turn.kind !== kind);
+    const { promise: done, resolve } = Promise.withResolvers<void>();
+    const turn = { group, kind, done };
+    this.#turns.add(turn);
+    try {
+      if (earlier.length > 0) await unlessAborted(Promise.all(earlier.map((other) => other.done)), signal);
+      return await work();
+    } finally {
+      this.#turns.delete(turn);
+      resolve();
+    }
+  }
+}
+
+const byPeer = new WeakMap<Context['peer'], GroupWriters>();
+
+export function groupWriters(ctx: Context): GroupWriters {
+  const writers = byPeer.get(ctx.peer) ?? new GroupWriters(ctx);
+  byPeer.set(ctx.peer, writers);
+  return writers;
+}
+
+/** One pause for several replicas. Every call settles before a failure is reported, so that none stays paused. */
+export function pauseTogether(
+  replicas: readonly Pausable[],
+  signal: AbortSignal,
+): Record<'pause' | 'resume', () => Promise<void>> {
+  const forAll = async (act: (replica: Pausable) => Promise<void>): Promise<void> => {
+    for (const result of await Promise.allSettled(replicas.map(act)))
+      if (result.status === 'rejected') throw result.reason;
+  };
+  return {
+    pause: () => forAll(({ runtime, copyId }) => pausesOf(runtime).pause(copyId, signal)),
+    resume: () => forAll(({ runtime, copyId }) => pausesOf(runtime).resume(copyId)),
+  };
+}

@@ -1,0 +1,127 @@
+import { hash } from 'node:crypto';
+import { realpath } from 'node:fs/promises';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import type { ApiClient } from '../../client/api-client.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { formatBytes } from '../../model/human-units.ts';
+import { SEED_CONTENT } from '../../model/task-mounts.ts';
+import { type Packable, packFiles, readFiles } from '../../services/archive/pack.ts';
+import { readManifest } from './manifest.ts';
+import { type MountPlan, type MountProject, planMounts, type ServiceMounts } from './plan.ts';
+import type { ConflictView, Missing } from './routes.ts';
+
+// The side of `compose up` that reads the project directory and the local engine.
+
+const PROGRESS_MS = 2_000;
+type Progress = (message: string) => void;
+
+const resolveSource = (path: string): Promise<string | undefined> =>
+  realpath(path).catch((error: NodeJS.ErrnoException) => {
+    if (error.code !== 'ENOENT') throw error;
+    return undefined;
+  });
+
+async function digestOf(path: string): Promise<string> {
+  try {
+    const source = await resolveSource(path);
+    if (source === undefined) return '';
+    const manifest = await readManifest(source);
+    if (manifest.size === 0) throw new Error('it is neither a file nor a directory');
+    return hash('sha256', JSON.stringify([...manifest]));
+  } catch (cause) {
+    if (cause instanceof TaskOrgError) throw cause;
+    throw new TaskOrgError('invalid_input', `cannot read the bind ${path}: ${(cause as Error).message}`, {
+      cause,
+      hint: 'files that a container wrote may need sudo; a socket or device needs an absolute bind',
+    });
+  }
+}
+
+/** Plans the mounts with the files as they are now. Needs no peer. */
+export async function prepareMounts(project: MountProject, services: readonly ServiceMounts[]): Promise<MountPlan> {
+  const digests = new Map<string, string>();
+  for (const { path } of planMounts(project, services).holdings)
+    if (path !== undefined && !digests.has(path)) digests.set(path, await digestOf(path));
+  return planMounts(project, services, digests);
+}
+
+/** Uploads what the cluster lacks. Call it before the tasks are submitted; running ones are not affected. */
+export async function deliverMounts(
+  client: ApiClient,
+  { project, holdings }: MountPlan,
+  { importVolumes = false, progress = () => {} }: { importVolumes?: boolean | undefined; progress?: Progress } = {},
+): Promise<void> {
+  if (holdings.length === 0) return;
+  const sources = new Map(holdings.flatMap(({ seed, path }) => (seed && path ? [[seed, path]] : [])));
+  const volumes = holdings
+    .filter(({ task }) => holdings.some((other) => other.task === task && other.backedUp))
+    .map(({ task, volume, backedUp }) => ({ task, volume, backedUp }));
+  const missing = await client.json<Missing>('POST', projectRoute(project), { seeds: [...sources.keys()], volumes });
+  for (const { task, volume, dockerName, backedUp } of importVolumes ? holdings : []) {
+    if (dockerName === undefined) continue;
+    if (!backedUp) progress(`${dockerName}: not imported, because ${task} is not backed up`);
+    else if (!missing.volumes.includes(volume))
+      progress(`${dockerName}: not imported, the cluster already has this volume`);
+    else if (!(await importDockerVolume(client, dockerName, { task, volume }, progress)))
+      progress(`${dockerName}: no such Docker volume, so it starts empty`);
+  }
+  for (const [seed, path] of sources)
+    if (missing.seeds.includes(seed))
+      await upload(client, `seeds/${seed}`, await resolveSource(path), (message) => progress(`${path}: ${message}`));
+}
+
+/** False if the local engine has no such volume. */
+export async function importDockerVolume(
+  client: ApiClient,
+  name: string,
+  { task, volume }: { readonly task: string; readonly volume: string },
+  progress: Progress,
+): Promise<boolean> {
+  const dir = await (await import('./docker-volume.ts')).dockerVolumeDirectory(name);
+  if (dir === undefined) return false;
+  const route = `volumes/${encodeURIComponent(task)}/${encodeURIComponent(volume)}`;
+  await upload(client, route, dir, (message) => progress(`${name}: ${message}`));
+  return true;
+}
+
+/** A missing source is an empty directory, as in Docker. */
+async function upload(client: ApiClient, route: string, source: string | undefined, progress: Progress): Promise<void> {
+  let [sent, toldAt] = [0, performance.now()];
+  async function* items(): AsyncGenerator<Packable | Uint8Array> {
+    const empty = { path: SEED_CONTENT, sizeBytes: 0, mode: 0o755, modifiedAt: Date.now(), uid: 0, gid: 0, target: '' };
+    if (source === undefined) return yield { ...empty, kind: 'directory' };
+    for await (const item of readFiles(source, SEED_CONTENT)) {
+      yield item;
+      if (item instanceof Uint8Array) sent += item.length;
+      if (performance.now() - toldAt < PROGRESS_MS) continue;
+      toldAt = performance.now();
+      progress(`uploading, ${formatBytes(sent)} so far`);
+    }
+  }
+  const archive = packFiles(items(), (path) => path);
+  await text(await client.stream('PUT', `/v1/mounts/${route}`, { 'content-type': 'application/x-tar' }, archive));
+  progress(
+    source === undefined ? 'does not exist here, so there are no files to deliver' : `uploaded ${formatBytes(sent)}`,
+  );
+}
+
+/** One warning for each local edit that was not delivered. Known once the tasks have started. */
+export async function mountConflicts(client: ApiClient, { holdings }: MountPlan): Promise<string[]> {
+  if (holdings.every(({ seed }) => seed === undefined)) return [];
+  return (await client.get<ConflictView[]>('/v1/mounts/conflicts')).flatMap(({ seed, paths, count }) => {
+    const root = holdings.find((holding) => holding.seed === seed)?.path;
+    if (root === undefined) return [];
+    const lines = paths.map(
+      (path) => `conflict: ${join(root, path)} changed here, but the application's version was kept`,
+    );
+    return count > paths.length ? [...lines, `and ${count - paths.length} more conflicts in ${root}`] : lines;
+  });
+}
+
+/** For `down -v`, after the tasks are removed. */
+export async function removeProjectFiles(client: ApiClient, project: string): Promise<void> {
+  await client.json('DELETE', projectRoute(project));
+}
+
+const projectRoute = (project: string): string => `/v1/mounts/projects/${encodeURIComponent(project)}`;

@@ -1,0 +1,189 @@
+import { hash } from 'node:crypto';
+import { posix } from 'node:path';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { TaskDocument } from '../../model/task-document-schema.ts';
+import { SEED_CONTENT } from '../../model/task-mounts.ts';
+import { NAME_PATTERN, type TaskSpec } from '../../model/task-spec.ts';
+
+// From a project's named volumes and relative binds to task fields. Pure.
+
+export interface Mount {
+  readonly type: 'volume' | 'bind';
+  /** A volume's key in the project ('' if anonymous), or the absolute path that a relative bind resolves to. */
+  readonly source: string;
+  readonly target: string;
+  readonly readOnly: boolean;
+  readonly subPath?: string | undefined;
+  /** The volume's name in Docker, if that is not `PROJECT_KEY`. */
+  readonly dockerName?: string | undefined;
+}
+
+export interface ServiceMounts {
+  readonly name: string;
+  readonly taskName: string;
+  readonly replicas: number;
+  readonly global?: boolean;
+  readonly mounts: readonly Mount[];
+  readonly backup?: TaskDocument['backup'] | undefined;
+}
+
+export interface MountProject {
+  readonly name: string;
+  /** Binds are identified relative to it, so that another checkout finds the same data. */
+  readonly directory: string;
+}
+
+export interface MountPlan {
+  readonly project: string;
+  /** By service. A member of a group has no `backup` of its own. */
+  readonly fields: Map<string, { volumes: TaskSpec['volumes']; group?: string }>;
+  /** One more task for each group: it holds the volumes. */
+  readonly owners: TaskDocument[];
+  /** Whether each mount survives the loss of its machine. */
+  readonly verdicts: { service: string; target: string; survives: boolean; reason: string }[];
+  /** Which task holds which volume. `path` is set for binds, `dockerName` for named volumes. */
+  readonly holdings: (Store & { task: string; backedUp: boolean })[];
+}
+
+/** What one or more mounts refer to. */
+interface Store {
+  readonly volume: string;
+  readonly path?: string;
+  readonly seed?: string;
+  readonly dockerName?: string;
+}
+
+interface Use {
+  readonly service: ServiceMounts;
+  readonly mount: Mount;
+  readonly store: Store;
+  readonly subPath: string | undefined;
+}
+
+/** The owner only holds the lease and the volumes. Not every `sleep` knows 'infinity'. */
+const OWNER_COMMAND = ['sleep', '2147483647'];
+
+const digest = (text: string, length: number): string => hash('sha256', text).slice(0, length);
+export const seedPrefix = (project: string): string => `files-${digest(project, 12)}-`;
+const isOff = (backup: ServiceMounts['backup']): boolean => backup === 'off' || backup === false;
+const contains = (dir: string, path: string): boolean => `${path}/`.startsWith(`${dir}/`);
+
+/** Stored in backups: the result for a given text must never change. */
+const validName = (text: string): string =>
+  new RegExp(NAME_PATTERN).test(text) ? text : `${text.replaceAll(/[^\w-]+/g, '-').slice(0, 54)}-${digest(text, 8)}`;
+
+/** `digests`: of the content at each bind's path. Without them the plan can be shown but not deployed. */
+export function planMounts(
+  project: MountProject,
+  services: readonly ServiceMounts[],
+  digests: ReadonlyMap<string, string> = new Map(),
+): MountPlan {
+  const uses = usesOf(project, services, digests);
+  const written = new Set(uses.filter((use) => !use.mount.readOnly).map((use) => use.store.volume));
+  const isData = ({ store }: Use): boolean => store.seed === undefined || written.has(store.volume);
+  const plan: MountPlan = { project: project.name, fields: new Map(), owners: [], verdicts: [], holdings: [] };
+  const owners = new Map<ServiceMounts, TaskDocument>();
+  for (const members of groupsOf(uses.filter((use) => written.has(use.store.volume)))) {
+    const owner = ownerOf(members, uses.filter(isData));
+    plan.owners.push(owner);
+    for (const member of members) owners.set(member, owner);
+  }
+  for (const service of services) {
+    const owner = owners.get(service);
+    const volumes: TaskSpec['volumes'] = [];
+    const own = uses.filter((use) => use.service === service);
+    for (const use of own) {
+      const { mount, store, subPath } = use;
+      const holder = isData(use) ? owner : undefined;
+      const seed = holder === undefined ? store.seed : undefined;
+      const { target, readOnly } = mount;
+      volumes.push({ name: store.volume, path: target, readOnly, ...(subPath && { subPath }), ...(seed && { seed }) });
+      const task = holder?.name ?? service.taskName;
+      const backedUp = isData(use) && !service.global && !isOff((holder ?? service).backup);
+      if (!plan.holdings.some((held) => held.task === task && held.volume === store.volume))
+        plan.holdings.push({ ...store, task, backedUp });
+      const reason = isData(use) ? describe(service, holder, backedUp) : 'read-only copy of the project files';
+      plan.verdicts.push({ service: service.name, target, survives: backedUp || !isData(use), reason });
+    }
+    plan.fields.set(service.name, { volumes, ...(owner && { group: owner.name }) });
+  }
+  return plan;
+}
+
+function describe(service: ServiceMounts, owner: TaskDocument | undefined, backedUp: boolean): string {
+  if (service.global) return 'global service: each machine has its own copy, shared with no other service';
+  if (!backedUp) return 'backups are off';
+  return owner === undefined ? 'backed up' : `backed up and moved with the group ${owner.name}`;
+}
+
+function usesOf(
+  project: MountProject,
+  services: readonly ServiceMounts[],
+  digests: ReadonlyMap<string, string>,
+): Use[] {
+  const binds = services.flatMap(({ mounts }) => mounts).filter(({ type }) => type === 'bind');
+  // A bind inside another one is part of it, unless neither can change.
+  const rootOf = (path: string): string => {
+    const isWritten = binds.some((bind) => !bind.readOnly && contains(path, bind.source));
+    const outer = binds.find((b) => b.source !== path && contains(b.source, path) && (isWritten || !b.readOnly));
+    return outer === undefined ? path : rootOf(outer.source);
+  };
+  return services.flatMap((service) =>
+    service.mounts.map((mount): Use => {
+      if (mount.type === 'volume') {
+        const key = `${project.name}_${mount.source || `${service.name}:${mount.target}`}`;
+        const store = { volume: validName(key), ...(mount.source && { dockerName: mount.dockerName ?? key }) };
+        return { service, mount, store, subPath: mount.subPath };
+      }
+      const path = rootOf(mount.source);
+      const relative = posix.relative(project.directory, path);
+      const seed = `${seedPrefix(project.name)}${digest(relative, 8)}-${digest(digests.get(path) ?? '', 32)}`;
+      const store = { volume: validName(`${project.name}/${relative}`), path, seed };
+      return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(path, mount.source)) };
+    }),
+  );
+}
+
+/** Connected components of services, joined by what they share. The replicas of one service share too. */
+function groupsOf(uses: readonly Use[]): ServiceMounts[][] {
+  let groups: ServiceMounts[][] = [];
+  const shareable = uses.filter(({ service, mount }) => !service.global && mount.source !== '');
+  for (const sharing of Map.groupBy(shareable, (use) => use.store.volume).values()) {
+    const users = new Set(sharing.map((use) => use.service));
+    if (users.size === 1 && sharing.every(({ service }) => service.replicas <= 1)) continue;
+    const joined = groups.filter((group) => group.some((service) => users.has(service)));
+    groups = [...groups.filter((group) => !joined.includes(group)), [...new Set([...users, ...joined.flat()])]];
+  }
+  return groups.map((group) => group.sort((a, b) => (a.name < b.name ? -1 : 1)));
+}
+
+function ownerOf(members: readonly ServiceMounts[], uses: readonly Use[]): TaskDocument {
+  const stores = new Map(uses.filter((use) => members.includes(use.service)).map(({ store }) => [store.volume, store]));
+  const policies = members.map(({ backup }) => backup);
+  const backup = policies.every(isOff) ? 'off' : policies.find((policy) => policy !== undefined && !isOff(policy));
+  return {
+    name: validName(`${members[0]?.taskName}.volumes`),
+    runtime: 'process',
+    command: OWNER_COMMAND,
+    volumes: [...stores.values()]
+      .sort((a, b) => (a.volume < b.volume ? -1 : 1))
+      .map(({ volume, seed }) => ({ name: volume, path: `/${volume}`, ...(seed && { seed }) })),
+    ...(backup === undefined ? {} : { backup: groupPolicy(backup, members) }),
+  };
+}
+
+/** Hooks would run in the owner, which is a process of the machine and not the service's container. */
+function groupPolicy<T extends TaskDocument['backup']>(backup: T, members: readonly ServiceMounts[]): T {
+  for (const { name, backup: policy } of members) {
+    const key = typeof policy === 'object' && ['before', 'after', 'what'].find((field) => field in policy);
+    if (key)
+      throw new TaskOrgError(
+        'invalid_input',
+        `service ${name} shares a writable mount, so it cannot have backup.${key}`,
+        {
+          hint: 'remove it; the volumes of the whole group are backed up in one pause',
+        },
+      );
+  }
+  return backup;
+}

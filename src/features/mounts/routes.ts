@@ -1,0 +1,120 @@
+import { mkdir } from 'node:fs/promises';
+import { basename, dirname } from 'node:path';
+import type { FastifyInstance } from 'fastify';
+import { type Static, Type } from 'typebox';
+import { TaskOrgError } from '../../model/errors.ts';
+import { CLOSED } from '../../model/record-schemas.ts';
+import { SEED_CONTENT, SEED_PATTERN } from '../../model/task-mounts.ts';
+import { NAME_PATTERN } from '../../model/task-spec.ts';
+import { bytesOf, errors } from '../../services/api/openapi.ts';
+import { whileWaited, withBody } from '../../services/api/streaming.ts';
+import { unpackFiles, whatIsAt } from '../../services/archive/unpack.ts';
+import { TAR_TYPE } from '../backup/routes/files.ts';
+import { commit } from '../backup/service/back-up.ts';
+import type { BackupContext } from '../backup/service/context.ts';
+import { Conflicts, conflictRecords, removeSeeds } from './core.ts';
+import { seedPrefix } from './plan.ts';
+import { SEED_PART } from './seeding.ts';
+import { arrangeVolumes, type Holding, newestOf, partsIn, replaceParts } from './stored-volumes.ts';
+
+const MAX_MOUNTS = 2048;
+const Name = Type.String({ pattern: NAME_PATTERN });
+const Seed = Type.String({ pattern: SEED_PATTERN });
+const Project = Type.Object({ project: Name });
+const Wanted = Type.Object(
+  {
+    seeds: Type.Array(Seed, { maxItems: MAX_MOUNTS }),
+    volumes: Type.Array(Type.Object({ task: Name, volume: Name, backedUp: Type.Boolean() }, CLOSED), {
+      maxItems: MAX_MOUNTS,
+    }),
+  },
+  CLOSED,
+);
+const Missing = Type.Object({ seeds: Type.Array(Seed), volumes: Type.Array(Name) });
+export type Missing = Static<typeof Missing>;
+export type ConflictView = Static<typeof Conflicts>;
+const response = { 200: Type.Object({}), ...errors };
+const body = bytesOf(TAR_TYPE, 'a tar archive of one file or directory');
+
+export function projectRoutes(app: FastifyInstance, ctx: BackupContext, isCurrent: () => Promise<boolean>): void {
+  app.post<{ Params: Static<typeof Project>; Body: Static<typeof Wanted> }>(
+    '/mounts/projects/:project',
+    {
+      schema: {
+        summary: "Give a project's stored volumes to the tasks that will hold them; returns what the cluster lacks",
+        params: Project,
+        body: Wanted,
+        response: { 200: Missing, ...errors },
+      },
+    },
+    async ({ params, body: { seeds, volumes } }, reply) => {
+      if (!(await isCurrent()))
+        throw new TaskOrgError('no_quorum', 'no master answers; try again', { retryable: true });
+      return {
+        volumes: await arrangeVolumes(ctx, params.project, volumes, whileWaited(reply)),
+        seeds: seeds.filter((seed) => newestOf(ctx, seed) === undefined),
+      };
+    },
+  );
+  app.delete<{ Params: Static<typeof Project> }>(
+    '/mounts/projects/:project',
+    { schema: { summary: "Remove a project's uploaded files that no task uses", params: Project, response } },
+    async ({ params }) => {
+      const meta = { by: ctx.peer.self, at: ctx.clock.wall() };
+      await commit(ctx, 'removing project files', removeSeeds.create(meta, { prefix: seedPrefix(params.project) }));
+      return {};
+    },
+  );
+  app.get(
+    '/mounts/conflicts',
+    { schema: { summary: 'Local edits that were not delivered', response: { 200: Type.Array(Conflicts), ...errors } } },
+    async () => {
+      await isCurrent();
+      const state = ctx.peer.state();
+      return [...conflictRecords.all(state).values()].filter(({ taskId }) => state.tasks.has(taskId));
+    },
+  );
+}
+
+export function uploadRoutes(app: FastifyInstance, ctx: BackupContext): void {
+  app.put<{ Params: { seed: string } }>(
+    '/mounts/seeds/:seed',
+    { schema: { summary: 'Upload the files of a relative bind', params: Type.Object({ seed: Seed }), body, response } },
+    (request, reply) =>
+      withBody(request, TAR_TYPE, async (source) => {
+        const signal = whileWaited(reply);
+        const create = async (path: string): Promise<void> => {
+          await mkdir(path);
+          await unpackFiles(source, path, { top: SEED_CONTENT, owner: 'kept' }, signal);
+          if ((await whatIsAt(path, [SEED_CONTENT])) === 'nothing')
+            throw new TaskOrgError('invalid_input', 'the archive is empty');
+        };
+        await replaceParts(ctx, request.params.seed, new Map([[SEED_PART, create]]), signal);
+        return {};
+      }),
+  );
+  const params = Type.Object({ task: Name, volume: Name });
+  app.put<{ Params: Holding }>(
+    '/mounts/volumes/:task/:volume',
+    { schema: { summary: 'Upload a volume for a task that does not exist yet', params, body, response } },
+    (request, reply) =>
+      withBody(request, TAR_TYPE, async (source) => {
+        const signal = whileWaited(reply);
+        const { task, volume } = request.params;
+        const part = `volume/${volume}`;
+        if (ctx.peer.state().taskNames.has(task))
+          throw new TaskOrgError('refused', `task ${task} exists`, { hint: `remove it first: task-org rm ${task}` });
+        if ((await partsIn(ctx, newestOf(ctx, task), signal)).includes(part))
+          throw new TaskOrgError('already_exists', `${task} already has data in ${volume}`, {
+            hint: `to discard all its data: task-org volume rm ${task}`,
+          });
+        const create = async (path: string): Promise<void> => {
+          await unpackFiles(source, dirname(path), { top: basename(path), owner: 'kept' }, signal);
+          if ((await whatIsAt(dirname(path), [volume])) !== 'directory')
+            throw new TaskOrgError('invalid_input', 'expected an archive of one directory');
+        };
+        await replaceParts(ctx, task, new Map([[part, create]]), signal);
+        return {};
+      }),
+  );
+}

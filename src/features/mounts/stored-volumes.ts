@@ -1,0 +1,153 @@
+import { mkdir, rename, rm } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { DEFAULT_COPIES } from '../../core/backup/recovery-estimate.ts';
+import { type BackupRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { isImageVolumePart } from '../../model/image-volumes.ts';
+import { ownDataVolumes } from '../../model/task-mounts.ts';
+import { commit } from '../backup/service/back-up.ts';
+import type { BackupContext } from '../backup/service/context.ts';
+import { replicateSnapshot } from '../backup/service/replicate.ts';
+import { fetchSnapshot, inScratch } from '../backup/service/scratch.ts';
+import { storeSnapshot } from './core.ts';
+
+// Edits the data that is kept under a name while no task has it.
+
+export interface Holding {
+  readonly task: string;
+  readonly volume: string;
+}
+
+export const newestOf = ({ peer }: BackupContext, name: string): BackupRecord | undefined =>
+  newestBackup(peer.state().dataSets.get(dataSetOf(name, 0)));
+
+export async function partsIn(
+  ctx: BackupContext,
+  backup: BackupRecord | undefined,
+  signal: AbortSignal,
+): Promise<readonly string[]> {
+  if (backup === undefined) return [];
+  return await ctx.trees.parts(backup.root, signal).catch(async () => {
+    await fetchSnapshot(ctx, backup, signal);
+    return await ctx.trees.parts(backup.root, signal);
+  });
+}
+
+async function withRestored(
+  ctx: BackupContext,
+  backup: BackupRecord | undefined,
+  signal: AbortSignal,
+  work: (dir: string) => Promise<void>,
+): Promise<void> {
+  if (backup !== undefined) await fetchSnapshot(ctx, backup, signal);
+  await inScratch(ctx, await partsIn(ctx, backup, signal), async (parts, dir) => {
+    if (backup !== undefined) await ctx.trees.restore(backup.root, parts, signal);
+    await work(dir);
+  });
+}
+
+/** Each function creates its part at the given path; null drops the part. The previous state is kept as a branch. */
+export async function replaceParts(
+  ctx: BackupContext,
+  name: string,
+  changes: ReadonlyMap<string, ((path: string) => Promise<void>) | null>,
+  signal: AbortSignal,
+): Promise<void> {
+  const set = dataSetOf(name, 0);
+  const before = newestOf(ctx, name);
+  const names = new Set([...(await partsIn(ctx, before, signal)), ...changes.keys()]);
+  await withRestored(ctx, before, signal, async (dir) => {
+    for (const [part, create] of changes) {
+      const path = join(dir, part);
+      await rm(path, { recursive: true, force: true });
+      await mkdir(dirname(path), { recursive: true });
+      if (create === null) names.delete(part);
+      else await create(path);
+    }
+    const parts = [...names].map((part) => ({ name: part, path: join(dir, part) }));
+    const { root, files, sizeBytes, newBytes } = await ctx.trees.capture(
+      { set: 'mounts', parts, previous: null },
+      signal,
+    );
+    const holders = [...(await replicateSnapshot(ctx, set, root, DEFAULT_COPIES, signal))];
+    const meta = { by: ctx.peer.self, at: ctx.clock.wall() };
+    const lineage = { generation: { epoch: 0, g: 0 }, sequence: 1, parent: before?.root ?? null };
+    const backup = { root, files, sizeBytes, newBytes, holders, at: meta.at, source: meta.by, ...lineage };
+    await commit(ctx, `the data of ${name}`, storeSnapshot.create(meta, { set, backup }));
+  });
+}
+
+const mustBeDown = ({ volume, task }: Holding, from: string): TaskOrgError =>
+  new TaskOrgError('refused', `the volume ${volume} has to move from ${from} to ${task}, which needs the stack down`, {
+    hint: 'run task-org compose down --remove-orphans (it keeps the data), then up again',
+  });
+
+/**
+ * Data is stored by task, but a project's volume changes tasks when a service is renamed, or starts or stops sharing it. Gives
+ * each task the newest version of its volumes, and returns the volumes that have no data yet. `wanted`: all volumes of the tasks
+ * that are backed up.
+ */
+export async function arrangeVolumes(
+  ctx: BackupContext,
+  project: string,
+  wanted: readonly (Holding & { readonly backedUp: boolean })[],
+  signal: AbortSignal,
+): Promise<string[]> {
+  const { tasks, taskNames } = ctx.peer.state();
+  const live = [...tasks.values()].map(({ spec }) => spec).filter((spec) => spec.backup !== undefined);
+  const homeless = wanted.filter((holding) => {
+    const holders = live.filter((spec) => ownDataVolumes(spec).some(({ name }) => name === holding.volume));
+    if (!holding.backedUp || holders.some(({ name }) => name === holding.task)) return false;
+    const other = holders.find(({ name }) => !wanted.some((h) => h.task === name && h.volume === holding.volume));
+    if (other !== undefined) throw mustBeDown(holding, other.name);
+    return true;
+  });
+  if (homeless.length === 0) return [];
+  const stored = await storedData(ctx, project, signal);
+  const sourceOf = ({ volume }: Holding) => stored.find(({ parts }) => parts.includes(`volume/${volume}`));
+  const moves = homeless.flatMap((holding) => {
+    const source = sourceOf(holding);
+    if (source === undefined || source.name === holding.task) return [];
+    if (taskNames.has(holding.task)) throw mustBeDown(holding, source.name);
+    return [{ ...holding, part: `volume/${holding.volume}`, backup: source.backup }];
+  });
+  for (const [task, incoming] of Map.groupBy(moves, (move) => move.task)) {
+    const copies = incoming.map(({ part, backup }) => {
+      const copy = (path: string) => withRestored(ctx, backup, signal, (dir) => rename(join(dir, part), path));
+      return [part, copy] as const;
+    });
+    await replaceParts(ctx, task, new Map(copies), signal);
+  }
+  // Only after every copy is recorded. A restore rejects a backup with volumes that its task does not declare.
+  for (const { name, parts } of stored) {
+    const declared = wanted.filter(({ task }) => task === name).map(({ volume }) => `volume/${volume}`);
+    const extra = parts.filter(
+      (part) => part.startsWith('volume/') && !isImageVolumePart(part) && !declared.includes(part),
+    );
+    if (declared.length === 0 || extra.length === 0) continue;
+    const present = await partsIn(ctx, newestOf(ctx, name), signal);
+    const created = declared.filter((part) => !present.includes(part) && present.length === extra.length);
+    const changes = new Map<string, ((path: string) => Promise<void>) | null>(extra.map((part) => [part, null]));
+    for (const part of created) changes.set(part, (path) => mkdir(path));
+    await replaceParts(ctx, name, changes, signal);
+  }
+  return homeless.filter((holding) => sourceOf(holding) === undefined).map(({ volume }) => volume);
+}
+
+/** What removed tasks of the project have left, newest first. */
+async function storedData(
+  ctx: BackupContext,
+  project: string,
+  signal: AbortSignal,
+): Promise<{ name: string; backup: BackupRecord; parts: readonly string[] }[]> {
+  const { dataSets, taskNames } = ctx.peer.state();
+  const found = [];
+  for (const set of [...dataSets.values()]) {
+    const { taskName: name, slot } = partsOfDataSet(set.id);
+    const backup = newestBackup(set);
+    if (backup !== undefined && slot === 0 && name.startsWith(`${project}-`) && !taskNames.has(name))
+      found.push({ name, backup, parts: await partsIn(ctx, backup, signal) });
+  }
+  // Generations start at the log index of a task's submission, so they order the tasks without any clock.
+  return found.sort((a, b) => b.backup.generation.g - a.backup.generation.g);
+}

@@ -1,0 +1,47 @@
+import { Type } from 'typebox';
+import type { FieldIssue } from './errors.ts';
+import type { TaskSpec } from './task-spec.ts';
+
+// Volumes that a group shares, and volumes seeded from a project's files. See src/features/mounts/README.md.
+
+type Volume = TaskSpec['volumes'][number];
+
+/** `files-PROJECT-SOURCE-CONTENT`, each a hash. */
+export const SEED_PATTERN = '^files-[0-9a-f]{12}-[0-9a-f]{8}-[0-9a-f]{32}$';
+/** The file or directory that a seed is delivered to, inside its volume. */
+export const SEED_CONTENT = 'content';
+
+export const MOUNT_OPTIONS = {
+  subPath: Type.Optional(
+    Type.String({ minLength: 1, maxLength: 4096, description: 'Mount only this file or directory of the volume.' }),
+  ),
+  seed: Type.Optional(
+    Type.String({ pattern: SEED_PATTERN, description: 'Project files to deliver into it. Set by compose up.' }),
+  ),
+};
+
+/** Any machine can rebuild it from its seed, so it needs no backup. */
+export const isReproducible = (volume: Volume): boolean => volume.seed !== undefined && volume.readOnly;
+
+export const isShared = (spec: TaskSpec, volume: Volume): boolean =>
+  spec.group !== undefined && !isReproducible(volume);
+
+/** Declared volumes whose data only a backup of this task would protect. */
+export const ownDataVolumes = (spec: Pick<TaskSpec, 'group' | 'volumes'>): Volume[] =>
+  spec.group === undefined ? spec.volumes.filter((volume) => !isReproducible(volume)) : [];
+
+export function mountIssues({ name, group, volumes, backup, onPartition }: TaskSpec): FieldIssue[] {
+  const issues: FieldIssue[] = [];
+  for (const [i, { subPath, seed, readOnly }] of volumes.entries()) {
+    if (subPath !== undefined && /^\/|\0|(^|\/)\.\.(\/|$)/.test(subPath))
+      issues.push({ path: `volumes[${i}].subPath`, message: 'expected a relative path without ..' });
+    if (group !== undefined && seed !== undefined && !readOnly)
+      issues.push({ path: `volumes[${i}].seed`, message: `set it on ${group}, which owns the volume` });
+  }
+  if (group === undefined) return issues;
+  if (group === name) issues.push({ path: 'group', message: 'expected another task; the owner itself needs no group' });
+  if (backup !== undefined)
+    issues.push({ path: 'backup', message: `set it on ${group}, which backs up the volumes of the whole group` });
+  if (onPartition !== 'stop') issues.push({ path: 'onPartition', message: 'expected stop: a group never runs twice' });
+  return issues;
+}
