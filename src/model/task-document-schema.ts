@@ -5,6 +5,8 @@ import { BACKED_UP, ENV_NAME_PATTERN, NAME_PATTERN } from './task-spec.ts';
 import { STACK_DOCUMENT_FIELDS } from './task-stack.ts';
 import { NETWORK_DOCUMENT_FIELDS } from './task-network.ts';
 import { MOUNT_OPTIONS } from './task-mounts.ts';
+import { CONTAINER_DOCUMENT_FIELDS } from './task-container.ts';
+import { SECRET_DOCUMENT_FIELDS } from './task-secrets.ts';
 
 // The task document as people write it. One schema: the types, the checks (schema-check.ts) and the documentation.
 
@@ -313,7 +315,7 @@ export const TaskDocument = Type.Object(
     volumes: Type.Optional(
       Type.Array(Volume, {
         maxItems: 32,
-        description: 'Named volumes. Paths of the machine are refused: data must be able to move with the task.',
+        description: 'Named volumes. They move with the task; for paths of the machine, see binds.',
       }),
     ),
     group: Type.Optional(Type.String({ ...Name, description: 'The task whose machine and volumes it shares.' })),
@@ -356,6 +358,8 @@ export const TaskDocument = Type.Object(
       }),
     ),
     ...STACK_DOCUMENT_FIELDS,
+    ...CONTAINER_DOCUMENT_FIELDS,
+    ...SECRET_DOCUMENT_FIELDS,
     labels: Type.Optional(
       Type.Record(Type.String({ pattern: '^.{1,128}$' }), Scalar, {
         names: 'a label of 1 to 128 characters',

@@ -19,6 +19,9 @@ import { readStackFields } from './task-stack.ts';
 import { readCpus } from './cpuset.ts';
 import { withNetworking } from './task-network.ts';
 import { isReproducible, mountIssues } from './task-mounts.ts';
+import { writtenHostPaths } from './host-access.ts';
+import { readContainerOptions } from './task-container.ts';
+import { readSecretFields, targetIssues } from './task-secrets.ts';
 
 // From the task document that people write to the TaskSpec that the cluster keeps: units resolved, defaults filled in,
 // and everything that is wrong said at once.
@@ -59,6 +62,7 @@ export function parseTaskDocument(document: unknown, source?: string): TaskDocum
     // Fields whose shape is wrong are already reported; the others are read all the same, so that all is said at once.
     const doc = soundFields(input, issues);
     const spec = withNetworking(readDocument(doc, input, issues), doc, issues);
+    issues.push(...targetIssues(spec));
     if (issues.length === 0) {
       issues.push(...mountIssues(spec));
       for (const e of specValidator.Errors(spec))
@@ -110,6 +114,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
   const stopSignal = readSignal(doc.stopSignal, issues);
   const overridesImage = runtime === 'docker' && doc.stopSignal !== undefined && stopSignal === DEFAULT_STOP_SIGNAL;
   const memoryBytes = parseBytes(doc.memory ?? 0) ?? 0;
+  const container = readContainerOptions(doc, runtime, issues);
   checkWhatRuns(runtime, raw, command, memoryBytes, issues);
   return {
     name: doc.name ?? '',
@@ -136,11 +141,13 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     onPartition:
       doc.onPartition ?? (hasVolumes || doc.group !== undefined || asksForBackup(raw.backup) ? 'stop' : 'keep'),
     ...(backup === undefined ? {} : { backup }),
-    onNodeLoss: doc.onNodeLoss ?? 'reschedule',
+    onNodeLoss: doc.onNodeLoss ?? (writtenHostPaths(container).length > 0 ? 'wait' : 'reschedule'),
     constraints: readConstraints(doc, issues),
     priority: doc.priority ?? 0,
     ...(doc.job === undefined ? {} : { job: doc.job }),
     ...readStackFields(doc, issues),
+    ...container,
+    ...readSecretFields(doc),
     labels: mapValues(doc.labels ?? {}, String),
   };
 }

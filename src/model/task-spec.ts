@@ -6,6 +6,8 @@ import { STACK_SPEC_FIELDS } from './task-stack.ts';
 import { Cpuset } from './cpuset.ts';
 import { NETWORK_SPEC_FIELDS } from './task-network.ts';
 import { MOUNT_OPTIONS } from './task-mounts.ts';
+import { CONTAINER_SPEC_FIELDS } from './task-container.ts';
+import { SECRET_SPEC_FIELDS } from './task-secrets.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
 // `parseTaskDocument` (task-document.ts) turns what a person writes (YAML/JSON, '64m', '1.5s') into this.
@@ -148,6 +150,8 @@ export const TaskSpec = Type.Object(
     /** Tasks that belong together, by the name of the group. Absent: of none. */
     job: Type.Optional(Type.String({ pattern: NAME_PATTERN })),
     ...STACK_SPEC_FIELDS,
+    ...CONTAINER_SPEC_FIELDS,
+    ...SECRET_SPEC_FIELDS,
     /** Free words of the user, shown and filterable. */
     labels: Type.Record(Type.String({ maxLength: 128 }), Str(1024)),
   },

@@ -1,0 +1,71 @@
+import { type Bind, type ContainerOptions, capabilityName, cleanPath } from './task-container.ts';
+import type { TaskSpec } from './task-spec.ts';
+
+// What a container may reach of its machine. A grant is one entry of the machine's `allow` setting.
+
+export const GRANT_PATTERN =
+  '^(privileged|unconfined|engine-socket|host-(network|pid|ipc|uts|userns|cgroup)|cap:[A-Z_]+|/.*)$';
+export const HOST_ACCESS_LIMITS = { grants: 128, paths: 256, pathLength: 512 } as const;
+
+export interface HostAccess {
+  readonly allow: readonly string[];
+  /** Allowed paths that exist, of those that `allow` or a task names. */
+  readonly paths: readonly string[];
+}
+
+export const ENGINE_SOCKETS = ['/var/run/docker.sock', '/run/docker.sock'];
+/** Docker's default set, and four that give no access to the machine's files or processes. */
+const FREE_CAPABILITIES = new Set(
+  `AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT
+  IPC_LOCK NET_ADMIN NET_BROADCAST SYS_NICE`.split(/\s+/),
+);
+/** Often mounted without `:ro`, though they hold no application data. */
+const SYSTEM_PATH = /^\/(dev|proc|sys|(var\/)?run(?!\/media)|lib\/modules|etc\/(localtime|timezone|machine-id))(\/|$)/;
+
+const isWithin = (path: string, root: string): boolean => root === '/' || path === root || path.startsWith(`${root}/`);
+export const grantPath = (grant: string): string => cleanPath(grant.replace(/:r[ow]$/, ''));
+
+/** A read-only mount does not stop connections to a socket, so any directory above the engine's needs its grant too. */
+export function bindGrants({ source, readOnly }: Pick<Bind, 'source' | 'readOnly'>): string[] {
+  if (ENGINE_SOCKETS.includes(source)) return ['engine-socket'];
+  const mode = readOnly ? ':ro' : /:r[ow]$/.test(source) ? ':rw' : '';
+  return [source + mode, ...(ENGINE_SOCKETS.some((socket) => isWithin(socket, source)) ? ['engine-socket'] : [])];
+}
+
+export function requiredGrants(spec: TaskSpec): string[] {
+  if (spec.runtime !== 'docker') return [];
+  const grants = [
+    spec.privileged && 'privileged',
+    spec.networks?.some(({ name }) => name === 'host') && 'host-network',
+    spec.pid && 'host-pid',
+    spec.ipc && 'host-ipc',
+    spec.uts && 'host-uts',
+    spec.usernsMode && 'host-userns',
+    spec.cgroup && 'host-cgroup',
+    spec.securityOpt?.some((option) => !option.startsWith('no-new-privileges')) && 'unconfined',
+    ...(spec.capAdd ?? []).map(capabilityName).map((name) => !FREE_CAPABILITIES.has(name) && `cap:${name}`),
+    ...(spec.binds ?? []).flatMap(bindGrants),
+  ];
+  return [...new Set(grants.filter((grant) => typeof grant === 'string'))];
+}
+
+function covers(entry: string, grant: string): boolean {
+  if (entry.startsWith('/') && grant.startsWith('/'))
+    return isWithin(grantPath(grant), grantPath(entry)) && (grant.endsWith(':ro') || !entry.endsWith(':ro'));
+  if (entry === 'privileged' && grant === 'unconfined') return true;
+  return entry === grant || (grant.startsWith('cap:') && (entry === 'privileged' || entry === 'cap:ALL'));
+}
+
+export const missingGrants = (grants: readonly string[], allow: readonly string[] = []): string[] =>
+  grants.filter((grant) => !allow.some((entry) => covers(entry, grant)));
+
+/** A line of the peer's YAML configuration. */
+export const allowLine = (grants: readonly string[]): string =>
+  `allow: [${[...new Set(grants)].map((grant) => (/^[\w/.-]+$/.test(grant) ? grant : JSON.stringify(grant))).join(', ')}]`;
+
+export const allowAdvice = (grants: readonly string[]): string =>
+  `put this line in the machine's configuration file and restart its peer: ${allowLine(grants)}`;
+
+/** The paths where a task may keep data on its machine. */
+export const writtenHostPaths = ({ binds = [] }: ContainerOptions): string[] =>
+  binds.filter(({ source, readOnly }) => !readOnly && !SYSTEM_PATH.test(source)).map(({ source }) => source);

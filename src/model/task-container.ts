@@ -1,0 +1,213 @@
+import { type Static, type TSchema, Type } from 'typebox';
+import { IsIPv4, IsIPv6 } from 'typebox/format';
+import type { FieldIssue } from './errors.ts';
+import { parseBytes, SIZE_PATTERN } from './human-units.ts';
+
+// Docker's container options. The stored form of each field is also valid in a task document.
+
+const closed = { additionalProperties: false } as const;
+const MAX = Number.MAX_SAFE_INTEGER;
+const ULIMITS = 'core|cpu|data|fsize|locks|memlock|msgqueue|nice|nofile|nproc|rss|rtprio|rttime|sigpending|stack';
+
+const Text = (pattern: string, expected: string, description = '') =>
+  Type.String({ pattern, expected, description, maxLength: 4096 });
+const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
+const List = <T extends TSchema>(item: T, description: string) =>
+  Type.Optional(Type.Array(item, { maxItems: 64, description }));
+const Namespace = (name: string) =>
+  Type.Optional(
+    Type.Literal('host', { description: `host: share the machine's ${name} namespace. Needs its allow-list.` }),
+  );
+const HostName = (description: string) =>
+  Type.Optional(Text('^\\w[\\w.-]{0,63}$', 'a host name of at most 64 characters', description));
+const Word = Text('^\\S+$', 'text without spaces');
+const Capability = Text('^[A-Za-z_]{3,32}$', 'a capability such as NET_ADMIN, or ALL');
+const Options = (description: string) =>
+  Type.Optional(
+    Type.Record(
+      Type.String({ pattern: '^[a-z][\\w./-]{0,127}$' }),
+      Type.Union([Type.String({ maxLength: 4096 }), Type.Number(), Type.Boolean()], { expected: 'text or a number' }),
+      { ...closed, maxProperties: 64, names: 'a name of letters, digits and _ . / -', description },
+    ),
+  );
+const Limit = Type.Integer({ minimum: -1, maximum: MAX, description: '-1: unlimited.' });
+
+export const AbsolutePath = (description: string) =>
+  Text('^(?!.*/\\.\\.(/|$))/[^\\u0000-\\u001f\\u2028\\u2029]*$', 'an absolute path without ..', description);
+
+const Bind = Type.Object(
+  {
+    source: AbsolutePath('File or directory of the machine.'),
+    target: AbsolutePath('Where the container sees it.'),
+    readOnly: Flag('false by default.'),
+    propagation: Type.Optional(
+      Text('^r?(private|shared|slave)$', 'a mode such as rslave', 'Mount propagation; rprivate by default.'),
+    ),
+  },
+  closed,
+);
+export type Bind = Static<typeof Bind>;
+
+export const CONTAINER_SPEC_FIELDS = {
+  hostname: HostName('Host name inside the container.'),
+  domainname: HostName('Domain name inside the container.'),
+  tmpfs: List(
+    Text('^/[^:]+(:\\S*)?$', 'PATH[:OPTIONS] such as /tmp:size=64m'),
+    'In-memory file systems, as PATH[:OPTIONS].',
+  ),
+  /** Bytes. */
+  shmSize: Type.Optional(Type.Integer({ minimum: 0, maximum: MAX })),
+  ulimits: Type.Optional(
+    Type.Record(
+      Type.String({ pattern: `^(${ULIMITS})$` }),
+      Type.Union([Limit, Type.Object({ soft: Limit, hard: Limit }, closed)], {
+        expected: 'a whole number, or {soft, hard}',
+      }),
+      {
+        ...closed,
+        names: `one of ${ULIMITS.replaceAll('|', ', ')}`,
+        description: 'Resource limits, such as nofile: 4096.',
+      },
+    ),
+  ),
+  pidsLimit: Type.Optional(Type.Integer({ minimum: -1, maximum: MAX, description: 'Most processes; -1: unlimited.' })),
+  init: Flag('Run an init process that forwards signals and reaps children.'),
+  readOnly: Flag('Mount the root file system read-only.'),
+  tty: Flag('Allocate a terminal. All output then counts as stdout.'),
+  stdinOpen: Flag('Keep standard input open.'),
+  extraHosts: List(Word, 'Entries for /etc/hosts, as NAME:ADDRESS or NAME:host-gateway.'),
+  dns: List(Word, 'Addresses of DNS servers.'),
+  dnsSearch: List(Word, 'DNS search domains.'),
+  dnsOpt: List(Word, 'Resolver options, such as ndots:2.'),
+  sysctls: Options("Kernel parameters of the container's namespaces."),
+  capAdd: List(Capability, 'Capabilities to add. Those that reach the machine need its allow-list.'),
+  capDrop: List(Capability, 'Capabilities to drop.'),
+  groupAdd: List(
+    Type.Union([Word, Type.Integer({ minimum: 0 })], { expected: 'a group name or number' }),
+    'Supplementary groups.',
+  ),
+  securityOpt: List(
+    Text(
+      '^(no-new-privileges([:=](true|false))?|(apparmor|label)[:=].+|seccomp[:=](unconfined|builtin|\\{.*)|systempaths[:=]unconfined)$',
+      'no-new-privileges, apparmor=PROFILE, label=OPTION, seccomp=unconfined, seccomp=JSON or systempaths=unconfined',
+    ),
+    "Docker's security options. All but no-new-privileges need the machine's allow-list.",
+  ),
+  logging: Type.Optional(
+    Type.Object(
+      {
+        driver: Type.Optional(Text('^\\S+$', 'a log driver such as local', 'json-file by default.')),
+        options: Options('Options of the driver.'),
+      },
+      { ...closed, description: "The engine's log driver; by default two JSON files of 10 MB." },
+    ),
+  ),
+  privileged: Flag("All capabilities and devices. Needs the machine's allow-list."),
+  pid: Namespace('process'),
+  ipc: Namespace('IPC'),
+  uts: Namespace('host name'),
+  usernsMode: Namespace('user'),
+  cgroup: Namespace('cgroup'),
+  binds: List(Bind, ''),
+};
+
+export const CONTAINER_DOCUMENT_FIELDS = {
+  ...CONTAINER_SPEC_FIELDS,
+  shmSize: Type.Optional(
+    Type.Unsafe<string | number>({
+      type: ['integer', 'string'],
+      pattern: SIZE_PATTERN,
+      unit: 'bytes',
+      minimum: 0,
+      maximum: MAX,
+      description: 'Size of /dev/shm; 64m by default.',
+    } as TSchema),
+  ),
+  binds: List(
+    Type.Union([Type.String({ maxLength: 8200 }), Bind], {
+      expected: '/SOURCE:/TARGET[:ro], or {source, target, readOnly}',
+    }),
+    'Paths of the machine, never backed up. The task runs only where they exist and are allowed; a writable one pins it there.',
+  ),
+};
+
+export type ContainerOptions = Static<Type.TObject<typeof CONTAINER_SPEC_FIELDS>>;
+type DocumentFields = Static<Type.TObject<typeof CONTAINER_DOCUMENT_FIELDS>>;
+
+/** Without repeated or trailing slashes and `.` segments. */
+export const cleanPath = (path: string): string =>
+  `/${path
+    .split('/')
+    .filter((part) => part !== '' && part !== '.')
+    .join('/')}`;
+export const capabilityName = (text: string): string => text.toUpperCase().replace(/^CAP_/, '');
+export const tmpfsPath = (entry: string): string => cleanPath(entry.replace(/:.*/, ''));
+const isAddress = (text: string): boolean => IsIPv4(text) || IsIPv6(text);
+
+/** Reads each entry of a list; `read` returns undefined for a bad one. Null entries were already reported. */
+export function readEntries<T, R>(
+  field: string,
+  entries: readonly (T | null)[] | undefined,
+  read: (entry: T) => R | undefined,
+  expected: string,
+  issues: FieldIssue[],
+): R[] {
+  return (entries ?? []).flatMap((entry, i) => {
+    if (entry === null) return [];
+    const value = read(entry);
+    if (value !== undefined) return [value];
+    issues.push({ path: `${field}[${i}]`, message: `expected ${expected}, found ${JSON.stringify(entry)}` });
+    return [];
+  });
+}
+
+function readBind(entry: string | Bind): Bind | undefined {
+  const bind = typeof entry === 'string' ? parseBind(entry) : entry;
+  if (bind === undefined || cleanPath(bind.target) === '/') return undefined;
+  return { ...bind, source: cleanPath(bind.source), target: cleanPath(bind.target), readOnly: bind.readOnly ?? false };
+}
+
+function parseBind(text: string): Bind | undefined {
+  const [, source, target, modes = 'rw'] = /^(\/[^:]*):(\/[^:]*)(?::([a-z,]+))?$/.exec(text) ?? [];
+  if (source === undefined || target === undefined || text.split(/[/:]/).includes('..')) return undefined;
+  const options = modes.split(',');
+  const propagation = options.find((option) => /^r?(private|shared|slave)$/.test(option));
+  if (!options.every((option) => ['ro', 'rw', propagation].includes(option))) return undefined;
+  return { source, target, readOnly: options.includes('ro'), ...(propagation && { propagation }) };
+}
+
+function readExtraHost(entry: string): string | undefined {
+  const [, name, address = ''] = /^([^:=]+)[:=]\[?([^\]]+)\]?$/.exec(entry) ?? [];
+  return address === 'host-gateway' || isAddress(address) ? `${name}:${address}` : undefined;
+}
+
+const isUnset = (value: unknown): boolean => !value || (typeof value === 'object' && Object.keys(value).length === 0);
+
+/** Options at their default are left out, so that they make no difference between two specs. */
+export function readContainerOptions(doc: DocumentFields, runtime: string, issues: FieldIssue[]): ContainerOptions {
+  const read: Record<string, unknown> = {
+    ...doc,
+    shmSize: parseBytes(doc.shmSize ?? 0),
+    tmpfs: doc.tmpfs?.filter((entry) => entry !== null),
+    binds: readEntries(
+      'binds',
+      doc.binds,
+      readBind,
+      '/SOURCE:/TARGET[:ro] with absolute paths, no .. and a target other than /',
+      issues,
+    ),
+    extraHosts: readEntries('extraHosts', doc.extraHosts, readExtraHost, 'NAME:ADDRESS or NAME:host-gateway', issues),
+    dns: readEntries('dns', doc.dns, (entry) => (isAddress(entry) ? entry : undefined), 'an IP address', issues),
+  };
+  const rank = (limit: number): number => (limit < 0 ? MAX : limit);
+  for (const [name, limit] of Object.entries(doc.ulimits ?? {}))
+    if (typeof limit === 'object' && rank(limit.soft) > rank(limit.hard))
+      issues.push({ path: `ulimits.${name}`, message: 'expected a soft limit no higher than the hard one' });
+  if (doc.uts && doc.hostname)
+    issues.push({ path: 'hostname', message: 'conflicts with uts: host; leave out one of them' });
+  const used = Object.keys(CONTAINER_SPEC_FIELDS).filter((field) => !isUnset(read[field]));
+  if (runtime !== 'docker')
+    for (const path of used)
+      issues.push({ path, message: 'applies only to containers; leave it out, or give an image' });
+  return Object.fromEntries(used.map((field) => [field, read[field]]));
+}
