@@ -2,6 +2,7 @@ import { TaskOrgError } from '../model/errors.ts';
 import type { SlotView, TaskDetail, TaskView } from '../services/api/schemas.ts';
 import type { ApiClient } from '../client/api-client.ts';
 import { note, print, printError } from '../terminal/output.ts';
+import type { TaskSpec } from '../model/task-spec.ts';
 
 // Planned moves, ordered and followed to their end: for `migrate` and `node drain`.
 
@@ -34,13 +35,25 @@ export async function moveAll(
   options: MoveOptions,
 ): Promise<number> {
   let failed = 0;
+  const moved = new Set<string>();
+  // A group moves as a whole, so only its first replica is moved.
+  const moveOnce = async (name: string, slot: number): Promise<void> => {
+    const group = groupOf(await client.get<TaskDetail>(taskPath(name)));
+    const unit = group === undefined ? `${name}/${slot}` : `${group}/0`;
+    if (moved.has(unit)) return;
+    moved.add(unit);
+    await move(client, name, slot, options);
+  };
   for (const { task, slot } of copies)
-    await move(client, task.name, slot, options).catch((error: unknown) => {
+    await moveOnce(task.name, slot).catch((error: unknown) => {
       failed++;
       printError(error);
     });
   return failed;
 }
+
+const taskPath = (name: string): string => `/v1/tasks/${encodeURIComponent(name)}`;
+const groupOf = ({ spec }: TaskDetail): string | undefined => (spec as TaskSpec | undefined)?.group;
 
 export const nameOf = ({ name, slots }: Pick<TaskView, 'name' | 'slots'>, slot: number): string =>
   slots.length > 1 ? `${name}.${slot}` : name;
@@ -52,7 +65,7 @@ export async function move(
   slot: number,
   { to, memory = false, withoutData, timeout }: MoveOptions,
 ): Promise<void> {
-  const path = `/v1/tasks/${encodeURIComponent(name)}`;
+  const path = taskPath(name);
   const before = (await client.get<TaskDetail>(path)).slots[slot];
   const told = setTimeout(() => note(`${name}: its data is copied ahead, while it runs`), QUIET_MS);
   const ordered = Date.now();
@@ -107,8 +120,10 @@ export async function move(
 const hasEnded = ({ state, exitCode }: SlotView): boolean =>
   state === 'finished' || (state === 'failed' && exitCode !== null);
 
-async function callOff(client: ApiClient, path: string, slot: number, { name, waiting }: TaskDetail): Promise<void> {
-  if (waiting === null || !waiting.slots.includes(slot)) return;
+async function callOff(client: ApiClient, path: string, slot: number, task: TaskDetail): Promise<void> {
+  const group = groupOf(task);
+  const { name, waiting } = group === undefined ? task : await client.get<TaskDetail>(taskPath(group));
+  if (waiting === null || !waiting.slots.includes(group === undefined ? slot : 0)) return;
   await client.json('POST', `${path}/move`, { slot, cancel: true });
   // That the others were not asked for is no news.
   const reasons = waiting.rejections.filter(({ filter }) => filter !== 'target');

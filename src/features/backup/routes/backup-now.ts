@@ -8,6 +8,7 @@ import type { BackupView } from '../../../services/api/schemas-data.ts';
 import { findSlot, type SlotData, viewBackups } from '../../../services/api/views-data.ts';
 import { named, nodeName } from '../../../services/api/views.ts';
 import type { BackupApiContext } from './context.ts';
+import { expectOwnData } from './own-data.ts';
 
 const NEVER = new AbortController().signal;
 /** With a short interval and a small `keep`, a backup can rotate away before it is pinned. */
@@ -46,6 +47,7 @@ export async function backUpSlot(
 }
 
 function runningOn({ id, task, slot }: SlotData): NodeId {
+  expectOwnData(task);
   if (task !== undefined && task.spec.backup === undefined)
     throw new TaskOrgError('refused', `task ${task.spec.name} has no backup`, {
       hint: `task-org backup policy ${task.spec.name} --every 10s`,

@@ -15,6 +15,7 @@ import { isThere, outlookOf } from '../../../services/api/task-data.ts';
 import { findNode, named, nodeName } from '../../../services/api/views.ts';
 import { findSlot, viewDrill } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
+import { expectOwnData } from './own-data.ts';
 
 const NEVER = new AbortController().signal;
 
@@ -41,6 +42,7 @@ export function drillRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
         throw new TaskOrgError('refused', `the task of ${id} was removed: there is nothing to start`, {
           hint: `task-org backup verify ${id} test-restores its data`,
         });
+      expectOwnData(task);
       const { name, backup } = task.spec;
       if (set === undefined || newestBackup(set) === undefined)
         throw new TaskOrgError('refused', `${id} has no backup that a drill could begin with`, {

@@ -17,6 +17,7 @@ import { streamOf, whileWaited, withBody } from '../../../services/api/streaming
 import { type VolumeParams, VolumeParam } from './volumes.ts';
 import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
+import { expectOwnData } from './own-data.ts';
 
 // Files in and out of backups. What this peer lacks of a backup is fetched from its holders first.
 
@@ -72,6 +73,7 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
     async (request, reply) => {
       const slot = findSlot(peer, request.params.volume);
+      if (request.query.backup === undefined) expectOwnData(slot.task);
       const backup = findBackup(slot, request.query.backup);
       const path = request.query.path === undefined ? '' : inBackup(slot.task, request.query.path);
       const signal = whileWaited(reply);
@@ -121,6 +123,7 @@ async function putFiles(
 ): Promise<{ readonly backup: string; readonly files: number; readonly sizeBytes: number }> {
   if (task === undefined)
     throw new TaskOrgError('refused', `the task of ${id} was removed`, { hint: 'run one of that name first' });
+  expectOwnData(task);
   const { name } = task.spec;
   if (task.desired === 'running')
     throw new TaskOrgError('refused', `task ${name} is running: files are put into stopped tasks only`, {

@@ -35,6 +35,7 @@ import {
   viewWhatIf,
 } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
+import { expectOwnData } from './own-data.ts';
 
 export const VolumeParam = Type.Object({
   volume: Type.String({ description: 'TASK.SLOT, or a task with one replica (name, id, or a part of the id)' }),
@@ -168,6 +169,7 @@ function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     async (request) => {
       const task = findTask(peer, request.params.task);
       const { backup: _backup, ...spec } = task.spec;
+      expectOwnData(task);
       const backup = policyOf(ctx, task.spec, request.body);
       if (
         spec.runtime === 'docker' &&

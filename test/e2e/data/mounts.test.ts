@@ -1,0 +1,18 @@
+import { join } from 'node:path';
+import { afterAll, beforeAll } from 'vitest';
+import { apiSocket } from '../../../src/chaos/scenario/peer-command.ts';
+import { ApiClient } from '../../../src/client/api-client.ts';
+import { TestCluster } from '../../fixtures/cluster.ts';
+import { mountsStory } from '../../fixtures/mounts-story.ts';
+
+let cluster: TestCluster;
+beforeAll(async () => {
+  cluster = await TestCluster.start(3);
+});
+afterAll(() => cluster?.dispose());
+
+mountsStory(() => ({
+  directory: join(cluster.dir, 'project'),
+  client: (node) => new ApiClient({ host: apiSocket(cluster.dataDir(node)) }),
+  kill: (node) => cluster.kill(node),
+}));
