@@ -3,6 +3,7 @@ import { backupCore } from './backup/core.ts';
 import { composeCore } from './compose/core/index.ts';
 import { networkCore } from './network/core/commands.ts';
 import { mountsCore } from './mounts/core.ts';
+import { rolloutCore } from './rollout/core/index.ts';
 
 /** Every feature's records, commands and leader controllers. Apply hooks run in this order, so append only. */
-export const FEATURE_CORES: readonly FeatureCore[] = [backupCore, composeCore, networkCore, mountsCore];
+export const FEATURE_CORES: readonly FeatureCore[] = [backupCore, composeCore, networkCore, mountsCore, rolloutCore];

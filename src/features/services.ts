@@ -4,6 +4,7 @@ import type { FeatureContext } from './context.ts';
 import { createImageService, type ImageService } from './images/start.ts';
 import { SidecarService } from './sidecar/service.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
+import { createRolloutService } from './rollout/service.ts';
 
 export interface FeatureServices {
   /** These also implement ports of the kernel. */
@@ -20,5 +21,6 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const backup = await createBackupService(ctx, images);
   const mounts = createMountService(ctx, backup);
   const all: FeatureService[] = [images, backup, mounts, new SidecarService(ctx)];
+  all.push(createRolloutService(ctx, images));
   return { images, backup, mounts, all };
 }

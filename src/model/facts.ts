@@ -46,6 +46,8 @@ export interface ReplicaFact {
   readonly taskId: TaskId;
   readonly slot: number;
   readonly generation: Generation;
+  /** Absent: 1, or the cluster is below version 8. */
+  readonly specVersion?: number;
   readonly state: ReplicaState;
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy';
   readonly startedAt: WallMs | null;

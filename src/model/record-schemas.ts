@@ -178,6 +178,7 @@ export const ReplicaFactSchema = Type.Object(
     taskId: TaskIdSchema,
     slot: SlotNumber,
     generation: GenerationSchema,
+    specVersion: Type.Optional(Whole(1)),
     state: ReplicaStateSchema,
     health: HealthSchema,
     startedAt: Null(WallSchema),

@@ -153,6 +153,19 @@ export interface Decision {
   readonly evidence: readonly string[];
 }
 
+/** An earlier spec, and the slots that a rolling update has not yet taken from it. */
+export interface HeldVersion {
+  readonly specVersion: number;
+  readonly spec: TaskSpec;
+  readonly slots: readonly number[];
+}
+
+export interface UpdateStatus {
+  readonly revision: number;
+  readonly status: 'updating' | 'completed' | 'rolling-back' | 'rolled-back' | 'paused' | 'failed' | 'superseded';
+  readonly message: string;
+}
+
 export interface TaskRecord {
   readonly id: TaskId;
   readonly spec: TaskSpec;
@@ -160,6 +173,12 @@ export interface TaskRecord {
   readonly specVersion: number;
   /** The document was changed since it was accepted in a way that raises no version: copies go on as they are. */
   readonly amended?: true;
+  /** Set when a rollback lowers `specVersion`. */
+  readonly highestSpecVersion?: number;
+  /** Present during a rolling update; read it through task-update.ts. */
+  readonly rollout?: { readonly held: readonly HeldVersion[]; readonly draining: readonly number[] };
+  /** The latest update. Absent: there was none. */
+  readonly update?: UpdateStatus;
   /** Adopted from the image's VOLUME paths, as reported by a machine that ran it. Absent: none. */
   readonly imageVolumes?: TaskSpec['volumes'];
   readonly desired: 'running' | 'stopped';

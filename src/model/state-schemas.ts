@@ -68,6 +68,13 @@ const SlotState = Type.Union([
   Type.Object({ kind: Type.Literal('failed'), ...ended }),
 ]);
 
+export const UpdateStatusSchema = Type.Object({
+  revision: Whole(1),
+  status: Type.Enum(['updating', 'completed', 'rolling-back', 'rolled-back', 'paused', 'failed', 'superseded']),
+  message: Type.String(),
+});
+const HeldVersion = Type.Object({ specVersion: Whole(), spec: TaskSpec, slots: Type.Array(Whole()) });
+
 export const RECORD_SCHEMAS = {
   cluster: ClusterSchema,
   peer: Type.Object({ ...PeerSchema.properties, admittedAt: IndexSchema }),
@@ -101,6 +108,9 @@ export const RECORD_SCHEMAS = {
     id: TaskIdSchema,
     spec: TaskSpec,
     specVersion: Whole(),
+    highestSpecVersion: Type.Optional(Whole()),
+    rollout: Type.Optional(Type.Object({ held: Type.Array(HeldVersion), draining: Type.Array(Whole()) })),
+    update: Type.Optional(UpdateStatusSchema),
     amended: Type.Optional(Type.Literal(true)),
     imageVolumes: Type.Optional(TaskSpec.properties.volumes),
     desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),

@@ -4,6 +4,7 @@ import type { TaskDocument } from './task-document-schema.ts';
 import type { TaskSpec } from './task-spec.ts';
 import { usesImageStopSignal } from './stop-signal.ts';
 import { healthDocumentOf } from './task-document-health.ts';
+import { updateDocumentOf } from './update-policy.ts';
 
 /**
  * A task document that reads as this spec again (`parseTaskDocument`), every default written out: what is kept for years is what
@@ -25,6 +26,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     stopGraceMs,
     restart,
     allGpus,
+    update,
     cpuset,
     ...same
   } = withoutPins(spec);
@@ -38,6 +40,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     ...(workdir === '' ? {} : { workdir }),
     ...(user === '' ? {} : { user }),
     ...(cpuset && { cpuset: cpuset.join(',') }),
+    ...(update && { update: updateDocumentOf(update) }),
     memory: memoryBytes,
     stopGrace: `${stopGraceMs}ms`,
     restart: { ...attempts, backoff: `${backoffMs}ms`, backoffCap: `${backoffCapMs}ms` },

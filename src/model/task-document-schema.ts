@@ -7,6 +7,7 @@ import { NETWORK_DOCUMENT_FIELDS } from './task-network.ts';
 import { MOUNT_OPTIONS } from './task-mounts.ts';
 import { CONTAINER_DOCUMENT_FIELDS } from './task-container.ts';
 import { SECRET_DOCUMENT_FIELDS } from './task-secrets.ts';
+import { MAX_UPDATE_MS } from './update-policy.ts';
 
 // The task document as people write it. One schema: the types, the checks (schema-check.ts) and the documentation.
 
@@ -51,6 +52,18 @@ const Words = (description: string) =>
     description,
     expected: 'a command line or a list of texts',
   });
+
+const Update = Type.Partial(
+  Type.Object({
+    parallelism: Whole(0, LIMITS.replicasPerTask, 'Replicas replaced at a time; 1 by default, 0 for all.'),
+    failureAction: OneOf(['rollback', 'pause', 'continue'], 'What a failed update does; rollback by default.'),
+    delay: Duration(0, MAX_UPDATE_MS, 'Pause between batches; 0s by default.'),
+    monitor: Duration(0, MAX_UPDATE_MS, 'How long a new replica must stay healthy; 5s by default.'),
+    drain: Duration(0, MAX_UPDATE_MS, 'Time without new connections before a replica is stopped; 2s by default.'),
+    timeout: Duration(1000, MAX_UPDATE_MS, 'Time for a new replica to become healthy; 5m by default.'),
+  }),
+  { ...closed, description: 'How a change of this task is rolled out.' },
+);
 
 const Port = Type.Union(
   [
@@ -358,6 +371,7 @@ export const TaskDocument = Type.Object(
       }),
     ),
     ...STACK_DOCUMENT_FIELDS,
+    update: Type.Optional(Update),
     ...CONTAINER_DOCUMENT_FIELDS,
     ...SECRET_DOCUMENT_FIELDS,
     labels: Type.Optional(

@@ -22,6 +22,7 @@ import { isReproducible, mountIssues } from './task-mounts.ts';
 import { writtenHostPaths } from './host-access.ts';
 import { readContainerOptions } from './task-container.ts';
 import { readSecretFields, targetIssues } from './task-secrets.ts';
+import { readUpdatePolicy } from './update-policy.ts';
 
 // From the task document that people write to the TaskSpec that the cluster keeps: units resolved, defaults filled in,
 // and everything that is wrong said at once.
@@ -133,6 +134,7 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     volumes,
     ...(doc.group === undefined ? {} : { group: doc.group }),
     replicas: doc.replicas ?? 1,
+    ...(doc.update && { update: readUpdatePolicy(doc.update) }),
     ...readExitPolicy(doc, backup !== undefined, issues),
     stopSignal,
     ...(overridesImage ? { stopSignalExplicit: true } : {}),

@@ -8,6 +8,7 @@ import { NETWORK_SPEC_FIELDS } from './task-network.ts';
 import { MOUNT_OPTIONS } from './task-mounts.ts';
 import { CONTAINER_SPEC_FIELDS } from './task-container.ts';
 import { SECRET_SPEC_FIELDS } from './task-secrets.ts';
+import { UpdatePolicy } from './update-policy.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
 // `parseTaskDocument` (task-document.ts) turns what a person writes (YAML/JSON, '64m', '1.5s') into this.
@@ -127,6 +128,8 @@ export const TaskSpec = Type.Object(
     group: Type.Optional(Type.String({ pattern: NAME_PATTERN })),
     replicas: Int(0, 500),
     restart: RestartPolicy,
+    /** Absent: the default policy. */
+    update: Type.Optional(UpdatePolicy),
     /** Remove the task once all replicas have exited, or when it is stopped. Its data stays. */
     autoRemove: Type.Optional(Type.Literal(true)),
     stopSignal: Type.String({ pattern: '^SIG[A-Z0-9+-]{2,12}$' }),

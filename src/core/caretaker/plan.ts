@@ -18,6 +18,7 @@ import {
   type ProvisionalOrder,
 } from './types.ts';
 import { placeOnCluster } from '../master/place-on-cluster.ts';
+import { taskAt } from '../../model/task-update.ts';
 
 // What this side lacks: every available slot of the records is to have one copy among the machines in reach. Level-triggered and
 // rebuilt whole, since a side without a majority is rare and short-lived; the facts of its machines are its only memory.
@@ -235,7 +236,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
       (l): PlacementRequest => ({
         taskId: l.task.id,
         slot: l.slot.slot,
-        spec: l.task.spec,
+        spec: taskAt(l.task, l.slot.slot).spec,
         avoid: l.avoid,
         ...dataOf(ctx.state, l.task, l.slot),
       }),

@@ -20,6 +20,7 @@ import type { MasterContext } from './types.ts';
 import { placeOnCluster } from './place-on-cluster.ts';
 import { unfencedMember } from './groups.ts';
 import { groupMachine, membersOf } from '../state/groups.ts';
+import { taskAt } from '../../model/task-update.ts';
 
 // All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
 
@@ -45,7 +46,7 @@ export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decision
     (w): PlacementRequest => ({
       taskId: w.task.id,
       slot: w.slot.slot,
-      spec: w.task.spec,
+      spec: taskAt(w.task, w.slot.slot).spec,
       avoid: w.task.spec.group === undefined ? m.avoidance.of(w.text, now) : new Map(),
       ...targetOf(m, ctx, w, now),
       ...dataNow(m, ctx, w),

@@ -19,6 +19,7 @@ const newer = (incarnation: number, version: number, than: NodeFacts | undefined
 
 const sameCopy = (a: ReplicaFact, b: ReplicaFact): boolean =>
   a.state === b.state &&
+  a.specVersion === b.specVersion &&
   a.health === b.health &&
   a.startedAt === b.startedAt &&
   a.exitCode === b.exitCode &&

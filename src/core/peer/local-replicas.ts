@@ -17,6 +17,7 @@ import { IncidentQueue, type IncidentReport } from './incident-queue.ts';
 import { createProvisional, isSuperseded } from './provisional.ts';
 import type { PeerConfig } from './types.ts';
 import type { RunReport } from '../../model/commands.ts';
+import { taskAt } from '../../model/task-update.ts';
 
 // What this machine runs: its assignments out of the records, reconciled with what its runtimes report, and the leases that
 // let its exclusive copies live.
@@ -173,12 +174,13 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
       // What the records of an earlier life say may have moved on: until they were current once, an available copy is not
       // started from them (one that runs is left alone). Exclusive copies cannot start without a lease anyway.
       if (!wasCurrent && !isExclusive(task.spec)) continue;
+      const { spec, specVersion } = taskAt(task, slot);
       copies.push({
         taskId,
         slot,
         generation: record.generation,
-        specVersion: task.specVersion,
-        spec: task.spec,
+        specVersion,
+        spec,
         exclusive: isExclusive(task.spec),
         ...(clusterSupports(state, 8) ? {} : { ignoreImageHealth: true }),
         ...(record.state.adopted === undefined ? {} : { runsAs: record.state.adopted }),
@@ -281,6 +283,6 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
       }),
     nextWake: () =>
       earlier(earlier(holder.nextWake(), reconcile.nextWake()), canReport() ? incidents.nextWake() : undefined),
-    facts: () => reconcile.facts(),
+    facts: () => (isUpgraded() ? reconcile.facts() : reconcile.facts().map(({ specVersion: _, ...fact }) => fact)),
   };
 }

@@ -8,6 +8,7 @@ import type { ReplicaId, DesiredReplica, PresentReplica } from '../reconcile/typ
 import { hasLost, nextBase } from '../state/state.ts';
 import type { ClusterState } from '../state/types.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
+import { taskAt } from '../../model/task-update.ts';
 
 // The provisional copies of this machine: ordered by a caretaker, or found running after a restart of the agent. Each goes on,
 // caretaker or not, until a committed record says that it lost, or that it was adopted; or until a caretaker drops it.
@@ -36,7 +37,7 @@ function openTask(state: ClusterState, held: Held): TaskRecord | undefined {
   if (task === undefined || slot === undefined || isExclusive(task.spec) || task.desired !== 'running')
     return undefined;
   const ended = slot.state.kind === 'finished' || slot.state.kind === 'failed';
-  return ended || hasLost(slot, held.generation) ? undefined : task;
+  return ended || hasLost(slot, held.generation) ? undefined : taskAt(task, held.slot);
 }
 
 /**

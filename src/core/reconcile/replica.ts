@@ -204,6 +204,7 @@ export function factOf(c: Replica, waitsFor: string): ReplicaFact {
     taskId: c.key.taskId,
     slot: c.key.slot,
     generation: c.key.generation,
+    ...(c.specVersion > 1 && { specVersion: c.specVersion }),
     state: stateOf(c),
     health: c.health,
     startedAt: c.startedAt,

@@ -21,6 +21,8 @@ import { OK, refused } from './results.ts';
 import { sameValue } from './stable.ts';
 import { inheritReplicas } from '../../model/task-stack.ts';
 import { featureRefusal } from './descriptors.ts';
+import { nextSpecVersion } from '../../model/task-update.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 
 // Tasks: taken in, refused, updated, stopped, started, removed. A task's slots follow what is wanted; who runs them is
 // decided by slot commands.
@@ -146,8 +148,10 @@ export function taskUpdate(c: Change, { taskId, spec: proposed }: Of<'task.updat
     .slice(0, spec.replicas)
     .map((s) => (before.desired === 'running' ? again(s, 'updated') : s));
   const slots = [...kept, ...newSlots(c, kept.length, spec.replicas, before.desired)];
-  const after = { ...before, spec, specVersion: before.specVersion + 1, slots };
-  putTask(c, before, decided(c, after, forTask('updated', change)));
+  let after = decided(c, { ...before, spec, specVersion: nextSpecVersion(before), slots }, forTask('updated', change));
+  for (const hook of c.state.catalog.hooks)
+    if (clusterSupports(c.state, hook.since)) after = hook.onTaskUpdate?.(c, before, after) ?? after;
+  putTask(c, before, after);
   addEvent(c, 'task.updated', spec.name, `task ${spec.name}: ${change}`);
   return OK;
 }
@@ -204,7 +208,13 @@ export function taskDesire(c: Change, { taskId, desired, restart, repin }: Of<'t
   );
   const spec = restart && repin?.image === before.spec.image ? { ...before.spec, imagePins: repin.pins } : before.spec;
   const image = replacesImage(before.spec, spec) ? `, with the image ${describeVersions(currentPins(spec))}` : '';
-  const after = { ...before, spec, desired, slots, specVersion: before.specVersion + (restart ? 1 : 0) };
+  const after = {
+    ...before,
+    spec,
+    desired,
+    slots,
+    specVersion: restart ? nextSpecVersion(before) : before.specVersion,
+  };
   putTask(c, before, decided(c, after, forTask('restarted', restart ? `restart ordered${image}` : 'start ordered')));
   addEvent(c, `task.${why}`, before.spec.name, `task ${before.spec.name} ${why}`);
   return OK;

@@ -94,6 +94,8 @@ function putTaskMeta(c: Change, id: TaskId, before: TaskRecord | undefined, afte
   const same =
     before?.spec === after?.spec &&
     before?.imageVolumes === after?.imageVolumes &&
+    before?.rollout === after?.rollout &&
+    before?.update === after?.update &&
     before?.specVersion === after?.specVersion &&
     before?.desired === after?.desired;
   if (!same) c.puts.set(taskKey(id), after === undefined ? null : taskMeta(after));

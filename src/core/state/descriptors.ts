@@ -4,6 +4,7 @@ import { type Checked, checker } from '../../model/record-schemas.ts';
 import type { Change } from './change.ts';
 import type { ClusterState } from './types.ts';
 import type { TaskId } from '../../model/ids.ts';
+import type { TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { Refusal } from './results.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
@@ -96,6 +97,8 @@ export function defineCommand<S extends TSchema>(definition: {
 export interface ApplyHook {
   readonly since: number;
   run(change: Change, command: Command): void;
+  /** May adjust the record of an accepted update that would replace the task's replicas, before it is stored. */
+  onTaskUpdate?(change: Change, before: TaskRecord, after: TaskRecord): TaskRecord;
   /** May refuse a new or updated task before anything changes. */
   checkTask?(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined;
 }

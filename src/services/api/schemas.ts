@@ -67,6 +67,17 @@ export const TaskView = Type.Object({
   startedAt: Nullable(Type.Number()),
   acceptedAt: Type.Number(),
   specVersion: Type.Number(),
+  update: Type.Optional(
+    Type.Object(
+      {
+        revision: Type.Number(),
+        status: Type.String({ description: 'updating | completed | rolling-back | rolled-back | paused | failed' }),
+        message: Type.String(),
+        updated: Type.Number({ description: 'replicas that were given this revision' }),
+      },
+      { description: 'the latest update' },
+    ),
+  ),
   onPartition: Type.String(),
   job: Type.String({ description: 'empty: of none' }),
   labels: Type.Record(Type.String(), Type.String()),

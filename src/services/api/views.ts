@@ -12,6 +12,7 @@ import { placedReplica, provisionalCopies } from '../placed-replica.ts';
 import { nodeCondition } from './node-condition.ts';
 import { type LastLooks, viewTaskData } from './task-data.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
+import { taskAt } from '../../model/task-update.ts';
 
 // Records and facts, put together as people and programs see them. Read-only.
 
@@ -207,6 +208,9 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     startedAt: started.length > 0 ? Math.max(...started) : null,
     acceptedAt: task.acceptedAt,
     specVersion: task.specVersion,
+    ...(task.update && {
+      update: { ...task.update, updated: slots.filter(({ slot }) => taskAt(task, slot) === task).length },
+    }),
     onPartition: task.spec.onPartition,
     job: task.spec.job ?? '',
     labels: { ...task.spec.labels },

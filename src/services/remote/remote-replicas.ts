@@ -15,6 +15,7 @@ import type { TaskRecord } from '../../model/records.ts';
 import type { ReplicaStats, ExecOptions, LogChunk, Runtime } from '../../ports/runtime.ts';
 import type { ByteStream, Transport } from '../../ports/transport.ts';
 import { decodeFrames, encodeError, encodeFrame, errorOfFrame, FRAME, type StreamFrame } from './stream-frames.ts';
+import { taskAt } from '../../model/task-update.ts';
 
 // Logs, exec and stats of a copy wherever it runs: here through the runtime, elsewhere through a stream to its peer.
 
@@ -139,7 +140,7 @@ export function createRemoteReplicas(deps: {
         taskId: task.id,
         slot: slotNumber,
         generation: placed.named,
-        specVersion: task.specVersion,
+        specVersion: taskAt(task, slotNumber).specVersion,
       }),
       kind: task.spec.runtime,
     };
@@ -210,7 +211,7 @@ export function createRemoteReplicas(deps: {
           taskId: c.taskId,
           slot: c.slot,
           generation: c.generation,
-          specVersion: task.specVersion,
+          specVersion: taskAt(task, c.slot).specVersion,
         });
         const stats = await runtimeOf(task.spec.runtime)
           .stats(copyId, signal)

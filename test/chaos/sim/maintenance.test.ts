@@ -58,7 +58,7 @@ describe('an exclusive replica gets its whole stop grace', () => {
     const { world, first, db, ends, wait } = started(3, { replicas: 2 });
     world.propose(first, { type: 'task.update', taskId: DB, spec: { ...db, replicas: 1 } });
     wait(STOP_MS + 1500);
-    expect(ends.map((at) => at >= STOP_MS)).toEqual([true, true]);
+    expect(ends.map((at) => at >= STOP_MS)).toEqual([true]);
   });
 
   test('but a machine that dies meanwhile costs one lease', () => {

@@ -18,6 +18,7 @@ import type { BackupContext } from './context.ts';
 import type { Writer } from './snapshots.ts';
 import type { DataHooks } from '../../../ports/replica-hooks.ts';
 import type { LastBackup } from '../../../ports/task-backups.ts';
+import { taskAt } from '../../../model/task-update.ts';
 
 // The data of this machine's copies: laid out before they start, backed up while they run, and once more when they have stopped,
 // before their slot is given back. README.md beside this file has the order of things.
@@ -88,7 +89,8 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
       if (state !== 'running' && state !== 'stopping') continue;
       if (task?.spec.backup === undefined || runtime === undefined) continue;
       const held = task.slots[slot]?.state;
-      const copy = { taskId, slot, generation, specVersion: task.specVersion, spec: task.spec, exclusive: false };
+      const { spec, specVersion } = taskAt(task, slot);
+      const copy = { taskId, slot, generation, specVersion, spec, exclusive: false };
       const named = (held?.kind === 'assigned' ? held.adopted : undefined) ?? generation;
       const copyId = formatReplicaId({ ...copy, generation: named });
       const set = dataSetOf(task.spec.name, slot);

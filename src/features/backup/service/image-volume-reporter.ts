@@ -4,6 +4,7 @@ import type { ReplicaFact } from '../../../model/facts.ts';
 import type { MonoMs } from '../../../model/ids.ts';
 import { KNOWS_IMAGE_VOLUMES } from '../../../model/image-volumes.ts';
 import type { BackupContext } from './context.ts';
+import { taskAt } from '../../../model/task-update.ts';
 
 const RETRY_MS = 2_000;
 
@@ -24,6 +25,7 @@ export function createImageVolumeReporter(room: BackupContext, closing: AbortSig
     const runtime = task && room.runtime(task.spec.runtime);
     if (task === undefined || runtime?.imageVolumes === undefined) return true;
     if (!clusterSupports(peer.state(), KNOWS_IMAGE_VOLUMES)) return false;
+    if (taskAt(task, slot) !== task) return false;
     const { spec, specVersion } = task;
     const volumes = await runtime.imageVolumes(
       { taskId, slot, generation, specVersion, spec, exclusive: false },

@@ -6,6 +6,7 @@ import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { type NetworkAttachment, networksOf } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { vipOf } from './records.ts';
+import { isDraining } from '../../../model/task-update.ts';
 
 // Where every task can be reached, as this peer sees it. It needs no quorum, so each side of a partition finds its own replicas.
 
@@ -19,6 +20,8 @@ export interface ServiceReplica {
   readonly ports: ReplicaFact['ports'];
   /** Running and passing its health check, by its machine's last report. */
   readonly healthy: boolean;
+  /** A rolling update is about to stop it: it gets new connections only if no other replica can. */
+  readonly draining?: true;
 }
 
 export interface Service {
@@ -52,7 +55,8 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
       (a, b) => a.slot - b.slot || compareGeneration(b.generation, a.generation),
     );
     const reachable = known.filter(isReachable);
-    const ready = reachable.filter(({ healthy }) => healthy).filter((one, i, all) => all[i - 1]?.slot !== one.slot);
+    const passing = reachable.filter(({ healthy }) => healthy).filter((one, i, all) => all[i - 1]?.slot !== one.slot);
+    const ready = passing.every((one) => one.draining) ? passing : passing.filter((one) => !one.draining);
     // Connections to an unreachable replica are kept until there is another one to turn to: the outage may be brief.
     return {
       id,
@@ -70,7 +74,8 @@ function knownReplicas({ state, facts, previous = [] }: DirectoryInput): Service
   const wasHealthy = new Set(previous.filter((one) => one.healthy).map((one) => one.address));
   const replicas: ServiceReplica[] = [];
   for (const [node, { copies }] of facts) {
-    for (const { taskId, slot, generation, address, ports, health, state: phase } of copies) {
+    for (const fact of copies) {
+      const { taskId, slot, generation, address, ports, health, state: phase } = fact;
       if (phase !== 'preparing') unreported.delete(`${node}/${taskId}/${slot}`);
       if (phase !== 'running' && phase !== 'stopping') continue;
       // A restarted agent reports `starting` until its first check.
@@ -82,6 +87,7 @@ function knownReplicas({ state, facts, previous = [] }: DirectoryInput): Service
         node,
         ...(address && { address }),
         ports,
+        ...(isDraining(state.tasks.get(taskId), fact) && { draining: true }),
         healthy: phase === 'running' && passes,
       });
     }

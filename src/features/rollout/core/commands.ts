@@ -1,0 +1,206 @@
+import { type Static, Type } from 'typebox';
+import { backupChoose, ownerOf } from '../../../core/state/apply-data.ts';
+import { taskUpdate } from '../../../core/state/apply-tasks.ts';
+import { addEvent, type Change, decided, putTask, WHOLE_TASK } from '../../../core/state/change.ts';
+import { defineCommand } from '../../../core/state/descriptors.ts';
+import { OK, type Refusal, refused } from '../../../core/state/results.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { backupOf } from '../../../model/backups.ts';
+import type { ApplyResult } from '../../../model/commands.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import { ChunkIdSchema, CLOSED, Null, SlotNumber, Str, TaskIdSchema, Whole } from '../../../model/record-schemas.ts';
+import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { heldSlots, histories, MAX_MESSAGE, type Revision, type Rollout, rollouts, Slots } from '../model.ts';
+import { dataSetAt, historyOf, keepBackup, revisionOf, specOf } from './history.ts';
+import { finish, release, withoutFetch, withStatus } from './transitions.ts';
+
+/** Commands name the revision that they were decided on, so a late one cannot affect a newer update. */
+const Target = Type.Object({ taskId: TaskIdSchema, revision: Whole(1) });
+const STALE = refused('stale', 'the task was changed meanwhile');
+
+const duringRollout = <T extends Static<typeof Target>>(
+  body: T,
+  change: Change,
+  run: (task: TaskRecord, rollout: Rollout) => void,
+): ApplyResult => {
+  const task = change.state.tasks.get(body.taskId);
+  const rollout = rollouts.get(change.state, body.taskId);
+  if (task === undefined || rollout === undefined || revisionOf(task) !== body.revision) return STALE;
+  run(task, rollout);
+  return OK;
+};
+
+const update = (change: Change, { id }: TaskRecord, spec: TaskSpec): ApplyResult =>
+  taskUpdate(change, { type: 'task.update', by: change.by, at: change.at, taskId: id, spec });
+
+const current = (change: Change, task: TaskRecord): TaskRecord => change.state.tasks.get(task.id) ?? task;
+
+/** Stores the task with this command's one decision and event. */
+function record(change: Change, task: TaskRecord, type: string, reason: string): void {
+  const decisions = task.decisions.filter(({ index }) => index !== change.index);
+  const draft = { slot: WHOLE_TASK, what: 'updated', generation: null, node: null, reason, evidence: [] } as const;
+  putTask(change, current(change, task), decided(change, { ...task, decisions }, draft));
+  addEvent(change, type, task.spec.name, `task ${task.spec.name}: ${reason}`);
+}
+
+const Step = Type.Union([
+  Type.Object({ action: Type.Literal('drain'), slots: Slots }, CLOSED),
+  Type.Object({ action: Type.Literal('replace'), slots: Slots }, CLOSED),
+  Type.Object({ action: Type.Literal('complete') }, CLOSED),
+  Type.Object({ action: Type.Literal('fail'), reason: Str(MAX_MESSAGE) }, CLOSED),
+]);
+export type Step = Static<typeof Step>;
+
+export const advanceRollout = defineCommand({
+  name: 'rollout.advance',
+  since: 8,
+  leaderOnly: true,
+  schema: Type.Object({ ...Target.properties, step: Step }, CLOSED),
+  apply: (change, body) =>
+    duringRollout(body, change, (task, rollout) => {
+      const { step, revision } = body;
+      if (step.action === 'drain') putTask(change, task, withDraining(task, step.slots));
+      else if (step.action === 'replace') replace(change, task, rollout, step.slots);
+      else if (step.action === 'fail') fail(change, task, rollout, step.reason);
+      else {
+        const status = task.update?.status === 'rolling-back' ? 'rolled-back' : 'completed';
+        const done = finish(change, task, status, task.update?.message ?? '');
+        record(change, done, `rollout.${status}`, `revision ${revision} is rolled out`);
+      }
+    }),
+});
+
+const withDraining = (task: TaskRecord, draining: number[]): TaskRecord => ({
+  ...task,
+  rollout: { held: task.rollout?.held ?? [], draining },
+});
+
+function replace(change: Change, task: TaskRecord, rollout: Rollout, batch: number[]): void {
+  const passed = [...new Set([...rollout.passed, ...rollout.batch])];
+  rollouts.put(change, task.id, { ...withoutFetch(rollout), batch, passed });
+  const slots = task.slots.map(
+    (one): SlotRecord =>
+      batch.includes(one.slot) && 'exitCode' in one.state
+        ? { ...one, state: { kind: 'pending', reason: 'updated' } }
+        : one,
+  );
+  const reason = `revision ${revisionOf(task)} replaces ${batch.length === 1 ? `replica ${batch[0]}` : `${batch.length} replicas`}`;
+  record(change, release(change, { ...task, slots }, batch), 'rollout.batch', reason);
+}
+
+function fail(change: Change, task: TaskRecord, rollout: Rollout, reason: string): void {
+  const message = `revision ${revisionOf(task)} failed: ${reason}`;
+  if (task.update?.status === 'updating' && task.spec.update?.failureAction !== 'pause') {
+    putTask(change, task, withStatus(task, 'failed', reason));
+    if (revert(change, task, rollout.fallback).ok && revisionOf(current(change, task)) !== revisionOf(task)) {
+      const reverted = current(change, task);
+      const status = reverted.rollout === undefined ? 'rolled-back' : 'rolling-back';
+      record(
+        change,
+        withStatus(reverted, status, message),
+        'rollout.failed',
+        `${message}; rolling back to revision ${rollout.fallback}`,
+      );
+      return;
+    }
+  }
+  const failed = current(change, task);
+  if (heldSlots(failed).length === 0)
+    record(change, finish(change, failed, 'failed', message), 'rollout.failed', message);
+  else record(change, withStatus(withDraining(failed, []), 'paused', message), 'rollout.paused', `${message}; paused`);
+}
+
+/** Updates the task to an earlier revision. Its name, replica count and backup policy stay. */
+function revert(change: Change, task: TaskRecord, to: number): ApplyResult {
+  const old = specOf(change.state, task, to);
+  if (old === undefined) return refused('not_found', `revision ${to} is not in the history`);
+  const { name, replicas, backup } = task.spec;
+  const keepsPolicy =
+    backup !== undefined && old.onPartition === task.spec.onPartition && old.runtime === task.spec.runtime;
+  const result = update(change, task, { ...old, name, replicas, ...(keepsPolicy && { backup }) });
+  const label = (one: Revision): Revision =>
+    one.revision > revisionOf(task) ? { ...one, change: `rollback to ${to}` } : one;
+  if (result.ok) histories.put(change, task.id, historyOf(change.state, current(change, task)).map(label));
+  return result;
+}
+
+export const reportImage = defineCommand({
+  name: 'rollout.fetched',
+  since: 8,
+  schema: Type.Object({ ...Target.properties, error: Str(MAX_MESSAGE) }, CLOSED),
+  apply: (change, body) =>
+    duringRollout(body, change, (task, rollout) => {
+      const others = rollout.fetched?.filter(({ node }) => node !== change.by);
+      if (others)
+        rollouts.put(change, task.id, { ...rollout, fetched: [...others, { node: change.by, error: body.error }] });
+    }),
+});
+
+/** Names the backup that the old replica took as it stopped. Only a slot's first report counts. */
+export const reportBackup = defineCommand({
+  name: 'rollout.saved',
+  since: 8,
+  schema: Type.Object({ ...Target.properties, slot: SlotNumber, root: Null(ChunkIdSchema) }, CLOSED),
+  apply: (change, body) =>
+    duringRollout(body, change, (task, rollout) => {
+      const owed = rollout.unsaved.find(({ slot }) => slot === body.slot);
+      const set = dataSetAt(task.spec, body.slot);
+      if (owed && set && body.root) keepBackup(change, task.id, owed.revision, set, body.root);
+      rollouts.put(change, task.id, { ...rollout, unsaved: rollout.unsaved.filter((one) => one !== owed) });
+    }),
+});
+
+/** Why the data of a revision cannot be restored. */
+export function checkKeptData(state: ClusterState, { revision, backups }: Revision): Refusal | undefined {
+  if (backups.length === 0) return refused('not_found', `no backup was kept with revision ${revision}`);
+  for (const { set, root } of backups) {
+    const known = state.dataSets.get(set);
+    if (known === undefined || backupOf(known, root) === undefined)
+      return refused('not_found', `the backup of ${set} that was kept with revision ${revision} has been removed`);
+    if (known.branches.length >= LIMITS.branchesPerSet)
+      return refused('limit', `${set} has no room for another branch; see task-org volume discard`);
+  }
+  return undefined;
+}
+
+/** With data, spec and backups change in one entry, so neither version ever starts on the other's data. */
+export const rollBackTask = defineCommand({
+  name: 'task.rollback',
+  since: 8,
+  schema: Type.Object({ ...Target.properties, to: Whole(1), withData: Type.Boolean() }, CLOSED),
+  apply: (change, { taskId, revision, to, withData }) => {
+    const { state, by, at } = change;
+    const task = state.tasks.get(taskId);
+    const target = task && historyOf(state, task).find((one) => one.revision === to);
+    if (task === undefined || target === undefined || revisionOf(task) !== revision) return STALE;
+    const backups = withData ? target.backups : [];
+    if (backups.some(({ set }) => ownerOf(state, set)?.task.desired === 'running')) return STALE;
+    const result = (withData ? checkKeptData(state, target) : undefined) ?? revert(change, task, to);
+    if (!result.ok) return result;
+    for (const { set, root } of backups) backupChoose(change, { type: 'backup.choose', by, at, set, root });
+    record(
+      change,
+      current(change, task),
+      'task.rollback',
+      `rollback to revision ${to}${withData ? ', with its data' : ''}`,
+    );
+    return OK;
+  },
+});
+
+export const scaleTask = defineCommand({
+  name: 'task.scale',
+  since: 8,
+  schema: Type.Object({ taskId: TaskIdSchema, replicas: Whole(0, LIMITS.replicasPerTask) }, CLOSED),
+  apply: (change, { taskId, replicas }) => {
+    const task = change.state.tasks.get(taskId);
+    if (task === undefined) return refused('not_found', `no task ${taskId}`);
+    if (task.spec.mode === 'global')
+      return refused('refused', 'a global task has one replica per machine; change its constraints');
+    const result = update(change, task, { ...task.spec, replicas });
+    if (result.ok)
+      record(change, current(change, task), 'task.scaled', `scaled from ${task.spec.replicas} to ${replicas}`);
+    return result;
+  },
+});

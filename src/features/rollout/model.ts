@@ -1,0 +1,69 @@
+import { type Static, Type } from 'typebox';
+import { defineRecord } from '../../core/state/descriptors.ts';
+import { sameValue } from '../../core/state/stable.ts';
+import { replacesImage } from '../../model/image-pin.ts';
+import { LIMITS } from '../../model/limits.ts';
+import {
+  ChunkIdSchema,
+  DataSetIdSchema,
+  NodeIdSchema,
+  SlotNumber,
+  WallSchema,
+  Whole,
+} from '../../model/record-schemas.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { UpdateStatusSchema } from '../../model/state-schemas.ts';
+import { TaskSpec } from '../../model/task-spec.ts';
+
+export const REVISIONS_KEPT = 10;
+export const MAX_MESSAGE = 1024;
+
+export const Slots = Type.Array(SlotNumber, { maxItems: LIMITS.replicasPerTask });
+
+const Rollout = Type.Object({
+  /** The revision that a failure returns to. */
+  fallback: Whole(1),
+  /** Differs from the task's after a restart. */
+  specVersion: Whole(1),
+  /** Machines that have tried to fetch the new image. Absent once no image is awaited. */
+  fetched: Type.Optional(Type.Array(Type.Object({ node: NodeIdSchema, error: Type.String() }))),
+  /** Slots that must become healthy next, and those of earlier batches. */
+  batch: Slots,
+  passed: Slots,
+  /** Slots whose machine has yet to name the last backup of the old version, with that version's revision. */
+  unsaved: Type.Array(Type.Object({ slot: SlotNumber, revision: Whole(1) })),
+});
+export type Rollout = Static<typeof Rollout>;
+
+const Revision = Type.Object({
+  ...UpdateStatusSchema.properties,
+  at: WallSchema,
+  specVersion: Whole(1),
+  change: Type.String(),
+  /** Its data when it was replaced. `owned`: nobody else asked to keep that backup. */
+  backups: Type.Array(Type.Object({ set: DataSetIdSchema, root: ChunkIdSchema, owned: Type.Boolean() })),
+});
+export type Revision = Static<typeof Revision>;
+
+/** By task id, while an update is under way or paused. */
+export const rollouts = defineRecord({ prefix: 'rollout', schema: Rollout, since: 8 });
+/** By task id, oldest first; the last is the current one. Absent until the first update. */
+export const histories = defineRecord({ prefix: 'history', schema: Type.Array(Revision), since: 8 });
+/** By `TASKID.REVISION`, for all revisions but the current one. */
+export const revisionSpecs = defineRecord({ prefix: 'revision-spec', schema: TaskSpec, since: 8 });
+
+export const heldSlots = (task: TaskRecord): number[] =>
+  (task.rollout?.held ?? []).flatMap(({ slots }) => slots).filter((slot) => slot < task.slots.length);
+
+const replicaFields = (spec: TaskSpec): object => ({
+  ...spec,
+  backup: undefined,
+  job: undefined,
+  imagePins: undefined,
+  replicas: undefined,
+  update: undefined,
+});
+
+/** Whether a replica made from `before` can keep running under `after`. */
+export const sameReplicas = (before: TaskSpec, after: TaskSpec): boolean =>
+  sameValue(replicaFields(before), replicaFields(after)) && !replacesImage(before, after);

@@ -1,0 +1,124 @@
+import { describe, expect, test } from 'vitest';
+import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
+import type { Peer } from '../../../src/core/peer/peer.ts';
+import { serviceDirectory } from '../../../src/features/network/core/directory.ts';
+import { historyOf } from '../../../src/features/rollout/core/history.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import type { TaskRecord } from '../../../src/model/records.ts';
+import type { TaskSpec } from '../../../src/model/task-spec.ts';
+import { readUpdatePolicy } from '../../../src/model/update-policy.ts';
+
+const WEB = taskId('t-web');
+
+/** Three replicas of version `old`. Replicas of version `bad` crash soon after each start. */
+function cluster(seed: string, exclusive = false) {
+  const world = makeWorld(`rollout-${seed}`, 3);
+  formCluster(world);
+  const wait = (ms: number) => world.run(world.now + ms);
+  const alive = () => world.machines.filter((m) => m.powered);
+  const entry = () => alive()[0] as Machine;
+  const peer = () => entry().peer as Peer;
+  const spec = { ...makeSpec('web', exclusive, 3, 'off'), args: ['old'] };
+  world.submit(entry(), spec);
+  wait(15_000);
+  const versions = () =>
+    alive()
+      .flatMap((m) => [...m.copies.values()].map((c) => c.desired.spec.args[0]))
+      .sort();
+  const seen = { fewestGood: 3, stoppedInRotation: 0, starts: [] as string[] };
+  world.observers.add({
+    onCopyRuns: (m, replica) => {
+      seen.starts.push(`${replica.slot} ${replica.spec.args[0]}`);
+      if (replica.spec.args[0] !== 'bad') return;
+      const copyId = formatReplicaId(replica);
+      m.after(300, () => {
+        const running = m.copies.get(copyId);
+        if (running) m.engine.copyGone(running);
+        m.post({ type: 'runtime', event: { type: 'exited', copyId, exitCode: 1, error: '' } });
+      });
+    },
+    onCopyGone: (_m, { slot }) => {
+      seen.fewestGood = Math.min(seen.fewestGood, versions().filter((version) => version !== 'bad').length);
+      for (const one of alive().flatMap((m) => m.peer ?? [])) {
+        const [service] = serviceDirectory({ state: one.state(), facts: one.facts(), members: one.members() });
+        if (service?.ready.some((replica) => replica.slot === slot)) seen.stoppedInRotation++;
+      }
+    },
+  });
+  const task = () => peer().state().tasks.get(WEB) as TaskRecord;
+  const update = (version: string, fields: Partial<TaskSpec> = {}) =>
+    world.propose(entry(), { type: 'task.update', taskId: WEB, spec: { ...spec, args: [version], ...fields } });
+  const statuses = () => historyOf(peer().state(), task()).map(({ status }) => status);
+  return { world, wait, entry, peer, task, update, versions, seen, statuses };
+}
+
+describe.each([false, true])('exclusive: %s', (exclusive) => {
+  test('replicas are replaced one at a time, each after it has left rotation everywhere', () => {
+    const { update, wait, seen, statuses } = cluster('good', exclusive);
+    update('new');
+    wait(30_000);
+    expect(seen).toEqual({ fewestGood: 2, stoppedInRotation: 0, starts: ['0 new', '1 new', '2 new'] });
+    expect(statuses()).toEqual(['completed', 'completed']);
+  });
+
+  test('a crashing version reaches one replica and is rolled back', () => {
+    const { update, wait, seen, statuses, task } = cluster('bad', exclusive);
+    update('bad');
+    wait(25_000);
+    expect([...new Set(seen.starts)]).toEqual(['0 bad', '0 old']);
+    expect(statuses()).toEqual(['completed', 'failed', 'rolled-back']);
+    expect(task().update?.message).toContain('exited with code 1');
+    update('new');
+    wait(500);
+    expect(task().specVersion).toBe(3);
+  });
+
+  test.each([
+    ['new', 1000, 'new'],
+    ['new', 11_000, 'new'],
+    ['bad', 4000, 'old'],
+    ['bad', 9000, 'old'],
+  ])('the master loses power during an update to %s, after %i ms', (version, afterMs, expected) => {
+    const { world, update, wait, peer, versions, task, seen } = cluster(`master-${afterMs}`, exclusive);
+    update(version);
+    wait(afterMs);
+    world.machines.find((m) => m.id === peer().leader())?.powerOff();
+    wait(45_000);
+    expect(versions()).toEqual([expected, expected, expected]);
+    expect(task().rollout).toBeUndefined();
+    expect(seen.fewestGood).toBeGreaterThan(0);
+  });
+});
+
+test('a paused update keeps old replicas on their version through a failover, until a fix arrives', () => {
+  const { world, update, wait, versions, statuses } = cluster('pause');
+  update('bad', { update: readUpdatePolicy({ failureAction: 'pause' }) });
+  wait(15_000);
+  world.machines.find((m) => [...m.copies.values()].some((c) => c.desired.slot === 2))?.powerOff();
+  wait(15_000);
+  expect(statuses()).toEqual(['completed', 'paused']);
+  expect(versions().filter((version) => version === 'old')).toHaveLength(2);
+  update('new', { update: readUpdatePolicy({ parallelism: 0 }) });
+  wait(8000);
+  expect(versions()).toEqual(['new', 'new', 'new']);
+  expect(statuses()).toEqual(['completed', 'failed', 'completed']);
+});
+
+test('a restart during a bad update still ends in a rollback', () => {
+  const { world, entry, update, wait, versions } = cluster('restart');
+  update('bad');
+  wait(1000);
+  world.propose(entry(), { type: 'task.desire', taskId: WEB, desired: 'running', restart: true });
+  wait(35_000);
+  expect(versions()).toEqual(['old', 'old', 'old']);
+});
+
+test('scaling restarts nothing and is no revision', () => {
+  const { update, wait, seen, statuses } = cluster('scale');
+  update('old', { replicas: 4 });
+  wait(3000);
+  expect(seen.starts).toEqual(['3 old']);
+  expect(statuses()).toHaveLength(1);
+});
