@@ -1,4 +1,5 @@
 import fc from 'fast-check';
+import { expect } from 'vitest';
 
 // Every peer that a test starts inherits this, so that no engine contacts a public registry. Tests of pulling turn it on for
 // lab hosts, which have no route out, and run a registry of their own.
@@ -6,3 +7,11 @@ process.env.TASKORG_IMAGES_REGISTRY = 'never';
 
 // The same cases every time, so that a failure is of the change and not of the day. FC_SEED=$RANDOM looks for others.
 fc.configureGlobal({ seed: Number(process.env.FC_SEED ?? 1) });
+
+// The default comparison walks a buffer key by key, which takes seconds per megabyte.
+expect.addEqualityTesters([
+  (a, b) =>
+    a instanceof Uint8Array && b instanceof Uint8Array && a.constructor === b.constructor
+      ? Buffer.compare(a, b) === 0
+      : undefined,
+]);

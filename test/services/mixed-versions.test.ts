@@ -21,6 +21,7 @@ async function submit(wireVersion: number, document: object): Promise<{ code: nu
   ]);
   const ctx = {
     self: nodeId('n1'),
+    images: { resolve: async (spec: unknown) => spec },
     clock: { wall: () => 1 },
     random: { bytes: (n: number) => new Uint8Array(n) },
     driver: {
