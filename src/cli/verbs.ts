@@ -6,6 +6,11 @@ export type Verb = readonly [name: string, summary: string, load: () => Promise<
 /** By help heading. Only the verb that was typed is loaded, so import nothing here statically. */
 export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
   Tasks: [
+    [
+      'compose',
+      'run a Compose project on the cluster',
+      async () => (await import('../features/compose/cli/index.ts')).composeCommands,
+    ],
     ['run', 'run a container or a process as a task', async () => (await import('./commands/task/run.ts')).runCommand],
     [
       'apply',

@@ -5,6 +5,7 @@ import { createImageService, type ImageService } from './images/start.ts';
 import { SidecarService } from './sidecar/service.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
 import { createRolloutService } from './rollout/service.ts';
+import { createComposeService } from './compose/service/index.ts';
 
 export interface FeatureServices {
   /** These also implement ports of the kernel. */
@@ -20,7 +21,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const images = createImageService(ctx);
   const backup = await createBackupService(ctx, images);
   const mounts = createMountService(ctx, backup);
-  const all: FeatureService[] = [images, backup, mounts, new SidecarService(ctx)];
+  const all: FeatureService[] = [images, backup, createComposeService(ctx), mounts, new SidecarService(ctx)];
   all.push(createRolloutService(ctx, images));
   return { images, backup, mounts, all };
 }

@@ -40,7 +40,8 @@ export function readHealth(
   return check === undefined ? {} : { healthCheck: { check, ...DEFAULT_TIMING, ...timing } };
 }
 
-const readTiming = ({ interval, timeout, retries, startPeriod }: HealthDocument): Timing => ({
+const readTiming = ({ interval, timeout, retries, startPeriod, startInterval }: HealthDocument): Timing => ({
+  ...(startInterval === undefined ? {} : { startIntervalMs: parseDurationMs(startInterval) ?? 0 }),
   ...(interval === undefined ? {} : { intervalMs: parseDurationMs(interval) ?? 0 }),
   ...(timeout === undefined ? {} : { timeoutMs: parseDurationMs(timeout) ?? 0 }),
   ...(retries === undefined ? {} : { retries }),
@@ -111,7 +112,14 @@ export function healthDocumentOf(
   return { healthCheck: ofImage === 'off' ? { disable: true } : timingDocument(ofImage) };
 }
 
-const timingDocument = ({ intervalMs, timeoutMs, retries, startPeriodMs }: Timing): HealthDocument => ({
+const timingDocument = ({
+  intervalMs,
+  timeoutMs,
+  retries,
+  startPeriodMs,
+  startIntervalMs,
+}: Timing): HealthDocument => ({
+  ...(startIntervalMs === undefined ? {} : { startInterval: `${startIntervalMs}ms` }),
   ...(intervalMs === undefined ? {} : { interval: `${intervalMs}ms` }),
   ...(timeoutMs === undefined ? {} : { timeout: `${timeoutMs}ms` }),
   ...(retries === undefined ? {} : { retries }),

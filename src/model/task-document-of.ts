@@ -26,6 +26,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     stopGraceMs,
     restart,
     allGpus,
+    reservations,
     update,
     cpuset,
     ...same
@@ -42,6 +43,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     ...(cpuset && { cpuset: cpuset.join(',') }),
     ...(update && { update: updateDocumentOf(update) }),
     memory: memoryBytes,
+    ...(reservations && { reservations: { cpus: reservations.cpus, memory: reservations.memoryBytes } }),
     stopGrace: `${stopGraceMs}ms`,
     restart: { ...attempts, backoff: `${backoffMs}ms`, backoffCap: `${backoffCapMs}ms` },
     ...(usesImageStopSignal(spec) ? {} : { stopSignal }),

@@ -165,6 +165,9 @@ const HealthCheckDoc = Type.Object(
     interval: Type.Optional(Duration(50, 3_600_000, 'Between two checks; 10s by default.')),
     timeout: Type.Optional(Duration(50, 600_000, 'A check that takes longer has failed; 3s by default.')),
     retries: Type.Optional(Whole(1, 1000, 'Failures in a row that make the task unhealthy; 3 by default.')),
+    startInterval: Type.Optional(
+      Duration(50, 3_600_000, 'Between checks until the first one passes. Only one failure per interval counts.'),
+    ),
     startPeriod: Type.Optional(
       Duration(0, 3_600_000, 'Failures do not count for this long after the start; 0 by default.'),
     ),
@@ -302,6 +305,18 @@ export const TaskDocument = Type.Object(
     ),
     cpuset: Type.Optional(Text('Cores to pin it to, such as 0-2,5. A machine that lacks them chooses as many others.')),
     memory: Type.Optional(Size(0, Number.MAX_SAFE_INTEGER, 'Memory limit; 0 or omitted: none.')),
+    reservations: Type.Optional(
+      Type.Object(
+        {
+          cpus: Type.Optional(Type.Number({ minimum: 0, maximum: 4096, description: 'Cores; 0 by default.' })),
+          memory: Type.Optional(Size(0, Number.MAX_SAFE_INTEGER, '0 by default.')),
+        },
+        {
+          ...closed,
+          description: 'What placement reserves. With it, cpus and memory are only limits, and cpus pins no cores.',
+        },
+      ),
+    ),
     gpus: Type.Optional(
       Type.Union([Whole(0, 64, ''), Type.Literal('all')], {
         description: 'Number of GPUs, or all of those in its machine.',

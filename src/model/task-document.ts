@@ -128,6 +128,9 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     user: String(doc.user ?? ''),
     ...readCpus(doc, issues),
     memoryBytes,
+    ...(doc.reservations && {
+      reservations: { cpus: doc.reservations.cpus ?? 0, memoryBytes: parseBytes(doc.reservations.memory) ?? 0 },
+    }),
     ...(doc.gpus === 'all' ? { gpus: 1, allGpus: true as const } : { gpus: doc.gpus ?? 0 }),
     devices: readDevices(doc.devices, issues),
     ports: readPorts(doc.ports, runtime, issues),

@@ -52,6 +52,7 @@ const healthTiming = {
   timeoutMs: Int(50, 600_000),
   retries: Int(1, 1000),
   startPeriodMs: Int(0, 3_600_000),
+  startIntervalMs: Type.Optional(Int(50, 3_600_000)),
 };
 export type HealthCheck = Static<typeof HealthCheck>;
 export const HealthCheck = Type.Object(
@@ -116,6 +117,13 @@ export const TaskSpec = Type.Object(
     cpuset: Type.Optional(Cpuset),
     /** Bytes, 0 = no limit. */
     memoryBytes: Int(0, Number.MAX_SAFE_INTEGER),
+    /** What placement counts instead of `cpus` and `memoryBytes`. */
+    reservations: Type.Optional(
+      Type.Object(
+        { cpus: Type.Number({ minimum: 0, maximum: 4096 }), memoryBytes: Int(0, Number.MAX_SAFE_INTEGER) },
+        closed,
+      ),
+    ),
     gpus: Int(0, 64),
     /** Takes every GPU of its machine; `gpus` is then 1, the minimum. */
     allGpus: Type.Optional(Type.Literal(true)),

@@ -23,6 +23,7 @@ import { type EngineApi, EngineError } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import { readHealthLabel, withImageHealth } from './image-health.ts';
 import { resolveMounts } from './shared-mounts.ts';
+import { coresToPin } from '../../model/reservations.ts';
 
 export interface StartDependencies {
   readonly api: EngineApi;
@@ -113,7 +114,7 @@ async function createContainer(deps: StartDependencies, copy: DesiredReplica): P
   const copyId = formatReplicaId(copy);
   const name = containerName(owner, copy);
   // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
-  const pins = owner.isolated ? undefined : engine.pins.take(copyId, copy.spec.cpus, copy.spec.cpuset);
+  const pins = owner.isolated ? undefined : engine.pins.take(copyId, coresToPin(copy.spec), copy.spec.cpuset);
   const body = containerBody(owner, copy, pins, deps.untilReady === undefined, deps.imageMounts);
   const create = async (): Promise<Created> => {
     const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({

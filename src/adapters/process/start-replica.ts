@@ -14,6 +14,7 @@ import { bootId, readProcStat } from './proc-fs.ts';
 import { targetOf } from './process-replica.ts';
 import { resolveUser } from './users.ts';
 import { prepareEnvironment } from './work-directory.ts';
+import { coresToPin } from '../../model/reservations.ts';
 
 export interface StartContext {
   readonly dataDir: string;
@@ -61,7 +62,7 @@ export async function startReplica(
         'user of the task may not pass through the data directory: only relative paths work',
       );
     // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
-    const pins = room.isolated ? undefined : room.pins.take(copyId, spec.cpus, spec.cpuset);
+    const pins = room.isolated ? undefined : room.pins.take(copyId, coresToPin(spec), spec.cpuset);
     group = createReplicaCgroup(room.groupParent, copyId, { cpus: spec.cpus, pins, memoryBytes: spec.memoryBytes });
     signal.throwIfAborted();
     const before = room.isolated ? { before: inNewNetwork(user) } : {};

@@ -7,6 +7,7 @@ import { isOfEpoch } from './recovery.ts';
 import type { MasterContext } from './types.ts';
 import { reservedGpus } from '../../model/devices.ts';
 import { takesHostPort } from '../../model/task-network.ts';
+import { reserved } from '../../model/reservations.ts';
 
 // The machines as the master sees them: whether each is there, and what stands reserved on it. Reservations follow the
 // records (and the master's own proposals in flight) slot by slot, so that no placement has to read all tasks.
@@ -83,8 +84,8 @@ const emptyUsed = (): Candidate['used'] => ({
 
 function reserve(usage: Usage, task: TaskRecord): void {
   const { spec } = task;
-  usage.used.cpus += spec.cpus;
-  usage.used.memoryBytes += spec.memoryBytes;
+  usage.used.cpus += reserved(spec).cpus;
+  usage.used.memoryBytes += reserved(spec).memoryBytes;
   usage.used.gpus += reservedGpus(spec);
   usage.used.copies += 1;
   for (const p of spec.ports) if (takesHostPort(p)) usage.used.hostPorts.add(hostPortKey(p));

@@ -2,7 +2,7 @@ import { assertNever, monoMs } from '../../model/ids.ts';
 import { afterExit, asNamed, backoffMs, type Replica, type Exit, mayRun } from './replica.ts';
 import { setFrozen } from './freezing.ts';
 import type { ReconcileState } from './reconcile-state.ts';
-import { healthCheckOf, withHealthCheck } from './health.ts';
+import { healthCheckOf, isFailureExcused, nextCheckMs, withHealthCheck } from './health.ts';
 import { orderStops, orphanedMembers, waitsForGroup } from './groups.ts';
 
 // What to do about one copy, from what is wanted and what is known of it. Level-triggered: deciding twice does nothing
@@ -218,12 +218,16 @@ export function waitsFor(room: ReconcileState, c: Replica): string {
 }
 
 function startWaiting(room: ReconcileState): void {
-  if (room.startsOut >= room.config.startsAtOnce) return;
+  let limit = room.config.startsAtOnce;
+  // A start that waits for a dependency must not keep that dependency from starting.
+  if (room.waiting.size > 0 && room.startsOut + room.waiting.size > limit)
+    for (const c of room.copies.values()) if (c.startOut && c.desired?.spec.dependsOn) limit++;
+  if (room.startsOut >= limit) return;
   const ready: Replica[] = [];
   for (const c of room.waiting) if (waitsFor(room, c) === '') ready.push(c);
   ready.sort((a, b) => (b.desired?.spec.priority ?? 0) - (a.desired?.spec.priority ?? 0) || a.order - b.order);
   for (const c of ready) {
-    if (room.startsOut >= room.config.startsAtOnce) return;
+    if (room.startsOut >= limit) return;
     if (c.desired === undefined || room.slotBusy(c)) continue;
     c.phase = 'starting';
     c.startOut = true;
@@ -231,6 +235,7 @@ function startWaiting(room: ReconcileState): void {
     room.waiting.delete(c);
     c.present = true;
     room.startsOut++;
+    if (c.desired.spec.dependsOn) limit++;
     room.factsDirty = true;
     room.effects.push({ type: 'start', copyId: c.id, copy: asNamed(c.desired) });
   }
@@ -255,7 +260,7 @@ function watchHealth(room: ReconcileState, c: Replica): void {
   const health = healthCheckOf(c);
   if (health === undefined || c.health !== 'none') return;
   c.health = 'starting';
-  room.timers.set(`h${c.id}`, room.now + health.intervalMs);
+  room.timers.set(`h${c.id}`, room.now + nextCheckMs(health, true));
 }
 
 /** The answer of a health check, or `ok: false` for one that never answered. */
@@ -263,15 +268,13 @@ export function checked(room: ReconcileState, c: Replica, ok: boolean, output: s
   const health = healthCheckOf(c);
   c.healthOut = false;
   if (health === undefined || c.phase !== 'running') return;
-  room.timers.set(`h${c.id}`, room.now + health.intervalMs);
+  room.timers.set(`h${c.id}`, room.now + nextCheckMs(health, !ok && c.health === 'starting'));
   const before = c.health;
   if (ok) {
     c.healthFailures = 0;
     c.health = 'healthy';
   } else {
-    const starting =
-      c.health === 'starting' && c.startedMono !== undefined && room.now - c.startedMono < health.startPeriodMs;
-    if (!starting) {
+    if (!isFailureExcused(health, c, room.now)) {
       c.healthFailures++;
       room.report(c, 'check-failed', output.trim() || 'the check gave no output');
     }

@@ -29,3 +29,13 @@ export function retryAfterPause(
   room.timers.set(`h${c.id}`, room.now + RETRY_AFTER_PAUSE_MS);
   return true;
 }
+
+export const nextCheckMs = ({ intervalMs, startIntervalMs = intervalMs }: HealthCheck, isStarting: boolean): number =>
+  isStarting ? Math.min(intervalMs, startIntervalMs) : intervalMs;
+
+/** Failures in the start period do not count, nor do those of the extra checks that `startInterval` adds. */
+export function isFailureExcused(health: HealthCheck, c: Replica, now: number): boolean {
+  if (c.health !== 'starting' || c.startedMono === undefined) return false;
+  const extraMs = health.startIntervalMs === undefined ? 0 : (c.healthFailures + 1) * health.intervalMs;
+  return now - c.startedMono < health.startPeriodMs + extraMs;
+}

@@ -8,6 +8,7 @@ import type { Candidate, PlacementRequest } from './types.ts';
 import { requiredDevice } from '../../model/devices.ts';
 import { replicaLimitPerNode } from '../../model/task-stack.ts';
 import { takesHostPort } from '../../model/task-network.ts';
+import { reserved } from '../../model/reservations.ts';
 
 // What keeps a machine from running a slot, in the order in which it is asked (swarmkit's pipeline of filters). A filter
 // says whether it passes; its words are made only when somebody must be told.
@@ -132,17 +133,20 @@ const image: Filter = {
 
 const cpu: Filter = {
   name: 'cpu',
-  passes: (r, { candidate: c }) => r.spec.cpus <= EPSILON || c.used.cpus + r.spec.cpus <= c.cpus + EPSILON,
-  reason: (r, { candidate: c }) => `needs ${plural(r.spec.cpus, 'core')}, ${number(free(c.cpus, c.used.cpus))} free`,
-  summary: (r, one) => `${verb(one, 'lacks', 'lack')} cores (${number(r.spec.cpus)} wanted)`,
+  passes: (r, { candidate: c }) =>
+    reserved(r.spec).cpus <= EPSILON || c.used.cpus + reserved(r.spec).cpus <= c.cpus + EPSILON,
+  reason: (r, { candidate: c }) =>
+    `needs ${plural(reserved(r.spec).cpus, 'core')}, ${number(free(c.cpus, c.used.cpus))} free`,
+  summary: (r, one) => `${verb(one, 'lacks', 'lack')} cores (${number(reserved(r.spec).cpus)} wanted)`,
 };
 
 const memory: Filter = {
   name: 'memory',
-  passes: (r, { candidate: c }) => r.spec.memoryBytes === 0 || c.used.memoryBytes + r.spec.memoryBytes <= c.memoryBytes,
+  passes: (r, { candidate: c }) =>
+    reserved(r.spec).memoryBytes === 0 || c.used.memoryBytes + reserved(r.spec).memoryBytes <= c.memoryBytes,
   reason: (r, { candidate: c }) =>
-    `needs ${formatBytes(r.spec.memoryBytes)} of memory, ${formatBytes(free(c.memoryBytes, c.used.memoryBytes))} free`,
-  summary: (r, one) => `${verb(one, 'lacks', 'lack')} memory (${formatBytes(r.spec.memoryBytes)} wanted)`,
+    `needs ${formatBytes(reserved(r.spec).memoryBytes)} of memory, ${formatBytes(free(c.memoryBytes, c.used.memoryBytes))} free`,
+  summary: (r, one) => `${verb(one, 'lacks', 'lack')} memory (${formatBytes(reserved(r.spec).memoryBytes)} wanted)`,
 };
 
 const gpusWanted = ({ spec }: Prepared, c: Candidate): number => Math.max(spec.gpus, spec.allGpus ? c.gpus : 0);

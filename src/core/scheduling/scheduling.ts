@@ -13,6 +13,7 @@ import {
 import type { Candidate, Placement, PlacementRequest, Rejection } from './types.ts';
 import { reservedGpus } from '../../model/devices.ts';
 import { takesHostPort } from '../../model/task-network.ts';
+import { reserved } from '../../model/reservations.ts';
 
 // Which machine runs a slot: filters, then scores, as in swarmkit's scheduler (moby/swarmkit, manager/scheduler), with its
 // Explain: a slot that waits says why, machine by machine. README.md beside this file has the order of the scores.
@@ -89,8 +90,8 @@ function placeOne(prepared: Prepared, machines: readonly Machine[], filters: rea
 
 function reserve(candidate: Candidate, { spec, taskId }: PlacementRequest): void {
   const { used } = candidate;
-  used.cpus += spec.cpus;
-  used.memoryBytes += spec.memoryBytes;
+  used.cpus += reserved(spec).cpus;
+  used.memoryBytes += reserved(spec).memoryBytes;
   used.gpus += reservedGpus(spec);
   used.copies += 1;
   for (const port of spec.ports) if (takesHostPort(port)) used.hostPorts.add(hostPortKey(port));

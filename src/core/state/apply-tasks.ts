@@ -45,7 +45,7 @@ export function taskSubmit(c: Change, { submission }: Of<'task.submit'>): ApplyR
     return refuse({ ok: false, code: 'name_in_use', reason: `a task called ${spec.name} exists` });
   if (state.tasks.size >= LIMITS.tasks)
     return refuse({ ok: false, code: 'limit', reason: `the cluster holds ${LIMITS.tasks} tasks already` });
-  const room = dataRoom(state, spec) ?? featureRefusal(state, id, spec);
+  const room = dataRoom(state, spec) ?? (c.isChecked ? undefined : featureRefusal(state, id, spec));
   if (room !== undefined) return refuse(room);
   const slots = firstSlots(c, submission);
   const record: TaskRecord = {
@@ -135,7 +135,10 @@ export function taskUpdate(c: Change, { taskId, spec: proposed }: Of<'task.updat
   const spec = inheritReplicas(before.spec, inheritPins(before.spec, proposed));
   const bearer = c.state.taskNames.get(spec.name);
   if (bearer !== undefined && bearer !== taskId) return refused('name_in_use', `a task called ${spec.name} exists`);
-  const unfit = renameFault(c, before, spec) ?? dataRoom(c.state, spec) ?? featureRefusal(c.state, taskId, spec);
+  const unfit =
+    renameFault(c, before, spec) ??
+    dataRoom(c.state, spec) ??
+    (c.isChecked ? undefined : featureRefusal(c.state, taskId, spec));
   if (unfit !== undefined) return unfit;
   const change = describeUpdate(before, spec);
   const made = (s: TaskRecord['spec']): object => ({ ...s, backup: undefined, job: undefined, imagePins: undefined });

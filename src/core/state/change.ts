@@ -27,6 +27,8 @@ export interface Change {
   readonly tasks: Set<TaskId>;
   readonly dataSets: Set<DataSetId>;
   peersChanged: boolean;
+  /** The command changes several tasks, and has run `featureRefusal` on their final state already. */
+  readonly isChecked?: true;
 }
 
 export const slotText = (taskId: TaskId, slot: number): SlotText => `${taskId}/${slot}`;

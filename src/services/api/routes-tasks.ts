@@ -24,7 +24,7 @@ import { reusedVolumeWarnings } from './volume-warnings.ts';
 export const SUBMISSION_EXPIRY_MS = 24 * 3_600_000;
 type TaskParams = { Params: { task: string } };
 
-function parse(ctx: ApiContext, document: unknown): TaskSpec {
+export function parseTask(ctx: ApiContext, document: unknown): TaskSpec {
   const parsed = parseTaskDocument(document);
   if (!parsed.ok)
     throw new TaskOrgError('invalid_input', 'the task document is not as expected', {
@@ -137,7 +137,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
     async (request) => {
       const task = findTask(peer, request.params.task);
-      const spec = await ctx.images.resolve(parse(ctx, request.body), task.spec);
+      const spec = await ctx.images.resolve(parseTask(ctx, request.body), task.spec);
       if (isDeepStrictEqual(stored(spec), stored(task.spec)))
         return { index: peer.state().applied, copies: 0, changed: false };
       return proposeOrThrow(ctx, `task ${task.spec.name}`, { type: 'task.update', taskId: task.id, spec });
@@ -261,7 +261,7 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/tasks',
     { schema: { summary: "Submit a task and wait for the master's verdict", ...schema } },
     async (request) => {
-      const submission = makeSubmission(ctx, await ctx.images.resolve(parse(ctx, request.body)), request.query.id);
+      const submission = makeSubmission(ctx, await ctx.images.resolve(parseTask(ctx, request.body)), request.query.id);
       const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
       const warnings = reusedVolumeWarnings(ctx.driver.peer.state().tasks.values(), submission.spec);
       return {
@@ -282,7 +282,7 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request) => {
-      const submission = makeSubmission(ctx, parse(ctx, request.body), request.query.id);
+      const submission = makeSubmission(ctx, parseTask(ctx, request.body), request.query.id);
       // Kept durably here, spread on the topic; the verdict comes with the log, whenever there is a master.
       void ctx.driver.submit(submission);
       return { id: submission.id, name: submission.spec.name, status: 'published', index: 0 };

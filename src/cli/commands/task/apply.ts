@@ -2,14 +2,15 @@ import type { Command } from 'commander';
 import type { ChangeView, SubmitView, TaskView } from '../../../services/api/schemas.ts';
 import { examples, whole, withClient } from '../../../terminal/command.ts';
 import { type Listing, print } from '../../../terminal/output.ts';
-import { readDocuments } from './documents.ts';
+import { readDocuments, readInput } from './documents.ts';
 import { waitForTask } from './wait.ts';
+import { applyCompose, isComposeText } from '../../../features/compose/cli/apply.ts';
 
 export function applyCommand(program: Command): void {
   const command = program
     .command('apply')
     .description('create or update tasks from a file, and start those that are stopped')
-    .requiredOption('-f, --file <file>', 'YAML (one or many documents) or JSON; - for standard input')
+    .requiredOption('-f, --file <file>', 'task documents in YAML or JSON, or a Compose file; - for standard input')
     .option('--wait', 'return when all have run for a second, or ended')
     .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60);
   command.addHelpText(
@@ -19,7 +20,9 @@ export function applyCommand(program: Command): void {
   command.action(
     withClient(command, async (client, options: { file: string; wait?: boolean; waitTimeout: number }) => {
       const ids: string[] = [];
-      const documents = await readDocuments(options.file);
+      const text = await readInput(options.file);
+      if (isComposeText(text)) return applyCompose(client, text, options);
+      const documents = await readDocuments(options.file, text);
       // GET /v1/tasks/NAME also matches ids, and could return an unrelated task.
       const { items } = await client.get<Listing<TaskView>>('/v1/tasks?all=true');
       const byName = new Map(items.map((task) => [task.name, task]));

@@ -5,7 +5,7 @@ import { note, print } from '../../../terminal/output.ts';
 import { noteImageVolumes } from './volume-notes.ts';
 import { waitForTask } from './wait.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
-import { resolveEnvironment } from '../../environment.ts';
+import { resolveEnvironment } from '../../../terminal/environment.ts';
 
 interface RunOptions extends HealthOptions {
   name?: string;

@@ -75,7 +75,7 @@ export const deployStack = defineCommand({
     });
     if (!plan.ok) return plan;
     for (const key of [...keys, ...expiredParts(change)]) stagedParts.delete(change, key);
-    for (const step of plan.steps) carryOut(change, step);
+    for (const step of plan.steps) carryOut({ ...change, isChecked: true }, step);
     const removed = plan.steps.flatMap((step) => (step.action === 'remove' ? step.task : []));
     const revision = (before?.revision ?? 0) + 1;
     const dataOwners = dataOwnersAfter(change, name, removed);

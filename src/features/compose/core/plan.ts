@@ -9,6 +9,8 @@ import type { TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { inheritReplicas } from '../../../model/task-stack.ts';
 import { STACK_LIMITS, stacks, stackTasks, taskNamed } from '../model.ts';
+import { featureRefusal } from '../../../core/state/descriptors.ts';
+import { logIndex, nodeId, taskId, wallMs } from '../../../model/ids.ts';
 
 // What a deployment changes. `up --dry-run` prints this plan, and the state machine carries out the same one.
 
@@ -43,8 +45,41 @@ export function planDeployment(
   const removals = stackTasks(state, deployment.name)
     .filter((task) => deployment.remove?.includes(task.spec.name) && !steps.some((step) => step.task === task))
     .map((task): PlanStep => ({ action: 'remove', task, spec: task.spec, changed: [] }));
-  return { ok: true, steps: [...removals, ...steps] };
+  const all = [...removals, ...steps];
+  return checkFeatures(state, all) ?? { ok: true, steps: all };
 }
+
+/** Other features judge the tasks as they will be afterwards: two services may swap a port, but not share one. */
+function checkFeatures(state: ClusterState, steps: readonly PlanStep[]): Refusal | undefined {
+  const after = { ...state, tasks: new Map(state.tasks), taskNames: new Map(state.taskNames) };
+  const changed: TaskRecord[] = [];
+  for (const [i, { action, task, spec }] of steps.entries()) {
+    if (action === 'remove') {
+      after.tasks.delete(task.id);
+      after.taskNames.delete(spec.name);
+    } else if (action === 'create' || action === 'update') {
+      const record = { ...UNSAVED, id: taskId(`stack-plan.${i}`), ...task, spec };
+      after.tasks.set(record.id, record);
+      after.taskNames.set(spec.name, record.id);
+      changed.push(record);
+    }
+  }
+  for (const { id, spec } of changed) {
+    const refusal = featureRefusal(after, id, spec);
+    if (refusal !== undefined) return refused(refusal.code, `${spec.name}: ${refusal.reason}`);
+  }
+  return undefined;
+}
+
+const UNSAVED = {
+  specVersion: 1,
+  desired: 'running',
+  acceptedAt: wallMs(0),
+  acceptedIndex: logIndex(0),
+  submittedBy: nodeId('plan'),
+  slots: [],
+  decisions: [],
+} as const;
 
 function planService(state: ClusterState, proposed: TaskSpec, recreate: boolean): PlanStep {
   const task = taskNamed(state, proposed.name);

@@ -17,9 +17,11 @@ export class Diagnostics {
   readonly #unset = new Set<string>();
   readonly #keys = new WeakMap<object, Map<string, Location>>();
   readonly #directory: string;
+  readonly #maxSize: number;
   #size = 0;
 
-  constructor(directory: string) {
+  constructor(directory: string, maxSize = MAX_PROJECT_SIZE) {
+    this.#maxSize = maxSize;
     this.#directory = directory;
   }
 
@@ -70,8 +72,11 @@ export class Diagnostics {
 
   spend(size: number): void {
     this.#size += size;
-    if (this.#size > MAX_PROJECT_SIZE)
-      throw new TaskOrgError('invalid_input', 'the Compose project is larger than 32 MiB when expanded');
+    if (this.#size > this.#maxSize)
+      throw new TaskOrgError(
+        'invalid_input',
+        `the Compose project is larger than ${this.#maxSize / 1024 ** 2} MiB when expanded`,
+      );
   }
 
   throwErrors(): void {

@@ -17,6 +17,8 @@ export interface LoadOptions {
   readonly directory?: string | undefined;
   readonly envFiles?: readonly string[] | undefined;
   readonly profiles?: readonly string[] | undefined;
+  /** Limit on the expanded project, in characters. */
+  readonly maxSize?: number;
   /** Only these services and their dependencies, whatever their profiles. */
   readonly services?: readonly string[] | undefined;
 }
@@ -78,7 +80,7 @@ const splitList = (text: string | undefined, separator: string): string[] =>
 
 function locateProject(options: LoadOptions) {
   const { cwd, environment } = options;
-  const reader = new ProjectReader(options.readFile, new Diagnostics(cwd));
+  const reader = new ProjectReader(options.readFile, new Diagnostics(cwd, options.maxSize));
   const absolute = (paths: readonly string[]): string[] => paths.map((path) => resolve(cwd, path));
   const shell = new Map(
     Object.entries(environment).filter((entry): entry is [string, string] => entry[1] !== undefined),

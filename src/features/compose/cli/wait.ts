@@ -1,0 +1,56 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { escapeLine } from '../../../model/terminal-text.ts';
+import { note } from '../../../terminal/output.ts';
+import type { ServiceView, StackDetail } from '../schemas.ts';
+import { stackRoute } from './project.ts';
+
+const POLL_MS = 100;
+/** How long a service may be without a machine, or keep crashing, before the command gives up. */
+const STUCK_MS = 60_000;
+const STUCK_STATES = ['pending', 'backoff', 'failed', 'lost'];
+
+export const stateWithHealth = ({ state, health }: ServiceView['slots'][number]): string =>
+  state === 'running' && health !== 'none' ? `running (${health})` : state;
+
+function describe({ slots, node, error, state }: ServiceView): string {
+  const states = [...new Set(slots.map(stateWithHealth))].join(', ') || state;
+  return `${states}${node && ` on ${node}`}${error && `: ${error}`}`;
+}
+
+/** Prints each change of state until the tasks have started or, with `healthy`, pass their checks. */
+export async function waitForStack(
+  client: ApiClient,
+  stack: string,
+  names: readonly string[],
+  { healthy = false, timeoutMs }: { readonly healthy?: boolean; readonly timeoutMs?: number | undefined } = {},
+): Promise<void> {
+  const startedAt = performance.now();
+  const shown = new Map<string, string>();
+  const stuckSince = new Map<string, number>();
+  for (; ; await delay(POLL_MS)) {
+    const tasks = (await client.get<StackDetail>(stackRoute(stack))).tasks.filter(({ name }) => names.includes(name));
+    const now = performance.now();
+    for (const task of tasks) {
+      if (shown.get(task.name) !== describe(task)) note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
+      shown.set(task.name, describe(task));
+    }
+    const open = tasks.filter(({ progress }) => progress !== 'ready' && (healthy || progress !== 'started'));
+    const [first] = open;
+    if (first === undefined) return;
+    const ended = open.find(({ progress }) => progress === 'failed' || progress === 'stopped');
+    if (ended !== undefined) throw notUp('runtime_failed', ended);
+    for (const task of tasks.filter(({ slots }) => slots.some(({ state }) => STUCK_STATES.includes(state)))) {
+      const since = stuckSince.get(task.name) ?? now;
+      stuckSince.set(task.name, since);
+      if (timeoutMs === undefined && task.progress !== 'ready' && now - since > STUCK_MS) throw notUp('timeout', task);
+    }
+    if (timeoutMs !== undefined && now - startedAt > timeoutMs) throw notUp('timeout', first);
+  }
+}
+
+const notUp = (code: 'runtime_failed' | 'timeout', task: ServiceView): TaskOrgError =>
+  new TaskOrgError(code, `${task.service || task.name} did not come up: ${describe(task)}`, {
+    hint: `the stack stays deployed; see task-org why ${task.name} and task-org logs ${task.name}`,
+  });

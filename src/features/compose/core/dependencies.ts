@@ -1,0 +1,77 @@
+import type { ClusterState } from '../../../core/state/types.ts';
+import type { NodeFacts } from '../../../model/facts.ts';
+import { sameGeneration } from '../../../model/generation.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
+import type { Dependency } from '../../../model/task-stack.ts';
+import { taskNamed } from '../model.ts';
+
+const GOALS = { started: 'start', healthy: 'be healthy', completed: 'complete' } as const;
+
+type Facts = ReadonlyMap<NodeId, Pick<NodeFacts, 'copies'>>;
+
+/** Why a replica with these dependencies may not start yet. */
+export function unmetDependency(
+  state: ClusterState,
+  facts: Facts,
+  dependencies: readonly Dependency[],
+): string | undefined {
+  for (const { task: name, condition = 'started', required = true } of dependencies) {
+    const task = taskNamed(state, name);
+    const isMet = (slot: SlotRecord): boolean => task !== undefined && meets(facts, task, slot, condition);
+    // One working replica serves its dependents, but a job is complete only when all are.
+    if (task?.slots.every(isMet) || (condition !== 'completed' && task?.slots.some(isMet))) continue;
+    const obstacle = obstacleOf(task);
+    if (obstacle === undefined || required)
+      return `waits for ${name} to ${GOALS[condition]}${obstacle ? `, but it ${obstacle}` : ''}`;
+  }
+  return undefined;
+}
+
+function obstacleOf(task: TaskRecord | undefined): string | undefined {
+  if (task === undefined) return 'does not exist';
+  if (task.desired === 'stopped') return 'is stopped';
+  if (task.slots.some(({ state }) => state.kind === 'failed')) return 'has failed';
+  return task.slots.every(({ state }) => state.kind === 'finished') ? 'has exited' : undefined;
+}
+
+function meets(
+  facts: Facts,
+  task: TaskRecord,
+  { slot, state, generation }: SlotRecord,
+  condition: keyof typeof GOALS,
+): boolean {
+  if (state.kind === 'finished') return condition !== 'healthy';
+  if (state.kind === 'failed') return condition === 'started';
+  if (state.kind !== 'assigned' || condition === 'completed') return false;
+  return (facts.get(state.node)?.copies ?? []).some(
+    (replica) =>
+      replica.taskId === task.id &&
+      replica.slot === slot &&
+      sameGeneration(replica.generation, generation) &&
+      (condition === 'started'
+        ? replica.state === 'running' || replica.restarts > 0
+        : replica.state === 'running' && (replica.health === 'healthy' || replica.health === 'none')),
+  );
+}
+
+/**
+ * What a start of this slot waits for. Once it has moved or crashed, only jobs count: a failover must not be delayed, but neither
+ * may it skip a migration that has yet to succeed.
+ */
+export function dependenciesToAwait(
+  state: ClusterState,
+  task: TaskRecord,
+  slot: number,
+  all: readonly Dependency[],
+  isRecovery: boolean,
+): readonly Dependency[] {
+  const order = task.decisions.findLastIndex(
+    ({ what }) => what === 'accepted' || what === 'updated' || what === 'restarted',
+  );
+  const hasMoved = task.decisions
+    .slice(order + 1)
+    .some((decision) => decision.slot === slot && decision.what === 'closed');
+  if (order >= 0 && !hasMoved && !isRecovery) return all;
+  return all.filter(({ task: name, condition }) => condition === 'completed' && state.taskNames.has(name));
+}

@@ -1,0 +1,103 @@
+import { type Static, Type } from 'typebox';
+import { CLOSED, Str } from '../../model/record-schemas.ts';
+import { SecretName } from '../../model/task-secrets.ts';
+import { TaskView } from '../../services/api/schemas.ts';
+import { STACK_LIMITS, StackName } from './model.ts';
+
+// Bodies of the stack routes.
+
+const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
+const Names = (description: string) => Type.Optional(Type.Array(Str(128), { maxItems: 1000, description }));
+
+const StackValue = Type.Object(
+  {
+    kind: Type.Union([Type.Literal('secret'), Type.Literal('config')]),
+    name: SecretName,
+    data: Type.String({ description: 'base64' }),
+  },
+  CLOSED,
+);
+export type StackValue = Static<typeof StackValue>;
+
+const DEPLOY_OPTIONS = {
+  dryRun: Flag('return the plan and change nothing'),
+  recreate: Flag('also replace the containers of unchanged services'),
+  removeOrphans: Flag('remove services that the project no longer has; their data stays'),
+};
+
+export const DeployRequest = Type.Object(
+  {
+    tasks: Type.Array(Type.Unknown(), {
+      minItems: 1,
+      maxItems: STACK_LIMITS.services,
+      description: 'task documents, each with this stack in its stack field',
+    }),
+    services: Names('services that are not deployed now but are no orphans'),
+    values: Type.Optional(
+      Type.Array(StackValue, { maxItems: 256, description: "the stack's own secrets and configs" }),
+    ),
+    source: Type.Optional(Type.String({ description: 'where the stack came from, for listings' })),
+    ...DEPLOY_OPTIONS,
+  },
+  CLOSED,
+);
+export type DeployRequest = Static<typeof DeployRequest>;
+
+export const ComposeText = Type.Object(
+  {
+    compose: Type.String({ maxLength: 64 * 1024, description: 'the text of a Compose file' }),
+    env: Type.Optional(Type.String({ maxLength: 32 * 1024, description: 'the text of its .env file' })),
+    name: Type.Optional(StackName),
+    profiles: Names('profiles to enable'),
+    ...DEPLOY_OPTIONS,
+  },
+  CLOSED,
+);
+export type ComposeText = Static<typeof ComposeText>;
+
+export const DeployView = Type.Object({
+  name: Type.String(),
+  changed: Type.Boolean({ description: 'false for a dry run, and if nothing differed' }),
+  steps: Type.Array(
+    Type.Object({
+      task: Type.String(),
+      service: Type.String(),
+      action: Type.String({ description: 'create | update | start | restart | unchanged | remove' }),
+      fields: Type.Array(Type.String(), { description: 'those that an update changes' }),
+      hasImage: Type.Boolean({ description: 'a machine has its image' }),
+    }),
+  ),
+  warnings: Type.Array(Type.String()),
+  mounts: Type.Optional(
+    Type.Array(
+      Type.Object({ service: Type.String(), target: Type.String(), survives: Type.Boolean(), reason: Type.String() }),
+    ),
+  ),
+});
+export type DeployView = Static<typeof DeployView>;
+
+export const ServiceView = Type.Object({
+  ...TaskView.properties,
+  service: Type.String({ description: 'empty for the task that holds the shared volumes of a group' }),
+  ingress: Type.Array(Type.String(), { description: 'ports that answer on every machine, as 8080->80/tcp' }),
+  progress: Type.String({ description: 'waiting | started | ready | stopped | failed' }),
+});
+export type ServiceView = Static<typeof ServiceView>;
+
+export const StackView = Type.Object({
+  name: Type.String(),
+  status: Type.String({ description: 'its services by state, such as running(3), finished(1)' }),
+  revision: Type.Number(),
+  updatedAt: Type.Number({ description: 'epoch ms' }),
+  source: Type.String(),
+});
+export type StackView = Static<typeof StackView>;
+
+export const StackDetail = Type.Object({ ...StackView.properties, tasks: Type.Array(ServiceView) });
+export type StackDetail = Static<typeof StackDetail>;
+
+export const ServiceSelection = Type.Object({ services: Names('all by default') }, CLOSED);
+export const StackChange = Type.Object({
+  tasks: Type.Array(Type.String(), { description: 'names of the affected tasks' }),
+});
+export type StackChange = Static<typeof StackChange>;

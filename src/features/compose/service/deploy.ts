@@ -1,0 +1,76 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Command } from '../../../model/commands.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { parseTask } from '../../../services/api/routes-tasks.ts';
+import { deploymentCommands } from '../core/commands.ts';
+import { planDeployment } from '../core/plan.ts';
+import { stackTasks, taskNamed } from '../model.ts';
+import type { DeployRequest, DeployView } from '../schemas.ts';
+
+const APPLY_WAIT_MS = 5000;
+
+/** Also waits until this peer has applied it, so that the caller's next read sees the change. */
+export async function commit({ driver, clock }: ApiContext, stack: string, command: Command): Promise<void> {
+  const { index } = expectOk(await driver.propose(command), `stack ${stack}`);
+  const deadline = clock.mono() + APPLY_WAIT_MS;
+  while (driver.peer.state().applied < index && clock.mono() < deadline) await delay(5);
+}
+
+export async function deploy(api: ApiContext, name: string, request: DeployRequest): Promise<DeployView> {
+  const { peer } = api.driver;
+  const parsed = request.tasks.map((document) => parseTask(api, document));
+  const specs = await Promise.all(
+    parsed.map((spec) => api.images.resolve(spec, taskNamed(peer.state(), spec.name)?.spec)),
+  );
+  const { remove, warnings } = leftovers(
+    stackTasks(peer.state(), name).map(({ spec }) => spec),
+    specs,
+    request,
+  );
+  const deployment = { name, specs, remove, recreate: request.recreate === true };
+  const plan = planDeployment(peer.state(), deployment);
+  if (!plan.ok)
+    throw new TaskOrgError(
+      plan.code === 'name_in_use' ? plan.code : 'refused',
+      `stack ${name} was not changed: ${plan.reason}`,
+    );
+  const changed = !request.dryRun && plan.steps.some(({ action }) => action !== 'unchanged');
+  if (changed) {
+    const id = Buffer.from(api.random.bytes(16)).toString('base64url');
+    const meta = { by: api.self, at: api.clock.wall() };
+    for (const command of deploymentCommands(meta, { ...deployment, id, source: request.source ?? 'API' }))
+      await commit(api, name, command);
+  }
+  const steps = plan.steps.map(({ spec, action, changed: fields }) => ({
+    task: spec.name,
+    service: spec.service ?? '',
+    action,
+    fields: [...fields],
+    hasImage: spec.imagePins !== undefined,
+  }));
+  return { name, changed, steps, warnings };
+}
+
+/** Deployed tasks that the request leaves out. A group's owner stays for exactly as long as it has members. */
+function leftovers(
+  deployed: readonly TaskSpec[],
+  specs: readonly TaskSpec[],
+  request: DeployRequest,
+): { remove: string[]; warnings: string[] } {
+  const absent = deployed.filter(({ name }) => !specs.some((spec) => spec.name === name));
+  const owners = absent.filter(
+    ({ name, service }) => service === undefined && deployed.some(({ group }) => group === name),
+  );
+  const orphans = absent.filter((spec) => !owners.includes(spec) && !request.services?.includes(spec.service ?? ''));
+  const removed = request.removeOrphans ? orphans : [];
+  const remaining = [...specs, ...absent.filter((spec) => !removed.includes(spec))];
+  const unused = owners.filter(({ name }) => !remaining.some(({ group }) => group === name));
+  return {
+    remove: [...removed, ...unused].map(({ name }) => name),
+    warnings: request.removeOrphans
+      ? []
+      : orphans.map(({ name }) => `${name} is no longer in the project; remove it with --remove-orphans`),
+  };
+}

@@ -1,0 +1,102 @@
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import type { TaskRecord } from '../../../model/records.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { errors, query } from '../../../services/api/openapi.ts';
+import { listOf } from '../../../services/api/schemas.ts';
+import { knowledge, look, oldestFactMs } from '../../../services/api/views.ts';
+import { StackName } from '../model.ts';
+import {
+  ComposeText,
+  DeployRequest,
+  DeployView,
+  ServiceSelection,
+  StackChange,
+  StackDetail,
+  StackView,
+} from '../schemas.ts';
+import { deploy } from './deploy.ts';
+import { changeServices, findStack, takeDown } from './lifecycle.ts';
+import { viewStack } from './views.ts';
+
+type Named = { Params: { name: string } };
+const params = Type.Object({ name: StackName });
+const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.map(({ spec }) => spec.name) });
+
+export function stackRoutes(app: FastifyInstance, api: ApiContext): void {
+  readRoutes(app, api);
+  deployRoutes(app, api);
+  const response = { 200: StackChange, ...errors };
+  const querystring = query({
+    volumes: Type.Optional(Type.Boolean({ description: 'also delete its data and backups' })),
+  });
+  app.delete<Named & { Querystring: { volumes?: boolean } }>(
+    '/stacks/:name',
+    { schema: { summary: 'Stop and remove a stack; its data stays', params, querystring, response } },
+    async (request) => namesOf(await takeDown(api, request.params.name, request.query.volumes === true)),
+  );
+  for (const [verb, title] of [
+    ['start', 'Start'],
+    ['stop', 'Stop'],
+    ['restart', 'Restart'],
+  ] as const)
+    app.post<Named & { Body: { services?: string[] } }>(
+      `/stacks/:name/${verb}`,
+      {
+        schema: {
+          summary: `${title} services of a stack in dependency order`,
+          params,
+          body: ServiceSelection,
+          response,
+        },
+      },
+      async (request) => namesOf(await changeServices(api, request.params.name, verb, request.body.services ?? [])),
+    );
+}
+
+function readRoutes(app: FastifyInstance, api: ApiContext): void {
+  const { peer } = api.driver;
+  app.get('/stacks', { schema: { summary: 'List stacks', response: { 200: listOf(StackView), ...errors } } }, () => {
+    const now = look(peer, new Map());
+    const items = [...Map.groupBy(peer.state().tasks.values(), ({ spec }) => spec.stack)]
+      .flatMap(([name, tasks]) => (name === undefined ? [] : viewStack(now, name, tasks)))
+      .map(({ tasks: _tasks, ...stack }) => stack)
+      .sort((a, b) => a.name.localeCompare(b.name));
+    return { items, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, api.clock.mono()) };
+  });
+  app.get<Named>(
+    '/stacks/:name',
+    { schema: { summary: 'Show a stack and its tasks', params, response: { 200: StackDetail, ...errors } } },
+    async ({ params: { name } }) => {
+      const isWaiting = findStack(api, name).some(({ slots }) =>
+        slots.some(({ state }) => state.kind === 'pending' || state.kind === 'closed'),
+      );
+      return viewStack(look(peer, isWaiting ? await api.waiting(null) : new Map()), name, findStack(api, name));
+    },
+  );
+}
+
+function deployRoutes(app: FastifyInstance, api: ApiContext): void {
+  const response = { 200: DeployView, ...errors };
+  app.put<Named & { Body: DeployRequest }>(
+    '/stacks/:name',
+    { schema: { summary: 'Deploy task documents as a stack, all or none', params, body: DeployRequest, response } },
+    (request) => deploy(api, request.params.name, request.body),
+  );
+  app.post<{ Body: ComposeText }>(
+    '/stacks',
+    { schema: { summary: 'Deploy the text of a Compose file that needs no other files', body: ComposeText, response } },
+    async ({ body }): Promise<DeployView> => {
+      const { name, tasks, services, values, warnings, mounts } = (await import('../translate/text.ts')).stackFromText(
+        body,
+      );
+      const result = await deploy(api, name, {
+        ...body,
+        tasks: tasks.map(({ document }) => document),
+        services,
+        values,
+      });
+      return { ...result, warnings: [...warnings, ...result.warnings], mounts };
+    },
+  );
+}

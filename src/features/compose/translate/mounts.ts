@@ -1,0 +1,62 @@
+import { resolve } from 'node:path';
+import type { Bind } from '../../../model/task-container.ts';
+import type { Mount as ClusterMount } from '../../mounts/plan.ts';
+import type { Mount } from '../loader/file-schema.ts';
+import type { Project } from '../loader/load-project.ts';
+
+export interface SortedMounts {
+  /** Volumes and project files: they move with the service. */
+  readonly mounts: ClusterMount[];
+  /** Paths of the machine. */
+  readonly binds: Bind[];
+  readonly tmpfs: string[];
+}
+
+/** By service. */
+export function sortMounts(project: Project): Map<string, SortedMounts> {
+  const resolved = new Map<string, Mount[]>();
+  const lenders = [...project.services.values()].flatMap(({ volumes_from = [] }) =>
+    volumes_from.map((from) => from.split(':')[0]),
+  );
+  // Dependency order puts a service after those whose volumes it borrows.
+  for (const [name, service] of project.services) {
+    const borrowed = (service.volumes_from ?? []).flatMap((from) => {
+      const [lender = '', mode] = from.split(':');
+      const where = project.diagnostics.locate(service, 'volumes_from');
+      if (!resolved.has(lender)) project.diagnostics.error(where, 'must name a service of this project');
+      else
+        project.diagnostics.warn(where, `shares the volumes that the file gives ${lender}, but not those of its image`);
+      return (resolved.get(lender) ?? [])
+        .filter(({ type }) => type !== 'tmpfs')
+        .map((mount) => (mode ? { ...mount, read_only: mode === 'ro' } : mount));
+    });
+    const own = (service.volumes ?? []).map((mount) =>
+      !mount.source && lenders.includes(name) ? { ...mount, source: `${name}:${mount.target}` } : mount,
+    );
+    resolved.set(name, [...new Map([...borrowed, ...own].map((mount) => [mount.target, mount])).values()]);
+  }
+  return new Map([...resolved].map(([name, mounts]) => [name, sortByKind(project, name, mounts)]));
+}
+
+function sortByKind(project: Project, service: string, mounts: readonly Mount[]): SortedMounts {
+  const sorted: SortedMounts = { mounts: [], binds: [], tmpfs: [...(project.services.get(service)?.tmpfs ?? [])] };
+  for (const { type, source = '', target, read_only: readOnly = false, ...options } of mounts) {
+    if (type === 'volume') {
+      const dockerName = project.model.volumes?.[source]?.name;
+      sorted.mounts.push({ type, source, target, readOnly, subPath: options.volume?.subpath, dockerName });
+    } else if (type === 'tmpfs') {
+      const { size, mode } = options.tmpfs ?? {};
+      const flags = [readOnly && 'ro', size && `size=${size}`, mode && `mode=${mode.toString(8)}`].filter(Boolean);
+      sorted.tmpfs.push(flags.length === 0 ? target : `${target}:${flags.join()}`);
+    } else if (type === 'bind' && isProjectFile(project, source)) {
+      sorted.mounts.push({ type, source: resolve(source), target, readOnly });
+    } else if (type === 'bind') {
+      const propagation = options.bind?.propagation;
+      sorted.binds.push({ source: resolve(source), target, readOnly, ...(propagation && { propagation }) });
+    }
+  }
+  return sorted;
+}
+
+/** Only how a path is written decides, so that moving the project directory never changes where data lives. */
+const isProjectFile = (project: Project, path: string): boolean => project.relativePaths.has(path);

@@ -1,0 +1,53 @@
+import type { Service } from '../loader/file-schema.ts';
+import type { Project } from '../loader/load-project.ts';
+
+const ALL_ADDRESSES = ['', '0.0.0.0', '::'];
+
+export function networkFields(
+  project: Project,
+  name: string,
+  service: Service,
+): { networks?: unknown[]; ports?: unknown[] } {
+  const { diagnostics, model } = project;
+  const aliases = [name, service.container_name, service.hostname, ...linkAliases(project, name)].filter(Boolean);
+  const networks = Object.entries(service.networks ?? {}).map(([key, attachment]) => ({
+    name: model.networks?.[key]?.name ?? key,
+    aliases: [...new Set([...aliases, ...(attachment?.aliases ?? [])])].sort(),
+  }));
+  const mode = service.network_mode || (networks.length === 1 && networks[0]?.name === 'host' ? 'host' : undefined);
+  if (mode === 'host' || mode === 'none') {
+    if (service.ports?.length)
+      diagnostics.warn(diagnostics.locate(service, 'ports'), `are ignored with network_mode: ${mode}`);
+    return { networks: [mode] };
+  }
+  if (mode?.includes(':')) {
+    diagnostics.error(
+      diagnostics.locate(service, 'network_mode'),
+      "sharing another container's network is not supported; use a common network and the service name",
+    );
+    return {};
+  }
+  return { networks: mode ? [mode === 'bridge' ? 'default' : mode] : networks, ports: portsOf(project, service) };
+}
+
+const linkAliases = ({ allServices }: Project, name: string): string[] =>
+  [...allServices.values()]
+    .flatMap(({ links = [] }) => links)
+    .flatMap((link) => (link.startsWith(`${name}:`) ? link.slice(name.length + 1) : []));
+
+function portsOf({ diagnostics }: Project, service: Service): unknown[] {
+  const ports = (service.ports ?? []).map((port) => {
+    const { target: container, protocol, published = '', host_ip: hostIp = '', mode } = port;
+    const warn = (message: string): void => diagnostics.warn(diagnostics.locate(port), message);
+    const [host = 0, rangeEnd] = published.split('-').map(Number);
+    if (rangeEnd !== undefined) warn(`only port ${host} of the range is published`);
+    if (!ALL_ADDRESSES.includes(hostIp)) {
+      warn(`with the address ${hostIp}, it answers only on the machine that runs the service`);
+      return { container, protocol, host, hostIp };
+    }
+    if (host === 0) warn('without a published port, it gets a free one on the machine that runs the service');
+    return { container, protocol, host, mode: host === 0 ? 'host' : mode };
+  });
+  // A port may be listed once for IPv4 and once for IPv6.
+  return [...new Map(ports.map((port) => [JSON.stringify(port), port])).values()];
+}

@@ -1,0 +1,158 @@
+import { parseDurationMs } from '../../../model/human-units.ts';
+import type { Service } from '../loader/file-schema.ts';
+import type { Project } from '../loader/load-project.ts';
+import { imageOf, taskNameOf } from './names.ts';
+import { networkFields } from './network.ts';
+
+/** Fields of a task document, not checked yet. Undefined ones are dropped later. */
+export type Fields = Record<string, unknown>;
+
+/** Keys whose task field has the same name in camelCase, and the same values. */
+export const SAME_MEANING = [
+  'cap_add',
+  'cap_drop',
+  'dns',
+  'dns_opt',
+  'dns_search',
+  'domainname',
+  'extra_hosts',
+  'group_add',
+  'hostname',
+  'init',
+  'logging',
+  'privileged',
+  'read_only',
+  'security_opt',
+  'shm_size',
+  'stdin_open',
+  'stop_signal',
+  'sysctls',
+  'tty',
+  'ulimits',
+  'user',
+] as const;
+const NAMESPACES = ['cgroup', 'ipc', 'pid', 'userns_mode', 'uts'] as const;
+const CONDITIONS = {
+  service_started: 'started',
+  service_healthy: 'healthy',
+  service_completed_successfully: 'completed',
+};
+/** Traffic goes only to healthy replicas, so the first passed check ends a failover. */
+const START_INTERVAL = '250ms';
+
+const camelCase = (key: string): string => key.replace(/_(.)/g, (_, letter: string) => letter.toUpperCase());
+const nonZero = (duration: string | undefined): string | undefined => (duration === '0s' ? undefined : duration);
+
+export const replicasOf = (service: Service): number => service.deploy?.replicas ?? service.scale ?? 1;
+
+/** Everything but mounts and `x-task-org`. */
+export function serviceFields(project: Project, name: string, service: Service): Fields {
+  const { deploy, entrypoint } = service;
+  return {
+    ...Object.fromEntries(SAME_MEANING.map((key) => [camelCase(key), service[key] || undefined])),
+    ...Object.fromEntries(NAMESPACES.filter((key) => service[key] === 'host').map((key) => [camelCase(key), 'host'])),
+    name: taskNameOf(project.name, name),
+    stack: project.name,
+    service: name,
+    image: imageOf(project, name),
+    // For the engine, one empty word clears the image's entrypoint.
+    command: entrypoint?.length === 0 ? [''] : (entrypoint ?? undefined),
+    args: service.command ?? undefined,
+    env: Object.fromEntries(Object.entries(service.environment ?? {}).filter(([, value]) => value !== null)),
+    workdir: service.working_dir,
+    labels: { ...deploy?.labels, ...service.labels },
+    stopGrace: service.stop_grace_period,
+    restart: restartOf(project, name, service),
+    healthCheck: healthCheckOf(service),
+    dependsOn: dependenciesOf(project, service),
+    secrets: fileReferences(project, service, 'secrets'),
+    configs: fileReferences(project, service, 'configs'),
+    ...placementFields(project, service),
+    ...resourceFields(project, service),
+    ...networkFields(project, name, service),
+  };
+}
+
+/** Without a policy a crashed service is restarted: after a failover it may come up before its database does. */
+function restartOf({ allServices }: Project, name: string, { deploy, restart }: Service): unknown {
+  if (deploy?.restart_policy !== undefined) {
+    const { condition = 'any', delay, max_attempts } = deploy.restart_policy;
+    const policy = condition === 'any' ? 'always' : condition === 'none' ? 'no' : condition;
+    return { policy, maxAttempts: max_attempts, backoff: nonZero(delay) };
+  }
+  const isOneShot = [...allServices.values()].some(
+    (other) => other.depends_on?.[name]?.condition === 'service_completed_successfully',
+  );
+  return restart || (isOneShot ? 'no' : 'on-failure');
+}
+
+function healthCheckOf({ healthcheck = {} }: Service): Fields {
+  const { test, disable, start_interval } = healthcheck;
+  if (disable || test?.[0] === 'NONE') return { disable: true };
+  // Without a test, the image's own check and timing apply.
+  const dockerDefault = test?.length ? '30s' : undefined;
+  const interval = nonZero(healthcheck.interval) ?? dockerDefault;
+  return {
+    command: test?.length ? test : undefined,
+    interval: (parseDurationMs(interval) ?? 0) > 3_600_000 ? '1h' : interval,
+    timeout: nonZero(healthcheck.timeout) ?? dockerDefault,
+    retries: Math.min(healthcheck.retries ?? 0, 1000) || undefined,
+    startPeriod: healthcheck.start_period,
+    startInterval: nonZero(start_interval) ?? START_INTERVAL,
+  };
+}
+
+const dependenciesOf = (project: Project, service: Service): Fields[] =>
+  Object.entries(service.depends_on ?? {})
+    .map(([name, { condition = 'service_started', required, restart }]) => ({
+      task: taskNameOf(project.name, name),
+      condition: CONDITIONS[condition],
+      required,
+      restart,
+    }))
+    .sort((a, b) => (a.task < b.task ? -1 : 1));
+
+const fileReferences = ({ model }: Project, service: Service, kind: 'secrets' | 'configs'): Fields[] | undefined =>
+  service[kind]?.map(({ source, target = source, uid, gid, mode }) => ({
+    source: model[kind]?.[source]?.name,
+    target,
+    uid,
+    gid,
+    mode: mode?.padStart(4, '0'),
+  }));
+
+function placementFields({ diagnostics }: Project, service: Service): Fields {
+  const { placement = {}, mode } = service.deploy ?? {};
+  const written = placement.constraints ?? [];
+  const constraints = written.filter((text) => !/^\s*node\.role\b/.test(text));
+  if (constraints.length < written.length)
+    diagnostics.warn(
+      diagnostics.locate(placement, 'constraints'),
+      'node.role is ignored: all machines have the same role',
+    );
+  const arch = service.platform?.replace(/^linux\/?/, '').split('/')[0];
+  return {
+    ...(mode === 'global' ? { mode } : { replicas: replicasOf(service) }),
+    constraints: arch ? [...constraints, `node.platform.arch==${arch}`] : constraints,
+    maxReplicasPerNode: placement.max_replicas_per_node || undefined,
+  };
+}
+
+function resourceFields({ diagnostics }: Project, service: Service): Fields {
+  const { limits, reservations } = service.deploy?.resources ?? {};
+  const cpus = limits?.cpus ?? service.cpus;
+  if (cpus && service.cpuset) diagnostics.warn(diagnostics.locate(service, 'cpuset'), 'replaces the cpus limit');
+  const gpus = [...(service.gpus ?? []), ...(reservations?.devices ?? [])].map(
+    ({ count, device_ids }) => count ?? device_ids?.length ?? 0,
+  );
+  return {
+    ...(service.cpuset ? { cpuset: service.cpuset } : { cpus }),
+    memory: limits?.memory ?? service.mem_limit,
+    pidsLimit: limits?.pids ?? service.pids_limit,
+    reservations: { cpus: reservations?.cpus, memory: reservations?.memory ?? service.mem_reservation },
+    gpus: gpus.includes(-1) ? 'all' : gpus.reduce((sum, count) => sum + count, 0),
+    devices: service.devices?.map(
+      ({ source, target = source, permissions = 'rwm' }) => `${source}:${target}:${permissions}`,
+    ),
+  };
+}

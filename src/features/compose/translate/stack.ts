@@ -1,0 +1,108 @@
+import { writtenHostPaths } from '../../../model/host-access.ts';
+import { parseTaskDocument } from '../../../model/task-document.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { type MountPlan, planMounts, type ServiceMounts } from '../../mounts/plan.ts';
+import type { Service } from '../loader/file-schema.ts';
+import type { Project } from '../loader/load-project.ts';
+import { STACK_LIMITS } from '../model.ts';
+import { sortMounts } from './mounts.ts';
+import { taskNameOf } from './names.ts';
+import { type Fields, replicasOf, serviceFields } from './service.ts';
+import { checkSupport } from './support.ts';
+
+// From a loaded project to task documents. Pure.
+
+export interface StackDraft {
+  /** Each after its dependencies. Tasks without a `service` hold the shared volumes of a group. */
+  readonly tasks: readonly { readonly document: Fields; readonly spec: TaskSpec }[];
+  /** Whether each mount survives the loss of its machine. */
+  readonly mounts: MountPlan['verdicts'];
+}
+
+/** The Compose keys that a task field comes from, where that is not its name in snake_case. */
+const ORIGINS: Readonly<Record<string, readonly string[]>> = {
+  args: ['command'],
+  binds: ['volumes'],
+  command: ['entrypoint'],
+  env: ['environment'],
+  healthCheck: ['healthcheck'],
+  memory: ['mem_limit', 'deploy'],
+  replicas: ['scale', 'deploy'],
+  stopGrace: ['stop_grace_period'],
+  constraints: ['deploy', 'platform'],
+  update: ['deploy'],
+  workdir: ['working_dir'],
+};
+
+function settingsOf({ model }: Project, service: Service, hasData: boolean): Fields {
+  const { backup, ...defaults } = model['x-task-org'] ?? {};
+  return { ...defaults, ...(hasData && { backup }), ...service['x-task-org'] };
+}
+
+/** The input of `planMounts`. Throws invalid_input for keys that cannot work here. */
+export function serviceMounts(project: Project): ServiceMounts[] {
+  const { services, diagnostics, model } = project;
+  if (services.size === 0 || services.size > STACK_LIMITS.services)
+    diagnostics.error(
+      diagnostics.locate(model, 'services'),
+      `expected 1 to ${STACK_LIMITS.services} enabled services, found ${services.size}`,
+    );
+  checkSupport(project);
+  const sorted = sortMounts(project);
+  diagnostics.throwErrors();
+  return [...services].map(([name, service]) => ({
+    name,
+    taskName: taskNameOf(project.name, name),
+    replicas: replicasOf(service),
+    global: service.deploy?.mode === 'global',
+    mounts: sorted.get(name)?.mounts ?? [],
+    backup: (settingsOf(project, service, true).backup ?? undefined) as ServiceMounts['backup'],
+  }));
+}
+
+/** Throws invalid_input with files and lines. A project with relative binds needs the `plan` of `prepareMounts` to be deployed. */
+export function translateProject(project: Project, plan = planMounts(project, serviceMounts(project))): StackDraft {
+  const sorted = sortMounts(project);
+  const tasks = plan.owners.flatMap((owner) => {
+    const member = [...project.services].find(([name]) => plan.fields.get(name)?.group === owner.name)?.[1] ?? {};
+    return checked(project, member, { ...owner, stack: project.name });
+  });
+  const mounts = [...plan.verdicts];
+  for (const [name, service] of project.services) {
+    const { binds = [], tmpfs = [] } = sorted.get(name) ?? {};
+    const fields = { ...serviceFields(project, name, service), binds, tmpfs, ...plan.fields.get(name) };
+    const hasData =
+      plan.verdicts.some((mount) => mount.service === name && !mount.survives) ||
+      plan.holdings.some(({ task, backedUp }) => backedUp && task === taskNameOf(project.name, name));
+    const settings = settingsOf(project, service, hasData);
+    if (fields.group !== undefined) delete settings.backup;
+    if (service.deploy?.mode === 'global') Object.assign(settings, { backup: 'off', onPartition: 'keep' });
+    tasks.push(...checked(project, service, { ...fields, ...settings }));
+    for (const { source, target } of binds) {
+      const survives = !writtenHostPaths({ binds }).includes(source);
+      const reason = survives
+        ? `uses ${source} of whichever machine allows and has it`
+        : `writes to ${source}: not backed up, and pins the service to its machine`;
+      mounts.push({ service: name, target, survives, reason });
+    }
+    for (const entry of tmpfs)
+      mounts.push({ service: name, target: entry.replace(/:.*/, ''), survives: false, reason: 'in memory' });
+  }
+  project.diagnostics.throwErrors();
+  return { tasks, mounts };
+}
+
+function checked({ diagnostics, model }: Project, service: Service, fields: Fields): StackDraft['tasks'] {
+  const document = JSON.parse(JSON.stringify(fields)) as Fields;
+  const parsed = parseTaskDocument(document);
+  if (parsed.ok) return [{ document, spec: parsed.spec }];
+  for (const { path, message } of parsed.issues) {
+    const [field = ''] = path.split(/[.[]/);
+    const settings = [service['x-task-org'], model['x-task-org']].find((section) => section && field in section);
+    const keys = ORIGINS[field] ?? [field.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)];
+    const key = keys.find((one) => one in service);
+    const where = settings ? diagnostics.locate(settings, field) : diagnostics.locate(service, key);
+    diagnostics.error(where, path === '' || path === key ? message : `${path}: ${message}`);
+  }
+  return [];
+}

@@ -1,0 +1,114 @@
+import { isRecord } from '../../../model/schema-check.ts';
+import type { Diagnostics } from '../loader/diagnostics.ts';
+import { RESOURCE_KINDS } from '../loader/file-schema.ts';
+import type { Project } from '../loader/load-project.ts';
+import { isEmpty } from '../loader/render.ts';
+import { SAME_MEANING } from './service.ts';
+
+// No key is ignored silently: one that is not listed here gets a warning.
+
+type Verdict = { readonly level: 'warn' | 'error'; readonly message: string };
+/** True: it works. In a map, `*` stands for any name; a list is judged item by item. */
+type Rule = true | ((value: unknown) => Verdict | undefined) | { readonly [key: string]: Rule };
+
+const works = (keys: string): Record<string, Rule> => Object.fromEntries(keys.split(/\s+/).map((key) => [key, true]));
+const unless =
+  (level: Verdict['level']) =>
+  (message: string, ...harmless: readonly unknown[]): Rule =>
+  (value) =>
+    harmless.includes(value) ? undefined : { level, message };
+const [warn, refuse] = [unless('warn'), unless('error')];
+
+const IGNORED = 'is not supported and is ignored';
+const FIXED_ADDRESS = warn(
+  'is ignored: addresses change with the machine; use the service name, or x-task-org.address',
+);
+const NAMESPACE = refuse(
+  'cannot be shared with another service; only host is supported',
+  'host',
+  'private',
+  'shareable',
+);
+const GPU_REQUEST = {
+  ...works('capabilities count'),
+  driver: warn(IGNORED, 'nvidia'),
+  device_ids: warn('only their number is used: the machine chooses the GPUs'),
+};
+
+const SERVICE: Rule = {
+  ...works(SAME_MEANING.join(' ')),
+  ...works(`attach command configs container_name cpus cpuset depends_on devices entrypoint environment expose healthcheck image
+    label_file labels links mem_limit mem_reservation network_mode pids_limit platform profiles restart scale secrets
+    stop_grace_period tmpfs volumes_from working_dir`),
+  build:
+    works(`additional_contexts args cache_from cache_to context dockerfile dockerfile_inline extra_hosts labels network
+    no_cache pull secrets shm_size ssh tags target`),
+  deploy: {
+    ...works('labels replicas'),
+    mode: refuse('is not supported; use global or replicated-job', 'replicated', 'global', 'replicated-job'),
+    endpoint_mode: warn(IGNORED, 'vip'),
+    placement: works('constraints max_replicas_per_node'),
+    resources: { limits: true, reservations: { ...works('cpus memory'), devices: GPU_REQUEST } },
+    restart_policy: works('condition delay max_attempts'),
+  },
+  gpus: GPU_REQUEST,
+  networks: { '*': { aliases: true, ipv4_address: FIXED_ADDRESS, ipv6_address: FIXED_ADDRESS } },
+  ports: true,
+  pull_policy: warn('is ignored: only a missing image is pulled; run docker pull before up', 'missing', 'build'),
+  volumes: {
+    ...works('source target read_only consistency tmpfs'),
+    type: refuse('is not supported; use volume, bind or tmpfs', 'volume', 'bind', 'tmpfs'),
+    bind: works('propagation'),
+    volume: works('subpath'),
+  },
+  cgroup: NAMESPACE,
+  ipc: NAMESPACE,
+  pid: NAMESPACE,
+  userns_mode: NAMESPACE,
+  uts: NAMESPACE,
+  runtime: refuse("is not supported: containers use the engine's default runtime; for GPUs, use gpus", 'runc'),
+  provider: refuse('is not supported: a service must be a container'),
+  models: refuse('is not supported; run the model server as a service'),
+  use_api_socket: refuse('is not supported; mount /var/run/docker.sock instead'),
+};
+
+const VALUE = works('name external file environment content');
+const STORAGE =
+  'is not supported: the cluster stores volumes itself; for a disk or share, mount it on the machine and bind its absolute path';
+const RESOURCES: Record<(typeof RESOURCE_KINDS)[number], Rule> = {
+  networks: {
+    ...works('name external attachable enable_ipv4'),
+    driver: warn(
+      'is ignored: every network spans the cluster; for a LAN address, use x-task-org.address',
+      'bridge',
+      'overlay',
+    ),
+    internal: warn('is ignored: its containers can still reach the outside'),
+    ipam: FIXED_ADDRESS,
+  },
+  volumes: {
+    name: true,
+    external: warn('the project gets its own volume, which starts empty unless you use up --import-volumes'),
+    driver: refuse(STORAGE, 'local'),
+    driver_opts: refuse(STORAGE),
+  },
+  secrets: VALUE,
+  configs: VALUE,
+};
+
+export function checkSupport({ model, services, diagnostics }: Project): void {
+  for (const service of services.values()) checkKeys(service, SERVICE, diagnostics);
+  for (const kind of RESOURCE_KINDS) checkKeys(Object.values(model[kind] ?? {}), RESOURCES[kind], diagnostics);
+}
+
+function checkKeys(value: unknown, rules: Rule, diagnostics: Diagnostics): void {
+  if (typeof rules !== 'object') return;
+  for (const parent of [value].flat().filter(isRecord))
+    for (const [key, item] of Object.entries(parent)) {
+      if (key.startsWith('x-') || (isEmpty(item) && key !== 'create_host_path')) continue;
+      const rule = rules['*'] ?? rules[key] ?? warn(IGNORED);
+      const verdict = typeof rule === 'function' ? rule(item) : undefined;
+      if (verdict) diagnostics[verdict.level](diagnostics.locate(parent, key), verdict.message);
+      else checkKeys(item, rule, diagnostics);
+    }
+}

@@ -1,0 +1,32 @@
+import { SECRET_KINDS } from '../../../model/task-secrets.ts';
+import type { Project } from '../loader/load-project.ts';
+import type { StackValue } from '../schemas.ts';
+
+/** The project's own secrets and configs. One that has no value is reported at `level`, and is empty. */
+export function projectValues(
+  { model, services, variables, diagnostics }: Project,
+  readBytes: (path: string) => Uint8Array | string | undefined,
+  level: 'error' | 'warn',
+): StackValue[] {
+  const values = SECRET_KINDS.flatMap((kind) => {
+    // Secrets that only a build uses stay on this machine.
+    const used = [...services.values()].flatMap((service) => service[`${kind}s`] ?? []).map(({ source }) => source);
+    const declared: typeof model.configs = model[`${kind}s`];
+    return Object.entries(declared ?? {})
+      .filter(([key, { external }]) => !external && used.includes(key))
+      .map(([key, resource]) => {
+        const { file, environment, content, name = key } = resource;
+        const value = file ? readBytes(file) : environment ? variables.get(environment) : content;
+        const source = file
+          ? `the file ${diagnostics.fileName(file)}`
+          : environment
+            ? `the variable ${environment}`
+            : 'a file or environment key';
+        if (value === undefined)
+          diagnostics[level](diagnostics.locate(resource), `cannot be deployed without ${source}`);
+        return { kind, name, data: Buffer.from(value ?? '').toString('base64') };
+      });
+  });
+  diagnostics.throwErrors();
+  return values;
+}
