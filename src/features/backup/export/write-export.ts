@@ -19,6 +19,8 @@ import {
   sealManifest,
 } from './manifest.ts';
 import type { ProgressReporter } from '../../../terminal/progress.ts';
+import { isReproducible, ownDataVolumes, SEED_PATTERN } from '../../../model/task-mounts.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
 
 // Order: backups of what runs, chunks, the list of each snapshot's chunks, the manifest, and only then what no manifest needs any
 // more goes. Whatever ends it in between, the exports before are whole, and the next one goes on.
@@ -121,11 +123,18 @@ async function retire(dir: string, keep: number, copier: ChunkCopier): Promise<v
 
 function leftOutOf({ tasks, removed }: ExportView, { task }: ExportOptions): readonly string[] {
   const isKept = ({ document, hasImageVolumes }: TaskView): boolean => {
-    const { volumes, backup } = document as { readonly volumes: readonly unknown[]; readonly backup: unknown };
-    return (volumes.length === 0 && !hasImageVolumes) || backup !== 'off';
+    const fields = document as Pick<TaskSpec, 'volumes' | 'group'> & { readonly backup: unknown };
+    return (ownDataVolumes(fields).length === 0 && !hasImageVolumes) || fields.backup !== 'off';
   };
   const off = tasks.filter((one) => !isKept(one)).map(({ name }) => `${name} (backup: off)`);
-  return task === undefined ? [...off, ...removed.map((set) => `${set} (its task was removed)`)] : off;
+  for (const { name, document } of tasks) {
+    const { group, volumes } = document as Pick<TaskSpec, 'volumes' | 'group'>;
+    if (group !== undefined && !tasks.some((one) => one.name === group))
+      off.push(`${name} (export its owner ${group})`);
+    if (volumes.some(isReproducible)) off.push(`${name} (read-only project files: compose up delivers them again)`);
+  }
+  const orphans = removed.filter((set) => !new RegExp(SEED_PATTERN).test(set.replace(/\.0$/, '')));
+  return task === undefined ? [...off, ...orphans.map((set) => `${set} (its task was removed)`)] : off;
 }
 
 async function contentsOf(
