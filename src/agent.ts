@@ -83,7 +83,16 @@ export async function startAgent(
   });
   created.resolve(features);
   const others = await startPeerServices({ adapters, peer, features: features.all, exits, notices, log });
-  host = await publishHostFacts({ settings, dataDir, name, adapters, peer, features: features.all, log });
+  host = await publishHostFacts({
+    hostAccess: features.hostAccess.facts,
+    settings,
+    dataDir,
+    name,
+    adapters,
+    peer,
+    features: features.all,
+    log,
+  });
   const api = await openApi({ loaded, adapters, peer, features, others, exits, notices, log });
   const about = { id: transport.self, clusterId, addresses: transport.addresses() };
   log.info({ ...about, api: api.socketPath, runtimes: runtimes.map((r) => r.kind) }, 'peer is up');

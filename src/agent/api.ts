@@ -12,6 +12,7 @@ import type { PeerServices } from './peer-services.ts';
 import type { AgentPeer } from './peer.ts';
 import type { LoadedSettings } from './settings.ts';
 import type { FeatureServices } from '../features/services.ts';
+import { admitSpec } from '../features/secrets/admission.ts';
 
 /** Starts the features' services, then the client API. */
 export async function openApi(deps: {
@@ -41,6 +42,7 @@ export async function openApi(deps: {
     data: backup.remote,
     images: images.operations,
     dataKeys,
+    admit: (spec) => admitSpec({ driver, dataKeys }, spec),
     openStream,
     clock,
     random,

@@ -8,6 +8,7 @@ import { type HostWatch, probeAddresses, watchHost } from './host-watch.ts';
 import type { AgentPeer } from './peer.ts';
 import { peerConfigOf } from './restore.ts';
 import { NO_ENGINE } from './runtimes.ts';
+import type { HostAccess } from '../model/host-access.ts';
 
 /** What this machine is and can do, and why not all, told to the others by its peer. */
 export function publishHostFacts(deps: {
@@ -17,6 +18,7 @@ export function publishHostFacts(deps: {
   readonly adapters: AgentAdapters;
   readonly peer: AgentPeer;
   readonly features: readonly FeatureService[];
+  readonly hostAccess: () => HostAccess | undefined;
   readonly log: Log;
 }): Promise<HostWatch> {
   const { settings, dataDir, name, log } = deps;
@@ -43,6 +45,10 @@ export function publishHostFacts(deps: {
     ],
     canFence: () => boot?.facts.selfTest.ok === true,
     log,
-    post: (head) => driver.post({ type: 'host-facts', head }),
+    post: (head) => {
+      const hostAccess = deps.hostAccess();
+      const resources = { ...head.resources, ...(hostAccess && { hostAccess }) };
+      driver.post({ type: 'host-facts', head: { ...head, resources } });
+    },
   });
 }

@@ -89,7 +89,12 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'show what the loss of a machine would cost',
       async () => (await import('./commands/node/what-if.ts')).whatIfCommand,
     ],
-    ['config', "show this machine's settings", async () => (await import('./commands/config/show.ts')).configCommands],
+    [
+      'config',
+      "manage configs, or show this machine's settings",
+      async () => (await import('./commands/config/show.ts')).configCommands,
+    ],
+    ['secret', 'manage secrets', async () => (await import('../features/secrets/cli.ts')).secretCommands],
   ],
   Tools: [
     ['scenario', 'run failure scenarios', async () => (await import('./commands/scenario/run.ts')).scenarioCommands],

@@ -4,6 +4,16 @@ import { composeCore } from './compose/core/index.ts';
 import { networkCore } from './network/core/commands.ts';
 import { mountsCore } from './mounts/core.ts';
 import { rolloutCore } from './rollout/core/index.ts';
+import { hostAccessCore } from './host-access/core.ts';
+import { secretsCore } from './secrets/core.ts';
 
 /** Every feature's records, commands and leader controllers. Apply hooks run in this order, so append only. */
-export const FEATURE_CORES: readonly FeatureCore[] = [backupCore, composeCore, networkCore, mountsCore, rolloutCore];
+export const FEATURE_CORES: readonly FeatureCore[] = [
+  backupCore,
+  composeCore,
+  networkCore,
+  mountsCore,
+  rolloutCore,
+  secretsCore,
+  hostAccessCore,
+];

@@ -6,22 +6,28 @@ import { SidecarService } from './sidecar/service.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
 import { createRolloutService } from './rollout/service.ts';
 import { createComposeService } from './compose/service/index.ts';
+import { createHostAccessService, type HostAccessService } from './host-access/service.ts';
+import { createSecretService } from './secrets/service.ts';
 
 export interface FeatureServices {
   /** These also implement ports of the kernel. */
   readonly images: ImageService;
   readonly backup: BackupService;
   readonly mounts: MountService;
+  readonly hostAccess: HostAccessService;
   /** In start order, which is also the order of their pre-start hooks. */
   readonly all: readonly FeatureService[];
 }
 
 /** Every feature's service. One that needs another gets it as an argument. */
 export async function createFeatureServices(ctx: FeatureContext): Promise<FeatureServices> {
-  const images = createImageService(ctx);
-  const backup = await createBackupService(ctx, images);
+  const hostAccess = createHostAccessService(ctx);
+  const secrets = createSecretService(ctx);
+  const images = createImageService(ctx, secrets.registryLogin);
+  const backup = await createBackupService(ctx, images, secrets);
   const mounts = createMountService(ctx, backup);
   const all: FeatureService[] = [images, backup, createComposeService(ctx), mounts, new SidecarService(ctx)];
   all.push(createRolloutService(ctx, images));
-  return { images, backup, mounts, all };
+  // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
+  return { images, hostAccess, backup, mounts, all: [hostAccess, ...all, secrets] };
 }

@@ -1,6 +1,7 @@
 import { type Static, type TObject, type TSchema, type TUnsafe, Type } from 'typebox';
 import { DURATION_PATTERN, SIZE_PATTERN } from './human-units.ts';
 import type { Brand, DurationMs } from './ids.ts';
+import { GRANT_PATTERN, HOST_ACCESS_LIMITS } from './host-access.ts';
 
 // The peer's config as people write it: one schema for the types, the checks, the defaults and `config show`. Durations and
 // sizes carry units. What a duration `x` is written as is read as `xMs`, a size `x` as `xBytes`.
@@ -69,6 +70,8 @@ const oneOf = <const T extends readonly string[]>(values: T, value: T[number], d
 const section = <P extends Record<string, TSchema>>(description: string, properties: P) =>
   Type.Object(properties, { additionalProperties: false, description });
 
+const GRANTS =
+  '/PATH, /PATH:ro, privileged, engine-socket, unconfined, cap:NAME, host-network, host-pid, host-ipc, host-uts, host-userns, host-cgroup';
 const HOUR = 3_600_000;
 
 export const PeerConfigSchema = section('One peer of task-org.', {
@@ -121,6 +124,15 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       maxProperties: 256,
       names: 'a label of letters, digits and _ . / -',
       description: 'Labels of this machine for constraints such as node.labels.zone==eu; zone also spreads the voters.',
+    },
+  ),
+  allow: Type.Array(
+    Type.String({ pattern: GRANT_PATTERN, maxLength: HOST_ACCESS_LIMITS.pathLength, expected: `one of ${GRANTS}` }),
+    {
+      default: [],
+      maxItems: HOST_ACCESS_LIMITS.grants,
+      description: `What containers may use of this machine: ${GRANTS}.`,
+      expected: 'a list such as [host-network, /srv/media]',
     },
   ),
   priority: whole(0, -1000, 1000, 'Bully rank: the highest-ranked healthy, caught-up voter becomes the master.'),

@@ -1,5 +1,6 @@
 import type { Generation } from './generation.ts';
 import type { Incarnation, NodeId, TaskId, WallMs } from './ids.ts';
+import type { HostAccess } from './host-access.ts';
 
 // Observed facts: gossiped, one document per peer, owned by it. Last writer wins per (incarnation, version).
 
@@ -10,6 +11,8 @@ export interface NodeResources {
   readonly gpus: readonly { readonly name: string; readonly memoryBytes: number }[];
   /** Device classes present, e.g. `fpga`. */
   readonly devices: readonly string[];
+  /** Absent: containers may reach nothing of the machine. Since version 8. */
+  readonly hostAccess?: HostAccess;
 }
 
 export interface NodeLoad {

@@ -5,6 +5,7 @@ import type { ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } f
 import { LIMITS } from './limits.ts';
 import { TaskSpec } from './task-spec.ts';
 import { Ipv4 } from './task-network.ts';
+import { HOST_ACCESS_LIMITS } from './host-access.ts';
 
 // Schemas of what stands in the log and travels between peers. Each has the type of its counterpart in records.ts and
 // facts.ts (test/model/schema-types.test.ts holds them together).
@@ -87,6 +88,7 @@ export const DrillSchema = Type.Object(
   CLOSED,
 );
 
+const HostPaths = Type.Array(Str(HOST_ACCESS_LIMITS.pathLength), { maxItems: HOST_ACCESS_LIMITS.paths });
 const LABELS = 256;
 export const Labels = Type.Record(Str(128), Str(1024), { maxProperties: LABELS });
 export const PeerName = Type.String({ pattern: '^[^\\u0000-\\u001f/]{1,128}$' });
@@ -210,6 +212,7 @@ const Resources = Type.Object(
     diskBytes: Amount,
     gpus: Type.Array(Type.Object({ name: Str(256), memoryBytes: Amount }, CLOSED), { maxItems: 64 }),
     devices: Type.Array(Str(128), { maxItems: 256 }),
+    hostAccess: Type.Optional(Type.Object({ allow: HostPaths, paths: HostPaths }, CLOSED)),
   },
   CLOSED,
 );

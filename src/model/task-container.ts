@@ -9,8 +9,8 @@ const closed = { additionalProperties: false } as const;
 const MAX = Number.MAX_SAFE_INTEGER;
 const ULIMITS = 'core|cpu|data|fsize|locks|memlock|msgqueue|nice|nofile|nproc|rss|rtprio|rttime|sigpending|stack';
 
-const Text = (pattern: string, expected: string, description = '') =>
-  Type.String({ pattern, expected, description, maxLength: 4096 });
+const Text = (pattern: string, expected: string, description = '', maxLength = 4096) =>
+  Type.String({ pattern, expected, description, maxLength });
 const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
 const List = <T extends TSchema>(item: T, description: string) =>
   Type.Optional(Type.Array(item, { maxItems: 64, description }));
@@ -32,8 +32,8 @@ const Options = (description: string) =>
   );
 const Limit = Type.Integer({ minimum: -1, maximum: MAX, description: '-1: unlimited.' });
 
-export const AbsolutePath = (description: string) =>
-  Text('^(?!.*/\\.\\.(/|$))/[^\\u0000-\\u001f\\u2028\\u2029]*$', 'an absolute path without ..', description);
+const AbsolutePath = (description: string) =>
+  Text('^(?!.*/\\.\\.(/|$))/[^\\u0000-\\u001f\\u2028\\u2029]*$', 'an absolute path without ..', description, 512);
 
 const Bind = Type.Object(
   {
@@ -90,6 +90,8 @@ export const CONTAINER_SPEC_FIELDS = {
     Text(
       '^(no-new-privileges([:=](true|false))?|(apparmor|label)[:=].+|seccomp[:=](unconfined|builtin|\\{.*)|systempaths[:=]unconfined)$',
       'no-new-privileges, apparmor=PROFILE, label=OPTION, seccomp=unconfined, seccomp=JSON or systempaths=unconfined',
+      '',
+      32768,
     ),
     "Docker's security options. All but no-new-privileges need the machine's allow-list.",
   ),
@@ -145,7 +147,7 @@ export const tmpfsPath = (entry: string): string => cleanPath(entry.replace(/:.*
 const isAddress = (text: string): boolean => IsIPv4(text) || IsIPv6(text);
 
 /** Reads each entry of a list; `read` returns undefined for a bad one. Null entries were already reported. */
-export function readEntries<T, R>(
+function readEntries<T, R>(
   field: string,
   entries: readonly (T | null)[] | undefined,
   read: (entry: T) => R | undefined,

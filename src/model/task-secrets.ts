@@ -10,8 +10,8 @@ export type SecretKind = (typeof SECRET_KINDS)[number];
 const MAX_REFERENCES = 64;
 
 export const SecretName = Type.String({
-  pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,159}$',
-  expected: 'a name of 1 to 160 letters, digits, _ . and -',
+  pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$',
+  expected: 'a name of 1 to 128 letters, digits, _ . and -',
   description: 'Its name in the cluster.',
 });
 const OwnerId = (description: string) => Type.Optional(Type.Integer({ minimum: 0, maximum: 2 ** 32 - 2, description }));

@@ -24,9 +24,12 @@ export async function* containerLogs(
   const container = dockerClient(api, { signal, stream: true }).getContainer(containerId);
   const query = { stdout: true, stderr: true, follow, timestamps, tail };
   try {
+    const { Config } = await dockerClient(api, { signal }).getContainer(containerId).inspect();
     const stream = (await container.logs(query as { follow: true })) as Readable;
     try {
-      yield* demultiplex(stream);
+      // A terminal's output is not multiplexed.
+      if (Config.Tty) for await (const data of stream) yield { stream: 'stdout', data };
+      else yield* demultiplex(stream);
     } finally {
       stream.destroy();
     }

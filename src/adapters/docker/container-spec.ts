@@ -10,8 +10,7 @@ import { deviceMappings } from './devices.ts';
 import { usesImageStopSignal } from '../../model/stop-signal.ts';
 import { type ContainerBody, readHealthLabel } from './image-health.ts';
 
-// A copy's specification as the engine wants it, and its labels read back. Field by field: what is not named here is never
-// set, so no task gets privileged mode, a namespace of the host, a path of the host or the engine's socket.
+// A copy's specification as the engine wants it, and its labels read back. container-options.ts adds the optional settings.
 
 const PREFIX = 'org.task-org.';
 export const LABEL = {

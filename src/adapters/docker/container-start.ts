@@ -24,6 +24,7 @@ import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import { readHealthLabel, withImageHealth } from './image-health.ts';
 import { resolveMounts } from './shared-mounts.ts';
 import { coresToPin } from '../../model/reservations.ts';
+import { withContainerOptions } from './container-options.ts';
 
 export interface StartDependencies {
   readonly api: EngineApi;
@@ -121,7 +122,7 @@ async function createContainer(deps: StartDependencies, copy: DesiredReplica): P
       method: 'POST',
       path: '/containers/create',
       query: { name },
-      body: await withImageHealth(api, body, copy.spec),
+      body: await withImageHealth(api, withContainerOptions(body, copy.spec), copy.spec),
     });
     if (!Warnings?.length) return { id: Id };
     deps.log.warn({ copyId, warnings: Warnings }, 'the engine created the container with warnings');

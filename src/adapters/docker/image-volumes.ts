@@ -16,6 +16,7 @@ import {
 } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError, imageMissing } from './engine-api.ts';
+import { cleanPath, tmpfsPath } from '../../model/task-container.ts';
 
 // The engine gives each VOLUME of an image an anonymous volume, which the next container does not get. We mount a named
 // volume there instead. It is keyed by task id: as in Docker, a new task never inherits one just by reusing a name.
@@ -74,7 +75,9 @@ export class ImageVolumes {
     const inspection =
       containerId === undefined ? docker.getImage(reference).inspect() : docker.getContainer(containerId).inspect();
     const image = await this.#get<{ Config?: { Volumes?: object | null } | null }>(inspection);
-    return image && volumesToAdopt(Object.keys(image.Config?.Volumes ?? {}), spec.volumes);
+    const mounted = [...(spec.binds ?? []).map(({ target }) => target), ...(spec.tmpfs ?? []).map(tmpfsPath)];
+    const paths = Object.keys(image?.Config?.Volumes ?? {}).filter((path) => !mounted.includes(cleanPath(path)));
+    return image && volumesToAdopt(paths, spec.volumes);
   }
 
   /** What a new container mounts besides its declared volumes. Throws image_missing. */

@@ -6,7 +6,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ExecOptions, ExecSession, LogChunk } from '../../ports/runtime.ts';
 import { findCommand } from './command-path.ts';
 import { enterCgroup } from './replica-cgroup.ts';
-import type { ReplicaRecord } from './replica-record.ts';
+import { fullEnv, type ReplicaRecord } from './replica-record.ts';
 import { launchBeside, signalNumber } from './launcher.ts';
 import { inNetworkOf } from './own-network.ts';
 import { listProcesses, readProcStat } from './proc-fs.ts';
@@ -28,7 +28,11 @@ export async function execInReplica(
   isolated: boolean,
 ): Promise<{ readonly session: ExecSession; readonly pid: number; readonly startTicks: number }> {
   const user = options.user === '' ? { uid: record.uid, gid: record.gid } : resolveUser(options.user);
-  const env: Record<string, string> = { ...(options.tty ? { TERM: 'xterm' } : {}), ...record.env, ...options.env };
+  const env: Record<string, string> = {
+    ...(options.tty ? { TERM: 'xterm' } : {}),
+    ...(await fullEnv(record)),
+    ...options.env,
+  };
   const cwd = resolvePath(record.cwd, options.workdir);
   const command = options.command[0] ?? '';
   if (!findCommand(command, env.PATH ?? '', cwd))

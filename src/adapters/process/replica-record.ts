@@ -22,6 +22,8 @@ const ReplicaRecord = Type.Object({
   startedAt: Type.Number(),
   ports: Type.Array(Type.Object({ container: Count, host: Count, protocol: PortSpec.properties.protocol })),
   env: Type.Record(Type.String(), Type.String()),
+  /** Names left out of `env`. */
+  secretEnv: Type.Optional(Type.Array(Type.String())),
   cwd: Type.String(),
   uid: Type.Union([Count, Type.Null()]),
   gid: Type.Union([Count, Type.Null()]),
@@ -47,6 +49,22 @@ export async function readRecord(dir: string): Promise<ReplicaRecord | undefined
   } catch {
     return undefined;
   }
+}
+
+export function storedEnv(
+  env: Readonly<Record<string, string>>,
+  secret: readonly string[] = [],
+): Pick<ReplicaRecord, 'env' | 'secretEnv'> {
+  const plain = Object.fromEntries(Object.entries(env).filter(([name]) => !secret.includes(name)));
+  return { env: plain, ...(secret.length > 0 && { secretEnv: [...secret] }) };
+}
+
+/** Secret variables are read back from the running launcher, where the kernel permits it. */
+export async function fullEnv({ env, secretEnv, pid }: ReplicaRecord): Promise<Record<string, string>> {
+  if (secretEnv === undefined) return env;
+  const lines = (await readFile(`/proc/${pid}/environ`, 'utf8').catch(() => '')).split('\0');
+  const secret = lines.map((line) => line.split(/=(.*)/s)).filter(([name = '']) => secretEnv.includes(name));
+  return { ...env, ...Object.fromEntries(secret) };
 }
 
 /** Throws SyntaxError. */

@@ -4,7 +4,7 @@ import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KillTarget } from '../../ports/runtime.ts';
 import { type ReplicaCgroup, createReplicaCgroup, enterCgroup, removeCgroup } from './replica-cgroup.ts';
-import { type ReplicaRecord, writeRecord } from './replica-record.ts';
+import { type ReplicaRecord, storedEnv, writeRecord } from './replica-record.ts';
 import type { CpuPins } from './cpu-pins.ts';
 import type { HostPorts } from './host-ports.ts';
 import { killTarget } from './kill-target.ts';
@@ -78,7 +78,7 @@ export async function startReplica(
       bootId: bootId(),
       startedAt: Date.now(),
       ports: [...ports],
-      env: { ...around.env },
+      ...storedEnv(around.env, desired.secretEnv),
       cwd: around.cwd,
       ...user,
       cgroupDirs: [...(group?.dirs ?? [])],

@@ -189,6 +189,7 @@ export function createFleet(): Fleet {
         memoryBytes: facts.resources.memoryBytes,
         gpus: facts.resources.gpus.length,
         devices: facts.resources.devices,
+        hostAccess: facts.resources.hostAccess,
         runtimes: facts.runtimes,
         images: facts.images,
         canFence: facts.canFence,

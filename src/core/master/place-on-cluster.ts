@@ -6,6 +6,7 @@ import type { ClusterState } from '../state/types.ts';
 import { createFleet, type Fleet } from './fleet.ts';
 import type { MasterContext } from './types.ts';
 import { withGroups } from './groups.ts';
+import { withHostPins } from '../state/host-pins.ts';
 
 /** The reservations that the records hold. */
 export function fleetOf(state: ClusterState): Fleet {
@@ -33,7 +34,7 @@ export function placeOnCluster(
     if (candidate !== undefined) candidates.push(candidate);
     else imagesElsewhere.push(...(ctx.facts.get(id)?.images ?? []));
   }
-  const grouped = withGroups(ctx.state, requests);
+  const grouped = withHostPins(ctx.state, withGroups(ctx.state, requests));
   return new Map(
     schedule(grouped, candidates, { imagesElsewhere }).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),
   );

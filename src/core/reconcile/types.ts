@@ -27,6 +27,8 @@ export interface DesiredReplica {
   readonly ignoreImageHealth?: true;
   /** Directories of its group's volumes on this machine, by name. Set just before the start. */
   readonly sharedVolumes?: ReadonlyMap<string, string>;
+  /** Variables that were decrypted for this start. A runtime must not store their values. */
+  readonly secretEnv?: readonly string[];
   /** GPUs chosen for this start: an NVIDIA index, or the path of a render node. */
   readonly gpuIds?: readonly string[];
 }

@@ -9,6 +9,8 @@ import { requiredDevice } from '../../model/devices.ts';
 import { replicaLimitPerNode } from '../../model/task-stack.ts';
 import { takesHostPort } from '../../model/task-network.ts';
 import { reserved } from '../../model/reservations.ts';
+import { requiredGrants } from '../../model/host-access.ts';
+import { HOST_FILTERS } from './host-filters.ts';
 
 // What keeps a machine from running a slot, in the order in which it is asked (swarmkit's pipeline of filters). A filter
 // says whether it passes; its words are made only when somebody must be told.
@@ -31,6 +33,7 @@ export interface Prepared {
   readonly badConstraint: string | undefined;
   readonly image: string;
   readonly hostPorts: readonly string[];
+  readonly grants: readonly string[];
 }
 
 /** A candidate with what is worth working out once. */
@@ -55,6 +58,7 @@ export function prepare(request: PlacementRequest): Prepared {
     constraints: parsed.flatMap((p) => (p.ok ? [p.constraint] : [])),
     badConstraint: bad?.ok === false ? bad.error : undefined,
     image: spec.image === '' ? '' : normalizeImage(spec.image),
+    grants: requiredGrants(spec),
     hostPorts: spec.ports.filter(takesHostPort).map(hostPortKey),
   };
 }
@@ -185,6 +189,7 @@ export const FILTERS: readonly Filter[] = [
   constraint,
   runtime,
   fence,
+  ...HOST_FILTERS,
   platformFilter,
   image,
   cpu,

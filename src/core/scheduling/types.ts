@@ -1,5 +1,6 @@
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
+import type { HostAccess } from '../../model/host-access.ts';
 
 /** A candidate machine as the master sees it now. */
 export interface Candidate {
@@ -12,6 +13,7 @@ export interface Candidate {
   readonly memoryBytes: number;
   readonly gpus: number;
   readonly devices: readonly string[];
+  readonly hostAccess?: HostAccess | undefined;
   readonly runtimes: readonly string[];
   readonly images: readonly string[];
   readonly canFence: boolean;
@@ -25,6 +27,8 @@ export interface Candidate {
 
 /** Slots to place, in order. */
 export interface PlacementRequest {
+  /** The only machines that will do, and where its data is, for messages. */
+  readonly pin?: { readonly nodes: readonly NodeId[]; readonly data: string };
   readonly taskId: string;
   readonly slot: number;
   readonly spec: TaskSpec;

@@ -9,6 +9,7 @@ import { hasLost } from './provisional.ts';
 import { OK, refused } from './results.ts';
 import type { ClusterState } from './types.ts';
 import { canOwnGroup, groupOwner, splitsGroup } from './groups.ts';
+import { recordPin } from './host-pins.ts';
 
 // Who runs a slot. The rules of fencing stand here: a generation is given once, to one node, and only when no other is open.
 
@@ -65,6 +66,7 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
   if (unfit !== undefined) return refused('refused', unfit);
   const wrong = adoptionFault(task, slot, command.adopts);
   if (wrong !== undefined) return refused('refused', wrong);
+  recordPin(c, task.spec, slot.slot, command.node);
   const { adopts } = command;
   const adopted = adopts === undefined ? {} : { adopted: adopts };
   const base = nextBase(c.state, task, slot.slot);

@@ -21,6 +21,8 @@ import { backupRoutes } from './routes/index.ts';
 import { createForeignStores } from './service/foreign-stores.ts';
 import { runPrefetches } from './service/prefetch.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
+import { enforceAllowList } from '../host-access/enforce.ts';
+import type { SecretService } from '../secrets/service.ts';
 
 export interface BackupService extends FeatureService {
   readonly room: BackupContext;
@@ -31,7 +33,11 @@ export interface BackupService extends FeatureService {
 }
 
 /** The data layer of this machine. Its threads start when there is data. */
-export async function createBackupService(deps: FeatureContext, images: ImageService): Promise<BackupService> {
+export async function createBackupService(
+  deps: FeatureContext,
+  images: ImageService,
+  secrets: SecretService,
+): Promise<BackupService> {
   const { dataDir, clusterId, dataKeys, driver, transport, clock, log } = deps;
   const settings = deps.settings.data;
   const dir = join(dataDir, 'chunks');
@@ -78,6 +84,8 @@ export async function createBackupService(deps: FeatureContext, images: ImageSer
     room,
     current,
     boot: deps.supervisor,
+    withAccess: async (replica, work) =>
+      secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, deps.settings.allow) }, work),
     bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
   });
   const remote = createRemoteData({ room, keeper, drills, transport, current });

@@ -12,6 +12,7 @@ import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { type ImageApiContext, imageRoutes } from './routes.ts';
 import { prepareImage } from './service/prepare-image.ts';
+import type { ClusterLogin } from '../../adapters/docker/images/registry-credentials.ts';
 
 export interface ImageService extends FeatureService {
   readonly operations: ImageApiContext['images'];
@@ -19,7 +20,7 @@ export interface ImageService extends FeatureService {
 }
 
 /** Images of this machine's engine, from and to the others. Its thread starts when an image is wanted. */
-export function createImageService(deps: FeatureContext): ImageService {
+export function createImageService(deps: FeatureContext, login: ClusterLogin): ImageService {
   const { settings, transport, clock, log } = deps;
   const { peer } = deps.driver;
   const blocks = {
@@ -28,7 +29,7 @@ export function createImageService(deps: FeatureContext): ImageService {
     quotaBytes: null,
     ballastBytes: settings.data.keepFreeBytes || null,
   };
-  const imageStore = openImageStore({ blocks, direct: directListen(settings.listen, 2) }, log);
+  const imageStore = openImageStore({ blocks, direct: directListen(settings.listen, 2) }, log, login);
   const { registry } = settings.images;
   const keeper = createImageFetcher({
     peer,
@@ -40,7 +41,7 @@ export function createImageService(deps: FeatureContext): ImageService {
     onArrived: deps.onHostChanged,
   });
   const orders = createImageOperations({ peer, transport, imageStore, keeper });
-  const catalog = createImageCatalog();
+  const catalog = createImageCatalog(undefined, login);
   const tags = createImageTags({ peer, transport, catalog, orders, onChanged: deps.onHostChanged });
   const mayPull = registry === 'fallback';
   const tasks = new TaskImages({ driver: deps.driver, catalog, tags, keeper, arch: process.arch, mayPull, clock, log });

@@ -22,6 +22,8 @@ export interface ApiContext {
   readonly data: TaskBackups;
   /** Pins the image that a spec's tag names now. `before`: the spec that it replaces. */
   readonly images: { resolve(spec: TaskSpec, before?: TaskSpec): Promise<TaskSpec> };
+  /** Checks a submitted spec against allow-lists and secrets, and encrypts a stack's env. */
+  readonly admit: (spec: TaskSpec) => TaskSpec;
   /** Newest first. */
   readonly dataKeys: readonly Uint8Array[];
   /** As the transport's, also to this peer itself. */

@@ -33,7 +33,7 @@ export function parseTask(ctx: ApiContext, document: unknown): TaskSpec {
     });
   expectKnown(ctx, parsed.spec);
   return clusterSupports(ctx.driver.peer.state(), 8)
-    ? withDefaultRetention(ctx.driver.peer.state(), parsed.spec, document)
+    ? withDefaultRetention(ctx.driver.peer.state(), ctx.admit(parsed.spec), document)
     : withoutExplicitSignal(parsed.spec);
 }
 

@@ -8,6 +8,7 @@ import { dockerClient } from '../docker-client.ts';
 import { EngineApi, runtimeFailed } from '../engine-api.ts';
 import { escapedReference, inspectImage } from './engine-images.ts';
 import { registryPlatforms } from './registry.ts';
+import type { ClusterLogin } from './registry-credentials.ts';
 
 export interface ImageDetails {
   readonly Id: string;
@@ -62,7 +63,7 @@ export function versionOf(reference: string, image: ImageDetails): ImageVersion 
 }
 
 /** `socketPath` undefined: DOCKER_HOST, or the default socket. */
-export function createImageCatalog(socketPath?: string): ImageCatalog {
+export function createImageCatalog(socketPath?: string, login?: ClusterLogin): ImageCatalog {
   const api = new EngineApi(socketPath);
   const call = <T>(what: string, request: Promise<T>): Promise<T> =>
     request.catch((error: unknown) => Promise.reject(runtimeFailed(error, what)));
@@ -85,6 +86,6 @@ export function createImageCatalog(socketPath?: string): ImageCatalog {
     untag: async (reference, signal) => {
       await call(`removing ${reference}`, dockerClient(api, { signal }).getImage(escapedReference(reference)).remove());
     },
-    registryPlatforms: (reference, signal) => registryPlatforms(api, reference, signal),
+    registryPlatforms: (reference, signal) => registryPlatforms(api, reference, signal, login),
   };
 }

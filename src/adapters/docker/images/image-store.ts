@@ -19,19 +19,22 @@ import { WorkerLink } from '../../worker/worker-link.ts';
 import { EngineApi, imageMissing } from '../engine-api.ts';
 import { type InspectedImage, inspectImage, listImages } from './engine-images.ts';
 import type { ImageStoreOptions, ImageWorkerMethods } from './image-worker.ts';
+import type { ClusterLogin } from './registry-credentials.ts';
 
 /** The images of this machine's engine. Its thread starts with the first image that travels. */
-export const openImageStore = (options: ImageStoreOptions, log: Log = SILENT_LOG): ImageStore =>
-  new DepotOnWorker(options, log);
+export const openImageStore = (options: ImageStoreOptions, log: Log = SILENT_LOG, login?: ClusterLogin): ImageStore =>
+  new DepotOnWorker(options, log, login);
 
 class DepotOnWorker implements ImageStore {
   /** For short questions. */
   readonly #api: EngineApi;
   readonly #worker: WorkerLink<ImageWorkerMethods>;
   readonly #log: Log;
+  readonly #login: ClusterLogin | undefined;
   #loads = 0;
 
-  constructor(options: ImageStoreOptions, log: Log) {
+  constructor(options: ImageStoreOptions, log: Log, login: ClusterLogin | undefined) {
+    this.#login = login;
     this.#log = log;
     this.#api = new EngineApi(options.socketPath);
     this.#worker = new WorkerLink({ role: 'images', options });
@@ -130,7 +133,7 @@ class DepotOnWorker implements ImageStore {
   }
 
   pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void): Promise<void> {
-    return pullImage(this.#api, reference, signal, onPercent);
+    return pullImage(this.#api, reference, signal, onPercent, this.#login);
   }
 
   has(blocks: readonly ChunkId[], signal: AbortSignal): Promise<readonly boolean[]> {

@@ -23,6 +23,9 @@ export interface RegistryAuth {
   readonly registrytoken?: string;
 }
 
+/** The login that the cluster stores for a registry. It takes precedence over `docker login`. */
+export type ClusterLogin = (registry: string) => { readonly username: string; readonly password: string } | undefined;
+
 type Fields = Readonly<Record<string, unknown>>;
 
 const fieldsOf = (value: unknown): Fields => (typeof value === 'object' && value !== null ? (value as Fields) : {});
@@ -33,9 +36,12 @@ export async function credentialsFor(
   registry: string,
   signal: AbortSignal,
   env: NodeJS.ProcessEnv = process.env,
+  clusterLogin?: ClusterLogin,
 ): Promise<RegistryAuth | undefined> {
-  const config = await readConfig(join(env.DOCKER_CONFIG || join(homedir(), '.docker'), 'config.json'));
   const serveraddress = registry === DOCKER_HUB ? HUB_SERVER : registry;
+  const stored = clusterLogin?.(registry);
+  if (stored !== undefined) return { serveraddress, ...stored };
+  const config = await readConfig(join(env.DOCKER_CONFIG || join(homedir(), '.docker'), 'config.json'));
   const entryIn = (section: unknown): unknown =>
     fieldsOf(section)[serveraddress] ??
     Object.entries(fieldsOf(section)).find(([key]) => hostOf(key) === registry)?.[1];

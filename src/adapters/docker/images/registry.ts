@@ -6,7 +6,7 @@ import { platformOf } from '../../../model/platform.ts';
 import { dockerClient } from '../docker-client.ts';
 import type { EngineApi } from '../engine-api.ts';
 import { escapedReference } from './engine-images.ts';
-import { credentialsFor, type RegistryAuth } from './registry-credentials.ts';
+import { type ClusterLogin, credentialsFor, type RegistryAuth } from './registry-credentials.ts';
 
 // What the engine asks of a registry on our behalf.
 
@@ -26,8 +26,9 @@ interface PullMessage {
 const login = (
   reference: string,
   signal: AbortSignal,
+  clusterLogin: ClusterLogin | undefined,
 ): Promise<{ auth?: RegistryAuth | undefined; problem?: string }> =>
-  credentialsFor(registryOf(reference), signal).then(
+  credentialsFor(registryOf(reference), signal, process.env, clusterLogin).then(
     (auth) => ({ auth }),
     (error: Error) => ({ problem: error.message }),
   );
@@ -38,8 +39,9 @@ export async function pullImage(
   reference: string,
   signal: AbortSignal,
   onPercent: (percent: number) => void = () => {},
+  clusterLogin?: ClusterLogin,
 ): Promise<void> {
-  const { auth, problem } = await login(reference, signal);
+  const { auth, problem } = await login(reference, signal, clusterLogin);
   // Without a tag, the engine would pull every tag of the repository.
   const query = { fromImage: normalizeImage(reference) };
   try {
@@ -93,8 +95,9 @@ export async function registryPlatforms(
   api: EngineApi,
   reference: string,
   signal: AbortSignal,
+  clusterLogin?: ClusterLogin,
 ): Promise<readonly string[]> {
-  const { auth } = await login(reference, signal);
+  const { auth } = await login(reference, signal, clusterLogin);
   const { Platforms } = await dockerClient(api, { signal })
     .getImage(escapedReference(reference))
     .distribution(auth ? { authconfig: auth } : {});

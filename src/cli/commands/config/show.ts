@@ -1,9 +1,11 @@
 import type { Command } from 'commander';
 import { examples, listOptions, withClient } from '../../../terminal/command.ts';
 import { printList, type Listing, type ListOptions } from '../../../terminal/output.ts';
+import { addValueCommands } from '../../../features/secrets/cli.ts';
 
 export function configCommands(program: Command): void {
-  const config = program.command('config').description("this machine's settings");
+  const config = program.command('config').description("manage configs, or show this machine's settings");
+  addValueCommands(config, 'config');
   const command = listOptions(config.command('show').description("show each setting and its source"));
   command.addHelpText('after', examples('task-org config show', 'task-org config show --filter origin=flag'));
   command.action(withClient(command, async (client, options: ListOptions) => {

@@ -6,6 +6,7 @@ import { noteImageVolumes } from './volume-notes.ts';
 import { waitForTask } from './wait.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
 import { resolveEnvironment } from '../../../terminal/environment.ts';
+import { addContainerOptions, containerDocument } from './container-options.ts';
 
 interface RunOptions extends HealthOptions {
   name?: string;
@@ -68,7 +69,7 @@ export function documentOf(words: readonly string[], o: RunOptions): Record<stri
     env: Object.entries(resolveEnvironment(o)).map(([name, value]) => `${name}=${value}`),
     autoRemove: o.rm,
     ports: o.publish,
-    volumes: o.volume,
+    ...containerDocument(o),
     devices: o.device,
     constraints: o.constraint,
     job: o.job,
@@ -124,7 +125,7 @@ export function runCommand(program: Command): void {
     .option('-e, --env <NAME[=VALUE]>', 'environment variable; NAME alone passes on your own value', collect, [])
     .option('--env-file <file>', 'read environment variables from a file', collect, [])
     .option('-p, --publish <[[ip:]host:]port[/udp]>', 'publish a port or a range of ports', collect, [])
-    .option('-v, --volume <name:/path[:ro]>', 'named volume', collect, [])
+    .option('-v, --volume <name:/path[:ro]>', 'named volume, or an absolute path of the machine', collect, [])
     .option('--cpus <n>', 'cores; a whole number pins them')
     .option('-m, --memory <size>', 'memory, e.g. 64m')
     .option('-w, --workdir <dir>', 'working directory')
@@ -149,6 +150,7 @@ export function runCommand(program: Command): void {
     .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60)
     .option('-d, --detach', 'accepted for compatibility; tasks always run detached');
   addHealthOptions(command);
+  addContainerOptions(command);
   command.addHelpText(
     'after',
     examples(

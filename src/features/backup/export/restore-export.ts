@@ -17,6 +17,7 @@ import { chunksIn, dirError, readHeader, readList, readManifests } from './expor
 import type { ExportedTask, Manifest } from './manifest.ts';
 import { recoveryKeyId } from './recovery-key.ts';
 import type { ProgressReporter } from '../../../terminal/progress.ts';
+import { restoreSecrets, secretKindOf, withPlainEnv } from '../../secrets/restore.ts';
 
 // Order: all is checked that can be; then settings, images, and task by task: taken in without a copy, stopped, given its copies,
 // their data, and only then started. Each step finds out whether it was done before, so that the same command goes on.
@@ -66,7 +67,8 @@ export async function restoreExport(
     await checkNames(client, manifest.clusterId, tasks);
     const work: Work = { client, dir, manifest, teller, sent: 0 };
     if (only.length === 0) await restoreSettings(work);
-    const problems = await restoreImages(work, tasks);
+    const problems = await restoreSecrets(client, manifest, only.length === 0 ? undefined : tasks);
+    problems.push(...(await restoreImages(work, tasks)));
     const done: Restored['tasks'][number][] = [];
     for (const task of tasks) done.push(await restoreTask(work, task));
     return { at, tasks: done, problems };
@@ -149,7 +151,8 @@ async function restoreSettings({ client, manifest }: Work): Promise<void> {
   const there = new Set(items.map(({ key }) => key));
   for (const [key, value] of Object.entries(manifest.settings))
     if (!there.has(key)) await client.json('PUT', `/v1/settings/${encodeURIComponent(key)}`, { value });
-  for (const record of manifest.records ?? []) await client.json('POST', '/v1/import/records', record);
+  for (const record of manifest.records ?? [])
+    if (secretKindOf(record.key) === undefined) await client.json('POST', '/v1/import/records', record);
 }
 
 /** Those that no machine has. A task whose image does not come waits for it. */
@@ -189,7 +192,7 @@ async function restoreTask(work: Work, task: ExportedTask): Promise<Restored['ta
   const sizeBytes = data.reduce((sum, one) => sum + one.sizeBytes, 0);
   work.teller.step(name);
   try {
-    const wasThere = await bringBack(work, task);
+    const wasThere = await bringBack(work, withPlainEnv(work.manifest, task));
     return { name, state: wasThere ? 'there' : desired, sizeBytes, error: '' };
   } catch (error) {
     return { name, state: 'failed', sizeBytes, error: problemOf(error) };

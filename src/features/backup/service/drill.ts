@@ -17,6 +17,7 @@ import type { BackupContext } from './context.ts';
 import { fetchSnapshot } from './scratch.ts';
 import { OWN_TROUBLE } from './trial-restore.ts';
 import { withHealthCheck } from '../../../core/reconcile/health.ts';
+import { checkDrillable } from '../../host-access/enforce.ts';
 
 // The death of a machine, rehearsed: the newest backup is laid out here, and the task started on it as a throw-away copy that
 // reaches nobody. README.md beside this file says what that proves, and what not.
@@ -36,6 +37,11 @@ const LAST_CHARACTERS = 400;
 export interface DrillTools {
   readonly sandboxes: Sandboxes;
   readonly checkHealth: (sandbox: Sandbox) => HealthChecker;
+  /** Gives the replica its secrets and host paths while `work` runs. */
+  readonly withAccess?: (
+    replica: DesiredReplica,
+    work: (replica: DesiredReplica) => Promise<number>,
+  ) => Promise<number>;
   readonly bringImage: (spec: DesiredReplica['spec'], signal: AbortSignal) => Promise<void>;
 }
 
@@ -52,6 +58,7 @@ export async function runDrill(
   if (owner === undefined) throw new TaskOrgError('not_found', `no task has the data ${set.id} now`);
   if (backup === undefined) throw new TaskOrgError('not_found', `${set.id} has no backup yet`);
   const { task, slot } = owner;
+  checkDrillable(task.spec);
   const copy: DesiredReplica = {
     // Of no task: whatever reads its name elsewhere finds nothing that it could mean.
     taskId: taskId(`drill-${clock.wall()}`),
@@ -69,7 +76,8 @@ export async function runDrill(
       if (task.spec.runtime === 'docker') await bringImage(tools, sandbox, copy, signal);
       times.restoreMs = await layOut(room, sandbox, copy, { set, backup }, signal);
       const isWhole = await hasAllVolumes(room, sandbox.runtime, backup.root, copy, signal);
-      times.startMs = await startAndWait(room, tools, sandbox, { copy, isWhole }, signal);
+      const start = (replica: DesiredReplica) => startAndWait(room, tools, sandbox, { copy: replica, isWhole }, signal);
+      times.startMs = await (tools.withAccess?.(copy, start) ?? start(copy));
     });
   } catch (cause) {
     const failure = toTaskOrgError(cause);

@@ -23,6 +23,7 @@ export function openDrills(deps: {
   /** Resolves with whether the records here are as new as every commit before the call. */
   readonly current: () => Promise<boolean>;
   readonly boot: SupervisorLink;
+  readonly withAccess: NonNullable<DrillTools['withAccess']>;
   readonly bringImage: DrillTools['bringImage'];
 }): AgentDrills {
   const { room, boot, clusterId, bringImage } = deps;
@@ -40,7 +41,7 @@ export function openDrills(deps: {
     clock,
     log,
   });
-  const tools: DrillTools = { sandboxes, checkHealth: checkInside, bringImage };
+  const tools: DrillTools = { sandboxes, checkHealth: checkInside, bringImage, withAccess: deps.withAccess };
   return {
     run: async (id) => {
       // Whoever asks may just have backed up. And where nothing can be committed, nobody would hear of it.

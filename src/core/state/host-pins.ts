@@ -1,0 +1,67 @@
+import { Type } from 'typebox';
+import { writtenHostPaths } from '../../model/host-access.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { LIMITS } from '../../model/limits.ts';
+import { CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import type { PlacementRequest } from '../scheduling/types.ts';
+import type { Change } from './change.ts';
+import { defineRecord } from './descriptors.ts';
+import type { ClusterState } from './types.ts';
+
+// A replica that writes to a path of its machine stays there. Like its data, the pin belongs to the task's name and outlives the task.
+
+/** By `NAME.SLOT`. */
+export const hostPins = defineRecord({
+  prefix: 'host-pin',
+  since: 8,
+  schema: Type.Object(
+    { task: Str(63), node: NodeIdSchema, paths: Type.Array(Str(4096), { maxItems: 64 }), index: Whole() },
+    CLOSED,
+  ),
+});
+
+/** An explicit `onNodeLoss: reschedule` declares the paths to be shared storage. */
+export const pinningPaths = (spec: TaskSpec): string[] =>
+  spec.onNodeLoss === 'wait' && spec.mode !== 'global' ? writtenHostPaths(spec) : [];
+
+export function recordPin(change: Change, spec: TaskSpec, slot: number, node: NodeId): void {
+  const paths = pinningPaths(spec);
+  const id = `${spec.name}.${slot}`;
+  if (paths.length === 0) {
+    hostPins.delete(change, id);
+    return;
+  }
+  hostPins.put(change, id, { task: spec.name, node, paths, index: change.index });
+  const all = hostPins.all(change.state);
+  if (all.size <= LIMITS.dataSets) return;
+  const [oldest] = [...all]
+    .filter(([, pin]) => !change.state.taskNames.has(pin.task))
+    .sort(([a, x], [b, y]) => x.index - y.index || (a < b ? -1 : 1));
+  if (oldest !== undefined) hostPins.delete(change, oldest[0]);
+}
+
+export function dropPins(change: Change, task: string): void {
+  const ids = [...hostPins.all(change.state)].filter(([, pin]) => pin.task === task).map(([id]) => id);
+  for (const id of ids.sort()) hostPins.delete(change, id);
+}
+
+/** Adds the pin to a request. Besides its machine, only the named target of an operator's move will do. */
+function withHostPin(state: ClusterState, request: PlacementRequest, moveTo = request.target?.to): PlacementRequest {
+  if (request.spec.binds === undefined) return request;
+  const pin = hostPins.get(state, `${request.spec.name}.${request.slot}`);
+  const path = pinningPaths(request.spec).find((one) => pin?.paths.includes(one));
+  const peer = pin && state.peers.get(pin.node);
+  if (peer === undefined || path === undefined) return request;
+  return {
+    ...request,
+    pin: { nodes: moveTo ? [peer.nodeId, moveTo] : [peer.nodeId], data: `${path} on ${peer.name}` },
+  };
+}
+
+/** Members of a group follow the move of its owner. */
+export function withHostPins(state: ClusterState, requests: readonly PlacementRequest[]): readonly PlacementRequest[] {
+  if (hostPins.all(state).size === 0) return requests;
+  const moves = new Map(requests.map(({ spec, target }) => [spec.name, target?.to]));
+  return requests.map((request) => withHostPin(state, request, moves.get(request.spec.group ?? '')));
+}

@@ -1,0 +1,59 @@
+import { TaskOrgError } from '../../model/errors.ts';
+import { allowAdvice, missingGrants, requiredGrants } from '../../model/host-access.ts';
+import { LIMITS } from '../../model/limits.ts';
+import { referencesOf } from '../../model/task-secrets.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import type { ApiContext } from '../../services/api/context.ts';
+import { taskNamed } from '../compose/model.ts';
+import { sealEnv } from './cipher.ts';
+import { asVariable, secretValue } from './values.ts';
+
+type Context = Pick<ApiContext, 'driver' | 'dataKeys'>;
+
+/** The task schema's limit for one value. */
+const MAX_VALUE_LENGTH = 32768;
+
+/** Refuses tasks that no machine allows, with one line that would allow them all. While a machine's list is unknown, they wait instead. */
+export function checkAllowed({ driver: { peer } }: Pick<Context, 'driver'>, specs: readonly TaskSpec[]): void {
+  const asking = specs.filter((spec) => {
+    const current = taskNamed(peer.state(), spec.name);
+    return missingGrants(requiredGrants(spec), current && requiredGrants(current.spec)).length > 0;
+  });
+  if (asking.length === 0) return;
+  const machines = [...peer.state().peers.keys()].map((id) => peer.facts().get(id));
+  const refused = asking.filter((spec) =>
+    machines.every(
+      (facts) =>
+        facts !== undefined && missingGrants(requiredGrants(spec), facts.resources.hostAccess?.allow).length > 0,
+    ),
+  );
+  if (refused.length === 0) return;
+  const own = peer.facts().get(peer.self)?.resources.hostAccess?.allow ?? [];
+  const needs = refused.map((spec) => `${spec.name} (${requiredGrants(spec).join(', ')})`);
+  throw new TaskOrgError('refused', `no machine allows ${needs.join(', ')}`, {
+    hint: allowAdvice([...own, ...missingGrants(refused.flatMap(requiredGrants), own)]),
+  });
+}
+
+/** Checks a submitted spec against the cluster, and returns it as it is to be stored. In a dry run its secrets need not exist yet. */
+export function admitSpec(
+  ctx: Context,
+  spec: TaskSpec,
+  { dryRun = false }: { readonly dryRun?: boolean | undefined } = {},
+): TaskSpec {
+  checkAllowed(ctx, [spec]);
+  for (const { kind, source, env } of dryRun ? [] : referencesOf(spec)) {
+    const value = secretValue(ctx.driver.peer.state(), ctx.dataKeys, kind, source);
+    if (env !== undefined) asVariable(value, `${kind} ${source}`);
+  }
+  if (spec.stack === undefined) return spec;
+  const sealed = { ...spec, env: sealEnv(ctx.dataKeys, spec.stack, spec.env) };
+  if (
+    Buffer.byteLength(JSON.stringify(sealed)) > LIMITS.taskSpecBytes ||
+    Object.values(sealed.env).some((value) => value.length > MAX_VALUE_LENGTH)
+  )
+    throw new TaskOrgError('invalid_input', `env of ${spec.name} is too large once encrypted`, {
+      hint: 'move large values into secrets or configs',
+    });
+  return sealed;
+}

@@ -1,0 +1,83 @@
+import { Type } from 'typebox';
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import { addEvent, type Change } from '../../core/state/change.ts';
+import { defineCommand } from '../../core/state/descriptors.ts';
+import { OK, refused } from '../../core/state/results.ts';
+import { CLOSED } from '../../model/record-schemas.ts';
+import { SECRET_KINDS, type SecretKind, SecretName } from '../../model/task-secrets.ts';
+import { removeStack } from '../compose/core/commands.ts';
+import { registrySecret, SECRET_LIMITS, SECRET_TABLES, SecretRecord, usersOf } from './model.ts';
+
+const Kind = Type.Union([Type.Literal('secret'), Type.Literal('config')]);
+
+/** Encryption is deterministic, so equal ciphertext means an equal value. */
+export const isSameSecret = (a: SecretRecord, b: SecretRecord): boolean =>
+  a.registry === b.registry && a.sealed.length === b.sealed.length && a.sealed.every((byte, i) => byte === b.sealed[i]);
+
+export const createSecret = defineCommand({
+  name: 'secret.create',
+  since: 8,
+  schema: Type.Object({ kind: Kind, record: SecretRecord, replace: Type.Boolean() }, CLOSED),
+  apply: (change, { kind, record, replace }) => {
+    const table = SECRET_TABLES[kind];
+    const { name, registry, versionOf } = record;
+    const before = table.get(change.state, name);
+    if (before !== undefined && !replace)
+      return isSameSecret(before, record)
+        ? OK
+        : refused('already_exists', 'it exists with another value; to change it, add --replace');
+    if (before === undefined && table.all(change.state).size >= SECRET_LIMITS.perKind)
+      return refused('limit', `the limit of ${SECRET_LIMITS.perKind} ${kind}s is reached; remove unused ones`);
+    const login = registry === undefined ? undefined : registrySecret(change.state, registry);
+    if (login !== undefined && login.name !== name)
+      return refused('already_exists', `secret ${login.name} is the login for ${registry}; replace or remove that one`);
+    if (versionOf !== undefined)
+      removeUnused(change, kind, (other) => other.versionOf === versionOf, SECRET_LIMITS.unusedVersions);
+    table.put(change, name, record);
+    const what = before === undefined ? 'created' : 'replaced';
+    addEvent(change, `${kind}.${what}`, name, `${kind} ${name} ${what}`);
+    return OK;
+  },
+});
+
+export const removeSecret = defineCommand({
+  name: 'secret.remove',
+  since: 8,
+  schema: Type.Object({ kind: Kind, name: SecretName }, CLOSED),
+  apply: (change, { kind, name }) => {
+    // A repeated command has no effect.
+    if (SECRET_TABLES[kind].get(change.state, name) === undefined) return OK;
+    const users = [...(usersOf(change.state, kind).get(name) ?? [])].sort();
+    if (users.length > 0)
+      return refused('refused', `it is used by ${users.slice(0, 10).join(', ')}; update or remove those tasks first`);
+    SECRET_TABLES[kind].delete(change, name);
+    addEvent(change, `${kind}.removed`, name, `${kind} ${name} removed`);
+    return OK;
+  },
+});
+
+function removeUnused(
+  change: Change,
+  kind: SecretKind,
+  matches: (record: SecretRecord) => boolean,
+  keepNewest: number,
+): void {
+  const users = usersOf(change.state, kind);
+  const unused = [...SECRET_TABLES[kind].all(change.state).values()]
+    .filter((record) => matches(record) && !users.has(record.name))
+    .sort((a, b) => b.createdAt - a.createdAt || (a.name < b.name ? -1 : 1));
+  for (const { name } of unused.slice(keepNewest)) SECRET_TABLES[kind].delete(change, name);
+}
+
+export const secretsCore: FeatureCore = {
+  records: Object.values(SECRET_TABLES),
+  commands: [createSecret, removeSecret],
+  afterApply: {
+    since: 8,
+    run: (change, command) => {
+      if (command.type !== 'feature' || command.name !== removeStack.name) return;
+      const { name } = command.body as { readonly name: string };
+      for (const kind of SECRET_KINDS) removeUnused(change, kind, ({ stack }) => stack === name, 0);
+    },
+  },
+};

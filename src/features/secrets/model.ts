@@ -1,0 +1,49 @@
+import { type Static, Type } from 'typebox';
+import { defineRecord } from '../../core/state/descriptors.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+import { Bytes, CLOSED, Str, Whole } from '../../model/record-schemas.ts';
+import { referencesOf, type SecretKind, SecretName } from '../../model/task-secrets.ts';
+import { NAME_PATTERN } from '../../model/task-spec.ts';
+
+export const SECRET_LIMITS = {
+  /** With its metadata, a value fits in one command. */
+  valueBytes: 60 * 1024,
+  perKind: 2000,
+  /** Earlier versions of a stack's secret that are kept for rollbacks. */
+  unusedVersions: 20,
+} as const;
+
+export const SECRET_METADATA = {
+  name: SecretName,
+  labels: Type.Optional(Type.Record(Type.String({ pattern: '^.{1,64}$' }), Str(128), { ...CLOSED, maxProperties: 16 })),
+  stack: Type.Optional(Type.String({ pattern: NAME_PATTERN, description: 'removed with this stack' })),
+  registry: Type.Optional(
+    Type.String({
+      pattern: '^[a-z0-9.:\\[\\]-]{1,255}$',
+      description: 'the value is USER:PASSWORD for this image registry',
+    }),
+  ),
+};
+
+export const SecretRecord = Type.Object(
+  { ...SECRET_METADATA, sealed: Bytes, createdAt: Whole(), versionOf: Type.Optional(SecretName) },
+  CLOSED,
+);
+export type SecretRecord = Static<typeof SecretRecord>;
+
+export const SECRET_TABLES = {
+  secret: defineRecord({ prefix: 'secret', schema: SecretRecord, since: 8, exported: true }),
+  config: defineRecord({ prefix: 'config', schema: SecretRecord, since: 8, exported: true }),
+};
+
+/** Names of tasks, by the name of the secret or config that they use. */
+export function usersOf(state: ClusterState, kind: SecretKind): Map<string, Set<string>> {
+  const users = new Map<string, Set<string>>();
+  for (const { spec } of state.tasks.values())
+    for (const { source } of referencesOf(spec).filter((reference) => reference.kind === kind))
+      users.set(source, (users.get(source) ?? new Set<string>()).add(spec.name));
+  return users;
+}
+
+export const registrySecret = (state: ClusterState, registry: string): SecretRecord | undefined =>
+  [...SECRET_TABLES.secret.all(state).values()].find((record) => record.registry === registry);

@@ -1,0 +1,113 @@
+import type { FastifyInstance } from 'fastify';
+import { type Static, Type } from 'typebox';
+import { TaskOrgError } from '../../model/errors.ts';
+import { CLOSED } from '../../model/record-schemas.ts';
+import { SECRET_KINDS, type SecretKind, SecretName } from '../../model/task-secrets.ts';
+import { type ApiContext, expectOk } from '../../services/api/context.ts';
+import { errors } from '../../services/api/openapi.ts';
+import { listOf } from '../../services/api/schemas.ts';
+import { knowledge, oldestFactMs } from '../../services/api/views.ts';
+import { encrypt, fingerprint } from './cipher.ts';
+import { createSecret, isSameSecret, removeSecret } from './core.ts';
+import { SECRET_LIMITS, SECRET_METADATA, SECRET_TABLES, type SecretRecord, usersOf } from './model.ts';
+import { parseLogin } from './values.ts';
+
+const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
+const CreateBody = Type.Object(
+  {
+    ...SECRET_METADATA,
+    // Checked by hand: a schema error would quote the value.
+    data: Type.Unknown({ description: 'the value, as a base64 string' }),
+    replace: Flag('change an existing value; replicas get it at their next start'),
+    versioned: Flag('append a keyed digest of the value to the name'),
+    dryRun: Flag('only return the name'),
+  },
+  CLOSED,
+);
+const SecretView = Type.Object({ ...SECRET_METADATA, createdAt: Type.Number(), tasks: Type.Array(Type.String()) });
+export type SecretView = Static<typeof SecretView>;
+const Changed = Type.Object({ name: Type.String(), changed: Type.Boolean() });
+
+function decodeValue(data: unknown): Buffer {
+  const value = Buffer.from(typeof data === 'string' ? data : '', 'base64');
+  if (value.toString('base64') !== data)
+    throw new TaskOrgError('invalid_input', 'data: expected padded base64 without line breaks');
+  if (value.length > SECRET_LIMITS.valueBytes)
+    throw new TaskOrgError('invalid_input', `data: expected at most ${SECRET_LIMITS.valueBytes / 1024} KiB`, {
+      hint: 'put larger files into a volume',
+    });
+  return value;
+}
+
+export async function storeSecret(
+  ctx: ApiContext,
+  kind: SecretKind,
+  body: Static<typeof CreateBody>,
+): Promise<Static<typeof Changed>> {
+  const { data, replace = false, versioned, dryRun, ...metadata } = body;
+  const value = decodeValue(data);
+  const name = versioned
+    ? `${body.name.slice(0, 110)}-${fingerprint(ctx.dataKeys, `version/${body.name}`, value).toString('hex', 0, 8)}`
+    : body.name;
+  const before = SECRET_TABLES[kind].get(ctx.driver.peer.state(), name);
+  const meta = { by: ctx.self, at: ctx.clock.wall() };
+  const record: SecretRecord = {
+    ...before,
+    ...metadata,
+    ...(versioned && { versionOf: body.name }),
+    name,
+    createdAt: meta.at,
+    sealed: encrypt(ctx.dataKeys, `${kind}/${name}`, value),
+  };
+  if (record.registry !== undefined) {
+    if (kind !== 'secret') throw new TaskOrgError('invalid_input', 'registry: only a secret can be a login');
+    parseLogin(value);
+  }
+  const changed = before === undefined || replace || !isSameSecret(before, record);
+  if (changed && !dryRun)
+    expectOk(await ctx.driver.propose(createSecret.create(meta, { kind, record, replace })), `${kind} ${name}`);
+  return { name, changed };
+}
+
+export function secretRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const { peer } = ctx.driver;
+  const response = { 200: Changed, ...errors };
+  for (const kind of SECRET_KINDS) {
+    app.get(
+      `/${kind}s`,
+      { schema: { summary: `List ${kind}s, without their values`, response: { 200: listOf(SecretView), ...errors } } },
+      () => {
+        const users = usersOf(peer.state(), kind);
+        const items = [...SECRET_TABLES[kind].all(peer.state()).values()]
+          .map(
+            ({ sealed: _sealed, versionOf: _versionOf, ...shown }): SecretView => ({
+              ...shown,
+              tasks: [...(users.get(shown.name) ?? [])].sort(),
+            }),
+          )
+          .sort((a, b) => (a.name < b.name ? -1 : 1));
+        return { items, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, ctx.clock.mono()) };
+      },
+    );
+    app.post<{ Body: Static<typeof CreateBody> }>(
+      `/${kind}s`,
+      { schema: { summary: `Create a ${kind}; the same value again has no effect`, body: CreateBody, response } },
+      ({ body }) => storeSecret(ctx, kind, body),
+    );
+    app.delete<{ Params: { name: string } }>(
+      `/${kind}s/:name`,
+      {
+        schema: { summary: `Remove a ${kind} that no task uses`, params: Type.Object({ name: SecretName }), response },
+      },
+      async ({ params: { name } }) => {
+        if (SECRET_TABLES[kind].get(peer.state(), name) === undefined)
+          throw new TaskOrgError('not_found', `there is no ${kind} ${name}`, { hint: `task-org ${kind} ls` });
+        expectOk(
+          await ctx.driver.propose(removeSecret.create({ by: ctx.self, at: ctx.clock.wall() }, { kind, name })),
+          `${kind} ${name}`,
+        );
+        return { name, changed: true };
+      },
+    );
+  }
+}
