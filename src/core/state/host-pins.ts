@@ -11,12 +11,14 @@ import type { ClusterState } from './types.ts';
 
 // A replica that writes to a path of its machine stays there. Like its data, the pin belongs to the task's name and outlives the task.
 
+const MAX_PATHS = 64;
+
 /** By `NAME.SLOT`. */
 export const hostPins = defineRecord({
   prefix: 'host-pin',
   since: 8,
   schema: Type.Object(
-    { task: Str(63), node: NodeIdSchema, paths: Type.Array(Str(4096), { maxItems: 64 }), index: Whole() },
+    { task: Str(63), node: NodeIdSchema, paths: Type.Array(Str(4096), { maxItems: MAX_PATHS }), index: Whole() },
     CLOSED,
   ),
 });
@@ -26,12 +28,12 @@ export const pinningPaths = (spec: TaskSpec): string[] =>
   spec.onNodeLoss === 'wait' && spec.mode !== 'global' ? writtenHostPaths(spec) : [];
 
 export function recordPin(change: Change, spec: TaskSpec, slot: number, node: NodeId): void {
-  const paths = pinningPaths(spec);
   const id = `${spec.name}.${slot}`;
-  if (paths.length === 0) {
-    hostPins.delete(change, id);
-    return;
-  }
+  const before = hostPins.get(change.state, id);
+  const written = pinningPaths(spec);
+  if (written.length === 0) return;
+  // Earlier paths stay, since a rollback may return to them.
+  const paths = [...new Set([...written, ...(before?.node === node ? before.paths : [])])].slice(0, MAX_PATHS);
   hostPins.put(change, id, { task: spec.name, node, paths, index: change.index });
   const all = hostPins.all(change.state);
   if (all.size <= LIMITS.dataSets) return;

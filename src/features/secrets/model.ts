@@ -39,7 +39,8 @@ export const SECRET_TABLES = {
 /** Names of tasks, by the name of the secret or config that they use. */
 export function usersOf(state: ClusterState, kind: SecretKind): Map<string, Set<string>> {
   const users = new Map<string, Set<string>>();
-  for (const { spec } of state.tasks.values())
+  // During an update, some replicas still run an earlier spec.
+  for (const { spec } of [...state.tasks.values()].flatMap((task) => [task, ...(task.rollout?.held ?? [])]))
     for (const { source } of referencesOf(spec).filter((reference) => reference.kind === kind))
       users.set(source, (users.get(source) ?? new Set<string>()).add(spec.name));
   return users;

@@ -14,6 +14,7 @@ import { errors, TaskParam } from './openapi.ts';
 import { ChangeView } from './schemas.ts';
 import { findNode, findTask } from './views.ts';
 import { groupOwner, membersOf } from '../../core/state/groups.ts';
+import { pinningPaths } from '../../core/state/host-pins.ts';
 
 const TELL_MS = 5_000;
 /** The master closes a slot that is to move as soon as it reads of it. */
@@ -85,6 +86,15 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
 
 function expectDataGoesAlong(task: TaskRecord): void {
   const { name, group } = task.spec;
+  const hostPaths = pinningPaths(task.spec);
+  if (hostPaths.length > 0)
+    throw new TaskOrgError(
+      'refused',
+      `${name} writes to ${hostPaths.join(', ')} of its machine, which would stay behind`,
+      {
+        hint: `copy the files yourself, then: task-org migrate ${name} --to NODE --without-data`,
+      },
+    );
   const paths = unprotectedPaths(task);
   if (paths.length === 0) return;
   if (group !== undefined)
