@@ -33,6 +33,21 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ['stop', 'stop tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
     ['start', 'start stopped tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
     ['restart', 'restart tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
+    [
+      'scale',
+      'set the number of replicas',
+      async () => (await import('../features/rollout/cli/index.ts')).scaleCommand,
+    ],
+    [
+      'history',
+      'list the revisions of a task',
+      async () => (await import('../features/rollout/cli/index.ts')).historyCommand,
+    ],
+    [
+      'rollback',
+      'return a task to an earlier revision',
+      async () => (await import('../features/rollout/cli/index.ts')).rollbackCommand,
+    ],
     ['rm', 'remove tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
     [
       'migrate',

@@ -14,6 +14,7 @@ import {
 import type { TaskRecord } from '../../model/records.ts';
 import { UpdateStatusSchema } from '../../model/state-schemas.ts';
 import { TaskSpec } from '../../model/task-spec.ts';
+import type { ClusterState } from '../../core/state/types.ts';
 
 export const REVISIONS_KEPT = 10;
 export const MAX_MESSAGE = 1024;
@@ -51,6 +52,12 @@ export const rollouts = defineRecord({ prefix: 'rollout', schema: Rollout, since
 export const histories = defineRecord({ prefix: 'history', schema: Type.Array(Revision), since: 8 });
 /** By `TASKID.REVISION`, for all revisions but the current one. */
 export const revisionSpecs = defineRecord({ prefix: 'revision-spec', schema: TaskSpec, since: 8 });
+
+/** Every spec that runs, or that a rollback may run again. */
+export const specsInUse = (state: ClusterState): TaskSpec[] => [
+  ...[...state.tasks.values()].flatMap((task) => [task, ...(task.rollout?.held ?? [])]).map(({ spec }) => spec),
+  ...revisionSpecs.all(state).values(),
+];
 
 export const heldSlots = (task: TaskRecord): number[] =>
   (task.rollout?.held ?? []).flatMap(({ slots }) => slots).filter((slot) => slot < task.slots.length);

@@ -11,6 +11,8 @@ import type { FeatureContext } from '../context.ts';
 import { reportBackup, reportImage } from './core/commands.ts';
 import { dataSetAt, revisionOf } from './core/history.ts';
 import { MAX_MESSAGE, rollouts } from './model.ts';
+import { rolloutRoutes } from './routes.ts';
+import type { TaskBackups } from '../../ports/task-backups.ts';
 
 const FETCH_TIMEOUT_MS = 3_600_000;
 const FETCH_ATTEMPTS = 3;
@@ -21,6 +23,7 @@ const REPORT_TIMEOUT_MS = 5_000;
 export function createRolloutService(ctx: FeatureContext, images: FeatureService): FeatureService {
   const { peer } = ctx.driver;
   const fetches = new Map<string, AbortController>();
+  let backups: TaskBackups | undefined;
   let unsubscribe: (() => void) | undefined;
 
   function syncFetches(): void {
@@ -45,8 +48,10 @@ export function createRolloutService(ctx: FeatureContext, images: FeatureService
   }
 
   return {
-    preStart: keepLastBackup(ctx),
-    start: () => {
+    routes: rolloutRoutes,
+    preStart: keepLastBackup(ctx, () => backups),
+    start: (api) => {
+      backups = api.data;
       unsubscribe = ctx.notices.subscribe(({ type }) => {
         if (type === 'records-changed') syncFetches();
       });
@@ -95,7 +100,7 @@ async function fetchAndReport(
 }
 
 /** Between the old replica's stop and the new one's first start, the newest backup is the old version's final state. */
-function keepLastBackup({ driver, clock }: FeatureContext): PreStartHook {
+function keepLastBackup({ driver, clock, log }: FeatureContext, backups: () => TaskBackups | undefined): PreStartHook {
   const { peer } = driver;
   /** Replicas that started without their report: later backups hold what the new version wrote. */
   const missed = new Set<string>();
@@ -107,6 +112,13 @@ function keepLastBackup({ driver, clock }: FeatureContext): PreStartHook {
     const key = `${id}.${slot}.${replica.specVersion}`;
     const isOwed = rollouts.get(peer.state(), id)?.unsaved.some((one) => one.slot === slot);
     if (!isOwed || set === undefined || task?.specVersion !== replica.specVersion || missed.has(key)) return replica;
+    // A member of a group takes no backup as it stops.
+    if (replica.spec.group !== undefined)
+      await backups()
+        ?.backUpNow(set, peer.self, signal)
+        .catch((error: unknown) =>
+          log.warn({ set, error: String(error) }, 'no fresh backup before an update; the newest is kept'),
+        );
     const limited = AbortSignal.any([signal, AbortSignal.timeout(REPORT_TIMEOUT_MS)]);
     const what = 'keeping the backup from before the update';
     try {

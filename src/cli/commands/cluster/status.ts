@@ -4,11 +4,13 @@ import { examples, formatOption, withClient } from '../../../terminal/command.ts
 import { print, printTable } from '../../../terminal/output.ts';
 import { recoveryCommands } from './recover.ts';
 import { restoreCommand } from '../../../features/backup/cli/cluster-restore.ts';
+import { rebalanceCommand } from './rebalance.ts';
 
 export function clusterCommands(program: Command): void {
   const cluster = program.command('cluster').description('manage the cluster');
   recoveryCommands(cluster);
   restoreCommand(cluster);
+  rebalanceCommand(cluster);
   const command = cluster
     .command('status')
     .description('show the master, term, quorum and connectivity between peers')

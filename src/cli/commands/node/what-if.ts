@@ -1,7 +1,10 @@
 import type { Command } from 'commander';
 import type { LossView, WhatIfView } from '../../../services/api/schemas-data.ts';
 import { examples, formatOption, withClient } from '../../../terminal/command.ts';
-import { age, print, printTable } from '../../../terminal/output.ts';
+import { age, type Listing, print, printTable } from '../../../terminal/output.ts';
+import { tasksOfStack } from '../../../client/stack-tasks.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { NodeView } from '../../../services/api/schemas.ts';
 
 const DATA: Readonly<Record<string, string>> = {
   none: 'has none',
@@ -11,36 +14,61 @@ const DATA: Readonly<Record<string, string>> = {
   'only-there': 'ON THIS MACHINE ALONE',
 };
 
+interface Options {
+  readonly format?: string;
+  readonly stack?: string;
+}
+
 const name = (l: LossView): string => `${l.task}.${l.slot}`;
 
 export function whatIfCommand(program: Command): void {
   const command = program
-    .command('what-if <node>')
+    .command('what-if [node]')
     .description('what would be lost if a machine died now, and where its tasks would run')
+    .option('--stack <name>', 'only this stack; without a node, for each machine in turn')
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org what-if node2', 'task-org what-if node2 --format json'));
   command.action(
-    withClient(command, async (client, node: string, options: { format?: string }) => {
-      const found = await client.get<WhatIfView>(`/v1/nodes/${encodeURIComponent(node)}/what-if`);
-      if (options.format === 'json') return print(JSON.stringify(found));
-      if (found.items.length === 0) print(`${found.node} runs nothing`);
-      else
-        printTable<LossView>(
-          [
-            { title: 'TASK', value: name },
-            { title: 'WOULD RUN ON', value: (l) => l.runsOn ?? 'nowhere' },
-            { title: 'AFTER', value: (l) => (l.expectedMs === null ? '-' : `${(l.expectedMs / 1000).toFixed(0)} s`) },
-            { title: 'ITS DATA', value: (l) => DATA[l.data] ?? l.data },
-            { title: 'AS OF', value: (l) => (l.data === 'none' ? '-' : age(l.recoveryPointAt) || 'never backed up') },
-            { title: 'WHY', value: (l) => l.reason },
-          ],
-          found.items,
-          false,
-        );
-      for (const l of found.items) for (const r of l.rejections) print(`  ${name(l)}: ${r}`);
-      if (!found.majority) print('No majority of the voters would be left: exclusive tasks would wait, everywhere.');
-      if (found.onlyThere.length > 0)
-        print(`No other machine in reach has the data of: ${found.onlyThere.join(', ')} (not running).`);
+    withClient(command, async (client, node: string | undefined, options: Options) => {
+      if (node === undefined && options.stack === undefined)
+        throw new TaskOrgError('invalid_input', 'expected a node, --stack, or both', {
+          hint: 'task-org what-if --help',
+        });
+      const tasks = options.stack === undefined ? undefined : await tasksOfStack(client, options.stack);
+      const isChosen = (task: string): boolean => tasks?.some((one) => one.name === task) ?? true;
+      const nodes =
+        node === undefined
+          ? (await client.get<Listing<NodeView>>('/v1/nodes')).items.map((one) => one.name).sort()
+          : [node];
+      for (const one of nodes) {
+        const found = await client.get<WhatIfView>(`/v1/nodes/${encodeURIComponent(one)}/what-if`);
+        if (node === undefined && options.format !== 'json')
+          print(`${one === nodes[0] ? '' : '\n'}If ${one} were lost:`);
+        const onlyThere = found.onlyThere.filter((set) => isChosen(set.slice(0, set.lastIndexOf('.'))));
+        printLosses({ ...found, items: found.items.filter(({ task }) => isChosen(task)), onlyThere }, options);
+      }
     }),
   );
+}
+
+function printLosses(found: WhatIfView, { format, stack }: Options): void {
+  if (format === 'json') return print(JSON.stringify(found));
+  if (found.items.length === 0) print(`${found.node} runs nothing${stack === undefined ? '' : ` of stack ${stack}`}`);
+  else
+    printTable<LossView>(
+      [
+        { title: 'TASK', value: name },
+        { title: 'WOULD RUN ON', value: (l) => l.runsOn ?? 'nowhere' },
+        { title: 'AFTER', value: (l) => (l.expectedMs === null ? '-' : `${(l.expectedMs / 1000).toFixed(0)} s`) },
+        { title: 'ITS DATA', value: (l) => DATA[l.data] ?? l.data },
+        { title: 'AS OF', value: (l) => (l.data === 'none' ? '-' : age(l.recoveryPointAt) || 'never backed up') },
+        { title: 'WHY', value: (l) => l.reason },
+      ],
+      found.items,
+      false,
+    );
+  for (const l of found.items) for (const r of l.rejections) print(`  ${name(l)}: ${r}`);
+  if (!found.majority) print('No majority of the voters would be left: exclusive tasks would wait, everywhere.');
+  if (found.onlyThere.length > 0)
+    print(`No other machine in reach has the data of: ${found.onlyThere.join(', ')} (not running).`);
 }

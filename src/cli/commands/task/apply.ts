@@ -5,13 +5,14 @@ import { type Listing, print } from '../../../terminal/output.ts';
 import { readDocuments, readInput } from './documents.ts';
 import { waitForTask } from './wait.ts';
 import { applyCompose, isComposeText } from '../../../features/compose/cli/apply.ts';
+import { waitForUpdate } from '../../../features/rollout/cli/wait.ts';
 
 export function applyCommand(program: Command): void {
   const command = program
     .command('apply')
     .description('create or update tasks from a file, and start those that are stopped')
     .requiredOption('-f, --file <file>', 'task documents in YAML or JSON, or a Compose file; - for standard input')
-    .option('--wait', 'return when all have run for a second, or ended')
+    .option('--wait', 'return when updates are rolled out and all have run for a second, or ended')
     .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60);
   command.addHelpText(
     'after',
@@ -20,6 +21,7 @@ export function applyCommand(program: Command): void {
   command.action(
     withClient(command, async (client, options: { file: string; wait?: boolean; waitTimeout: number }) => {
       const ids: string[] = [];
+      const updated: string[] = [];
       const text = await readInput(options.file);
       if (isComposeText(text)) return applyCompose(client, text, options);
       const documents = await readDocuments(options.file, text);
@@ -34,6 +36,9 @@ export function applyCommand(program: Command): void {
           done = (await client.json<ChangeView>('PUT', `/v1/tasks/${existing.id}`, document)).changed
             ? 'updated'
             : 'unchanged';
+          const { update } = done === 'updated' ? await client.get<TaskView>(`/v1/tasks/${existing.id}`) : existing;
+          if (update?.status === 'updating' || update?.revision !== existing.update?.revision)
+            updated.push(existing.id);
           if (existing.desired === 'stopped') {
             await client.json('POST', `/v1/tasks/${existing.id}/start`);
             done = done === 'updated' ? 'updated and started' : 'started';
@@ -43,6 +48,7 @@ export function applyCommand(program: Command): void {
         ids.push(id);
         print(`${name} ${done}`);
       }
+      if (options.wait) for (const id of updated) await waitForUpdate(client, id, options.waitTimeout * 1000);
       if (options.wait) for (const id of ids) await waitForTask(client, id, options.waitTimeout * 1000);
     }),
   );

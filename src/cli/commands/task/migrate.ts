@@ -5,10 +5,12 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { examples, whole, withClient } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, move, moveAll, type MoveOptions, nameOf, runningCopies } from '../../move.ts';
 import { type Listing, note, print } from '../../../terminal/output.ts';
+import { tasksOfStack } from '../../../client/stack-tasks.ts';
 
 interface Options extends MoveOptions {
   readonly slot?: number;
   readonly job?: string;
+  readonly stack?: string;
 }
 
 export function migrateCommand(program: Command): void {
@@ -18,6 +20,7 @@ export function migrateCommand(program: Command): void {
     .option('--to <node>', 'target machine (default: chosen by the scheduler)')
     .option('--slot <n>', 'which replica (default: the first)', whole(0))
     .option('--job <name>', 'all running replicas of all tasks of this job, one after the other')
+    .option('--stack <name>', 'the same for all tasks of this stack')
     .option('--memory', 'move memory too (CRIU); restarts the task where that is not possible')
     .option('--without-data', 'also tasks with backup: off, whose volumes stay behind')
     .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S);
@@ -32,18 +35,21 @@ export function migrateCommand(program: Command): void {
   );
   command.action(
     withClient(command, async (client, tasks: string[], options: Options) => {
-      const { job, slot } = options;
-      if ((job === undefined) === (tasks.length === 0) || (job !== undefined && slot !== undefined))
-        throw new TaskOrgError('invalid_input', 'expected either tasks (and --slot), or --job', {
+      const { job, stack, slot } = options;
+      if (
+        [job, stack, tasks[0]].filter((one) => one !== undefined).length !== 1 ||
+        (tasks.length === 0 && slot !== undefined)
+      )
+        throw new TaskOrgError('invalid_input', 'expected either tasks (and --slot), or --job, or --stack', {
           hint: 'task-org migrate --help',
         });
-      if (job === undefined) for (const task of tasks) await move(client, task, slot ?? 0, options);
+      if (stack !== undefined) await migrateAll(client, `stack ${stack}`, await tasksOfStack(client, stack), options);
+      else if (job === undefined) for (const task of tasks) await move(client, task, slot ?? 0, options);
       else await migrateJob(client, job, options);
     }),
   );
 }
 
-/** Goes on where one does not move, and says so at the end. */
 async function migrateJob(client: ApiClient, job: string, options: Options): Promise<void> {
   const { items } = await client.get<Listing<TaskView>>('/v1/tasks');
   const ofJob = items.filter((t) => t.job === job);
@@ -51,14 +57,25 @@ async function migrateJob(client: ApiClient, job: string, options: Options): Pro
     throw new TaskOrgError('not_found', `no task is of job ${job}`, {
       hint: 'task-org ps -a --format json shows jobs',
     });
+  await migrateAll(client, `job ${job}`, ofJob, options);
+}
+
+/** Continues after a failed move, and reports it at the end. Members of a group follow their owner; global tasks stay. */
+async function migrateAll(
+  client: ApiClient,
+  what: string,
+  tasks: readonly TaskView[],
+  options: Options,
+): Promise<void> {
   const { to } = options;
   const target = to === undefined ? null : (await client.get<NodeView>(`/v1/nodes/${encodeURIComponent(to)}`)).id;
-  const running = runningCopies(ofJob);
+  const running = runningCopies(
+    tasks.filter(({ group, mode }) => mode !== 'global' && !tasks.some(({ name }) => name === group)),
+  );
   for (const { task, slot, nodeId, node } of running)
     if (nodeId === target) print(`${nameOf(task, slot)}: runs on ${node} already`);
   const elsewhere = running.filter(({ nodeId }) => nodeId !== target);
   const failed = await moveAll(client, elsewhere, options);
-  if (running.length === 0) note(`nothing of job ${job} runs now`);
-  if (failed > 0)
-    throw new TaskOrgError('refused', `${failed} of ${running.length} replicas of job ${job} did not move`);
+  if (running.length === 0) note(`nothing of ${what} runs now`);
+  if (failed > 0) throw new TaskOrgError('refused', `${failed} of ${running.length} replicas of ${what} did not move`);
 }

@@ -38,6 +38,11 @@ const UNPROTECTED: Column<TaskView> = {
   width: 36,
 };
 
+function updateOf({ update, slots }: TaskView): string {
+  if (update === undefined || update.status === 'completed') return '';
+  return update.updated < slots.length ? `${update.status} ${update.updated}/${slots.length}` : update.status;
+}
+
 const BRANCH_COLUMN: Column<TaskView> = {
   title: 'SET ASIDE',
   value: ({ data }) => (data?.branches ? `${data.branches} branch${data.branches === 1 ? '' : 'es'}` : ''),
@@ -76,6 +81,7 @@ export function psCommand(program: Command): void {
           },
           { title: 'STARTED', value: (t) => age(t.startedAt) },
           { title: 'GENERATION', value: (t) => t.generation },
+          ...(listing.items.some(updateOf) ? [{ title: 'UPDATE', value: updateOf }] : []),
           ...(listing.items.some((t) => t.data !== null) ? DATA_COLUMNS : []),
           ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
           ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),

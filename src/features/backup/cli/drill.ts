@@ -2,7 +2,9 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { DrillView, VolumeView } from '../../../services/api/schemas-data.ts';
 import { examples, formatOption, withClient } from '../../../terminal/command.ts';
-import { bytes, type Column, type Listing, printList } from '../../../terminal/output.ts';
+import { bytes, type Column, type Listing, note, printList } from '../../../terminal/output.ts';
+import { tasksOfStack } from '../../../client/stack-tasks.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
 
 const seconds = (ms: number): string => (ms === 0 ? '-' : `${(ms / 1000).toFixed(1)} s`);
 
@@ -16,12 +18,32 @@ const COLUMNS: readonly Column<DrillView>[] = [
   { title: 'ERROR', value: (d) => d.error },
 ];
 
+async function setsToDrill(
+  client: ApiClient,
+  task: string | undefined,
+  stack: string | undefined,
+): Promise<readonly { id: string }[]> {
+  if (task !== undefined && stack === undefined)
+    return (await client.get<Listing<VolumeView>>(`/v1/volumes?task=${encodeURIComponent(task)}`)).items;
+  if (task !== undefined || stack === undefined)
+    throw new TaskOrgError('invalid_input', 'expected either a task, or --stack', { hint: 'task-org drill --help' });
+  const tasks = await tasksOfStack(client, stack);
+  const skipped = tasks.filter(({ data, group }) => data === null || group !== undefined);
+  if (skipped.length === tasks.length) throw new TaskOrgError('refused', `no task of stack ${stack} has backups`);
+  if (skipped.length > 0)
+    note(`not drilled, without backups of their own: ${skipped.map(({ name }) => name).join(', ')}`);
+  return tasks
+    .filter((one) => !skipped.includes(one))
+    .flatMap(({ name, slots }) => slots.map(({ slot }) => ({ id: `${name}.${slot}` })));
+}
+
 export function drillCommand(program: Command): void {
   const command = program
-    .command('drill <task>')
+    .command('drill [task]')
     .description(
       'prove that a task would come back: start a temporary replica from its newest backup on another machine',
     )
+    .option('--stack <name>', 'every task of this stack that has backups, one after the other')
     .option('--on <node>', 'machine to use (default: where the task would fail over)')
     .addOption(formatOption('table, or json (one object a line)'));
   command.addHelpText(
@@ -33,22 +55,30 @@ for 3 seconds, or, where restart is "no", to end with exit code 0.
 ${examples('task-org drill db', 'task-org drill db --on node3', 'task-org drill web.1 --format json')}`,
   );
   command.action(
-    withClient(command, async (client, task: string, { on, format }: { on?: string; format?: string }) => {
-      const { items } = await client.get<Listing<VolumeView>>(`/v1/volumes?task=${encodeURIComponent(task)}`);
-      const done: DrillView[] = [];
-      try {
-        for (const { id } of items)
-          done.push(
-            await client.json('POST', `/v1/volumes/${encodeURIComponent(id)}/drill`, on === undefined ? {} : { on }),
-          );
-      } finally {
-        if (done.length > 0) printList({ items: done }, COLUMNS, (d) => d.set, format === undefined ? {} : { format });
-      }
-      const failed = done.filter((d) => !d.ok).length;
-      if (failed > 0)
-        throw new TaskOrgError('refused', `${failed} of ${done.length} would not have come back`, {
-          hint: `task-org backup verify ${task} says whether it is the data`,
-        });
-    }),
+    withClient(
+      command,
+      async (
+        client,
+        task: string | undefined,
+        { on, format, stack }: { on?: string; format?: string; stack?: string },
+      ) => {
+        const items = await setsToDrill(client, task, stack);
+        const done: DrillView[] = [];
+        try {
+          for (const { id } of items)
+            done.push(
+              await client.json('POST', `/v1/volumes/${encodeURIComponent(id)}/drill`, on === undefined ? {} : { on }),
+            );
+        } finally {
+          if (done.length > 0)
+            printList({ items: done }, COLUMNS, (d) => d.set, format === undefined ? {} : { format });
+        }
+        const failed = done.filter((d) => !d.ok).length;
+        if (failed > 0)
+          throw new TaskOrgError('refused', `${failed} of ${done.length} would not have come back`, {
+            hint: `task-org backup verify ${task ?? 'TASK'} says whether it is the data`,
+          });
+      },
+    ),
   );
 }

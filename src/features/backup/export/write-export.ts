@@ -34,6 +34,8 @@ export interface ExportOptions {
   readonly dir: string;
   /** Undefined: all. */
   readonly task: string | undefined;
+  /** Instead of `task`: all tasks of a stack. */
+  readonly stack?: string | undefined;
   /** Exports kept, this one too. */
   readonly keep: number;
   readonly images: boolean;
@@ -70,8 +72,8 @@ export async function writeExport(
   teller: ProgressReporter,
   onKey: (key: Uint8Array, isNew: boolean) => Promise<void>,
 ): Promise<Exported> {
-  const { dir, task } = options;
-  const path = `/v1/export${task === undefined ? '' : `?task=${encodeURIComponent(task)}`}`;
+  const { dir, task, stack } = options;
+  const path = `/v1/export?${new URLSearchParams({ ...(task !== undefined && { task }), ...(stack !== undefined && { stack }) })}`;
   const before = await client.get<ExportView>(path);
   const dataKeys = before.dataKeys.map((text) => new Uint8Array(Buffer.from(text, 'base64url')));
   try {
@@ -121,7 +123,7 @@ async function retire(dir: string, keep: number, copier: ChunkCopier): Promise<v
     await copier.keepOnly(new Set(kept.flatMap(({ about }) => about.whole)));
 }
 
-function leftOutOf({ tasks, removed }: ExportView, { task }: ExportOptions): readonly string[] {
+function leftOutOf({ tasks, removed }: ExportView, { task, stack }: ExportOptions): readonly string[] {
   const isKept = ({ document, hasImageVolumes }: TaskView): boolean => {
     const fields = document as Pick<TaskSpec, 'volumes' | 'group'> & { readonly backup: unknown };
     return (ownDataVolumes(fields).length === 0 && !hasImageVolumes) || fields.backup !== 'off';
@@ -134,7 +136,7 @@ function leftOutOf({ tasks, removed }: ExportView, { task }: ExportOptions): rea
     if (volumes.some(isReproducible)) off.push(`${name} (read-only project files: compose up delivers them again)`);
   }
   const orphans = removed.filter((set) => !new RegExp(SEED_PATTERN).test(set.replace(/\.0$/, '')));
-  return task === undefined ? [...off, ...orphans.map((set) => `${set} (its task was removed)`)] : off;
+  return (task ?? stack) === undefined ? [...off, ...orphans.map((set) => `${set} (its task was removed)`)] : off;
 }
 
 async function contentsOf(
@@ -146,8 +148,11 @@ async function contentsOf(
   const fresh: ExportedTask[] = [];
   for (const task of now.tasks) fresh.push(await exportTask(work, task));
   const names = new Set(fresh.map(({ name }) => name));
-  // One task alone takes its place among those of the last export.
-  const others = options.task === undefined ? [] : (work.last?.tasks ?? []).filter(({ name }) => !names.has(name));
+  const isReplaced = ({ name, document }: ExportedTask): boolean =>
+    names.has(name) || (options.stack !== undefined && (document as { stack?: string }).stack === options.stack);
+  // One task or stack takes its place among those of the last export.
+  const others =
+    (options.task ?? options.stack) === undefined ? [] : (work.last?.tasks ?? []).filter((one) => !isReplaced(one));
   const tasks = [...others, ...fresh];
   return {
     clusterId: now.clusterId,

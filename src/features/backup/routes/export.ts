@@ -115,19 +115,26 @@ export function exportRoutes(app: FastifyInstance, ctx: BackupApiContext): void 
     },
   );
 
-  app.get<{ Querystring: { task?: string } }>(
+  app.get<{ Querystring: { task?: string; stack?: string } }>(
     '/export',
     {
       schema: {
         summary: 'Read the records and data keys for an export (linearizable)',
-        querystring: query({ task: Type.Optional(Type.String({ description: 'this task alone' })) }),
+        querystring: query({
+          task: Type.Optional(Type.String({ description: 'this task alone' })),
+          stack: Type.Optional(Type.String({ description: 'this stack alone' })),
+        }),
         response: { 200: ExportView, ...errors },
       },
     },
     async (request) => {
       expectOk(await ctx.driver.readCurrent(), 'export');
       const { tasks, settings, dataSets, taskNames, tables, catalog } = peer.state();
-      const chosen = request.query.task === undefined ? [...tasks.values()] : [findTask(peer, request.query.task)];
+      const { stack } = request.query;
+      const inScope = [...tasks.values()].filter(({ spec }) => stack === undefined || spec.stack === stack);
+      if (stack !== undefined && inScope.length === 0)
+        throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls' });
+      const chosen = request.query.task === undefined ? inScope : [findTask(peer, request.query.task)];
       return {
         clusterId: ctx.clusterId,
         at: ctx.clock.wall(),

@@ -4,11 +4,11 @@ import type { Clock } from '../../../ports/clock.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import type { ImageStore } from '../../../ports/images.ts';
 import type { Log } from '../../../ports/log.ts';
+import { specsInUse } from '../../rollout/model.ts';
 
-/** Also the time that a replaced version stays available for a rollback, at least. */
 export const CLEANUP_EVERY_MS = 3_600_000;
 
-/** Returns a job that removes pinned references that no task used in two passes in a row. It does nothing until a pass is due. */
+/** Returns a job that removes pinned references that no task or revision used in two passes in a row. It does nothing until a pass is due. */
 export function createPinCleanup(deps: {
   readonly peer: Pick<Peer, 'state'>;
   readonly imageStore: Pick<ImageStore, 'list'>;
@@ -25,7 +25,7 @@ export function createPinCleanup(deps: {
     const unused = new Set(
       (await imageStore.list(signal)).flatMap(({ references }) => references.filter(isPinnedReference)),
     );
-    for (const { spec } of peer.state().tasks.values())
+    for (const spec of specsInUse(peer.state()))
       for (const pin of currentPins(spec)) unused.delete(pinnedReference(spec.image, pin));
     for (const image of [...unused].filter((one) => unusedBefore.has(one)))
       await catalog

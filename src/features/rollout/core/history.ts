@@ -53,8 +53,9 @@ export function deleteHistory(change: Change, id: TaskId): void {
   histories.delete(change, id);
 }
 
-/** The data set that a slot writes to, if it is backed up. */
+/** The data set that a slot writes to, if it is backed up. A group has one, its owner's. */
 export function dataSetAt(spec: TaskSpec, slot: number): DataSetId | undefined {
+  if (spec.group !== undefined) return dataSetOf(spec.group, 0);
   return spec.backup === undefined ? undefined : dataSetOf(spec.name, slot);
 }
 

@@ -81,6 +81,8 @@ export function release(change: Change, task: TaskRecord, slots: readonly number
     const set = dataSetAt(old.spec, slot);
     const ran = histories.get(change.state, task.id)?.findLast((one) => one.specVersion === old.specVersion);
     if (old === task || set === undefined || ran === undefined) continue;
+    // Replicas that share their data keep its state from before the first of them.
+    if (old.spec.group !== undefined && ran.backups.length > 0) continue;
     const newest = newestBackup(change.state.dataSets.get(set));
     if (newest !== undefined) keepBackup(change, task.id, ran.revision, set, newest.root);
     unsaved.push({ slot, revision: ran.revision });

@@ -10,6 +10,7 @@ import { showProgress } from '../../../../terminal/progress.ts';
 
 interface Options {
   readonly all?: boolean;
+  readonly stack?: string;
   readonly to: string;
   readonly keep: number;
   readonly keyFile?: string;
@@ -26,6 +27,7 @@ export function exportCommands(backup: Command): void {
     .description('export tasks, data, settings and images to a directory, encrypted and incrementally')
     .requiredOption('--to <dir>', 'a directory of its own, on a disk that the cluster does not need')
     .option('--all', 'every task, and the settings')
+    .option('--stack <name>', 'every task of this stack')
     .option('--keep <n>', 'number of exports to keep', whole(1, 10_000), KEPT)
     .option('--key-file <file>', 'recovery key file; created if missing')
     .option('--without-images', 'do not export images')
@@ -45,8 +47,8 @@ export function exportCommands(backup: Command): void {
 }
 
 async function exportTasks(client: ApiClient, task: string | undefined, options: Options): Promise<void> {
-  if ((task === undefined) === (options.all !== true))
-    throw new TaskOrgError('invalid_input', 'expected the name of a task, or --all', {
+  if ([task, options.stack, options.all].filter((one) => one !== undefined).length !== 1)
+    throw new TaskOrgError('invalid_input', 'expected the name of a task, or --all, or --stack', {
       hint: 'task-org backup export --all --to DIR',
     });
   const { writeExport } = await import('../../export/write-export.ts');
@@ -57,7 +59,7 @@ async function exportTasks(client: ApiClient, task: string | undefined, options:
   const progress = showProgress(format === 'json');
   const done = await writeExport(
     client,
-    { dir: resolve(to), task, keep, images: withoutImages !== true, key: given },
+    { dir: resolve(to), task, stack: options.stack, keep, images: withoutImages !== true, key: given },
     progress,
     async (key, isNew) => {
       if (keyFile !== undefined) {

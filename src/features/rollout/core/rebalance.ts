@@ -1,0 +1,83 @@
+import { slotText } from '../../../core/lease/keys.ts';
+import { withMembers } from '../../../';
+import { fleetOf, placeOnCluster } from '../../../core/master/place-on-cluster.ts';
+import type { Outlook } from '../../../core/master/what-if.ts';
+import { whyBoundToMachine } from '../../../core/scheduling/machine-bound.ts';
+import { membersOf } from '../../../core/state/groups.ts';
+import { type NodeId, taskId } from '../../../model/ids.ts';
+import { volumesOf } from '../../../model/image-volumes.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+
+export const MAX_MOVES = 100;
+/** Bounds the time of one plan where many replicas fit nowhere else. */
+const MAX_ATTEMPTS = 5_000;
+
+export interface PlannedMove {
+  readonly task: TaskRecord;
+  readonly slot: number;
+  readonly from: NodeId;
+  readonly to: NodeId;
+}
+
+/** A move must lose neither data nor the progress of a run. Compose services run for ever whatever their restart policy. */
+function isMovable(task: TaskRecord): boolean {
+  const { spec } = task;
+  if (task.rollout !== undefined || spec.mode === 'global' || spec.cpuset !== undefined) return false;
+  if (spec.restart.policy !== 'always' && spec.stack === undefined) return false;
+  return whyBoundToMachine({ ...spec, volumes: volumesOf(task) }) === undefined;
+}
+
+/**
+ * Moves that first spread each task's replicas, then even out replicas per core. Each improves that order strictly, so repeated
+ * runs come to rest. Tasks without data go first.
+ */
+export function planRebalance(now: Outlook): PlannedMove[] {
+  const { state } = now;
+  const fleet = fleetOf(state);
+  const machines = () =>
+    [...state.peers.keys()]
+      .filter(now.isAlive)
+      .sort()
+      .flatMap((id) => fleet.candidate(now, id) ?? []);
+  const replicas = [...state.tasks.values()]
+    .filter((task) => task.spec.group === undefined && [task, ...membersOf(state, task.spec.name)].every(isMovable))
+    .sort((a, b) => Number(!!a.spec.backup) - Number(!!b.spec.backup) || a.acceptedIndex - b.acceptedIndex)
+    .flatMap((task) =>
+      task.slots.flatMap(({ slot, state: at }) =>
+        at.kind === 'assigned' && !at.move ? { task, slot, from: at.node } : [],
+      ),
+    );
+  const remaining = new Set(replicas);
+  const moves: PlannedMove[] = [];
+  let candidates = machines();
+  let attempts = 0;
+  for (const siblingGap of [2, 1])
+    for (const replica of remaining) {
+      if (moves.length >= MAX_MOVES || attempts >= MAX_ATTEMPTS) return moves;
+      const { task, slot, from } = replica;
+      const source = candidates.find(({ id }) => id === from);
+      if (source === undefined) continue;
+      const requests = withMembers(state, { taskId: task.id, slot, spec: task.spec, avoid: new Map() });
+      const siblings = (machine: typeof source): number => machine.copiesOf.get(task.id) ?? 0;
+      const loadAfter = (machine: typeof source): number => (machine.used.copies + requests.length) / machine.cpus;
+      const target = candidates
+        .filter((one) => siblings(source) - siblings(one) >= siblingGap)
+        .filter((one) => siblingGap > 1 || loadAfter(one) < source.used.copies / source.cpus)
+        .sort((a, b) => siblings(a) - siblings(b) || loadAfter(a) - loadAfter(b))
+        .find(({ id }) => {
+          attempts++;
+          return [...placeOnCluster(now, requests, { fleet, isReachable: now.isAlive, only: id }).values()].every(
+            ({ ok }) => ok,
+          );
+        });
+      if (target === undefined) continue;
+      for (const request of requests) {
+        const id = taskId(request.taskId);
+        fleet.hold(slotText({ taskId: id, slot: request.slot }), target.id, state.tasks.get(id), true);
+      }
+      moves.push({ ...replica, to: target.id });
+      remaining.delete(replica);
+      candidates = machines();
+    }
+  return moves;
+}

@@ -1,0 +1,51 @@
+import { ownerOf } from '../../core/state/apply-data.ts';
+import { membersOf } from '../../core/state/groups.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { type ApiContext, expectOk, proposeOrThrow } from '../../services/api/context.ts';
+import { untilGone } from '../../services/api/stop-task.ts';
+import { checkKeptData, rollBackTask } from './core/commands.ts';
+import { historyOf, previousRevision, revisionOf, specOf } from './core/history.ts';
+import { sameReplicas } from './model.ts';
+
+/** Returns a task to an earlier revision. With data, everything that writes to it is stopped first, and started again. */
+export async function rollBack(
+  ctx: ApiContext,
+  task: TaskRecord,
+  { to, withData = false }: { readonly to?: number; readonly withData?: boolean },
+): Promise<{ revision: number; changed: boolean }> {
+  const state = ctx.driver.peer.state();
+  const { name } = task.spec;
+  const hint = `task-org history ${name}`;
+  const target =
+    to === undefined ? previousRevision(state, task) : historyOf(state, task).find((one) => one.revision === to);
+  const spec = target && specOf(state, task, target.revision);
+  if (target === undefined || spec === undefined)
+    throw new TaskOrgError(
+      'not_found',
+      `task ${name} has no ${to === undefined ? 'earlier revision' : `revision ${to}`}`,
+      { hint },
+    );
+  if (!withData && sameReplicas(task.spec, { ...spec, name })) return { revision: target.revision, changed: false };
+  const obstacle = withData ? checkKeptData(state, target) : undefined;
+  if (obstacle !== undefined) throw new TaskOrgError('refused', `task ${name}: ${obstacle.reason}`, { hint });
+  const writers = withData
+    ? [...new Set([task, ...target.backups.flatMap(({ set }) => ownerOf(state, set)?.task ?? [])])]
+    : [];
+  const running = writers.filter(({ desired }) => desired === 'running');
+  const desire = ({ id }: TaskRecord, desired: TaskRecord['desired']) =>
+    proposeOrThrow(ctx, `rollback of ${name}`, { type: 'task.desire', taskId: id, desired, restart: false });
+  try {
+    for (const one of running) await desire(one, 'stopped');
+    for (const one of writers.flatMap((writer) => [writer, ...membersOf(state, writer.spec.name)]))
+      await untilGone(ctx, one);
+    const body = { taskId: task.id, revision: revisionOf(task), to: target.revision, withData };
+    expectOk(
+      await ctx.driver.propose(rollBackTask.create({ by: ctx.self, at: ctx.clock.wall() }, body)),
+      `rollback of ${name}`,
+    );
+  } finally {
+    for (const one of running) await desire(one, 'running');
+  }
+  return { revision: target.revision, changed: true };
+}
