@@ -65,7 +65,7 @@ export function groupOutage(
 }
 
 /** Extends an owner's request by its members, so that it goes where all fit. One that never had a machine blocks no failover. */
-function withMembers(state: ClusterState, request: PlacementRequest): PlacementRequest[] {
+export function withMembers(state: ClusterState, request: PlacementRequest): PlacementRequest[] {
   const members = canOwnGroup(request.spec) ? membersOf(state, request.spec.name) : [];
   if (members[0] === undefined) return [request];
   const isStarting = groupOwner(state, members[0].spec)?.slots[0]?.state.kind === 'pending';

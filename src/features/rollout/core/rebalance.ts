@@ -1,5 +1,5 @@
 import { slotText } from '../../../core/lease/keys.ts';
-import { withMembers } from '../../../';
+import { withMembers } from '../../../core/master/groups.ts';
 import { fleetOf, placeOnCluster } from '../../../core/master/place-on-cluster.ts';
 import type { Outlook } from '../../../core/master/what-if.ts';
 import { whyBoundToMachine } from '../../../core/scheduling/machine-bound.ts';
