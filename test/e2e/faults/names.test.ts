@@ -53,6 +53,7 @@ describe.skipIf(process.platform !== 'linux')('names and ingress ports of proces
       name: 'echo',
       runtime: 'process',
       command: [process.execPath, '-e', SERVER],
+      healthCheck: { tcp: 7, interval: '500ms', retries: 20 },
       ports: [{ host: port, container: 7, mode: 'ingress' }],
     });
     holder = Number((await cluster.untilRunning(1, 'echo')).node.slice('node'.length));

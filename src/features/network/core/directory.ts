@@ -17,6 +17,8 @@ export interface ServiceReplica {
   readonly node: NodeId;
   /** Absent when it is not on the service network. Every start gets a new one. */
   readonly address?: string;
+  /** Tells one start from the next where there is no address. */
+  readonly startId?: string;
   readonly ports: ReplicaFact['ports'];
   /** Running and passing its health check, by its machine's last report. */
   readonly healthy: boolean;
@@ -71,21 +73,22 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
 
 function knownReplicas({ state, facts, previous = [] }: DirectoryInput): ServiceReplica[] {
   const unreported = new Map(previous.map((one) => [`${one.node}/${one.taskId}/${one.slot}`, one]));
-  const wasHealthy = new Set(previous.filter((one) => one.healthy).map((one) => one.address));
+  const wasHealthy = new Set(previous.filter((one) => one.healthy).map((one) => one.address ?? one.startId));
   const replicas: ServiceReplica[] = [];
   for (const [node, { copies }] of facts) {
     for (const fact of copies) {
       const { taskId, slot, generation, address, ports, health, state: phase } = fact;
       if (phase !== 'preparing') unreported.delete(`${node}/${taskId}/${slot}`);
       if (phase !== 'running' && phase !== 'stopping') continue;
+      const startId = `${node}/${fact.handle}/${fact.startedAt}`;
       // A restarted agent reports `starting` until its first check.
-      const passes = health === 'starting' ? address !== undefined && wasHealthy.has(address) : health !== 'unhealthy';
+      const passes = health === 'starting' ? wasHealthy.has(address ?? startId) : health !== 'unhealthy';
       replicas.push({
         taskId,
         slot,
         generation,
         node,
-        ...(address && { address }),
+        ...(address ? { address } : { startId }),
         ports,
         ...(isDraining(state.tasks.get(taskId), fact) && { draining: true }),
         healthy: phase === 'running' && passes,
