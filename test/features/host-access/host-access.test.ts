@@ -1,0 +1,136 @@
+import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { place } from '../../../src/core/scheduling/scheduling.ts';
+import type { Candidate, PlacementRequest } from '../../../src/core/scheduling/types.ts';
+import { withHostPins } from '../../../src/core/state/host-pins.ts';
+import { checkDrillable, enforceAllowList } from '../../../src/features/host-access/enforce.ts';
+import { resolveConfig } from '../../../src/model/config.ts';
+import { allowLine, missingGrants, requiredGrants } from '../../../src/model/host-access.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { documentOf } from '../../../src/model/task-document-of.ts';
+import { parseTaskDocument } from '../../../src/model/task-document.ts';
+import type { TaskSpec } from '../../../src/model/task-spec.ts';
+import { admit, assign, init, remove, story, submit } from '../../core/state/fixtures.ts';
+
+function spec(fields: object): TaskSpec {
+  const parsed = parseTaskDocument({ name: 'app', image: 'app', ...fields });
+  if (!parsed.ok) throw new Error(parsed.issues.map(({ path, message }) => `${path}: ${message}`).join('\n'));
+  return parsed.spec;
+}
+
+describe('container options', () => {
+  it('survive an export, and leave no trace at their defaults', () => {
+    const full = spec({
+      shmSize: '1g',
+      ulimits: { nofile: 5 },
+      extraHosts: ['a=[::1]'],
+      binds: ['/a//b/:/c:ro,rslave'],
+      secrets: ['s'],
+      groupAdd: [5],
+    });
+    expect(full).toMatchObject({
+      shmSize: 2 ** 30,
+      extraHosts: ['a:::1'],
+      binds: [{ source: '/a/b', readOnly: true }],
+    });
+    expect(spec(documentOf(full))).toEqual(full);
+    expect(spec({ privileged: false, tmpfs: [], sysctls: {}, secrets: [] })).toStrictEqual(spec({}));
+  });
+
+  it.each<object>([
+    { binds: ['/a/../b:/c'] },
+    { binds: [{ source: '/a/..', target: '/c' }] },
+    { binds: ['a:/c'] },
+    { binds: [null] },
+    { ulimits: { files: 1 } },
+    { ulimits: { nofile: null } },
+    { ulimits: { nofile: { soft: 2, hard: 1 } } },
+    { dns: ['name'] },
+    { extraHosts: ['a'] },
+    { pid: 'container:x' },
+    { tmpfs: ['/a', '/a/:size=1m'] },
+    { secrets: [{ source: 's', target: '../x' }] },
+    { secrets: [{ source: 's', env: 'A' }], env: { A: 1 } },
+    { readOnly: true, runtime: 'process' },
+  ])('refuses %j', (fields) => {
+    expect(() => spec(fields)).toThrow(new RegExp(`^${Object.keys(fields)[0]}`, 'm'));
+  });
+});
+
+describe('the allow-list', () => {
+  it.each<[object, string[], string[]]>([
+    [{ capAdd: ['net_admin'], securityOpt: ['no-new-privileges:true'] }, [], []],
+    [{ capAdd: ['cap_sys_admin'], securityOpt: ['seccomp:unconfined'] }, [], ['unconfined', 'cap:SYS_ADMIN']],
+    [{ capAdd: ['ALL'], networks: ['host'], pid: 'host' }, ['privileged'], ['host-network', 'host-pid']],
+    [{ binds: ['/srv/a:/a:ro', '/srv/b:/b', '/srv2, é:/c:ro'] }, ['/srv/:ro'], ['/srv/b', '/srv2, é:ro']],
+    [{ binds: [{ source: '/srv/a:ro', target: '/a' }] }, ['/srv:ro'], ['/srv/a:ro:rw']],
+    [{ binds: ['/run:/a:ro'] }, ['/'], ['engine-socket']],
+  ])('%j under %j lacks %j, and the printed line allows it', (fields, allow, missing) => {
+    const grants = requiredGrants(spec(fields));
+    expect(missingGrants(grants, allow)).toEqual(missing);
+    const resolved = resolveConfig({ file: { path: 'peer.yaml', text: allowLine([...allow, ...missing]) } });
+    expect(resolved.ok && missingGrants(grants, resolved.config.allow)).toEqual([]);
+  });
+
+  it('is enforced on the machine, after resolving links', async () => {
+    const dir = realpathSync(mkdtempSync(join(tmpdir(), 'toallow-')));
+    onTestFinished(() => rmSync(dir, { recursive: true }));
+    for (const name of ['open', 'closed']) mkdirSync(join(dir, name));
+    symlinkSync('../closed', join(dir, 'open/link'));
+    const linked = spec({ binds: [`${dir}/open/link:/a`] });
+    await expect(enforceAllowList(spec({ privileged: true }), [])).rejects.toThrow('does not allow privileged');
+    await expect(enforceAllowList(linked, [`${dir}/open`])).rejects.toThrow(`does not allow ${dir}/closed`);
+    expect((await enforceAllowList(linked, [`${dir}/open/link`])).binds).toMatchObject([{ source: `${dir}/closed` }]);
+    expect(() => checkDrillable(linked)).toThrow('could change the machine');
+  });
+});
+
+describe('placement', () => {
+  const machine = (name: string, allow = ['/srv'], paths = ['/srv/a']): Candidate => ({
+    id: nodeId(name),
+    name,
+    labels: {},
+    os: 'linux',
+    arch: 'x64',
+    cpus: 1,
+    memoryBytes: 1,
+    gpus: 0,
+    devices: [],
+    runtimes: ['docker'],
+    images: ['app'],
+    canFence: true,
+    used: { cpus: 0, memoryBytes: 0, gpus: 0, copies: 0, hostPorts: new Set() },
+    copiesOf: new Map(),
+    load: 0,
+    hostAccess: { allow, paths },
+  });
+  const request: PlacementRequest = { taskId: 'app', slot: 0, spec: spec({ binds: ['/srv/a:/a'] }), avoid: new Map() };
+
+  it('needs a machine that allows the path and has it', () => {
+    expect(place([request], [machine('n1', []), machine('n2', ['/srv'], []), machine('n3')])).toMatchObject([
+      { node: 'n3' },
+    ]);
+    expect(JSON.stringify(place([request], [machine('n1', ['host-pid'])]))).toContain('allow: [host-pid, /srv/a]');
+  });
+
+  it('pins a writer until it is moved by name or removed with its data', () => {
+    const { state, run } = story(
+      init,
+      admit('n2'),
+      submit('app', request.spec),
+      assign('app', 0, 1, 'n1'),
+      remove('app'),
+    );
+    const elsewhere = (fields: Partial<PlacementRequest> = {}) =>
+      place(withHostPins(state, [{ ...request, ...fields }]), [machine('n2')])[0];
+    expect(elsewhere()).toMatchObject({ ok: false, reason: expect.stringContaining('/srv/a on n1') });
+    expect(elsewhere({ target: { from: nodeId('n1'), to: nodeId('n2'), must: true } })?.ok).toBe(true);
+    expect(elsewhere({ spec: spec({ binds: ['/srv/a:/a:ro'] }) })?.ok).toBe(true);
+    expect(elsewhere({ spec: spec({ binds: ['/srv/a:/a'], onNodeLoss: 'reschedule' }) })?.ok).toBe(true);
+    run(submit('again', request.spec));
+    run(remove('again', true));
+    expect(elsewhere()?.ok).toBe(true);
+  });
+});
