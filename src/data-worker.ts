@@ -23,6 +23,11 @@ switch (role) {
     serveImages(parentPort, options);
     break;
   }
+  case 'code': {
+    const { serveCode } = await import('./features/code/worker/code-worker.ts');
+    serveCode(parentPort, options);
+    break;
+  }
   case 'sealing': {
     const { sealForAnother } = await import('./adapters/chunks/parallel-sealer.ts');
     sealForAnother(options as Parameters<typeof sealForAnother>[0]);

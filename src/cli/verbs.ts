@@ -61,6 +61,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => (await import('./commands/task/stats.ts')).statsCommand,
     ],
     ['why', 'explain what happened to a task', async () => (await import('./commands/task/why.ts')).whyCommand],
+    [
+      'code',
+      'compile and run programs in a sandbox',
+      async () => (await import('../features/code/cli/index.ts')).codeCommands,
+    ],
   ],
   'Data and images': [
     [

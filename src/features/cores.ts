@@ -1,5 +1,6 @@
 import type { FeatureCore } from '../core/peer/feature.ts';
 import { backupCore } from './backup/core.ts';
+import { codeCore } from './code/core/index.ts';
 import { composeCore } from './compose/core/index.ts';
 import { networkCore } from './network/core/commands.ts';
 import { mountsCore } from './mounts/core.ts';
@@ -16,4 +17,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   rolloutCore,
   secretsCore,
   hostAccessCore,
+  codeCore,
 ];

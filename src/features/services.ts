@@ -1,5 +1,6 @@
 import type { FeatureService } from '../services/feature-service.ts';
 import { type BackupService, createBackupService } from './backup/start.ts';
+import { createCodeService } from './code/start.ts';
 import type { FeatureContext } from './context.ts';
 import { createImageService, type ImageService } from './images/start.ts';
 import { SidecarService } from './sidecar/service.ts';
@@ -26,7 +27,14 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const images = createImageService(ctx, secrets.registryLogin);
   const backup = await createBackupService(ctx, images, secrets);
   const mounts = createMountService(ctx, backup);
-  const all: FeatureService[] = [images, backup, createComposeService(ctx), mounts, new SidecarService(ctx)];
+  const all: FeatureService[] = [
+    images,
+    backup,
+    createComposeService(ctx),
+    mounts,
+    new SidecarService(ctx),
+    createCodeService(ctx, backup, images),
+  ];
   all.push(createRolloutService(ctx, images));
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
   return { images, hostAccess, backup, mounts, all: [hostAccess, ...all, secrets] };

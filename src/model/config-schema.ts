@@ -196,6 +196,14 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       'DNS servers of other clusters, as DOMAIN=IP:PORT.',
     ),
   }),
+  code: section('Programs submitted with task-org code run.', {
+    slots: whole(0, 0, 256, 'Programs that run here at once. 0: half of the cores.'),
+    memory: size('0', 'Sum of their memory limits. 0: half of the memory.'),
+    allowUnsandboxed: flag(
+      false,
+      'Run programs even if bubblewrap is missing, with access to the files and network of this machine.',
+    ),
+  }),
   reserved: section('Kept free of tasks for the machine itself.', {
     cpus: number(0, 0, 4096, 'Cores.'),
     memory: size('0', 'Memory.'),

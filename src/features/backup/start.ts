@@ -1,6 +1,7 @@
 import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
+import type { ChunkFilesOptions } from '../../adapters/chunks/chunk-files.ts';
 import { openChunkStore } from '../../adapters/chunks/chunk-store.ts';
 import { steadyTime } from '../../adapters/chunks/steady-time.ts';
 import { directListen } from '../../adapters/direct/direct-server.ts';
@@ -10,7 +11,7 @@ import { type ChunkExchange, createChunkExchange, METHOD_DIRECT } from './servic
 import { createDirectChannel } from './service/direct-channel.ts';
 import { createBackupScheduler, type BackupScheduler } from './service/backup-scheduler.ts';
 import { InitialTransfers } from './service/initial-transfers.ts';
-import type { BackupContext } from './service/context.ts';
+import type { BackupContext, ChunkUser } from './service/context.ts';
 import { createSetLocks } from './service/set-locks.ts';
 import { startMaintenance } from './service/maintenance.ts';
 import { type AgentDrills, openDrills } from './service/start-drills.ts';
@@ -30,6 +31,9 @@ export interface BackupService extends FeatureService {
   readonly exchange: ChunkExchange;
   readonly drills: AgentDrills;
   readonly remote: RemoteData;
+  /** For opening the chunk store on another thread. */
+  readonly chunkOptions: ChunkFilesOptions;
+  readonly chunkUsers: ChunkUser[];
 }
 
 /** The data layer of this machine. Its threads start when there is data. */
@@ -59,7 +63,9 @@ export async function createBackupService(
   });
   const direct = createDirectChannel({ transport, chunks: store, clock, method: METHOD_DIRECT, log });
   const exchange = createChunkExchange({ transport, store, trees, clock, direct });
+  const chunkUsers: ChunkUser[] = [];
   const room: BackupContext = {
+    chunkUsers,
     peer: driver.peer,
     propose: driver.propose,
     runtime: deps.runtime,
@@ -99,6 +105,8 @@ export async function createBackupService(
     exchange,
     drills,
     remote,
+    chunkOptions: chunks,
+    chunkUsers,
     routes: (app, api) =>
       backupRoutes(app, {
         ...api,

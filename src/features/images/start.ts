@@ -17,6 +17,8 @@ import type { ClusterLogin } from '../../adapters/docker/images/registry-credent
 export interface ImageService extends FeatureService {
   readonly operations: ImageApiContext['images'];
   readonly tasks: TaskImages;
+  /** Resolves when the image is in this machine's engine. */
+  readonly fetch: (image: string, signal: AbortSignal) => Promise<void>;
 }
 
 /** Images of this machine's engine, from and to the others. Its thread starts when an image is wanted. */
@@ -58,6 +60,7 @@ export function createImageService(deps: FeatureContext, login: ClusterLogin): I
   return {
     tasks,
     operations,
+    fetch: (image, signal) => keeper.bring(image, signal),
     routes: (app, api) => imageRoutes(app, { ...api, images: operations }),
     preStart: async (replica, { runtime, signal, onProgress }) =>
       runtime.kind === 'docker' ? await prepareImage(tasks, runtime, replica, signal, onProgress) : replica,

@@ -1,6 +1,6 @@
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { ClientResult } from '../../../core/peer/types.ts';
-import type { DataSetId, VerifiedRestore } from '../../../model/backups.ts';
+import type { ChunkId, DataSetId, VerifiedRestore } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { ChunkStore } from '../../../ports/chunk-store.ts';
 import type { Clock } from '../../../ports/clock.ts';
@@ -12,12 +12,20 @@ import type { ChunkExchange } from './chunk-exchange.ts';
 import type { InitialTransfers } from './initial-transfers.ts';
 import type { SetLocks } from './set-locks.ts';
 
+/** Another feature that keeps data in the chunk store. */
+export interface ChunkUser {
+  inUse(): boolean;
+  /** What garbage collection must keep. */
+  liveChunks(): readonly ChunkId[];
+}
+
 /** What the parts of the data layer work with. */
 export interface BackupContext {
   readonly peer: Peer;
   readonly propose: (command: Command) => Promise<ClientResult>;
   readonly runtime: (kind: 'docker' | 'process') => Runtime | undefined;
   readonly store: ChunkStore;
+  readonly chunkUsers?: readonly ChunkUser[];
   readonly exchange: ChunkExchange;
   readonly trees: DataTrees;
   readonly local: LocalData;

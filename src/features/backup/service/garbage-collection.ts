@@ -34,6 +34,7 @@ async function* liveChunks(
     throw new TaskOrgError('no_quorum', 'no chunks are collected while nobody tells which backups there are', {
       retryable: true,
     });
+  for (const user of room.chunkUsers ?? []) yield user.liveChunks();
   const roots = liveRoots(peer.state());
   const held = new Set(backupsHeldBy(peer.state(), peer.self).map((backup) => backup.root));
   for (const { root } of await local.stamps()) if (root !== null) roots.add(root);

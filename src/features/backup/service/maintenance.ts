@@ -90,7 +90,10 @@ export function createRounds(
 
   return async (due) => {
     await handOverOwed(room, signal);
-    const keepsData = room.peer.state().dataSets.size > 0 || (await room.local.stamps()).length > 0;
+    const keepsData =
+      (due.collect && room.chunkUsers?.some((user) => user.inUse())) ||
+      room.peer.state().dataSets.size > 0 ||
+      (await room.local.stamps()).length > 0;
     // What moves data is decided on current records only: an old holder that comes back knows nothing of its successor yet.
     if (!keepsData || !(await deps.current())) return false;
     // First, because the other steps may fail for lack of space.

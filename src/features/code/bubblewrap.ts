@@ -1,0 +1,31 @@
+import { execFile } from 'node:child_process';
+import { readdirSync } from 'node:fs';
+import { MIB } from './model.ts';
+
+export const NOBODY = 65534;
+
+/** Spawn options: never root, and nothing of the agent's environment. */
+export const UNPRIVILEGED = {
+  cwd: '/',
+  env: { PATH: '/usr/local/bin:/usr/bin:/bin', LANG: 'C.UTF-8', HOME: '/tmp' },
+  ...(process.getuid?.() === 0 && { uid: NOBODY, gid: NOBODY }),
+};
+
+/** The machine's toolchains read-only, size-limited scratch space, and no network. */
+export function bubblewrapArgs(diskBytes: number): string[] {
+  const toolConfig = readdirSync('/etc').filter((name) => /^(alternatives$|ld\.so\.|ld-musl|java|python)/.test(name));
+  const visible = ['/usr', '/bin', '/sbin', '/lib', '/lib32', '/lib64', ...toolConfig.map((name) => `/etc/${name}`)];
+  return [
+    ['--unshare-all', '--unshare-user', '--disable-userns', '--die-with-parent', '--new-session'],
+    ['--hostname', 'sandbox', '--proc', '/proc', '--dev', '/dev'],
+    ...visible.map((path) => ['--ro-bind-try', path, path]),
+    ...['/sandbox', '/tmp', '/dev/shm'].map((path) => ['--size', String(diskBytes), '--tmpfs', path]),
+    ['--remount-ro', '/dev', '--remount-ro', '/', '--chdir', '/sandbox'],
+  ].flat();
+}
+
+export const bubblewrapWorks = (): Promise<boolean> =>
+  new Promise<boolean>((resolve) => {
+    const args = [...bubblewrapArgs(MIB), 'prlimit', '--core=0', 'true'];
+    execFile('bwrap', args, { ...UNPRIVILEGED, timeout: 10_000 }, (error) => resolve(error === null));
+  }).catch(() => false);

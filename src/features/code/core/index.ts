@@ -1,0 +1,54 @@
+import type { LeaderController } from '../../../core/peer/controllers.ts';
+import type { FeatureCore } from '../../../core/peer/feature.ts';
+import { monoMs } from '../../../model/ids.ts';
+import {
+  activeRuns,
+  announceExecutor,
+  assignRun,
+  cancelRun,
+  executors,
+  failAttempt,
+  finishedRuns,
+  finishRun,
+  markRunning,
+  pruneRuns,
+  setHolders,
+  submitRun,
+} from './commands.ts';
+import { dispatch, expiredRuns } from './dispatch.ts';
+
+const PRUNE_INTERVAL_MS = 60_000;
+const PRUNE_BATCH = 1000;
+
+const retention: LeaderController = {
+  name: 'code-retention',
+  isActive: (state) => finishedRuns.all(state).size > 0,
+  create: () => {
+    let wakeAt = monoMs(0);
+    return ({ state, self, wall }, now) => {
+      if (now < wakeAt) return { wakeAt };
+      const ids = expiredRuns(state, wall).slice(-PRUNE_BATCH);
+      if (ids.length < PRUNE_BATCH) wakeAt = monoMs(now + PRUNE_INTERVAL_MS);
+      return { wakeAt, commands: ids.length > 0 ? [pruneRuns.create({ by: self, at: wall }, ids)] : [] };
+    };
+  },
+};
+
+export const codeCore: FeatureCore = {
+  records: [activeRuns, finishedRuns, executors],
+  commands: [
+    submitRun,
+    assignRun,
+    markRunning,
+    finishRun,
+    failAttempt,
+    cancelRun,
+    setHolders,
+    pruneRuns,
+    announceExecutor,
+  ],
+  controllers: [
+    { name: 'code-dispatch', isActive: (state) => activeRuns.all(state).size > 0, create: () => dispatch },
+    retention,
+  ],
+};

@@ -1,0 +1,162 @@
+import { randomBytes } from 'node:crypto';
+import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
+import { Type } from 'typebox';
+import { TaskOrgError } from '../../model/errors.ts';
+import { type ApiContext, expectOk } from '../../services/api/context.ts';
+import { bytesOf, errors, query } from '../../services/api/openapi.ts';
+import { streamOf, whileWaited } from '../../services/api/streaming.ts';
+import { activeRuns, allRuns, cancelRun, getRun, submitRun } from './core/commands.ts';
+import { CODE_LIMITS, FILE_NAMES, type FileName, MIB, oneOf, type Run } from './model.ts';
+import { invalid, RunPage, RunRequest, RunView, SearchQuery, tooLarge, toSpec } from './schemas.ts';
+import type { CodeParts } from './service/executor.ts';
+import { searchRuns, viewRun } from './views.ts';
+
+/** Three uploads in base64. Also the limit of all submissions in progress on one peer. */
+const BODY_BYTES = 4 * CODE_LIMITS.uploadBytes + MIB;
+/** Each submission counts as at least this, which bounds their number. */
+const MIN_BODY_BYTES = 128 * 1024;
+const WAIT_MS = 25_000;
+
+const params = Type.Object({ id: Type.String({ minLength: 1, description: 'id, or a unique start of it' }) });
+const response = { 200: RunView, ...errors };
+
+const busy = (reason: string) =>
+  new TaskOrgError('busy', `busy: ${reason}`, { retryable: true, hint: 'try again later' });
+const queueFull = () => busy(`the queue is full (${CODE_LIMITS.unfinishedRuns} unfinished runs)`);
+
+async function findRun({ driver }: ApiContext, id: string): Promise<Run> {
+  // It may have been submitted through another peer a moment ago.
+  if (!getRun(driver.peer.state(), id)) await driver.readCurrent();
+  const exact = getRun(driver.peer.state(), id);
+  const [run, other] = exact ? [exact] : allRuns(driver.peer.state()).filter((one) => one.id.startsWith(id));
+  if (other) throw invalid('id', `several runs start with ${id}; give more of it`);
+  if (!run) throw new TaskOrgError('not_found', `no run ${id}`, { hint: 'task-org code search lists them' });
+  return run;
+}
+
+async function untilFinished({ driver, notices }: ApiContext, id: string, signal: AbortSignal): Promise<void> {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const check = (): void => {
+    if (signal.aborted || !activeRuns.get(driver.peer.state(), id)) resolve();
+  };
+  const unsubscribe = notices.subscribe(check);
+  const timer = setTimeout(resolve, WAIT_MS);
+  signal.addEventListener('abort', check);
+  check();
+  await promise;
+  clearTimeout(timer);
+  unsubscribe();
+}
+
+function limitUploads() {
+  let inProgressBytes = 0;
+  return async (request: FastifyRequest, reply: FastifyReply): Promise<void> => {
+    const bytes = Math.max(MIN_BODY_BYTES, Number(request.headers['content-length'] ?? CODE_LIMITS.uploadBytes));
+    if (bytes > BODY_BYTES) throw tooLarge('the request', BODY_BYTES);
+    if (inProgressBytes + bytes > BODY_BYTES) throw busy('too many uploads are in progress');
+    inProgressBytes += bytes;
+    reply.raw.once('close', () => {
+      inProgressBytes -= bytes;
+    });
+  };
+}
+
+function submitRoute(app: FastifyInstance, api: ApiContext, { worker, files, offers }: CodeParts): void {
+  const { driver, self, clock } = api;
+  // Zips are unpacked one at a time, to bound memory.
+  let previous: Promise<unknown> = Promise.resolve();
+  app.post<{ Body: RunRequest }>(
+    '/code',
+    {
+      bodyLimit: BODY_BYTES,
+      onRequest: limitUploads(),
+      schema: { summary: 'Compile and run a program', body: RunRequest, response: { 201: RunView, ...errors } },
+    },
+    async ({ body }, reply) => {
+      const signal = whileWaited(reply);
+      const spec = toSpec(body);
+      if (activeRuns.all(driver.peer.state()).size >= CODE_LIMITS.unfinishedRuns) throw queueFull();
+      await offers.expectSandbox(spec);
+      const stored = previous.then(() => worker.call('ingest', body, signal));
+      previous = stored.catch(() => {});
+      const input = await files.replicate(await stored, signal);
+      const id = randomBytes(8).toString('hex');
+      const answer = await driver.propose(submitRun.create({ by: self, at: clock.wall() }, { id, spec, input }));
+      if (answer.ok && !answer.result.ok && answer.result.code === 'limit') throw queueFull();
+      expectOk(answer, `submit run ${id}`);
+      const run = await findRun(api, id);
+      return reply.status(201).send(viewRun(driver.peer.state(), run));
+    },
+  );
+}
+
+function downloadRoute(app: FastifyInstance, api: ApiContext, { worker, files }: CodeParts): void {
+  app.get<{ Params: { id: string; file: FileName } }>(
+    '/code/:id/files/:file',
+    {
+      schema: {
+        summary: 'Download an input or output of a run',
+        params: Type.Object({ ...params.properties, file: oneOf(FILE_NAMES) }),
+        response: { 200: bytesOf('application/octet-stream', 'the file'), ...errors },
+      },
+    },
+    async ({ params: { id, file: name } }, reply) => {
+      const signal = whileWaited(reply);
+      if (activeRuns.get(api.driver.peer.state(), id)) await api.driver.readCurrent();
+      const run = await findRun(api, id);
+      const set = run.input.files.some((one) => one.name === name) ? run.input : run.output;
+      const file = set.files.find((one) => one.name === name);
+      if (!file)
+        throw new TaskOrgError('not_found', `run ${run.id} (${run.status}) has no ${name}`, {
+          hint: `task-org code get ${run.id} lists its files`,
+        });
+      await files.fetch({ ...set, files: [file] }, signal);
+      const { chunks } = file;
+      async function* content() {
+        for (const chunk of chunks) yield await worker.call('load', chunk, signal);
+      }
+      const stream = await streamOf(content(), (bytes) => bytes);
+      const saveAs =
+        name === 'source' ? (run.spec.sourceName ?? 'source.zip') : `${name}.${name === 'data' ? 'zip' : 'txt'}`;
+      return reply
+        .type('application/octet-stream')
+        .header('x-content-type-options', 'nosniff')
+        .header('content-disposition', `attachment; filename="${saveAs.replace(/[^\w.+-]/g, '_')}"`)
+        .send(stream);
+    },
+  );
+}
+
+export function codeRoutes(app: FastifyInstance, api: ApiContext, parts: CodeParts): void {
+  const { driver, self, clock } = api;
+  const view = async (id: string) => viewRun(driver.peer.state(), await findRun(api, id));
+  submitRoute(app, api, parts);
+  downloadRoute(app, api, parts);
+
+  app.get<{ Querystring: SearchQuery }>(
+    '/code',
+    { schema: { summary: 'Search runs', querystring: SearchQuery, response: { 200: RunPage, ...errors } } },
+    (request) => searchRuns(driver.peer.state(), request.query, clock.wall()),
+  );
+
+  const wait = Type.Optional(Type.Boolean({ description: 'answer when the run has finished, or after 25 s' }));
+  app.get<{ Params: { id: string }; Querystring: { wait?: boolean } }>(
+    '/code/:id',
+    { schema: { summary: 'Status and result of a run', params, querystring: query({ wait }), response } },
+    async (request, reply) => {
+      const { id } = await findRun(api, request.params.id);
+      if (request.query.wait) await untilFinished(api, id, whileWaited(reply));
+      return view(id);
+    },
+  );
+
+  app.post<{ Params: { id: string } }>(
+    '/code/:id/cancel',
+    { schema: { summary: 'Cancel a run', params, response } },
+    async (request) => {
+      const { id } = await findRun(api, request.params.id);
+      expectOk(await driver.propose(cancelRun.create({ by: self, at: clock.wall() }, { id })), `cancel run ${id}`);
+      return view(id);
+    },
+  );
+}

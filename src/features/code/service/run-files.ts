@@ -1,0 +1,99 @@
+import { holdersFor, storeCandidates } from '../../../core/backup/holders.ts';
+import type { ChunkId, DataSetId } from '../../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { ChunkStore } from '../../../ports/chunk-store.ts';
+import { createChunkExchange } from '../../backup/service/chunk-exchange.ts';
+import type { FeatureContext } from '../../context.ts';
+import { allRuns, setHolders } from '../core/commands.ts';
+import { chunksOf, type FileSet, type StoredFile } from '../model.ts';
+
+const TRANSFER_MS = 120_000;
+const CANDIDATES = 4;
+
+export type RunFiles = ReturnType<typeof createRunFiles>;
+
+/** Moves the files of runs between chunk stores. */
+export function createRunFiles({ driver, transport, clock }: FeatureContext, store: ChunkStore) {
+  const { peer } = driver;
+  const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
+  const bounded = (signal: AbortSignal) => AbortSignal.any([signal, AbortSignal.timeout(TRANSFER_MS)]);
+  /** The record lists the chunks, so there is no tree to walk. */
+  const exchangeOf = (ids: readonly ChunkId[]) =>
+    createChunkExchange({
+      transport,
+      store,
+      clock,
+      trees: {
+        standBy: async () => {},
+        async *chunksOf() {
+          yield ids;
+        },
+      },
+    });
+
+  /** Copies local files to a second machine. One copy is enough only where the cluster has no other active machine. */
+  async function replicate(files: StoredFile[], signal: AbortSignal): Promise<FileSet> {
+    const ids = chunksOf(files);
+    const [first] = ids;
+    if (first === undefined) return { files, holders: [] };
+    const hasOthers = [...peer.state().peers.values()].some(
+      (one) => one.nodeId !== peer.self && one.availability === 'active',
+    );
+    if (!hasOthers) return { files, holders: [peer.self] };
+    const candidates = storeCandidates(peer.state(), peer.facts(), isAlive);
+    let reason = 'none is reachable';
+    for (const to of holdersFor(String(first) as DataSetId, candidates, CANDIDATES, new Set([peer.self]))) {
+      try {
+        await exchangeOf(ids).push(first, to, bounded(signal));
+        return { files, holders: [peer.self, to] };
+      } catch (error) {
+        signal.throwIfAborted();
+        reason = toTaskOrgError(error).message;
+      }
+    }
+    throw new TaskOrgError('unreachable', `no second machine stored the files: ${reason}`, {
+      retryable: true,
+      hint: 'see task-org node ls',
+    });
+  }
+
+  async function fetch({ files, holders }: FileSet, signal: AbortSignal): Promise<void> {
+    const ids = chunksOf(files);
+    if (ids[0] === undefined) return;
+    try {
+      await exchangeOf(ids).fetch(
+        ids[0],
+        holders.filter((id) => id !== peer.self && isAlive(id)),
+        bounded(signal),
+      );
+    } catch (cause) {
+      if (toTaskOrgError(cause).code !== 'not_found') throw cause;
+      const names = holders.map((id) => peer.state().peers.get(id)?.name ?? id).join(' or ');
+      throw new TaskOrgError('unreachable', `the run's files could not be fetched from ${names}`, {
+        cause,
+        retryable: true,
+        hint: 'see task-org node ls',
+      });
+    }
+  }
+
+  /** Makes a second copy of what only this machine still has. */
+  async function repair(signal: AbortSignal): Promise<void> {
+    if (storeCandidates(peer.state(), peer.facts(), isAlive).every(({ id }) => id === peer.self)) return;
+    for (const run of allRuns(peer.state()))
+      for (const set of ['input', 'output'] as const) {
+        const alive = run[set].holders.filter(isAlive);
+        if (alive.length !== 1 || alive[0] !== peer.self) continue;
+        const copied = await replicate(run[set].files, signal).catch(() => signal.throwIfAborted());
+        if (!copied) continue;
+        const command = setHolders.create(
+          { by: peer.self, at: clock.wall() },
+          { id: run.id, set, holders: copied.holders },
+        );
+        if (!(await driver.propose(command)).ok) return;
+      }
+  }
+
+  return { replicate, fetch, repair, isAlive };
+}

@@ -1,0 +1,159 @@
+import { addAbortSignal } from 'node:stream';
+import { setTimeout as delay } from 'node:timers/promises';
+import type Docker from 'dockerode';
+import { demultiplex } from '../../../adapters/docker/demux.ts';
+import { dockerClient } from '../../../adapters/docker/docker-client.ts';
+import { EngineApi } from '../../../adapters/docker/engine-api.ts';
+import { cgroupMounts, cgroupsOf, directoryOf } from '../../../adapters/process/cgroup-fs.ts';
+import type { LogChunk } from '../../../ports/runtime.ts';
+import { NOBODY } from '../bubblewrap.ts';
+import type { Phase } from '../model.ts';
+import {
+  DISK_CHECK,
+  isDiskFull,
+  KILLED,
+  PhaseMonitor,
+  type PhaseOutput,
+  type PhaseRequest,
+  SETUP_MS,
+} from './phase.ts';
+
+const OWNER_LABEL = 'task-org.code';
+/** The container's first process, and the threads that the engine needs for an exec. */
+const WRAPPER_PROCESSES = 12;
+
+/** The first process only sleeps: it keeps the cgroup measurable after the command, and ends the container if the agent dies. */
+function containerOptions(owner: string, image: Docker.ImageInspectInfo, phase: Phase): Docker.ContainerCreateOptions {
+  // An image's volumes would otherwise be unlimited disk space.
+  const writable = ['/sandbox', '/tmp', ...Object.keys(image.Config?.Volumes ?? {})];
+  return {
+    Image: image.Id,
+    Entrypoint: ['sleep'],
+    Cmd: [String(Math.ceil((phase.timeoutMs + 2 * SETUP_MS) / 1000))],
+    User: `${NOBODY}:${NOBODY}`,
+    Env: ['HOME=/tmp'],
+    WorkingDir: '/',
+    Labels: { [OWNER_LABEL]: owner },
+    Healthcheck: { Test: ['NONE'] },
+    HostConfig: {
+      AutoRemove: true,
+      NetworkMode: 'none',
+      ReadonlyRootfs: true,
+      CapDrop: ['ALL'],
+      SecurityOpt: ['no-new-privileges'],
+      Memory: phase.memoryBytes,
+      MemorySwap: phase.memoryBytes,
+      NanoCpus: 1e9,
+      OomScoreAdj: 1000,
+      PidsLimit: phase.processes + WRAPPER_PROCESSES,
+      ShmSize: phase.diskBytes,
+      Ulimits: [{ Name: 'core', Soft: 0, Hard: 0 }],
+      Tmpfs: Object.fromEntries(writable.map((path) => [path, `exec,mode=1777,size=${phase.diskBytes}`])),
+      LogConfig: { Type: 'none', Config: {} },
+    },
+  };
+}
+
+/** Empty when the engine runs on another kernel or in another PID namespace. */
+function cgroupDirs({ Id, State }: Docker.ContainerInspectInfo): string[] {
+  const groups = cgroupsOf(State.Pid);
+  return cgroupMounts().flatMap((mount) => {
+    const group = mount.controllers.map((name) => groups?.get(name)).find((path) => path?.includes(Id));
+    return (group && directoryOf(mount, group)) || [];
+  });
+}
+
+interface Exec {
+  readonly script: string;
+  readonly argument?: string;
+  readonly input?: Buffer;
+  readonly onOutput: (chunk: LogChunk) => void;
+}
+
+async function exec(
+  container: Docker.Container,
+  signal: AbortSignal,
+  { script, argument = '', input, onOutput }: Exec,
+): Promise<number> {
+  const Cmd = ['/bin/sh', '-c', `cd /sandbox && ${script}`, 'sh', argument];
+  const handle = await container.exec({
+    Cmd,
+    AttachStdin: input !== undefined,
+    AttachStdout: true,
+    AttachStderr: true,
+  });
+  const stream = addAbortSignal(signal, await handle.start({ hijack: true, Detach: false, Tty: false }));
+  if (input) stream.end(input);
+  for await (const chunk of demultiplex(stream)) onOutput(chunk);
+  for (;;) {
+    const { Running, ExitCode } = await handle.inspect();
+    if (!Running && ExitCode !== null) return ExitCode;
+    await delay(20, undefined, { signal });
+  }
+}
+
+async function supervise(
+  container: Docker.Container,
+  { phase, input, keepFiles }: PhaseRequest,
+  cancel: AbortSignal,
+): Promise<PhaseOutput> {
+  const monitor = new PhaseMonitor(phase, cgroupDirs(await container.inspect()));
+  const signal = AbortSignal.any([cancel, monitor.exceeded]);
+  const run = (step: Exec) => exec(container, signal, step);
+  try {
+    let code = await run({
+      script: 'tar xof -; code=$?; cat >/dev/null; exit $code',
+      input,
+      onOutput: ({ data }) => monitor.write('stderr', data),
+    });
+    // The first byte marks the start, so that the engine's delay does not count against the time limit.
+    let markerBytes = 1;
+    if (code === 0)
+      code = await run({
+        script: 'cd work && echo && exec /bin/sh -c "$1" <../stdin',
+        argument: phase.command,
+        onOutput: ({ stream, data }) => {
+          monitor.start();
+          monitor.write(stream, stream === 'stdout' ? data.subarray(markerBytes) : data);
+          if (stream === 'stdout') markerBytes = 0;
+        },
+      });
+    monitor.stop();
+    if (code === 0 && keepFiles)
+      code = await run({
+        script: 'tar cf - work',
+        onOutput: ({ stream, data }) => monitor.write(stream === 'stdout' ? 'files' : stream, data),
+      });
+    let report = '';
+    if (code !== 0 && monitor.kernelLimit(false) === null)
+      await run({
+        script: DISK_CHECK,
+        onOutput: ({ data }) => {
+          report = (report + Buffer.from(data)).slice(0, 4096);
+        },
+      });
+    return monitor.finish(code, isDiskFull(report));
+  } catch (error) {
+    if (monitor.exceeded.aborted) return monitor.finish(KILLED, false);
+    throw error;
+  } finally {
+    monitor.stop();
+  }
+}
+
+/** Resolves the image once, so that both phases and the cache key use the same version. */
+export async function containerSandbox(owner: string, reference: string, signal: AbortSignal) {
+  const docker = dockerClient(new EngineApi());
+  const image = await docker.getImage(reference).inspect();
+  const run = async (request: PhaseRequest): Promise<PhaseOutput> => {
+    const container = await docker.createContainer(containerOptions(owner, image, request.phase));
+    try {
+      await container.start();
+      return await supervise(container, request, signal);
+    } finally {
+      // On failure it expires by itself.
+      await container.remove({ force: true, v: true }).catch(() => {});
+    }
+  };
+  return { toolchain: image.Id, run };
+}

@@ -1,0 +1,59 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { bubblewrapWorks } from '../../../src/features/code/bubblewrap.ts';
+import type { RunPage } from '../../../src/features/code/schemas.ts';
+import { TestCluster } from '../../fixtures/cluster.ts';
+import { codeClient, expectLimits, expectStatuses, PROGRAMS, script } from '../../fixtures/code-runs.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+
+const cannotRun = lacks('program:bwrap', 'program:g++', 'program:python3') || !(await bubblewrapWorks());
+
+describe.skipIf(cannotRun)('compile-and-run under bubblewrap', () => {
+  let cluster: TestCluster;
+  const at = (node: number) => codeClient(cluster.dataDir(node));
+  beforeAll(async () => {
+    cluster = await TestCluster.start(3);
+  });
+  afterAll(() => cluster?.dispose());
+
+  it.for(Object.entries(PROGRAMS))('reports how %s programs end', ([, program]) => expectStatuses(at(2), program));
+
+  it('enforces limits', () => expectLimits(at(1)));
+
+  it('refuses bad submissions, and explains one that can never start', async () => {
+    const { submit } = at(1);
+    await expect(submit({ ...script(''), source: { base64: 'AAAA' } })).rejects.toThrow('source: not a valid zip');
+    await expect(submit(script('', { timeout: 'soon' }))).rejects.toThrow('execute.timeout');
+    await expect(submit(script('#'.repeat(9_000_000)))).rejects.toMatchObject({ code: 'too_large' });
+    await expect(submit({ ...script(''), image: 'gcc' })).rejects.toThrow('no machine can run containers');
+    expect(await submit(script('', { memory: '1t' }))).toMatchObject({
+      status: 'pending',
+      message: expect.stringContaining('no machine offers'),
+    });
+  });
+
+  it('runs a directory from the command line, with its output and exit code', async () => {
+    const dir = join(cluster.dir, 'project');
+    mkdirSync(join(dir, 'lib'), { recursive: true });
+    writeFileSync(join(dir, 'lib/main.sh'), 'cat; exit 7');
+    const args = ['--compile', 'cp lib/main.sh app', '--execute', './app', '--stdin', '-', '--user', 'ci', '--wait'];
+    expect(await cluster.cli(3, ['code', 'run', dir, ...args], 'hello')).toMatchObject({ code: 7, stdout: 'hello' });
+    expect(await at(3).api.get<RunPage>('/v1/code?user=ci&status=run-failed&since=1h')).toMatchObject({ total: 1 });
+  });
+
+  it('retries the run of a dead executor, and keeps earlier outputs', async () => {
+    const request = script('read seconds; sleep $seconds; echo done');
+    const earlier = await at(1).run({ ...request, stdin: { text: '0\n' } });
+    const { id } = await at(1).submit({ ...request, stdin: { text: '3\n' } });
+    const { node } = await at(1).when(id, (run) => run.status === 'running');
+    const victim = Number(node?.at(-1));
+    await cluster.kill(victim);
+    for (const survivor of [1, 2, 3].filter((one) => one !== victim).map(at)) {
+      const run = await survivor.result(id);
+      expect(run).toMatchObject({ status: 'success', attempt: 2 });
+      expect(run.files.map((file) => file.nodes.length)).toEqual([2, 2, 2, 2]);
+      expect([await survivor.text(id), await survivor.text(earlier.id)]).toEqual(['done\n', 'done\n']);
+    }
+  });
+});

@@ -1,0 +1,110 @@
+import fc from 'fast-check';
+import { expect, it } from 'vitest';
+import { createCatalog } from '../../../src/core/state/catalog.ts';
+import type { Change } from '../../../src/core/state/change.ts';
+import { createState } from '../../../src/core/state/state.ts';
+import {
+  announceExecutor,
+  assignRun,
+  cancelRun,
+  failAttempt,
+  finishedRuns,
+  finishRun,
+  getRun,
+  markRunning,
+  submitRun,
+} from '../../../src/features/code/core/commands.ts';
+import { dispatch, expiredRuns } from '../../../src/features/code/core/dispatch.ts';
+import { codeCore } from '../../../src/features/code/core/index.ts';
+import { CODE_LIMITS, MIB } from '../../../src/features/code/model.ts';
+import { toSpec } from '../../../src/features/code/schemas.ts';
+import { searchRuns } from '../../../src/features/code/views.ts';
+import { type LogIndex, monoMs, type NodeId, type WallMs } from '../../../src/model/ids.ts';
+import type { PeerRecord } from '../../../src/model/records.ts';
+
+const node = 'a' as NodeId;
+const NO_FILES = { files: [], holders: [] };
+
+function queue() {
+  const state = createState(createCatalog([codeCore]));
+  state.peers.set(node, { nodeId: node, name: 'a', availability: 'active' } as PeerRecord);
+  let index = 0;
+  const change = (): Change => ({
+    state,
+    index: ++index as LogIndex,
+    by: node,
+    at: (index * 1000) as WallMs,
+    puts: new Map(),
+    events: [],
+    tasks: new Set(),
+    dataSets: new Set(),
+    peersChanged: false,
+  });
+  const submit = (id: string, memory = '100m') =>
+    submitRun.apply(change(), {
+      id,
+      input: NO_FILES,
+      spec: toSpec({ source: {}, execute: { command: 'true', memory } }),
+    });
+  return { state, change, submit };
+}
+
+it('records one result, from the current attempt, whatever order reports arrive in', () => {
+  const steps = fc.array(fc.tuple(fc.nat(5), fc.integer({ min: 1, max: 2 })), { minLength: 20 });
+  fc.assert(
+    fc.property(steps, (events) => {
+      const { state, change, submit } = queue();
+      const id = 'run';
+      submit(id);
+      for (const [kind, attempt] of events) {
+        const before = finishedRuns.get(state, id);
+        const execute = { exitCode: attempt, wallMs: 0, cpuMs: 0, peakMemoryBytes: 0, limit: null, cached: false };
+        const actions = [
+          () => submit(id),
+          () => assignRun.apply(change(), { id, attempt, node }),
+          () => markRunning.apply(change(), { id, attempt }),
+          () => failAttempt.apply(change(), { id, attempt, message: '' }),
+          () => finishRun.apply(change(), { id, attempt, compile: null, execute, output: NO_FILES }),
+          () => attempt === 2 && cancelRun.apply(change(), { id }),
+        ];
+        actions[kind]?.();
+        const run = getRun(state, id);
+        expect(run).toBeDefined();
+        if (before) expect(run).toBe(before);
+        if (run?.execute) expect(run.execute.exitCode).toBe(run.attempt);
+      }
+    }),
+    { seed: 1, numRuns: 300 },
+  );
+});
+
+it('passes over a run that can never fit, but not over one that only has to wait', () => {
+  const { state, change, submit } = queue();
+  announceExecutor.apply(change(), { containers: false, processes: true, slots: 4, memoryBytes: 1000 * MIB });
+  for (const memory of ['2g', '600m', '700m', '100m']) submit(memory, memory);
+  const { commands } = dispatch(
+    { state, self: node, wall: 0 as WallMs, members: new Map(), isAlive: () => true },
+    monoMs(0),
+  );
+  expect(commands).toMatchObject([{ name: 'code.assign', body: { id: '600m' } }]);
+});
+
+it('bounds the queue, and prunes only finished runs', () => {
+  const { state, change, submit } = queue();
+  for (let i = 0; i < CODE_LIMITS.unfinishedRuns; i++) submit(String(i));
+  expect(submit('more')).toMatchObject({ code: 'limit' });
+  cancelRun.apply(change(), { id: '0' });
+  expect(submit('more').ok).toBe(true);
+  expect(expiredRuns(state, CODE_LIMITS.retentionMs)).toEqual([]);
+  expect(expiredRuns(state, 2 * CODE_LIMITS.retentionMs)).toEqual(['0']);
+});
+
+it('searches in order and in pages', () => {
+  const { state, submit } = queue();
+  for (const id of ['a1', 'b1', 'a2', 'a3']) submit(id);
+  const ids = (query: object) => searchRuns(state, query, 5000).items.map((run) => run.id);
+  expect(ids({ id: 'a', limit: 2 })).toEqual(['a3', 'a2']);
+  expect(ids({ order: 'oldest', limit: 3, page: 2 })).toEqual(['a3']);
+  expect(ids({ since: '3s', until: '1970-01-01T00:00:03Z' })).toEqual(['a2', 'b1']);
+  expect(() => ids({ since: 'yesterday' })).toThrow('since: expected');
+});
