@@ -28,12 +28,12 @@ const CHECKS = {
   'stat -c %u:%a /etc/key': '5:400',
 };
 
-it.skipIf(lacks('soak', 'engine'))(
+it.skipIf(lacks('soak', 'root', 'program:dockerd'))(
   'container options, binds and secrets take effect',
   { timeout: 200_000 },
-  async () => {
+  async ({ skip }) => {
     const engine = await testEngine();
-    if (engine === undefined) throw new Error('no engine');
+    if (engine === undefined) return skip('no engine: set TASKORG_TEST_DOCKER=1');
     const cluster = new TestCluster();
     const api = new EngineApi(engine.socketPath);
     onTestFinished(async () => {
