@@ -42,7 +42,7 @@ describe.skipIf(lacks('release'))('an upgrade from the last release', { timeout:
     cluster.extras.delete(node);
     await cluster.restart(node);
   };
-  const withNewField = { name: 'dotted', image: 'search', env: { 'discovery.type': 'single-node' } };
+  const withNewField = { name: 'local', image: 'web', ports: ['127.0.0.1:8080:80'] };
   const withData = { volumes: ['data:/data'], backup: { every: '1s', copies: 2 } };
 
   test('the release runs a task with data and exports it', async () => {
