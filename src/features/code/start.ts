@@ -29,7 +29,7 @@ export function createCodeService(ctx: FeatureContext, backup: BackupService, im
   };
   const executor = createExecutor(ctx, parts);
   const inUse = () => executors.all(peer.state()).size > 0;
-  let maintenance: Promise<void> | undefined;
+  let maintaining = false;
 
   backup.chunkUsers.push({
     inUse,
@@ -48,7 +48,8 @@ export function createCodeService(ctx: FeatureContext, backup: BackupService, im
 
   function onChange(): void {
     if (signal.aborted || !inUse()) return;
-    maintenance ??= maintain().catch(postpone);
+    if (!maintaining) maintain().catch(postpone);
+    maintaining = true;
     executor.reconcile(activeRuns.all(peer.state()).values());
   }
 

@@ -14,10 +14,7 @@ const ASK_TIMEOUT_MS = 15_000;
 export type Offers = ReturnType<typeof createOffers>;
 
 /** Machines record what they can run only once the cluster is asked to run code. */
-export function createOffers(
-  { driver, transport, settings, runtime, clock }: FeatureContext,
-  isAlive: (id: NodeId) => boolean,
-) {
+export function createOffers({ driver, transport, settings, clock }: FeatureContext, isAlive: (id: NodeId) => boolean) {
   const { peer } = driver;
   let hasBubblewrap = false;
   let announcing: Promise<void> | undefined;
@@ -28,7 +25,8 @@ export function createOffers(
   }
 
   async function publish(): Promise<void> {
-    const offers = (kind: 'docker' | 'process') => !settings.witness && runtime(kind) !== undefined;
+    const offers = (kind: 'docker' | 'process') =>
+      !settings.witness && peer.facts().get(peer.self)?.runtimes.includes(kind) === true;
     const offer: Executor = {
       containers: offers('docker'),
       processes: offers('process') && (settings.code.allowUnsandboxed || (await isSandboxed())),
