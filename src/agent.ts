@@ -46,7 +46,14 @@ export async function startAgent(
   let host: HostWatch | undefined;
   const onHostChanged = (): void => host?.changed();
   const drills = () => features?.backup.drills;
-  const exits = createExitHandlers({ dataDir, driver: () => peer.driver, runtimes, drills, log });
+  const exits = createExitHandlers({
+    dataDir,
+    driver: () => peer.driver,
+    runtimes,
+    drills,
+    features: () => features?.all ?? [],
+    log,
+  });
   const notices = createNoticeBus();
   const peer = createAgentPeer({
     loaded,

@@ -10,6 +10,7 @@ import { recoveryOrder, rejoinOrder } from './epochs.ts';
 import { duplicateHint, markDuplicate } from '../adapters/data-dir/format.ts';
 import { UPGRADE_HINT } from '../model/cluster-version.ts';
 import type { TaskOrgError } from '../model/errors.ts';
+import type { FeatureService } from '../services/feature-service.ts';
 
 // How an agent ends without being told to stop. By its exit code boot knows whether to start another.
 
@@ -42,6 +43,7 @@ export function createExitHandlers(deps: {
   readonly driver: () => PeerDriver;
   readonly runtimes: readonly Runtime[];
   readonly drills: () => AgentDrills | undefined;
+  readonly features: () => readonly FeatureService[];
   readonly log: Log;
 }): ExitHandlers {
   const { dataDir, runtimes, log } = deps;
@@ -67,6 +69,8 @@ export function createExitHandlers(deps: {
         await Promise.allSettled(copies.map((copy) => runtime.kill(copy.copyId, signal)));
       }
       await deps.drills()?.stop();
+      for (const feature of deps.features().toReversed())
+        await feature.onRemoved?.().catch((error: unknown) => log.warn({ error: String(error) }, 'clean-up failed'));
       process.stderr.write(`task-org-peer: ${message}\n  hint: ${REMOVED_HINT}\n`);
       finish(EXIT_CONFIGURATION);
     })();

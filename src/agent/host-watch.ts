@@ -7,6 +7,7 @@ import { RECORDS_VERSION } from '../model/wire.ts';
 import type { HostMetrics } from '../ports/host.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
+import { isServiceInterface } from '../adapters/libp2p/listen-addresses.ts';
 
 /** Image references told to others, at most. */
 const MAX_IMAGES = 256;
@@ -15,8 +16,8 @@ const IMAGES_EVERY_MS = 10_000;
 /** Where this machine's boot can be probed: every address others may reach, loopback only when there is no other. */
 export function probeAddresses(port: number, loopback: boolean): string[] {
   if (port === 0) return [];
-  const all = Object.values(networkInterfaces())
-    .flatMap((list) => list ?? [])
+  const all = Object.entries(networkInterfaces())
+    .flatMap(([name, list = []]) => (isServiceInterface(name) ? [] : list))
     .filter((a) => a.family === 'IPv4');
   const outside = all.filter((a) => !a.internal).map((a) => a.address);
   const chosen = loopback || outside.length === 0 ? ['127.0.0.1'] : outside;

@@ -19,6 +19,8 @@ export interface FeatureService extends RpcHandler {
   problems?(): readonly string[];
   /** Called in list order, once the transport runs and before the API listens. */
   start?(api: ApiContext): Promise<void> | void;
+  /** The peer was removed from the cluster and its replicas are gone: undo changes to the machine. */
+  onRemoved?(): Promise<void>;
   /** Called in reverse order. Replicas keep running. */
   stop?(): Promise<void> | void;
 }

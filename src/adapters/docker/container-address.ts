@@ -22,6 +22,7 @@ export async function containerEndpoint(
   const { NetworkSettings: settings }: { NetworkSettings: NetworkSettings } = await dockerClient(api, { signal })
     .getContainer(id)
     .inspect();
+  if (settings.Networks?.host) return { host: '127.0.0.1', port };
   const local = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
   for (const { IPAddress, Gateway } of Object.values(settings.Networks ?? {}))
     if (IPAddress && local.some(({ address }) => address === Gateway)) return { host: IPAddress, port };

@@ -9,6 +9,8 @@ import { keepsLayer } from '../../model/task-spec.ts';
 import { deviceMappings } from './devices.ts';
 import { usesImageStopSignal } from '../../model/stop-signal.ts';
 import { type ContainerBody, readHealthLabel } from './image-health.ts';
+import { addressLabel, networkHostConfig, networkingConfig, readAddressLabel } from './container-network.ts';
+import { isIngress } from '../../model/task-network.ts';
 
 // A copy's specification as the engine wants it, and its labels read back. container-options.ts adds the optional settings.
 
@@ -107,6 +109,7 @@ export function containerBody(
     Labels: {
       ...spec.labels,
       ...ownLabels(owner),
+      ...addressLabel(copy),
       [LABEL.task]: copy.taskId,
       [LABEL.slot]: String(copy.slot),
       [LABEL.generation]: formatGeneration(copy.generation),
@@ -116,6 +119,7 @@ export function containerBody(
       ...(pins === undefined ? {} : { [LABEL.cpuset]: pins }),
       ...(keepsLayer(spec) ? { [LABEL.layer]: volumeName(owner, copy, LAYER_VOLUME) } : {}),
     },
+    ...(owner.isolated ? {} : networkingConfig(copy)),
     HostConfig: hostConfig(owner, copy, pins, fills, imageMounts),
   };
 }
@@ -137,7 +141,7 @@ function hostConfig(
   const { spec } = copy;
   const declared = spec.volumes.map((v) => ({ ...v, source: volumeName(owner, copy, v.name) }));
   const bindings = new Map<string, { HostIp?: string; HostPort: string }[]>();
-  for (const p of owner.isolated ? [] : spec.ports) {
+  for (const p of owner.isolated ? [] : spec.ports.filter((port) => !isIngress(port))) {
     const key = `${p.container}/${p.protocol}`;
     const address = p.hostIp === undefined ? {} : { HostIp: p.hostIp };
     bindings.set(key, [...(bindings.get(key) ?? []), { ...address, HostPort: p.host === 0 ? '' : String(p.host) }]);
@@ -146,7 +150,7 @@ function hostConfig(
     // Only the agent starts copies.
     RestartPolicy: { Name: 'no' },
     Privileged: false,
-    ...(owner.isolated ? { NetworkMode: 'none' } : {}),
+    ...(owner.isolated ? { NetworkMode: 'none' } : networkHostConfig(copy)),
     PortBindings: Object.fromEntries(bindings),
     ...(pins !== undefined ? { CpusetCpus: pins } : spec.cpus > 0 ? { NanoCpus: Math.round(spec.cpus * NANO) } : {}),
     // As much swap as memory would let a task have twice its limit.
@@ -187,6 +191,7 @@ export function readSummary(summary: ContainerSummary, startedAt: WallMs | null)
     ...name,
     runtime: 'docker',
     handle: summary.Id,
+    ...readAddressLabel(summary.Labels),
     ...readHealthLabel(summary.Labels),
     ...(gpus ? { gpuIds: gpus.split(',') } : {}),
     running,

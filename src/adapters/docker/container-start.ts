@@ -25,6 +25,7 @@ import { readHealthLabel, withImageHealth } from './image-health.ts';
 import { resolveMounts } from './shared-mounts.ts';
 import { coresToPin } from '../../model/reservations.ts';
 import { withContainerOptions } from './container-options.ts';
+import { readAddressLabel } from './container-network.ts';
 
 export interface StartDependencies {
   readonly api: EngineApi;
@@ -221,6 +222,7 @@ function asInspected(copy: DesiredReplica, of: Inspection): ObservedReplica {
     ...nameOf(copy),
     runtime: 'docker',
     handle: of.Id,
+    ...readAddressLabel(of.Config.Labels),
     ...readHealthLabel(of.Config.Labels),
     running,
     startedAt: startedAt > 0 ? wallMs(startedAt) : null,

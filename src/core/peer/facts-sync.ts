@@ -140,6 +140,9 @@ export function createFactsSync(
       const { changed, replies } = book.receive(message, deps.allowed);
       for (const reply of canReply ? replies : []) factsTo(hub, from, reply);
       for (const id of changed) heard.set(id, hub.now());
+      const isHeadOnly =
+        message.type === 'facts-delta' && message.delta.changedCopies.length + message.delta.removedCopies.length === 0;
+      if (changed.length > 0 && !isHeadOnly) hub.emit({ type: 'notify', notice: { type: 'remote-copies-changed' } });
       return changed;
     },
     forget: () => {

@@ -190,6 +190,8 @@ export type PeerNotice =
   /** The slot's newest backup is to be restored on that machine ahead of its start. */
   | { readonly type: 'prefetch'; readonly slot: SlotKey; readonly node: NodeId }
   | { readonly type: 'copies-changed' }
+  /** Another machine has reported on its replicas. */
+  | { readonly type: 'remote-copies-changed' }
   /** Another recovery of this cluster, or one that left a majority behind, is in reach: an operator must choose. */
   | { readonly type: 'epoch-conflict'; readonly peer: NodeId; readonly epoch: EpochFact; readonly at: WallMs }
   /** This side has no majority in reach (any more); whose word counts on it meanwhile. */

@@ -145,6 +145,7 @@ export function stopDone(room: ReconcileState, c: Replica): void {
   room.timers.delete(`p${c.id}`);
   c.present = false;
   c.handle = '';
+  c.address = undefined;
   c.ports = [];
   c.health = 'none';
   c.error = '';

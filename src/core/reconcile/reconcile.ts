@@ -285,6 +285,7 @@ function onListing(room: ReconcileState, kind: RuntimeKind, copies: readonly Obs
 
 function note(c: Replica, o: ObservedReplica): void {
   c.handle = o.handle;
+  c.address = o.address;
   c.ports = o.ports;
   c.imageHealthCheck = o.imageHealthCheck;
   c.startedAt = o.startedAt ?? c.startedAt;

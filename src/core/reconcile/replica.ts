@@ -85,6 +85,7 @@ export interface Replica {
   imageHealthCheck: HealthCheck | undefined;
   error: string;
   handle: string;
+  address: string | undefined;
   ports: ReplicaFact['ports'];
   /** Order of arrival, for the start queue. */
   readonly order: number;
@@ -138,6 +139,7 @@ export function createReplica(
     imageHealthCheck: undefined,
     error: '',
     handle: '',
+    address: undefined,
     ports: [],
     order,
   };
@@ -212,6 +214,7 @@ export function factOf(c: Replica, waitsFor: string): ReplicaFact {
     restarts: c.restarts,
     error: (c.frozen ? FROZEN_NOTE : c.error) || (c.phase === 'waiting' ? waitsFor : ''),
     handle: c.handle,
+    ...(c.address !== undefined && { address: c.address }),
     ports: c.ports,
   };
 }

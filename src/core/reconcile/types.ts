@@ -29,6 +29,8 @@ export interface DesiredReplica {
   readonly sharedVolumes?: ReadonlyMap<string, string>;
   /** Variables that were decrypted for this start. A runtime must not store their values. */
   readonly secretEnv?: readonly string[];
+  /** Chosen for this start: the engine's network, the container's address on it, and its DNS server. */
+  readonly network?: { readonly name: string; readonly address: string; readonly dns: string };
   /** GPUs chosen for this start: an NVIDIA index, or the path of a render node. */
   readonly gpuIds?: readonly string[];
 }
@@ -60,6 +62,8 @@ export interface ObservedReplica {
   readonly running: boolean;
   readonly startedAt: WallMs | null;
   readonly exitCode: number | null;
+  /** On the service network. */
+  readonly address?: string;
   readonly ports: ReplicaFact['ports'];
   /** Of one that was just started: how it began otherwise than was asked. */
   readonly note?: string;

@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import type { PeerSettings } from '../../model/config-schema.ts';
 import { CLOSED, Whole } from '../../model/record-schemas.ts';
 import { Ipv4 } from '../../model/task-network.ts';
 
@@ -31,3 +32,14 @@ export type Endpoint = Static<typeof Endpoint>;
 /** `index` selects its subnet. */
 export const Machine = Type.Object({ ...Endpoint.properties, index: Whole(0, 65535) }, CLOSED);
 export type Machine = Static<typeof Machine>;
+
+/** Marks the service network's entries among a machine's problems. */
+export const PROBLEM_PREFIX = 'service network: ';
+
+/** The cluster-wide values that a peer's settings name. */
+export const initialConfig = ({ network: { domain, range, transport, port } }: PeerSettings): NetworkConfig => ({
+  ...(domain !== '' && { domain }),
+  ...(range !== '' && { range }),
+  ...(transport !== 'auto' && { transport }),
+  ...(port !== 0 && { port }),
+});

@@ -5,6 +5,8 @@ import { print, printTable } from '../../../terminal/output.ts';
 import { recoveryCommands } from './recover.ts';
 import { restoreCommand } from '../../../features/backup/cli/cluster-restore.ts';
 import { rebalanceCommand } from './rebalance.ts';
+import { printNetworkSummary } from '../../../features/network/cli/status.ts';
+import type { NetworkStatus } from '../../../features/network/views.ts';
 
 export function clusterCommands(program: Command): void {
   const cluster = program.command('cluster').description('manage the cluster');
@@ -27,6 +29,8 @@ export function clusterCommands(program: Command): void {
         `quorum    ${c.quorum.ok ? 'yes' : 'NO'}: ${c.quorum.alive} of ${c.voters.length} voters in reach, ${c.quorum.needed} needed (${c.voters.join(', ')})`,
       );
       printVersion(c);
+      // A peer of the first release has neither a version nor this route.
+      if (c.version !== undefined) printNetworkSummary(await client.get<NetworkStatus>('/v1/network'));
       if (c.side)
         print(
           `side      no majority in reach for ${(c.side.sinceMs / 1000).toFixed(0)} s; ${

@@ -7,14 +7,14 @@ import { waitForTask } from './wait.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
 import { resolveEnvironment } from '../../../terminal/environment.ts';
 import { addContainerOptions, containerDocument } from './container-options.ts';
+import { addNetworkOptions, type NetworkOptions, networkDocument } from '../../../features/network/cli/run-options.ts';
 
-interface RunOptions extends HealthOptions {
+interface RunOptions extends NetworkOptions, HealthOptions {
   name?: string;
   runtime?: string;
   env: string[];
   envFile?: string[];
   rm?: boolean;
-  publish: string[];
   volume: string[];
   cpus?: string;
   memory?: string;
@@ -68,7 +68,7 @@ export function documentOf(words: readonly string[], o: RunOptions): Record<stri
       : { image: first, args: rest, command: o.entrypoint === undefined ? undefined : [o.entrypoint] }),
     env: Object.entries(resolveEnvironment(o)).map(([name, value]) => `${name}=${value}`),
     autoRemove: o.rm,
-    ports: o.publish,
+    ...networkDocument(o),
     ...containerDocument(o),
     devices: o.device,
     constraints: o.constraint,
@@ -124,7 +124,12 @@ export function runCommand(program: Command): void {
     .option('--runtime <runtime>', 'docker or process')
     .option('-e, --env <NAME[=VALUE]>', 'environment variable; NAME alone passes on your own value', collect, [])
     .option('--env-file <file>', 'read environment variables from a file', collect, [])
-    .option('-p, --publish <[[ip:]host:]port[/udp]>', 'publish a port or a range of ports', collect, [])
+    .option(
+      '-p, --publish <[[ip:]host:]port[/udp]>',
+      'publish a port or a range; published=8080,target=80 answers on every machine',
+      collect,
+      [],
+    )
     .option('-v, --volume <name:/path[:ro]>', 'named volume, or an absolute path of the machine', collect, [])
     .option('--cpus <n>', 'cores; a whole number pins them')
     .option('-m, --memory <size>', 'memory, e.g. 64m')
@@ -149,6 +154,7 @@ export function runCommand(program: Command): void {
     .option('--wait', 'return when it has run for a second, or ended')
     .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60)
     .option('-d, --detach', 'accepted for compatibility; tasks always run detached');
+  addNetworkOptions(command);
   addHealthOptions(command);
   addContainerOptions(command);
   command.addHelpText(

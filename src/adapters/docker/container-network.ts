@@ -1,0 +1,27 @@
+import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import { networkMode } from '../../model/task-network.ts';
+
+// The network parts of a container's specification. Names are left to the cluster's DNS: Docker would answer for an alias
+// itself, with the container's address instead of the task's.
+
+const ADDRESS_LABEL = 'org.task-org.address';
+
+/** Always set, so that neither the image nor the task can supply it. */
+export const addressLabel = ({ network }: DesiredReplica): Record<string, string> => ({
+  [ADDRESS_LABEL]: network?.address ?? '',
+});
+
+export function readAddressLabel(labels: Readonly<Record<string, string>> | null): { address?: string } {
+  const address = labels?.[ADDRESS_LABEL];
+  return address ? { address } : {};
+}
+
+export function networkHostConfig({ network, spec }: DesiredReplica): object {
+  if (network !== undefined) return { NetworkMode: network.name, Dns: [network.dns] };
+  return networkMode(spec) === 'bridge' ? {} : { NetworkMode: networkMode(spec) };
+}
+
+export const networkingConfig = ({ network }: DesiredReplica): object =>
+  network === undefined
+    ? {}
+    : { NetworkingConfig: { EndpointsConfig: { [network.name]: { IPAMConfig: { IPv4Address: network.address } } } } };

@@ -1,0 +1,156 @@
+import type { TaskId } from '../../../model/ids.ts';
+import { isIngress } from '../../../model/task-network.ts';
+import { contains, vipRange } from './addresses.ts';
+import type { Service, ServiceReplica } from './directory.ts';
+import type { Topology } from './links.ts';
+import type { Chain, Ruleset } from './ruleset.ts';
+
+// The nftables table of one cluster on one machine. README.md follows a packet through it.
+
+export interface RulesInput {
+  readonly topology: Topology;
+  readonly services: readonly Service[];
+  /** Local containers that are not in the facts yet. */
+  readonly starting: readonly { readonly taskId: TaskId; readonly address: string }[];
+  /** Ingress ports that this machine has reserved, as `8080/tcp`. */
+  readonly ingress: ReadonlySet<string>;
+  /** Floating addresses that this machine has taken. */
+  readonly floating: ReadonlySet<string>;
+}
+
+export const portKey = (port: { host: number; protocol: string }): string => `${port.host}/${port.protocol}`;
+export const addressesOf = (replicas: readonly ServiceReplica[]): string[] =>
+  replicas.flatMap(({ address }) => address ?? []);
+
+export function buildRules(input: RulesInput): Ruleset {
+  const members = new Set(input.topology.others.map(({ address }) => address));
+  const ruleset: Ruleset = {
+    chains: new Map(Object.entries({ ...natChains(input.topology), ...filterChains(input.topology) })),
+    sets: new Map([['machines', { type: 'ipv4_addr', elements: members }]]),
+  };
+  addServices(ruleset, input);
+  addPublishedPorts(ruleset, input);
+  addIsolation(ruleset, input);
+  return ruleset;
+}
+
+/** The priorities put them before Docker's. */
+function natChains({ range, subnet, gateway, names }: Topology): Record<string, Chain> {
+  const published = [
+    'jump floating',
+    'ip daddr != 127.0.0.0/8 fib daddr type local meta l4proto . th dport vmap @ports',
+  ];
+  return {
+    prerouting: {
+      hook: 'type nat hook prerouting priority -110',
+      rules: [`iifname "${names.bridge}" ip daddr vmap @vips`, ...published],
+    },
+    output: { hook: 'type nat hook output priority -110', rules: ['ip daddr vmap @vips', ...published] },
+    postrouting: {
+      hook: 'type nat hook postrouting priority 90',
+      rules: [
+        `ip saddr ${subnet} ip daddr != ${range} ip daddr != 224.0.0.0/3 masquerade`,
+        `ip saddr . ip daddr @hairpins snat to ${gateway}`,
+        `ip saddr != ${range} ip daddr ${range} ip daddr != ${subnet} snat to ${gateway}`,
+      ],
+    },
+  };
+}
+
+function filterChains({ range, transport, port, names }: Topology): Record<string, Chain> {
+  const bridge = `"${names.bridge}"`;
+  const fromMachines = transport === 'routes' ? 'fib saddr . iif oif exists' : `iifname "${names[transport]}"`;
+  const ifVxlan = (rule: string): string[] => (transport === 'vxlan' ? [rule] : []);
+  return {
+    refuse: { rules: ['meta l4proto tcp reject with tcp reset', 'reject'] },
+    forward: {
+      hook: 'type filter hook forward priority -10',
+      rules: [
+        // Once masqueraded, a container would pass for its machine.
+        ...ifVxlan(`udp dport ${port} ip daddr @machines drop`),
+        `ip daddr != ${range} accept`,
+        'tcp flags & syn == syn tcp option maxseg size set rt mtu',
+        'ct state vmap { established : accept, related : accept, invalid : drop }',
+        `ip daddr ${vipRange(range)} goto refuse`,
+        `ct status dnat ct original ip daddr != ${range} accept`,
+        `iifname ${bridge} ip saddr vmap @sources`,
+        `iifname ${bridge} goto refuse`,
+        `ip saddr ${range} ${fromMachines} oifname ${bridge} accept`,
+        'drop',
+      ],
+    },
+    input: {
+      hook: 'type filter hook input priority -10',
+      rules: ifVxlan(`udp dport ${port} ip saddr != @machines drop`),
+    },
+    outgoing: {
+      hook: 'type filter hook output priority -10',
+      rules: [`ip daddr ${vipRange(range)} goto refuse`, `oifname ${bridge} icmp type redirect drop`],
+    },
+  };
+}
+
+/** Round robin: each rule takes every n-th of the connections that reach it. */
+const balance = (targets: readonly string[]): string[] =>
+  targets.map(
+    (target, i) => `${i < targets.length - 1 ? `numgen inc mod ${targets.length - i} 0 ` : ''}dnat to ${target}`,
+  );
+
+function addServices({ chains, sets }: Ruleset, { services }: RulesInput): void {
+  const elements = new Set<string>();
+  for (const { vip, ready } of services) {
+    if (vip === undefined || ready.length === 0) continue;
+    chains.set(`vip_${vip}`, { rules: balance(addressesOf(ready)) });
+    elements.add(`${vip} : goto vip_${vip}`);
+  }
+  sets.set('vips', { type: 'ipv4_addr : verdict', elements });
+}
+
+function addPublishedPorts({ chains, sets }: Ruleset, { services, topology, ingress, floating }: RulesInput): void {
+  const elements = new Set<string>();
+  const floatingRules: string[] = [];
+  for (const { spec, vip, ready } of services) {
+    if (vip === undefined || spec.ports.length === 0) continue;
+    const all = addressesOf(ready);
+    const local = all.filter((address) => contains(topology.subnet, address));
+    // A local replica sees the client's address. Without any replica, the VIP refuses the connection.
+    const targets = [local, all].find((list) => list.length > 0) ?? [vip];
+    for (const port of spec.ports) {
+      const { protocol, host, container } = port;
+      if (spec.address !== undefined && floating.has(spec.address) && port.hostIp === undefined)
+        floatingRules.push(
+          `ip daddr ${spec.address} ${protocol} dport ${host || container} dnat to ${local[0] ?? vip}:${container}`,
+        );
+      if (!isIngress(port) || !ingress.has(portKey(port))) continue;
+      const rules = balance(targets.map((address) => `${address}:${container}`));
+      chains.set(`port_${protocol}_${host}`, { rules: rules.map((rule) => `meta l4proto ${protocol} ${rule}`) });
+      elements.add(`${protocol} . ${host} : goto port_${protocol}_${host}`);
+    }
+  }
+  chains.set('floating', { rules: floatingRules });
+  sets.set('ports', { type: 'inet_proto . inet_service : verdict', elements });
+}
+
+/** Enforced on the sender's machine, which knows a container before it starts. */
+function addIsolation({ chains, sets }: Ruleset, { services, starting, topology }: RulesInput): void {
+  const startingByTask = Map.groupBy(starting, ({ taskId }) => taskId);
+  const members = new Map<string, Set<string>>();
+  const sources = new Set<string>();
+  const hairpins = new Set<string>();
+  for (const { id, networks, replicas } of services) {
+    for (const address of [...addressesOf(replicas), ...(startingByTask.get(id) ?? []).map((one) => one.address)]) {
+      const isLocal = contains(topology.subnet, address);
+      for (const { name } of networks) {
+        const elements = members.get(name) ?? new Set();
+        members.set(name, elements.add(address));
+        if (isLocal) sets.set(`net_${name}`, { type: 'ipv4_addr', elements });
+      }
+      if (!isLocal) continue;
+      chains.set(`from_${address}`, { rules: networks.map(({ name }) => `ip daddr @net_${name} accept`) });
+      sources.add(`${address} : jump from_${address}`);
+      hairpins.add(`${address} . ${address}`);
+    }
+  }
+  sets.set('sources', { type: 'ipv4_addr : verdict', elements: sources });
+  sets.set('hairpins', { type: 'ipv4_addr . ipv4_addr', elements: hairpins });
+}

@@ -1,0 +1,95 @@
+import { existsSync } from 'node:fs';
+import { readdir, readFile, writeFile } from 'node:fs/promises';
+import { LABEL, type Owner, ownLabels } from '../../../adapters/docker/container-spec.ts';
+import { dockerClient } from '../../../adapters/docker/docker-client.ts';
+import { EngineApi, EngineError } from '../../../adapters/docker/engine-api.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { OVERHEAD, type Topology } from '../core/links.ts';
+import { attempt } from './programs.ts';
+
+const ENGINE_TIMEOUT_MS = 10_000;
+const BRIDGE_FILTER = '/proc/sys/net/bridge';
+
+export interface BridgeState {
+  readonly owner: NodeId;
+  readonly subnet: string | undefined;
+  /** Container ids by address. */
+  readonly containers: ReadonlyMap<string, string>;
+}
+
+/** Without it, containers of one machine would bypass the rules. */
+export async function requireBridgeFilter(): Promise<void> {
+  if (!existsSync(BRIDGE_FILTER)) await attempt('modprobe', ['br_netfilter']);
+  if (!existsSync(BRIDGE_FILTER)) throw new Error('load the kernel module br_netfilter');
+}
+
+/** The cluster's Docker network on this machine. */
+export class Bridge {
+  readonly #docker = dockerClient(new EngineApi(), { timeoutMs: ENGINE_TIMEOUT_MS });
+  readonly #name: string;
+
+  constructor(name: string) {
+    this.#name = name;
+  }
+
+  /** Undefined if it does not exist. Throws if the engine does not answer. */
+  async inspect(): Promise<BridgeState | undefined> {
+    try {
+      const { Labels, IPAM, Containers } = await this.#docker.getNetwork(this.#name).inspect();
+      return {
+        owner: Labels?.[LABEL.node] as NodeId,
+        subnet: IPAM?.Config?.[0]?.Subnet,
+        containers: new Map(
+          Object.entries(Containers ?? {}).map(([id, one]) => [one.IPv4Address.replace(/\/.*/, ''), id]),
+        ),
+      };
+    } catch (error) {
+      if (error instanceof EngineError && error.status === 404) return undefined;
+      throw error;
+    }
+  }
+
+  async create({ subnet, gateway, uplink }: Topology, owner: Owner): Promise<void> {
+    const { Version } = await this.#docker.version();
+    await this.#docker.createNetwork({
+      Name: this.#name,
+      CheckDuplicate: true,
+      Labels: ownLabels(owner),
+      IPAM: { Driver: 'default', Config: [{ Subnet: subnet, Gateway: gateway }] },
+      Options: {
+        'com.docker.network.bridge.name': this.#name,
+        // Docker would masquerade traffic between machines too.
+        'com.docker.network.bridge.enable_ip_masquerade': 'false',
+        // It cannot change later, so it leaves room for any transport.
+        'com.docker.network.driver.mtu': String(uplink.mtu - OVERHEAD.wireguard),
+        // Docker 28 drops routed traffic without this. 27 refuses the value, and earlier versions ignore the option.
+        ...(!Version.startsWith('27.') && { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' }),
+      },
+    });
+  }
+
+  async remove(): Promise<void> {
+    await this.#docker.getNetwork(this.#name).remove();
+  }
+
+  /** 0 if the container has ended. */
+  async pidOf(container: string): Promise<number> {
+    return (
+      (
+        await this.#docker
+          .getContainer(container)
+          .inspect()
+          .catch(() => undefined)
+      )?.State.Pid ?? 0
+    );
+  }
+
+  /** Lets each container reach itself through its VIP. Ports come and go meanwhile. */
+  async enableHairpins(): Promise<void> {
+    const ports = `/sys/class/net/${this.#name}/brif`;
+    for (const port of await readdir(ports).catch(() => [])) {
+      const file = `${ports}/${port}/hairpin_mode`;
+      if ((await readFile(file, 'utf8').catch(() => '')).startsWith('0')) await writeFile(file, '1').catch(() => {});
+    }
+  }
+}

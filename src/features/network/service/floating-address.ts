@@ -1,0 +1,113 @@
+import { FLOATING_LABEL } from '../../../adapters/libp2p/listen-addresses.ts';
+import { addressLifetime, KERNEL_DELAY_MS } from '../core/floating.ts';
+import { isOnLink } from '../core/links.ts';
+import { coalesce } from './coalesce.ts';
+import { lanAddresses, readDevices } from './host.ts';
+import { attempt, messageOf, requirePrograms, run } from './programs.ts';
+
+const RENEW_MS = 400;
+const ANNOUNCE_MS = 5000;
+const MAX_LABEL = 15;
+
+/** The device on whose network the address lies. Throws if this machine cannot hold it. */
+export async function deviceFor(address: string): Promise<{ device: string; isPresent: boolean }> {
+  requirePrograms('ip', 'arping');
+  const own = lanAddresses(await readDevices());
+  const present = own.find((one) => one.address === address);
+  if (present && !(present.dynamic && present.prefix === 32))
+    throw new Error("it is this machine's own; choose a free one");
+  const lan = own.find((one) => one !== present && isOnLink(one, address));
+  if (lan === undefined) throw new Error("it is on none of this machine's networks; choose a free address of the LAN");
+  return { device: lan.device, isPresent: present !== undefined };
+}
+
+interface Dependencies {
+  now(): number;
+  /** End of the lease of the local replica that owns the address; undefined if there is none. */
+  deadline(): number | undefined;
+  onChange(): void;
+}
+
+/** Holds one floating address for as long as its replica's lease lasts. See README.md for why it is never held twice. */
+export class FloatingAddress {
+  /** No other host answered for it. */
+  isClaimed: boolean;
+  problem: string | undefined;
+  readonly #address: string;
+  readonly #deps: Dependencies;
+  readonly #timer = setInterval(() => void this.sync(), RENEW_MS);
+  #device: string | undefined;
+  #expiresAt = 0;
+  #announceAt = 0;
+
+  /** `isClaimed`: by the previous agent. */
+  constructor(address: string, isClaimed: boolean, deps: Dependencies) {
+    this.#address = address;
+    this.isClaimed = isClaimed;
+    this.#deps = deps;
+  }
+
+  readonly sync = coalesce(async () => {
+    const [wasClaimed, problem] = [this.isClaimed, this.problem];
+    try {
+      await (this.#deps.deadline() === undefined ? this.#release() : this.#hold());
+      this.problem = undefined;
+    } catch (error) {
+      this.problem = `address ${this.#address}: ${messageOf(error)}`;
+    }
+    if (wasClaimed !== this.isClaimed || problem !== this.problem) this.#deps.onChange();
+  });
+
+  /** After a partition has healed, neighbours may still know an earlier holder. */
+  announceSoon(): void {
+    this.#announceAt = 0;
+  }
+
+  /** The address stays until it expires, so that the next agent can renew it. */
+  stop(): void {
+    clearInterval(this.#timer);
+  }
+
+  async #hold(): Promise<void> {
+    const { now, deadline } = this.#deps;
+    this.#device ??= await this.#claim();
+    const device = this.#device;
+    const startedAt = now();
+    const seconds = addressLifetime(deadline() ?? 0, startedAt);
+    if (seconds === 0 || startedAt + seconds * 1000 < this.#expiresAt + RENEW_MS / 2) return;
+    const name = `${device}${FLOATING_LABEL}`;
+    const label = name.length > MAX_LABEL ? [] : ['label', name];
+    const lifetime = ['valid_lft', String(seconds), 'preferred_lft', String(seconds)];
+    await run('ip', ['address', 'replace', `${this.#address}/32`, 'dev', device, ...label, ...lifetime]);
+    // The lifetime counts from whenever `ip` got to run.
+    if (now() + seconds * 1000 + KERNEL_DELAY_MS > (deadline() ?? 0)) return this.#delete();
+    if (startedAt > Math.min(this.#expiresAt, this.#announceAt)) {
+      this.#announceAt = startedAt + ANNOUNCE_MS;
+      void attempt('arping', ['-U', '-c', '1', '-I', device, this.#address]);
+    }
+    this.#expiresAt = startedAt + seconds * 1000;
+  }
+
+  /** Duplicate address detection, RFC 5227. */
+  async #claim(): Promise<string> {
+    const { device, isPresent } = await deviceFor(this.#address);
+    if (this.isClaimed) return device;
+    if (isPresent) throw new Error('it is in use on this machine; choose a free one');
+    const { stdout, error } = await attempt('arping', ['-D', '-c', '1', '-w', '1', '-I', device, this.#address]);
+    const holder = /\[([0-9A-F:]{17})\]/i.exec(stdout)?.[1];
+    if (error !== undefined) throw new Error(holder ? `it is taken by the host ${holder}; choose a free one` : error);
+    this.isClaimed = true;
+    return device;
+  }
+
+  async #release(): Promise<void> {
+    await this.#delete();
+    this.#device = undefined;
+    this.isClaimed = false;
+  }
+
+  async #delete(): Promise<void> {
+    if (this.#device !== undefined) await attempt('ip', ['address', 'del', `${this.#address}/32`, 'dev', this.#device]);
+    this.#expiresAt = 0;
+  }
+}

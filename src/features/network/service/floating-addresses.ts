@@ -1,0 +1,85 @@
+import { termsOf } from '../../../core/lease/terms.ts';
+import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import type { FeatureContext } from '../../context.ts';
+import type { Service } from '../core/directory.ts';
+import { FloatingAddress } from './floating-address.ts';
+
+/** Decides which floating addresses this machine holds. */
+export class FloatingAddresses {
+  readonly #ctx: FeatureContext;
+  readonly #onChange: () => void;
+  readonly #held = new Map<string, FloatingAddress>();
+  /** The task that has, or last had, each address. `notBefore`: when an earlier owner's lease has ended. */
+  readonly #owners = new Map<string, { task: TaskId | undefined; notBefore: number }>();
+  #inherited: readonly string[];
+  #wanted = new Set<string>();
+
+  constructor(ctx: FeatureContext, inherited: readonly string[], onChange: () => void) {
+    this.#ctx = ctx;
+    this.#inherited = inherited;
+    this.#onChange = onChange;
+  }
+
+  claimed(): string[] {
+    return [...this.#held].filter(([, one]) => one.isClaimed).map(([address]) => address);
+  }
+
+  problems(): string[] {
+    return [...this.#held.values()].flatMap(({ problem }) => problem ?? []);
+  }
+
+  /** Resolves when unwanted addresses are gone. */
+  async sync(services: readonly Service[]): Promise<void> {
+    const { clock, transport } = this.#ctx;
+    this.#followOwners(services);
+    const local = services.filter(({ replicas }) => replicas.some(({ node }) => node === transport.self));
+    this.#wanted = new Set(local.flatMap(({ spec }) => spec.address ?? []));
+    for (const address of this.#wanted) {
+      if (this.#held.has(address)) continue;
+      const deps = { now: () => clock.mono(), deadline: () => this.#deadline(address), onChange: this.#onChange };
+      const held = new FloatingAddress(address, this.#inherited.includes(address), deps);
+      this.#held.set(address, held);
+      void held.sync();
+    }
+    this.#inherited = [];
+    for (const [address, held] of this.#held) {
+      if (this.#wanted.has(address)) continue;
+      this.#held.delete(address);
+      held.stop();
+      await held.sync();
+    }
+  }
+
+  announce(): void {
+    for (const held of this.#held.values()) held.announceSoon();
+  }
+
+  stop(): void {
+    for (const held of this.#held.values()) held.stop();
+  }
+
+  /** Leases of different tasks do not exclude each other, so an address that changes owner rests for one lease. */
+  #followOwners(services: readonly Service[]): void {
+    const now = this.#ctx.clock.mono();
+    const { leaseMs } = termsOf(this.#ctx.driver.peer.state().cluster);
+    const current = new Map(services.flatMap(({ id, spec }) => (spec.address ? [[spec.address, id] as const] : [])));
+    for (const [address, { task, notBefore }] of this.#owners) {
+      if (task === undefined && notBefore < now) this.#owners.delete(address);
+      if (task !== undefined && task !== current.get(address))
+        this.#owners.set(address, { task: undefined, notBefore: now + leaseMs });
+    }
+    for (const [address, task] of current)
+      this.#owners.set(address, { task, notBefore: this.#owners.get(address)?.notBefore ?? 0 });
+  }
+
+  #deadline(address: string): number | undefined {
+    const owner = this.#owners.get(address);
+    if (!this.#wanted.has(address) || owner === undefined || owner.notBefore > this.#ctx.clock.mono()) return undefined;
+    const deadlines = [...this.#ctx.supervisor.registered()].flatMap(([id, deadline]) => {
+      const replica = parseReplicaId(id);
+      return replica?.taskId === owner.task && replica?.slot === 0 ? (deadline ?? []) : [];
+    });
+    return deadlines.length === 0 ? undefined : Math.max(...deadlines);
+  }
+}

@@ -1,0 +1,63 @@
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+
+const TIMEOUT_MS = 20_000;
+const MAX_OUTPUT_BYTES = 64 * 1024 * 1024;
+const DIRECTORIES = [...(process.env.PATH ?? '').split(':').filter(Boolean), '/usr/sbin', '/sbin'];
+
+/** The Debian package of each program. */
+const PACKAGES = {
+  ip: 'iproute2',
+  bridge: 'iproute2',
+  ss: 'iproute2',
+  nft: 'nftables',
+  iptables: 'iptables',
+  conntrack: 'conntrack',
+  nsenter: 'util-linux',
+  modprobe: 'kmod',
+  arping: 'iputils-arping',
+  wg: 'wireguard-tools',
+  'wireguard-go': 'wireguard-go',
+} as const;
+type Program = keyof typeof PACKAGES;
+
+export const PROGRAM_ENV = { PATH: DIRECTORIES.join(':'), LC_ALL: 'C' };
+
+export const isInstalled = (program: Program): boolean => DIRECTORIES.some((dir) => existsSync(join(dir, program)));
+
+/** Throws an error that says what to do. */
+export function requirePrograms(...programs: Program[]): void {
+  if (process.platform !== 'linux' || process.geteuid?.() !== 0) throw new Error('run the peer as root on Linux');
+  const missing = new Set(programs.filter((program) => !isInstalled(program)).map((program) => PACKAGES[program]));
+  if (missing.size > 0) throw new Error(`install ${[...missing].join(', ')}`);
+}
+
+/** Never rejects. */
+export function attempt(
+  program: Program,
+  args: readonly string[],
+  input?: string,
+): Promise<{ stdout: string; error?: string }> {
+  return new Promise((resolve) => {
+    const options = { env: PROGRAM_ENV, timeout: TIMEOUT_MS, maxBuffer: MAX_OUTPUT_BYTES };
+    const child = execFile(program, args, options, (error, stdout, stderr) => {
+      const message = (stderr || error?.message || '').trim().replaceAll(/\s+/g, ' ').slice(0, 400);
+      resolve({ stdout, ...(error && { error: `${program}: ${message}` }) });
+    });
+    // A program that exits early reports through its status.
+    child.stdin?.on('error', () => {}).end(input === undefined ? undefined : `${input}\n`);
+  });
+}
+
+export async function run(program: Program, args: readonly string[], input?: string): Promise<string> {
+  const { stdout, error } = await attempt(program, args, input);
+  if (error !== undefined) throw new Error(error);
+  return stdout;
+}
+
+/** Runs every line, also after one has failed. */
+export const batch = (program: 'ip' | 'bridge', lines: readonly string[]): Promise<string> =>
+  run(program, ['-force', '-batch', '-'], lines.join('\n'));
+
+export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));

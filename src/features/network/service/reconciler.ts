@@ -1,0 +1,260 @@
+import { mkdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { PeerNotice } from '../../../core/peer/types.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { isIngress, networkMode } from '../../../model/task-network.ts';
+import type { FeatureContext } from '../../context.ts';
+import { CONTAINERS_PER_MACHINE, containerAt, contains, nextFree } from '../core/addresses.ts';
+import { type Service, type ServiceReplica, serviceDirectory } from '../core/directory.ts';
+import type { Topology } from '../core/links.ts';
+import { configOf, vipOf } from '../core/records.ts';
+import { addressesOf, buildRules } from '../core/rules.ts';
+import { coalesce } from './coalesce.ts';
+import { rebalanceUdp, resetConnections } from './connections.ts';
+import { NftTable } from './firewall.ts';
+import { deviceFor } from './floating-address.ts';
+import { FloatingAddresses } from './floating-addresses.ts';
+import { IngressPorts } from './ingress-ports.ts';
+import { MachineLink } from './machine-link.ts';
+import { messageOf } from './programs.ts';
+import { loadView, type SavedView, saveView } from './saved-view.ts';
+
+/** How soon a firewall reload, an engine restart or a new host address is noticed. */
+const CHECK_MS = 5000;
+/** Changes within this time share one update. */
+const DEBOUNCE_MS = 10;
+/** A starting replica shows in the facts well within this time. */
+const RESERVATION_MS = 5000;
+
+const cannotStart = (message: string): TaskOrgError => new TaskOrgError('runtime_failed', message, { retryable: true });
+
+export async function openReconciler(ctx: FeatureContext): Promise<Reconciler> {
+  const dir = join(ctx.dataDir, 'network');
+  await mkdir(dir, { recursive: true, mode: 0o700 });
+  return new Reconciler(ctx, dir, await loadView(dir));
+}
+
+/** Keeps the kernel in step with the records and facts. Links and rules have separate queues: a failover never waits for the engine. */
+export class Reconciler {
+  problems: readonly string[] = [];
+  readonly #ctx: FeatureContext;
+  readonly #dir: string;
+  readonly #link: MachineLink;
+  readonly #table: NftTable;
+  readonly #floating: FloatingAddresses;
+  readonly #ingress = new IngressPorts();
+  /** Addresses given to containers that are not in the facts yet, by slot. */
+  readonly #starting = new Map<string, { taskId: TaskId; address: string; at: number }>();
+  #replicas: readonly ServiceReplica[];
+  /** Replica addresses in the rules, and those of them in rotation. */
+  #routed: { all: ReadonlySet<string>; ready: ReadonlySet<string> };
+  #resets: Promise<void> = Promise.resolve();
+  /** Addresses are handed out in turn, so that one is not reused while other machines may still route to it. */
+  #cursor = Math.floor(Math.random() * CONTAINERS_PER_MACHINE);
+  #saved = '';
+  #rulesError: string | undefined;
+  #shouldVerify = false;
+  #isStopped = false;
+  #check: NodeJS.Timeout | undefined;
+  #debounce: NodeJS.Timeout | undefined;
+
+  constructor(ctx: FeatureContext, dir: string, saved: SavedView) {
+    this.#ctx = ctx;
+    this.#dir = dir;
+    this.#link = new MachineLink(ctx, dir);
+    this.#table = new NftTable(this.#link.names.table);
+    this.#floating = new FloatingAddresses(ctx, saved.floating, () => this.#changed());
+    this.#replicas = saved.replicas;
+    this.#routed = { all: new Set(addressesOf(saved.replicas)), ready: new Set() };
+  }
+
+  start(): void {
+    this.#check = setInterval(() => {
+      this.#shouldVerify = true;
+      this.#changed();
+      void this.#syncLink();
+    }, CHECK_MS);
+    this.#changed();
+    void this.#syncLink();
+  }
+
+  onNotice(notice: PeerNotice): void {
+    if (notice.type === 'member') this.#floating.announce();
+    if (['member', 'tasks-changed', 'copies-changed', 'remote-copies-changed'].includes(notice.type)) this.#changed();
+    if (notice.type !== 'records-changed') return;
+    if (
+      notice.keys === 'all' ||
+      notice.keys.some((key) => /^(cluster|peer|network-config|network-machine)\b/.test(key))
+    )
+      void this.#syncLink();
+  }
+
+  directory(): Service[] {
+    const { peer } = this.#ctx.driver;
+    return serviceDirectory({
+      state: peer.state(),
+      facts: peer.facts(),
+      members: peer.members(),
+      previous: this.#replicas,
+    });
+  }
+
+  /** Gives a container its address, and puts its rules in place before it sends its first packet. */
+  async attach(replica: DesiredReplica): Promise<DesiredReplica> {
+    const { spec, taskId, slot } = replica;
+    if (spec.address !== undefined)
+      await deviceFor(spec.address).catch((error: unknown) => {
+        throw cannotStart(`address ${spec.address}: ${messageOf(error)}`);
+      });
+    if (networkMode(spec) !== 'bridge') return replica;
+    let bridge = this.#topology() && (await this.#link.bridge.inspect());
+    if (bridge === undefined) {
+      await this.#syncLink();
+      bridge = this.#topology() && (await this.#link.bridge.inspect());
+    }
+    const topology = this.#topology();
+    if (topology !== undefined && bridge !== undefined) {
+      const address = this.#allocate(topology.subnet, [...bridge.containers.keys()]);
+      this.#starting.set(`${taskId}/${slot}`, { taskId, address, at: this.#ctx.clock.mono() });
+      await this.#syncRules();
+      if (this.#rulesError === undefined)
+        return { ...replica, network: { name: topology.names.bridge, address, dns: topology.gateway } };
+    }
+    // Without a VIP, the TCP proxy serves its ingress ports.
+    const needsIngress = spec.ports.some(isIngress) && vipOf(this.#ctx.driver.peer.state(), taskId) !== undefined;
+    if (spec.networks === undefined && spec.address === undefined && !needsIngress) return replica;
+    throw cannotStart(
+      `this machine is not on the service network: ${this.#link.problems[0] ?? this.#rulesError ?? 'it is still joining'}`,
+    );
+  }
+
+  /** Leaves the kernel as it is, so traffic goes on. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    clearInterval(this.#check);
+    clearTimeout(this.#debounce);
+    await this.#syncRules();
+    this.#floating.stop();
+    await this.#ingress.sync([]);
+  }
+
+  async remove(): Promise<void> {
+    await this.stop();
+    await this.#syncLink();
+    await this.#floating.sync([]);
+    const isOurs =
+      this.#link.topology !== undefined || (await this.#link.bridge.inspect())?.owner === this.#ctx.transport.self;
+    if (!isOurs) return;
+    await this.#table.remove();
+    await this.#link.remove();
+  }
+
+  #topology(): Topology | undefined {
+    const { topology } = this.#link;
+    return topology?.range === configOf(this.#ctx.driver.peer.state()).range ? topology : undefined;
+  }
+
+  #allocate(subnet: string, attached: readonly string[]): string {
+    const taken = new Set([
+      ...attached,
+      ...addressesOf(this.#replicas),
+      ...Array.from(this.#starting.values(), (one) => one.address),
+    ]);
+    const index = nextFree(this.#cursor, CONTAINERS_PER_MACHINE, (i) => taken.has(containerAt(subnet, i)));
+    if (index === undefined)
+      throw cannotStart(`all ${CONTAINERS_PER_MACHINE} addresses of ${subnet} are in use; add a machine`);
+    this.#cursor = index + 1;
+    return containerAt(subnet, index);
+  }
+
+  #changed(): void {
+    this.#debounce ??= setTimeout(() => {
+      this.#debounce = undefined;
+      void this.#syncRules();
+    }, DEBOUNCE_MS);
+  }
+
+  readonly #syncLink = coalesce(async () => {
+    const { driver, runtime, transport } = this.#ctx;
+    const state = driver.peer.state();
+    if (this.#isStopped || !runtime('docker') || !clusterSupports(state, 8) || !state.peers.has(transport.self)) return;
+    await this.#link.sync();
+    this.#changed();
+  });
+
+  readonly #syncRules = coalesce(async () => {
+    if (this.#isStopped) return;
+    try {
+      const services = this.directory();
+      this.#replicas = services.flatMap(({ replicas }) => replicas);
+      this.#releaseReservations();
+      await this.#floating.sync(services);
+      const topology = this.#topology();
+      if (topology !== undefined) await this.#applyRules(topology, services);
+      this.#rulesError = undefined;
+    } catch (error) {
+      this.#rulesError = messageOf(error);
+    }
+    this.#save().catch((error: unknown) => this.#ctx.log.debug({ error: messageOf(error) }, 'network view not saved'));
+    this.#reportProblems();
+  });
+
+  readonly #save = coalesce(async () => {
+    const json = JSON.stringify({ replicas: this.#replicas, floating: this.#floating.claimed() } satisfies SavedView);
+    if (json !== this.#saved) await saveView(this.#dir, json);
+    this.#saved = json;
+  });
+
+  #releaseReservations(): void {
+    const { driver, transport, clock } = this.#ctx;
+    const copies = driver.peer.facts().get(transport.self)?.copies ?? [];
+    const underWay = new Set(
+      copies.filter(({ state }) => state === 'preparing' || state === 'starting').map((c) => `${c.taskId}/${c.slot}`),
+    );
+    const reported = new Set(addressesOf(this.#replicas));
+    for (const [slot, { address, at }] of this.#starting)
+      if (reported.has(address) || (!underWay.has(slot) && clock.mono() - at > RESERVATION_MS))
+        this.#starting.delete(slot);
+  }
+
+  async #applyRules(topology: Topology, services: readonly Service[]): Promise<void> {
+    const { bridge } = this.#link;
+    const before = this.#routed;
+    const all = new Set(addressesOf(this.#replicas));
+    const ready = new Set(services.flatMap((service) => addressesOf(service.ready)));
+    if ([...ready].some((address) => !before.ready.has(address) && contains(topology.subnet, address)))
+      await bridge.enableHairpins();
+    if (this.#shouldVerify) await this.#table.verify();
+    this.#shouldVerify = false;
+    const ingress = await this.#ingress.sync(services);
+    const floating = new Set(this.#floating.claimed());
+    await this.#table.apply(
+      buildRules({ topology, services, starting: [...this.#starting.values()], ingress, floating }),
+    );
+    this.#routed = { all, ready };
+    const gone = [...before.all].filter((address) => !all.has(address));
+    const unready = [...before.ready].filter((address) => all.has(address) && !ready.has(address));
+    this.#resets = this.#resets
+      .then(async () => {
+        for (const address of gone)
+          if (!this.#routed.all.has(address))
+            await resetConnections(address, bridge, [topology.gateway, topology.uplink.address]);
+        for (const address of unready) await rebalanceUdp(address);
+      })
+      .catch((error: unknown) => this.#ctx.log.warn({ error: messageOf(error) }, 'stale connections not reset'));
+    await this.#ingress.redirectEarlySenders(topology.uplink.address);
+  }
+
+  #reportProblems(): void {
+    const rules = this.#rulesError === undefined ? [] : [this.#rulesError];
+    const problems = [...this.#link.problems, ...rules, ...this.#floating.problems(), ...this.#ingress.problems];
+    if (problems.join() === this.problems.join()) return;
+    for (const problem of problems)
+      if (!this.problems.includes(problem)) this.#ctx.log.warn({ problem }, 'service network problem');
+    this.problems = problems;
+    this.#ctx.onHostChanged();
+  }
+}

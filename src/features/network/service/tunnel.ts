@@ -1,0 +1,96 @@
+import { spawn } from 'node:child_process';
+import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject } from 'node:crypto';
+import { once } from 'node:events';
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { type Names, type Topology, vxlanMac, wireguardConfig } from '../core/links.ts';
+import type { Device } from './host.ts';
+import { isUdpPortFree } from './ingress-ports.ts';
+import { attempt, batch, isInstalled, PROGRAM_ENV, requirePrograms, run } from './programs.ts';
+
+export interface KeyPair {
+  readonly privateKey: string;
+  readonly publicKey: string;
+}
+
+/** A missing or damaged key is replaced: the machine then registers the new one. */
+export async function loadKeys(dir: string): Promise<KeyPair> {
+  const file = join(dir, 'wireguard.pem');
+  let key: KeyObject;
+  try {
+    key = createPrivateKey(await readFile(file));
+  } catch {
+    key = generateKeyPairSync('x25519').privateKey;
+    await writeFile(file, key.export({ type: 'pkcs8', format: 'pem' }), { mode: 0o600, flush: true });
+  }
+  // Both encodings end with the raw key (RFC 8410).
+  const raw = (der: Buffer): string => der.subarray(-32).toString('base64');
+  return {
+    privateKey: raw(key.export({ type: 'pkcs8', format: 'der' })),
+    publicKey: raw(createPublicKey(key).export({ type: 'spki', format: 'der' })),
+  };
+}
+
+export async function hasWireguard({ wireguard }: Names): Promise<boolean> {
+  if (!isInstalled('wg')) return false;
+  if (isInstalled('wireguard-go')) return true;
+  return !(await attempt('ip', ['-batch', '-'], `link add ${wireguard} type wireguard\nlink del ${wireguard}`)).error;
+}
+
+async function createWireguard(name: string): Promise<void> {
+  requirePrograms('wg');
+  if (!(await attempt('ip', ['link', 'add', name, 'type', 'wireguard'])).error) return;
+  requirePrograms('wireguard-go');
+  // It forks, outlives the agent, and exits when its device is deleted.
+  const [code] = await once(
+    spawn('wireguard-go', [name], { env: PROGRAM_ENV, detached: true, stdio: 'ignore' }),
+    'exit',
+  );
+  if (code !== 0) throw new Error(`wireguard-go could not create ${name}; check that /dev/net/tun exists`);
+}
+
+function isCurrent(
+  { ifname, address, linkinfo }: Device,
+  { transport, names, port, uplink, index }: Topology,
+): boolean {
+  if (transport === 'routes' || ifname !== names[transport]) return false;
+  const vxlan = linkinfo?.info_data;
+  return (
+    transport === 'wireguard' || (vxlan?.port === port && vxlan.local === uplink.address && address === vxlanMac(index))
+  );
+}
+
+export const tunnelsAmong = (devices: readonly Device[], names: Names): Device[] =>
+  devices.filter(({ ifname }) => ifname === names.vxlan || ifname === names.wireguard);
+
+/** Creates the transport's device if needed, and sets its peers. Sessions that exist are kept. */
+export async function syncTunnel(
+  topology: Topology,
+  devices: readonly Device[],
+  keys: KeyPair,
+  dir: string,
+): Promise<void> {
+  const { transport, names, port, uplink, index, others } = topology;
+  const present = tunnelsAmong(devices, names);
+  for (const device of present) if (!isCurrent(device, topology)) await run('ip', ['link', 'del', device.ifname]);
+  if (transport === 'routes') return;
+  const name = names[transport];
+  if (!present.some((device) => isCurrent(device, topology))) {
+    if (!(await isUdpPortFree(port)))
+      throw new Error(`UDP port ${port} is taken; choose another with task-org network configure --port`);
+    if (transport === 'wireguard') await createWireguard(name);
+    else
+      await batch('ip', [
+        `link add ${name} address ${vxlanMac(index)} type vxlan id 1 local ${uplink.address} dstport ${port} nolearning`,
+      ]);
+  }
+  if (transport === 'wireguard') {
+    const file = join(dir, 'wireguard.conf');
+    await writeFile(file, wireguardConfig(topology, keys.privateKey), { mode: 0o600 });
+    await run('wg', ['syncconf', name, file]);
+  } else
+    await batch(
+      'bridge',
+      others.map((other) => `fdb replace ${vxlanMac(other.index)} dev ${name} dst ${other.address}`),
+    );
+}

@@ -1,0 +1,91 @@
+import { type Static, Type } from 'typebox';
+import type { ClusterState } from '../../core/state/types.ts';
+import type { NodeFacts } from '../../model/facts.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { Null } from '../../model/record-schemas.ts';
+import { BUILT_IN_NETWORKS } from './core/commands.ts';
+import type { Service } from './core/directory.ts';
+import { configOf, domainOf, machines, networks, subnetOf } from './core/records.ts';
+import { PROBLEM_PREFIX, Transport } from './model.ts';
+
+const OptionalText = Null(Type.String());
+
+export const NetworkView = Type.Object({
+  name: Type.String(),
+  origin: Type.String({ description: 'built-in | created | tasks (exists while a task names it)' }),
+  labels: Type.Record(Type.String(), Type.String()),
+  tasks: Type.Array(
+    Type.Object({
+      name: Type.String(),
+      aliases: Type.Array(Type.String()),
+      vip: OptionalText,
+      floatingAddress: OptionalText,
+      replicas: Type.Array(
+        Type.Object({ slot: Type.Number(), node: Type.String(), address: OptionalText, ready: Type.Boolean() }),
+      ),
+    }),
+  ),
+});
+export type NetworkView = Static<typeof NetworkView>;
+
+export const NetworkStatus = Type.Object({
+  domain: Type.String(),
+  range: OptionalText,
+  transport: Null(Transport),
+  port: Null(Type.Number()),
+  machines: Type.Array(
+    Type.Object({
+      name: Type.String(),
+      subnet: OptionalText,
+      address: OptionalText,
+      problems: Type.Array(Type.String()),
+    }),
+  ),
+  detached: Type.Array(Type.String(), {
+    description: 'tasks with a container that was started outside the service network',
+  }),
+});
+export type NetworkStatus = Static<typeof NetworkStatus>;
+
+const byName = (a: { name: string }, b: { name: string }): number => a.name.localeCompare(b.name);
+
+export function viewNetworks(state: ClusterState, services: readonly Service[]): NetworkView[] {
+  const views = new Map<string, NetworkView>();
+  for (const name of BUILT_IN_NETWORKS) views.set(name, { name, origin: 'built-in', labels: {}, tasks: [] });
+  for (const [name, { labels }] of networks.all(state)) views.set(name, { name, origin: 'created', labels, tasks: [] });
+  for (const service of services.toSorted((a, b) => byName(a.spec, b.spec))) {
+    const { spec, vip = null, ready } = service;
+    const replicas = service.replicas.map((one) => ({
+      slot: one.slot,
+      node: state.peers.get(one.node)?.name ?? one.node,
+      address: one.address ?? null,
+      ready: ready.includes(one),
+    }));
+    for (const { name, aliases } of service.networks) {
+      const view = views.get(name) ?? { name, origin: 'tasks', labels: {}, tasks: [] };
+      view.tasks.push({ name: spec.name, aliases, vip, floatingAddress: spec.address ?? null, replicas });
+      views.set(name, view);
+    }
+  }
+  return [...views.values()].sort(byName);
+}
+
+export function viewStatus(
+  state: ClusterState,
+  facts: ReadonlyMap<NodeId, NodeFacts>,
+  services: readonly Service[],
+): NetworkStatus {
+  const { range = null, transport = null, port = null } = configOf(state);
+  const members = Array.from(state.peers.values(), ({ nodeId, name }) => ({
+    name,
+    subnet: subnetOf(state, nodeId)?.subnet ?? null,
+    address: machines.get(state, nodeId)?.address ?? null,
+    problems: (facts.get(nodeId)?.problems ?? [])
+      .filter((one) => one.startsWith(PROBLEM_PREFIX))
+      .map((one) => one.slice(PROBLEM_PREFIX.length)),
+  }));
+  const detached = services
+    .filter(({ vip, ready }) => vip && ready.some(({ address }) => !address))
+    .map(({ spec }) => spec.name);
+  return { domain: domainOf(state), range, transport, port, machines: members.sort(byName), detached: detached.sort() };
+}

@@ -1,0 +1,101 @@
+import { execFileSync } from 'node:child_process';
+import fc from 'fast-check';
+import { expect, it } from 'vitest';
+import {
+  chooseRange,
+  contains,
+  machineCapacity,
+  overlaps,
+  subnetAt,
+  vipRange,
+} from '../../../src/features/network/core/addresses.ts';
+import { addressLifetime, KERNEL_DELAY_MS } from '../../../src/features/network/core/floating.ts';
+import { chooseUplink, overlappingRoute, routeCommands } from '../../../src/features/network/core/links.ts';
+import { buildRules } from '../../../src/features/network/core/rules.ts';
+import { updateScript } from '../../../src/features/network/core/ruleset.ts';
+import { PROGRAM_ENV } from '../../../src/features/network/service/programs.ts';
+import { sampleInput, sampleService, sampleTopology } from '../../fixtures/network-rules.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+
+/** Applies scripts in a new network namespace. The order of chains and elements is not significant. */
+function resultOf(...scripts: string[]): string[] {
+  const shell = 'for script; do echo "$script" | nft -f -; done; nft list ruleset';
+  const listing = execFileSync('unshare', ['-n', 'sh', '-ec', shell, 'sh', ...scripts], {
+    encoding: 'utf8',
+    env: PROGRAM_ENV,
+  });
+  return listing
+    .split(/[\n,{}]/)
+    .map((part) => part.trim())
+    .sort();
+}
+
+it.skipIf(lacks('lab', 'program:nft'))('an update leaves nftables as a full write would', () => {
+  const ruleset = fc
+    .tuple(fc.array(fc.nat(3), { maxLength: 10 }), fc.constantFrom('routes', 'vxlan', 'wireguard'))
+    .map(([counts, transport]) =>
+      buildRules(
+        sampleInput(
+          counts.map((count, i) => sampleService(i, count)),
+          transport,
+        ),
+      ),
+    );
+  const property = fc.property(ruleset, ruleset, (a, b) => {
+    expect(resultOf(updateScript('t', undefined, a), updateScript('t', a, b))).toEqual(
+      resultOf(updateScript('t', undefined, b)),
+    );
+  });
+  fc.assert(property, { numRuns: 12, endOnFailure: true });
+});
+
+it('a lost replica changes only its own rules', () => {
+  const services = Array.from({ length: 1000 }, (_, i) => sampleService(i, 2));
+  const before = buildRules(sampleInput(services));
+  expect(updateScript('t', before, buildRules(sampleInput(services)))).toBe('');
+  expect(updateScript('t', before, buildRules(sampleInput(services.with(1, sampleService(1, 1))))).split('\n')).toEqual(
+    [
+      'delete element ip t net_stack-1.a_B { 10.201.4.2 }',
+      'flush chain ip t vip_10.200.0.2',
+      'add rule ip t vip_10.200.0.2 dnat to 10.201.3.2',
+    ],
+  );
+});
+
+it.each(['10.192.0.0/10', '192.168.4.0/22'])('subnets of %s lie beside its VIPs', (range) => {
+  expect(overlaps(vipRange(range), subnetAt(range, 0))).toBe(false);
+  expect(contains(range, subnetAt(range, machineCapacity(range) - 1))).toBe(true);
+  expect(contains(range, subnetAt(range, machineCapacity(range)))).toBe(false);
+});
+
+it("avoids the host's routes, and deletes only its own", () => {
+  const topology = sampleTopology('routes');
+  const routes = [
+    { dst: 'default' },
+    { dst: '0.0.0.0/1' },
+    { dst: '10.201.9.0/24', protocol: '174' },
+    { dst: '10.205.0.0/24', protocol: '174' },
+    { dst: '10.202.0.7' },
+  ];
+  expect(chooseRange(0, ['10.193.0.0/24'])).toBe('10.196.0.0/14');
+  expect(overlappingRoute(routes, topology.range, topology.names)).toEqual({ dst: '10.202.0.7' });
+  expect(routeCommands(topology, routes).filter((line) => line.includes(' del '))).toEqual([
+    'route del 10.201.9.0/24 proto 174',
+  ]);
+});
+
+it("prefers the peers' network to the default route", () => {
+  const lan = sampleTopology('routes').uplink;
+  const wan = { ...lan, device: 'wan', address: '198.51.100.1' };
+  const routes = [{ dst: 'default', dev: 'wan' }];
+  expect(chooseUplink([lan, wan], routes, [])).toBe(wan);
+  expect(chooseUplink([wan, lan], routes, ['192.0.2.2'])).toBe(lan);
+});
+
+it('a floating address expires before its lease', () => {
+  for (let left = -1000; left < 70_000; left += 50) {
+    const seconds = addressLifetime(left, 0);
+    expect(seconds === 0 || seconds * 1000 + KERNEL_DELAY_MS < left).toBe(true);
+  }
+  expect(addressLifetime(3600, 0)).toBe(2);
+});
