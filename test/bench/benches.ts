@@ -15,6 +15,7 @@ import { benchRedis } from './redis.ts';
 import { benchRestore } from './restore.ts';
 import type { BenchReport } from './report.ts';
 import type { BenchContext } from './rig.ts';
+import { benchCompose } from './compose.ts';
 
 /** Every measurement, by the name it is asked for. */
 export const BENCHES: ReadonlyMap<
@@ -86,6 +87,14 @@ export const BENCHES: ReadonlyMap<
     { about: 'how long a task stands still for its backups, with 1 GB that it writes to', run: benchPause, trials: 30 },
   ],
   ['dns', { about: 'DNS answers a second (against dnsmasq; needs no hosts)', run: benchDns, trials: 3 }],
+  [
+    'compose',
+    {
+      about: 'the example application: up, unchanged up and a power cut (against docker-compose)',
+      run: benchCompose,
+      trials: 3,
+    },
+  ],
   ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
   ['footprint', { about: 'memory, idle CPU and traffic of a peer', run: benchFootprint, trials: 1 }],
 ]);

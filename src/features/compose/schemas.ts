@@ -64,9 +64,11 @@ export const DeployView = Type.Object({
       service: Type.String(),
       action: Type.String({ description: 'create | update | start | restart | unchanged | remove' }),
       fields: Type.Array(Type.String(), { description: 'those that an update changes' }),
+      revision: Type.Number({ description: "of the task's latest update before this one; 0 if it had none" }),
       hasImage: Type.Boolean({ description: 'a machine has its image' }),
     }),
   ),
+  blocked: Type.Optional(Type.String({ description: 'in a dry run: what a machine must allow first' })),
   warnings: Type.Array(Type.String()),
   mounts: Type.Optional(
     Type.Array(

@@ -46,6 +46,11 @@ export function admitSpec(
     const value = secretValue(ctx.driver.peer.state(), ctx.dataKeys, kind, source);
     if (env !== undefined) asVariable(value, `${kind} ${source}`);
   }
+  return sealSpec(ctx, spec);
+}
+
+/** Encrypts the environment of a stack's task. */
+export function sealSpec(ctx: Context, spec: TaskSpec): TaskSpec {
   if (spec.stack === undefined) return spec;
   const sealed = { ...spec, env: sealEnv(ctx.dataKeys, spec.stack, spec.env) };
   if (

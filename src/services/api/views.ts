@@ -187,6 +187,9 @@ function taskState(task: TaskRecord, slots: readonly SlotView[]): string {
   const all = (state: string): boolean => slots.every((s) => s.state === state);
   for (const state of ['running', 'finished', 'failed', 'pending']) if (all(state)) return state;
   if (slots.some((s) => s.state === 'failed')) return 'failed';
+  // A global task's surplus slots are finished.
+  if (task.spec.mode === 'global' && slots.every((s) => s.state === 'running' || s.state === 'finished'))
+    return 'running';
   if (slots.some((s) => s.state === 'running')) return 'degraded';
   return slots[0]?.state ?? 'pending';
 }

@@ -73,7 +73,9 @@ export async function up(
     return printPlan(plan, draft, servicesToBuild(project, plan, flags), flags);
   }
   // A refusal should come before minutes of building and uploading.
-  const builds = servicesToBuild(project, await send(true), flags);
+  const preview = await send(true);
+  if (preview.blocked) throw new TaskOrgError('refused', preview.blocked);
+  const builds = servicesToBuild(project, preview, flags);
   await buildImages(project, builds);
   if (
     builds.length > 0 &&
@@ -96,7 +98,7 @@ export async function up(
     client,
     project.name,
     draft.tasks.map(({ spec }) => spec.name),
-    { healthy: flags.wait === true, timeoutMs },
+    { healthy: flags.wait === true, timeoutMs, steps: result.steps },
   );
   printAllWarnings(await mountConflicts(client, mountPlan));
   if (!flags.detach && !flags.wait) await attach(client, project, named);
@@ -118,6 +120,7 @@ function offlinePlan(error: unknown, { name }: Project, { tasks }: StackDraft): 
     service: spec.service ?? '',
     action: 'create',
     fields: [],
+    revision: 0,
     hasImage: false,
   }));
   return { name, changed: false, steps, warnings: [`${error.message}; this is the plan for an empty cluster`] };
@@ -125,7 +128,7 @@ function offlinePlan(error: unknown, { name }: Project, { tasks }: StackDraft): 
 
 function printPlan(plan: DeployView, { tasks, mounts }: StackDraft, builds: readonly string[], flags: UpFlags): void {
   const allow = [...new Set(tasks.flatMap(({ spec }) => requiredGrants(spec)))];
-  printAllWarnings(plan.warnings);
+  printAllWarnings(plan.warnings.concat(plan.blocked ?? []));
   if (flags.format === 'json') {
     print(JSON.stringify({ ...plan, mounts, builds, allow }));
     return;

@@ -3,7 +3,7 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { note } from '../../../terminal/output.ts';
-import type { ServiceView, StackDetail } from '../schemas.ts';
+import type { DeployView, ServiceView, StackDetail } from '../schemas.ts';
 import { stackRoute } from './project.ts';
 
 const POLL_MS = 100;
@@ -14,9 +14,29 @@ const STUCK_STATES = ['pending', 'backoff', 'failed', 'lost'];
 export const stateWithHealth = ({ state, health }: ServiceView['slots'][number]): string =>
   state === 'running' && health !== 'none' ? `running (${health})` : state;
 
-function describe({ slots, node, error, state }: ServiceView): string {
+function describe({ slots, node, error, state, update }: ServiceView): string {
+  if (update?.status === 'updating' || update?.status === 'rolling-back')
+    return `${update.status}, ${update.updated} of ${slots.length} replicas${error && `: ${error}`}`;
   const states = [...new Set(slots.map(stateWithHealth))].join(', ') || state;
   return `${states}${node && ` on ${node}`}${error && `: ${error}`}`;
+}
+
+interface WaitOptions {
+  readonly healthy?: boolean;
+  readonly timeoutMs?: number | undefined;
+  /** Of the deployment that is awaited, to tell its updates from earlier ones. */
+  readonly steps?: DeployView['steps'];
+}
+
+function checkUpdate({ name, update }: ServiceView, steps: DeployView['steps']): void {
+  if (update === undefined) return;
+  const isNew = steps.some(({ task, revision }) => task === name && revision < update.revision);
+  if (update.status === 'paused' || (isNew && (update.status === 'rolled-back' || update.status === 'failed')))
+    throw new TaskOrgError(
+      'runtime_failed',
+      `update of ${name} ${update.status.replace('-', ' ')}: ${update.message}`,
+      { hint: `task-org history ${name}` },
+    );
 }
 
 /** Prints each change of state until the tasks have started or, with `healthy`, pass their checks. */
@@ -24,7 +44,7 @@ export async function waitForStack(
   client: ApiClient,
   stack: string,
   names: readonly string[],
-  { healthy = false, timeoutMs }: { readonly healthy?: boolean; readonly timeoutMs?: number | undefined } = {},
+  { healthy = false, timeoutMs, steps = [] }: WaitOptions = {},
 ): Promise<void> {
   const startedAt = performance.now();
   const shown = new Map<string, string>();
@@ -35,6 +55,7 @@ export async function waitForStack(
     for (const task of tasks) {
       if (shown.get(task.name) !== describe(task)) note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
       shown.set(task.name, describe(task));
+      checkUpdate(task, steps);
     }
     const open = tasks.filter(({ progress }) => progress !== 'ready' && (healthy || progress !== 'started'));
     const [first] = open;

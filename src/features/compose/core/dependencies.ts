@@ -5,6 +5,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import type { Dependency } from '../../../model/task-stack.ts';
 import { taskNamed } from '../model.ts';
+import { runsCurrentSpec, taskAt } from '../../../model/task-update.ts';
 
 const GOALS = { started: 'start', healthy: 'be healthy', completed: 'complete' } as const;
 
@@ -35,7 +36,8 @@ function obstacleOf(task: TaskRecord | undefined): string | undefined {
   return task.slots.every(({ state }) => state.kind === 'finished') ? 'has exited' : undefined;
 }
 
-function meets(
+/** Reports of a replica that is being replaced do not count. */
+export function meets(
   facts: Facts,
   task: TaskRecord,
   { slot, state, generation }: SlotRecord,
@@ -48,6 +50,7 @@ function meets(
     (replica) =>
       replica.taskId === task.id &&
       replica.slot === slot &&
+      runsCurrentSpec(taskAt(task, slot), replica) &&
       sameGeneration(replica.generation, generation) &&
       (condition === 'started'
         ? replica.state === 'running' || replica.restarts > 0

@@ -34,23 +34,26 @@ function scalar(value: unknown): unknown {
   return /^[-+]?0[0-7]+$/.test(value.text) ? Number.parseInt(value.text, 8) : value.value;
 }
 
+/** Empty for a map, a list or null. */
+const scalarText = (value: unknown): string => (typeof scalar(value) === 'object' ? '' : String(scalar(value)));
+
 export const text: Reader<string> = (value, at) => {
   if (typeof value === 'string') return value;
   if (!(value instanceof SourceScalar)) return expected('text', value);
   if (/^-?[1-9]\d*$/.test(value.text)) return value.text;
-  const read = String(scalar(value));
+  const read = scalarText(value);
   if (read !== value.text)
     at.diagnostics.warn(at.locate(at.path), `${value.text} is read as ${read}, as in Docker; quote it to keep it`);
   return read;
 };
 
 export const number: Reader<number> = (value) => {
-  const read = String(scalar(value));
-  return !Array.isArray(value) && /^-?(\d+(\.\d*)?|\.\d+)$/.test(read) ? Number(read) : expected('a number', value);
+  const read = scalarText(value);
+  return /^-?(\d+(\.\d*)?|\.\d+)$/.test(read) ? Number(read) : expected('a number', value);
 };
 
 export const flag: Reader<boolean> = (value) => {
-  const read = String(scalar(value));
+  const read = scalarText(value);
   return (
     /^(true|yes|y|on)$/i.test(read) || (/^(false|no|n|off)$/i.test(read) ? false : expected('true or false', value))
   );

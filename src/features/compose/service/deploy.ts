@@ -3,11 +3,12 @@ import type { Command } from '../../../model/commands.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import { parseTask } from '../../../services/api/routes-tasks.ts';
+import { checkAllowed } from '../../secrets/admission.ts';
 import { deploymentCommands } from '../core/commands.ts';
 import { planDeployment } from '../core/plan.ts';
-import { stackTasks, taskNamed } from '../model.ts';
+import { stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
+import { resolveSpecs, storeValues } from './specs.ts';
 
 const APPLY_WAIT_MS = 5000;
 
@@ -20,10 +21,8 @@ export async function commit({ driver, clock }: ApiContext, stack: string, comma
 
 export async function deploy(api: ApiContext, name: string, request: DeployRequest): Promise<DeployView> {
   const { peer } = api.driver;
-  const parsed = request.tasks.map((document) => parseTask(api, document));
-  const specs = await Promise.all(
-    parsed.map((spec) => api.images.resolve(spec, taskNamed(peer.state(), spec.name)?.spec)),
-  );
+  const specs = await resolveSpecs(api, name, request);
+  const blocked = allowListProblem(api, specs, request);
   const { remove, warnings } = leftovers(
     stackTasks(peer.state(), name).map(({ spec }) => spec),
     specs,
@@ -38,19 +37,32 @@ export async function deploy(api: ApiContext, name: string, request: DeployReque
     );
   const changed = !request.dryRun && plan.steps.some(({ action }) => action !== 'unchanged');
   if (changed) {
+    await storeValues(api, name, request, false);
     const id = Buffer.from(api.random.bytes(16)).toString('base64url');
     const meta = { by: api.self, at: api.clock.wall() };
     for (const command of deploymentCommands(meta, { ...deployment, id, source: request.source ?? 'API' }))
       await commit(api, name, command);
   }
-  const steps = plan.steps.map(({ spec, action, changed: fields }) => ({
+  const steps = plan.steps.map(({ spec, task, action, changed: fields }) => ({
+    revision: task?.update?.revision ?? 0,
     task: spec.name,
     service: spec.service ?? '',
     action,
     fields: [...fields],
     hasImage: spec.imagePins !== undefined,
   }));
-  return { name, changed, steps, warnings };
+  return { name, changed, steps, warnings, ...(blocked && { blocked }) };
+}
+
+/** Throws, except in a dry run, which still shows its plan. */
+function allowListProblem(api: ApiContext, specs: readonly TaskSpec[], { dryRun }: DeployRequest): string | undefined {
+  try {
+    checkAllowed(api, specs);
+    return undefined;
+  } catch (error) {
+    if (dryRun && error instanceof TaskOrgError) return `${error.message}; ${error.hint}`;
+    throw error;
+  }
 }
 
 /** Deployed tasks that the request leaves out. A group's owner stays for exactly as long as it has members. */

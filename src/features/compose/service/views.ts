@@ -4,17 +4,27 @@ import type { TaskView } from '../../../services/api/schemas.ts';
 import { type Look, viewTask } from '../../../services/api/views.ts';
 import { stacks } from '../model.ts';
 import type { StackDetail } from '../schemas.ts';
+import { meets } from '../core/dependencies.ts';
 
-function progressOf(task: TaskRecord, view: TaskView): string {
+/** A replica that crashes at its start is reported as running for a moment. */
+const STEADY_MS = 500;
+
+function progressOf({ peer }: Look, task: TaskRecord, view: TaskView): string {
   if (task.desired === 'stopped') return 'stopped';
+  if (task.update?.status === 'updating' || task.update?.status === 'rolling-back') return 'waiting';
   if (task.slots.some(({ state }) => state.kind === 'failed')) return 'failed';
+  const isLost = (slot: number): boolean => view.slots[slot]?.state === 'lost';
   // A global replica on a machine that is down has nowhere else to go.
-  const slots = view.slots.filter(
-    ({ state }) => state !== 'finished' && !(state === 'lost' && task.spec.mode === 'global'),
+  const slots = task.slots.filter(
+    ({ slot, state }) => state.kind !== 'finished' && !(isLost(slot) && task.spec.mode === 'global'),
   );
-  if (slots.every(({ state, health }) => state === 'running' && (health === 'healthy' || health === 'none')))
-    return 'ready';
-  return slots.every(({ state, restarts }) => state === 'running' || restarts > 0) ? 'started' : 'waiting';
+  const all = (condition: 'started' | 'healthy'): boolean =>
+    slots.every((one) => !isLost(one.slot) && meets(peer.facts(), task, one, condition));
+  const isSteady = view.slots.every(
+    ({ health, startedAt }) => health === 'healthy' || Math.abs(Date.now() - (startedAt ?? 0)) >= STEADY_MS,
+  );
+  if (isSteady && all('healthy')) return 'ready';
+  return all('started') ? 'started' : 'waiting';
 }
 
 export function viewStack(look: Look, name: string, records: readonly TaskRecord[]): StackDetail {
@@ -30,7 +40,12 @@ export function viewStack(look: Look, name: string, records: readonly TaskRecord
     const ingress = spec.ports
       .filter(isIngress)
       .map(({ host, container, protocol }) => `${host}->${container}/${protocol}`);
-    return { ...view, service: spec.service ?? (isOwner ? '' : spec.name), ingress, progress: progressOf(task, view) };
+    return {
+      ...view,
+      service: spec.service ?? (isOwner ? '' : spec.name),
+      ingress,
+      progress: progressOf(look, task, view),
+    };
   });
   const byState = Map.groupBy(
     tasks.filter(({ service }) => service !== ''),

@@ -48,6 +48,7 @@ export const replicasOf = (service: Service): number => service.deploy?.replicas
 /** Everything but mounts and `x-task-org`. */
 export function serviceFields(project: Project, name: string, service: Service): Fields {
   const { deploy, entrypoint } = service;
+  const update = deploy?.update_config;
   return {
     ...Object.fromEntries(SAME_MEANING.map((key) => [camelCase(key), service[key] || undefined])),
     ...Object.fromEntries(NAMESPACES.filter((key) => service[key] === 'host').map((key) => [camelCase(key), 'host'])),
@@ -63,6 +64,12 @@ export function serviceFields(project: Project, name: string, service: Service):
     labels: { ...deploy?.labels, ...service.labels },
     stopGrace: service.stop_grace_period,
     restart: restartOf(project, name, service),
+    update: update && {
+      parallelism: update.parallelism,
+      delay: update.delay,
+      monitor: update.monitor,
+      failureAction: update.failure_action,
+    },
     healthCheck: healthCheckOf(service),
     dependsOn: dependenciesOf(project, service),
     secrets: fileReferences(project, service, 'secrets'),

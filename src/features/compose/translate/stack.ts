@@ -65,7 +65,8 @@ export function translateProject(project: Project, plan = planMounts(project, se
   const sorted = sortMounts(project);
   const tasks = plan.owners.flatMap((owner) => {
     const member = [...project.services].find(([name]) => plan.fields.get(name)?.group === owner.name)?.[1] ?? {};
-    return checked(project, member, { ...owner, stack: project.name });
+    const { onNodeLoss, priority } = settingsOf(project, member, false);
+    return checked(project, member, { onNodeLoss, priority, ...owner, stack: project.name });
   });
   const mounts = [...plan.verdicts];
   for (const [name, service] of project.services) {
@@ -76,7 +77,13 @@ export function translateProject(project: Project, plan = planMounts(project, se
       plan.holdings.some(({ task, backedUp }) => backedUp && task === taskNameOf(project.name, name));
     const settings = settingsOf(project, service, hasData);
     if (fields.group !== undefined) delete settings.backup;
-    if (service.deploy?.mode === 'global') Object.assign(settings, { backup: 'off', onPartition: 'keep' });
+    if (service.deploy?.mode === 'global' && service['x-task-org']?.backup)
+      project.diagnostics.warn(
+        project.diagnostics.locate(service, 'x-task-org'),
+        'a global service is never backed up',
+      );
+    if (service.deploy?.mode === 'global')
+      Object.assign(settings, { backup: 'off', onPartition: settings.onPartition ?? 'keep' });
     tasks.push(...checked(project, service, { ...fields, ...settings }));
     for (const { source, target } of binds) {
       const survives = !writtenHostPaths({ binds }).includes(source);

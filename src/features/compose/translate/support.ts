@@ -49,6 +49,10 @@ const SERVICE: Rule = {
     endpoint_mode: warn(IGNORED, 'vip'),
     placement: works('constraints max_replicas_per_node'),
     resources: { limits: true, reservations: { ...works('cpus memory'), devices: GPU_REQUEST } },
+    update_config: {
+      ...works('parallelism delay monitor failure_action'),
+      order: warn('is ignored: a replica stops before its successor starts', 'stop-first'),
+    },
     restart_policy: works('condition delay max_attempts'),
   },
   gpus: GPU_REQUEST,

@@ -1,0 +1,1 @@
+create table uploads (name text primary key, sha256 text);

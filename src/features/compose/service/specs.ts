@@ -1,0 +1,48 @@
+import { referencesOf, SECRET_KINDS } from '../../../model/task-secrets.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { parseTask } from '../../../services/api/routes-tasks.ts';
+import { sealSpec } from '../../secrets/admission.ts';
+import { storeSecret } from '../../secrets/routes.ts';
+import { secretValue } from '../../secrets/values.ts';
+import { taskNamed } from '../model.ts';
+import type { DeployRequest } from '../schemas.ts';
+
+/**
+ * Stores the stack's own secrets and configs, and returns their stored names by `KIND/NAME`. A name depends on the value, so storing
+ * a new one affects no running task, and a changed value is a changed spec.
+ */
+export async function storeValues(
+  api: ApiContext,
+  stack: string,
+  { values = [] }: DeployRequest,
+  dryRun: boolean,
+): Promise<Map<string, string>> {
+  const names = new Map<string, string>();
+  for (const { kind, name, data } of values)
+    names.set(`${kind}/${name}`, (await storeSecret(api, kind, { name, data, stack, versioned: true, dryRun })).name);
+  return names;
+}
+
+/** The specs as they would be stored. Changes nothing. */
+export async function resolveSpecs(api: ApiContext, stack: string, request: DeployRequest): Promise<TaskSpec[]> {
+  const names = await storeValues(api, stack, request, true);
+  const state = api.driver.peer.state();
+  const admit = (spec: TaskSpec): TaskSpec => {
+    // Throws for an external one that does not exist.
+    for (const { kind, source } of referencesOf(spec))
+      if (!names.has(`${kind}/${source}`)) secretValue(state, api.dataKeys, kind, source);
+    const versioned = { ...spec };
+    for (const kind of SECRET_KINDS) {
+      const references = spec[`${kind}s`]?.map((one) => ({
+        ...(one.env === undefined && { target: one.source }),
+        ...one,
+        source: names.get(`${kind}/${one.source}`) ?? one.source,
+      }));
+      if (references) versioned[`${kind}s`] = references;
+    }
+    return sealSpec(api, versioned);
+  };
+  const specs = request.tasks.map((document) => parseTask({ ...api, admit }, document));
+  return Promise.all(specs.map((spec) => api.images.resolve(spec, taskNamed(state, spec.name)?.spec)));
+}

@@ -1,0 +1,71 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { ApiClient } from '../../../src/client/api-client.ts';
+import { waitForStack } from '../../../src/features/compose/cli/wait.ts';
+import type { DeployView } from '../../../src/features/compose/schemas.ts';
+import { TestCluster } from '../../fixtures/cluster.ts';
+
+// One peer without Docker: stacks of processes run, and Compose services are accepted but stay pending.
+
+let cluster: TestCluster;
+let client: ApiClient;
+beforeAll(async () => {
+  cluster = await TestCluster.start(1);
+  client = new ApiClient({ host: join(cluster.dataDir(1), 'api.sock') });
+});
+afterAll(() => cluster.dispose());
+
+const actions = ({ steps }: DeployView): string[] => steps.map(({ service, action }) => `${service} ${action}`);
+
+it('starts services in dependency order and stops them in reverse', async () => {
+  const log = join(cluster.dir, 'order');
+  const service = (name: string, script: string, fields: object) => ({
+    name,
+    service: name,
+    stack: 'order',
+    env: { LOG: log },
+    command: ['sh', '-c', script],
+    ...fields,
+  });
+  const daemon = (name: string) =>
+    `trap 'echo stop-${name} >>$LOG; exit' TERM; echo ${name} | tee -a $LOG; sleep 600 & wait`;
+  const tasks = [
+    service('app', daemon('app'), { dependsOn: [{ task: 'migrate', condition: 'completed' }] }),
+    service('migrate', 'echo migrate >>$LOG', { restart: 'no', dependsOn: [{ task: 'db', condition: 'healthy' }] }),
+    service('db', `sleep 0.5; ${daemon('db')}`, {
+      healthCheck: { command: ['test', '-s', log], interval: '1h', startInterval: '100ms' },
+    }),
+  ];
+  await client.json('PUT', '/v1/stacks/order', { tasks });
+  await waitForStack(client, 'order', ['app'], { healthy: true });
+  const compose = (...args: string[]) => cluster.cli(1, ['compose', '-p', 'order', ...args]);
+  expect(await compose('logs', 'app', 'db')).toMatchObject({ code: 0, stdout: 'app-1 | app\ndb-1  | db\n' });
+  expect(await compose('exec', '-T', 'db', 'sh', '-c', 'exit 3')).toMatchObject({ code: 3 });
+  expect(await compose('down')).toMatchObject({ code: 0 });
+  expect(readFileSync(log, 'utf8')).toBe('db\nmigrate\napp\nstop-app\nstop-db\n');
+});
+
+it('deploys pasted text, changes only what differs, and hides its values', async () => {
+  const compose =
+    'name: shop\nservices: {a: {image: a, secrets: [key]}, b: {image: b, environment: [B]}}\nsecrets: {key: {environment: KEY}}';
+  const paste = (body: object) =>
+    client.json<DeployView>('POST', '/v1/stacks', { compose, env: 'KEY=one\nB=hunter2', ...body });
+  expect(await paste({ dryRun: true })).toMatchObject({ changed: false });
+  expect(await client.get('/v1/secrets')).toMatchObject({ items: [] });
+  expect(actions(await paste({}))).toEqual(['a create', 'b create']);
+  expect(JSON.stringify(await client.get('/v1/tasks/shop-b'))).not.toContain('hunter2');
+  expect(await paste({})).toMatchObject({ changed: false });
+  expect(actions(await paste({ env: 'KEY=two\nB=hunter2' }))).toEqual(['a update', 'b unchanged']);
+  const smaller = 'name: shop\nservices: {c: {image: c, scale: 0}}';
+  expect(await cluster.cli(1, ['apply', '-f', '-'], smaller)).toMatchObject({
+    code: 0,
+    stderr: expect.stringContaining('--remove-orphans'),
+  });
+  expect(actions(await paste({ compose: smaller, removeOrphans: true }))).toEqual([
+    'a remove',
+    'b remove',
+    'c unchanged',
+  ]);
+  expect(await client.get('/v1/stacks')).toMatchObject({ items: [{ name: 'shop', revision: 4 }] });
+});
