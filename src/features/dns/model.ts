@@ -30,6 +30,8 @@ export interface DnsConfig {
   readonly bridge?: { readonly gateway: string; readonly subnet: string; readonly range: string };
   /** `system`: those of /etc/resolv.conf. */
   readonly upstreams: readonly Endpoint[] | 'system';
+  /** By address: containers whose task names its own upstreams. */
+  readonly clientUpstreams?: Readonly<Record<string, readonly Endpoint[]>>;
   /** The DNS servers of other clusters. */
   readonly clusters: readonly { readonly domain: string; readonly server: Endpoint }[];
 }

@@ -44,7 +44,8 @@ export class Resolver {
     const container = onBridge && client !== this.#config.bridge?.gateway ? client : undefined;
     const isUnknown =
       container !== undefined && !this.#config.index.hasClient(client) && !(await this.#awaitClient(client));
-    const { index, clusters, zone, upstreams } = this.#config;
+    const { index, clusters, zone, clientUpstreams } = this.#config;
+    const upstreams = clientUpstreams?.[client] ?? this.#config.upstreams;
     const name = question.name.toLowerCase();
     const mayRecurse = (onBridge || isLoopback(client)) && (upstreams === 'system' || upstreams.length > 0);
 

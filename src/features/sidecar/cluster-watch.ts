@@ -5,7 +5,7 @@ import type { NodeId, TaskId } from '../../model/ids.ts';
 import { isIngress, networkMode } from '../../model/task-network.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Directory, MachineEntry, TaskEntry } from '../dns/core-zone.ts';
-import { type DnsConfig, isLoopback } from '../dns/model.ts';
+import { DNS_PORT, type DnsConfig, isLoopback } from '../dns/model.ts';
 import { type Service, serviceDirectory } from '../network/core/directory.ts';
 import { configOf, domainOf, machines, subnetOf } from '../network/core/records.ts';
 
@@ -15,6 +15,7 @@ const ELECTION_GRACE_MS = 10_000;
 export interface ClusterSnapshot {
   readonly directory: Directory;
   readonly bridge: DnsConfig['bridge'];
+  readonly clientUpstreams: NonNullable<DnsConfig['clientUpstreams']>;
   /** Tasks outside the service network, whose ingress ports the kernel does not serve. */
   readonly proxied: readonly TaskEntry[];
 }
@@ -90,14 +91,20 @@ export class ClusterWatch {
     const tasks = services
       .filter(({ spec }) => networkMode(spec) !== 'none')
       .map((service) => taskEntry(service, nodes));
+    const clients = this.#clients(services);
     return {
       directory: {
         domain: domainOf(state),
         master: this.#master && nodes.get(this.#master.id),
         machines: [...nodes.values()],
         tasks,
-        clients: this.#clients(services),
+        clients: clients.map(([address, { networks }]) => [address, networks.map(({ name }) => name)]),
       },
+      clientUpstreams: Object.fromEntries(
+        clients.flatMap(([address, { spec }]) =>
+          spec.dns?.length ? [[address, spec.dns.map((host) => ({ host, port: DNS_PORT }))]] : [],
+        ),
+      ),
       bridge: this.#bridge(),
       proxied: tasks.filter(({ vip }) => vip === undefined),
     };
@@ -109,16 +116,16 @@ export class ClusterWatch {
     return range && subnet ? { ...subnet, range } : undefined;
   }
 
-  #clients(services: readonly Service[]): Directory['clients'] {
-    const networks = new Map(services.map((service) => [service.id, service.networks.map(({ name }) => name)]));
+  #clients(services: readonly Service[]): (readonly [address: string, Service])[] {
+    const byId = new Map(services.map((service) => [service.id, service]));
     const owners = new Map<string, TaskId>();
     for (const { node, address, taskId } of services.flatMap(({ replicas }) => replicas))
       if (node === this.#peer.self && address) owners.set(address, taskId);
     for (const [address, { taskId }] of this.#started) {
-      if (networks.has(taskId)) owners.set(address, taskId);
+      if (byId.has(taskId)) owners.set(address, taskId);
       else this.#started.delete(address);
     }
-    return Array.from(owners, ([address, taskId]) => [address, networks.get(taskId) ?? []]);
+    return Array.from(owners, ([address, taskId]) => [address, byId.get(taskId) as Service]);
   }
 }
 

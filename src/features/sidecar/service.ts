@@ -53,8 +53,11 @@ export class SidecarService implements FeatureService {
     });
   }
 
-  readonly preStart: NonNullable<FeatureService['preStart']> = async (replica) =>
-    vipOf(this.#ctx.driver.peer.state(), replica.taskId) === undefined ? withFreePorts(replica) : replica;
+  readonly preStart: NonNullable<FeatureService['preStart']> = async (replica) => {
+    // A container can send its first query before its address is in the facts.
+    if (replica.network) this.#watch.addClient(replica.network.address, replica);
+    return vipOf(this.#ctx.driver.peer.state(), replica.taskId) === undefined ? withFreePorts(replica) : replica;
+  };
 
   readonly routes: NonNullable<FeatureService['routes']> = (app) => dnsRoutes(app, () => this.#localServer());
 
@@ -81,14 +84,20 @@ export class SidecarService implements FeatureService {
     this.#catchUpUntil = 0;
     this.#isWanted ||= this.#watch.needsSidecar();
     if (!this.#isWanted || !this.#watch.hasChanged()) return;
-    const { directory, bridge, proxied } = this.#watch.read();
+    const { directory, bridge, proxied, clientUpstreams } = this.#watch.read();
     const listen = [this.#loopback, ...this.#dns.listen, ...(bridge ? [{ host: bridge.gateway, port: DNS_PORT }] : [])];
     // A peer that listens on loopback only must not open a port to the LAN.
     const hosts = this.#ctx.settings.listen.map((address) => address.split('/')[2] ?? '');
     const proxyHost = hosts.every(isLoopback) ? (hosts[0] ?? '127.0.0.1') : '0.0.0.0';
     this.#sharesAddress = directory.machines.filter(({ addresses }) => addresses.includes(proxyHost)).length > 1;
     this.#config = {
-      dns: { ...this.#dns, listen, zone: buildZone(directory), ...(bridge ? { bridge } : {}) },
+      dns: {
+        ...this.#dns,
+        listen,
+        zone: buildZone(directory),
+        ...(this.#ctx.settings.dns.forward && { clientUpstreams }),
+        ...(bridge ? { bridge } : {}),
+      },
       proxy: proxyRoutes(proxied, proxyHost),
     };
     this.#link.configure(this.#config, this.#supervisorPid);

@@ -46,7 +46,12 @@ describe.skipIf(process.platform !== 'linux')('names and ingress ports of proces
     for (const node of nodes)
       cluster.extras.set(node, {
         host: ip(node),
-        env: { TASKORG_DNS_LISTEN: `${ip(node)}:${dnsPort}`, TASKORG_DNS_FORWARD: 'false' },
+        env: {
+          TASKORG_DNS_LISTEN: `${ip(node)}:${dnsPort}`,
+          TASKORG_DNS_FORWARD: 'false',
+          // On a busy machine a restart can take longer than the default, and the task would move.
+          TASKORG_MEMBERSHIP_AGENT_DOWN: '60s',
+        },
       });
     await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'names' });
     await cluster.call(1, 'POST', '/v1/tasks', {

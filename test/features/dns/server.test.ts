@@ -181,6 +181,12 @@ describe.each<Protocol>(['udp', 'tcp'])('forwarding over %s', (protocol) => {
     expect(await Promise.all([SHOP, HOST, LAN].map(from))).toEqual([['192.0.2.1'], ['192.0.2.1'], RCODE.REFUSED]);
   });
 
+  it("uses a task's own upstreams for its containers", async () => {
+    const server = new Resolver(config({}, { clientUpstreams: { [SHOP]: [await other('b.test')] } }));
+    const from = async (client: string) => outcome(await ask(query('master.b.test'), client, server, protocol));
+    expect([await from(SHOP), await from(BLOG)]).toEqual([['192.0.2.1'], RCODE.REFUSED]);
+  });
+
   it('fails when the upstream does not reply', async () => {
     const server = new Resolver(config({}, { upstreams: [await serve({ respond: async () => undefined })] }));
     expect(outcome(await ask(query('b.test'), HOST, server, protocol))).toBe(RCODE.SERVFAIL);
