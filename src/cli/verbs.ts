@@ -48,6 +48,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'return a task to an earlier revision',
       async () => (await import('../features/rollout/cli/index.ts')).rollbackCommand,
     ],
+    [
+      'update',
+      'change cores and memory of running tasks',
+      async () => (await import('../features/jobs/cli/update.ts')).updateCommand,
+    ],
     ['rm', 'remove tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
     [
       'migrate',
@@ -65,6 +70,19 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'code',
       'compile and run programs in a sandbox',
       async () => (await import('../features/code/cli/index.ts')).codeCommands,
+    ],
+  ],
+  Jobs: [
+    ['job', 'manage batch jobs', async () => (await import('../features/jobs/cli/job.ts')).jobCommands],
+    [
+      'scheduler',
+      'show or change how jobs are scheduled',
+      async () => (await import('../features/jobs/cli/scheduler.ts')).schedulerCommands,
+    ],
+    [
+      'stress',
+      'submit a repeatable load of jobs',
+      async () => (await import('../features/jobs/cli/stress.ts')).stressCommand,
     ],
   ],
   'Data and images': [

@@ -7,10 +7,13 @@ import { mountsCore } from './mounts/core.ts';
 import { rolloutCore } from './rollout/core/index.ts';
 import { hostAccessCore } from './host-access/core.ts';
 import { secretsCore } from './secrets/core.ts';
+import { jobsCore } from './jobs/core/index.ts';
 
 /** Every feature's records, commands and leader controllers. Apply hooks run in this order, so append only. */
 export const FEATURE_CORES: readonly FeatureCore[] = [
   backupCore,
+  // Its hook removes tasks, which the later hooks must see.
+  jobsCore,
   composeCore,
   networkCore,
   mountsCore,

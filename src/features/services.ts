@@ -9,6 +9,7 @@ import { createRolloutService } from './rollout/service.ts';
 import { createComposeService } from './compose/service/index.ts';
 import { createHostAccessService, type HostAccessService } from './host-access/service.ts';
 import { createSecretService } from './secrets/service.ts';
+import { createJobService } from './jobs/service/index.ts';
 
 export interface FeatureServices {
   /** These also implement ports of the kernel. */
@@ -35,7 +36,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     new SidecarService(ctx),
     createCodeService(ctx, backup, images),
   ];
-  all.push(createRolloutService(ctx, images));
+  all.push(createRolloutService(ctx, images), createJobService(ctx));
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
   return { images, hostAccess, backup, mounts, all: [hostAccess, ...all, secrets] };
 }

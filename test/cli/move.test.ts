@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import type { ApiClient } from '../../src/client/api-client.ts';
-import { move } from '../../src/cli/move.ts';
+import { move } from '../../src/terminal/move.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => {

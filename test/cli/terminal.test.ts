@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { logWriter } from '../../src/cli/log-output.ts';
+import { logWriter } from '../../src/terminal/log-output.ts';
 import { formatTable } from '../../src/terminal/table.ts';
 import { escapeLine, escapeText } from '../../src/model/terminal-text.ts';
 

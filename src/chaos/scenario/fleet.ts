@@ -150,6 +150,18 @@ export class Fleet {
     );
   }
 
+  /** Tries peers in turn, so the request must be idempotent. */
+  async request<T>(method: string, path: string, body?: unknown): Promise<T> {
+    const isFinal = (error: unknown): boolean => error instanceof PeerClientError && !RETRYABLE.has(error.code);
+    return await until(
+      `${method} ${path} is answered`,
+      SUBMIT_TIMEOUT_MS,
+      () => this.#next().request<T>(method, path, body, 10_000),
+      100,
+      isFinal,
+    );
+  }
+
   async tasks(): Promise<readonly TaskStatus[]> {
     const answer = await this.#anyone((client) => client.tasks(ASK_TIMEOUT_MS));
     return answer.items.map((task) => ({

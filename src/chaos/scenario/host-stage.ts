@@ -52,6 +52,7 @@ class HostBackend implements LiveBackend {
         prefix,
         subnet: this.#options.subnet ?? '10.61.0.0/24',
         docker,
+        network: topology.network,
       },
       { log: this.#options.log },
     );

@@ -8,11 +8,13 @@ import type {
   ScenarioStage,
   StageEvent,
   StageFault,
+  StageJobs,
   TaskDocument,
   TaskStatus,
   Topology,
 } from './types.ts';
 import { FileWitness, witnessDocument } from './witness.ts';
+import { fleetJobs } from './job-load.ts';
 
 /** What differs between local processes and real hosts. */
 export interface LiveBackend {
@@ -68,6 +70,10 @@ export class LiveStage implements ScenarioStage {
     const startedAt = Date.now();
     await this.#fleet.form(topology);
     this.#note(`${topology.peers} peers form a cluster (${Date.now() - startedAt} ms)`);
+  }
+
+  get jobs(): StageJobs {
+    return fleetJobs(this.#fleet);
   }
 
   now(): number {

@@ -125,6 +125,11 @@ export class PeerClient {
     this.#http.close();
   }
 
+  /** Any route. */
+  async request<T>(method: string, path: string, body?: unknown, timeoutMs?: number): Promise<T> {
+    return (await this.#call(method, path, body, timeoutMs)) as T;
+  }
+
   async #call(method: string, path: string, body?: unknown, timeoutMs?: number): Promise<unknown> {
     let reply: Awaited<ReturnType<UnixHttp['request']>>;
     try {

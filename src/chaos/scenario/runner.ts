@@ -19,6 +19,7 @@ import type {
   Topology,
 } from './types.ts';
 import { type DoneFault, type Evidence, isSettled, judge, type TimesMode, type Verdict } from './verdict.ts';
+import { arrivalsOf, isJobRun, judgeJobs } from './job-load.ts';
 
 export interface ScenarioResult {
   readonly scenario: string;
@@ -49,7 +50,10 @@ export async function runScenario(
   stage: ScenarioStage,
   options: { readonly seed?: string; readonly times?: TimesMode } = {},
 ): Promise<ScenarioResult> {
-  const unable = [...new Set(scenario.faults.flatMap(actionsOf))].filter((action) => !stage.supports.has(action));
+  const unable: string[] = [...new Set(scenario.faults.flatMap(actionsOf))].filter(
+    (action) => !stage.supports.has(action),
+  );
+  if (scenario.network && stage.kind === 'processes') unable.push('network shaping');
   if (unable.length > 0)
     throw new TaskOrgError(
       'refused',
@@ -98,9 +102,24 @@ class Run {
 
   async play(): Promise<ScenarioResult> {
     const { peers, joining = 0, witnesses = 0, runtime } = this.#scenario.topology;
-    const topology: Topology = { peers, joining, witnesses, runtime, seed: this.#seed };
+    const { delay = 0, jitter = 0, lossPercent = 0 } = this.#scenario.network ?? {};
+    const network = {
+      delayMs: durationMs(delay),
+      jitterMs: durationMs(jitter),
+      loss: lossPercent / 100,
+      seed: this.#seed,
+    };
+    const topology: Topology = {
+      peers,
+      joining,
+      witnesses,
+      runtime,
+      seed: this.#seed,
+      ...(this.#scenario.network && { network }),
+    };
     await this.#stage.start(topology);
     const startedAtMs = this.#stage.now();
+    const plannedJobs = await this.#planJobs(startedAtMs);
     for (const load of this.#scenario.load) this.#planLoad(load, startedAtMs);
     for (const fault of this.#scenario.faults)
       this.#planFault(fault, startedAtMs + durationMs(fault.at), fault.repeat ?? 1);
@@ -108,7 +127,11 @@ class Run {
       await this.#stage.waitUntil(step.atMs);
       await step.run();
     }
-    const verdict = await this.#conclude();
+    let verdict = await this.#conclude();
+    if (this.#scenario.stress) {
+      const finding = await judgeJobs(this.#scenario, this.#stage, plannedJobs);
+      verdict = { ...verdict, findings: [...verdict.findings, finding], held: verdict.held && finding.held };
+    }
     return {
       scenario: this.#scenario.name,
       stage: this.#stage.kind,
@@ -126,6 +149,22 @@ class Run {
   #nextStep(): Step | undefined {
     this.#steps.sort((a, b) => a.atMs - b.atMs || a.order - b.order);
     return this.#steps.shift();
+  }
+
+  async #planJobs(startMs: number): Promise<number> {
+    const { jobs } = this.#stage;
+    const arrivals = arrivalsOf(this.#scenario, this.#stage, this.#seed);
+    if (this.#scenario.stress?.strategy) await jobs?.setStrategy(this.#scenario.stress.strategy);
+    for (const { atMs, document } of arrivals)
+      this.#plan(startMs + atMs, async () => {
+        const refuse = (error: unknown): void => void this.#refused.push(`${document.name} (${String(error)})`);
+        if (jobs) this.#submissions.push(jobs.submit(document).catch(refuse));
+      });
+    return arrivals.length;
+  }
+
+  #serviceRuns() {
+    return this.#stage.runs().filter((run) => !isJobRun(run));
   }
 
   #planLoad(load: LoadDocument, startMs: number): void {
@@ -235,7 +274,7 @@ class Run {
   }
 
   #holds(): boolean {
-    return this.#pending === 0 && isSettled(this.#accepted, this.#stage.runs());
+    return this.#pending === 0 && isSettled(this.#accepted, this.#serviceRuns());
   }
 
   async #settleOrThrow(when: string): Promise<void> {
@@ -279,7 +318,7 @@ class Run {
     const evidence: Evidence = {
       accepted: this.#accepted,
       refused: this.#refused,
-      runs: this.#stage.runs(),
+      runs: this.#serviceRuns(),
       faults: this.#faults,
       settledMs: settledAt === undefined ? null : settledAt - lastMs,
       before: this.#before,

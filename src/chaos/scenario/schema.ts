@@ -4,6 +4,8 @@ import { DURATION_PATTERN, parseDurationMs } from '../../model/human-units.ts';
 import { checkValue } from '../../model/schema-check.ts';
 import { readSource } from '../../model/yaml-source.ts';
 import { TaskDocument } from '../../model/task-document-schema.ts';
+import { JOB_LIMITS, STRATEGIES } from '../../features/jobs/model/job.ts';
+import { STRESS_PATTERNS } from '../../features/jobs/model/stress.ts';
 
 // The scenario format: what people write in scenarios/*.yaml.
 
@@ -82,11 +84,45 @@ const Load = Type.Object(
   closed,
 );
 
+const OneOrRange = <T extends TSchema>(one: T) =>
+  Type.Optional(
+    Type.Union([one, Type.Array(one, { minItems: 2, maxItems: 2 })], { expected: 'one value, or [MIN, MAX]' }),
+  );
+const Rate = Type.Optional(Type.Number({ minimum: 0, maximum: 10_000 }));
+
+/** Batch jobs, as `task-org stress` submits them. */
+const Stress = Type.Object(
+  {
+    pattern: OneOf(STRESS_PATTERNS),
+    duration: Duration,
+    rate: Rate,
+    slope: Rate,
+    lambda: Type.Optional(Type.Number({ minimum: 0.0001, maximum: 10_000 })),
+    maxJobs: Type.Optional(Type.Integer({ minimum: 1, maximum: 10_000 })),
+    tasks: OneOrRange(Type.Integer({ minimum: 1, maximum: JOB_LIMITS.tasksPerJob })),
+    cpus: OneOrRange(Type.Integer({ minimum: 0, maximum: 4096 })),
+    runTime: OneOrRange(Duration),
+    strategy: Type.Optional(OneOf(STRATEGIES)),
+  },
+  closed,
+);
+
+const Network = Type.Object(
+  {
+    delay: Type.Optional(Duration),
+    jitter: Type.Optional(Duration),
+    lossPercent: Type.Optional(Type.Number({ minimum: 0, maximum: 50 })),
+  },
+  closed,
+);
+
 const Count = Type.Integer({ minimum: 0 });
 const Expectations = Type.Object(
   {
     /** Slots of accepted tasks that do not run at the end. */
     tasksLost: Type.Optional(Count),
+    /** Jobs of `stress` that did not succeed. Default 0. */
+    jobsLost: Type.Optional(Count),
     /** Slots of which two copies were alive at one instant. */
     tasksDoubled: Type.Optional(Count),
     /** Submissions that no peer accepted. */
@@ -122,6 +158,8 @@ export const ScenarioSchema = Type.Object(
       },
       closed,
     ),
+    network: Type.Optional(Network),
+    stress: Type.Optional(Stress),
     load: Type.Array(Load),
     faults: Type.Array(Fault),
     /** Watched on this long after everything runs. Default 3s. */
@@ -174,6 +212,8 @@ function checkMeaning(scenario: ScenarioDocument): FieldIssue[] {
   const { peers, joining = 0, witnesses = 0 } = scenario.topology;
   if (witnesses >= peers)
     issues.push({ path: 'topology.witnesses', message: `must leave a peer that runs tasks: less than ${peers}` });
+  if (scenario.expectations.jobsLost !== undefined && scenario.stress === undefined)
+    issues.push({ path: 'expectations.jobsLost', message: 'needs a stress section that submits jobs' });
   const names = new Set(scenario.load.flatMap((load) => loadNames(load)));
   scenario.faults.forEach((fault, index) => {
     const path = `faults[${index}]`;

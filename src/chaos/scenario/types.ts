@@ -1,3 +1,6 @@
+import type { Strategy } from '../../features/jobs/model/job.ts';
+import type { JobView } from '../../features/jobs/model/views.ts';
+
 // Words between the scenario runner and the stages it plays on.
 
 /** What may be done to a stage. `nodes` are numbers from 1. */
@@ -19,7 +22,25 @@ export type StageFault =
   | { readonly do: 'join'; readonly nodes: readonly number[] };
 export type FaultAction = StageFault['do'];
 
+/** Applies to each packet between two machines. */
+export interface NetworkShaping {
+  readonly delayMs: number;
+  /** The delay varies uniformly by this much in both directions. */
+  readonly jitterMs: number;
+  /** Probability, 0 to 1. */
+  readonly loss: number;
+  readonly seed: string;
+}
+
+/** Requests are repeated on other peers until one answers. */
+export interface StageJobs {
+  setStrategy(strategy: Strategy): Promise<void>;
+  submit(document: { readonly name: string }): Promise<void>;
+  list(): Promise<JobView[]>;
+}
+
 export interface Topology {
+  readonly network?: NetworkShaping | undefined;
   readonly peers: number;
   /** Further machines that `join` may add later. */
   readonly joining: number;
@@ -80,6 +101,8 @@ export interface StageEvent {
  */
 export interface ScenarioStage {
   readonly kind: 'simulated' | 'processes' | 'hosts';
+  /** Available after `start`. */
+  readonly jobs?: StageJobs | undefined;
   readonly supports: ReadonlySet<FaultAction>;
   /** Resolves when all peers are members of one cluster with a master. */
   start(topology: Topology): Promise<void>;

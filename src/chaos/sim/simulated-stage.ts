@@ -17,11 +17,13 @@ import { formCluster, makeWorld } from './campaign.ts';
 import { admit } from './faults.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
+import { SimJobs } from './jobs.ts';
 
 // Scenarios on virtual time: the same files, the same verdicts, in milliseconds of the simulator.
 
 /** How far virtual time moves between two looks of `settle`. */
 const LOOK_MS = 10;
+const MIN_DELAY_MS = 0.2;
 const AGENT_RESTART_MS = 400;
 
 type OpenRun = { -readonly [K in Exclude<keyof CopyRun, 'spans'>]: CopyRun[K] } & {
@@ -43,6 +45,7 @@ class SimulatedStage implements ScenarioStage {
     'engine-kill',
     'engine-start',
   ]);
+  jobs: SimJobs | undefined;
   #world: World | undefined;
   readonly #runs: OpenRun[] = [];
   readonly #events: StageEvent[] = [];
@@ -58,7 +61,13 @@ class SimulatedStage implements ScenarioStage {
   }
 
   async start(topology: Topology): Promise<void> {
-    const world = makeWorld(topology.seed, topology.peers, { witness: topology.witnesses > 0 });
+    const { delayMs = 0, jitterMs = 0, loss = 0 } = topology.network ?? {};
+    const range = [Math.max(MIN_DELAY_MS, delayMs - jitterMs), Math.max(MIN_DELAY_MS, delayMs + jitterMs)] as const;
+    const world = makeWorld(topology.seed, topology.peers, {
+      witness: topology.witnesses > 0,
+      ...(topology.network && { network: { delayMs: range, loss, duplicate: 0, overtaken: 0 } }),
+    });
+    this.jobs = new SimJobs(world);
     this.#world = world;
     world.faultsOn = false;
     world.observers.add({
@@ -80,6 +89,7 @@ class SimulatedStage implements ScenarioStage {
       },
     });
     formCluster(world);
+    if (loss > 0) world.faultsOn = true;
   }
 
   #say(atMs: number, text: string): void {

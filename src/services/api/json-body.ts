@@ -1,7 +1,7 @@
 import type { FastifyInstance } from 'fastify';
 import { TaskOrgError } from '../../model/errors.ts';
 import { MAX_DEPTH, parseJsonWithSource } from '../../model/schema-coerce.ts';
-import { TaskDocumentBody } from './openapi.ts';
+import { isDocumentBody } from './openapi.ts';
 
 /** Fastify's JSON parser with a nesting limit. In task documents numbers keep their spelling, for the fields that are text. */
 export function registerJsonParser(app: FastifyInstance): void {
@@ -12,7 +12,7 @@ export function registerJsonParser(app: FastifyInstance): void {
       if (error) done(error);
       else if (isDeeperThan(value, MAX_DEPTH))
         done(new TaskOrgError('invalid_input', `the body is nested too deeply: the limit is ${MAX_DEPTH} levels`));
-      else done(null, request.routeOptions.schema?.body === TaskDocumentBody ? parseJsonWithSource(text) : value);
+      else done(null, isDocumentBody(request.routeOptions.schema?.body) ? parseJsonWithSource(text) : value);
     });
   });
 }

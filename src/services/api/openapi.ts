@@ -59,7 +59,17 @@ function plain(schema: unknown, isWord = true): unknown {
       ]),
   );
 }
-export const TaskDocumentBody = { ...(plain(TaskDocument) as Record<string, unknown>), [CHECKED_BY_ROUTE]: true };
+
+const documentBodies = new Set<unknown>();
+export const isDocumentBody = (schema: unknown): boolean => documentBodies.has(schema);
+
+/** A body that people write. Its route must pass it through `coerceValue`, and check it. */
+export function documentBody(schema: TSchema): Record<string, unknown> {
+  const body = { ...(plain(schema) as Record<string, unknown>), [CHECKED_BY_ROUTE]: true };
+  documentBodies.add(body);
+  return body;
+}
+export const TaskDocumentBody = documentBody(TaskDocument);
 
 /** Query strings are text: `true` and `false` become truth values and decimal numbers numbers, where the schema wants them. */
 function fromText(schema: Record<string, unknown>, data: unknown): unknown {

@@ -60,7 +60,7 @@ class Lab implements HostLab {
     this.#options = options;
     this.#log = deps.log ?? (() => {});
     this.#net = net;
-    this.#switch = new LabSwitch(options.prefix, net);
+    this.#switch = new LabSwitch(options.prefix, net, options.network);
     this.#programs = new LabPrograms(this, (host) => this.#cgroups.procsFiles(host));
     this.#engine = new LabEngine(this, {
       containerNet,

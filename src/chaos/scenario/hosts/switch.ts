@@ -1,6 +1,8 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { mustRun, runCommand } from './command.ts';
 import { LAB_PATH } from './requirements.ts';
+import type { NetworkShaping } from '../types.ts';
+import { startDelayLine } from './delay-line.ts';
 
 const NETNS_DIR = '/run/netns';
 const BRIDGE = 'type bridge stp_state 0 forward_delay 0 mcast_snooping 0';
@@ -14,8 +16,12 @@ export class LabSwitch {
   readonly #net: string;
   readonly #switch: string;
   readonly #bridges = new Set<string>();
+  readonly #shaping: NetworkShaping | undefined;
+  /** By host: the function that removes its delay line. */
+  readonly #delayLines = new Map<number, () => void>();
 
-  constructor(prefix: string, net: string) {
+  constructor(prefix: string, net: string, shaping?: NetworkShaping) {
+    this.#shaping = shaping;
     this.#prefix = prefix;
     this.#net = net;
     this.#switch = `${prefix}-sw`;
@@ -42,6 +48,7 @@ export class LabSwitch {
       `netns add ${name}`,
       `link add eth0 netns ${name} address ${mac} type veth peer name p${host} netns ${this.#switch}`,
     ]);
+    if (this.#shaping) await this.#shape(host, this.#shaping);
     await this.#onSwitch([`link set p${host} up`]);
     await batch(name, [
       'link set lo up',
@@ -51,9 +58,22 @@ export class LabSwitch {
     ]);
   }
 
+  /** The host's cable becomes `w`, bridged to one end of a delay line whose other end takes over as its port. */
+  async #shape(host: number, shaping: NetworkShaping): Promise<void> {
+    await this.#bridge(`m${host}`);
+    await this.#onSwitch([`link set p${host} name w${host}`]);
+    this.#delayLines.set(
+      host,
+      startDelayLine(`${NETNS_DIR}/${this.#switch}`, { outer: `p${host}`, inner: `t${host}` }, shaping),
+    );
+    await this.#onSwitch(['w', 't'].map((end) => `link set ${end}${host} master m${host} up`));
+  }
+
   async removeHost(host: number): Promise<void> {
+    this.#delayLines.get(host)?.();
+    const cable = `${this.#delayLines.delete(host) ? 'w' : 'p'}${host}`;
     if (existsSync(`${NETNS_DIR}/${this.#switch}`))
-      await runCommand(['ip', '-n', this.#switch, 'link', 'del', `p${host}`], { env: env() });
+      await runCommand(['ip', '-n', this.#switch, 'link', 'del', cable], { env: env() });
     if (existsSync(`${NETNS_DIR}/${this.namespace(host)}`))
       await runCommand(['ip', 'netns', 'del', this.namespace(host)], { env: env() });
   }
@@ -75,6 +95,8 @@ export class LabSwitch {
 
   /** Every namespace of this prefix, from this run or an earlier one. */
   async removeAll(): Promise<void> {
+    for (const remove of this.#delayLines.values()) remove();
+    this.#delayLines.clear();
     this.#bridges.clear();
     for (const name of this.present()) await runCommand(['ip', 'netns', 'del', name], { env: env() });
   }

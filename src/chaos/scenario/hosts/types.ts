@@ -1,3 +1,5 @@
+import type { NetworkShaping } from '../types.ts';
+
 // Words of the host lab: N real hosts on one Linux machine.
 
 export interface HostLabOptions {
@@ -19,6 +21,8 @@ export interface HostLabOptions {
   readonly imageStore?: 'overlay2' | 'containerd' | ((host: number) => 'overlay2' | 'containerd');
   /** Copy-on-write directories of each host, kept over kill and start. Default /etc and /var/lib. */
   readonly privateDirs?: readonly string[];
+  /** Shaped links are served by this process, and end with it. */
+  readonly network?: NetworkShaping | undefined;
 }
 
 export interface HostLabDeps {

@@ -6,7 +6,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { examples, formatOption, whole, withClient } from '../../../terminal/command.ts';
 import { type Column, type Listing, note, printList } from '../../../terminal/output.ts';
-import { MOVE_TIMEOUT_S, move } from '../../move.ts';
+import { MOVE_TIMEOUT_S, move } from '../../../terminal/move.ts';
 
 const POLL_MS = 200;
 

@@ -4,7 +4,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { NodeView, TaskDetail, TaskView } from '../../../services/api/schemas.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { examples, whole, withClient } from '../../../terminal/command.ts';
-import { MOVE_TIMEOUT_S, moveAll, type RunningCopy, runningCopies } from '../../move.ts';
+import { MOVE_TIMEOUT_S, moveAll, type RunningCopy, runningCopies } from '../../../terminal/move.ts';
 import { type Listing, print } from '../../../terminal/output.ts';
 
 const pathOf = (node: string): string => `/v1/nodes/${encodeURIComponent(node)}`;

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { LIMITS } from '../../../model/limits.ts';
 import { decodeFrames, errorOfFrame, FRAME } from '../../../services/remote/stream-frames.ts';
 import { examples, whole, withClient } from '../../../terminal/command.ts';
-import { logWriter } from '../../log-output.ts';
+import { logWriter } from '../../../terminal/log-output.ts';
 
 export function logsCommand(program: Command): void {
   const command = program

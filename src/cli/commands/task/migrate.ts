@@ -3,7 +3,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeView, TaskView } from '../../../services/api/schemas.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { examples, whole, withClient } from '../../../terminal/command.ts';
-import { MOVE_TIMEOUT_S, move, moveAll, type MoveOptions, nameOf, runningCopies } from '../../move.ts';
+import { MOVE_TIMEOUT_S, move, moveAll, type MoveOptions, nameOf, runningCopies } from '../../../terminal/move.ts';
 import { type Listing, note, print } from '../../../terminal/output.ts';
 import { tasksOfStack } from '../../../client/stack-tasks.ts';
 

@@ -1,7 +1,7 @@
 import { TaskOrgError } from '../model/errors.ts';
 import type { SlotView, TaskDetail, TaskView } from '../services/api/schemas.ts';
 import type { ApiClient } from '../client/api-client.ts';
-import { note, print, printError } from '../terminal/output.ts';
+import { note, print, printError } from './output.ts';
 import type { TaskSpec } from '../model/task-spec.ts';
 
 // Planned moves, ordered and followed to their end: for `migrate` and `node drain`.

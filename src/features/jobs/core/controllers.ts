@@ -1,0 +1,115 @@
+import type { ControllerContext, LeaderController } from '../../../core/peer/controllers.ts';
+import type { Command } from '../../../model/commands.ts';
+import { monoMs } from '../../../model/ids.ts';
+import { nextFiring } from '../model/cron.ts';
+import { JOB_LIMITS, type JobRecord, type Timetable, weightOf } from '../model/job.ts';
+import { type BatchMemory, planBatch } from './batch.ts';
+import { abortJob, fireSchedule, removeJob, startJob, versionOf } from './commands.ts';
+import { indexOf, jobs, schedules, settingsOf, specOf, submissions, unmetDependency } from './records.ts';
+
+const COMMANDS_PER_STEP = 256;
+/** Retry delays and reservations depend on time alone, and are noticed this late at most. */
+const RECHECK_MS = 250;
+/** The wall clock may be set, so no sleep that is computed from it is longer. */
+const MAX_SLEEP_MS = 60_000;
+
+function cancelHopeless({ state, self, wall }: ControllerContext): Command[] {
+  const commands: Command[] = [];
+  for (const queue of indexOf(state).queues.values()) {
+    const unmet = unmetDependency(state, specOf(state, queue[0] as JobRecord));
+    if (!unmet?.hopeless) continue;
+    for (const job of queue.slice(0, COMMANDS_PER_STEP - commands.length))
+      commands.push(
+        abortJob.create({ by: self, at: wall }, { job: versionOf(job), outcome: 'cancelled', reason: unmet.reason }),
+      );
+  }
+  return commands;
+}
+
+/** New jobs are admitted every `waitTimeMs`. Those of earlier batches start as soon as there is room. */
+export const scheduler: LeaderController = {
+  name: 'job-scheduler',
+  isActive: (state) => indexOf(state).queued > 0,
+  create: () => {
+    const memory: BatchMemory = { head: undefined, impossible: new WeakMap() };
+    let horizon = 0;
+    let openedAt: number | undefined;
+    return (ctx, now) => {
+      const { state, self, wall } = ctx;
+      const { strategy, waitTimeMs } = settingsOf(state);
+      if ([...indexOf(state).queues.values()].some((queue) => (queue.at(-1) as JobRecord).index > horizon))
+        openedAt ??= now;
+      const closesAt = (openedAt ?? Infinity) + waitTimeMs;
+      if (now >= closesAt) [horizon, openedAt] = [state.applied, undefined];
+      const starts = planBatch(ctx, memory, { now, wall, horizon }).map(({ job, assignments }) => {
+        const placements = assignments.map(({ bin: { candidate }, cpuset }) => ({
+          node: candidate.id,
+          capacity: { cpus: candidate.cpus, memoryBytes: candidate.memoryBytes },
+          cpuset,
+        }));
+        return startJob.create({ by: self, at: wall }, { job: versionOf(job), strategy, placements });
+      });
+      return { commands: [...starts, ...cancelHopeless(ctx)], wakeAt: monoMs(Math.min(closesAt, now + RECHECK_MS)) };
+    };
+  },
+};
+
+/** Undefined if this machine does not know the time zone: the schedule then stays due, for another leader. */
+function tryNextFiring(timetable: Timetable, afterMs: number): number | null | undefined {
+  try {
+    return nextFiring(timetable, afterMs);
+  } catch {
+    return undefined;
+  }
+}
+
+export const cron: LeaderController = {
+  name: 'job-cron',
+  isActive: (state) => schedules.all(state).size > 0,
+  create:
+    () =>
+    ({ state, self, wall }, now) => {
+      const commands: Command[] = [];
+      let sleepMs = MAX_SLEEP_MS;
+      for (const [name, { nextAt: dueAt, timetable }] of schedules.all(state)) {
+        if (dueAt === null) continue;
+        if (dueAt > wall) {
+          sleepMs = Math.min(sleepMs, dueAt - wall);
+          continue;
+        }
+        const nextAt = tryNextFiring(timetable, wall);
+        if (nextAt !== undefined) commands.push(fireSchedule.create({ by: self, at: wall }, { name, dueAt, nextAt }));
+      }
+      return { commands, wakeAt: monoMs(now + sleepMs) };
+    },
+};
+
+/** Time for clients to read a result, however many there are. */
+const MIN_RETENTION_MS = 10_000;
+
+export const retention: LeaderController = {
+  name: 'job-retention',
+  isActive: (state) => indexOf(state).finished.size > 0,
+  create:
+    () =>
+    ({ state, self, wall }, now) => {
+      const index = indexOf(state);
+      const { retentionMs, maxFinished } = settingsOf(state);
+      let excessJobs = jobs.all(state).size - index.queued - index.running.size - maxFinished;
+      let excessBytes = index.storedBytes - 0.75 * JOB_LIMITS.storedBytes;
+      const commands: Command[] = [];
+      for (const [name, finishedAt] of index.finished) {
+        const spec = submissions.get(state, name)?.spec;
+        if (spec === undefined || index.progress.get(name)?.dependents) continue;
+        const leftMs =
+          finishedAt -
+          wall +
+          (excessJobs > 0 || excessBytes > 0 ? Math.min(retentionMs, MIN_RETENTION_MS) : retentionMs);
+        if (leftMs > 0) return { commands, wakeAt: monoMs(now + Math.min(leftMs, MAX_SLEEP_MS)) };
+        if (commands.push(removeJob.create({ by: self, at: wall }, { name, force: false })) >= COMMANDS_PER_STEP) break;
+        excessJobs -= spec.array?.count ?? 1;
+        excessBytes -= weightOf(spec);
+      }
+      return { commands };
+    },
+};

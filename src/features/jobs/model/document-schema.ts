@@ -1,0 +1,99 @@
+import { type Static, type TSchema, Type } from 'typebox';
+import { CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
+import { Duration, TaskDocument } from '../../../model/task-document-schema.ts';
+import { JOB_LIMITS, YEAR_MS } from './job.ts';
+
+// The job document as people write it.
+
+const Name = Type.String({
+  pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}$',
+  expected: 'a name of 1 to 63 letters, digits, _ . and -, the first a letter or digit',
+});
+const Count = (description: string) =>
+  Type.Optional(Type.Integer({ minimum: 0, maximum: JOB_LIMITS.retries, description }));
+
+/** Fields of a task document that the job decides. */
+const SERVICE_ONLY = new Set([
+  'name',
+  'replicas',
+  'restart',
+  'autoRemove',
+  'onNodeLoss',
+  'priority',
+  'job',
+  'stack',
+  'dependsOn',
+  'mode',
+  'group',
+  'update',
+  'address',
+]);
+
+export const TASK_FIELDS: Readonly<Record<string, TSchema>> = {
+  ...Object.fromEntries(Object.entries(TaskDocument.properties).filter(([key]) => !SERVICE_ONLY.has(key))),
+  node: Type.Optional(Type.String({ maxLength: 128, description: 'Name of the machine that must run it.' })),
+  sidecar: Type.Optional(Type.Boolean({ description: 'Stopped once the other tasks have succeeded.' })),
+};
+
+const taskAliases = {
+  req_cores: 'cpus',
+  cpuset_cpus: 'cpuset',
+  mem_limit: 'memory',
+  environment: 'env',
+  restart: 'retries',
+  replicas: 'array',
+};
+
+const JobFields = Type.Object({
+  name: Type.Optional(Name),
+  tasks: Type.Optional(
+    Type.Array(Type.Object({ name: Name, ...TASK_FIELDS }, { ...CLOSED, aliases: taskAliases }), {
+      minItems: 1,
+      maxItems: JOB_LIMITS.tasksPerJob,
+      description: 'Tasks that start together. Task fields at the top of the job are their defaults.',
+    }),
+  ),
+  network: Type.Optional(
+    Type.Boolean({ description: 'A private network; on by default with two or more containers.' }),
+  ),
+  priority: Type.Optional(Whole(-1000, 1000)),
+  retries: Count('Further attempts after a failure or timeout; 0 by default.'),
+  lossRetries: Count('Further attempts after the loss of a machine; 10 by default.'),
+  retryDelay: Type.Optional(Duration(0, YEAR_MS, 'Pause after a failure; 1s by default.')),
+  timeLimit: Type.Optional(Duration(0, YEAR_MS, 'Longest run of one attempt.')),
+  array: Type.Optional(
+    Type.Union([Whole(1, JOB_LIMITS.arrayTasks), Type.String({ pattern: '^\\d{1,6}(-\\d{1,6})?$' })], {
+      expected: `a count from 1 to ${JOB_LIMITS.arrayTasks}, or a range such as 1-100`,
+    }),
+  ),
+  dependsOn: Type.Optional(
+    Type.Array(
+      Type.Union(
+        [
+          Name,
+          Type.Object(
+            { job: Name, condition: Type.Optional(Type.Union([Type.Literal('succeeded'), Type.Literal('finished')])) },
+            CLOSED,
+          ),
+        ],
+        {
+          expected: "a job's name, or {job, condition}",
+        },
+      ),
+      { maxItems: JOB_LIMITS.dependencies },
+    ),
+  ),
+  schedule: Type.Optional(Str(128)),
+  timezone: Type.Optional(Str(64)),
+  overlap: Type.Optional(Type.Union([Type.Literal('allow'), Type.Literal('skip')], { expected: 'allow or skip' })),
+});
+export type JobFields = Static<typeof JobFields>;
+
+export const JobDocument = Type.Object(
+  { ...TASK_FIELDS, ...JobFields.properties },
+  {
+    ...CLOSED,
+    description: 'A batch job.',
+    aliases: { ...taskAliases, cron: 'schedule', timeout: 'timeLimit', depends_on: 'dependsOn' },
+  },
+);

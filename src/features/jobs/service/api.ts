@@ -1,0 +1,28 @@
+import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import type { ClusterView } from '../core/packing.ts';
+
+// What the routes have in common.
+
+export const clusterView = ({ driver: { peer } }: ApiContext): ClusterView => ({
+  state: peer.state(),
+  facts: peer.facts(),
+  isAlive: (id) => id === peer.self || peer.members().get(id)?.status === 'alive',
+});
+
+/** Commits a command, or throws the error that a person should see. */
+export async function commit<T>(api: ApiContext, what: string, command: CommandDescriptor<T>, body: T) {
+  const answer = await api.driver.propose(command.create({ by: api.self, at: api.clock.wall() }, body));
+  const refusal = answer.ok && !answer.result.ok ? answer.result : undefined;
+  if (refusal?.code === 'limit')
+    throw new TaskOrgError('busy', `${what}: ${refusal.reason}`, {
+      retryable: true,
+      hint: 'try again later; task-org scheduler show has the limits',
+    });
+  if (refusal?.code === 'name_in_use')
+    throw new TaskOrgError('name_in_use', refusal.reason, {
+      hint: 'choose another name, or remove that job with task-org job rm',
+    });
+  return { ...expectOk(answer, what), changed: true };
+}

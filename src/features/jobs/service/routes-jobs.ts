@@ -1,0 +1,203 @@
+import { Readable } from 'node:stream';
+import type { FastifyInstance } from 'fastify';
+import { type Static, Type } from 'typebox';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import { Whole } from '../../../model/record-schemas.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { bytesOf, documentBody, errors, query } from '../../../services/api/openapi.ts';
+import { FRAMES_TYPE } from '../../../services/api/routes-replicas.ts';
+import { ChangeView } from '../../../services/api/schemas.ts';
+import { whileWaited } from '../../../services/api/streaming.ts';
+import { knowledge } from '../../../services/api/views.ts';
+import { encodeError, encodeFrame } from '../../../services/remote/stream-frames.ts';
+import { cancelJob, removeJob } from '../core/commands.ts';
+import { byArrival, indexOf, jobs, jobsNamed, schedules, specOf } from '../core/records.ts';
+import { createJobViewer } from '../core/views.ts';
+import { JobDocument } from '../model/document-schema.ts';
+import { isFinished, JobName, type JobRecord, JobState } from '../model/job.ts';
+import { SwarmDocument } from '../model/restful-swarm.ts';
+import { JobAccepted, JobDetail, JobPage } from '../model/views.ts';
+import { clusterView, commit } from './api.ts';
+import { askMachine, METHOD_LOGS } from './rpc.ts';
+import { submitDocument } from './submit.ts';
+
+const PAGE_SIZE = 1000;
+const MAX_WAIT_MS = 50_000;
+
+const params = Type.Object({ job: JobName });
+type Request<Query = unknown> = { Params: { job: string }; Querystring: Query };
+
+const ListQuery = query({
+  state: Type.Optional(JobState),
+  prefix: Type.Optional(Type.String({ description: 'start of the name' })),
+  limit: Type.Optional(Whole(1, PAGE_SIZE)),
+  after: Type.Optional(Type.String({ pattern: '^\\d+-\\d+$', description: '`next` of the previous page' })),
+});
+
+function listJobs(
+  api: ApiContext,
+  { state, prefix = '', limit = PAGE_SIZE, after = '0-0' }: Static<typeof ListQuery>,
+): JobPage {
+  const view = clusterView(api);
+  const [index = 0, arrayIndex = 0] = after.split('-').map(Number);
+  const matches = [...jobs.all(view.state).values()].filter(
+    (job) => job.name.startsWith(prefix) && job.state === (state ?? job.state),
+  );
+  const rest = matches.filter((job) => byArrival(job, { index, arrayIndex }) > 0).sort(byArrival);
+  const last = rest.length > limit ? rest[limit - 1] : undefined;
+  return {
+    items: rest.slice(0, limit).map(createJobViewer(view, api.clock.wall())),
+    total: matches.length,
+    next: last ? `${last.index}-${last.arrayIndex}` : null,
+    hasQuorum: knowledge(api.driver.peer).hasQuorum,
+  };
+}
+
+async function findJobs({ driver }: ApiContext, name: string): Promise<[JobRecord, ...JobRecord[]]> {
+  // It may just have been submitted through another peer.
+  if (jobsNamed(driver.peer.state(), name).length === 0) await driver.readCurrent();
+  const [first, ...rest] = jobsNamed(driver.peer.state(), name);
+  if (first) return [first, ...rest];
+  throw schedules.get(driver.peer.state(), name)
+    ? new TaskOrgError('not_found', `${name} is a schedule, not a job`, {
+        hint: 'task-org job schedules shows its latest job',
+      })
+    : new TaskOrgError('not_found', `no job ${name}`, { hint: 'task-org job ls lists jobs' });
+}
+
+/** Resolves once `holds`, or when `signal` aborts or the time is up. */
+async function untilRecords(
+  api: ApiContext,
+  holds: () => boolean,
+  signal: AbortSignal,
+  timeoutMs: number,
+): Promise<void> {
+  if (holds() || signal.aborted) return;
+  const { promise, resolve } = Promise.withResolvers<unknown>();
+  const unsubscribe = api.notices.subscribe(({ type }) => type === 'records-changed' && holds() && resolve(undefined));
+  const timer = setTimeout(resolve, timeoutMs);
+  signal.addEventListener('abort', resolve);
+  await promise;
+  signal.removeEventListener('abort', resolve);
+  clearTimeout(timer);
+  unsubscribe();
+}
+
+async function inspectJob(api: ApiContext, name: string, waitMs: number, signal: AbortSignal): Promise<JobDetail> {
+  const { peer } = api.driver;
+  const hasEnded = (): boolean => {
+    const job = jobs.get(peer.state(), name);
+    return job ? isFinished(job) : !indexOf(peer.state()).progress.get(name)?.unfinished;
+  };
+  let all = await findJobs(api, name);
+  if (waitMs > 0) all = await untilRecords(api, hasEnded, signal, waitMs).then(() => findJobs(api, name));
+  const byState = Map.groupBy(all, (job) => job.state);
+  const shown =
+    (byState.get('running') ?? byState.get('queued'))?.[0] ?? all.find((job) => job.state !== 'succeeded') ?? all[0];
+  return {
+    ...createJobViewer(clusterView(api), api.clock.wall())(shown),
+    counts: Object.fromEntries([...byState].map(([state, some]) => [state, some.length])),
+    spec: specOf(peer.state(), shown),
+  };
+}
+
+const LogsQuery = query({
+  task: Type.Optional(Type.String({ description: 'its name within the job; the first by default' })),
+  follow: Type.Optional(Type.Boolean()),
+  tail: Type.Optional(Whole(0, LIMITS.logsTailLines)),
+});
+
+async function openLogs(
+  api: ApiContext,
+  name: string,
+  { task, ...options }: Static<typeof LogsQuery>,
+  signal: AbortSignal,
+): Promise<Readable> {
+  const { peer } = api.driver;
+  const [job] = await findJobs(api, name);
+  if (job.name !== name)
+    throw new TaskOrgError('invalid_input', `${name} is an array; name one of its jobs, such as ${job.name}`);
+  const names = specOf(peer.state(), job).tasks.map(({ spec }) => spec.name);
+  const position = task === undefined ? 0 : names.indexOf(task);
+  if (position < 0) throw new TaskOrgError('not_found', `job ${name} has no task ${task}, only ${names.join(', ')}`);
+  const isPlaced = (): boolean => jobs.get(peer.state(), name)?.state !== 'queued';
+  while (options.follow && !isPlaced() && !signal.aborted) await untilRecords(api, isPlaced, signal, MAX_WAIT_MS);
+  const run = jobs.get(peer.state(), name)?.runs[position];
+  if (run === undefined)
+    throw new TaskOrgError('not_found', `job ${name} has not run`, { hint: `task-org job inspect ${name} says why` });
+  if (!clusterView(api).isAlive(run.node))
+    throw new TaskOrgError(
+      'unreachable',
+      `the output is on ${peer.state().peers.get(run.node)?.name ?? run.node}, which does not answer`,
+    );
+  const frames = askMachine(api, run.node, METHOD_LOGS, { ...options, taskId: run.id }, signal);
+  async function* encoded(): AsyncGenerator<Uint8Array> {
+    try {
+      for await (const { kind, body } of frames) yield encodeFrame(kind, body);
+    } catch (error) {
+      yield encodeError(error);
+    }
+  }
+  return Readable.from(encoded(), { objectMode: false });
+}
+
+const SCHEMAS = {
+  submit: {
+    summary: 'Submit a batch job, an array or a schedule',
+    body: documentBody(Type.Union([JobDocument, SwarmDocument])),
+    querystring: query({
+      id: Type.Optional(
+        Type.String({
+          pattern: '^[A-Za-z0-9_.-]{1,64}$',
+          description: 'a repeated request with the same id and name is one job',
+        }),
+      ),
+    }),
+    response: { 200: JobAccepted, ...errors },
+  },
+  list: { summary: 'Batch jobs, oldest first', querystring: ListQuery, response: { 200: JobPage, ...errors } },
+  inspect: {
+    summary: 'One job or array; with waitMs, once it has finished or that time has passed',
+    params,
+    querystring: query({ waitMs: Type.Optional(Whole(0, MAX_WAIT_MS)) }),
+    response: { 200: JobDetail, ...errors },
+  },
+  logs: {
+    summary: "Output of a task in a job's latest attempt",
+    params,
+    querystring: LogsQuery,
+    response: { 200: bytesOf(FRAMES_TYPE, "Frames, as for a task's logs."), ...errors },
+  },
+  cancel: { summary: 'Cancel a job or an array', params, response: { 200: ChangeView, ...errors } },
+  remove: {
+    summary: 'Remove a job, an array or a schedule',
+    params,
+    querystring: query({ force: Type.Optional(Type.Boolean({ description: 'cancel it first' })) }),
+    response: { 200: ChangeView, ...errors },
+  },
+};
+
+export function jobRoutes(app: FastifyInstance, api: ApiContext): void {
+  app.post<Request<{ id?: string }>>('/jobs', { schema: SCHEMAS.submit }, (request) =>
+    submitDocument(api, request.body, request.query.id),
+  );
+  app.get<Request<Static<typeof ListQuery>>>('/jobs', { schema: SCHEMAS.list }, (request) =>
+    listJobs(api, request.query),
+  );
+  app.get<Request<{ waitMs?: number }>>('/jobs/:job', { schema: SCHEMAS.inspect }, (request, reply) =>
+    inspectJob(api, request.params.job, request.query.waitMs ?? 0, whileWaited(reply)),
+  );
+  app.get<Request<Static<typeof LogsQuery>>>('/jobs/:job/logs', { schema: SCHEMAS.logs }, async (request, reply) => {
+    const frames = await openLogs(api, request.params.job, request.query, whileWaited(reply));
+    return reply.type(FRAMES_TYPE).send(frames);
+  });
+  app.post<Request>('/jobs/:job/cancel', { schema: SCHEMAS.cancel }, ({ params: { job } }) =>
+    commit(api, `job ${job}`, cancelJob, { name: job }),
+  );
+  app.delete<Request<{ force?: boolean }>>(
+    '/jobs/:job',
+    { schema: SCHEMAS.remove },
+    ({ params: { job }, query: { force = false } }) => commit(api, `job ${job}`, removeJob, { name: job, force }),
+  );
+}

@@ -1,0 +1,92 @@
+import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
+import { createCatalog } from '../../../src/core/state/catalog.ts';
+import type { CommandDescriptor } from '../../../src/core/state/descriptors.ts';
+import { apply, createState } from '../../../src/core/state/state.ts';
+import { FEATURE_CORES } from '../../../src/features/cores.ts';
+import { configureScheduler, submitJob } from '../../../src/features/jobs/core/commands.ts';
+import { jobsCore } from '../../../src/features/jobs/core/index.ts';
+import { jobs } from '../../../src/features/jobs/core/records.ts';
+import { createJobViewer } from '../../../src/features/jobs/core/views.ts';
+import { parseJobDocument } from '../../../src/features/jobs/model/document.ts';
+import type { JobRecord, SchedulerSettings } from '../../../src/features/jobs/model/job.ts';
+import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
+import type { Command } from '../../../src/model/commands.ts';
+import { logIndex, monoMs, nodeId, wallMs } from '../../../src/model/ids.ts';
+import { admit, type Draft, end, init, START } from '../../core/state/fixtures.ts';
+
+export const MEMORY_BYTES = 1024 ** 3;
+
+export function parsed(document: object) {
+  const result = parseJobDocument(document, 'job');
+  if (!result.ok) throw new Error(JSON.stringify(result.issues));
+  return result;
+}
+
+/** The state machine and the job controllers, on machines n1, n2, ... with these numbers of cores. */
+export class Bed {
+  readonly state = createState(createCatalog(FEATURE_CORES));
+  readonly members = new Map<string, { status: string }>();
+  readonly facts = new Map<string, Record<string, unknown>>();
+  readonly #steps = (jobsCore.controllers ?? []).map((controller) => controller.create());
+  now = 0;
+
+  constructor(cores: readonly number[], settings: Partial<SchedulerSettings> = {}) {
+    for (const [i, cpus] of cores.entries()) {
+      const id = `n${i + 1}`;
+      this.run(i === 0 ? init : admit(id));
+      this.members.set(id, { status: 'alive' });
+      const resources = { cpus, memoryBytes: MEMORY_BYTES, gpus: [], devices: [] };
+      this.facts.set(id, { resources, runtimes: ['process'], images: [], canFence: true, load: {}, copies: [] });
+    }
+    this.run({ type: 'setting.set', key: VERSION_SETTING, value: '8' });
+    this.command(configureScheduler, { waitTimeMs: 0, ...settings });
+  }
+
+  get context(): ControllerContext {
+    const { state, members, facts } = this;
+    const isAlive = (id: string) => members.get(id)?.status === 'alive';
+    return { self: 'leader', state, members, facts, wall: START + this.now, isAlive } as unknown as ControllerContext;
+  }
+
+  run(draft: Draft) {
+    return apply(this.state, logIndex(this.state.applied + 1), {
+      ...draft,
+      by: nodeId('n1'),
+      at: wallMs(START + this.now),
+    } as Command).result;
+  }
+
+  command<T>({ name }: CommandDescriptor<T>, body: T) {
+    return this.run({ type: 'feature', name, body });
+  }
+
+  submit(name: string, fields: object = {}, requestId = name) {
+    return this.command(submitJob, { spec: parsed({ name, command: 'true', ...fields }).spec, requestId });
+  }
+
+  /** What the controllers propose after `ms`. */
+  decide(ms = 100): Command[] {
+    this.now += ms;
+    return this.#steps.flatMap((step) => step(this.context, monoMs(this.now)).commands ?? []);
+  }
+
+  tick(ms = 100): void {
+    for (const command of this.decide(ms)) this.run(command);
+  }
+
+  taskId(name: string, position = 0): string {
+    return jobs.get(this.state, name)?.runs[position]?.id ?? 'none';
+  }
+
+  finish(name: string, outcome: 'finished' | 'failed' = 'finished', position = 0) {
+    return this.run(end(this.taskId(name, position), 0, 1, outcome));
+  }
+
+  view(name: string) {
+    return createJobViewer(this.context, START + this.now)(jobs.get(this.state, name) as JobRecord);
+  }
+
+  states(...names: string[]): string {
+    return names.map((name) => jobs.get(this.state, name)?.state ?? 'gone').join(' ');
+  }
+}
