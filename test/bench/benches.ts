@@ -1,4 +1,5 @@
 import { benchBackup } from './backup.ts';
+import { benchCode } from './code.ts';
 import { benchCommit } from './commit.ts';
 import { benchCore } from './core.ts';
 import { benchDeploy } from './deploy.ts';
@@ -38,6 +39,7 @@ export const BENCHES: ReadonlyMap<
       trials: 5,
     },
   ],
+  ['code', { about: 'overhead of compile-and-run (against the bare commands)', run: benchCode, trials: 20 }],
   ['detect', { about: 'a host loses power: the others know after ... (against serf)', run: benchDetect, trials: 5 }],
   [
     'elect',
