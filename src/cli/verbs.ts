@@ -120,6 +120,11 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       "look up a name in the cluster's DNS",
       async () => (await import('../features/dns/cli.ts')).resolveCommand,
     ],
+    [
+      'network',
+      'manage networks between tasks',
+      async () => (await import('../features/network/cli/index.ts')).networkCommands,
+    ],
     ['token', 'create a join token', async () => (await import('./commands/cluster/token.ts')).tokenCommand],
     ['events', 'show cluster events', async () => (await import('./commands/cluster/events.ts')).eventsCommand],
     [

@@ -10,6 +10,7 @@ import { createComposeService } from './compose/service/index.ts';
 import { createHostAccessService, type HostAccessService } from './host-access/service.ts';
 import { createSecretService } from './secrets/service.ts';
 import { createJobService } from './jobs/service/index.ts';
+import { createNetworkService } from './network/start.ts';
 
 export interface FeatureServices {
   /** These also implement ports of the kernel. */
@@ -28,11 +29,13 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const images = createImageService(ctx, secrets.registryLogin);
   const backup = await createBackupService(ctx, images, secrets);
   const mounts = createMountService(ctx, backup);
+  const network = await createNetworkService(ctx);
   const all: FeatureService[] = [
     images,
     backup,
     createComposeService(ctx),
     mounts,
+    network,
     new SidecarService(ctx),
     createCodeService(ctx, backup, images),
   ];
