@@ -17,6 +17,7 @@ import { benchRestore } from './restore.ts';
 import type { BenchReport } from './report.ts';
 import type { BenchContext } from './rig.ts';
 import { benchCompose } from './compose.ts';
+import { benchJobs } from './jobs.ts';
 
 /** Every measurement, by the name it is asked for. */
 export const BENCHES: ReadonlyMap<
@@ -98,5 +99,6 @@ export const BENCHES: ReadonlyMap<
     },
   ],
   ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
+  ['jobs', { about: 'batch jobs and compile-and-run (against Nomad and xargs -P)', run: benchJobs, trials: 3 }],
   ['footprint', { about: 'memory, idle CPU and traffic of a peer', run: benchFootprint, trials: 1 }],
 ]);

@@ -8,7 +8,7 @@ import { lacks } from '../fixtures/prerequisites.ts';
 // crash are in campaign.test.ts.
 
 describe.skipIf(lacks('lab'))('scenarios on real hosts', () => {
-  for (const name of ['kill-master', 'agent-crash', 'cut-and-heal']) {
+  for (const name of ['kill-master', 'agent-crash', 'cut-and-heal', 'jobs-on-bad-network']) {
     // How fast is `npm run bench`'s to say, beside a reference: here it is shown, since the hosts share what CPU there is.
     it(`${name} holds`, { timeout: 240_000 }, async () => {
       const said: string[] = [];
