@@ -90,6 +90,8 @@ export interface NodeFacts {
   readonly wireVersion: number;
   readonly os: string;
   readonly arch: string;
+  /** Platforms that it runs through binfmt_misc. Since version 8. */
+  readonly emulates?: readonly string[];
   readonly runtimes: readonly ('docker' | 'process')[];
   /** Why a runtime or exclusive tasks are not to be had here. */
   readonly problems: readonly string[];

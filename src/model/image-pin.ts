@@ -50,7 +50,12 @@ interface HasImage {
 
 export const currentPins = ({ imagePins = [] }: HasImage): ImagePin[] => imagePins.filter((pin) => !pin.outdated);
 
-export const pinFor = (spec: HasImage, arch: string): ImagePin | undefined => bestFor(currentPins(spec), arch);
+/** Where neither a pin nor the registry has a native image, the first pin will do if the machine emulates its platform. */
+export function pinFor(spec: HasImage, arch: string, emulates: readonly string[] = []): ImagePin | undefined {
+  const pins = currentPins(spec);
+  const mayEmulate = pins[0] && emulates.includes(pins[0].platform) && registrySourceFor(spec, arch) === undefined;
+  return bestFor(pins, arch) ?? (mayEmulate ? pins[0] : undefined);
+}
 
 /** The digest under which a registry has the pinned release for a platform that has no pin of its own yet. */
 export const registrySourceFor = (spec: HasImage, arch: string): string | undefined =>

@@ -12,6 +12,7 @@ const OCI_NAMES: ReadonlyMap<string, string> = new Map([
   ['armv7l', 'arm'],
   ['armv8l', 'arm'],
   ['ppc64', 'ppc64le'],
+  ['mips64el', 'mips64le'],
   ['loongarch64', 'loong64'],
 ]);
 
@@ -20,6 +21,9 @@ const ALSO_RUNS: ReadonlyMap<string, string> = new Map([
   ['amd64', '386'],
   ['arm64', 'arm'],
 ]);
+
+/** Most emulated platforms that a machine reports. */
+export const MAX_EMULATED = 64;
 
 const ociName = (arch: string): string => OCI_NAMES.get(arch) ?? arch;
 

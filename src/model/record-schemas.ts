@@ -6,6 +6,7 @@ import { LIMITS } from './limits.ts';
 import { TaskSpec } from './task-spec.ts';
 import { Ipv4 } from './task-network.ts';
 import { HOST_ACCESS_LIMITS } from './host-access.ts';
+import { MAX_EMULATED } from './platform.ts';
 
 // Schemas of what stands in the log and travels between peers. Each has the type of its counterpart in records.ts and
 // facts.ts (test/model/schema-types.test.ts holds them together).
@@ -247,6 +248,7 @@ const FACTS_HEAD = {
   wireVersion: Whole(),
   os: Str(64),
   arch: Str(64),
+  emulates: Type.Optional(Type.Array(Str(64), { maxItems: MAX_EMULATED })),
   runtimes: Type.Array(Type.Union([Type.Literal('docker'), Type.Literal('process')]), { maxItems: 8 }),
   problems: Type.Array(Str(2048), { maxItems: 64 }),
   canFence: Type.Boolean(),

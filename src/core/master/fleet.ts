@@ -163,7 +163,18 @@ export function createFleet(): Fleet {
     },
     headChanged(facts) {
       const { name, os, arch, runtimes, canFence, resources, labels, witness, images } = facts;
-      const head = JSON.stringify([name, os, arch, runtimes, canFence, resources, labels, witness, images]);
+      const head = JSON.stringify([
+        facts.emulates,
+        name,
+        os,
+        arch,
+        runtimes,
+        canFence,
+        resources,
+        labels,
+        witness,
+        images,
+      ]);
       if (heads.get(facts.nodeId) === head) return false;
       heads.set(facts.nodeId, head);
       return true;
@@ -185,6 +196,7 @@ export function createFleet(): Fleet {
         labels: { ...facts.labels, ...peer.labels },
         os: facts.os,
         arch: facts.arch,
+        ...(facts.emulates && { emulates: facts.emulates }),
         cpus: facts.resources.cpus,
         memoryBytes: facts.resources.memoryBytes,
         gpus: facts.resources.gpus.length,

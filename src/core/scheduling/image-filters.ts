@@ -2,6 +2,7 @@ import { currentPins, pinFor, pinnedReference, registrySourceFor } from '../../m
 import { ANY_IMAGE } from '../../model/image-reference.ts';
 import { platformOf } from '../../model/platform.ts';
 import type { Filter, Machine, Prepared } from './filters.ts';
+import type { Candidate } from './types.ts';
 
 const builtFor = ({ spec }: Prepared): string =>
   currentPins(spec)
@@ -9,24 +10,27 @@ const builtFor = ({ spec }: Prepared): string =>
     .join(', ');
 
 /** The name under which the machine would have the task's image. */
-export function wantedImage({ spec, image }: Pick<Prepared, 'spec' | 'image'>, arch: string): string {
-  const pin = spec.imagePins && pinFor(spec, arch);
+export function wantedImage({ spec, image }: Pick<Prepared, 'spec' | 'image'>, { arch, emulates }: Candidate): string {
+  const pin = spec.imagePins && pinFor(spec, arch, emulates);
   return pin === undefined ? image : pinnedReference(spec.image, pin);
 }
 
+export const needsEmulation = (spec: Prepared['spec'], { arch, emulates }: Candidate): boolean =>
+  emulates !== undefined && pinFor(spec, arch, emulates) !== pinFor(spec, arch);
+
 export const platformFilter: Filter = {
   name: 'platform',
-  passes: ({ spec }, { candidate: { arch }, images }) =>
+  passes: ({ spec }, { candidate: { arch, emulates }, images }) =>
     spec.imagePins === undefined ||
-    pinFor(spec, arch) !== undefined ||
+    pinFor(spec, arch, emulates) !== undefined ||
     (images.has(ANY_IMAGE) && registrySourceFor(spec, arch) !== undefined),
   reason: (r, { candidate }) => `is ${platformOf(candidate.arch)}, and ${r.spec.image} is built for ${builtFor(r)}`,
   summary: (r) => `cannot run ${r.spec.image}, which is built for ${builtFor(r)}`,
 };
 
 /** The plain tag counts too, as it may name the pinned version. The machine checks that before it starts anything. */
-export function canGetImage(r: Prepared, { candidate: { arch }, images, inReach }: Machine): boolean {
-  if (inReach.has(r.image) || inReach.has(wantedImage(r, arch))) return true;
-  const pin = pinFor(r.spec, arch);
+export function canGetImage(r: Prepared, { candidate, images, inReach }: Machine): boolean {
+  if (inReach.has(r.image) || inReach.has(wantedImage(r, candidate))) return true;
+  const pin = pinFor(r.spec, candidate.arch, candidate.emulates);
   return images.has(ANY_IMAGE) && (pin === undefined || pin.repoDigest !== undefined);
 }

@@ -1,4 +1,4 @@
-import { wantedImage } from './image-filters.ts';
+import { needsEmulation, wantedImage } from './image-filters.ts';
 import type { NodeId } from '../../model/ids.ts';
 import {
   FILTERS,
@@ -120,6 +120,7 @@ function dataScore({ data }: PlacementRequest, node: NodeId): DataScore {
 
 interface Score {
   readonly offTarget: number;
+  readonly emulated: number;
   readonly ofTask: number;
   readonly data: DataScore;
   readonly imageMissing: number;
@@ -143,9 +144,10 @@ function scoreOf({ request, spec, image }: Prepared, { candidate: c, images }: M
   );
   return {
     offTarget: isTarget(request, c.id) ? 0 : 1,
+    emulated: needsEmulation(spec, c) ? 1 : 0,
     ofTask: c.copiesOf.get(request.taskId) ?? 0,
     data: dataScore(request, c.id),
-    imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, c.arch)) ? 1 : 0,
+    imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, c)) ? 1 : 0,
     share: Math.floor(share / SHARE_STEP + 1e-9),
     load: Math.floor(c.load / LOAD_STEP),
     copies: c.used.copies,
@@ -159,6 +161,7 @@ const ratio = (used: number, total: number): number =>
 function compareScore(a: Score, b: Score): number {
   return (
     a.offTarget - b.offTarget ||
+    a.emulated - b.emulated ||
     a.ofTask - b.ofTask ||
     DATA_ORDER[a.data] - DATA_ORDER[b.data] ||
     a.imageMissing - b.imageMissing ||
@@ -178,7 +181,7 @@ function describeScore(s: Score): string {
 
 function reasonFor(fits: number, score: Score): string {
   const image = score.imageMissing === 0 ? '' : '; its image is fetched from another machine';
-  const data = `${score.data === 'elsewhere' ? '' : DATA_WORDS[score.data]}${image}`;
+  const data = `${score.data === 'elsewhere' ? '' : DATA_WORDS[score.data]}${image}${score.emulated ? '; it runs under emulation' : ''}`;
   if (fits === 1) return `the only machine that fits${data}`;
   return `${score.ofTask > 0 ? 'least crowded' : 'best'} of ${fits} machines that fit${data}`;
 }

@@ -9,6 +9,7 @@ export interface Candidate {
   readonly labels: Readonly<Record<string, string>>;
   readonly os: string;
   readonly arch: string;
+  readonly emulates?: readonly string[];
   readonly cpus: number;
   readonly memoryBytes: number;
   readonly gpus: number;
@@ -77,6 +78,6 @@ export type Placement =
 /*
  * place(requests, candidates): Placement[]    pure; changes only `used` and `copiesOf` of the candidates given.
  * Filters in order: availability (done by the caller), avoid, target, constraints, runtime, fence, image (of any machine), cpu, memory, gpu, device, host
- * port. Scores: an operator's choice, then fewest copies of the same task, then its data, then image present, then lowest reserved share, then load, then fewest
+ * port. Scores: an operator's choice, then no emulation, then fewest copies of the same task, then its data, then image present, then lowest reserved share, then load, then fewest
  * copies, then id.
  */

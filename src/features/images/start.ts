@@ -13,6 +13,7 @@ import type { FeatureContext } from '../context.ts';
 import { type ImageApiContext, imageRoutes } from './routes.ts';
 import { prepareImage } from './service/prepare-image.ts';
 import type { ClusterLogin } from '../../adapters/docker/images/registry-credentials.ts';
+import { emulatedPlatforms } from '../../adapters/host/emulation.ts';
 
 export interface ImageService extends FeatureService {
   readonly operations: ImageApiContext['images'];
@@ -46,7 +47,17 @@ export function createImageService(deps: FeatureContext, login: ClusterLogin): I
   const catalog = createImageCatalog(undefined, login);
   const tags = createImageTags({ peer, transport, catalog, orders, onChanged: deps.onHostChanged });
   const mayPull = registry === 'fallback';
-  const tasks = new TaskImages({ driver: deps.driver, catalog, tags, keeper, arch: process.arch, mayPull, clock, log });
+  const tasks = new TaskImages({
+    driver: deps.driver,
+    catalog,
+    tags,
+    keeper,
+    arch: process.arch,
+    emulates: emulatedPlatforms,
+    mayPull,
+    clock,
+    log,
+  });
   const jobs = [
     (signal: AbortSignal) => tasks.pinRunning(signal),
     createPinCleanup({ peer, imageStore, catalog, clock, log }),

@@ -38,6 +38,16 @@ const want = (
 ): PlacementRequest => ({ taskId, slot, spec: taskSpec(spec), avoid });
 const nodeOf = (p: Placement | undefined): string => (p?.ok ? p.node.slice(3) : `none: ${p?.reason}`);
 
+it('uses emulation only where no native machine fits', () => {
+  const spec = { runtime: 'docker', image: 'nginx:1.27', imagePins: [pinned(1)], cpus: 2 } satisfies Partial<TaskSpec>;
+  const machines = [machine('arm', { arch: 'arm64', emulates: ['linux/amd64'] }), machine('pc')];
+  const placed = place(
+    ['a', 'b', 'c'].map((name) => want(name, spec)),
+    machines,
+  );
+  expect(placed.map((one) => one.ok && one.node)).toEqual(['id-pc', 'id-pc', 'id-arm']);
+});
+
 describe('filters', () => {
   const docker = { runtime: 'docker', image: 'nginx:1.27' } as const;
   const port = { ports: [{ container: 80, host: 8080, protocol: 'tcp' as const }] };

@@ -265,10 +265,10 @@ describe('an image that is not here', () => {
 
   it('is not copied to an architecture that cannot run it', async () => {
     const source = new FakeDepot().has1('app:1');
-    const config = new TextEncoder().encode('{"os":"linux","architecture":"mips64"}');
+    const config = new TextEncoder().encode('{"os":"linux","architecture":"vax"}');
     source.engine.set('app:1', { ...(source.engine.get('app:1') as PackedImage), config });
     const [, target] = await start([source, new FakeDepot()]);
-    await expect(target?.keeper.bring('app:1', SIGNAL)).rejects.toThrow('built for linux/mips64');
+    await expect(target?.keeper.bring('app:1', SIGNAL)).rejects.toThrow('built for linux/vax');
     expect(source.given).toBe(0);
   });
 

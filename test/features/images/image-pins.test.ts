@@ -56,7 +56,7 @@ describe('resolving a tag again and again', () => {
 });
 
 /** A machine that is assigned the task, with the real state machine, and an engine and a registry in memory. */
-function machine(spec: Partial<TaskSpec> = {}, { arch = 'x64', version = 8, quorum = true } = {}) {
+function machine(spec: Partial<TaskSpec> = {}, { arch = 'x64', version = 8, quorum = true, emulated = '' } = {}) {
   const founding = init as Extract<Draft, { type: 'cluster.init' }>;
   const { state, run } = story(
     { ...founding, cluster: { ...founding.cluster, version } },
@@ -86,6 +86,7 @@ function machine(spec: Partial<TaskSpec> = {}, { arch = 'x64', version = 8, quor
       },
     },
     arch,
+    emulates: () => [emulated],
     mayPull: true,
     clock: { wall: () => 1 } as never,
     log: SILENT_LOG,
@@ -136,6 +137,12 @@ describe('a start', () => {
     m.engine.set('app', built(1));
     await expect(m.start()).rejects.toThrow('built for linux/amd64, which a linux/arm64 machine cannot run');
     expect(ids(m.task().spec.imagePins)).toEqual(['amd64-v1']);
+  });
+
+  it('runs a foreign architecture that the machine emulates', async () => {
+    const m = machine({}, { arch: 'arm64', emulated: 'linux/amd64' });
+    m.engine.set('app', built(1));
+    expect(await m.start()).toBe('amd64-v1');
   });
 
   it('goes ahead without a quorum only for a task that prefers availability', async () => {

@@ -19,6 +19,7 @@ import type { Writer } from './snapshots.ts';
 import type { DataHooks } from '../../../ports/replica-hooks.ts';
 import type { LastBackup } from '../../../ports/task-backups.ts';
 import { taskAt } from '../../../model/task-update.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 
 // The data of this machine's copies: laid out before they start, backed up while they run, and once more when they have stopped,
 // before their slot is given back. README.md beside this file has the order of things.
@@ -83,18 +84,24 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
   /** Copies of this machine that run now, or are being stopped, and have a backup policy. */
   function presentCopies(): Map<DataSetId, { readonly of: RunningCopy; readonly isRunning: boolean }> {
     const found = new Map<DataSetId, { readonly of: RunningCopy; readonly isRunning: boolean }>();
-    for (const { taskId, slot, generation, state } of peer.copies()) {
+    for (const { taskId, slot, generation, state, specVersion: reported = 1 } of peer.copies()) {
       const task = peer.state().tasks.get(taskId);
       const runtime = task && room.runtime(task.spec.runtime);
       if (state !== 'running' && state !== 'stopping') continue;
       if (task?.spec.backup === undefined || runtime === undefined) continue;
       const held = task.slots[slot]?.state;
-      const { spec, specVersion } = taskAt(task, slot);
+      const { spec, specVersion: wanted } = taskAt(task, slot);
+      // After an update the old replica is still here, and needs its last backup under its own name.
+      const specVersion = clusterSupports(peer.state(), 8) ? reported : wanted;
       const copy = { taskId, slot, generation, specVersion, spec, exclusive: false };
       const named = (held?.kind === 'assigned' ? held.adopted : undefined) ?? generation;
       const copyId = formatReplicaId({ ...copy, generation: named });
       const set = dataSetOf(task.spec.name, slot);
-      const of = { set, copyId, copy, runtime, policy: task.spec.backup };
+      const known = entries.get(set)?.of;
+      const of =
+        specVersion !== wanted && known?.copyId === copyId
+          ? known
+          : { set, copyId, copy, runtime, policy: task.spec.backup };
       if (!stopping.has(copyId)) found.set(set, { of, isRunning: state === 'running' });
     }
     return found;

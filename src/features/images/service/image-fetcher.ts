@@ -22,6 +22,7 @@ import {
   type ImageExchange,
   KEEP_BLOCKS_MS,
 } from './image-exchange.ts';
+import { emulatedPlatforms } from '../../../adapters/host/emulation.ts';
 
 // Brings images here from the machines that have them. README.md beside this file has the order of things.
 
@@ -190,7 +191,8 @@ export function createImageFetcher(deps: {
     const { image: wanted, blocks, others } = await exchange.describe(image, holder, signal);
     const describedAt = clock.mono();
     const platform = platformInConfig(wanted.config);
-    if (!canRun(process.arch, platform)) throw wrongPlatform(image, [{ platform }], process.arch);
+    if (!canRun(process.arch, platform) && !emulatedPlatforms().includes(platform))
+      throw wrongPlatform(image, [{ platform }], process.arch);
     const present = await imageStore.prepare(wanted, signal);
     const skipped = countBlocks(wanted.layers.slice(0, present));
     const total = countBlocks(wanted.layers) - skipped;

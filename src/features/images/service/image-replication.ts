@@ -51,7 +51,12 @@ export function imagesOnlyHere(of: View): readonly string[] {
 export function secondHolder(of: View, image: string, sizeBytes: number, platform: string): NodeId | undefined {
   const key = hashText(image);
   const [best] = healthy(of)
-    .filter((facts) => facts.nodeId !== of.self && canRun(facts.arch, platform) && mayTake(of, facts, sizeBytes))
+    .filter(
+      (facts) =>
+        facts.nodeId !== of.self &&
+        (canRun(facts.arch, platform) || facts.emulates?.includes(platform)) &&
+        mayTake(of, facts, sizeBytes),
+    )
     .sort((a, b) => rendezvousScore(hashText(b.nodeId), key) - rendezvousScore(hashText(a.nodeId), key));
   return best?.nodeId;
 }

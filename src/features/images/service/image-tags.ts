@@ -126,9 +126,11 @@ async function push(
   signal: AbortSignal,
 ): Promise<string> {
   const { peer, transport, orders } = deps;
-  const arch = peer.facts().get(to)?.arch;
+  const { arch, emulates } = peer.facts().get(to) ?? {};
   if (arch === undefined) throw new TaskOrgError('unreachable', 'the machine has not reported its architecture yet');
-  const wanted = bestFor(newestFirst(found), arch);
+  const wanted =
+    bestFor(newestFirst(found), arch) ??
+    newestFirst(found).find(({ platform, repoDigest }) => !repoDigest && emulates?.includes(platform));
   const there = found.find(({ node }) => node === to);
   if (wanted === undefined) {
     // A registry may have it for this architecture too.

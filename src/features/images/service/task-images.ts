@@ -33,6 +33,7 @@ interface Dependencies {
   readonly keeper: Pick<ImageFetcher, 'bring'>;
   /** Of this machine. */
   readonly arch: string;
+  readonly emulates: () => readonly string[];
   readonly mayPull: boolean;
   readonly clock: Clock;
   readonly log: Log;
@@ -44,6 +45,11 @@ export class TaskImages {
 
   constructor(deps: Dependencies) {
     this.#deps = deps;
+  }
+
+  #pinHere(spec: TaskSpec): ImagePin | undefined {
+    const { arch, emulates } = this.#deps;
+    return pinFor(spec, arch) ?? pinFor(spec, arch, emulates());
   }
 
   #canPin(spec: TaskSpec): boolean {
@@ -89,7 +95,7 @@ export class TaskImages {
   async pin(copy: DesiredReplica, signal: AbortSignal, onProgress: OnProgress): Promise<DesiredReplica> {
     const { driver, arch } = this.#deps;
     const { spec } = copy;
-    if (!this.#canPin(spec) || pinFor(spec, arch) !== undefined) return copy;
+    if (!this.#canPin(spec) || this.#pinHere(spec) !== undefined) return copy;
     const pins = await this.#missingPins(spec, signal, onProgress);
     await this.#commit(copy, pins, signal);
     const task = driver.peer.state().tasks.get(copy.taskId);
@@ -102,7 +108,7 @@ export class TaskImages {
     if (!isCommitted && isExclusive(spec))
       throw new TaskOrgError('no_master', `the version of ${spec.image} could not be recorded`, { retryable: true });
     const pinned = { ...spec, imagePins: isCommitted && committed ? committed : pins };
-    if (pinFor(pinned, arch) === undefined) throw wrongPlatform(spec.image, currentPins(pinned), arch);
+    if (this.#pinHere(pinned) === undefined) throw wrongPlatform(spec.image, currentPins(pinned), arch);
     return { ...copy, spec: pinned };
   }
 
@@ -146,9 +152,13 @@ export class TaskImages {
     const { peer } = driver;
     for (const { taskId } of [...(peer.state().assignments.get(peer.self)?.values() ?? [])]) {
       const task = peer.state().tasks.get(taskId);
-      if (task === undefined || !this.#canPin(task.spec) || pinFor(task.spec, arch) !== undefined) continue;
+      if (task === undefined || !this.#canPin(task.spec) || this.#pinHere(task.spec) !== undefined) continue;
       const running = await catalog.runningImage(taskId, task.specVersion, signal);
-      if (running === undefined || !canRun(arch, running.platform)) continue;
+      if (
+        running === undefined ||
+        !(canRun(arch, running.platform) || this.#deps.emulates().includes(running.platform))
+      )
+        continue;
       await catalog.tag(running.id, pinnedReference(task.spec.image, running), signal);
       const found = await this.#deps.tags.survey(task.spec.image);
       const pulled = found.find(({ fingerprint, repoDigest }) => fingerprint === running.fingerprint && repoDigest);
@@ -166,7 +176,7 @@ export class TaskImages {
     const { catalog, tags, keeper, arch, mayPull } = this.#deps;
     const { image } = spec;
     if (spec.imagePins === undefined) return keeper.bring(image, signal, onProgress);
-    const pin = pinFor(spec, arch);
+    const pin = this.#pinHere(spec);
     if (pin === undefined) throw wrongPlatform(image, currentPins(spec), arch);
     const reference = pinnedReference(image, pin);
     const adopt = async (name: string): Promise<boolean> => {

@@ -8,7 +8,7 @@ import { runsCurrentSpec } from '../../../model/task-update.ts';
 import { DEFAULT_UPDATE_POLICY, type UpdatePolicy } from '../../../model/update-policy.ts';
 import { heldSlots, MAX_MESSAGE, type Rollout, rollouts } from '../model.ts';
 import { advanceRollout, type Step } from './commands.ts';
-import { revisionOf } from './history.ts';
+import { historyOf, revisionOf } from './history.ts';
 
 // Decides each rollout's next step. Progress is in the records; a new master loses only the timers, and so waits longer.
 
@@ -83,27 +83,33 @@ function judgeImage(view: View): Verdict {
   return fetched[0] && fetched.every(({ error }) => error !== '') ? { failure: fetched[0].error } : 'passed';
 }
 
-/** Tasks that are updated together go in their start order. The timeout breaks a cycle. */
-function awaitsDependency({ ctx: { state }, task, rollout, policy, elapsed }: View): boolean {
-  if (rollout.batch.length > 0 || task.update?.status !== 'updating') return false;
-  const isBusy = task.spec.dependsOn?.some(({ task: name, condition }) => {
+/** Tasks that are updated together go in their start order, and not at all after a failure. The timeout breaks a cycle. */
+function judgeDependencies({ ctx: { state }, task, rollout, policy, elapsed }: View): Verdict[] {
+  if (rollout.batch.length > 0 || task.update?.status !== 'updating') return [];
+  const updatedAt = historyOf(state, task).at(-1)?.at;
+  return (task.spec.dependsOn ?? []).map(({ task: name, condition, required = true }) => {
     const other = state.tasks.get(state.taskNames.get(name) ?? taskId(''));
-    if (other?.desired !== 'running') return false;
-    if (condition === 'completed') return other.slots.some((slot) => !('exitCode' in slot.state));
-    return other.rollout !== undefined && other.update?.status !== 'paused';
+    if (other?.desired !== 'running') return 'passed';
+    const hasFailed =
+      other.slots.some((slot) => slot.state.kind === 'failed') ||
+      historyOf(state, other).some(({ at, status }) => at === updatedAt && ['failed', 'paused'].includes(status));
+    if (hasFailed && required) return { failure: `its dependency ${name} failed` };
+    const isLate = elapsed('dependency') >= policy.timeoutMs;
+    if (condition === 'completed' && other.slots.some((slot) => !('exitCode' in slot.state)))
+      return isLate ? { failure: `its dependency ${name} did not complete within update.timeout` } : 'waiting';
+    return other.rollout === undefined || other.update?.status === 'paused' || isLate ? 'passed' : 'waiting';
   });
-  return isBusy === true && elapsed('dependency') < policy.timeoutMs;
 }
 
 function nextStep(view: View): Step | undefined {
   const { task, rollout, policy } = view;
   const watched = [...rollout.batch, ...rollout.passed.filter((slot) => isObservable(view, slot))];
-  const verdicts = [judgeImage(view), ...watched.map((slot) => judgeReplica(view, slot))];
+  const verdicts = [judgeImage(view), ...judgeDependencies(view), ...watched.map((slot) => judgeReplica(view, slot))];
   const failed = verdicts.find((verdict) => typeof verdict === 'object');
   if (failed && policy.failureAction !== 'continue')
     return { action: 'fail', reason: failed.failure.slice(0, MAX_MESSAGE) };
   const draining = heldSlots(task).filter((slot) => task.rollout?.draining.includes(slot));
-  if (verdicts.includes('waiting') || awaitsDependency(view)) return undefined;
+  if (verdicts.includes('waiting')) return undefined;
   if (draining.length === 0) return nextBatch(view);
   return view.elapsed('drain') >= policy.drainMs ? { action: 'replace', slots: draining } : undefined;
 }

@@ -66,9 +66,9 @@ export function planRebalance(now: Outlook): PlannedMove[] {
         .sort((a, b) => siblings(a) - siblings(b) || loadAfter(a) - loadAfter(b))
         .find(({ id }) => {
           attempts++;
-          return [...placeOnCluster(now, requests, { fleet, isReachable: now.isAlive, only: id }).values()].every(
-            ({ ok }) => ok,
-          );
+          return [
+            ...placeOnCluster(now, requests.slice(0, 1), { fleet, isReachable: now.isAlive, only: id }).values(),
+          ].every(({ ok }) => ok);
         });
       if (target === undefined) continue;
       for (const request of requests) {
