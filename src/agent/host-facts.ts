@@ -9,6 +9,8 @@ import type { AgentPeer } from './peer.ts';
 import { peerConfigOf } from './restore.ts';
 import { NO_ENGINE } from './runtimes.ts';
 import type { HostAccess } from '../model/host-access.ts';
+import { emulatedPlatforms } from '../adapters/host/emulation.ts';
+import { clusterSupports } from '../model/cluster-version.ts';
 
 /** What this machine is and can do, and why not all, told to the others by its peer. */
 export function publishHostFacts(deps: {
@@ -43,6 +45,7 @@ export function publishHostFacts(deps: {
       ...leaseProblems(),
       ...deps.features.flatMap((feature) => feature.problems?.() ?? []),
     ],
+    emulates: () => (clusterSupports(driver.peer.state(), 8) ? emulatedPlatforms() : []),
     canFence: () => boot?.facts.selfTest.ok === true,
     log,
     post: (head) => {

@@ -42,6 +42,7 @@ export async function watchHost(options: {
   readonly addresses: () => readonly string[];
   readonly bootProbe: () => readonly string[];
   readonly problems: () => readonly string[];
+  readonly emulates?: () => readonly string[];
   readonly canFence: () => boolean;
   readonly log: Log;
   readonly post: (head: HostFacts) => void;
@@ -76,6 +77,7 @@ export async function watchHost(options: {
         imagesAt = performance.now();
       }
       if (stopped) return;
+      const emulates = options.emulates?.() ?? [];
       options.post({
         name: options.name,
         addresses: options.addresses(),
@@ -84,6 +86,7 @@ export async function watchHost(options: {
         wireVersion: RECORDS_VERSION,
         os: described.os,
         arch: described.arch,
+        ...(emulates.length > 0 && { emulates }),
         runtimes: options.available(),
         problems: options.problems(),
         canFence: options.canFence(),

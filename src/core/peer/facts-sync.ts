@@ -44,6 +44,7 @@ function sameMachine(before: NodeFacts | undefined, head: HostFacts): boolean {
     'resources',
     'labels',
     'images',
+    'emulates',
     'epoch',
   ] as const;
   return keys.every((key) => before[key] === head[key] || JSON.stringify(before[key]) === JSON.stringify(head[key]));
