@@ -18,6 +18,7 @@ import type { BenchReport } from './report.ts';
 import type { BenchContext } from './rig.ts';
 import { benchCompose } from './compose.ts';
 import { benchJobs } from './jobs.ts';
+import { benchNetwork } from './network.ts';
 
 /** Every measurement, by the name it is asked for. */
 export const BENCHES: ReadonlyMap<
@@ -88,6 +89,14 @@ export const BENCHES: ReadonlyMap<
   [
     'pause',
     { about: 'how long a task stands still for its backups, with 1 GB that it writes to', run: benchPause, trials: 30 },
+  ],
+  [
+    'network',
+    {
+      about: 'throughput and failover of the service network (against a manual set-up, and keepalived)',
+      run: benchNetwork,
+      trials: 3,
+    },
   ],
   ['dns', { about: 'DNS answers a second (against dnsmasq; needs no hosts)', run: benchDns, trials: 3 }],
   [

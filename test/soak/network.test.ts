@@ -21,6 +21,7 @@ import { describeContainerDns } from './dns-checks.ts';
 const LAN = '10.119.0';
 const OUTSIDE = 4;
 const CURL = 'curl -sS --noproxy "*" -m 2';
+const DROPPED = /^curl: \(28\)/;
 const REFUSED = /^curl: \(7\)/;
 
 let lab: HostLab;
@@ -100,7 +101,7 @@ describe.skipIf(lacks('lab', ...PROGRAMS))('service network', { timeout: 180_000
         expect.soft(await fromClient(`${far.vip}/cgi-bin/client`)).toBe((await net.ready('client')).address);
         expect.soft(await net.sh(1, `${CURL} ${far.vip}`)).toBe('far.0');
         await net.sh(OUTSIDE, `ip route replace ${(await net.status()).range} via ${LAN}.2`);
-        expect.soft(await fromOutside(`-m 0.5 ${far.address}`)).toMatch(/^curl: \(28\)/);
+        expect.soft(await fromOutside(`-m 0.5 ${far.address}`)).toMatch(DROPPED);
         expect.soft((await taskOrg('cluster', 'status')).includes('neither encrypted')).toBe(transport !== 'wireguard');
         await eventually(problems).toBe('');
       },
@@ -110,6 +111,13 @@ describe.skipIf(lacks('lab', ...PROGRAMS))('service network', { timeout: 180_000
       const { vip } = await net.ready('web', 3);
       expect.soft(await fromClient(`${vip} ${vip} ${vip} | sort`)).toBe('web.0\nweb.1\nweb.2');
       expect.soft(await fromClient((await net.ready('client')).vip)).toBe('client.0');
+    });
+
+    it('is refused while a task has no replica', async () => {
+      await net.run(webServer('empty', { replicas: 0 }));
+      const { vip } = await net.ready('empty', 0);
+      expect.soft(await fromClient(vip)).toMatch(REFUSED);
+      expect.soft(await net.sh(1, `${CURL} ${vip}`)).toMatch(REFUSED);
     });
 
     it('stays within its networks', async () => {
@@ -125,7 +133,7 @@ describe.skipIf(lacks('lab', ...PROGRAMS))('service network', { timeout: 180_000
       for (const name of ['near', 'remote']) {
         const { vip, address } = await net.ready(name);
         await eventually(() => net.sh(1, `${both} ${CURL} ${vip}`)).toBe(`${name}.0`);
-        for (const target of [vip, address]) expect.soft(await fromClient(target)).toMatch(REFUSED);
+        for (const target of [vip, address]) expect.soft(await fromClient(`-m 0.5 ${target}`)).toMatch(DROPPED);
       }
       expect.soft(await net.sh(3, `${await net.enter(3, 'none')} ip route`)).toBe('');
       expect.soft(await fromClient(`${LAN}.3/cgi-bin/client`)).toBe(`${LAN}.1`);

@@ -18,9 +18,12 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { Endpoint, NetworkConfig } from '../model.ts';
 import { contains, machineCapacity, nextFree, rangeProblem, vipCapacity } from './addresses.ts';
 import { CONFIG_ID, configOf, configs, machines, networks, vips } from './records.ts';
+import { termsOf } from '../../../core/lease/terms.ts';
 
 export const BUILT_IN_NETWORKS: readonly string[] = [DEFAULT_NETWORK, 'host', 'none'];
 const MAX_CREATED_NETWORKS = 1000;
+/** A shorter lease leaves no whole second of lifetime for the address. */
+const MIN_FLOATING_LEASE_MS = 3000;
 const DOMAIN_LABEL = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/;
 const ENLARGE = 'choose a larger one with task-org network configure --range';
 
@@ -153,6 +156,11 @@ function checkTask(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | u
   const { range } = configOf(state);
   const { address } = spec;
   if (address !== undefined) {
+    if (termsOf(state.cluster).leaseMs < MIN_FLOATING_LEASE_MS)
+      return refused(
+        'refused',
+        `address: needs a cluster whose lease is at least ${MIN_FLOATING_LEASE_MS / 1000} s; use an ingress port`,
+      );
     const owner = findOther((other) => other.address === address);
     if (owner !== undefined) return refused('refused', `address ${address} is taken by task ${owner}; choose another`);
     if ([...machines.all(state).values()].some((one) => one.address === address) || (range && contains(range, address)))

@@ -74,7 +74,7 @@ function filterChains({ range, transport, port, names }: Topology): Record<strin
         `ip daddr ${vipRange(range)} goto refuse`,
         `ct status dnat ct original ip daddr != ${range} accept`,
         `iifname ${bridge} ip saddr vmap @sources`,
-        `iifname ${bridge} goto refuse`,
+        `iifname ${bridge} drop`,
         `ip saddr ${range} ${fromMachines} oifname ${bridge} accept`,
         'drop',
       ],
