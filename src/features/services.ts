@@ -33,7 +33,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const all: FeatureService[] = [
     images,
     backup,
-    createComposeService(ctx),
+    createComposeService(ctx, backup),
     mounts,
     network,
     new SidecarService(ctx),

@@ -8,7 +8,7 @@ import { formatBytes } from '../../model/human-units.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { type Packable, packFiles, readFiles } from '../../services/archive/pack.ts';
 import { readManifest } from './manifest.ts';
-import { type MountPlan, type MountProject, planMounts, type ServiceMounts } from './plan.ts';
+import { type MountPlan, type MountProject, planMounts, type ServiceMounts, storedVolumes } from './plan.ts';
 import type { ConflictView, Missing } from './routes.ts';
 
 // The side of `compose up` that reads the project directory and the local engine.
@@ -54,9 +54,7 @@ export async function deliverMounts(
 ): Promise<void> {
   if (holdings.length === 0) return;
   const sources = new Map(holdings.flatMap(({ seed, path }) => (seed && path ? [[seed, path]] : [])));
-  const volumes = holdings
-    .filter(({ task }) => holdings.some((other) => other.task === task && other.backedUp))
-    .map(({ task, volume, backedUp }) => ({ task, volume, backedUp }));
+  const volumes = storedVolumes(holdings);
   const missing = await client.json<Missing>('POST', projectRoute(project), { seeds: [...sources.keys()], volumes });
   for (const { task, volume, dockerName, backedUp } of importVolumes ? holdings : []) {
     if (dockerName === undefined) continue;

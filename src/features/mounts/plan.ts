@@ -187,3 +187,9 @@ function groupPolicy<T extends TaskDocument['backup']>(backup: T, members: reado
   }
   return backup;
 }
+
+/** The volumes of every task that has a backup, as `arrangeVolumes` takes them. */
+export const storedVolumes = (holdings: MountPlan['holdings']): { task: string; volume: string; backedUp: boolean }[] =>
+  holdings
+    .filter(({ task }) => holdings.some((other) => other.task === task && other.backedUp))
+    .map(({ task, volume, backedUp }) => ({ task, volume, backedUp }));

@@ -125,3 +125,13 @@ it('waits only for jobs after a failover', () => {
   run(close(task('app').id, 0, 1));
   expect(dependenciesToAwait(state, task('app'), 0, dependsOn, false)).toEqual(dependsOn.slice(1));
 });
+
+it('starts an exited service again, but not a completed job', () => {
+  const { run, deploy, task } = cluster();
+  const specs = [service('migrate'), service('app', { dependsOn: [{ task: 'migrate', condition: 'completed' }] })];
+  deploy(...specs);
+  for (const { name } of specs)
+    for (const draft of [assign(task(name).id, 0, 1, 'n1'), end(task(name).id, 0, 1)]) run(draft);
+  deploy(...specs);
+  expect(specs.map(({ name }) => task(name).slots[0]?.state.kind)).toEqual(['finished', 'pending']);
+});

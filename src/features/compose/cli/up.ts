@@ -44,7 +44,8 @@ async function prepare(options: LoadOptions, named: readonly string[], flags: Up
   const tasks = whole.tasks.filter(
     ({ spec }) => selected.services.has(spec.service ?? '') || groups.includes(spec.name),
   );
-  const draft = { tasks, mounts: whole.mounts.filter(({ service }) => selected.services.has(service)) };
+  const holdings = mountPlan.holdings.filter(({ task }) => tasks.some(({ spec }) => spec.name === task));
+  const draft = { tasks, holdings, mounts: whole.mounts.filter(({ service }) => selected.services.has(service)) };
   const readBytes = (path: string) => (existsSync(path) ? readFileSync(path) : undefined);
   const request: DeployRequest = {
     tasks: tasks.map(({ document }) => document),
@@ -55,7 +56,6 @@ async function prepare(options: LoadOptions, named: readonly string[], flags: Up
     removeOrphans: flags.removeOrphans === true,
   };
   printAllWarnings(project.diagnostics.warnings);
-  const holdings = mountPlan.holdings.filter(({ task }) => tasks.some(({ spec }) => spec.name === task));
   return { project, draft, request, mountPlan: { ...mountPlan, holdings } };
 }
 

@@ -34,7 +34,7 @@ export function planDeployment(
 ): Refusal | { readonly ok: true; readonly steps: readonly PlanStep[] } {
   const refusal = checkNames(state, deployment) ?? checkLimits(state, deployment);
   if (refusal !== undefined) return refusal;
-  const direct = deployment.specs.map((spec) => planService(state, spec, deployment.recreate === true));
+  const direct = deployment.specs.map((spec) => planService(state, spec, deployment));
   const replaced = new Set(direct.filter(({ action }) => action !== 'unchanged').map(({ spec }) => spec.name));
   const steps = direct.map(
     (step): PlanStep =>
@@ -81,7 +81,7 @@ const UNSAVED = {
   decisions: [],
 } as const;
 
-function planService(state: ClusterState, proposed: TaskSpec, recreate: boolean): PlanStep {
+function planService(state: ClusterState, proposed: TaskSpec, { specs, recreate }: Deployment): PlanStep {
   const task = taskNamed(state, proposed.name);
   if (task === undefined) return { action: 'create', spec: proposed, changed: [] };
   const spec = inheritReplicas(task.spec, inheritPins(task.spec, proposed));
@@ -92,7 +92,11 @@ function planService(state: ClusterState, proposed: TaskSpec, recreate: boolean)
     )
     .sort();
   if (changed.length > 0) return { action: 'update', task, spec, changed };
-  if (recreate || task.slots.some((slot) => slot.state.kind === 'failed'))
+  const isJob = specs.some(({ dependsOn }) =>
+    dependsOn?.some((one) => one.task === spec.name && one.condition === 'completed'),
+  );
+  const hasExited = !isJob && task.slots.length > 0 && task.slots.every((slot) => slot.state.kind === 'finished');
+  if (recreate || hasExited || task.slots.some((slot) => slot.state.kind === 'failed'))
     return { action: 'restart', task, spec, changed };
   return { action: task.desired === 'stopped' ? 'start' : 'unchanged', task, spec, changed };
 }

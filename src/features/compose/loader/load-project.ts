@@ -52,6 +52,7 @@ export function loadProject(options: LoadOptions): Project {
   const { diagnostics, relativePaths } = reader;
   const model = reader.read(files, { directory, variables, trail: [] }, () => '--file');
   diagnostics.throwErrors();
+  if (Object.keys(model).length === 0) throw new TaskOrgError('invalid_input', `${files[0]} is empty`);
   const allServices = new Map(Object.entries(model.services ?? {}));
   for (const service of allServices.values()) addDefaults(service, directory);
   const profiles = options.profiles?.length ? options.profiles : splitList(variables.get('COMPOSE_PROFILES'), ',');

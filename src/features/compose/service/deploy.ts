@@ -19,8 +19,20 @@ export async function commit({ driver, clock }: ApiContext, stack: string, comma
   while (driver.peer.state().applied < index && clock.mono() < deadline) await delay(5);
 }
 
-export async function deploy(api: ApiContext, name: string, request: DeployRequest): Promise<DeployView> {
+/** `prepare` runs once the plan has passed its checks, if there is anything to change. */
+export async function deploy(
+  api: ApiContext,
+  name: string,
+  request: DeployRequest,
+  prepare?: () => Promise<unknown>,
+): Promise<DeployView> {
   const { peer } = api.driver;
+  // Outdated records could make a changed stack look unchanged.
+  if (!(await api.driver.readCurrent()).ok)
+    throw new TaskOrgError('no_master', `stack ${name}: no master answers`, {
+      retryable: true,
+      hint: 'task-org cluster status',
+    });
   const specs = await resolveSpecs(api, name, request);
   const blocked = allowListProblem(api, specs, request);
   const { remove, warnings } = leftovers(
@@ -37,6 +49,7 @@ export async function deploy(api: ApiContext, name: string, request: DeployReque
     );
   const changed = !request.dryRun && plan.steps.some(({ action }) => action !== 'unchanged');
   if (changed) {
+    await prepare?.();
     await storeValues(api, name, request, false);
     const id = Buffer.from(api.random.bytes(16)).toString('base64url');
     const meta = { by: api.self, at: api.clock.wall() };

@@ -3,12 +3,13 @@ import type { FeatureService } from '../../../services/feature-service.ts';
 import type { FeatureContext } from '../../context.ts';
 import { dependenciesToAwait, unmetDependency } from '../core/dependencies.ts';
 import { stackRoutes } from './routes.ts';
+import type { BackupService } from '../../backup/start.ts';
 
 const POLL_MS = 50;
 
-export function createComposeService({ driver }: FeatureContext): FeatureService {
+export function createComposeService({ driver }: FeatureContext, backup: BackupService): FeatureService {
   return {
-    routes: stackRoutes,
+    routes: (app, api) => stackRoutes(app, api, backup.room),
     preStart: async (replica, { signal, onProgress }) => {
       const { taskId, slot, generation, spec } = replica;
       if (spec.dependsOn === undefined) return replica;

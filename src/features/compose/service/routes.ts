@@ -18,14 +18,18 @@ import {
 import { deploy } from './deploy.ts';
 import { changeServices, findStack, takeDown } from './lifecycle.ts';
 import { viewStack } from './views.ts';
+import { whileWaited } from '../../../services/api/streaming.ts';
+import type { BackupContext } from '../../backup/service/context.ts';
+import { storedVolumes } from '../../mounts/plan.ts';
+import { arrangeVolumes } from '../../mounts/stored-volumes.ts';
 
 type Named = { Params: { name: string } };
 const params = Type.Object({ name: StackName });
 const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.map(({ spec }) => spec.name) });
 
-export function stackRoutes(app: FastifyInstance, api: ApiContext): void {
+export function stackRoutes(app: FastifyInstance, api: ApiContext, backups: BackupContext): void {
   readRoutes(app, api);
-  deployRoutes(app, api);
+  deployRoutes(app, api, backups);
   const response = { 200: StackChange, ...errors };
   const querystring = query({
     volumes: Type.Optional(Type.Boolean({ description: 'also delete its data and backups' })),
@@ -76,7 +80,7 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
   );
 }
 
-function deployRoutes(app: FastifyInstance, api: ApiContext): void {
+function deployRoutes(app: FastifyInstance, api: ApiContext, backups: BackupContext): void {
   const response = { 200: DeployView, ...errors };
   app.put<Named & { Body: DeployRequest }>(
     '/stacks/:name',
@@ -86,16 +90,19 @@ function deployRoutes(app: FastifyInstance, api: ApiContext): void {
   app.post<{ Body: ComposeText }>(
     '/stacks',
     { schema: { summary: 'Deploy the text of a Compose file that needs no other files', body: ComposeText, response } },
-    async ({ body }): Promise<DeployView> => {
-      const { name, tasks, services, values, warnings, mounts } = (await import('../translate/text.ts')).stackFromText(
-        body,
-      );
-      const result = await deploy(api, name, {
+    async ({ body }, reply): Promise<DeployView> => {
+      const { name, tasks, services, values, warnings, mounts, holdings } = (
+        await import('../translate/text.ts')
+      ).stackFromText(body);
+      const request = {
         ...body,
         tasks: tasks.map(({ document }) => document),
         services,
         values,
-      });
+      };
+      const result = await deploy(api, name, request, () =>
+        arrangeVolumes(backups, name, storedVolumes(holdings), whileWaited(reply)),
+      );
       return { ...result, warnings: [...warnings, ...result.warnings], mounts };
     },
   );

@@ -17,6 +17,7 @@ export interface StackDraft {
   readonly tasks: readonly { readonly document: Fields; readonly spec: TaskSpec }[];
   /** Whether each mount survives the loss of its machine. */
   readonly mounts: MountPlan['verdicts'];
+  readonly holdings: MountPlan['holdings'];
 }
 
 /** The Compose keys that a task field comes from, where that is not its name in snake_case. */
@@ -96,7 +97,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
       mounts.push({ service: name, target: entry.replace(/:.*/, ''), survives: false, reason: 'in memory' });
   }
   project.diagnostics.throwErrors();
-  return { tasks, mounts };
+  return { tasks, mounts, holdings: plan.holdings };
 }
 
 function checked({ diagnostics, model }: Project, service: Service, fields: Fields): StackDraft['tasks'] {
