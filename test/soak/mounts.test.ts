@@ -17,11 +17,21 @@ const dir = join(tmpdir(), 'tomnt');
 let lab: HostLab;
 let fleet: Fleet;
 
-/** On the first host, next to its engine. */
+/** On the first host, next to its engine. Returns all output. */
 function taskOrg(...args: string[]): Promise<string> {
   const dataDir = join(lab.homeInside, 'task-org');
   const [node = '', peer = ''] = peerCommand({ dataDir, name: 'node1', witness: false });
-  return lab.run(1, [node, join(dirname(peer), 'task-org.js'), '--data-dir', dataDir, ...args]);
+  return lab.run(1, [
+    'sh',
+    '-c',
+    '"$@" 2>&1 || echo FAILED',
+    'sh',
+    node,
+    join(dirname(peer), 'task-org.js'),
+    '--data-dir',
+    dataDir,
+    ...args,
+  ]);
 }
 
 describe.skipIf(lacks('soak', 'lab'))('mounts of containers', { timeout: TEST_MS }, () => {
@@ -44,12 +54,37 @@ describe.skipIf(lacks('soak', 'lab'))('mounts of containers', { timeout: TEST_MS
     const docker = (...args: string[]) => lab.run(1, ['docker', ...args]);
     await docker('run', '-d', '--name', 'old', '-v', 'rows:/d', BUSYBOX_IMAGE, 'sleep', '999');
     await docker('exec', 'old', 'sh', '-c', 'echo 42 >/d/row; chown -R 70:70 /d; chmod 700 /d');
-    await expect(taskOrg('volume', 'import-docker', 'rows', 'db')).rejects.toThrow('in use by old');
+    expect(await taskOrg('volume', 'import-docker', 'rows', 'db')).toContain('in use by old');
     await docker('rm', '-f', 'old');
     await taskOrg('volume', 'import-docker', 'rows', 'db');
     const elsewhere = ['--constraint', 'node.name==node2'];
     await taskOrg('run', '--wait', '--name', 'db', ...elsewhere, '-v', 'rows:/d', BUSYBOX_IMAGE, 'sleep', '999');
     expect(await taskOrg('exec', 'db', 'sh', '-c', 'cat /d/row; stat -c %u:%a /d')).toBe('42\n70:700\n');
+  });
+
+  it('compose imports a shared volume, fills another from the image, delivers edits and names conflicts', async () => {
+    const project = join(lab.homeInside, 'blog');
+    const shell = (script: string) => lab.run(1, ['sh', '-c', `mkdir -p ${project}/site; cd ${project}; ${script}`]);
+    const compose = (...args: string[]) => taskOrg('compose', '-f', join(project, 'compose.yaml'), ...args);
+    const service = (...volumes: string[]) => ({
+      image: BUSYBOX_IMAGE,
+      command: 'sleep 999',
+      stop_signal: 'SIGKILL',
+      volumes,
+    });
+    const services = { a: service('posts:/p', 'tools:/bin', './site:/site'), b: service('posts:/p', './site/x:/x:ro') };
+    await shell(
+      `echo '${JSON.stringify({ services, volumes: { posts: {}, tools: {} } })}' >compose.yaml; echo 1 | tee site/x site/y`,
+    );
+    await shell(`docker run --rm -v blog_posts:/p ${BUSYBOX_IMAGE} sh -c 'echo old >/p/post'`);
+    expect(await compose('up', '-d', '--import-volumes')).not.toContain('FAILED');
+    await taskOrg('exec', 'blog-a', 'sh', '-c', 'echo app >/site/y');
+    await shell('echo 2 | tee site/x site/y');
+    expect.soft(await compose('up', '-d')).toContain(`conflict: ${project}/site/y`);
+    expect.soft(await taskOrg('exec', 'blog-b', 'cat', '/p/post', '/x')).toBe('old\n2\n');
+    expect.soft(await taskOrg('migrate', 'blog-b')).not.toContain('FAILED');
+    await compose('down', '-v');
+    expect.soft(await taskOrg('volume', 'ls')).not.toMatch(/blog|files-/);
   });
 
   mountsStory(() => ({

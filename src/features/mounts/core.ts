@@ -61,7 +61,8 @@ export const removeSeeds = defineCommand({
 
 function pruneSeeds(change: Change, prefix: string, keep: number): void {
   const { tasks, dataSets } = change.state;
-  const names = [...tasks.values()].flatMap(({ spec }) => [spec.name, ...spec.volumes.flatMap((v) => v.seed ?? [])]);
+  const versions = [...tasks.values()].flatMap((task) => [task, ...(task.rollout?.held ?? [])]);
+  const names = versions.flatMap(({ spec }) => [spec.name, ...spec.volumes.flatMap((v) => v.seed ?? [])]);
   const used = new Set(names.map((name) => dataSetOf(name, 0)));
   const order = (set: DataSetRecord): number => newestBackup(set)?.generation.g ?? 0;
   const unused = [...dataSets.values()].filter(({ id }) => id.startsWith(prefix) && !used.has(id));

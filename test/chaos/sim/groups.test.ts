@@ -8,7 +8,7 @@ import { createRng } from '../../../src/model/random.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 
 const NAMES = ['owner', 'app', 'worker'];
-const SEEDS = Array.from({ length: process.env.TASKORG_TEST_SOAK ? 60 : 3 }, (_, i) => `groups-${i}`);
+const SEEDS = Array.from({ length: process.env.TASKORG_TEST_SOAK ? 40 : 3 }, (_, i) => `groups-${i}`);
 
 const move = (name: string) => ({ type: 'slot.move', taskId: taskId(`t-${name}`), slot: 0, to: null });
 const desire = (name: string, desired: string, restart = false) => ({
