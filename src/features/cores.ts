@@ -1,4 +1,5 @@
 import type { FeatureCore } from '../core/peer/feature.ts';
+import { accessCore } from './access/core.ts';
 import { backupCore } from './backup/core.ts';
 import { codeCore } from './code/core/index.ts';
 import { composeCore } from './compose/core/index.ts';
@@ -21,4 +22,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   secretsCore,
   hostAccessCore,
   codeCore,
+  accessCore,
 ];

@@ -1,4 +1,5 @@
 import type { FeatureService } from '../services/feature-service.ts';
+import { createAccessService } from './access/service.ts';
 import { type BackupService, createBackupService } from './backup/start.ts';
 import { createCodeService } from './code/start.ts';
 import type { FeatureContext } from './context.ts';
@@ -31,6 +32,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const mounts = createMountService(ctx, backup);
   const network = await createNetworkService(ctx);
   const all: FeatureService[] = [
+    createAccessService(ctx),
     images,
     backup,
     createComposeService(ctx, backup),

@@ -180,6 +180,31 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       port: whole(0, 0, 65535, 'UDP port of the tunnel. 0: a free one from 7500 to 7899.'),
     },
   ),
+  api: section('The API and the web page over TCP. Calls need a token.', {
+    enabled: flag(true, 'false: only the Unix socket.'),
+    port: whole(
+      0,
+      0,
+      65_535,
+      'HTTP port on 127.0.0.1. 0: the last one used, at first 7480; a free one if that is taken or the peer listens only on loopback.',
+    ),
+    listen: list(
+      '^[0-9a-fA-F.:\\[\\]]+$',
+      'an address such as 0.0.0.0:7443',
+      'HTTPS addresses, as IP or IP:PORT (default port 7443).',
+    ),
+    hosts: list(
+      '^[\\w-]+(\\.[\\w-]+)*$',
+      'a name such as node1.example.org',
+      'Further names of this machine, for its certificate and the Host check.',
+    ),
+    certFile: text('', "Your own certificate chain, in PEM. Empty: one from the cluster's CA."),
+    keyFile: text('', 'The private key of certFile, in PEM.'),
+  }),
+  telemetry: section('History of the resource usage of this machine and its replicas.', {
+    enabled: flag(true, 'false: record nothing, and keep no copies for other machines.'),
+    interval: duration('5s', 200, 60_000, 'Time between samples.'),
+  }),
   dns: section("This peer's DNS server.", {
     port: whole(
       0,

@@ -1,6 +1,9 @@
 /** Every failure a caller can meet by name. `code` is stable; `hint` is the next step for a person. */
 export type ErrorCode =
   | 'invalid_input'
+  | 'unauthorized'
+  | 'forbidden'
+  | 'rate_limited'
   | 'not_found'
   | 'name_in_use'
   | 'already_exists'

@@ -58,6 +58,9 @@ export const BULK_CHUNK_BYTES = 65_535 - 16 - 12 - 5;
 
 const CODES: Readonly<Record<ErrorCode, true>> = {
   invalid_input: true,
+  unauthorized: true,
+  forbidden: true,
+  rate_limited: true,
   not_found: true,
   name_in_use: true,
   already_exists: true,

@@ -14,6 +14,10 @@ export interface RpcHandler {
 export interface FeatureService extends RpcHandler {
   /** Adds routes below `/v1`. */
   routes?(app: FastifyInstance, api: ApiContext): void;
+  /** Adds routes outside `/v1`, and hooks for all routes. */
+  rootRoutes?(app: FastifyInstance, api: ApiContext): void;
+  /** Called once all routes can answer. */
+  onApiReady?(): Promise<void>;
   readonly preStart?: PreStartHook;
   /** What does not work on this machine, and what to do about it. Call `onHostChanged` after a change. */
   problems?(): readonly string[];

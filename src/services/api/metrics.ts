@@ -1,4 +1,4 @@
-import { collectDefaultMetrics, Gauge, Registry } from 'prom-client';
+import { collectDefaultMetrics, Counter, Gauge, Registry } from 'prom-client';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import type { Transport } from '../../ports/transport.ts';
 
@@ -11,6 +11,8 @@ export function createMetrics(deps: {
   const make = (): Registry => {
     const r = new Registry();
     collectDefaultMetrics({ register: r });
+    // Gauges with a counter's suffix. Each is the sum of the metric without that suffix.
+    for (const kind of ['handles', 'requests', 'resources']) r.removeSingleMetric(`nodejs_active_${kind}_total`);
     const { peer } = deps.driver;
     const gauge = (name: string, help: string, read: () => number): void => {
       new Gauge({
@@ -29,7 +31,15 @@ export function createMetrics(deps: {
     gauge('taskorg_peers', 'admitted peers', () => peer.state().peers.size);
     gauge('taskorg_tasks', 'task records', () => peer.state().tasks.size);
     gauge('taskorg_pending_submissions', 'submissions not settled yet', () => peer.pending().size);
-    gauge('taskorg_store_batches_total', 'fsynced batches', () => deps.driver.persistence.batches);
+    new Counter({
+      name: 'taskorg_store_batches_total',
+      help: 'fsynced batches',
+      registers: [r],
+      collect() {
+        this.reset();
+        this.inc(deps.driver.persistence.batches);
+      },
+    });
     gauge('taskorg_terms_disregarded', 'claims of terms by other peers that were disregarded', () =>
       [...(peer.consensus().claims?.values() ?? [])].reduce((sum, c) => sum + c.disregarded, 0),
     );

@@ -13,11 +13,14 @@ import { moveRoutes } from './routes-moves.ts';
 import { taskRoutes } from './routes-tasks.ts';
 import type { FeatureService } from '../feature-service.ts';
 
-// The client API: HTTP and JSON on a Unix socket (mode 0600) in the data directory. The network API of later versions is
-// the same routes behind authentication.
+// The client API: HTTP and JSON on a Unix socket (mode 0600) in the data directory. features/access serves
+// the same routes over TCP, behind authentication.
 
 const STATUS: Partial<Record<ErrorCode, number>> = {
   invalid_input: 400,
+  unauthorized: 401,
+  forbidden: 403,
+  rate_limited: 429,
   not_found: 404,
   name_in_use: 409,
   already_exists: 409,
@@ -50,6 +53,7 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
     openapi: {
       openapi: '3.1.0',
       info: { title: 'task-org peer API', version: ctx.version, license: { name: 'Apache-2.0' } },
+      components: { securitySchemes: { token: { type: 'http', scheme: 'bearer' } } },
       servers: [{ url: 'http://localhost' }],
     },
   });
@@ -77,6 +81,7 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
       },
     });
   });
+  for (const feature of features) feature.rootRoutes?.(app, ctx);
   await app.register(
     async (v1) => {
       clusterRoutes(v1, ctx);
@@ -102,6 +107,8 @@ export async function startApi(
   socketPath: string,
 ): Promise<ApiServer> {
   const app = await createApi(ctx, features);
+  await app.ready();
+  for (const feature of features) await feature.onApiReady?.();
   await rm(socketPath, { force: true });
   await app.listen({ path: socketPath });
   await chmod(socketPath, 0o600);

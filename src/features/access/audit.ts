@@ -1,0 +1,56 @@
+import { randomBytes } from 'node:crypto';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { FastifyReply, FastifyRequest } from 'fastify';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { nodeName } from '../../services/api/views.ts';
+import type { FeatureContext } from '../context.ts';
+import { appendAudit } from './core.ts';
+import type { Principal } from './credentials.ts';
+import { ACCESS_LIMITS, type AuditEntry } from './model.ts';
+
+const RETRY_MS = 2000;
+
+/** Logs each change made over the network, and replicates the entries in batches whenever there is a quorum. */
+export class AuditLog {
+  readonly #ctx: FeatureContext;
+  readonly #queue: AuditEntry[] = [];
+  #stopped = false;
+
+  constructor(ctx: FeatureContext) {
+    this.#ctx = ctx;
+  }
+
+  track(request: FastifyRequest, reply: FastifyReply, { name: user, role }: Principal): void {
+    const { driver, clock, log } = this.#ctx;
+    const { method, url, ip } = request;
+    const start = { at: clock.wall(), user, role, address: String(ip).slice(0, 64), method, path: url.slice(0, 256) };
+    log.info(start, 'API change requested');
+    reply.raw.once('close', () => {
+      if (this.#queue.length >= ACCESS_LIMITS.auditEntries) return log.warn(start, 'audit queue is full');
+      const name = (request.body as { name?: unknown } | null | undefined)?.name;
+      this.#queue.push({
+        ...start,
+        id: randomBytes(8).toString('hex'),
+        node: nodeName(driver.peer, driver.peer.self),
+        subject: typeof name === 'string' ? name.slice(0, 128).toWellFormed() : '',
+        status: reply.raw.headersSent ? reply.raw.statusCode : 0,
+      });
+      if (this.#queue.length === 1) void this.#flush();
+    });
+  }
+
+  stop(): void {
+    this.#stopped = true;
+  }
+
+  async #flush(): Promise<void> {
+    const { driver, clock } = this.#ctx;
+    while (this.#queue.length > 0 && !this.#stopped) {
+      const entries = this.#queue.slice(0, ACCESS_LIMITS.auditBatch);
+      const command = appendAudit.create({ by: driver.peer.self, at: clock.wall() }, { entries });
+      if (clusterSupports(driver.peer.state(), 8) && (await driver.propose(command)).ok)
+        this.#queue.splice(0, entries.length);
+      else await delay(RETRY_MS, undefined, { ref: false });
+    }
+  }
+}

@@ -1,0 +1,73 @@
+import { createECDH, hkdfSync, KeyObject, webcrypto } from 'node:crypto';
+import { isIP } from 'node:net';
+import * as x509 from '@peculiar/x509';
+import type { FeatureContext } from '../context.ts';
+
+// The CA's key is derived from the oldest data key, so every peer issues its own certificate, with or without a quorum.
+// CA certificates from different peers differ in their bytes, but have one subject and key, and are interchangeable.
+
+type Cluster = Pick<FeatureContext, 'clusterId' | 'dataKeys'>;
+
+const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
+const DAY_MS = 86_400_000;
+const { subtle } = webcrypto;
+
+async function authority({ clusterId, dataKeys }: Cluster) {
+  const scalar = Buffer.from(hkdfSync('sha256', dataKeys.at(-1) as Uint8Array, clusterId, 'task-org api ca v1', 32));
+  // Keeps it below the order of the curve.
+  scalar.writeUInt8(scalar.readUInt8(0) & 0x7f, 0);
+  const curve = createECDH('prime256v1');
+  curve.setPrivateKey(scalar);
+  const point = curve.getPublicKey();
+  const jwk = { kty: 'EC', crv: 'P-256', x: point.toString('base64url', 1, 33), y: point.toString('base64url', 33) };
+  return {
+    name: [{ CN: [`task-org ${clusterId}`.slice(0, 64)] }],
+    publicKey: await subtle.importKey('jwk', jwk, ALGORITHM, true, ['verify']),
+    privateKey: await subtle.importKey('jwk', { ...jwk, d: scalar.toString('base64url') }, ALGORITHM, false, ['sign']),
+  };
+}
+
+/** In PEM. */
+export async function caCertificate(cluster: Cluster): Promise<string> {
+  const { name, ...keys } = await authority(cluster);
+  const certificate = await x509.X509CertificateGenerator.createSelfSigned({
+    name,
+    keys,
+    signingAlgorithm: ALGORITHM,
+    notBefore: new Date(Date.now() - DAY_MS),
+    notAfter: new Date(Date.now() + 3650 * DAY_MS),
+    extensions: [
+      new x509.BasicConstraintsExtension(true, 0, true),
+      new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true),
+      await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
+    ],
+  });
+  return certificate.toString('pem');
+}
+
+/** A new key and a 90-day certificate for these names and IP addresses, in PEM. */
+export async function serverCertificate(
+  cluster: Cluster,
+  hosts: readonly string[],
+): Promise<{ cert: string; key: string }> {
+  const ca = await authority(cluster);
+  const keys = await subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
+  const certificate = await x509.X509CertificateGenerator.create({
+    subject: 'CN=task-org peer',
+    issuer: ca.name,
+    publicKey: keys.publicKey,
+    signingKey: ca.privateKey,
+    signingAlgorithm: ALGORITHM,
+    notBefore: new Date(Date.now() - DAY_MS),
+    notAfter: new Date(Date.now() + 90 * DAY_MS),
+    extensions: [
+      new x509.BasicConstraintsExtension(false, undefined, true),
+      new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
+      new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth]),
+      new x509.SubjectAlternativeNameExtension(hosts.map((value) => ({ type: isIP(value) ? 'ip' : 'dns', value }))),
+      await x509.AuthorityKeyIdentifierExtension.create(ca.publicKey),
+    ],
+  });
+  const key = KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString();
+  return { cert: certificate.toString('pem'), key };
+}

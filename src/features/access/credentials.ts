@@ -1,0 +1,128 @@
+import { hash, randomBytes, timingSafeEqual } from 'node:crypto';
+import { setTimeout as delay } from 'node:timers/promises';
+import { TaskOrgError } from '../../model/errors.ts';
+import { expectOk } from '../../services/api/context.ts';
+import { quorumOf } from '../../services/api/views.ts';
+import type { FeatureContext } from '../context.ts';
+import { apiTokens, createToken, isExpired, revokeToken } from './core.ts';
+import { ACCESS_LIMITS, type Identity, type IssuedToken, type Role, type TokenRecord } from './model.ts';
+
+/** Who makes a request. The user of the Unix socket has no id. */
+export type Principal = Identity & Partial<Pick<TokenRecord, 'id' | 'kind' | 'parent'>>;
+
+const TOKEN_FORMAT = /^torg_([0-9a-f]{16})_[\w-]{43}$/;
+const CATCH_UP_MS = 2000;
+
+export const unauthorized = (message: string): TaskOrgError =>
+  new TaskOrgError('unauthorized', message, {
+    hint: 'on a peer, task-org ui gives a sign-in link and task-org api-token create gives a token',
+  });
+
+function setBounded<T>(map: Map<string, T>, key: string, value: T, limit: number): void {
+  map.set(key, value);
+  if (map.size > limit) map.delete(map.keys().next().value as string);
+}
+
+/** Tokens, sessions and sign-in links. All are 256 random bits, so a fast hash is enough. */
+export class Credentials {
+  readonly #ctx: Pick<FeatureContext, 'driver' | 'clock'>;
+  /** By the hash of their code. */
+  readonly #links = new Map<string, { readonly principal: Principal; readonly expiresAt: number }>();
+  /** Sessions that could not be replicated: the page must open without a quorum too. */
+  readonly #localSessions = new Map<string, TokenRecord>();
+
+  constructor(ctx: Pick<FeatureContext, 'driver' | 'clock'>) {
+    this.#ctx = ctx;
+  }
+
+  /** Undefined once it has expired or was revoked. */
+  active(id: string): TokenRecord | undefined {
+    const record = apiTokens.get(this.#ctx.driver.peer.state(), id) ?? this.#localSessions.get(id);
+    if (record === undefined || isExpired(record, this.#ctx.clock.wall())) return undefined;
+    return record.parent === undefined || this.active(record.parent) ? record : undefined;
+  }
+
+  list(): TokenRecord[] {
+    return [...apiTokens.all(this.#ctx.driver.peer.state()).keys(), ...this.#localSessions.keys()]
+      .flatMap((id) => this.active(id) ?? [])
+      .sort((a, b) => a.createdAt - b.createdAt);
+  }
+
+  find(token: string): TokenRecord | undefined {
+    const record = this.active(TOKEN_FORMAT.exec(token)?.[1] ?? '');
+    return record && timingSafeEqual(Buffer.from(record.hash), Buffer.from(hash('sha256', token))) ? record : undefined;
+  }
+
+  /** Like `find`, but also finds a token that another peer issued a moment ago. Throws unauthorized. */
+  async verify(token: string): Promise<TokenRecord> {
+    if (!this.find(token) && TOKEN_FORMAT.test(token)) await this.catchUp();
+    const record = this.find(token);
+    if (!record) throw unauthorized('the token is wrong, expired or revoked');
+    return record;
+  }
+
+  async catchUp(): Promise<void> {
+    const { driver } = this.#ctx;
+    if (quorumOf(driver.peer).ok) await Promise.race([driver.readCurrent(), delay(CATCH_UP_MS, 0, { ref: false })]);
+  }
+
+  async issue(identity: Identity, createdBy: string): Promise<IssuedToken> {
+    const { record, token } = this.#generate({ ...identity, kind: 'token', createdBy });
+    expectOk(await this.#ctx.driver.propose(createToken.create(this.#meta(), record)), `token ${record.name}`);
+    return { ...record, token };
+  }
+
+  async revoke({ id, name }: TokenRecord): Promise<void> {
+    if (this.#localSessions.delete(id)) return;
+    expectOk(await this.#ctx.driver.propose(revokeToken.create(this.#meta(), { id })), `revoke ${name}`);
+    await this.catchUp();
+  }
+
+  createLink(issuer: Principal, role: Role): { code: string; expiresAt: number } {
+    const code = randomBytes(32).toString('base64url');
+    const expiresAt = this.#ctx.clock.wall() + ACCESS_LIMITS.linkMs;
+    setBounded(this.#links, hash('sha256', code), { principal: { ...issuer, role }, expiresAt }, ACCESS_LIMITS.links);
+    return { code, expiresAt };
+  }
+
+  redeemLink(code: string): Principal {
+    const key = hash('sha256', code);
+    const link = this.#links.get(key);
+    this.#links.delete(key);
+    if (!link || isExpired(link, this.#ctx.clock.wall()) || (link.principal.id && !this.active(link.principal.id)))
+      throw unauthorized('the sign-in link was used already, has expired, or is for another peer');
+    return link.principal;
+  }
+
+  async openSession({ id, name, role, expiresAt }: Principal): Promise<IssuedToken> {
+    const { driver, clock } = this.#ctx;
+    const generate = () =>
+      this.#generate({
+        kind: 'session',
+        name,
+        role,
+        createdBy: name,
+        expiresAt: Math.min(clock.wall() + ACCESS_LIMITS.sessionMs, expiresAt ?? Number.POSITIVE_INFINITY),
+        ...(id !== undefined && { parent: id }),
+      });
+    if (quorumOf(driver.peer).ok) {
+      const { record, token } = generate();
+      const answer = await driver.propose(createToken.create(this.#meta(), record));
+      if (answer.ok && answer.result.ok) return { ...record, token };
+    }
+    // A new secret: the proposal may still commit later.
+    const { record, token } = generate();
+    setBounded(this.#localSessions, record.id, record, ACCESS_LIMITS.sessionsPerToken);
+    return { ...record, token };
+  }
+
+  #generate(fields: Omit<TokenRecord, 'id' | 'hash' | 'createdAt'>): { record: TokenRecord; token: string } {
+    const id = randomBytes(8).toString('hex');
+    const token = `torg_${id}_${randomBytes(32).toString('base64url')}`;
+    return { token, record: { ...fields, id, hash: hash('sha256', token), createdAt: this.#ctx.clock.wall() } };
+  }
+
+  #meta() {
+    return { by: this.#ctx.driver.peer.self, at: this.#ctx.clock.wall() };
+  }
+}

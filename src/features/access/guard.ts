@@ -1,0 +1,116 @@
+import type { IncomingMessage, RequestListener } from 'node:http';
+import type { FastifyInstance, FastifyRequest } from 'fastify';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { AuditLog } from './audit.ts';
+import { type Credentials, type Principal, unauthorized } from './credentials.ts';
+import { includesRole, LOCAL_USER } from './model.ts';
+import { requiredRole } from './policy.ts';
+import { createAttemptLimit } from './rate-limit.ts';
+
+export const CONTENT_SECURITY_POLICY =
+  "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; font-src 'self'; " +
+  "connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
+const SECURITY_HEADERS = new Map([
+  ['content-security-policy', CONTENT_SECURITY_POLICY],
+  ['x-content-type-options', 'nosniff'],
+  ['referrer-policy', 'same-origin'],
+  ['cross-origin-opener-policy', 'same-origin'],
+  ['cross-origin-resource-policy', 'same-origin'],
+  ['cache-control', 'no-store'],
+]);
+const ANONYMOUS_BODY_MS = 10_000;
+const RECHECK_MS = 1000;
+const SOCKET_OWNER: Principal = { name: LOCAL_USER, role: 'admin', expiresAt: null };
+
+/** Every request that came over TCP; null until it is authenticated. */
+const networkRequests = new WeakMap<IncomingMessage, Principal | null>();
+
+/** Throws unauthorized on a public route. */
+export function principalOf(request: FastifyRequest): Principal {
+  const principal = networkRequests.get(request.raw);
+  if (principal === null) throw unauthorized('a token is required');
+  return principal ?? SOCKET_OWNER;
+}
+
+function checkHostAndOrigin(
+  { headers: { host = '', origin } }: FastifyRequest,
+  isOwn: (name: string) => boolean,
+): void {
+  const name = /^(\[[\da-f:.]+\]|[\w.-]+)(:\d+)?$/.exec(host.toLowerCase())?.[1];
+  if (name === undefined || !isOwn(name))
+    throw new TaskOrgError('forbidden', 'the Host header does not name this peer', {
+      hint: 'use its IP address, or add the name to the setting api.hosts',
+    });
+  if (origin !== undefined && origin !== `http://${host}` && origin !== `https://${host}`)
+    throw new TaskOrgError('forbidden', 'requests from pages of another origin are refused');
+}
+
+/** Environment values often are passwords. */
+function withoutEnvValues(payload: unknown): unknown {
+  const spec = (payload as { spec?: { env?: object } } | null)?.spec;
+  if (!spec?.env) return payload;
+  const env = Object.fromEntries(Object.keys(spec.env).map((name) => [name, '(hidden)']));
+  return { ...(payload as object), spec: { ...spec, env } };
+}
+
+interface GuardDependencies {
+  readonly credentials: Credentials;
+  readonly audit: AuditLog;
+  readonly isOwnHost: (name: string) => boolean;
+}
+
+/** Adds access control to every route of `app`. Returns the only handler that a TCP server may use. */
+export function installGuard(
+  app: FastifyInstance,
+  { credentials, audit, isOwnHost }: GuardDependencies,
+): RequestListener {
+  const countFailure = createAttemptLimit(() => performance.now());
+
+  app.addHook('onRoute', (route) => {
+    const role = route.config?.role ?? requiredRole(String(route.method), route.url);
+    const documented = { 'x-role': role, security: role === 'public' ? [] : [{ token: [] }] };
+    route.schema = { ...route.schema, ...documented };
+  });
+
+  app.addHook('onRequest', async (request, reply) => {
+    if (!networkRequests.has(request.raw)) return;
+    checkHostAndOrigin(request, isOwnHost);
+    const { config, url = '' } = request.routeOptions;
+    const needed = request.is404 ? 'viewer' : (config.role ?? requiredRole(request.method, url));
+    if (needed === 'public') return;
+    const token = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
+    if (token === undefined) throw unauthorized('a token is required');
+    if (!credentials.find(token)) countFailure(request.ip);
+    const principal = await credentials.verify(token);
+    if (!includesRole(principal.role, needed))
+      throw new TaskOrgError('forbidden', `this needs the role ${needed}, and ${principal.name} is ${principal.role}`, {
+        hint: 'ask an admin for another token',
+      });
+    if (reply.raw.closed) throw new TaskOrgError('aborted', 'the client left');
+    networkRequests.set(request.raw, principal);
+    // Reading an export discloses the data keys.
+    const isAudited = config.audit ?? (!['GET', 'HEAD'].includes(request.method) || url === '/v1/export');
+    if (isAudited && !request.is404) audit.track(request, reply, principal);
+    // Streams end with their token. A DELETE is no stream, and may be revoking that very token.
+    if (request.method === 'DELETE') return;
+    const timer = setInterval(() => credentials.active(principal.id) ?? reply.raw.destroy(), RECHECK_MS).unref();
+    reply.raw.once('close', () => clearInterval(timer));
+  });
+
+  app.addHook('preSerialization', (request, reply, payload, done) => {
+    if (reply.statusCode === 401) void reply.header('www-authenticate', 'Bearer');
+    if (reply.statusCode === 429) void reply.header('retry-after', '60');
+    const principal = networkRequests.get(request.raw);
+    done(null, principal && !includesRole(principal.role, 'operator') ? withoutEnvValues(payload) : payload);
+  });
+
+  return (request, response) => {
+    networkRequests.set(request, null);
+    response.setHeaders(SECURITY_HEADERS);
+    const timer = setTimeout(() => {
+      if (!request.complete && !networkRequests.get(request)) request.destroy();
+    }, ANONYMOUS_BODY_MS).unref();
+    request.once('end', () => clearTimeout(timer));
+    app.routing(request, response);
+  };
+}

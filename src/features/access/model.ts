@@ -1,0 +1,82 @@
+import { type Static, Type } from 'typebox';
+import { CLOSED } from '../../model/record-schemas.ts';
+
+/** Each role includes the ones before it. */
+export const ROLES = ['viewer', 'submitter', 'operator', 'admin'] as const;
+export type Role = (typeof ROLES)[number];
+export const Role = Type.Enum(ROLES);
+export const includesRole = (role: Role, needed: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(needed);
+
+export const ACCESS_LIMITS = {
+  tokens: 256,
+  sessionsPerToken: 32,
+  sessionMs: 12 * 3_600_000,
+  links: 64,
+  linkMs: 10 * 60_000,
+  attemptsPerMinute: 20,
+  connections: 512,
+  auditEntries: 2000,
+  auditBatch: 32,
+} as const;
+
+/** The user behind the Unix socket. Not a valid token name. */
+export const LOCAL_USER = '(local)';
+export const Name = Type.String({ pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,62}$' });
+const text = (maxLength: number) => Type.String({ maxLength });
+
+export const Identity = Type.Object({
+  name: text(64),
+  role: Role,
+  expiresAt: Type.Union([Type.Number(), Type.Null()]),
+});
+export type Identity = Static<typeof Identity>;
+
+export const ApiTokenView = Type.Object({
+  ...Identity.properties,
+  id: text(16),
+  kind: Type.Enum(['token', 'session']),
+  createdAt: Type.Number(),
+  createdBy: text(64),
+});
+export type ApiTokenView = Static<typeof ApiTokenView>;
+
+/** `hash`: SHA-256 of the token. `parent`: the token that a session was opened with, and ends with. */
+export const TokenRecord = Type.Object(
+  { ...ApiTokenView.properties, hash: Type.String({ pattern: '^[0-9a-f]{64}$' }), parent: Type.Optional(text(16)) },
+  CLOSED,
+);
+export type TokenRecord = Static<typeof TokenRecord>;
+
+export const IssuedToken = Type.Object({
+  ...ApiTokenView.properties,
+  token: Type.String({ description: 'shown once; send it as "Authorization: Bearer TOKEN"' }),
+});
+export type IssuedToken = Static<typeof IssuedToken>;
+
+export const SignInLink = Type.Object({
+  url: Type.String(),
+  urls: Type.Array(Type.String(), { description: 'the same link for each address of this peer' }),
+  code: Type.String(),
+  expiresAt: Type.Number(),
+});
+export type SignInLink = Static<typeof SignInLink>;
+
+export const EndpointView = Type.Object({ node: Type.String(), self: Type.Boolean(), url: Type.String() });
+export type EndpointView = Static<typeof EndpointView>;
+
+export const AuditEntry = Type.Object(
+  {
+    id: text(16),
+    at: Type.Number(),
+    user: text(64),
+    role: Role,
+    address: text(64),
+    node: text(128),
+    method: text(16),
+    path: text(256),
+    subject: Type.String({ maxLength: 128, description: 'the name in the request body, if any' }),
+    status: Type.Integer({ description: 'HTTP status; 0: the client left before the answer' }),
+  },
+  CLOSED,
+);
+export type AuditEntry = Static<typeof AuditEntry>;

@@ -1,0 +1,34 @@
+import type { RequestListener } from 'node:http';
+import { encodeCbor } from '../../model/cbor.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import { AuditLog } from './audit.ts';
+import { Credentials } from './credentials.ts';
+import { METHOD_ENDPOINTS } from './endpoints.ts';
+import { installGuard } from './guard.ts';
+import { Listeners } from './listeners.ts';
+import { infoRoutes, sessionRoutes, tokenRoutes } from './routes.ts';
+import { swaggerUiRoutes } from './swagger-ui.ts';
+
+export function createAccessService(ctx: FeatureContext): FeatureService {
+  const credentials = new Credentials(ctx);
+  const audit = new AuditLog(ctx);
+  const listeners = new Listeners(ctx);
+  let handler: RequestListener;
+  return {
+    rootRoutes: (app) => {
+      handler = installGuard(app, { credentials, audit, isOwnHost: (name) => listeners.isOwnHost(name) });
+      app.addHook('preClose', () => listeners.stop());
+      swaggerUiRoutes(app);
+    },
+    routes: (app) => {
+      tokenRoutes(app, ctx, credentials);
+      sessionRoutes(app, credentials, listeners);
+      infoRoutes(app, ctx, listeners);
+    },
+    onApiReady: () => listeners.start(handler),
+    onRequest: (method) => (method === METHOD_ENDPOINTS ? Promise.resolve(encodeCbor(listeners.urls())) : undefined),
+    problems: () => listeners.problems,
+    stop: () => audit.stop(),
+  };
+}
