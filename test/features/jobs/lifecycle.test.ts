@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { addSchedule, cancelJob, removeJob } from '../../../src/features/jobs/core/commands.ts';
 import { jobs, schedules } from '../../../src/features/jobs/core/records.ts';
-import { type Draft, end, START } from '../../core/state/fixtures.ts';
+import { type Draft, end, START, update } from '../../core/state/fixtures.ts';
 import { Bed, parsed } from './bed.ts';
 
 function report(bed: Bed, name: string, fact: object): void {
@@ -105,4 +105,13 @@ test('a firing that two leaders propose counts once, and missed firings are merg
   bed.tick(60_000);
   expect([...jobs.all(bed.state).keys()]).toEqual(['job-231114221320']);
   expect(schedules.get(bed.state, 'job')?.note).toContain('has not finished');
+});
+
+test("a running job's task cannot be replaced or scaled", () => {
+  const bed = new Bed([1]);
+  bed.submit('a');
+  bed.tick();
+  expect(bed.run(update(bed.taskId('a'), { replicas: 2 }))).toMatchObject({
+    reason: expect.stringContaining('running job a'),
+  });
 });

@@ -68,6 +68,11 @@ async function documentsOf(words: readonly string[], command: Command): Promise<
     throw new TaskOrgError('invalid_input', 'expected either a job file, or a command or --image', {
       hint: 'task-org job submit --help',
     });
+  // In `python -u main.py`, -u could be meant for either program.
+  if (words.some((word, i) => word !== process.argv.at(i - words.length)))
+    throw new TaskOrgError('invalid_input', `an option follows the command ${first}`, {
+      hint: "put the job's options first, then --, then the command with its own options",
+    });
   return [{ ...fields, [same.image ? 'args' : 'command']: words }];
 }
 

@@ -7,10 +7,15 @@ import type { JobRecord, TaskRun } from '../model/job.ts';
 import { endAttempt } from './attempts.ts';
 import { freeCores, pinnedCores, shortage, tasksOn } from './cores.ts';
 import { indexOf, jobs, putJob, specOf } from './records.ts';
+import { refused } from '../../../core/state/results.ts';
 
 /** Keeps running jobs in step with their tasks, in the log entry that changes the task. */
 export const followTasks: ApplyHook = {
   since: 8,
+  checkTask(state, id) {
+    const job = indexOf(state).byTask.get(id);
+    return job && refused('refused', `it belongs to the running job ${job.name}; task-org update changes its limits`);
+  },
   run(c, command) {
     if (jobs.all(c.state).size === 0) return;
     for (const id of [...c.tasks]) {

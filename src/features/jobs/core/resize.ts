@@ -28,6 +28,7 @@ export const resizeTask = defineCommand({
   apply: (c, { taskId, capacities, ...limits }) => {
     const task = c.state.tasks.get(taskId);
     if (task === undefined) return refused('not_found', `no task ${taskId}`);
+    if (task.rollout) return refused('refused', 'a rolling update is under way; try again when it has ended');
     const nodes = task.slots.flatMap(({ state }) => (state.kind === 'assigned' ? state.node : []));
     const { cpuset: _, ...unpinned } = task.spec;
     const spec: TaskSpec = { ...(limits.cpus === undefined ? task.spec : unpinned), ...limits };

@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { addSchedule, submitJob } from '../core/commands.ts';
@@ -6,7 +7,6 @@ import { nextFiring } from '../model/cron.ts';
 import { parseJobDocument } from '../model/document.ts';
 import type { JobAccepted } from '../model/views.ts';
 import { clusterView, commit } from './api.ts';
-import { createHash } from 'node:crypto';
 
 export async function submitDocument(api: ApiContext, document: unknown, id: string | undefined): Promise<JobAccepted> {
   const requestId = id ?? Buffer.from(api.random.bytes(12)).toString('hex');
@@ -16,7 +16,8 @@ export async function submitDocument(api: ApiContext, document: unknown, id: str
       details: parsed.issues,
       hint: 'nothing was submitted; correct the fields and submit again',
     });
-  const { spec, timetable } = parsed;
+  const { timetable } = parsed;
+  const spec = { ...parsed.spec, tasks: parsed.spec.tasks.map((task) => ({ ...task, spec: api.admit(task.spec) })) };
   const what = `job ${spec.name}`;
   const nextAt = timetable ? nextFiring(timetable, api.clock.wall()) : null;
   if (timetable) {
