@@ -58,6 +58,15 @@ export function networkMode({ runtime, networks }: TaskSpec): 'bridge' | 'host' 
 const DEFAULT_ATTACHMENTS: readonly NetworkAttachment[] = [{ name: DEFAULT_NETWORK, aliases: [] }];
 export const networksOf = (spec: TaskSpec): readonly NetworkAttachment[] => spec.networks ?? DEFAULT_ATTACHMENTS;
 
+/** Where outside clients reach a task whichever machine runs it, as `ps` shows it. */
+export function stableEndpoints({ ports, address, runtime }: TaskSpec): string[] {
+  const at = (ip: string) => (port: Port) => `${ip}:${port.host || port.container}->${port.container}/${port.protocol}`;
+  const ingress = ports.filter(isIngress).map(at('*'));
+  if (address === undefined) return ingress;
+  if (runtime === 'process' || ports.length === 0) return [address, ...ingress];
+  return [...ports.filter(({ hostIp }) => hostIp === undefined).map(at(address)), ...ingress];
+}
+
 /** Adds the document's network fields to a spec. Problems are appended to `issues`. */
 export function withNetworking(
   base: TaskSpec,

@@ -84,6 +84,9 @@ export const TaskView = Type.Object({
   stack: Type.Optional(Type.String({ description: 'the stack that it belongs to' })),
   job: Type.String({ description: 'empty: of none' }),
   labels: Type.Record(Type.String(), Type.String()),
+  endpoints: Type.Optional(
+    Type.Array(Type.String(), { description: 'floating address and ingress ports, such as *:8080->80/tcp' }),
+  ),
   slots: Type.Array(SlotView),
   data: Nullable(TaskDataView),
   imageVolumes: Type.Optional(

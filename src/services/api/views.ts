@@ -13,6 +13,7 @@ import { nodeCondition } from './node-condition.ts';
 import { type LastLooks, viewTaskData } from './task-data.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
 import { taskAt } from '../../model/task-update.ts';
+import { stableEndpoints } from '../../model/task-network.ts';
 
 // Records and facts, put together as people and programs see them. Read-only.
 
@@ -215,6 +216,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
       update: { ...task.update, updated: slots.filter(({ slot }) => taskAt(task, slot) === task).length },
     }),
     onPartition: task.spec.onPartition,
+    endpoints: stableEndpoints(task.spec),
     ...(task.spec.mode && { mode: task.spec.mode }),
     ...(task.spec.group !== undefined && { group: task.spec.group }),
     ...(task.spec.stack !== undefined && { stack: task.spec.stack }),

@@ -13,6 +13,7 @@ import { logIndex, nodeId, taskId } from '../../../src/model/ids.ts';
 import { parseTaskDocument } from '../../../src/model/task-document.ts';
 import { documentOf } from '../../../src/model/task-document-of.ts';
 import { admit, assign, type Draft, init, remove, START, submit, update } from '../../core/state/fixtures.ts';
+import { stableEndpoints } from '../../../src/model/task-network.ts';
 
 const container = { runtime: 'docker', image: 'x' } as const;
 const endpoint = { address: '192.168.1.1', mtu: 1500, publicKey: `${'A'.repeat(43)}=` };
@@ -156,6 +157,7 @@ describe('task documents', () => {
         ports: [{ host: 8080, container: 80, mode: 'ingress' }],
       },
     });
+    expect(parsed.ok && stableEndpoints(parsed.spec)).toEqual(['192.168.1.50:8080->80/tcp', '*:8080->80/tcp']);
     expect(parsed.ok && parseTaskDocument(documentOf(parsed.spec))).toEqual(parsed);
   });
 

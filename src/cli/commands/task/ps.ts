@@ -17,6 +17,7 @@ const addressPrefix = (ip: string | undefined): string =>
 
 const ports = (t: TaskView): string =>
   [
+    ...(t.endpoints ?? []),
     ...new Set(
       t.slots.flatMap((s) => s.ports.map((p) => `${addressPrefix(p.hostIp)}${p.host}->${p.container}/${p.protocol}`)),
     ),
