@@ -8,7 +8,7 @@ import { BUSYBOX, importBusybox } from '../fixtures/images.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
 const WAIT = { timeout: 40_000, interval: 500 };
-const OPTIONS = `--hostname shop --tmpfs /scratch:size=1m --shm-size 8m --ulimit nofile=100:200 --init --read-only -t
+const OPTIONS = `--hostname shop --tmpfs /scratch:size=1m --shm-size 8m --ulimit locks=100:200 --init --read-only -t
   --add-host db=127.0.0.9 --dns 127.0.0.53 --sysctl kernel.msgmax=4096 --cap-drop ALL --cap-add chown --group-add 77
   --security-opt no-new-privileges --log-opt max-size=1m --secret db --secret db,env=DB --secret db,target=/etc/key,uid=5,mode=0400`;
 /** Commands in the container, and what they print. */
@@ -16,7 +16,7 @@ const CHECKS = {
   hostname: 'shop',
   'stat -fc %T /scratch /run/secrets/db': 'tmpfs tmpfs',
   'grep " /dev/shm" /proc/mounts | grep -o "size=[0-9]*"': 'size=8192',
-  'ulimit -Sn; ulimit -Hn': '100 200',
+  'grep locks /proc/self/limits | tr -dc "0-9 "': '100 200',
   'cat /proc/1/comm': 'docker-init',
   'touch /x 2>&1 | grep -o Read-only': 'Read-only',
   'grep -w db /etc/hosts': '127.0.0.9 db',

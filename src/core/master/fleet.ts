@@ -164,6 +164,7 @@ export function createFleet(): Fleet {
     headChanged(facts) {
       const { name, os, arch, runtimes, canFence, resources, labels, witness, images } = facts;
       const head = JSON.stringify([
+        facts.epoch?.id,
         facts.emulates,
         name,
         os,

@@ -7,6 +7,7 @@ import type { LeaderRole, LeaderRoleEffect } from './leader.ts';
 import type { Proposals } from './proposals.ts';
 import type { Reads } from './reads.ts';
 import type { LocalReplicas, LocalReplicasEffect } from './local-replicas.ts';
+import type { Epochs } from './epochs.ts';
 
 // Carries out what the master's office and this machine's workshop ask for, and the lease messages between them: over the
 // wire, or within the peer where it is its own master.
@@ -19,6 +20,7 @@ export interface EffectDispatch {
 
 export function createEffectDispatch(
   hub: PeerContext,
+  epochs: Pick<Epochs, 'abstains' | 'unconfirmed'>,
   parts: () => {
     readonly leaderRole: LeaderRole;
     readonly localReplicas: LocalReplicas;
@@ -33,6 +35,7 @@ export function createEffectDispatch(
   function leaderRole(effects: readonly LeaderRoleEffect[]): void {
     const { reads, proposals } = parts();
     for (const effect of effects) {
+      if (effect.type === 'propose' && epochs.abstains()) continue;
       if (effect.type === 'read-index') reads.ask({ kind: 'lease', id: effect.id, patient: effect.patient });
       else if (effect.type === 'lease-message') leaseTo(effect.to, effect.message);
       else if (effect.type === 'propose') proposals.propose(effect.commands, { kind: 'master' });
@@ -51,6 +54,7 @@ export function createEffectDispatch(
   }
 
   function lease(from: NodeId, message: LeaseMessage): void {
+    if (epochs.abstains() || (from === hub.self && epochs.unconfirmed())) return;
     if (message.type === 'lease-renew') leaderRole(parts().leaderRole.onRenew(from, message, now()));
     else if (from === hub.leader()) localReplicas(parts().localReplicas.onAck(from, message, now(), wall()));
   }

@@ -17,6 +17,8 @@ const LASTING_MS = 10_000;
 const LOOK_AGAIN_MS = 3000;
 /** Who meets an epoch that supersedes its own takes no part in votes and commits for this long, or until it leaves or stays. */
 const ABSTAIN_MS = 30_000;
+/** How long a sole voter that has just started waits for the other members' facts. */
+const STARTUP_WAIT_MS = 3000;
 /** The same conflict is told again this often. */
 const REPEAT_MS = 60_000;
 
@@ -27,6 +29,10 @@ export interface Epochs {
   accepts(message: Stamped): boolean;
   /** Whether a peer reads this one's log, as far as its facts tell: then it can be counted on to hold entries. */
   shares(facts: NodeFacts | undefined): boolean;
+  /** This peer's epoch was superseded. A sole voter needs no messages to commit, so it must also stop deciding and granting. */
+  abstains(): boolean;
+  /** A sole voter that has just started cannot know yet whether the others recovered without it. */
+  unconfirmed(): boolean;
   /** What this peer says of itself. */
   own(): EpochFact | undefined;
   /** Facts of a peer came in. */
@@ -44,6 +50,8 @@ export function createEpochs(
   deps: {
     readonly facts: () => ReadonlyMap<NodeId, NodeFacts>;
     readonly alive: (id: NodeId) => boolean;
+    /** Only the agent restarted: replicas here still hold valid leases. */
+    readonly resumes?: boolean;
     /** What `own` says has changed. */
     readonly restate: () => void;
   },
@@ -139,6 +147,12 @@ export function createEpochs(
   }
 
   return {
+    abstains,
+    unconfirmed: () =>
+      hub.now() - startedAt < STARTUP_WAIT_MS &&
+      !deps.resumes &&
+      hub.consensus().membership.voters.length === 1 &&
+      [...hub.state().peers.keys()].some((id) => id !== hub.self && !deps.facts().has(id)),
     stamp: () => {
       const epoch = current();
       return epoch === '' ? {} : { epoch };

@@ -84,6 +84,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   const epochs = createEpochs(hub, options.epoch, {
     facts: () => facts.all,
     alive: (id) => membership.view(id)?.status === 'alive',
+    resumes: options.adoptedLeases.some(({ deadline }) => deadline > startedAt),
     restate: () => facts.restate(),
   });
   const inOrder = createInOrder<ConsensusEffect>((effect) => onConsensus(effect));
@@ -111,7 +112,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     adopted: options.adoptedLeases,
     isOnlyVoter: () => memberSync.voting().every((id) => id === self),
   });
-  const dispatch: EffectDispatch = createEffectDispatch(hub, () => ({
+  const dispatch: EffectDispatch = createEffectDispatch(hub, epochs, () => ({
     leaderRole,
     localReplicas,
     proposals,

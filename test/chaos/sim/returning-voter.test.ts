@@ -1,0 +1,25 @@
+import { expect, test } from 'vitest';
+import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import type { Machine } from '../../../src/chaos/sim/machine.ts';
+
+test.each(['a', 'b', 'c'])('a sole voter that was named dead starts nothing when it returns (seed %s)', (seed) => {
+  const world = makeWorld(`returning-${seed}`, 2);
+  const wait = (ms: number) => world.run(world.now + ms);
+  formCluster(world);
+  world.submit(world.machines[0] as Machine, makeSpec('db', true, 2));
+  wait(15_000);
+  const voter = world.leader() as Machine;
+  const survivor = world.machines.find((m) => m !== voter) as Machine;
+  expect(voter.copies.size).toBe(1);
+
+  voter.powerOff();
+  wait(10_000);
+  survivor.epochs.recover('recovered', [voter.id]);
+  wait(15_000);
+  expect(survivor.copies.size).toBe(2);
+
+  // The simulator throws if a replica runs twice.
+  voter.powerOn();
+  wait(20_000);
+  expect([voter.epoch, voter.copies.size, survivor.copies.size]).toEqual(['recovered', 0, 2]);
+});
