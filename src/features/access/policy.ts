@@ -12,7 +12,7 @@ declare module 'fastify' {
 /** Paths below /v1; `*` is one path parameter. A route that is not listed and declares no role is for admins only. */
 const GRANTS: readonly (readonly [role: Role | 'public', method: string, paths: string])[] = [
   ['public', 'GET', 'openapi.json'],
-  ['viewer', 'GET', 'version cluster cluster/rebalance events stats pending-nodes nodes/* nodes/*/what-if'],
+  ['viewer', 'GET', 'version cluster cluster/rebalance events stats pending-nodes nodes nodes/* nodes/*/what-if'],
   ['viewer', 'GET', 'tasks tasks/* tasks/*/why tasks/*/logs tasks/*/history submissions/* stacks stacks/*'],
   ['viewer', 'GET', 'backups volumes volumes/* images mounts/conflicts secrets configs'],
   ['viewer', 'GET', 'network networks networks/* resolve jobs jobs/* jobs/*/logs job-schedules scheduler code code/*'],
