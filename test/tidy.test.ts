@@ -7,7 +7,7 @@ import { describe, expect, it } from 'vitest';
 const root = new URL('..', import.meta.url).pathname;
 const files = (dir: string): string[] =>
   readdirSync(join(root, dir), { recursive: true, encoding: 'utf8' })
-    .filter((f) => f.endsWith('.ts'))
+    .filter((f) => /\.tsx?$/.test(f))
     .map((f) => join(dir, f));
 const sources = files('src');
 const read = (file: string): string => readFileSync(join(root, file), 'utf8');
@@ -108,7 +108,7 @@ describe('house rules', () => {
     for (const file of sources) {
       const text = read(file);
       const name = file.split('/').at(-1) ?? '';
-      if (!/^[a-z0-9]+(-[a-z0-9]+)*(\.d)?\.ts$/.test(name)) wrong.push(`${file}: name`);
+      if (!/^[a-z0-9]+(-[a-z0-9]+)*(\.d)?\.tsx?$/.test(name)) wrong.push(`${file}: name`);
       if (/^(utils|helpers|manager)\b/.test(name)) wrong.push(`${file}: says nothing of what it holds`);
       const lines = text.split('\n').length;
       if (lines > 470) wrong.push(`${file}: ${lines} lines`);

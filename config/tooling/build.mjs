@@ -2,6 +2,7 @@
 // Packages with native code or with files read at run time stay outside the bundle.
 import { chmod, mkdir, rename, rm, stat, readFile, writeFile } from 'node:fs/promises';
 import { build } from 'esbuild';
+import { buildWeb } from './build-web.mjs';
 
 /** Keeps dockerode's BuildKit support (gRPC, protobuf) outside the bundle, to be loaded on use. */
 const lazyBuildKit = {
@@ -33,7 +34,7 @@ const target = isTestBuild ? 'dist-test' : 'dist';
 // Built beside and swapped in: a failed build leaves the old programs, and nobody meets half of the new ones.
 const fresh = `dist.new-${process.pid}`;
 await mkdir(fresh, { recursive: true });
-await build({
+const programs = build({
   entryPoints: isTestBuild ? { ...entries, ...tools } : entries,
   define: { TEST_BUILD: String(isTestBuild) },
   outdir: fresh,
@@ -46,19 +47,25 @@ await build({
   sourcesContent: false,
   alias: { ssh2: './config/tooling/ssh2-later.cjs' },
   plugins: [lazyBuildKit],
-  external: ['classic-level', '@fastify/swagger-ui', 'dockerode/lib/*', 'systeminformation'],
+  external: ['classic-level', '@fastify/swagger-ui', 'dockerode/lib/*', 'systeminformation', 'playwright-core'],
   banner: { js: "import { createRequire as __cr } from 'node:module'; const require = __cr(import.meta.url);" },
   logLevel: 'warning',
-}).catch(async (error) => {
-  await rm(fresh, { recursive: true, force: true });
-  process.stderr.write(`${error.message}\n`);
-  process.exit(1);
 });
+await programs
+  .then(() => buildWeb(`${fresh}/web`))
+  .catch(async (error) => {
+    await rm(fresh, { recursive: true, force: true });
+    process.stderr.write(`${error.message}\n`);
+    process.exit(1);
+  });
 // Node acts on --env-file even after the script name, unless `--` comes first. BusyBox has no `env -S` to put that in a shebang,
 // so the client starts with a line that is both shell and JavaScript. Its source map moves down by that line.
 const client = `${fresh}/task-org.js`;
 const launcher = `#!/bin/sh\n':' //; exec node -- "$0" "$@"`;
-await writeFile(client, (await readFile(client, 'utf8')).replace(/^#!.*/, () => launcher));
+await writeFile(
+  client,
+  (await readFile(client, 'utf8')).replace(/^#!.*/, () => launcher),
+);
 await writeFile(`${client}.map`, (await readFile(`${client}.map`, 'utf8')).replace('"mappings": "', '$&;'));
 for (const name of ['task-org-peer', 'task-org']) {
   if (await stat(`${fresh}/${name}.js`).catch(() => undefined)) await chmod(`${fresh}/${name}.js`, 0o755);

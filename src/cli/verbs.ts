@@ -113,6 +113,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ],
   ],
   Cluster: [
+    ['ui', 'open the web page, signed in', async () => (await import('../features/web/cli.ts')).uiCommand],
     ['node', 'manage machines', async () => (await import('./commands/node/index.ts')).nodeCommands],
     ['cluster', 'manage the cluster', async () => (await import('./commands/cluster/status.ts')).clusterCommands],
     [

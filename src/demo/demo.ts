@@ -98,7 +98,7 @@ export class Demo {
     const lines = linesIn(await ask(port, 'GET'));
     if (lines < 3) throw new Error(`the ledger has ${lines} lines on ${after.node}, 3 were backed up`);
     if (this.#options.exit) return 0;
-    this.#invite(holder);
+    await this.#invite(holder);
     return 0;
   }
 
@@ -270,15 +270,19 @@ export class Demo {
         .catch(() => {});
   }
 
-  #invite(killed: number): void {
+  async #invite(killed: number): Promise<void> {
     const { print } = this.#options;
-    const socket = apiSocket(this.#dataDir(killed === 1 ? 2 : 1));
+    const survivor = killed === 1 ? 2 : 1;
+    const socket = apiSocket(this.#dataDir(survivor));
+    const { url } = await this.#client(survivor).json<{ url: string }>('POST', '/v1/sign-in-links', {});
     print('');
+    print(`See it in your browser: ${url}`);
     print('The cluster stays open. In another terminal:');
     print(`  export TASKORG_HOST=unix:${socket}`);
     for (const line of [
       'npx task-org node ls',
       'npx task-org ps',
+      'npx task-org ui',
       `npx task-org why ${TASK}`,
       `npx task-org logs ${TASK}`,
       `npx task-org resolve --type SRV ${TASK}`,

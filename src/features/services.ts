@@ -12,6 +12,7 @@ import { createHostAccessService, type HostAccessService } from './host-access/s
 import { createSecretService } from './secrets/service.ts';
 import { createJobService } from './jobs/service/index.ts';
 import { createNetworkService } from './network/start.ts';
+import { createWebService } from './web/service.ts';
 
 export interface FeatureServices {
   /** These also implement ports of the kernel. */
@@ -39,6 +40,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     mounts,
     network,
     new SidecarService(ctx),
+    createWebService(),
     createCodeService(ctx, backup, images),
   ];
   all.push(createRolloutService(ctx, images), createJobService(ctx));

@@ -11,6 +11,7 @@ import { benchFootprint } from './footprint.ts';
 import { benchImage, benchImageInContainerd } from './image.ts';
 import { benchRecovery } from './recovery.ts';
 import { benchPartition } from './partition.ts';
+import { benchPage } from './page.ts';
 import { benchPause } from './pause.ts';
 import { benchRedis } from './redis.ts';
 import { benchRestore } from './restore.ts';
@@ -107,6 +108,7 @@ export const BENCHES: ReadonlyMap<
       trials: 3,
     },
   ],
+  ['page', { about: 'size and speed of the web page with 1,000 tasks (needs no hosts)', run: benchPage, trials: 5 }],
   ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
   ['jobs', { about: 'batch jobs and compile-and-run (against Nomad and xargs -P)', run: benchJobs, trials: 3 }],
   ['footprint', { about: 'memory, idle CPU and traffic of a peer', run: benchFootprint, trials: 1 }],

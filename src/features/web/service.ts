@@ -1,0 +1,42 @@
+import { PassThrough } from 'node:stream';
+import { TaskOrgError } from '../../model/errors.ts';
+import { bytesOf, errors } from '../../services/api/openapi.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import { MemberHistory } from './member-history.ts';
+import { registerPage } from './page.ts';
+import { terminalRoutes } from './terminals.ts';
+import { ClusterWatch } from './watch.ts';
+
+const NDJSON = 'application/x-ndjson';
+const schema = {
+  summary: 'Follow machines, tasks and the latest failover',
+  response: { 200: bytesOf(NDJSON, 'One update a line: first all tasks, then those that changed.'), ...errors },
+};
+
+/** The page, and the routes that it needs besides the ordinary API. */
+export function createWebService(): FeatureService {
+  const history = new MemberHistory();
+  let watch: ClusterWatch | undefined;
+  let unsubscribe: (() => void) | undefined;
+  return {
+    start(api) {
+      unsubscribe = api.notices.subscribe((notice) => {
+        history.record(notice, api);
+        watch?.changed();
+      });
+    },
+    rootRoutes: (app) => registerPage(app),
+    routes(app, api) {
+      terminalRoutes(app, api);
+      app.get('/watch', { config: { role: 'viewer' }, schema, exposeHeadRoute: false }, (_request, reply) => {
+        watch ??= new ClusterWatch(api, history);
+        if (watch.isFull)
+          throw new TaskOrgError('busy', 'too many pages are open on this peer', { hint: 'use another peer' });
+        const stream = new PassThrough();
+        watch.add(stream);
+        return reply.type(NDJSON).send(stream);
+      });
+    },
+    stop: () => unsubscribe?.(),
+  };
+}

@@ -1,0 +1,141 @@
+import type { Writable } from 'node:stream';
+import type { ApiContext } from '../../services/api/context.ts';
+import type { ClusterView, EventView, NodeView, TaskView } from '../../services/api/schemas.ts';
+import type { LastLooks } from '../../services/api/task-data.ts';
+import {
+  look,
+  nodeName,
+  quorumOf,
+  viewDecisions,
+  viewEvent,
+  viewNode,
+  viewTask,
+  type WaitingTasks,
+} from '../../services/api/views.ts';
+import { type Failover, traceFailover } from './failover.ts';
+import type { MemberHistory } from './member-history.ts';
+
+const MAX_WATCHERS = 64;
+const MAX_BACKLOG_BYTES = 16 * 1024 * 1024;
+const HEARTBEAT_MS = 2000;
+const MIN_PAUSE_MS = 50;
+/** The pause after an update is this many times its cost, which bounds the share of the event loop. */
+const PAUSE_FACTOR = 5;
+const RECENT_EVENTS = 30;
+
+/** One line of `GET /v1/watch`. The first has every task, later ones those that changed. */
+export interface WatchUpdate {
+  readonly now: number;
+  readonly self: string;
+  readonly applied: number;
+  readonly quorum: ClusterView['quorum'];
+  readonly nodes: readonly NodeView[];
+  readonly tasks: readonly TaskView[];
+  readonly removed: readonly string[];
+  readonly events: readonly EventView[];
+  readonly failover: Failover | null;
+}
+
+/** Computes each update once for all watchers, and nothing while there are none. */
+export class ClusterWatch {
+  readonly #api: ApiContext;
+  readonly #history: MemberHistory;
+  /** Whether each has had its first update. */
+  readonly #watchers = new Map<Writable, boolean>();
+  #sent = new Map<string, string>();
+  #waiting: WaitingTasks = new Map();
+  #backups: LastLooks = new Map();
+  #heartbeat: NodeJS.Timeout | undefined;
+  #scheduled: NodeJS.Timeout | undefined;
+  #nextAt = 0;
+  #isAsking = false;
+
+  constructor(api: ApiContext, history: MemberHistory) {
+    this.#api = api;
+    this.#history = history;
+  }
+
+  get isFull(): boolean {
+    return this.#watchers.size >= MAX_WATCHERS;
+  }
+
+  add(watcher: Writable): void {
+    this.#watchers.set(watcher, false);
+    this.#heartbeat ??= setInterval(() => void this.#refresh(), HEARTBEAT_MS).unref();
+    watcher.once('close', () => {
+      this.#watchers.delete(watcher);
+      if (this.#watchers.size > 0) return;
+      clearInterval(this.#heartbeat);
+      this.#heartbeat = undefined;
+      this.#sent.clear();
+    });
+    void this.#refresh().then(() => this.changed());
+  }
+
+  changed(): void {
+    if (this.#watchers.size === 0) return;
+    this.#scheduled ??= setTimeout(
+      () => {
+        this.#scheduled = undefined;
+        const started = performance.now();
+        try {
+          this.#send();
+        } catch (error) {
+          for (const watcher of this.#watchers.keys()) watcher.destroy(error as Error);
+        }
+        this.#nextAt = performance.now() + Math.max(MIN_PAUSE_MS, PAUSE_FACTOR * (performance.now() - started));
+      },
+      Math.max(0, this.#nextAt - performance.now()),
+    ).unref();
+  }
+
+  /** Updates never wait for other peers, since one of them may have just died. */
+  async #refresh(): Promise<void> {
+    this.changed();
+    if (this.#isAsking) return;
+    this.#isAsking = true;
+    const [waiting, backups] = await Promise.allSettled([this.#api.waiting(null), this.#api.data.looks()]);
+    this.#isAsking = false;
+    if (waiting.status === 'fulfilled') this.#waiting = waiting.value;
+    if (backups.status === 'fulfilled') this.#backups = backups.value;
+  }
+
+  #send(): void {
+    const {
+      driver: { peer },
+      clock,
+    } = this.#api;
+    const state = peer.state();
+    const context = look(peer, this.#waiting, this.#backups);
+    const pairs = [...state.tasks.values()].map((record) => ({ record, view: viewTask(context, record) }));
+    const tasks = pairs.map(({ view }) => view);
+    const before = this.#sent;
+    this.#sent = new Map(tasks.map((task) => [task.id, JSON.stringify(task)]));
+    const loss = this.#history.lastLoss(clock.wall());
+    const histories = (name: string) =>
+      pairs
+        .filter(
+          ({ record }) =>
+            record.desired === 'running' && record.decisions.some(({ node }) => node && nodeName(peer, node) === name),
+        )
+        .map(({ record, view }) => ({ ...view, decisions: viewDecisions(peer, record) }));
+    const events = [...state.events].slice(-RECENT_EVENTS).map((event) => viewEvent(peer, event));
+    const update: WatchUpdate = {
+      now: clock.wall(),
+      self: nodeName(peer, peer.self),
+      applied: state.applied,
+      quorum: quorumOf(peer),
+      nodes: [...state.peers.keys()].map((id) => viewNode(peer, id, clock.mono())),
+      tasks: tasks.filter(({ id }) => before.get(id) !== this.#sent.get(id)),
+      removed: [...before.keys()].filter((id) => !this.#sent.has(id)),
+      events: [...events, ...this.#history.events].sort((a, b) => a.at - b.at),
+      failover: loss ? traceFailover(loss, histories(loss.node)) : null,
+    };
+    const line = JSON.stringify(update);
+    for (const [watcher, isCurrent] of this.#watchers) {
+      if (watcher.writableLength > MAX_BACKLOG_BYTES) watcher.destroy();
+      else watcher.write(`${isCurrent ? line : JSON.stringify({ ...update, tasks })}\n`);
+      this.#watchers.set(watcher, true);
+    }
+  }
+}

@@ -1,0 +1,61 @@
+import type { TaskView } from '../../services/api/schemas.ts';
+import type { WhatIfView } from '../../services/api/schemas-data.ts';
+import { age, duration } from '../format.ts';
+import { v1 } from '../state/api.ts';
+import { useCluster } from '../state/cluster.ts';
+import { useQuery } from '../state/query.ts';
+import { Link, Loaded, Notice, type Tone } from './layout.tsx';
+import { Table } from './table.tsx';
+
+/** What a task loses if its machine dies now. */
+export function exposureOf({ data, unprotected = [], group, state }: TaskView): { tone: Tone; text: string } {
+  if (unprotected.length > 0) return { tone: 'bad', text: `all of ${unprotected.join(', ')}: no backup` };
+  if (!data) return { tone: 'plain', text: group ? `see ${group}` : 'no volumes' };
+  if (data.recoveryPointAt === null || data.copies === 0)
+    return { tone: 'bad', text: 'everything: no backup elsewhere' };
+  const text =
+    state === 'stopped' || state === 'finished'
+      ? `backed up ${age(data.recoveryPointAt)} ago`
+      : `last ${age(data.recoveryPointAt)} of writes`;
+  return data.error ? { tone: 'warn', text: `${text}: ${data.error}` } : { tone: 'good', text };
+}
+
+export function Exposure({ task }: { task: TaskView }) {
+  const { tone, text } = exposureOf(task);
+  return <span class={`tinted ${tone}`}>{text}</span>;
+}
+
+export function WhatIf({ node }: { node: string }) {
+  const { tasks } = useCluster();
+  const query = useQuery<WhatIfView>(v1`/nodes/${node}/what-if`, { everyMs: 3000 });
+  return (
+    <Loaded query={query}>
+      {({ majority, items, onlyThere }) => (
+        <>
+          {!majority && <Notice>Without {node}, the cluster would lose its quorum.</Notice>}
+          {onlyThere.length > 0 && (
+            <Notice>
+              Only {node} has the data of {onlyThere.join(', ')}.
+            </Notice>
+          )}
+          <Table
+            rows={items}
+            pageSize={8}
+            empty={`No task runs on ${node}.`}
+            columns={{
+              Task: (loss) => <Link to="tasks" name={loss.task} />,
+              'Would lose': (loss) => {
+                if (loss.data === 'only-there')
+                  return <span class="tinted bad">everything: its data is only there</span>;
+                const task = tasks.find(({ name }) => name === loss.task);
+                return task && <Exposure task={task} />;
+              },
+              'Moves to': (loss) => loss.runsOn ?? `nowhere: ${loss.reason}`,
+              'Back in': (loss) => duration(loss.expectedMs),
+            }}
+          />
+        </>
+      )}
+    </Loaded>
+  );
+}

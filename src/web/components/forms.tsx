@@ -1,0 +1,179 @@
+import type { ComponentChildren } from 'preact';
+import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { shellWords } from '../../model/shell-words.ts';
+import { can, type Role } from '../state/session.ts';
+import { Store } from '../state/store.ts';
+import { type Children, ErrorNotice } from './layout.tsx';
+
+export const toast = new Store<{ text: string; isError?: boolean } | undefined>(undefined);
+export const textOf = (data: FormData, name: string): string => String(data.get(name) ?? '').trim();
+
+export function wordsOf(command: string): string[] {
+  const result = shellWords(command);
+  if (!result.ok) throw new Error(`Command: ${result.error}`);
+  return result.words;
+}
+
+interface FieldProps {
+  label: string;
+  name: string;
+  hint?: string;
+  initial?: string;
+  required?: boolean;
+  type?: 'text' | 'number' | 'password' | 'file';
+  rows?: number;
+  options?: readonly string[];
+}
+
+export function Field({ label, name, hint, initial = '', required = false, type = 'text', rows, options }: FieldProps) {
+  const id = useId();
+  const common = { id, name, required, spellcheck: false, 'aria-describedby': hint && `${id}-hint` };
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      {options && (
+        <select {...common}>
+          {options.map((one) => (
+            <option key={one}>{one}</option>
+          ))}
+        </select>
+      )}
+      {rows && <textarea {...common} rows={rows} defaultValue={initial} />}
+      {!options && !rows && (
+        <input {...common} type={type as 'text'} defaultValue={initial} autocomplete="off" autocapitalize="off" />
+      )}
+      {hint && <small id={`${id}-hint`}>{hint}</small>}
+    </div>
+  );
+}
+
+export const Check = ({ name, label }: { name: string; label: string }) => (
+  <label>
+    <input type="checkbox" name={name} /> {label}
+  </label>
+);
+
+type Control = { label: string; value: string; onChange: (value: string) => void };
+
+export const Search = ({ label, value, onChange }: Control) => (
+  <input
+    type="search"
+    aria-label={label}
+    placeholder={label}
+    value={value}
+    onInput={(event) => onChange(event.currentTarget.value)}
+  />
+);
+
+export const Choice = ({ label, value, onChange, options }: Control & { options: readonly string[] }) => (
+  <label class="choice">
+    {label}{' '}
+    <select value={value} onChange={(event) => onChange(event.currentTarget.value)}>
+      {options.map((one) => (
+        <option key={one}>{one}</option>
+      ))}
+    </select>
+  </label>
+);
+
+type Submit = (data: FormData) => Promise<unknown>;
+
+/** Keeps its input and shows the error when `onSubmit` fails. */
+export function Form({
+  label,
+  onSubmit,
+  buttons,
+  children,
+}: Children & { label: string; onSubmit: Submit; buttons?: ComponentChildren }) {
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState<Error>();
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault();
+    if (isBusy) return;
+    setBusy(true);
+    setError(undefined);
+    void onSubmit(new FormData(event.currentTarget as HTMLFormElement, event.submitter))
+      .catch(setError)
+      .finally(() => setBusy(false));
+  };
+  return (
+    <form onSubmit={submit}>
+      {children}
+      <ErrorNotice error={error} />
+      <div class="actions">
+        {buttons}
+        <button type="submit" class="primary" aria-busy={isBusy}>
+          {label}
+        </button>
+      </div>
+    </form>
+  );
+}
+
+function Dialog({ title, onClose, children }: Children & { title: string; onClose: () => void }) {
+  const ref = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => {
+    const dialog = ref.current;
+    dialog?.showModal();
+    return () => dialog?.close();
+  }, []);
+  return (
+    <dialog ref={ref} aria-label={title} onClose={onClose}>
+      <h2>{title}</h2>
+      {children}
+    </dialog>
+  );
+}
+
+/** A button that changes the cluster, hidden from roles that may not. With children, it asks first in a dialog. */
+export function Action({
+  label,
+  done,
+  run,
+  needs = 'operator',
+  children,
+}: Children & { label: string; done: string; run: Submit; needs?: Role }) {
+  const [isOpen, setOpen] = useState(false);
+  const [isBusy, setBusy] = useState(false);
+  if (!can(needs)) return null;
+  const close = (): void => setOpen(false);
+  const perform = async (data: FormData): Promise<void> => {
+    setBusy(true);
+    try {
+      await run(data);
+      close();
+      toast.set({ text: done });
+    } catch (error) {
+      if (document.querySelector('dialog[open]')) throw error;
+      toast.set({ text: (error as Error).message, isError: true });
+    } finally {
+      setBusy(false);
+    }
+  };
+  return (
+    <>
+      <button
+        type="button"
+        aria-busy={isBusy}
+        onClick={() => isBusy || (children ? setOpen(true) : perform(new FormData()))}
+      >
+        {label}
+      </button>
+      {isOpen && (
+        <Dialog title={label} onClose={close}>
+          <Form
+            label={label}
+            onSubmit={perform}
+            buttons={
+              <button type="button" onClick={close}>
+                Close
+              </button>
+            }
+          >
+            {children}
+          </Form>
+        </Dialog>
+      )}
+    </>
+  );
+}

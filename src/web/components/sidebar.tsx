@@ -1,0 +1,62 @@
+import { useState } from 'preact/hooks';
+import logo from '../logo.svg';
+import { signOut } from '../pages/sign-in.tsx';
+import { cluster } from '../state/cluster.ts';
+import { identity } from '../state/session.ts';
+import { useStore } from '../state/store.ts';
+import { Choice } from './forms.tsx';
+
+const THEME_KEY = 'task-org.theme';
+const MENU = [
+  ['', 'Overview', 'M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z'],
+  ['machines', 'Machines', 'M2 2h12v5H2zM2 9h12v5H2zM4.5 4.5h1M4.5 11.5h1'],
+  ['tasks', 'Tasks', 'M8 1l6 3v8l-6 3-6-3V4zM2 4l6 3 6-3M8 7v8'],
+  ['stacks', 'Stacks', 'M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3'],
+  ['jobs', 'Jobs', 'M2 3h7M5 8h9M3 13h8'],
+  ['code', 'Compile and run', 'M5 4L1 8l4 4M11 4l4 4-4 4'],
+  ['events', 'Events', 'M1 8h3l2-5 4 10 2-5h3'],
+] as const;
+
+export function applyTheme(theme = localStorage.getItem(THEME_KEY) ?? 'system'): string {
+  localStorage.setItem(THEME_KEY, theme);
+  document.documentElement.dataset.theme = theme;
+  return theme;
+}
+
+export function Sidebar({ section }: { section: string }) {
+  const [theme, setTheme] = useState(() => applyTheme());
+  const user = useStore(identity);
+  const self = useStore(cluster)?.self;
+  return (
+    <header class="sidebar">
+      <div class="brand">
+        <img src={logo} alt="" width="26" height="26" />
+        task-org
+      </div>
+      <nav class="menu" aria-label="Main">
+        {MENU.map(([path, title, icon]) => (
+          <a key={path} href={`#/${path}`} aria-current={path === section ? 'page' : undefined}>
+            <svg viewBox="0 0 16 16" aria-hidden="true">
+              <path d={icon} />
+            </svg>
+            {title}
+          </a>
+        ))}
+      </nav>
+      <div class="account">
+        <small>
+          {user?.name} ({user?.role}){self && ` on ${self}`}
+        </small>
+        <Choice
+          label="Theme"
+          value={theme}
+          onChange={(value) => setTheme(applyTheme(value))}
+          options={['system', 'light', 'dark']}
+        />
+        <button type="button" onClick={signOut}>
+          Sign out
+        </button>
+      </div>
+    </header>
+  );
+}

@@ -1,0 +1,25 @@
+import { formatBytes, formatDuration } from '../model/human-units.ts';
+import { cluster } from './state/cluster.ts';
+
+export const NONE = '–';
+type Amount = number | null | undefined;
+
+export const bytes = (value: Amount): string => (value == null ? NONE : formatBytes(value));
+export const duration = (ms: Amount): string =>
+  ms == null ? NONE : formatDuration(Number(Math.max(0, Math.round(ms)).toPrecision(3)));
+export const percent = (share: number): string => `${Math.round(share * 100)}%`;
+export const count = (n: number, noun: string): string => `${n.toLocaleString()} ${noun}${n === 1 ? '' : 's'}`;
+export const dateTime = (at: number): string =>
+  new Date(at).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
+
+/** By the peer's clock, which the browser's may differ from. */
+export function age(at: number): string {
+  const seconds = Math.max(0, Math.ceil(((cluster.value?.now ?? Date.now()) - at) / 1000));
+  if (seconds < 120) return `${seconds}s`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)}m`;
+  return seconds < 172_800 ? `${Math.round(seconds / 3600)}h` : `${Math.round(seconds / 86_400)}d`;
+}
+
+export const ago = (at: Amount): string => (at == null ? NONE : `${age(at)} ago`);
+export const matches = (search: string, ...fields: (string | undefined)[]): boolean =>
+  fields.join(' ').toLowerCase().includes(search.trim().toLowerCase());

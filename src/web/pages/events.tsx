@@ -1,0 +1,36 @@
+import type { EventView } from '../../services/api/schemas.ts';
+import { Search } from '../components/forms.tsx';
+import { Badge, Card, Heading, Loaded } from '../components/layout.tsx';
+import { Table } from '../components/table.tsx';
+import { dateTime, matches } from '../format.ts';
+import { useCluster } from '../state/cluster.ts';
+import { useQuery } from '../state/query.ts';
+import { useParam } from '../state/router.ts';
+
+export function Events() {
+  const query = useQuery<{ items: EventView[] }>('/v1/events');
+  const seenHere = useCluster().events.filter(({ index }) => index === 0);
+  const [search, setSearch] = useParam('q');
+  return (
+    <>
+      <Heading title="Events" />
+      <Card title="Newest first" actions={<Search label="Search events" value={search} onChange={setSearch} />}>
+        <Loaded query={query}>
+          {({ items }) => (
+            <Table
+              rows={[...items, ...seenHere]
+                .filter((one) => matches(search, one.type, one.subject, one.message))
+                .sort((a, b) => b.at - a.at || b.index - a.index)}
+              empty="No event matches."
+              columns={{
+                Time: (one) => <time>{dateTime(one.at)}</time>,
+                Type: (one) => <Badge state={one.type} />,
+                Message: (one) => one.message,
+              }}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}

@@ -1,0 +1,213 @@
+import type { Failover } from '../../features/web/failover.ts';
+import type { NodeLoad } from '../../model/facts.ts';
+import type { NodeView, SlotView, TaskView } from '../../services/api/schemas.ts';
+import { Exposure, exposureOf, WhatIf } from '../components/exposure.tsx';
+import { Choice } from '../components/forms.tsx';
+import { Badge, Card, Heading, Link, Meter, Notice, Stat, toneOf } from '../components/layout.tsx';
+import { Table } from '../components/table.tsx';
+import { age, ago, bytes, count, duration } from '../format.ts';
+import { useCluster } from '../state/cluster.ts';
+import { href, useParam } from '../state/router.ts';
+import { DeployLink } from './tasks.tsx';
+
+const MAX_CHIPS = 18;
+const ANY = 'any machine';
+type Replica = SlotView & { task: TaskView };
+
+function Chips({ replicas, more }: { replicas: readonly Replica[]; more: string }) {
+  const troubledFirst = replicas.toSorted((a, b) => Number(a.state === 'running') - Number(b.state === 'running'));
+  return (
+    <div class="chips">
+      {troubledFirst.slice(0, MAX_CHIPS).map(({ task, slot, state, health, error }) => {
+        const shown = state === 'running' && health === 'unhealthy' ? health : state;
+        return (
+          <a
+            key={`${task.id}.${slot}`}
+            class={`chip ${toneOf(shown)}`}
+            href={href('tasks', task.name)}
+            title={error || shown}
+          >
+            {task.slots.length > 1 ? `${task.name}.${slot}` : task.name}
+            {shown !== 'running' && ` · ${shown}`}
+          </a>
+        );
+      })}
+      {replicas.length > MAX_CHIPS && <a href={more}>{replicas.length - MAX_CHIPS} more</a>}
+      {replicas.length === 0 && <small>No tasks</small>}
+    </div>
+  );
+}
+
+function MachineCard({ node, replicas }: { node: NodeView; replicas: readonly Replica[] }) {
+  const load = node.load as NodeLoad | null;
+  return (
+    <section class={`card machine ${toneOf(node.status)}`} aria-label={node.name}>
+      <div class="heading">
+        <h2>
+          <Link to="machines" name={node.name} />
+        </h2>
+        <div class="actions">
+          {node.availability === 'drain' && <Badge state="drain" />}
+          <Badge state={node.status} />
+        </div>
+      </div>
+      <small>
+        {node.role} · {count(node.cpus, 'core')} · {bytes(node.memoryBytes)}
+      </small>
+      {load && node.status === 'alive' && (
+        <div>
+          <Meter label="CPU" share={load.cpuUsage} />
+          <Meter label="Memory" share={load.memoryUsedBytes / node.memoryBytes} />
+        </div>
+      )}
+      {node.condition && node.condition !== 'ok' && <small class="tinted warn">{node.condition}</small>}
+      <Chips replicas={replicas} more={href('machines', node.name)} />
+    </section>
+  );
+}
+
+function Timeline({ failover: { node, at, steps, replicas, recovered } }: { failover: Failover }) {
+  const outcome = replicas === 0 ? 'no task had to move' : `${recovered} of ${count(replicas, 'replica')} back`;
+  return (
+    <Card
+      title={`Failover of ${node}`}
+      actions={
+        <>
+          <small>{ago(at)}</small>
+          <span role="status" class={`badge ${recovered === replicas ? 'good' : 'warn'}`}>
+            {outcome}
+          </span>
+        </>
+      }
+    >
+      <ol class="timeline">
+        {steps.map((step) => (
+          <li key={`${step.at}${step.task}${step.text}`}>
+            <time>+{duration(step.at - (steps[0]?.at ?? at))}</time>
+            <div>
+              {step.task && <a href={href('tasks', step.task, 'why')}>{step.task}</a>} {step.text}
+            </div>
+          </li>
+        ))}
+      </ol>
+    </Card>
+  );
+}
+
+function Losses() {
+  const { nodes, tasks, quorum } = useCluster();
+  const [node, setNode] = useParam('lose', ANY);
+  const byTone = Map.groupBy(tasks, (task) => exposureOf(task).tone);
+  const rows = (['bad', 'warn', 'good'] as const).flatMap((tone) => byTone.get(tone) ?? []);
+  const hasSpare = quorum.alive > quorum.needed;
+  const options = [
+    ANY,
+    ...nodes.filter(({ status, name }) => status === 'alive' || name === node).map(({ name }) => name),
+  ];
+  return (
+    <Card
+      title="What would I lose now?"
+      actions={<Choice label="Unplug" value={node} onChange={setNode} options={options} />}
+    >
+      {node === ANY && quorum.ok && !hasSpare && <Notice>Losing a voter now would cost the quorum.</Notice>}
+      {node === ANY ? (
+        <Table
+          rows={rows}
+          pageSize={8}
+          empty="No task keeps data in a volume."
+          columns={{
+            Task: (task) => <a href={href('tasks', task.name, 'backups')}>{task.name}</a>,
+            'Would lose': (task) => <Exposure task={task} />,
+            Copies: ({ data }) => (data ? `${data.copies} of ${data.copiesWanted}` : 'none'),
+            'Back in': ({ data }) => (hasSpare ? duration(data?.copies ? data.recoveryMs : null) : 'needs quorum'),
+          }}
+        />
+      ) : (
+        <WhatIf node={node} />
+      )}
+    </Card>
+  );
+}
+
+function Summary({ active }: { active: readonly TaskView[] }) {
+  const { nodes, tasks, quorum } = useCluster();
+  const alive = nodes.filter(({ status }) => status === 'alive').length;
+  const running = active.filter(({ state }) => state === 'running').length;
+  const exposed = tasks.filter((task) => exposureOf(task).tone === 'bad').length;
+  const oldest = Math.min(...active.map(({ data }) => data?.recoveryPointAt ?? Infinity));
+  const master = nodes.find(({ role }) => role === 'master');
+  return (
+    <div class="stats">
+      <Stat label="Machines alive" value={`${alive} of ${nodes.length}`} tone={alive < nodes.length ? 'warn' : 'plain'}>
+        {master ? `${master.name} is master` : 'no master'}
+      </Stat>
+      <Stat
+        label="Tasks running"
+        value={`${running} of ${active.length}`}
+        tone={running < active.length ? 'warn' : 'plain'}
+      >
+        {tasks.length - active.length} stopped or finished
+      </Stat>
+      <Stat label="Quorum" value={quorum.ok ? 'Held' : 'Lost'} tone={quorum.ok ? 'plain' : 'bad'}>
+        {count(quorum.alive, 'voter')} alive, {quorum.needed} needed
+      </Stat>
+      {exposed > 0 ? (
+        <Stat label="Data at risk" value={count(exposed, 'task')} tone="bad">
+          without a backup elsewhere
+        </Stat>
+      ) : (
+        <Stat label="Data at risk" value={oldest === Infinity ? 'None' : age(oldest)}>
+          {oldest === Infinity ? 'no volume is in use' : 'of writes, at most'}
+        </Stat>
+      )}
+    </div>
+  );
+}
+
+export function Overview() {
+  const { nodes, tasks, failover, events } = useCluster();
+  const active = tasks.filter(({ state }) => state !== 'stopped' && state !== 'finished');
+  const replicas = active.flatMap((task) =>
+    task.slots.filter(({ state }) => state !== 'finished').map((slot) => ({ ...slot, task })),
+  );
+  const byNode = Map.groupBy(replicas, ({ nodeId }) => nodeId);
+  const unplaced = byNode.get(null);
+  return (
+    <>
+      <Heading title="Overview">
+        <DeployLink />
+      </Heading>
+      <Summary active={active} />
+      {tasks.length === 0 && (
+        <Notice tone="plain">Nothing runs here yet. Deploy a container or a Compose file to begin.</Notice>
+      )}
+      <div class="machines">
+        {nodes.map((node) => (
+          <MachineCard key={node.id} node={node} replicas={byNode.get(node.id) ?? []} />
+        ))}
+      </div>
+      {unplaced && (
+        <Card title="Waiting for a machine">
+          <Chips replicas={unplaced} more="#/tasks?state=pending" />
+        </Card>
+      )}
+      <div class="columns">
+        {failover && <Timeline failover={failover} />}
+        <Losses />
+      </div>
+      <Card title="Recent events" actions={<a href="#/events">All events</a>}>
+        <ol class="timeline">
+          {events
+            .slice(-5)
+            .reverse()
+            .map((event) => (
+              <li key={`${event.at}${event.message}`}>
+                <time>{ago(event.at)}</time>
+                <div>{event.message}</div>
+              </li>
+            ))}
+        </ol>
+      </Card>
+    </>
+  );
+}

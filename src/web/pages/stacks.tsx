@@ -1,0 +1,96 @@
+import type { StackDetail, StackView } from '../../features/compose/schemas.ts';
+import { Exposure } from '../components/exposure.tsx';
+import { Action } from '../components/forms.tsx';
+import { Badge, Card, Heading, Link, Loaded } from '../components/layout.tsx';
+import { Table } from '../components/table.tsx';
+import { ago, NONE } from '../format.ts';
+import { call, v1 } from '../state/api.ts';
+import { useCluster } from '../state/cluster.ts';
+import { useQuery } from '../state/query.ts';
+import { href, navigate } from '../state/router.ts';
+import { TaskSections } from './task.tsx';
+import { DeployLink } from './tasks.tsx';
+
+export function Stacks() {
+  const query = useQuery<{ items: StackView[] }>('/v1/stacks');
+  return (
+    <>
+      <Heading title="Stacks">
+        <DeployLink to="#/deploy/compose" />
+      </Heading>
+      <Card title="Compose projects">
+        <Loaded query={query}>
+          {({ items }) => (
+            <Table
+              rows={items}
+              empty="No stacks yet. Deploy a Compose file to create one."
+              columns={{
+                Name: (one) => <Link to="stacks" name={one.name} />,
+                Services: (one) => one.status,
+                Revision: (one) => one.revision,
+                Updated: (one) => ago(one.updatedAt),
+                Source: (one) => one.source || NONE,
+              }}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
+
+export function Stack({ name, rest: [selected, tab = 'summary'] }: { name: string; rest: string[] }) {
+  const path = v1`/stacks/${name}`;
+  const query = useQuery<StackDetail>(path);
+  const tasks = useCluster().tasks.filter(({ stack }) => stack === name);
+  const task = tasks.find((one) => one.name === selected) ?? tasks[0];
+  return (
+    <>
+      <Heading title={name}>
+        <Action label="Start" done="Stack started" run={() => call('POST', `${path}/start`, {})} />
+        <Action label="Restart" done="Stack restarted" run={() => call('POST', `${path}/restart`, {})}>
+          <p>Restart every service of {name}?</p>
+        </Action>
+        <Action label="Stop" done="Stack stopped" run={() => call('POST', `${path}/stop`, {})}>
+          <p>Stop every service of {name}?</p>
+        </Action>
+        <Action label="Remove" done="Stack removed" run={() => call('DELETE', path).then(() => navigate('stacks'))}>
+          <p>Stop and remove {name}? Its data stays.</p>
+        </Action>
+      </Heading>
+      <Card title="Services">
+        <Loaded query={query}>
+          {(stack) => (
+            <Table
+              rows={tasks}
+              columns={{
+                Service: (one) => (
+                  <a href={href('stacks', name, one.name, tab)} aria-current={one === task}>
+                    {one.name}
+                  </a>
+                ),
+                State: (one) => (
+                  <>
+                    <Badge state={one.state} /> <small>{one.error}</small>
+                  </>
+                ),
+                Image: (one) => one.image,
+                Machines: (one) => one.node || NONE,
+                Ports: (one) => stack.tasks.find(({ id }) => id === one.id)?.ingress.join(', ') || NONE,
+                'Would lose': (one) => <Exposure task={one} />,
+              }}
+            />
+          )}
+        </Loaded>
+      </Card>
+      {task && (
+        <>
+          <h2>
+            <Link to="tasks" name={task.name} />
+          </h2>
+          <TaskSections task={task} base={['stacks', name, task.name]} tab={tab} />
+        </>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,112 @@
+import type { RevisionView } from '../../features/rollout/routes.ts';
+import type { TaskView } from '../../services/api/schemas.ts';
+import type { BackupView } from '../../services/api/schemas-data.ts';
+import { Exposure } from '../components/exposure.tsx';
+import { Action, Check } from '../components/forms.tsx';
+import { Badge, Card, Facts, Loaded } from '../components/layout.tsx';
+import { Table } from '../components/table.tsx';
+import { ago, bytes, count, dateTime, NONE } from '../format.ts';
+import { call, v1 } from '../state/api.ts';
+import { useQuery } from '../state/query.ts';
+
+const Restore = ({ backup }: { backup: BackupView }) => (
+  <Action
+    label="Restore"
+    done="Backup restored"
+    run={() => call('POST', v1`/volumes/${backup.set}/restore`, { backup: backup.id, stop: true })}
+  >
+    <p>
+      Return {backup.set} to its data of {dateTime(backup.at)}? A running task restarts. Its current data is kept as a
+      branch.
+    </p>
+  </Action>
+);
+
+export function Backups({ task }: { task: TaskView }) {
+  const owner = task.group ?? task.name;
+  const query = useQuery<{ items: BackupView[] }>(v1`/backups?task=${owner}`);
+  const { data } = task;
+  const backUp = (
+    <Action
+      label="Back up now"
+      done="Backup saved and pinned"
+      run={() => call('POST', v1`/tasks/${owner}/backup?pin=true`)}
+    />
+  );
+  return (
+    <Card title="Backups" actions={(data || task.group) && backUp}>
+      <Facts
+        items={{
+          'Would lose': <Exposure task={task} />,
+          'Copies elsewhere': data && `${data.copies} of ${data.copiesWanted}`,
+          'Last test restore': data && (data.verifiedError || ago(data.verifiedAt)),
+          'Last drill': data && (data.drilledError || ago(data.drilledAt)),
+        }}
+      />
+      <Loaded query={query}>
+        {({ items }) => (
+          <Table
+            rows={items.toSorted((a, b) => b.at - a.at)}
+            id={(one) => `${one.set}${one.id}${one.kind}`}
+            empty="No backups."
+            columns={{
+              Taken: (one) => dateTime(one.at),
+              Replica: (one) => one.slot,
+              Kind: (one) => (
+                <>
+                  <Badge state={one.newest ? 'newest' : one.kind} /> {one.pinned && <Badge state="pinned" />}{' '}
+                  <small>{one.reason}</small>
+                </>
+              ),
+              Size: (one) => `${bytes(one.sizeBytes)}, ${count(one.files, 'file')}`,
+              'Stored on': (one) => one.holders.join(', '),
+              Actions: (one) => <Restore backup={one} />,
+            }}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+export function Revisions({ task: { name } }: { task: TaskView }) {
+  const query = useQuery<{ items: RevisionView[] }>(v1`/tasks/${name}/history`);
+  return (
+    <Card title="Revisions">
+      <Loaded query={query}>
+        {({ items }) => (
+          <Table
+            rows={items.toReversed()}
+            id={(one) => one.revision}
+            columns={{
+              Revision: (one) => one.revision,
+              Created: (one) => dateTime(one.at),
+              Status: (one) => (
+                <>
+                  <Badge state={one.status} /> <small>{one.message}</small>
+                </>
+              ),
+              Image: (one) => one.image || NONE,
+              Change: (one) => one.change,
+              Actions: (one) =>
+                one !== items.at(-1) && (
+                  <Action
+                    label="Roll back"
+                    done="Rollback started"
+                    run={(form) =>
+                      call('POST', v1`/tasks/${name}/rollback`, { to: one.revision, withData: form.has('data') })
+                    }
+                  >
+                    <p>
+                      Return {name} to revision {one.revision}?
+                    </p>
+                    {one.backups.length > 0 && <Check name="data" label="Also restore the data it had then" />}
+                  </Action>
+                ),
+            }}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}

@@ -1,0 +1,183 @@
+import type { SlotView, TaskDetail, TaskView, WhyView } from '../../services/api/schemas.ts';
+import { Exposure } from '../components/exposure.tsx';
+import { Action, Field, textOf } from '../components/forms.tsx';
+import { Badge, Card, Facts, Heading, Link, Loaded, NotFound, Notice, Tabs } from '../components/layout.tsx';
+import { Table } from '../components/table.tsx';
+import { ago, dateTime, NONE } from '../format.ts';
+import { call, v1 } from '../state/api.ts';
+import { useCluster } from '../state/cluster.ts';
+import { useQuery } from '../state/query.ts';
+import { navigate } from '../state/router.ts';
+import { can } from '../state/session.ts';
+import { TaskLogs, TaskTerminal } from './task-console.tsx';
+import { Backups, Revisions } from './task-data.tsx';
+
+type Props = { task: TaskView };
+
+function Move({ task, replica }: Props & { replica: SlotView }) {
+  const targets = useCluster().nodes.filter(
+    (node) =>
+      node.status === 'alive' &&
+      node.availability === 'active' &&
+      node.role !== 'witness' &&
+      node.id !== replica.nodeId,
+  );
+  if (replica.state !== 'running' || targets.length === 0) return null;
+  return (
+    <Action
+      label="Move"
+      done="Move started"
+      run={(form) => call('POST', v1`/tasks/${task.name}/move`, { slot: replica.slot, to: textOf(form, 'to') })}
+    >
+      <Field
+        label="Target machine"
+        name="to"
+        options={targets.map(({ name }) => name)}
+        hint="Its data is copied first; then it restarts there."
+      />
+    </Action>
+  );
+}
+
+const Summary = ({ task }: Props) => (
+  <>
+    <Card title="Details">
+      <Facts
+        items={{
+          Image: task.image,
+          Runtime: task.runtime,
+          Stack: task.stack && <Link to="stacks" name={task.stack} />,
+          'Shares volumes with': task.group && <Link to="tasks" name={task.group} />,
+          Created: dateTime(task.acceptedAt),
+          'If cut off': task.onPartition === 'stop' ? 'stops, so it never runs twice' : 'keeps running',
+          'Would lose': <Exposure task={task} />,
+          Update: task.update && `revision ${task.update.revision}: ${task.update.status} ${task.update.message}`,
+          Labels: Object.entries(task.labels)
+            .map((pair) => pair.join('='))
+            .join(', '),
+        }}
+      />
+      {task.command.length > 0 && <pre>{task.command.join(' ')}</pre>}
+    </Card>
+    <Card title="Replicas">
+      <Table
+        rows={task.slots}
+        id={(one) => one.slot}
+        empty="Scaled to zero."
+        columns={{
+          Replica: (one) => one.slot,
+          State: (one) => (
+            <>
+              <Badge state={one.state} /> {one.health !== 'none' && <Badge state={one.health} />}{' '}
+              <small>{one.error}</small>
+            </>
+          ),
+          Machine: (one) => <Link to="machines" name={one.node} />,
+          Ports: (one) => one.ports.map((port) => `${port.host}→${port.container}/${port.protocol}`).join(', ') || NONE,
+          Started: (one) => ago(one.startedAt),
+          Restarts: (one) => one.restarts,
+          Actions: (one) => <Move task={task} replica={one} />,
+        }}
+      />
+    </Card>
+  </>
+);
+
+function Why({ task }: Props) {
+  const query = useQuery<WhyView>(v1`/tasks/${task.name}/why`);
+  return (
+    <Card title="Decisions, newest first">
+      <Loaded query={query}>
+        {({ rejections, decisions }) => (
+          <>
+            {rejections.length > 0 && <Notice>{rejections.join('\n')}</Notice>}
+            <ol class="timeline">
+              {decisions.toReversed().map((one) => (
+                <li key={`${one.at}/${one.slot}/${one.what}`}>
+                  <time title={dateTime(one.at)}>{ago(one.at)}</time>
+                  <div>
+                    <strong>
+                      {one.what}
+                      {one.node && `: ${one.node}`}
+                    </strong>{' '}
+                    <small>
+                      {one.slot >= 0 && `replica ${one.slot}, `}by {one.by}
+                    </small>
+                    <p>{one.reason}</p>
+                    {one.evidence.map((line) => (
+                      <p key={line}>
+                        <small>{line}</small>
+                      </p>
+                    ))}
+                  </div>
+                </li>
+              ))}
+            </ol>
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+function Definition({ task }: Props) {
+  const query = useQuery<TaskDetail>(v1`/tasks/${task.name}`);
+  return (
+    <Card title="Definition">
+      <Loaded query={query}>{({ spec }) => <pre>{JSON.stringify(spec, null, 2)}</pre>}</Loaded>
+    </Card>
+  );
+}
+
+const SECTIONS = { Summary, Logs: TaskLogs, Terminal: TaskTerminal, Why, Backups, Revisions, Definition };
+
+export function TaskSections({ task, base, tab }: Props & { base: string[]; tab: string }) {
+  const sections = Object.entries(SECTIONS).filter(([name]) => name !== 'Terminal' || can('operator'));
+  const [current, Section] = sections.find(([name]) => name.toLowerCase() === tab) ?? ['Summary', Summary];
+  return (
+    <>
+      <Tabs base={base} names={sections.map(([name]) => name)} current={current.toLowerCase()} />
+      <Section key={task.id} task={task} />
+    </>
+  );
+}
+
+export function Task({ name, rest: [tab = ''] }: { name: string; rest: string[] }) {
+  const task = useCluster().tasks.find((one) => one.name === name || one.id === name);
+  if (!task) return <NotFound what={`task named ${name}`} />;
+  const path = v1`/tasks/${task.id}`;
+  return (
+    <>
+      <Heading title={task.name} state={task.state}>
+        {task.desired === 'stopped' ? (
+          <Action key="start" label="Start" done="Task starting" run={() => call('POST', `${path}/start`)} />
+        ) : (
+          <>
+            <Action label="Restart" done="Task restarting" run={() => call('POST', `${path}/restart`)}>
+              <p>Restart {name}?</p>
+            </Action>
+            <Action label="Stop" done="Task stopping" run={() => call('POST', `${path}/stop`)}>
+              <p>Stop {name}? Its data stays.</p>
+            </Action>
+          </>
+        )}
+        <Action
+          label="Scale"
+          done="Task scaled"
+          run={(form) => call('POST', `${path}/scale`, { replicas: Number(form.get('replicas')) })}
+        >
+          <Field label="Replicas" name="replicas" type="number" initial={String(task.slots.length)} required />
+        </Action>
+        <Action
+          label="Remove"
+          done="Task removed"
+          run={() => call('DELETE', `${path}?force=true`).then(() => navigate('tasks'))}
+        >
+          <p>Stop and remove {name}? Its backups stay.</p>
+        </Action>
+      </Heading>
+      {task.error && <Notice>{task.error}</Notice>}
+      <TaskSections task={task} base={['tasks', name]} tab={tab} />
+    </>
+  );
+}

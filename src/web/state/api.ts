@@ -1,0 +1,49 @@
+import type { ErrorView } from '../../services/api/schemas.ts';
+import { decodeFrames, errorOfFrame, FRAME, type StreamFrame } from '../../services/remote/stream-frames.ts';
+import { forgetSession, sessionToken } from './session.ts';
+
+export const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** Template tag for an API path, which escapes the values. */
+export const v1 = (parts: TemplateStringsArray, ...values: (string | number)[]): string =>
+  `/v1${String.raw(parts, ...values.map(encodeURIComponent))}`;
+
+/** Rejects with a message for the user. */
+export async function request(method: string, path: string, body?: object, signal?: AbortSignal): Promise<Response> {
+  const token = sessionToken();
+  const response = await fetch(path, {
+    method,
+    headers: {
+      ...(token && { authorization: `Bearer ${token}` }),
+      ...(body && { 'content-type': 'application/json' }),
+    },
+    body: body ? JSON.stringify(body) : null,
+    signal: signal ?? null,
+    cache: 'no-store',
+  }).catch((cause) => {
+    throw new Error('The peer does not answer.', { cause });
+  });
+  if (response.ok) return response;
+  // A used sign-in link says nothing about the current session.
+  const isSignIn = method === 'POST' && path === '/v1/session';
+  if (response.status === 401 && !isSignIn && token === sessionToken()) forgetSession();
+  const { error } = (await response.json().catch(() => ({}))) as Partial<ErrorView>;
+  if (!error) throw new Error(`The peer answered with status ${response.status}.`);
+  const details = error.details.map((one) => `${one.path}: ${one.message}`);
+  throw new Error([error.message, ...details, ...(error.hint ? [`Hint: ${error.hint}`] : [])].join('\n'));
+}
+
+export const call = async <T>(...args: Parameters<typeof request>): Promise<T> => (await request(...args)).json();
+
+export async function* chunksOf({ body }: Response): AsyncGenerator<Uint8Array> {
+  if (!body) return;
+  const reader = body.getReader();
+  for (let part = await reader.read(); !part.done; part = await reader.read()) yield part.value;
+}
+
+export async function* framesOf(response: Response): AsyncGenerator<StreamFrame> {
+  for await (const frame of decodeFrames(chunksOf(response))) {
+    if (frame.kind === FRAME.error) throw errorOfFrame(frame.body);
+    yield frame;
+  }
+}

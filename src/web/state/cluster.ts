@@ -1,0 +1,55 @@
+import type { WatchUpdate } from '../../features/web/watch.ts';
+import type { TaskView } from '../../services/api/schemas.ts';
+import { chunksOf, request, sleep } from './api.ts';
+import { Store, useStore } from './store.ts';
+
+/** A machine that loses power closes no connection. The peer sends an update every 2 s. */
+const SILENCE_MS = 7000;
+const RETRY_MS = 1000;
+const { compare } = new Intl.Collator('en', { numeric: true });
+const byName = (a: { name: string }, b: { name: string }): number => compare(a.name, b.name);
+
+export const cluster = new Store<WatchUpdate | undefined>(undefined);
+export const connectionError = new Store<Error | undefined>(undefined);
+
+/** For pages, which are rendered only after the first update. */
+export const useCluster = (): WatchUpdate => useStore(cluster) as WatchUpdate;
+
+async function readUpdates(signal: AbortSignal): Promise<void> {
+  const silence = new AbortController();
+  const watchdog = () => setTimeout(() => silence.abort(new Error('The peer does not answer.')), SILENCE_MS);
+  let timer = watchdog();
+  const tasks = new Map<string, TaskView>();
+  const decoder = new TextDecoder();
+  let rest = '';
+  try {
+    for await (const chunk of chunksOf(
+      await request('GET', '/v1/watch', undefined, AbortSignal.any([signal, silence.signal])),
+    )) {
+      clearTimeout(timer);
+      timer = watchdog();
+      const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n');
+      rest = lines.pop() ?? '';
+      for (const line of lines) {
+        const update = JSON.parse(line) as WatchUpdate;
+        for (const id of update.removed) tasks.delete(id);
+        for (const task of update.tasks) tasks.set(task.id, task);
+        cluster.set({ ...update, nodes: update.nodes.toSorted(byName), tasks: [...tasks.values()].sort(byName) });
+        connectionError.set(undefined);
+      }
+      // Browsers allow six connections to a host, so background tabs give theirs up.
+      if (document.hidden && lines.length > 0) return;
+    }
+  } finally {
+    clearTimeout(timer);
+    silence.abort();
+  }
+}
+
+export async function watchCluster(signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    if (!document.hidden || !cluster.value)
+      await readUpdates(signal).catch((error: Error) => signal.aborted || connectionError.set(error));
+    await sleep(RETRY_MS);
+  }
+}
