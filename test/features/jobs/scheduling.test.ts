@@ -111,6 +111,15 @@ test('a moved task gets free cores of its new machine', () => {
   expect(bed.view('a.0').tasks[0]).toMatchObject({ node: 'n2', cpuset: '1' });
 });
 
+test('a moved task that wins a race takes the cores of the job that gives way', () => {
+  const bed = new Bed([1, 1]);
+  bed.submit('a', { array: 2 });
+  bed.tick();
+  bed.run(close(bed.taskId('a.0'), 0, 1));
+  bed.run(assign(bed.taskId('a.0'), 0, 2, 'n2'));
+  expect([bed.view('a.0').tasks[0]?.cpuset, bed.states('a.1')]).toEqual(['0', 'queued']);
+});
+
 test('pinned services are kept off the cores of jobs', () => {
   const replicas = [{ cpus: 1, cpuset: [3] }, { cpus: 2 }, { cpus: 1, cpuset: [3] }, { cpus: 0.5 }];
   expect(

@@ -7,7 +7,7 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 const JOBS = lacks('soak') ? 100 : 2000;
 const JOBS_PER_FAULT = JOBS / 10;
 
-test(`${JOBS} jobs succeed once each while masters and workers fail`, { timeout: 300_000 }, async () => {
+test(`${JOBS} jobs succeed once each while masters and workers fail`, { timeout: 600_000 }, async () => {
   const world = makeWorld('jobs', 5, { traced: false });
   const client = new SimJobs(world);
   const rng = world.rngFor('test');

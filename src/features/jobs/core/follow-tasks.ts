@@ -18,11 +18,12 @@ export const followTasks: ApplyHook = {
   },
   run(c, command) {
     if (jobs.all(c.state).size === 0) return;
+    // Room is made first, so that a job task that the master assigned finds free cores.
+    if (command.type === 'slot.assign') yieldRoom(c, command.node, command.taskId);
     for (const id of [...c.tasks]) {
       const job = indexOf(c.state).byTask.get(id);
       if (job) follow(c, job, id, command);
     }
-    if (command.type === 'slot.assign') yieldRoom(c, command.node, command.taskId);
   },
 };
 
@@ -95,7 +96,7 @@ function yieldRoom(c: Change, node: NodeId, assigned: TaskId): void {
       shortage(
         capacity,
         tasksOn(c.state, node, id).map((task) => task.spec),
-        spec,
+        { cpus: spec.cpus, memoryBytes: spec.memoryBytes },
       )
     )
       endAttempt(c, job, 'requeued', 'its resources went to a task that was placed at the same moment');
