@@ -1,4 +1,4 @@
-# Settings of one peer. All are optional. The data directory is named by --data-dir or TASKORG_DATA_DIR only.
+# Settings of one peer. All are optional.
 name: node1
 listen: [/ip4/0.0.0.0/tcp/7420]
 runtime: auto          # docker where an engine answers, and processes

@@ -12,6 +12,7 @@ import { loadSettings, NO_ENFORCEMENT } from './agent/settings.ts';
 import type { Maintenance } from './model/records.ts';
 import { createNoticeBus } from './services/api/context.ts';
 import { createFeatureServices, type FeatureServices } from './features/services.ts';
+import { logLimitations } from './agent/limitations.ts';
 
 // Composition root of the agent: builds the parts, starts them, stops them. No rule of the system is decided here.
 
@@ -74,6 +75,8 @@ export async function startAgent(
   await peer.driver.ready;
   const { clusterId, dataKeys } = credentials.current();
   features = await createFeatureServices({
+    name,
+    membership: exits,
     settings,
     dataDir,
     clusterId,
@@ -103,6 +106,7 @@ export async function startAgent(
   const api = await openApi({ loaded, adapters, peer, features, others, exits, notices, log });
   const about = { id: transport.self, clusterId, addresses: transport.addresses() };
   log.info({ ...about, api: api.socketPath, runtimes: runtimes.map((r) => r.kind) }, 'peer is up');
+  void logLimitations(runtimes, log);
 
   let stopping: Promise<void> | undefined;
   const stop = (): Promise<void> => {

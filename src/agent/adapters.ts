@@ -16,6 +16,7 @@ import { enterCluster } from './join.ts';
 import { withFounderVote } from './restore.ts';
 import { openRuntimes } from './runtimes.ts';
 import { checkDataDir } from '../adapters/data-dir/format.ts';
+import { finishClusterChange } from '../adapters/data-dir/cluster-change.ts';
 
 export interface AgentAdapters {
   readonly clock: Clock;
@@ -37,6 +38,20 @@ export interface PersistedState {
   readonly epoch: EpochFile | undefined;
 }
 
+async function archiveFormerCluster(dataDir: string, log: Log): Promise<void> {
+  const archive = await finishClusterChange(dataDir);
+  if (archive !== undefined) log.info({ archive }, "the former cluster's files were set aside");
+}
+
+async function openStore(
+  dataDir: string,
+  log: Log,
+): Promise<{ epoch: EpochFile | undefined; store: Store; loaded: StoreContents }> {
+  const epoch = await prepareEpoch(dataDir, log);
+  const store = await openLevelStore({ dataDir, log });
+  return { epoch, store, loaded: await store.load() };
+}
+
 /** All that the peer runs on. On its first start this machine founds a cluster, or joins one, on the way. */
 export async function openAdapters(deps: {
   readonly settings: PeerSettings;
@@ -50,12 +65,24 @@ export async function openAdapters(deps: {
   const random = createSystemRandom();
   await prepareDataDir(dataDir);
   await checkDataDir(dataDir);
+  await archiveFormerCluster(dataDir, log);
   const privateKey = await loadIdentity(dataDir);
   const boot = await IpcSupervisorLink.attach({ stopAllowanceMs: settings.lease.stopAllowanceMs });
-  const epoch = await prepareEpoch(dataDir, log);
-  const store = await openLevelStore({ dataDir, log });
-  const loaded = await store.load();
-  const { credentials, listen } = await enterCluster({ dataDir, settings, name, privateKey, log });
+  let opened = await openStore(dataDir, log);
+  const { credentials, listen, changed } = await enterCluster({
+    dataDir,
+    settings,
+    name,
+    privateKey,
+    stored: opened.loaded,
+    log,
+  });
+  if (changed) {
+    await opened.store.close();
+    await archiveFormerCluster(dataDir, log);
+    opened = await openStore(dataDir, log);
+  }
+  const { epoch, store, loaded } = opened;
   const { clusterId } = credentials;
   const [current, ...previous] = credentials.secrets;
   const secrets = { current: current as Uint8Array, previous: previous.slice(0, 3) };

@@ -11,16 +11,21 @@ import { duplicateHint, markDuplicate } from '../adapters/data-dir/format.ts';
 import { UPGRADE_HINT } from '../model/cluster-version.ts';
 import type { TaskOrgError } from '../model/errors.ts';
 import type { FeatureService } from '../services/feature-service.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { beginClusterChange, requestJoin } from '../adapters/data-dir/cluster-change.ts';
+import type { Membership } from '../features/context.ts';
+import { depart } from './departure.ts';
 
 // How an agent ends without being told to stop. By its exit code boot knows whether to start another.
 
 const REMOVED = 'this peer was removed from the cluster';
 const REMOVED_HINT = 'to let it in again, remove its data directory and join with a new token (task-org token)';
+const REMOVAL_NOTICE_MS = 10_000;
 const REMOVED_STOP_MS = 10_000;
 /** Whoever ordered a restart hears of it before the API goes. */
 const ANSWER_FIRST_MS = 200;
 
-export interface ExitHandlers {
+export interface ExitHandlers extends Membership {
   /** Resolves with the first exit code that `finish` is given. */
   readonly finished: Promise<number>;
   finish(code: number): void;
@@ -60,6 +65,7 @@ export function createExitHandlers(deps: {
 
   const struckBy = new Set<NodeId>();
   let leaving: Promise<void> | undefined;
+  let onLeft: (() => void) | undefined;
   function removed(message: string): Promise<void> {
     leaving ??= (async () => {
       log.warn({ by: [...struckBy] }, message);
@@ -71,6 +77,7 @@ export function createExitHandlers(deps: {
       await deps.drills()?.stop();
       for (const feature of deps.features().toReversed())
         await feature.onRemoved?.().catch((error: unknown) => log.warn({ error: String(error) }, 'clean-up failed'));
+      if (onLeft) return onLeft();
       process.stderr.write(`task-org-peer: ${message}\n  hint: ${REMOVED_HINT}\n`);
       finish(EXIT_CONFIGURATION);
     })();
@@ -99,6 +106,31 @@ export function createExitHandlers(deps: {
       return { epoch: order.number };
     },
     removed,
+    join: async (token) => {
+      await requestJoin(dataDir, token);
+      log.info({}, 'restarting to join another cluster');
+      setTimeout(() => finish(EXIT_AGAIN), ANSWER_FIRST_MS);
+    },
+    leave: async (requestRemoval) => {
+      const left = Promise.withResolvers<void>();
+      onLeft = left.resolve;
+      // After a failure, the restart withdraws the announced departure.
+      let code = EXIT_AGAIN;
+      try {
+        await depart(deps.driver(), 'restart', log);
+        // The removal closes our connections, so its answer may be lost.
+        const answered = requestRemoval().catch(async (error: unknown) => {
+          await sleep(REMOVAL_NOTICE_MS);
+          if (leaving === undefined) throw error;
+        });
+        await Promise.race([answered, left.promise]);
+        await removed('this peer left the cluster');
+        await beginClusterChange(dataDir);
+        code = 0;
+      } finally {
+        setTimeout(() => finish(code), ANSWER_FIRST_MS);
+      }
+    },
     rejected: ({ code, message }) => {
       leaving ??= (async () => {
         const isDuplicate = code === 'already_exists';

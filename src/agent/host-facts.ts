@@ -50,7 +50,13 @@ export function publishHostFacts(deps: {
     log,
     post: (head) => {
       const hostAccess = deps.hostAccess();
-      const resources = { ...head.resources, ...(hostAccess && { hostAccess }) };
+      const onlyProcesses =
+        !head.canFence && boot?.facts.selfTest.processGroup && clusterSupports(driver.peer.state(), 8);
+      const resources = {
+        ...head.resources,
+        ...(onlyProcesses && { canFenceProcesses: true as const }),
+        ...(hostAccess && { hostAccess }),
+      };
       driver.post({ type: 'host-facts', head: { ...head, resources } });
     },
   });

@@ -34,6 +34,7 @@ Runs this machine's peer: the agent and its supervisor. Creates a cluster unless
 Options:
   --join TOKEN           join token of a cluster (task-org token, on any of its machines); -: read from standard input
   --join-file FILE       read the join token from a file
+  --cluster-key-file FILE  form one cluster with all machines on the LAN that have the same key
   --data-dir DIR         identity, log and state (default ~/.task-org; TASKORG_DATA_DIR)
   --name NAME            name of this machine in tables (default: its host name)
   --config FILE          settings as YAML or JSON
@@ -46,7 +47,7 @@ Options:
   --log-level LEVEL      error | warn | info | debug
   --set key=value        any other setting (task-org config show lists them)
   --shutdown             stop the running peer's tasks gracefully, back them up, then stop that peer
-  --after-stop           for service managers, cleans up after the peer has exited (config/systemd)
+  --after-stop           for service managers, cleans up after the peer has exited
   --version, --help
 
 Every setting can also be given in the file, or as TASKORG_NAME in the environment; flags take precedence.
@@ -66,6 +67,7 @@ export function loadSettings(
   const { values } = parse(argv);
   const flags: Record<string, unknown> = {
     join: values.join,
+    clusterKeyFile: values['cluster-key-file'],
     dataDir: values['data-dir'],
     name: values.name,
     runtime: values.runtime,
@@ -89,6 +91,10 @@ export function loadSettings(
       details: resolved.issues,
       hint: 'task-org-peer --help lists the flags',
     });
+  if (resolved.config.clusterKeyFile !== '' && !resolved.config.mdns)
+    throw new TaskOrgError('invalid_input', '--cluster-key-file needs mDNS', {
+      hint: 'remove --no-mdns, or join with a token',
+    });
   const dataDir = resolve(resolved.config.dataDir === '' ? join(homedir(), '.task-org') : resolved.config.dataDir);
   return {
     settings: resolved.config,
@@ -106,6 +112,7 @@ function parse(argv: readonly string[]) {
       allowPositionals: false,
       options: {
         join: { type: 'string' },
+        'cluster-key-file': { type: 'string' },
         'data-dir': { type: 'string' },
         name: { type: 'string' },
         config: { type: 'string' },

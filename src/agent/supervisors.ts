@@ -4,6 +4,8 @@ import { UdpSupervisorProber } from '../adapters/boot-probe/udp-boot-prober.ts';
 import type { ClusterCredentials } from '../adapters/data-dir/data-dir.ts';
 import type { NodeId } from '../model/ids.ts';
 import type { SupervisorLink } from '../ports/boot.ts';
+import { hasDelegatedCgroup } from '../features/install/checks.ts';
+import { judgeFencing } from '../features/install/findings.ts';
 
 export interface Supervisors {
   /** To the boot that started this agent. Where none did, nobody listens. */
@@ -46,5 +48,5 @@ export function createSupervisors(
 
 function fenceProblems(own: IpcSupervisorLink | undefined): readonly string[] {
   if (own === undefined) return ['not started by the supervisor: exclusive tasks are not run here'];
-  return own.facts.selfTest.ok ? [] : own.facts.selfTest.problems;
+  return own.facts.selfTest.ok ? [] : [judgeFencing(own.facts.selfTest, hasDelegatedCgroup('self')).detail];
 }

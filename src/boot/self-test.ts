@@ -23,7 +23,8 @@ export async function selfTest(kill: Kill): Promise<SelfTestResult> {
   } catch {
     problems.push('there is no clock here that counts suspend (/proc/uptime)');
   }
-  const processGroup = await attempt(problems, 'a process group', () => testGroup(kill));
+  const hasClock = problems.length === 0;
+  const processGroup = hasClock && (await attempt(problems, 'a process group', () => testGroup(kill)));
   const cgroup = await attempt(problems, 'a cgroup', () => testCgroup(kill));
   return { ok: problems.length === 0, problems, processGroup, cgroup };
 }

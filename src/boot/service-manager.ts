@@ -5,7 +5,7 @@ import { Guard } from './guard.ts';
 import { openLeaseDir } from './lease-dir.ts';
 import { isRunning, killNamed, readProcessFile } from '../adapters/process/process-file.ts';
 
-// Under a service manager (config/systemd): it hears that boot is alive, and has what a dead boot left behind put in order.
+// Under a service manager: it hears that boot is alive, and has what a dead boot left behind put in order.
 
 /** Words to systemd within one of its watchdog's periods. */
 const WORDS_PER_PERIOD = 3;

@@ -140,7 +140,13 @@ export class Supervisor {
     // The agent takes longer to load than the test to run.
     this.#agent.start();
     const result = await selfTest((target) => killTarget(target));
-    if (!result.ok) this.#log.warn({ problems: result.problems }, 'the self-test failed: no exclusive tasks here');
+    if (!result.ok)
+      this.#log.warn(
+        { problems: result.problems },
+        result.processGroup
+          ? 'no exclusive containers here; task-org doctor shows how process tasks are fenced'
+          : 'the self-test failed: no exclusive tasks here',
+      );
     this.#testDone(result);
   }
 

@@ -35,26 +35,25 @@ try {
   process.exit(78);
 }
 
-const { homedir } = await import('node:os');
-const { join, resolve } = await import('node:path');
 const { runBoot } = await import('../boot/run.ts');
+const { defaultDataDir, homeDataDir } = await import('../client/local-peer.ts');
+const { namedDataDir } = await import('./peer-data-dir.ts');
 
-/** The one setting boot needs too; the agent checks all of them. */
-function dataDir(): string {
-  const at = argv.findIndex((a) => a === '--data-dir' || a.startsWith('--data-dir='));
-  const flag = at === -1 ? undefined : argv[at]?.includes('=') ? argv[at]?.slice('--data-dir='.length) : argv[at + 1];
-  return resolve(flag || process.env.TASKORG_DATA_DIR || join(homedir(), '.task-org'));
-}
+const named = await namedDataDir(argv, process.env).catch(async (error: unknown) => {
+  (await import('../terminal/output.ts')).printError(error);
+  return process.exit(78);
+});
+const dataDir = named ?? (argv.includes('--shutdown') ? defaultDataDir() : homeDataDir());
 
 if (argv.includes('--after-stop')) {
   const { afterStop } = await import('../boot/service-manager.ts');
   const { createBootLog } = await import('../boot/log.ts');
-  process.exit(afterStop(dataDir(), createBootLog()));
+  process.exit(afterStop(dataDir, createBootLog()));
 }
 
 if (argv.includes('--shutdown')) {
   const { shutDown } = await import('../boot/shutdown.ts');
-  process.exit(await shutDown(dataDir(), (line) => process.stderr.write(`task-org-peer: ${line}\n`)));
+  process.exit(await shutDown(dataDir, (line) => process.stderr.write(`task-org-peer: ${line}\n`)));
 }
 
 const agentArgs = argv.filter(
@@ -62,12 +61,12 @@ const agentArgs = argv.filter(
 );
 process.exitCode = await runBoot([
   '--data-dir',
-  dataDir(),
+  dataDir,
   '--agent-node-arg',
   '--max-semi-space-size=16',
   '--',
   '--data-dir',
-  dataDir(),
+  dataDir,
   ...agentArgs,
 ]);
 process.exit();

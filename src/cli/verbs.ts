@@ -141,6 +141,16 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ['secret', 'manage secrets', async () => (await import('../features/secrets/cli.ts')).secretCommands],
   ],
   Tools: [
+    [
+      'service',
+      "run this machine's peer as a service",
+      async () => (await import('./commands/service.ts')).serviceCommands,
+    ],
+    [
+      'doctor',
+      'check this machine and suggest remedies',
+      async () => (await import('./commands/doctor.ts')).doctorCommand,
+    ],
     ['scenario', 'run failure scenarios', async () => (await import('./commands/scenario/run.ts')).scenarioCommands],
     [
       'completion',

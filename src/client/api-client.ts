@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs';
 import { type IncomingMessage, type RequestOptions, request } from 'node:http';
-import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { type ErrorCode, type FieldIssue, TaskOrgError } from '../model/errors.ts';
+import { defaultDataDir } from './local-peer.ts';
 
 // The client's line to its peer: HTTP over the Unix socket in the data directory, or where TASKORG_HOST points.
 
@@ -19,7 +19,7 @@ export interface Target {
 export function resolveTarget(flags: { readonly host?: string; readonly dataDir?: string }): Target {
   const host = flags.host ?? process.env.TASKORG_HOST;
   if (host) return { host };
-  const dataDir = flags.dataDir ?? process.env.TASKORG_DATA_DIR ?? join(homedir(), '.task-org');
+  const dataDir = flags.dataDir ?? process.env.TASKORG_DATA_DIR ?? defaultDataDir();
   return { host: `unix:${join(dataDir, 'api.sock')}` };
 }
 

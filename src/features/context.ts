@@ -8,9 +8,19 @@ import type { Runtime } from '../ports/runtime.ts';
 import type { Transport } from '../ports/transport.ts';
 import type { NoticeBus } from '../services/api/context.ts';
 
+/** Both end this agent shortly after they settle. */
+export interface Membership {
+  /** The next agent joins with this token, provided that the peer is still alone and empty. */
+  join(token: string): Promise<void>;
+  /** Hands over this peer's vote, calls `requestRemoval`, and cleans up the machine. */
+  leave(requestRemoval: () => Promise<void>): Promise<void>;
+}
+
 /** What the agent gives to a feature's service. */
 export interface FeatureContext {
   readonly settings: PeerSettings;
+  readonly name: string;
+  readonly membership: Membership;
   readonly dataDir: string;
   readonly clusterId: ClusterId;
   /** Newest first. */

@@ -13,6 +13,7 @@ import { createSecretService } from './secrets/service.ts';
 import { createJobService } from './jobs/service/index.ts';
 import { createNetworkService } from './network/start.ts';
 import { createWebService } from './web/service.ts';
+import { createPairingService } from './pairing/service.ts';
 
 export interface FeatureServices {
   /** These also implement ports of the kernel. */
@@ -39,6 +40,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createComposeService(ctx, backup),
     mounts,
     network,
+    createPairingService(ctx),
     new SidecarService(ctx),
     createWebService(),
     createCodeService(ctx, backup, images),

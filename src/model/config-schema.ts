@@ -108,9 +108,10 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       expected: 'a list of addresses',
     },
   ),
-  join: text('', 'Join token. Read once, when the data directory belongs to no cluster yet. Empty: found a cluster.', {
+  join: text('', 'Join token. Used if this peer is new, or alone and empty. Empty: found a cluster.', {
     maxLength: 16_384,
   }),
+  clusterKeyFile: text('', 'File with a shared key. Machines on one LAN with the same key form one cluster.'),
   runtime: oneOf(
     ['auto', 'docker', 'process', 'both', 'none'],
     'auto',
@@ -137,7 +138,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
   ),
   priority: whole(0, -1000, 1000, 'Bully rank: the highest-ranked healthy, caught-up voter becomes the master.'),
   witness: flag(false, 'Votes, runs nothing. Makes two machines as good as three.'),
-  mdns: flag(true, 'Find peers of the same cluster on the LAN.'),
+  mdns: flag(true, 'Find members and new machines on the LAN.'),
   logLevel: oneOf(['error', 'warn', 'info', 'debug'], 'info', 'Least severe lines logged.'),
   data: section('Backups kept on this machine, its own tasks and those of others.', {
     quota: size('0', 'Disk quota for backups. 0: half of the disk.'),

@@ -13,6 +13,8 @@ export interface NodeResources {
   readonly devices: readonly string[];
   /** Absent: containers may reach nothing of the machine. Since version 8. */
   readonly hostAccess?: HostAccess;
+  /** Exclusive process tasks can run although `canFence` is false. Since version 8. */
+  readonly canFenceProcesses?: true;
 }
 
 export interface NodeLoad {

@@ -261,7 +261,7 @@ export class Mdns {
  * Not containers' networks: no other machine is there, and to enter a multicast group makes the event loop wait for the kernel's
  * network lock, for seconds just when such a network appears because containers start.
  */
-function interfaceAddresses(own: readonly string[]): string[] {
+export function interfaceAddresses(own: readonly string[]): string[] {
   const all = Object.entries(networkInterfaces())
     .flatMap(([name, addresses]) => (isContainerNetwork(name) ? [] : addresses))
     .filter((address) => address?.family === 'IPv4');

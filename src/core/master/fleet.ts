@@ -206,6 +206,7 @@ export function createFleet(): Fleet {
         runtimes: facts.runtimes,
         images: facts.images,
         canFence: facts.canFence,
+        canFenceProcesses: facts.resources.canFenceProcesses,
         used,
         copiesOf,
         load: facts.load.cpuUsage,

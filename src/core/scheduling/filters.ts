@@ -122,7 +122,10 @@ const runtime: Filter = {
 
 const fence: Filter = {
   name: 'fence',
-  passes: (r, { candidate }) => candidate.canFence || !isExclusive(r.spec),
+  passes: (r, { candidate }) =>
+    candidate.canFence ||
+    !isExclusive(r.spec) ||
+    (r.spec.runtime === 'process' && candidate.canFenceProcesses === true),
   reason: () => 'cannot guarantee to stop a replica in time (its self-test failed), which onPartition: stop needs',
   summary: (_r, one) => `${verb(one, 'has', 'have')} failed the self-test that onPartition: stop needs`,
 };

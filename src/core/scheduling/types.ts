@@ -18,6 +18,7 @@ export interface Candidate {
   readonly runtimes: readonly string[];
   readonly images: readonly string[];
   readonly canFence: boolean;
+  readonly canFenceProcesses?: true | undefined;
   /** Reserved by assignments that stand (this batch's included as it goes on). */
   readonly used: { cpus: number; memoryBytes: number; gpus: number; copies: number; hostPorts: Set<string> };
   /** Copies of each task already here. */

@@ -7,9 +7,11 @@ import { restoreCommand } from '../../../features/backup/cli/cluster-restore.ts'
 import { rebalanceCommand } from './rebalance.ts';
 import { printNetworkSummary } from '../../../features/network/cli/status.ts';
 import type { NetworkStatus } from '../../../features/network/views.ts';
+import { provisionCommands } from '../../../features/provision/cli.ts';
 
 export function clusterCommands(program: Command): void {
   const cluster = program.command('cluster').description('manage the cluster');
+  provisionCommands(cluster);
   recoveryCommands(cluster);
   restoreCommand(cluster);
   rebalanceCommand(cluster);

@@ -46,7 +46,7 @@ async function hasData(client: ApiClient, { id, data, imageVolumes = [] }: TaskV
 }
 
 /** Before the machine counts as drained: a task whose data cannot go along can then go on there. */
-async function moveData(client: ApiClient, node: string, timeout: number): Promise<void> {
+export async function moveData(client: ApiClient, node: string, timeout: number): Promise<void> {
   const { id, name } = await client.get<NodeView>(pathOf(node));
   const { items } = await client.get<Listing<TaskView>>('/v1/tasks');
   const copies: RunningCopy[] = [];

@@ -2,15 +2,18 @@ import type { Command } from 'commander';
 import type { NodeView } from '../../../services/api/schemas.ts';
 import { examples, listOptions, withClient } from '../../../terminal/command.ts';
 import { bytes, type Listing, type ListOptions, printList, shortId } from '../../../terminal/output.ts';
+import { listPending } from '../../../features/pairing/cli.ts';
 
 export function lsCommand(node: Command): void {
   const command = listOptions(node.command('ls').description('list machines'));
+  command.option('--pending', 'list machines on the LAN that can be admitted');
   command.addHelpText(
     'after',
     examples('task-org node ls', 'task-org node ls --filter status=dead', 'task-org node ls --format json'),
   );
   command.action(
-    withClient(command, async (client, options: ListOptions) => {
+    withClient(command, async (client, options: ListOptions & { pending?: boolean }) => {
+      if (options.pending) return await listPending(client, options);
       const listing = await client.get<Listing<NodeView>>('/v1/nodes');
       printList(
         listing,

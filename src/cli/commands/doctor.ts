@@ -1,0 +1,73 @@
+import { resolve } from 'node:path';
+import type { Command } from 'commander';
+import { killTarget } from '../../adapters/process/kill-target.ts';
+import { loadSettings } from '../../agent/settings.ts';
+import { selfTest } from '../../boot/self-test.ts';
+import { ApiClient } from '../../client/api-client.ts';
+import { defaultDataDir, installedService, isRoot, supervisorPid } from '../../client/local-peer.ts';
+import {
+  checkClock,
+  checkDisk,
+  checkEngine,
+  checkPorts,
+  checkTools,
+  hasDelegatedCgroup,
+} from '../../features/install/checks.ts';
+import { error, type Finding, judgeFencing, judgePlatform, ok, warning } from '../../features/install/findings.ts';
+import type { ClusterView, NodeView } from '../../services/api/schemas.ts';
+import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
+import { print } from '../../terminal/output.ts';
+
+async function checkPeer(dataDir: string): Promise<Finding[]> {
+  const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
+  try {
+    const { self, quorum, peers } = await client.get<ClusterView>('/v1/cluster');
+    const { name, problems } = await client.get<NodeView>(`/v1/nodes/${self}`);
+    const away = peers.filter(({ status }) => status !== 'alive').map((peer) => peer.name);
+    return [
+      away.length === 0
+        ? ok('ports', 'the peer is listening, and every member is alive')
+        : (quorum.ok ? warning : error)(
+            'ports',
+            `cannot reach ${away.join(', ')}`,
+            'start those peers, and open the peer port (7420/tcp) between machines',
+          ),
+      ...problems.map((problem) => warning('peer', problem, `see task-org node inspect ${name}, and the peer's log`)),
+    ];
+  } catch (cause) {
+    return [error('peer', (cause as Error).message, 'wait for it to start, or read its log')];
+  }
+}
+
+export function doctorCommand(program: Command): void {
+  const command = program
+    .command('doctor [peer-options...]')
+    .description('check this machine and suggest remedies; options for task-org-peer follow --')
+    .addOption(formatOption('table, or json (one object a line)'))
+    .addHelpText('after', examples('task-org doctor', 'task-org doctor -- --config peer.yaml'));
+  command.action(async (args: string[], { format }: { format: string }) => {
+    const { settings } = loadSettings(
+      args.length > 0 ? args : (installedService()?.command.slice(2) ?? []),
+      process.env,
+    );
+    const dataDir = resolve(command.optsWithGlobals<GlobalOptions>().dataDir || settings.dataDir || defaultDataDir());
+    const pid = supervisorPid(dataDir);
+    const needsEngine = !settings.witness && !['process', 'none'].includes(settings.runtime);
+    const findings = [
+      judgePlatform(process.platform, isRoot()),
+      needsEngine ? await checkEngine() : ok('engine', 'not used'),
+      judgeFencing(await selfTest((target) => killTarget(target)), hasDelegatedCgroup(pid ?? 'self')),
+      ...checkTools(`${process.env.PATH}:/usr/sbin:/sbin`),
+      ...(await (pid === undefined ? checkPorts(settings.listen, settings.mdns) : checkPeer(dataDir))),
+      await checkClock(),
+      checkDisk(dataDir),
+    ];
+    for (const finding of findings) {
+      const { status, check, detail, remedy } = finding;
+      if (format === 'json') print(JSON.stringify(finding));
+      else
+        print(`${status.padEnd(9)}${check.padEnd(10)}${detail}${remedy ? `\n${' '.repeat(19)}remedy: ${remedy}` : ''}`);
+    }
+    if (findings.some(({ status }) => status === 'error')) process.exitCode = 1;
+  });
+}

@@ -1,0 +1,40 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Command } from 'commander';
+import type { AdmittedNode } from '../../../features/pairing/schemas.ts';
+import { toTaskOrgError } from '../../../model/errors.ts';
+import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { confirm } from '../../../terminal/confirm.ts';
+import { MOVE_TIMEOUT_S } from '../../../terminal/move.ts';
+import { note, print } from '../../../terminal/output.ts';
+import { moveData } from './drain.ts';
+
+export function leaveCommand(node: Command): void {
+  const command = node
+    .command('leave')
+    .description("move this machine's tasks away, remove it from the cluster and stop its peer")
+    .option('--force', 'do not move tasks first: they are killed, and restart elsewhere from their last backup')
+    .option('-y, --yes', 'do not ask for confirmation')
+    .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S)
+    .addHelpText('after', examples('task-org node leave'));
+  command.action(
+    withClient(
+      command,
+      async (client, { force, yes, timeout }: { force?: boolean; yes?: boolean; timeout: number }) => {
+        const { id, name } = await client.json<AdmittedNode>('POST', '/v1/leave', { dryRun: true });
+        await confirm(`Remove ${name} from its cluster?`, yes);
+        if (!force) {
+          await moveData(client, id, timeout);
+          await client.json('POST', `/v1/nodes/${id}/drain`);
+        }
+        const deadline = performance.now() + timeout * 1000;
+        for (let last = ''; ; await sleep(1000)) {
+          const error = await client.json('POST', '/v1/leave', { force }).then(() => undefined, toTaskOrgError);
+          if (error === undefined) return print(name);
+          if (error.code !== 'busy' || performance.now() > deadline) throw error;
+          if (error.message !== last) note(`waiting: ${error.message}`);
+          last = error.message;
+        }
+      },
+    ),
+  );
+}

@@ -1,0 +1,110 @@
+import { realpathSync } from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
+import type { Command } from 'commander';
+import { loadSettings } from '../../agent/settings.ts';
+import { type InstalledService, installedService, isRoot } from '../../client/local-peer.ts';
+import {
+  hasSystemd,
+  installService,
+  serviceDataDir,
+  serviceStatus,
+  startService,
+  uninstallService,
+} from '../../features/install/peer-service.ts';
+import { renderUnit } from '../../features/install/unit.ts';
+import { readClusterKey } from '../../features/pairing/keys.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
+import { note, print } from '../../terminal/output.ts';
+import { takeJoinToken } from '../join-token.ts';
+
+const PATH_FLAGS = ['--config', '--cluster-key-file', '--data-dir'];
+/** These choose the engine, and the credentials for it and for registries. */
+const INHERITED_ENV = ['DOCKER_HOST', 'DOCKER_CONFIG', 'DOCKER_CERT_PATH', 'DOCKER_TLS_VERIFY'];
+
+const namedDataDir = (command: Command): string | undefined =>
+  command.optsWithGlobals<GlobalOptions>().dataDir ?? process.env.TASKORG_DATA_DIR;
+
+function splitToken(args: readonly string[]): ReturnType<typeof takeJoinToken> {
+  try {
+    return takeJoinToken(args);
+  } catch (cause) {
+    throw new TaskOrgError('invalid_input', (cause as Error).message, { cause });
+  }
+}
+
+/** Checks the peer's options as the peer will, and makes their paths absolute. */
+async function describeService(given: readonly string[], named: string | undefined): Promise<InstalledService> {
+  const args = given
+    .flatMap((arg) => (PATH_FLAGS.some((flag) => arg.startsWith(`${flag}=`)) ? arg.split(/=(.*)/s, 2) : arg))
+    .map((arg, i, all) => (PATH_FLAGS.includes(all[i - 1] ?? '') ? resolve(arg) : arg));
+  const { settings } = loadSettings(args, named ? { TASKORG_DATA_DIR: named } : {});
+  if (settings.clusterKeyFile !== '') await readClusterKey(settings.clusterKeyFile);
+  const dataDir = resolve(settings.dataDir || serviceDataDir());
+  const program = join(dirname(realpathSync(process.argv[1] ?? '')), 'task-org-peer.js');
+  return {
+    dataDir,
+    manager: (await hasSystemd()) ? 'systemd' : 'none',
+    command: [process.execPath, program, '--data-dir', dataDir, ...args],
+    env: Object.fromEntries(INHERITED_ENV.flatMap((name) => (process.env[name] ? [[name, process.env[name]]] : []))),
+  };
+}
+
+function installCommand(service: Command): void {
+  const command = service
+    .command('install [peer-options...]')
+    .description('install and start the peer as a systemd service; options for task-org-peer follow --')
+    .option('--print', 'print the unit and change nothing')
+    .option('--allow-background', 'if there is no systemd, run the peer as a background process')
+    .addHelpText(
+      'after',
+      examples('task-org service install', 'task-org service install -- --join TOKEN --label zone=attic'),
+    );
+  command.action(async (args: string[], options: { print?: boolean; allowBackground?: boolean }) => {
+    const { argv, token } = splitToken(args);
+    const wanted = await describeService(argv, namedDataDir(command));
+    if (options.print) return print(renderUnit(wanted, isRoot()).trimEnd());
+    if (wanted.manager === 'none' && !options.allowBackground)
+      throw new TaskOrgError('refused', `systemd is not running ${isRoot() ? 'on this machine' : 'for this user'}`, {
+        hint: 'add --allow-background, or have your own service manager run task-org-peer',
+      });
+    await installService(wanted, token);
+    print(`the peer is running in ${wanted.dataDir}`);
+    if (!isRoot()) note('warning: containers with volumes and the service network need root; see task-org doctor');
+    if (token === undefined) note('to add a new machine to a cluster, get its pairing code with: task-org node code');
+  });
+}
+
+export function serviceCommands(program: Command): void {
+  const service = program.command('service').description("run this machine's peer as a service");
+  const define = (name: string, description: string): Command =>
+    service
+      .command(name)
+      .description(description)
+      .addHelpText('after', examples(`task-org service ${name}`));
+  installCommand(service);
+  define('start', 'start the installed peer unless it is running').action(async () => {
+    const installed = installedService();
+    if (!installed)
+      throw new TaskOrgError('not_found', 'no service is installed for this user', {
+        hint: 'task-org service install',
+      });
+    await startService(installed);
+  });
+  define('uninstall', 'stop and back up the tasks, then remove the service; data is kept').action(async () => {
+    const installed = installedService();
+    if (!installed) return print('no service is installed for this user');
+    await uninstallService(installed);
+    print(`the service is removed; the data stays in ${installed.dataDir}`);
+  });
+  const status = define('status', 'show whether the peer is installed and running').addOption(
+    formatOption('table, or json'),
+  );
+  status.action(async ({ format }: { format: string }) => {
+    const found = await serviceStatus(namedDataDir(status) ?? serviceDataDir());
+    if (format === 'json') return print(JSON.stringify(found));
+    print(`service   ${found.installed ? `${found.program} (manager: ${found.manager})` : 'not installed'}`);
+    print(`peer      ${found.running ? 'running' : 'stopped'} in ${found.dataDir}`);
+    if (found.cluster) print(`cluster   ${found.cluster.clusterId}`);
+  });
+}

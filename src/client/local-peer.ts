@@ -1,0 +1,39 @@
+import { readFileSync } from 'node:fs';
+import { homedir } from 'node:os';
+import { join } from 'node:path';
+import { isRunning, readProcessFile } from '../adapters/process/process-file.ts';
+
+/** What `task-org service install` set up. */
+export interface InstalledService {
+  readonly dataDir: string;
+  readonly manager: 'systemd' | 'none';
+  /** Node, the peer's program and its arguments. */
+  readonly command: readonly string[];
+  readonly env: Readonly<Record<string, string>>;
+}
+
+export const isRoot = (): boolean => process.getuid?.() === 0;
+export const homeDataDir = (): string => join(homedir(), '.task-org');
+export const configDir = (system = isRoot()): string =>
+  system ? '/etc' : process.env.XDG_CONFIG_HOME || join(homedir(), '.config');
+export const serviceFile = (system = isRoot()): string => join(configDir(system), 'task-org', 'service.json');
+
+export function installedService(system = isRoot()): InstalledService | undefined {
+  try {
+    const service = JSON.parse(readFileSync(serviceFile(system), 'utf8')) as InstalledService;
+    return typeof service.dataDir === 'string' && Array.isArray(service.command) ? service : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+export function supervisorPid(dataDir: string): number | undefined {
+  const supervisor = readProcessFile(join(dataDir, 'run', 'boot.lock'));
+  return supervisor && isRunning(supervisor) ? supervisor.pid : undefined;
+}
+
+/** A peer that runs in ~/.task-org, else this user's service, else the system's. */
+export function defaultDataDir(): string {
+  if (supervisorPid(homeDataDir()) !== undefined) return homeDataDir();
+  return (installedService() ?? installedService(true))?.dataDir ?? homeDataDir();
+}

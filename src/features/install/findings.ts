@@ -1,0 +1,82 @@
+import type { SelfTestResult } from '../../model/boot-protocol.ts';
+
+export interface Finding {
+  readonly check: string;
+  readonly status: 'ok' | 'warning' | 'error';
+  readonly detail: string;
+  readonly remedy?: string;
+}
+
+export const ok = (check: string, detail: string): Finding => ({ check, status: 'ok', detail });
+export const warning = (check: string, detail: string, remedy: string): Finding => ({
+  check,
+  status: 'warning',
+  detail,
+  remedy,
+});
+export const error = (check: string, detail: string, remedy: string): Finding => ({
+  check,
+  status: 'error',
+  detail,
+  remedy,
+});
+
+/** From the engine's /version and /info. */
+export interface EngineFacts {
+  readonly Version: string;
+  readonly ApiVersion: string;
+  readonly Components?: readonly { readonly Name: string }[];
+  readonly SecurityOptions?: readonly string[] | null;
+  readonly OperatingSystem?: string;
+}
+
+const MIN_API_MINOR = 41;
+const USE_DOCKER = 'use a Docker Engine that runs as root on this machine';
+const LIMITED = 'containers with volumes and the service network are not supported';
+
+export function judgeEngine(engine: EngineFacts, dockerHost = ''): Finding {
+  if (engine.Components?.some(({ Name }) => /podman/i.test(Name)))
+    return warning('engine', `Podman ${engine.Version} is untested; ${LIMITED}`, USE_DOCKER);
+  if (Number(engine.ApiVersion.split('.')[1]) < MIN_API_MINOR)
+    return error('engine', `Docker ${engine.Version} is too old`, 'install Docker 20.10 or newer');
+  if (engine.SecurityOptions?.includes('name=rootless'))
+    return warning('engine', `Docker is rootless: ${LIMITED}`, USE_DOCKER);
+  if (
+    engine.OperatingSystem?.includes('Docker Desktop') ||
+    /^(ssh|tcp|https?):\/\/(?!127\.|localhost)/.test(dockerHost)
+  )
+    return warning('engine', `Docker is remote or in a virtual machine: ${LIMITED}`, USE_DOCKER);
+  return ok('engine', `Docker ${engine.Version}`);
+}
+
+export function judgePlatform(platform: string, isRoot: boolean): Finding {
+  if (platform !== 'linux')
+    return warning(
+      'platform',
+      'exclusive tasks (the default with volumes) and the service network need Linux',
+      'use this machine as a client or witness, or run the peer in a Linux virtual machine',
+    );
+  if (isRoot) return ok('platform', 'Linux, as root');
+  return warning(
+    'platform',
+    'containers with volumes, the service network and ports below 1024 need root',
+    'run the peer as root, or use process tasks',
+  );
+}
+
+export function judgeFencing(test: SelfTestResult, hasDelegatedCgroup: boolean): Finding {
+  if (test.ok) return ok('cgroups', 'containers and processes can be fenced');
+  if (!test.processGroup)
+    return error('cgroups', `no exclusive tasks: ${test.problems.join('; ')}`, 'run the peer as root on Linux');
+  if (hasDelegatedCgroup)
+    return warning(
+      'cgroups',
+      'no exclusive containers; process tasks are fenced in a delegated cgroup',
+      'run the peer as root',
+    );
+  return warning(
+    'cgroups',
+    'no exclusive containers; process tasks are fenced by killing their process group, which a child that calls setsid escapes',
+    'run the peer as root with writable cgroups, or as a user service: task-org service install',
+  );
+}

@@ -1,0 +1,44 @@
+import type { InstalledService } from '../../client/local-peer.ts';
+import { EXIT_CONFIGURATION } from '../../model/boot-protocol.ts';
+
+export const UNIT = 'task-org-peer.service';
+
+/** Quoting as in systemd.syntax(7); `%` starts a specifier. */
+const quote = (word: string): string =>
+  /^[\w/.=:,+-]+$/.test(word) ? word : JSON.stringify(word).replaceAll('%', '%%');
+/** Variables are expanded in arguments, but not in the program's path. */
+const commandLine = (words: readonly string[]): string =>
+  words.map((word, i) => quote(i === 0 ? word : word.split('$').join('$$'))).join(' ');
+
+export function renderUnit({ command, dataDir, env }: InstalledService, system: boolean): string {
+  const environment = Object.entries(env).map(([name, value]) => `Environment=${quote(`${name}=${value}`)}\n`);
+  return `# Written by: task-org service install
+[Unit]
+Description=task-org peer
+# At shutdown the peer stops before these, and so can still back its tasks up.
+After=network.target docker.service
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart=${commandLine(command)}
+# Kills a hung agent, and replaces the guard if it died.
+ExecStopPost=${commandLine([...command.slice(0, 2), '--data-dir', dataDir, '--after-stop'])}
+${environment.join('')}Restart=on-failure
+RestartSec=1
+RestartPreventExitStatus=${EXIT_CONFIGURATION}
+# Tasks, the DNS sidecar and the guard that enforces leases must outlive the peer.
+KillMode=process
+OOMPolicy=continue
+WatchdogSec=30
+WatchdogSignal=SIGKILL
+NotifyAccess=all
+# The peer itself limits a shutdown to 10 minutes.
+TimeoutStopSec=610
+TasksMax=infinity
+CPUWeight=1000
+IOWeight=1000
+
+[Install]
+WantedBy=${system ? 'multi-user' : 'default'}.target
+`;
+}

@@ -1,0 +1,65 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { type ApiContext, proposeOrThrow } from '../../services/api/context.ts';
+import { quorumOf } from '../../services/api/views.ts';
+import type { FeatureContext } from '../context.ts';
+import { whyNeeded } from './core.ts';
+
+export const METHOD_LEAVE = 'node.leave';
+const TIMEOUT_MS = 30_000;
+const ROTATION_ATTEMPTS = 5;
+
+const refused = (reason: string, hint: string): TaskOrgError =>
+  new TaskOrgError('refused', `this machine cannot leave: ${reason}`, { hint });
+
+/** Throws unless the cluster can carry on without this peer. Returns a member that will remove it. */
+export function checkLeave({ driver: { peer } }: FeatureContext): NodeId {
+  const state = peer.state();
+  if (state.peers.size === 1) throw refused('it is the only member', 'stop it with task-org-peer --shutdown');
+  if (!clusterSupports(state, 8))
+    throw refused('some members are not upgraded', 'drain and stop it, then run task-org node rm on another machine');
+  const other = [...state.peers.keys()].find((id) => id !== peer.self && peer.members().get(id)?.status === 'alive');
+  const { voters } = peer.consensus().membership;
+  const { alive, needed } = quorumOf(peer);
+  const ownVote = voters.length > 1 && voters.includes(peer.self) ? 1 : 0;
+  if (other === undefined || alive - ownVote < needed)
+    throw refused(
+      'the others would have no majority',
+      'start the missing machines, or remove them with task-org node rm',
+    );
+  return other;
+}
+
+export async function leave(ctx: FeatureContext, force: boolean): Promise<void> {
+  const { peer } = ctx.driver;
+  const other = checkLeave(ctx);
+  const reason = force ? undefined : whyNeeded(peer.state(), peer.self);
+  if (reason !== undefined)
+    throw new TaskOrgError('busy', `this machine cannot leave: ${reason}`, {
+      retryable: true,
+      hint: 'move or remove that first, or add --force; to stay, run task-org node undrain',
+    });
+  await ctx.membership.leave(async () => {
+    const { voters, outgoing } = peer.consensus().membership;
+    if (outgoing !== null || voters.every((id) => id === peer.self))
+      throw refused('its vote has not passed to another machine', 'try again');
+    await ctx.transport.request(other, METHOD_LEAVE, new Uint8Array(), { timeoutMs: TIMEOUT_MS });
+  });
+}
+
+/** Runs on a member that stays, since the one that leaves must not choose the next secret. */
+export async function removeMember(api: ApiContext, nodeId: NodeId): Promise<Uint8Array> {
+  await proposeOrThrow(api, 'node leave', { type: 'peer.remove', nodeId });
+  for (let attempt = 1; ; attempt++) {
+    try {
+      await api.rotateSecret();
+      return new Uint8Array();
+    } catch (error) {
+      api.log.warn({ attempt, error: String(error) }, 'cluster secret not rotated after a member left');
+      if (attempt === ROTATION_ATTEMPTS) throw error;
+      await sleep(1000);
+    }
+  }
+}

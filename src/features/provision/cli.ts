@@ -1,0 +1,56 @@
+import { realpathSync } from 'node:fs';
+import { resolve } from 'node:path';
+import type { Command } from 'commander';
+import { readTextFile } from '../../adapters/host/text-file.ts';
+import { examples, formatOption, whole } from '../../terminal/command.ts';
+import { confirm } from '../../terminal/confirm.ts';
+import { note, printList } from '../../terminal/output.ts';
+
+const OPERATIONS = [
+  ['up', 'install, start and join the machines of a hosts file over SSH'],
+  ['upgrade', "apply this release and the file's options to one machine at a time"],
+  ['down', 'stop the tasks and peers of a hosts file; data is kept'],
+] as const;
+
+interface Options {
+  readonly file: string;
+  readonly sshConfig?: string;
+  readonly timeout: number;
+  readonly format: string;
+  readonly yes?: boolean;
+}
+
+async function provision(operation: (typeof OPERATIONS)[number][0], options: Options): Promise<void> {
+  const hosts = (await import('./model.ts')).parseHosts(readTextFile(options.file), options.file);
+  if (operation === 'down') await confirm(`Stop all tasks and peers on the hosts of ${options.file}?`, options.yes);
+  const release = (await import('./release.ts')).localRelease(resolve(realpathSync(process.argv[1] ?? ''), '../..'));
+  const { sshMachine } = await import('./ssh-machine.ts');
+  const machines = hosts.map((host) => sshMachine(host, release, options.sshConfig, note));
+  const items = await (await import('./operations.ts'))[operation](machines, options.timeout * 1000);
+  printList(
+    { items },
+    [
+      { title: 'HOST', value: (row) => row.host },
+      { title: 'RESULT', value: (row) => row.result },
+      { title: 'DETAIL', value: (row) => row.detail },
+    ],
+    (row) => row.host,
+    options,
+  );
+  if (items.some(({ result }) => result === 'failed')) process.exitCode = 1;
+}
+
+export function provisionCommands(cluster: Command): void {
+  for (const [operation, description] of OPERATIONS) {
+    const command = cluster
+      .command(operation)
+      .description(description)
+      .option('-f, --file <file>', 'the hosts file', 'hosts.yaml')
+      .option('-F, --ssh-config <file>', 'ssh configuration to use instead of ~/.ssh/config')
+      .addOption(formatOption('table, or json (one object a line)'))
+      .addHelpText('after', examples(`task-org cluster ${operation} -f hosts.yaml`))
+      .action((options: Options) => provision(operation, options));
+    if (operation === 'down') command.option('-y, --yes', 'do not ask for confirmation');
+    else command.option('--timeout <seconds>', 'maximum wait for each machine to become ready', whole(1), 120);
+  }
+}

@@ -1,0 +1,73 @@
+import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
+import { namedDataDir } from '../../../src/cli/peer-data-dir.ts';
+import { checkDisk, checkPorts, checkTools } from '../../../src/features/install/checks.ts';
+import { judgeEngine } from '../../../src/features/install/findings.ts';
+import { renderUnit, UNIT } from '../../../src/features/install/unit.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+
+const dir = mkdtempSync(join(tmpdir(), 'task-org-install-'));
+afterAll(() => rmSync(dir, { recursive: true }));
+const node = join(dir, 'my 100% node');
+const unit = renderUnit(
+  {
+    manager: 'systemd',
+    dataDir: '/data',
+    env: { DOCKER_CONFIG: '/a b' },
+    command: [node, '/peer.js', '--label', 'a="$B"\n%h'],
+  },
+  true,
+);
+
+it('the unit keeps arguments literal and stops only the supervisor', () => {
+  expect(unit).toContain('/peer.js --label "a=\\"$$B\\"\\n%%h"\n');
+  expect(unit).toContain('\nKillMode=process\n');
+});
+
+it.skipIf(lacks('program:systemd-analyze'))('systemd accepts the unit', () => {
+  symlinkSync(process.execPath, node);
+  writeFileSync(join(dir, UNIT), unit);
+  const { status, stderr } = spawnSync('systemd-analyze', ['verify', join(dir, UNIT)], { encoding: 'utf8' });
+  expect(stderr).not.toContain(UNIT);
+  expect(status, stderr).toBe(0);
+});
+
+it.each([
+  [{}, 'ok', 'Docker 28'],
+  [{ Components: [{ Name: 'Podman Engine' }] }, 'warning', 'Podman'],
+  [{ SecurityOptions: ['name=rootless'] }, 'warning', 'rootless'],
+  [{ OperatingSystem: 'Docker Desktop' }, 'warning', 'virtual machine'],
+  [{ ApiVersion: '1.40' }, 'error', 'too old'],
+])('doctor judges the engine %j', (facts, status, detail) => {
+  expect(judgeEngine({ Version: '28', ApiVersion: '1.50', ...facts })).toMatchObject({
+    status,
+    detail: expect.stringContaining(detail),
+  });
+});
+
+it('doctor finds a taken port, a missing tool and an unusable directory', async () => {
+  const server = createServer().listen(0, '127.0.0.1');
+  onTestFinished(() => void server.close());
+  await once(server, 'listening');
+  const [port] = await checkPorts([`/ip4/127.0.0.1/tcp/${(server.address() as AddressInfo).port}`], false);
+  expect(port).toMatchObject({ status: 'error', detail: expect.stringContaining('EADDRINUSE') });
+  expect(checkTools(dir).map(({ remedy }) => remedy)).toContain('install the package nftables');
+  expect(checkDisk(join(import.meta.filename, 'data')).status).toBe('error');
+});
+
+it('dataDir in a settings file applies, unless that would abandon an existing peer', async () => {
+  vi.stubEnv('HOME', dir);
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const args = ['--config', join(dir, 'peer.yaml')];
+  writeFileSync(join(dir, 'peer.yaml'), `dataDir: ${dir}/data`);
+  expect(await namedDataDir([...args, '--shutdown'], {})).toBe(`${dir}/data`);
+  expect(await namedDataDir(args, { TASKORG_DATA_DIR: '/other' })).toBe('/other');
+  mkdirSync(join(dir, '.task-org'));
+  writeFileSync(join(dir, '.task-org/identity.key'), '');
+  expect(await namedDataDir(args, {})).toBe(join(dir, '.task-org'));
+});
