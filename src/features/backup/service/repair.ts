@@ -1,6 +1,6 @@
 import { holdersFor, storeCandidates } from '../../../core/backup/holders.ts';
 import { DEFAULT_COPIES, runsOn as runnerOf } from '../../../core/backup/recovery-estimate.ts';
-import { backupsHeldBy, repairNeeded } from '../../../core/backup/repair.ts';
+import { backupsHeldBy, type Repair, repairNeeded } from '../../../core/backup/repair.ts';
 import type { DataSetRecord } from '../../../model/backups.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { askedLately } from './chunk-exchange.ts';
@@ -38,6 +38,12 @@ export async function refillBackups(room: BackupContext, signal: AbortSignal): P
   }
 }
 
+/** A drained machine may be about to leave. Backups that only it holds go to any other, even the one that runs the task. */
+function strandedHere({ peer }: BackupContext, set: DataSetRecord, healthy: ReadonlySet<NodeId>): Repair[] {
+  if (peer.state().peers.get(peer.self)?.availability !== 'drain') return [];
+  return repairNeeded(set, healthy, 2, null).filter(({ from }) => from.includes(peer.self));
+}
+
 async function repairSet(
   room: BackupContext,
   set: DataSetRecord,
@@ -47,17 +53,14 @@ async function repairSet(
   const { peer, exchange, log, clock, newcomers } = room;
   const task = peer.state().tasks.get(set.taskId);
   const runsOn = runnerOf(peer.state(), set);
-  for (const { root, missing, from } of repairNeeded(
-    set,
-    healthy,
-    task?.spec.backup?.copies ?? DEFAULT_COPIES,
-    runsOn,
-  )) {
+  const needed = repairNeeded(set, healthy, task?.spec.backup?.copies ?? DEFAULT_COPIES, runsOn);
+  const stranded = needed.length === 0 ? strandedHere(room, set, healthy) : [];
+  for (const { root, missing, from } of [...needed, ...stranded]) {
     const alive = from.filter((id) => id === peer.self || peer.members().get(id)?.status === 'alive').sort();
     const sees = runsOn !== null && alive.includes(runsOn) ? runsOn : alive[0];
     if (sees !== peer.self) continue;
     const candidates = storeCandidates(peer.state(), peer.facts(), (id) => peer.members().get(id)?.status === 'alive');
-    const exclude = new Set(runsOn === null ? from : [...from, runsOn]);
+    const exclude = new Set(runsOn === null || stranded.length > 0 ? from : [...from, runsOn]);
     const added: NodeId[] = [];
     const begun = clock.mono();
     for (const to of holdersFor(set.id, candidates, missing, exclude)) {
