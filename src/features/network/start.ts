@@ -50,8 +50,8 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
     routes: (app, api) => networkRoutes(app, api, directory),
     problems: () =>
       [...refusals, ...(reconciler?.problems ?? [])].slice(0, MAX_PROBLEMS).map((problem) => PROBLEM_PREFIX + problem),
-    preStart: async (replica) => {
-      if (reconciler !== undefined) return reconciler.attach(replica);
+    preStart: async (replica, { signal }) => {
+      if (reconciler !== undefined) return reconciler.attach(replica, signal);
       if (replica.spec.address === undefined) return replica;
       throw new TaskOrgError(
         'runtime_failed',

@@ -25,6 +25,7 @@ import { type Device, lanAddresses, readDevices, readRoutes } from './host.ts';
 import { isUdpPortFree } from './ingress-ports.ts';
 import { batch, messageOf, requirePrograms, run } from './programs.ts';
 import { hasWireguard, type KeyPair, loadKeys, syncTunnel, tunnelsAmong } from './tunnel.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 
 const FIRST_PORT = 7500;
 const PORTS = 400;
@@ -40,6 +41,8 @@ export class MachineLink {
   /** Undefined until the machine has been set up. */
   topology: Topology | undefined;
   problems: readonly string[] = [];
+  /** The last attempt failed for a passing reason, such as an election. */
+  isDelayed = false;
   readonly #ctx: FeatureContext;
   readonly #dir: string;
   readonly #seed: number;
@@ -57,11 +60,12 @@ export class MachineLink {
 
   /** Never rejects: what failed is in `problems`. */
   async sync(): Promise<void> {
-    const problems: string[] = [];
-    const report = (error: unknown): void => void problems.push(messageOf(error));
+    const errors: unknown[] = [];
+    const report = (error: unknown): void => void errors.push(error);
     await this.#sync(report).catch(report);
-    if (problems.length > 0) this.#applied = '';
-    this.problems = problems;
+    if (errors.length > 0) this.#applied = '';
+    this.problems = errors.map(messageOf);
+    this.isDelayed = errors.some((error) => error instanceof TaskOrgError && error.retryable);
   }
 
   /** The kernel drops our routes together with their source address, the gateway. */
@@ -155,7 +159,8 @@ export class MachineLink {
       configure.create(this.#meta(), { values: { range, port, transport, ...given }, overwrite: false }),
     );
     const config = completeConfig(this.#state);
-    if (config === undefined) throw new Error("waiting for the cluster's network settings");
+    if (config === undefined)
+      throw new TaskOrgError('busy', "waiting for the cluster's network settings", { retryable: true });
     return config;
   }
 
@@ -185,6 +190,8 @@ export class MachineLink {
   }
 
   async #propose(command: Command): Promise<void> {
-    expectOk(await this.#ctx.driver.propose(command), 'registration');
+    const { index } = expectOk(await this.#ctx.driver.propose(command), 'registration');
+    if (this.#state.applied < index)
+      throw new TaskOrgError('busy', 'waiting for the records to catch up', { retryable: true });
   }
 }

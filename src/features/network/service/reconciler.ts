@@ -21,6 +21,7 @@ import { IngressPorts } from './ingress-ports.ts';
 import { MachineLink } from './machine-link.ts';
 import { messageOf } from './programs.ts';
 import { loadView, type SavedView, saveView } from './saved-view.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 /** How soon a firewall reload, an engine restart or a new host address is noticed. */
 const CHECK_MS = 5000;
@@ -28,6 +29,8 @@ const CHECK_MS = 5000;
 const DEBOUNCE_MS = 10;
 /** A starting replica shows in the facts well within this time. */
 const RESERVATION_MS = 5000;
+const JOIN_TIMEOUT_MS = 20_000;
+const JOIN_RETRY_MS = 500;
 
 const cannotStart = (message: string): TaskOrgError => new TaskOrgError('runtime_failed', message, { retryable: true });
 
@@ -103,7 +106,7 @@ export class Reconciler {
   }
 
   /** Gives a container its address, and puts its rules in place before it sends its first packet. */
-  async attach(replica: DesiredReplica): Promise<DesiredReplica> {
+  async attach(replica: DesiredReplica, signal: AbortSignal): Promise<DesiredReplica> {
     const { spec, taskId, slot } = replica;
     if (spec.address !== undefined)
       await deviceFor(spec.address).catch((error: unknown) => {
@@ -112,7 +115,7 @@ export class Reconciler {
     if (networkMode(spec) !== 'bridge') return replica;
     let bridge = this.#topology() && (await this.#link.bridge.inspect());
     if (bridge === undefined) {
-      await this.#syncLink();
+      await this.#join(signal);
       bridge = this.#topology() && (await this.#link.bridge.inspect());
     }
     const topology = this.#topology();
@@ -150,6 +153,16 @@ export class Reconciler {
     if (!isOurs) return;
     await this.#table.remove();
     await this.#link.remove();
+  }
+
+  /** A container that starts outside the service network stays there, so a passing failure is worth waiting out. */
+  async #join(signal: AbortSignal): Promise<void> {
+    const giveUpAt = this.#ctx.clock.mono() + JOIN_TIMEOUT_MS;
+    await this.#syncLink();
+    while (this.#topology() === undefined && this.#link.isDelayed && this.#ctx.clock.mono() < giveUpAt) {
+      await sleep(JOIN_RETRY_MS, undefined, { signal });
+      await this.#syncLink();
+    }
   }
 
   #topology(): Topology | undefined {
