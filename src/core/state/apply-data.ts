@@ -228,6 +228,9 @@ const noSuch = (set: DataSetId, root: string): ApplyResult => refused('not_found
 export function backupDrop(c: Change, { set, roots, all }: Of<'backup.drop'>): ApplyResult {
   const known = c.state.dataSets.get(set);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
+  for (const { spec } of c.state.tasks.values())
+    if (spec.volumes.some(({ seed }) => seed !== undefined && dataSetOf(seed, 0) === set))
+      return refused('refused', `${set} holds project files that a task mounts; remove its stack first`);
   if (all) {
     deleteDataSet(c, known);
     addEvent(c, 'backup.dropped', set, `all backups of ${set} discarded`);

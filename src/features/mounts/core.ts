@@ -8,8 +8,9 @@ import { taskId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { BackupSchema, CLOSED, DataSetIdSchema, Str, TaskIdSchema, Whole } from '../../model/record-schemas.ts';
 import { SEED_PATTERN } from '../../model/task-mounts.ts';
+import { specsInUse } from '../rollout/model.ts';
 
-/** Versions of one bind that no task uses, kept for rollbacks. */
+/** Versions of one bind that are kept although no task or revision uses them. */
 const UNUSED_SEEDS_KEPT = 10;
 export const CONFLICTS_NAMED = 20;
 
@@ -60,9 +61,8 @@ export const removeSeeds = defineCommand({
 });
 
 function pruneSeeds(change: Change, prefix: string, keep: number): void {
-  const { tasks, dataSets } = change.state;
-  const versions = [...tasks.values()].flatMap((task) => [task, ...(task.rollout?.held ?? [])]);
-  const names = versions.flatMap(({ spec }) => [spec.name, ...spec.volumes.flatMap((v) => v.seed ?? [])]);
+  const { dataSets } = change.state;
+  const names = specsInUse(change.state).flatMap((spec) => [spec.name, ...spec.volumes.flatMap((v) => v.seed ?? [])]);
   const used = new Set(names.map((name) => dataSetOf(name, 0)));
   const order = (set: DataSetRecord): number => newestBackup(set)?.generation.g ?? 0;
   const unused = [...dataSets.values()].filter(({ id }) => id.startsWith(prefix) && !used.has(id));

@@ -3,7 +3,6 @@ import { dirname, join } from 'node:path';
 import { DEFAULT_COPIES } from '../../core/backup/recovery-estimate.ts';
 import { type BackupRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { isImageVolumePart } from '../../model/image-volumes.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import { commit } from '../backup/service/back-up.ts';
 import type { BackupContext } from '../backup/service/context.ts';
@@ -103,6 +102,7 @@ export async function arrangeVolumes(
     return true;
   });
   if (homeless.length === 0) return [];
+  await checkNotRetained(ctx, project, homeless, signal);
   const stored = await storedData(ctx, project, signal);
   const sourceOf = ({ volume }: Holding) => stored.find(({ parts }) => parts.includes(`volume/${volume}`));
   const moves = homeless.flatMap((holding) => {
@@ -118,11 +118,11 @@ export async function arrangeVolumes(
     });
     await replaceParts(ctx, task, new Map(copies), signal);
   }
-  // Only after every copy is recorded. A restore rejects a backup with volumes that its task does not declare.
+  // Only after every copy is recorded. The former holder must not carry an outdated version along.
   for (const { name, parts } of stored) {
     const declared = wanted.filter(({ task }) => task === name).map(({ volume }) => `volume/${volume}`);
     const extra = parts.filter(
-      (part) => part.startsWith('volume/') && !isImageVolumePart(part) && !declared.includes(part),
+      (part) => wanted.some(({ volume }) => part === `volume/${volume}`) && !declared.includes(part),
     );
     if (declared.length === 0 || extra.length === 0) continue;
     const present = await partsIn(ctx, newestOf(ctx, name), signal);
@@ -132,6 +132,24 @@ export async function arrangeVolumes(
     await replaceParts(ctx, name, changes, signal);
   }
   return homeless.filter((holding) => sourceOf(holding) === undefined).map(({ volume }) => volume);
+}
+
+/** A task keeps the data of a volume that it no longer mounts. Another task would start that volume empty. */
+async function checkNotRetained(
+  ctx: BackupContext,
+  project: string,
+  homeless: readonly Holding[],
+  signal: AbortSignal,
+): Promise<void> {
+  for (const { spec } of [...ctx.peer.state().tasks.values()]) {
+    if (spec.stack !== project) continue;
+    const foreign = homeless.filter(
+      ({ task, volume }) => task !== spec.name && !ownDataVolumes(spec).some(({ name }) => name === volume),
+    );
+    const parts = foreign.length === 0 ? [] : await partsIn(ctx, newestOf(ctx, spec.name), signal);
+    const retained = foreign.find(({ volume }) => parts.includes(`volume/${volume}`));
+    if (retained !== undefined) throw mustBeDown(retained, spec.name);
+  }
 }
 
 /** What removed tasks of the project have left, newest first. */

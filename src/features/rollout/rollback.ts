@@ -7,6 +7,8 @@ import { untilGone } from '../../services/api/stop-task.ts';
 import { checkKeptData, rollBackTask } from './core/commands.ts';
 import { historyOf, previousRevision, revisionOf, specOf } from './core/history.ts';
 import { sameReplicas } from './model.ts';
+import { referencesOf } from '../../model/task-secrets.ts';
+import { SECRET_TABLES } from '../secrets/model.ts';
 
 /** Returns a task to an earlier revision. With data, everything that writes to it is stopped first, and started again. */
 export async function rollBack(
@@ -27,6 +29,11 @@ export async function rollBack(
       { hint },
     );
   if (!withData && sameReplicas(task.spec, { ...spec, name })) return { revision: target.revision, changed: false };
+  for (const { kind, source } of referencesOf(spec))
+    if (SECRET_TABLES[kind].get(state, source) === undefined)
+      throw new TaskOrgError('refused', `revision ${target.revision} of ${name} uses the removed ${kind} ${source}`, {
+        hint: `create it again first: task-org ${kind} create ${source} FILE`,
+      });
   const obstacle = withData ? checkKeptData(state, target) : undefined;
   if (obstacle !== undefined) throw new TaskOrgError('refused', `task ${name}: ${obstacle.reason}`, { hint });
   const writers = withData

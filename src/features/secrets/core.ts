@@ -62,7 +62,7 @@ function removeUnused(
   matches: (record: SecretRecord) => boolean,
   keepNewest: number,
 ): void {
-  const users = usersOf(change.state, kind);
+  const users = usersOf(change.state, kind, { withHistory: true });
   const unused = [...SECRET_TABLES[kind].all(change.state).values()]
     .filter((record) => matches(record) && !users.has(record.name))
     .sort((a, b) => b.createdAt - a.createdAt || (a.name < b.name ? -1 : 1));

@@ -4,6 +4,7 @@ import type { ClusterState } from '../../core/state/types.ts';
 import { Bytes, CLOSED, Str, Whole } from '../../model/record-schemas.ts';
 import { referencesOf, type SecretKind, SecretName } from '../../model/task-secrets.ts';
 import { NAME_PATTERN } from '../../model/task-spec.ts';
+import { histories, revisionSpecs, rollouts } from '../rollout/model.ts';
 
 export const SECRET_LIMITS = {
   /** With its metadata, a value fits in one command. */
@@ -36,11 +37,20 @@ export const SECRET_TABLES = {
   config: defineRecord({ prefix: 'config', schema: SecretRecord, since: 8, exported: true }),
 };
 
-/** Names of tasks, by the name of the secret or config that they use. */
-export function usersOf(state: ClusterState, kind: SecretKind): Map<string, Set<string>> {
+/**
+ * Names of tasks, by the name of the secret or config that they use. An update also uses the specs that still run, and the one
+ * that a failure returns to. `withHistory` adds every revision that a rollback could choose.
+ */
+export function usersOf(state: ClusterState, kind: SecretKind, { withHistory = false } = {}): Map<string, Set<string>> {
   const users = new Map<string, Set<string>>();
-  // During an update, some replicas still run an earlier spec.
-  for (const { spec } of [...state.tasks.values()].flatMap((task) => [task, ...(task.rollout?.held ?? [])]))
+  const specs = [...state.tasks.values()].flatMap(({ id, spec, rollout }) => [
+    spec,
+    ...(rollout?.held ?? []).map((held) => held.spec),
+    ...(histories.get(state, id) ?? [])
+      .filter(({ revision }) => withHistory || revision === rollouts.get(state, id)?.fallback)
+      .flatMap(({ revision }) => revisionSpecs.get(state, `${id}.${revision}`) ?? []),
+  ]);
+  for (const spec of specs)
     for (const { source } of referencesOf(spec).filter((reference) => reference.kind === kind))
       users.set(source, (users.get(source) ?? new Set<string>()).add(spec.name));
   return users;

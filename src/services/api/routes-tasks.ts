@@ -18,7 +18,7 @@ import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyV
 import { findTask, knowledge, type Look, look, oldestFactMs, viewDecisions, viewTask, viewWaiting } from './views.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { withoutExplicitSignal } from '../../model/stop-signal.ts';
-import { reusedVolumeWarnings } from './volume-warnings.ts';
+import { hiddenVolumeWarnings, reusedVolumeWarnings } from './volume-warnings.ts';
 
 /** A submission nobody could settle is given up after this (protocol default). */
 export const SUBMISSION_EXPIRY_MS = 24 * 3_600_000;
@@ -140,7 +140,13 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const spec = await ctx.images.resolve(parseTask(ctx, request.body), task.spec);
       if (isDeepStrictEqual(stored(spec), stored(task.spec)))
         return { index: peer.state().applied, copies: 0, changed: false };
-      return proposeOrThrow(ctx, `task ${task.spec.name}`, { type: 'task.update', taskId: task.id, spec });
+      const warnings = hiddenVolumeWarnings(task, spec);
+      const change = await proposeOrThrow(ctx, `task ${task.spec.name}`, {
+        type: 'task.update',
+        taskId: task.id,
+        spec,
+      });
+      return { ...change, ...(warnings.length > 0 && { warnings }) };
     },
   );
 

@@ -199,6 +199,7 @@ export const ChangeView = Type.Object({
   index: Type.Number({ description: 'log index of the change' }),
   copies: Type.Number({ description: 'machines known to hold it; 1 = this one change would die with its machine' }),
   changed: Type.Boolean({ description: 'false: everything was so already, nothing was committed' }),
+  warnings: Type.Optional(Type.Array(Type.String())),
 });
 export type ChangeView = Static<typeof ChangeView>;
 

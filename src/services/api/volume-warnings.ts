@@ -1,6 +1,7 @@
 import type { TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
+import { cleanPath } from '../../model/task-container.ts';
 
 const TASKS_NAMED = 3;
 
@@ -17,4 +18,13 @@ export function reusedVolumeWarnings(tasks: Iterable<Pick<TaskRecord, 'spec'>>, 
       const others = `${[...names].slice(0, TASKS_NAMED).join(', ')}${more}`;
       return `volumes are per task: ${spec.name} gets its own volume '${volume}' and does not share it with ${others}`;
     });
+}
+
+/** An update that mounts a volume where the task had one from its image hides the files that were written there. */
+export function hiddenVolumeWarnings(before: TaskRecord | undefined, { name, volumes }: TaskSpec): string[] {
+  return (before?.imageVolumes ?? []).flatMap(({ path }) => {
+    const volume = volumes.find((one) => cleanPath(one.path) === path);
+    if (volume === undefined) return [];
+    return `${name}: the volume '${volume.name}' does not get the files that are in the image's volume ${path}. They are kept; to carry them over, run task-org volume cp ${name}:${path} DIR on the previous revision, and copy them back after the update`;
+  });
 }

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { ChangeView, SubmitView, TaskView } from '../../../services/api/schemas.ts';
 import { examples, whole, withClient } from '../../../terminal/command.ts';
-import { type Listing, print } from '../../../terminal/output.ts';
+import { type Listing, print, printWarnings } from '../../../terminal/output.ts';
 import { readDocuments, readInput } from './documents.ts';
 import { waitForTask } from './wait.ts';
 import { applyCompose, isComposeText } from '../../../features/compose/cli/apply.ts';
@@ -33,9 +33,9 @@ export function applyCommand(program: Command): void {
         const existing = byName.get(name);
         let done = 'created';
         if (existing) {
-          done = (await client.json<ChangeView>('PUT', `/v1/tasks/${existing.id}`, document)).changed
-            ? 'updated'
-            : 'unchanged';
+          const change = await client.json<ChangeView>('PUT', `/v1/tasks/${existing.id}`, document);
+          printWarnings(change.warnings ?? []);
+          done = change.changed ? 'updated' : 'unchanged';
           const { update } = done === 'updated' ? await client.get<TaskView>(`/v1/tasks/${existing.id}`) : existing;
           if (update?.status === 'updating' || update?.revision !== existing.update?.revision)
             updated.push(existing.id);

@@ -15,6 +15,7 @@ import {
 } from '../../../model/record-schemas.ts';
 import { NAME_PATTERN } from '../../../model/task-spec.ts';
 import { seal, unseal } from './recovery-key.ts';
+import { SEED_PATTERN } from '../../../model/task-mounts.ts';
 
 // One export: what anybody may know of it, and, sealed with the recovery key, what it is made of. dag-cbor of
 // {version, about, sealed}; sealed is zstd of dag-cbor.
@@ -53,6 +54,12 @@ const TaskSchema = Type.Object(
     image: Str(512),
     desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),
     data: Type.Array(DataSchema, { maxItems: LIMITS.replicasPerTask }),
+    /** Uploaded project files that it mounts. */
+    seeds: Type.Optional(
+      Type.Array(Type.Object({ name: Type.String({ pattern: SEED_PATTERN }), root: ChunkIdSchema }, CLOSED), {
+        maxItems: LIMITS.dataSets,
+      }),
+    ),
   },
   CLOSED,
 );
@@ -96,12 +103,13 @@ const checkFile = checker(Type.Object({ version: Whole(1), about: Type.Unknown()
 
 export function aboutOf({ tasks, images }: Manifest, at: About['at']): About {
   const sets = tasks.flatMap((task) => task.data);
+  const seeds = tasks.flatMap((task) => task.seeds ?? []);
   return {
     at,
     tasks: tasks.length,
     images: images.length,
     sizeBytes: sets.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),
-    whole: [...new Set([...sets.map(({ root }) => root), ...images.map(({ whole }) => whole)])],
+    whole: [...new Set([...[...sets, ...seeds].map(({ root }) => root), ...images.map(({ whole }) => whole)])],
   };
 }
 

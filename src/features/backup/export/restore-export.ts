@@ -117,11 +117,14 @@ async function checkChunks(dir: string, tasks: readonly ExportedTask[]): Promise
   for (const shelf of shelves.filter((name) => name.length === 2))
     for (const id of await readdir(join(chunksIn(dir), shelf))) if (isChunkName(id)) there.add(chunkDigest(id));
   const lacking: string[] = [];
-  for (const { name, data } of tasks)
-    for (const { slot, root } of data) {
+  for (const { name, data, seeds = [] } of tasks)
+    for (const { name: set, root } of [
+      ...data.map(({ slot, root }) => ({ name: `${name}.${slot}`, root })),
+      ...seeds,
+    ]) {
       const chunks = await readList(dir, root);
       const missing = chunks?.filter((id) => !there.has(chunkDigest(id))).length;
-      if (missing !== 0) lacking.push(`${name}.${slot} (${missing ?? 'all'} chunks)`);
+      if (missing !== 0) lacking.push(`${set} (${missing ?? 'all'} chunks)`);
     }
   if (lacking.length > 0)
     throw new TaskOrgError('refused', `nothing was changed: ${dir} lacks data of ${lacking.join(', ')}`, {
@@ -200,7 +203,7 @@ async function restoreTask(work: Work, task: ExportedTask): Promise<Restored['ta
 }
 
 /** True when an earlier restore had done it. */
-async function bringBack(work: Work, { name, document, desired, data }: ExportedTask): Promise<boolean> {
+async function bringBack(work: Work, { name, document, desired, data, seeds = [] }: ExportedTask): Promise<boolean> {
   const { client, manifest } = work;
   const id = await freeId(client, idPrefix(manifest.clusterId, name));
   const path = `/v1/tasks/${id}`;
@@ -217,6 +220,9 @@ async function bringBack(work: Work, { name, document, desired, data }: Exported
     const head: SnapshotHead = { dataKeys: manifest.dataKeys, root };
     await send(work, `${path}/snapshot?slot=${slot}`, head, root);
   }
+  for (const { name: seed, root } of seeds)
+    if (!before?.seeds?.some((one) => one.name === seed && one.root !== null))
+      await send(work, `/v1/import/seeds/${seed}`, { dataKeys: manifest.dataKeys, root }, root);
   if (desired === 'running') await client.json('POST', `${path}/start`);
   return isComplete && desired === 'stopped' && data.every(({ slot }) => isThere(slot));
 }

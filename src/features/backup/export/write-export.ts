@@ -2,7 +2,7 @@ import { mkdir, rm } from 'node:fs/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { chunkId } from '../../../model/backups.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
-import { toTaskOrgError } from '../../../model/errors.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { wallMs } from '../../../model/ids.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
 import type { ExportView } from '../routes/export.ts';
@@ -19,7 +19,7 @@ import {
   sealManifest,
 } from './manifest.ts';
 import type { ProgressReporter } from '../../../terminal/progress.ts';
-import { isReproducible, ownDataVolumes, SEED_PATTERN } from '../../../model/task-mounts.ts';
+import { ownDataVolumes, SEED_PATTERN } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 
 // Order: backups of what runs, chunks, the list of each snapshot's chunks, the manifest, and only then what no manifest needs any
@@ -130,10 +130,9 @@ function leftOutOf({ tasks, removed }: ExportView, { task, stack }: ExportOption
   };
   const off = tasks.filter((one) => !isKept(one)).map(({ name }) => `${name} (backup: off)`);
   for (const { name, document } of tasks) {
-    const { group, volumes } = document as Pick<TaskSpec, 'volumes' | 'group'>;
+    const { group } = document as Pick<TaskSpec, 'group'>;
     if (group !== undefined && !tasks.some((one) => one.name === group))
       off.push(`${name} (export its owner ${group})`);
-    if (volumes.some(isReproducible)) off.push(`${name} (read-only project files: compose up delivers them again)`);
   }
   const orphans = removed.filter((set) => !new RegExp(SEED_PATTERN).test(set.replace(/\.0$/, '')));
   return (task ?? stack) === undefined ? [...off, ...orphans.map((set) => `${set} (its task was removed)`)] : off;
@@ -192,6 +191,7 @@ async function exportTask(work: Work, task: TaskView): Promise<ExportedTask> {
     const exported = await exportData(work, task, one);
     if (exported !== undefined) data.push(exported);
   }
+  const seeds = await exportSeeds(work, task);
   const { image } = document as { readonly image?: string };
   return {
     name,
@@ -199,7 +199,28 @@ async function exportTask(work: Work, task: TaskView): Promise<ExportedTask> {
     image: image === undefined || image.includes('@') ? '' : normalizeImage(image),
     desired: desired as ExportedTask['desired'],
     data,
+    ...(seeds.length > 0 && { seeds }),
   };
+}
+
+/** A seed never changes, so the last export's copy is as good as the cluster's. */
+async function exportSeeds({ copier, last, problems, teller }: Work, task: TaskView) {
+  const seeds: NonNullable<ExportedTask['seeds']> = [];
+  for (const { name, root, holders } of task.seeds ?? []) {
+    teller.step(`project files of ${task.name}`);
+    try {
+      if (root === null) throw new TaskOrgError('not_found', `${name} is not in the cluster`);
+      await copier.snapshot(chunkId(root), holders);
+      seeds.push({ name, root: chunkId(root) });
+    } catch (error) {
+      const { code, message } = toTaskOrgError(error);
+      if (code !== 'not_found') throw error;
+      const older = last?.tasks.flatMap((one) => one.seeds ?? []).find((seed) => seed.name === name);
+      if (older !== undefined && (await copier.has(older.root))) seeds.push(older);
+      else problems.push(`${task.name}: without its project files: ${message}`);
+    }
+  }
+  return seeds;
 }
 
 /** Its newest backup. Where no machine has all of it, what the last export has. */

@@ -22,6 +22,9 @@ import type { BackupApiContext } from './context.ts';
 import { importRecord } from '../../../core/state/catalog.ts';
 import { decodeCbor, encodeCbor } from '../../../model/cbor.ts';
 import { COMMAND_BYTES } from '../../../model/command-codec.ts';
+import { SEED_PATTERN } from '../../../model/task-mounts.ts';
+import { SEED_PART } from '../../mounts/seeding.ts';
+import { replaceParts } from '../../mounts/stored-volumes.ts';
 
 // What `backup export` takes out of a cluster, and `cluster restore` brings into another (src/features/backup/export).
 
@@ -44,6 +47,12 @@ export const ExportView = Type.Object({
       document: Type.Unknown({ description: 'the task document with every default written out' }),
       desired: Type.String({ description: 'running | stopped' }),
       hasImageVolumes: Type.Optional(Type.Boolean()),
+      seeds: Type.Optional(
+        Type.Array(
+          Type.Object({ name: Type.String(), root: Nullable(Type.String()), holders: Type.Array(Type.String()) }),
+          { description: 'uploaded project files that it mounts' },
+        ),
+      ),
       data: Type.Array(
         Type.Object({
           slot: Type.Number(),
@@ -179,6 +188,7 @@ export function exportRoutes(app: FastifyInstance, ctx: BackupApiContext): void 
   );
 
   takingRoutes(app, ctx);
+  seedImportRoute(app, ctx);
 }
 
 function viewExported({ driver: { peer } }: BackupApiContext, task: TaskRecord): ExportView['tasks'][number] {
@@ -202,12 +212,17 @@ function viewExported({ driver: { peer } }: BackupApiContext, task: TaskRecord):
             },
     };
   });
+  const seeds = [...new Set(spec.volumes.flatMap(({ seed }) => seed ?? []))].map((name) => {
+    const snapshot = newestBackup(peer.state().dataSets.get(dataSetOf(name, 0)));
+    return { name, root: snapshot?.root ?? null, holders: snapshot?.holders.filter(isThere(peer)) ?? [] };
+  });
   return {
     id: task.id,
     name: spec.name,
     document: documentOf(spec),
     desired,
     ...(task.imageVolumes === undefined ? {} : { hasImageVolumes: true }),
+    ...(seeds.length > 0 && { seeds }),
     data: spec.backup === undefined ? [] : data,
   };
 }
@@ -277,6 +292,37 @@ function takingRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
           return { image: reference };
         } finally {
           await imageStore.close();
+        }
+      }),
+  );
+}
+
+function seedImportRoute(app: FastifyInstance, ctx: BackupApiContext): void {
+  app.put<{ Params: { seed: string } }>(
+    '/import/seeds/:seed',
+    {
+      schema: {
+        summary: 'Import the project files of one relative bind from an export',
+        params: Type.Object({ seed: Type.String({ pattern: SEED_PATTERN }) }),
+        body: bytesOf(FRAMES_TYPE, 'frames: its description, then its chunks'),
+        response: { 200: Type.Object({}), ...errors },
+      },
+    },
+    (request, reply) =>
+      withBody(request, FRAMES_TYPE, async (source) => {
+        const signal = whileWaited(reply);
+        const [head, chunks] = await headOf(source);
+        const { dataKeys, root } = readMessage(head, SnapshotHead, 'the description of a snapshot');
+        const foreign = await ctx.foreign.chunks(dataKeys);
+        try {
+          await takeChunks(foreign.store, chunks, signal);
+          const create = async (path: string): Promise<void> => {
+            await foreign.trees.restore(root, [{ name: SEED_PART, path }], signal);
+          };
+          await replaceParts(ctx.data.room, request.params.seed, new Map([[SEED_PART, create]]), signal);
+          return {};
+        } finally {
+          await foreign.close();
         }
       }),
   );

@@ -10,7 +10,7 @@ import type { MonoMs } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { backUp } from './back-up.ts';
 import { handOver } from './hand-over.ts';
-import { partsOf, withImageParts } from './image-parts.ts';
+import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
 import { hasAllVolumes, restoreData } from './restore.ts';
 import { withRefetch } from './refetch-damaged.ts';
@@ -162,7 +162,12 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
           error = `its memory is not in the backup: ${why}`;
         };
         const writer = { ...of, generation: of.copy.generation, ...(memory ? { lacks } : {}) };
-        const backup = await backUp(room, await stampOf(of, s), writer, s);
+        const stamp = await stampOf(of, s);
+        const backup = await backUp(room, stamp, writer, s);
+        if (stamp.parts.length === 0) {
+          error = NOTHING_TO_BACK_UP;
+          if (entry.look.error !== error) log.warn({ set: of.set }, error);
+        }
         entry.look = { at, error };
         return backup;
       })

@@ -1,25 +1,33 @@
+import { existsSync } from 'node:fs';
+import { MAX_PARTS } from '../../../adapters/trees/snapshot-format.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import type { ChunkId, DataPart } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { toTaskOrgError } from '../../../model/errors.ts';
 import { isImageVolumePart, KNOWS_IMAGE_VOLUMES } from '../../../model/image-volumes.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import type { BackupContext } from './context.ts';
 
-// Image volumes as parts of a slot's data. Unlike declared volumes, they cannot be read from the task document.
+// Parts of a slot's data that the task document does not name: image volumes, and volumes that an update removed.
 
 const ENGINE_TIMEOUT_MS = 2_000;
 
+const VOLUME_PART = /^volume\/[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}$/;
+const isNamedVolumePart = (name: string): boolean => VOLUME_PART.test(name) && !isImageVolumePart(name);
+
+export const NOTHING_TO_BACK_UP =
+  "it has no volume to back up; add volumes: ['data:/data'], or set backup: {what: layer}";
+
 /** Empty while the snapshot's index is not on this machine. */
-async function imagePartsIn(room: BackupContext, root: ChunkId | undefined, signal: AbortSignal): Promise<string[]> {
+async function volumePartsIn(room: BackupContext, root: ChunkId | undefined, signal: AbortSignal): Promise<string[]> {
   const names = root === undefined ? [] : await room.trees.parts(root, signal).catch(() => []);
-  return names.filter(isImageVolumePart);
+  return names.filter((name) => VOLUME_PART.test(name));
 }
 
 /**
- * The directories to back up and restore. Image volumes that the local data (`stamp`) or the backup (`root`) has are
- * retained even when the current image lacks them, so an update never drops data. Throws invalid_input when there are none.
+ * The directories to back up and restore. Volumes of the backup (`root`) and image volumes of the local data (`stamp`) are
+ * retained even when the task no longer mounts them, so an update never drops data.
  */
 export async function partsOf(
   room: BackupContext,
@@ -28,18 +36,44 @@ export async function partsOf(
   { stamp, root }: { readonly stamp?: LocalStamp | undefined; readonly root?: ChunkId | undefined },
   signal: AbortSignal,
 ): Promise<readonly DataPart[]> {
-  const declared = await runtime.dataParts(copy, signal);
-  if (runtime.imageVolumeParts === undefined) return declared;
-  const local = (stamp?.parts ?? []).map(({ name }) => name).filter(isImageVolumePart);
-  const retained = [...local, ...(await imagePartsIn(room, root, signal))];
+  const stored = await volumePartsIn(room, root, signal);
+  const removed = stored
+    .filter(isNamedVolumePart)
+    .map((part) => ({ name: part.slice('volume/'.length), path: `/${part}`, readOnly: false }))
+    .filter(({ name }) => !copy.spec.volumes.some((volume) => volume.name === name));
+  const spec = { ...copy.spec, volumes: [...copy.spec.volumes, ...removed] };
+  const named = await runtime.dataParts({ ...copy, spec }, signal);
+  if (runtime.imageVolumeParts === undefined) return named;
+  const retained = [...(stamp?.parts ?? []).map(({ name }) => name), ...stored].filter(isImageVolumePart);
   const isSupported = retained.length > 0 || clusterSupports(room.peer.state(), KNOWS_IMAGE_VOLUMES);
-  const parts = [...declared, ...(isSupported ? await runtime.imageVolumeParts(copy, retained, signal) : [])];
-  if (parts.length > 0 || root !== undefined) return parts;
-  throw new TaskOrgError('invalid_input', `backup: ${copy.spec.name} has no volume to back up`, {
-    hint: isSupported
-      ? "its image declares none; add volumes: ['data:/data'], or set backup: {what: layer}"
-      : "add volumes: ['data:/data'], or upgrade every peer to back up the image's own volumes",
-  });
+  return [...named, ...(isSupported ? await runtime.imageVolumeParts(copy, retained, signal) : [])];
+}
+
+/** For a replica that continues with its local data: `parts`, and the removed volumes that its base backup does not have. */
+export function withRemovedVolumes(
+  room: BackupContext,
+  stamp: LocalStamp | undefined,
+  parts: readonly DataPart[],
+): readonly DataPart[] {
+  if (stamp === undefined || !clusterSupports(room.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
+  const isRemoved = ({ name }: DataPart) => isNamedVolumePart(name) && !parts.some((part) => part.name === name);
+  return [...parts, ...stamp.parts.filter((part) => isRemoved(part) && existsSync(part.path))];
+}
+
+/**
+ * What the backups of a started replica hold. Removed volumes are left out while older peers could not restore them, or if the
+ * snapshot would have too many parts. Their files stay on this machine.
+ */
+export function partsToBackUp(
+  room: BackupContext,
+  { spec }: DesiredReplica,
+  parts: readonly DataPart[],
+): readonly DataPart[] {
+  if (parts.length <= MAX_PARTS && clusterSupports(room.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
+  const declared = spec.volumes.map(({ name }) => `volume/${name}`);
+  const removed = parts.filter(({ name }) => isNamedVolumePart(name) && !declared.includes(name));
+  if (removed.length > 0) room.log.warn({ task: spec.name, removed }, 'removed volumes are no longer backed up');
+  return parts.filter((part) => !removed.includes(part));
 }
 
 /** A restore rejects a snapshot with unexpected parts. It has fetched the index by then, so a second attempt expects them. */
@@ -52,7 +86,7 @@ export async function retryWithImageParts(
   try {
     await restore();
   } catch (error) {
-    if (toTaskOrgError(error).code !== 'invalid_input' || (await imagePartsIn(room, root, signal)).length === 0)
+    if (toTaskOrgError(error).code !== 'invalid_input' || (await volumePartsIn(room, root, signal)).length === 0)
       throw error;
     await restore();
   }
@@ -62,16 +96,19 @@ export async function retryWithImageParts(
 export const hasOtherImageVolumes = (stamp: LocalStamp, parts: readonly DataPart[]): boolean =>
   stamp.parts.some(({ name, path }) => isImageVolumePart(name) && !parts.some((part) => part.path === path));
 
-/** Separates the directories that the stamp describes from image volumes that it does not, which are in no backup. */
+/** Separates the directories that the stamp describes from volumes that it does not, which are in no backup. */
 export function splitByStamp(
   stamp: LocalStamp,
   parts: readonly DataPart[],
 ): { readonly tracked: readonly DataPart[]; readonly untracked: readonly DataPart[] } {
   const stamped = stamp.parts.filter(({ name }) => isImageVolumePart(name));
-  return {
-    tracked: [...parts.filter(({ name }) => !isImageVolumePart(name)), ...stamped],
-    untracked: parts.filter(({ name, path }) => isImageVolumePart(name) && !stamped.some((part) => part.path === path)),
-  };
+  const untracked = parts.filter(({ name, path }) =>
+    isImageVolumePart(name)
+      ? !stamped.some((part) => part.path === path)
+      : isNamedVolumePart(name) && !stamp.parts.some((part) => part.name === name),
+  );
+  const named = parts.filter((part) => !isImageVolumePart(part.name) && !untracked.includes(part));
+  return { tracked: [...named, ...stamped], untracked };
 }
 
 /** Adds the image volumes of a replica that started before the cluster was upgraded, without restarting it. */

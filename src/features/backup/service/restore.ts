@@ -17,7 +17,14 @@ import { formatBytes } from '../../../model/human-units.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
-import { hasOtherImageVolumes, partsOf, retryWithImageParts, splitByStamp } from './image-parts.ts';
+import {
+  hasOtherImageVolumes,
+  partsOf,
+  partsToBackUp,
+  retryWithImageParts,
+  splitByStamp,
+  withRemovedVolumes,
+} from './image-parts.ts';
 import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts';
 import { withRefetch } from './refetch-damaged.ts';
 import type { BackupContext } from './context.ts';
@@ -66,7 +73,10 @@ async function prepareData(
   const parent = stamp !== undefined && isSameCopy(copy, epochId, stamp) ? stamp.parent : (base?.root ?? null);
   const goesOn = stamp === undefined ? base === undefined : goesOnHere(copy, epochId, stamp);
   const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
-  if (goesOn && !isElsewhere) return await local.write({ ...next, root: stamp?.root ?? null, parent });
+  if (goesOn && !isElsewhere) {
+    const kept = partsToBackUp(room, copy, withRemovedVolumes(room, stamp, parts));
+    return await local.write({ ...next, parts: kept, root: stamp?.root ?? null, parent });
+  }
   if (base !== undefined) room.trees.standBy().catch(() => {}); // whatever hinders them is said when they are needed
   const former = await makeRoom(room, set, taskId, parts);
   if (base !== undefined) {
@@ -74,7 +84,12 @@ async function prepareData(
     const restored = await restoreBase(room, set, base, parts, former, signal, tell);
     room.log.info(restored, RESTORED);
   }
-  await local.write({ ...next, root: base?.root ?? null, parent: base?.root ?? null });
+  await local.write({
+    ...next,
+    parts: partsToBackUp(room, copy, parts),
+    root: base?.root ?? null,
+    parent: base?.root ?? null,
+  });
   if (former !== undefined) await local.discard(former);
 }
 
@@ -168,7 +183,7 @@ async function makeRoom(
   const of: LocalStamp = (await local.stamp(set)) ?? unknown;
   const { tracked, untracked } = splitByStamp(of, parts);
   if (untracked.length > 0 && (await local.setAside(unknown, untracked)) !== undefined)
-    log.warn({ set }, 'image volumes that are in no backup are set aside as a branch');
+    log.warn({ set }, 'volumes that are in no backup are set aside as a branch');
   if (of.partial !== true && !isSavedHere(room, of)) {
     if ((await local.setAside(of, tracked)) !== undefined)
       log.warn({ set, generation: of.generation }, 'data of this slot that another replica outlived is set aside here');

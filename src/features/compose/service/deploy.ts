@@ -9,6 +9,7 @@ import { planDeployment } from '../core/plan.ts';
 import { stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
+import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
 
 const APPLY_WAIT_MS = 5000;
 
@@ -47,6 +48,7 @@ export async function deploy(
       plan.code === 'name_in_use' ? plan.code : 'refused',
       `stack ${name} was not changed: ${plan.reason}`,
     );
+  warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   const changed = !request.dryRun && plan.steps.some(({ action }) => action !== 'unchanged');
   if (changed) {
     await prepare?.();

@@ -1,0 +1,42 @@
+import { expect, it, onTestFinished } from 'vitest';
+import type { ApiClient } from '../../../../src/client/api-client.ts';
+import { restoreExport } from '../../../../src/features/backup/export/restore-export.ts';
+import { writeExport } from '../../../../src/features/backup/export/write-export.ts';
+import { DATA_KEY, silent, testExport } from './directory.ts';
+
+const SEED = `files-${'0'.repeat(12)}-00000000-${'0'.repeat(32)}`;
+
+it('exports project files, and restores them before their task starts', async () => {
+  const { dir, key, add, remove } = await testExport();
+  onTestFinished(remove);
+  const root = (await add(1, ['files'])).get('files');
+  const document = { name: 'web', volumes: [], replicas: 1 };
+  const task = {
+    id: 'web',
+    name: 'web',
+    document,
+    desired: 'running',
+    data: [],
+    seeds: [{ name: SEED, root, holders: [] }],
+  };
+  const dataKeys = [Buffer.from(DATA_KEY).toString('base64url')];
+  const source = { get: async () => ({ clusterId: 'c1', at: 2, dataKeys, settings: [], tasks: [task], removed: [] }) };
+  const options = { dir, task: undefined, keep: 1, images: false, key };
+  expect(await writeExport(source as unknown as ApiClient, options, silent, async () => {})).toMatchObject({
+    problems: [],
+    leftOut: [],
+  });
+
+  const calls: string[] = [];
+  const target = {
+    get: async () => ({ items: [], tasks: [{ document: { replicas: 0 }, data: [] }] }),
+    json: async (_method: string, path: string) => calls.push(path),
+    stream: async (_method: string, path: string, _headers: object, frames: AsyncIterable<Uint8Array>) => {
+      for await (const _ of frames);
+      calls.push(path);
+      return [];
+    },
+  };
+  await restoreExport(target as unknown as ApiClient, { dir, at: undefined, only: [], key }, silent);
+  expect(calls.slice(-2)).toEqual([`/v1/import/seeds/${SEED}`, expect.stringMatching(/\/start$/)]);
+});
