@@ -113,11 +113,17 @@ const constraint: Filter = {
     r.badConstraint ?? `${verb(one, 'does', 'do')} not match ${r.constraints.map((x) => x.text).join(', ')}`,
 };
 
+/** Compose adds this task by itself, so its user never asked for a process. */
+const ownerHint = ({ stack, service, runtime }: TaskSpec): string =>
+  runtime === 'process' && stack !== undefined && service === undefined
+    ? ' (shared volumes need it: start the peer with --runtime both)'
+    : '';
+
 const runtime: Filter = {
   name: 'runtime',
   passes: (r, { candidate }) => candidate.runtimes.includes(r.spec.runtime),
-  reason: (r) => `has no ${r.spec.runtime} runtime`,
-  summary: (r, one) => `${verb(one, 'has', 'have')} no ${r.spec.runtime} runtime`,
+  reason: (r) => `has no ${r.spec.runtime} runtime${ownerHint(r.spec)}`,
+  summary: (r, one) => `${verb(one, 'has', 'have')} no ${r.spec.runtime} runtime${ownerHint(r.spec)}`,
 };
 
 const fence: Filter = {

@@ -59,6 +59,12 @@ describe('filters', () => {
       {},
       "expected KEY==VALUE or KEY!=VALUE, such as node.labels.zone==eu, found 'nonsense'",
     ],
+    [
+      'runtime',
+      { runtime: 'process', stack: 'shop' },
+      { runtimes: ['docker'] },
+      'has no process runtime (shared volumes need it: start the peer with --runtime both)',
+    ],
     ['runtime', docker, { runtimes: ['process'] }, 'has no docker runtime'],
     [
       'fence',
