@@ -1,5 +1,6 @@
 // Bundles the programs into dist/. Bundling cuts the start of the agent (module load) by more than half.
 // Packages with native code or with files read at run time stay outside the bundle.
+import { execFileSync } from 'node:child_process';
 import { chmod, mkdir, rename, rm, stat, readFile, writeFile } from 'node:fs/promises';
 import { build } from 'esbuild';
 import { buildWeb } from './build-web.mjs';
@@ -19,6 +20,7 @@ const lazyBuildKit = {
 const entries = {
   'task-org-peer': 'src/cli/task-org-peer.ts',
   'task-org': 'src/cli/task-org.ts',
+  index: 'src/index.ts',
   agent: 'src/agent-main.ts',
   boot: 'src/boot.ts',
   'data-worker': 'src/data-worker.ts',
@@ -58,6 +60,11 @@ await programs
     process.stderr.write(`${error.message}\n`);
     process.exit(1);
   });
+// The client's declarations are needed only when the package is packed or installed.
+if (process.env.npm_lifecycle_event === 'prepare') {
+  const args = ['node_modules/typescript/bin/tsc', '-p', 'config/tooling/tsconfig.client.json', '--outDir', `${fresh}/types`];
+  execFileSync(process.execPath, args, { stdio: 'inherit' });
+}
 // Node acts on --env-file even after the script name, unless `--` comes first. BusyBox has no `env -S` to put that in a shebang,
 // so the client starts with a line that is both shell and JavaScript. Its source map moves down by that line.
 const client = `${fresh}/task-org.js`;

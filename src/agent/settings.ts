@@ -17,7 +17,16 @@ declare const TEST_BUILD: boolean | undefined;
 const isTestBuild = (): boolean => typeof TEST_BUILD !== 'undefined' && TEST_BUILD;
 
 /** Environment names that other programs of task-org read. */
-const OTHER_ENV = ['TASKORG_HOST', 'TASKORG_TEST_DOCKER', 'TASKORG_TEST_SOAK', 'TASKORG_NODE_ARGS', NO_ENFORCEMENT];
+const OTHER_ENV = [
+  'TASKORG_HOST',
+  'TASKORG_TOKEN',
+  'TASKORG_CA_FILE',
+  'TASKORG_CONTEXT',
+  'TASKORG_TEST_DOCKER',
+  'TASKORG_TEST_SOAK',
+  'TASKORG_NODE_ARGS',
+  NO_ENFORCEMENT,
+];
 
 export interface LoadedSettings {
   readonly settings: PeerSettings;

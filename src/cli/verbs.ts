@@ -140,6 +140,38 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ],
     ['secret', 'manage secrets', async () => (await import('../features/secrets/cli.ts')).secretCommands],
   ],
+  'Access and monitoring': [
+    [
+      'context',
+      'manage connections to remote clusters',
+      async () => (await import('../features/access/cli-contexts.ts')).contextCommands,
+    ],
+    [
+      'api-token',
+      'manage tokens for the network API',
+      async () => (await import('../features/access/cli-tokens.ts')).apiTokenCommands,
+    ],
+    [
+      'ca',
+      "print the cluster's CA certificate",
+      async () => (await import('../features/access/cli-tokens.ts')).caCommand,
+    ],
+    [
+      'audit',
+      'show who changed what over the network',
+      async () => (await import('../features/access/cli-tokens.ts')).auditCommand,
+    ],
+    [
+      'telemetry',
+      'show resource usage over time',
+      async () => (await import('../features/telemetry/cli.ts')).telemetryCommand,
+    ],
+    [
+      'webhook',
+      'send alerts to other services',
+      async () => (await import('../features/webhooks/cli.ts')).webhookCommands,
+    ],
+  ],
   Tools: [
     [
       'service',

@@ -1,7 +1,10 @@
 import { existsSync } from 'node:fs';
-import { type IncomingMessage, type RequestOptions, request } from 'node:http';
+import { type ClientRequest, type IncomingMessage, request } from 'node:http';
+import type { RequestOptions } from 'node:https';
 import { join } from 'node:path';
 import { type ErrorCode, type FieldIssue, TaskOrgError } from '../model/errors.ts';
+import { readTextFile } from '../adapters/host/text-file.ts';
+import { type Context, findContext } from './contexts.ts';
 import { defaultDataDir } from './local-peer.ts';
 
 // The client's line to its peer: HTTP over the Unix socket in the data directory, or where TASKORG_HOST points.
@@ -11,72 +14,142 @@ const CONNECT_TIMEOUT_MS = 10_000;
 /** A peer answers every request sooner than this: it gives its own waits up first. */
 const ANSWER_TIMEOUT_MS = 60_000;
 
+/** The connect timeout when there are other peers to try. */
+const FAILOVER_TIMEOUT_MS = 3000;
+/** TCP keep-alive ends a wait on a machine that has lost power. */
+const KEEP_ALIVE_MS = 5000;
+
 export interface Target {
-  /** `unix:/path/api.sock` or `http://host:port`. */
+  /** `unix:/path/api.sock`, `http://host:port` or `https://host:port`. */
   readonly host: string;
+  /** Other peers of the same cluster. */
+  readonly fallbacks?: readonly string[];
+  readonly token?: string | undefined;
+  /** CA certificate in PEM. Default: Node's roots. */
+  readonly ca?: string | undefined;
 }
 
-export function resolveTarget(flags: { readonly host?: string; readonly dataDir?: string }): Target {
-  const host = flags.host ?? process.env.TASKORG_HOST;
-  if (host) return { host };
-  const dataDir = flags.dataDir ?? process.env.TASKORG_DATA_DIR ?? defaultDataDir();
-  return { host: `unix:${join(dataDir, 'api.sock')}` };
+type Body = AsyncIterable<Uint8Array> | string | undefined;
+
+export const targetOf = ({ hosts: [host, ...fallbacks], token, ca }: Context): Target => ({
+  host,
+  fallbacks,
+  token,
+  ca,
+});
+
+export const isLoopbackUrl = (url: string): boolean =>
+  /^(127(\.\d+){3}|\[::1\]|localhost)$/.test(URL.parse(url)?.hostname ?? '');
+
+export function resolveTarget(flags: {
+  readonly host?: string;
+  readonly dataDir?: string;
+  readonly context?: string;
+}): Target {
+  const { env } = process;
+  const host = flags.host ?? (flags.context === undefined ? env.TASKORG_HOST : undefined);
+  if (host)
+    return { host, token: env.TASKORG_TOKEN?.trim(), ca: env.TASKORG_CA_FILE && readTextFile(env.TASKORG_CA_FILE) };
+  const dataDir = flags.dataDir ?? env.TASKORG_DATA_DIR;
+  const name = flags.context ?? (flags.dataDir === undefined ? env.TASKORG_CONTEXT || undefined : undefined);
+  const context = name !== undefined || dataDir === undefined ? findContext(name) : undefined;
+  return context ? targetOf(context) : { host: `unix:${join(dataDir ?? defaultDataDir(), 'api.sock')}` };
+}
+
+async function writeBody(req: ClientRequest, body: Body): Promise<void> {
+  if (body === undefined || typeof body === 'string') return void req.end(body);
+  req.flushHeaders();
+  for await (const chunk of body) if (!req.write(chunk)) await new Promise((r) => req.once('drain', r));
+  req.end();
 }
 
 export class ApiClient {
   readonly #target: Target;
+  /** One that fails moves to the end. */
+  #hosts: readonly string[];
   constructor(target: Target) {
     this.#target = target;
+    this.#hosts = [target.host, ...(target.fallbacks ?? [])];
   }
 
-  #options(): RequestOptions {
-    const { host } = this.#target;
+  #options(host: string): RequestOptions {
     if (host.startsWith('unix:')) return { socketPath: host.slice('unix:'.length).replace(/^\/\/(?=\/)/, '') };
     if (host.startsWith('/')) return { socketPath: host };
-    const url = URL.canParse(host) ? new URL(host) : undefined;
-    if (url?.protocol !== 'http:')
+    const url = URL.parse(host);
+    if (url?.protocol !== 'http:' && url?.protocol !== 'https:')
       throw new TaskOrgError(
         'invalid_input',
-        `${host} is no peer's address: expected unix:/path/api.sock or http://host:port`,
+        `${host} is no peer's address: expected unix:/path/api.sock or http://host:port or https://host:port`,
         { hint: 'see --host and TASKORG_HOST' },
       );
-    return { host: url.hostname, port: url.port || 80 };
+    const { token, ca } = this.#target;
+    if (token && /[^!-~]/.test(token))
+      throw new TaskOrgError('invalid_input', 'token: expected one word, from task-org api-token create');
+    if (token && url.protocol === 'http:' && !isLoopbackUrl(host))
+      throw new TaskOrgError('invalid_input', `${host} would get the token unencrypted`, { hint: 'use https://' });
+    return {
+      protocol: url.protocol,
+      host: url.hostname.replace(/^\[|\]$/g, ''),
+      port: url.port || (url.protocol === 'http:' ? 80 : 443),
+      ...(ca && { ca }),
+      ...(token && { headers: { authorization: `Bearer ${token}` } }),
+    };
   }
 
-  /** Opens a request; the caller writes the body. Rejects with what a person can act on when no peer answers. */
-  open(
-    method: string,
-    path: string,
-    headers: Record<string, string>,
-    body?: AsyncIterable<Uint8Array> | string,
-  ): Promise<IncomingMessage> {
+  /** Sends a request to the first peer that answers. A change that may have arrived is never sent to another. */
+  async open(method: string, path: string, headers: Record<string, string>, body?: Body): Promise<IncomingMessage> {
+    const failures: TaskOrgError[] = [];
+    for (const host of this.#hosts) {
+      const options = this.#options(host);
+      let isSent = false;
+      try {
+        return await this.#request({ ...options, method, path, headers: { ...options.headers, ...headers } }, (req) => {
+          isSent = true;
+          writeBody(req, body).catch((error: unknown) =>
+            req.destroy(error instanceof Error ? error : new Error(String(error))),
+          );
+        });
+      } catch (cause) {
+        const error = this.#unreachable(cause as Error, options);
+        this.#hosts = [...this.#hosts.filter((other) => other !== host), host];
+        if (this.#hosts.length === 1 || (isSent && method !== 'GET')) throw error;
+        failures.push(error);
+      }
+    }
+    throw new TaskOrgError('unreachable', 'none of the peers answers', {
+      details: failures.map(({ message }, i) => ({ path: `peer ${i + 1}`, message })),
+      hint: 'task-org context ls shows their addresses',
+    });
+  }
+
+  async #request(options: RequestOptions, onConnect: (req: ClientRequest) => void): Promise<IncomingMessage> {
+    const isTls = options.protocol === 'https:';
+    const send = isTls ? (await import('node:https')).request : request;
     return new Promise((resolve, reject) => {
-      const options = this.#options();
-      const req = request({ ...options, method, path, headers, agent: false }, resolve);
+      const req = send({ ...options, agent: false }, resolve).on('error', reject);
       req.on('socket', (socket) => {
-        if (!socket.connecting) return;
         const timer = setTimeout(
           () => req.destroy(Object.assign(new Error('no connection in time'), { code: 'ETIMEDOUT' })),
-          CONNECT_TIMEOUT_MS,
-        );
-        for (const event of ['connect', 'close'] as const) socket.once(event, () => clearTimeout(timer));
+          this.#hosts.length > 1 ? FAILOVER_TIMEOUT_MS : CONNECT_TIMEOUT_MS,
+        ).unref();
+        socket.once('close', () => clearTimeout(timer));
+        socket.once(isTls ? 'secureConnect' : 'connect', () => {
+          clearTimeout(timer);
+          socket.setKeepAlive(true, KEEP_ALIVE_MS);
+          onConnect(req);
+        });
       });
-      req.on('error', (cause: NodeJS.ErrnoException) => reject(this.#unreachable(cause, options)));
-      if (body === undefined || typeof body === 'string') {
-        req.end(body);
-        return;
-      }
-      void (async () => {
-        req.flushHeaders();
-        for await (const chunk of body) if (!req.write(chunk)) await new Promise((r) => req.once('drain', r));
-        req.end();
-      })().catch((error: unknown) => req.destroy(error instanceof Error ? error : new Error(String(error))));
     });
   }
 
   #unreachable(cause: NodeJS.ErrnoException, options: RequestOptions): TaskOrgError {
     const where = options.socketPath ?? `${options.host}:${options.port}`;
     if (cause instanceof TaskOrgError) return cause;
+    if (/CERT|SIGNATURE/.test(cause.code ?? ''))
+      return new TaskOrgError('unreachable', `the certificate of ${where} is not trusted: ${cause.message}`, {
+        cause,
+        hint: "give the output of task-org ca as a context's --ca-file, or as TASKORG_CA_FILE; list the peer's names in api.hosts",
+      });
     if (cause.code === 'EACCES')
       return new TaskOrgError('unreachable', `no permission to use ${where}`, {
         cause,

@@ -9,6 +9,7 @@ import { rolloutCore } from './rollout/core/index.ts';
 import { hostAccessCore } from './host-access/core.ts';
 import { secretsCore } from './secrets/core.ts';
 import { jobsCore } from './jobs/core/index.ts';
+import { webhooksCore } from './webhooks/core.ts';
 
 /** Every feature's records, commands and leader controllers. Apply hooks run in this order, so append only. */
 export const FEATURE_CORES: readonly FeatureCore[] = [
@@ -23,4 +24,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   hostAccessCore,
   codeCore,
   accessCore,
+  webhooksCore,
 ];

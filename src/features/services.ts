@@ -14,6 +14,8 @@ import { createJobService } from './jobs/service/index.ts';
 import { createNetworkService } from './network/start.ts';
 import { createWebService } from './web/service.ts';
 import { createPairingService } from './pairing/service.ts';
+import { createTelemetryService } from './telemetry/service.ts';
+import { createWebhookService } from './webhooks/service.ts';
 
 export interface FeatureServices {
   /** These also implement ports of the kernel. */
@@ -35,6 +37,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const network = await createNetworkService(ctx);
   const all: FeatureService[] = [
     createAccessService(ctx),
+    createTelemetryService(ctx),
+    createWebhookService(ctx),
     images,
     backup,
     createComposeService(ctx, backup),

@@ -7,6 +7,7 @@ import { printError } from './output.ts';
 export interface GlobalOptions {
   readonly host?: string;
   readonly dataDir?: string;
+  readonly context?: string;
 }
 
 /** Runs an action with a client for the peer the flags name; errors become words and an exit code. */
@@ -54,7 +55,8 @@ export function finish(command: Command, path: string): void {
   command.showHelpAfterError(`Hint: ${path} --help`);
   for (const sub of command.commands) finish(sub, `${path} ${sub.name()}`);
   if (command.commands.length > 0 || command.parent === null) return;
-  for (const flags of ['--host <host>', '--data-dir <dir>']) command.addOption(new Option(flags).hideHelp());
+  for (const flags of ['--host <host>', '--data-dir <dir>', '--context <name>'])
+    command.addOption(new Option(flags).hideHelp());
 }
 
 export const collect = (value: string, before: readonly string[]): string[] => [...before, value];

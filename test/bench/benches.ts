@@ -20,6 +20,7 @@ import type { BenchContext } from './rig.ts';
 import { benchCompose } from './compose.ts';
 import { benchJobs } from './jobs.ts';
 import { benchNetwork } from './network.ts';
+import { benchTelemetry } from './telemetry.ts';
 
 /** Every measurement, by the name it is asked for. */
 export const BENCHES: ReadonlyMap<
@@ -111,5 +112,6 @@ export const BENCHES: ReadonlyMap<
   ['page', { about: 'size and speed of the web page with 1,000 tasks (needs no hosts)', run: benchPage, trials: 5 }],
   ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
   ['jobs', { about: 'batch jobs and compile-and-run (against Nomad and xargs -P)', run: benchJobs, trials: 3 }],
+  ['telemetry', { about: 'CPU cost of telemetry (needs no hosts)', run: benchTelemetry, trials: 4 }],
   ['footprint', { about: 'memory, idle CPU and traffic of a peer', run: benchFootprint, trials: 1 }],
 ]);

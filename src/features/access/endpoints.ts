@@ -1,6 +1,7 @@
 import { networkInterfaces } from 'node:os';
 import { Type } from 'typebox';
 import { Check } from 'typebox/value';
+import { isLoopbackUrl } from '../../client/api-client.ts';
 import { decodeCbor } from '../../model/cbor.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -11,8 +12,6 @@ import type { EndpointView } from './model.ts';
 export const METHOD_ENDPOINTS = 'access.endpoints';
 const MAX_PEERS = 32;
 const Urls = Type.Array(Type.String({ pattern: '^https?://[\\w.:\\[\\]-]+$' }));
-
-export const isLoopbackUrl = (url: string): boolean => /^https?:\/\/(127\.|\[::1\]|localhost:)/.test(url);
 
 /** This peer's URLs, then those of connected peers. Loopback URLs of other machines are left out. */
 export async function listEndpoints(

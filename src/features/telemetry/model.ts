@@ -1,0 +1,46 @@
+import { type Static, Type } from 'typebox';
+
+const MINUTE_MS = 60_000;
+export const RESOLUTIONS = {
+  raw: { stepMs: 1, keepMs: 60 * MINUTE_MS },
+  '1m': { stepMs: MINUTE_MS, keepMs: 1440 * MINUTE_MS },
+  '15m': { stepMs: 15 * MINUTE_MS, keepMs: 30 * 1440 * MINUTE_MS },
+} as const;
+export type Resolution = keyof typeof RESOLUTIONS;
+export const ROWS_PER_SAMPLE = 256;
+
+const Text = Type.String({ maxLength: 128 });
+const Time = Type.Integer({ minimum: 0, maximum: 1e14 });
+const Table = Type.Enum(['sys_info', 'proc_info']);
+
+/** One machine's rows of one table at one time, as stored and sent. `values` are in column order: append only. */
+export const Sample = Type.Object({
+  table: Table,
+  at: Time,
+  nodeId: Text,
+  node: Text,
+  rows: Type.Array(
+    Type.Object({
+      replica: Type.Optional(Type.Object({ id: Text, name: Text, slot: Type.Integer() })),
+      values: Type.Array(Type.Union([Type.Number(), Type.Null()]), { maxItems: 32 }),
+    }),
+    { maxItems: ROWS_PER_SAMPLE },
+  ),
+});
+export type Sample = Static<typeof Sample>;
+export type Row = Sample['rows'][number];
+
+export const Selection = Type.Object({
+  table: Table,
+  resolution: Type.Enum(['raw', '1m', '15m']),
+  since: Time,
+  until: Time,
+  limit: Type.Integer({ minimum: 1 }),
+  node: Type.Optional(Text),
+  task: Type.Optional(Text),
+});
+export type Selection = Static<typeof Selection>;
+
+/** Newest first. `truncated`: there are older ones. */
+export const Samples = Type.Object({ samples: Type.Array(Sample), truncated: Type.Boolean() });
+export type Samples = Static<typeof Samples>;

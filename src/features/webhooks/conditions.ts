@@ -1,0 +1,47 @@
+import type { DataSetRecord } from '../../model/backups.ts';
+import type { NodeView, TaskView } from '../../services/api/schemas.ts';
+import { type Alert, WEBHOOK_LIMITS } from './model.ts';
+
+/** A backup is stale after three intervals, but not before this. */
+const MIN_STALE_MS = 120_000;
+
+const alert = (type: Alert['type'], subject: string, message: string, id = subject): Alert => ({
+  key: `${type}/${id}`,
+  type,
+  subject,
+  message: message.slice(0, WEBHOOK_LIMITS.messageLength).toWellFormed(),
+});
+
+export const machineAlerts = ({ name, status }: Pick<NodeView, 'name' | 'status'>): Alert[] =>
+  status === 'dead' ? [alert('machine.lost', name, `machine ${name} is lost`)] : [];
+
+export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): Alert[] {
+  const { name, data, slots, startedAt } = task;
+  if (task.desired !== 'running') return [];
+  const alerts: Alert[] = [];
+  const failing = slots.find(
+    ({ state, health }) => state === 'failed' || state === 'backoff' || health === 'unhealthy',
+  );
+  if (failing) {
+    const reason = failing.error || (failing.health === 'unhealthy' ? 'unhealthy' : `exit code ${failing.exitCode}`);
+    alerts.push(alert('task.failing', name, `task ${name} is failing on ${failing.node}: ${reason}`));
+  }
+  const ageMs = now - Math.max(data?.recoveryPointAt ?? 0, startedAt ?? now);
+  if (data && slots.some(({ state }) => state === 'running') && ageMs > Math.max(MIN_STALE_MS, 3 * backupEveryMs)) {
+    const message = `task ${name} has had no backup for ${Math.round(ageMs / 60_000)} minutes`;
+    alerts.push(alert('backup.stale', name, data.error ? `${message}: ${data.error}` : message));
+  }
+  return alerts;
+}
+
+export const branchAlerts = ({ id, branches }: DataSetRecord, sinceIndex: number): Alert[] =>
+  branches
+    .filter(({ index }) => index > sinceIndex)
+    .map(({ index }) =>
+      alert(
+        'branch.created',
+        id,
+        `volume ${id} has a new branch with data that its task does not have`,
+        `${id}/${index}`,
+      ),
+    );

@@ -1,0 +1,43 @@
+import { type Alert, type AlertStatus, WEBHOOK_LIMITS } from './model.ts';
+
+/** A condition must be gone for this long, so that a crash loop is one alert. */
+const RESOLVE_AFTER_MS = 30_000;
+/** A machine that is slow to answer makes its backups look stale for a moment. */
+const STALE_AFTER_MS = 30_000;
+
+export interface Delivery {
+  readonly alert: Alert;
+  readonly status: AlertStatus;
+}
+
+/** Decides what one webhook is to be told. An alert stays due until it is delivered, even if its condition ends. */
+export class AlertTracker {
+  readonly #waiting = new Map<string, { alert: Alert; since: number; isDue: boolean }>();
+  #goneSince = new Map<string, number>();
+
+  /** `open`: the alerts that were delivered and not resolved. */
+  step(conditions: readonly Alert[], open: ReadonlyMap<string, Alert>, now: number): Delivery[] {
+    const current = new Set(conditions.map(({ key }) => key));
+    for (const [key, { isDue }] of this.#waiting)
+      if (open.has(key) || (!isDue && !current.has(key))) this.#waiting.delete(key);
+    // Limited per type, so that many failing tasks cannot hide a lost machine.
+    const counts = new Map<string, number>();
+    const count = ({ type }: Alert): number => counts.set(type, (counts.get(type) ?? 0) + 1).get(type) as number;
+    for (const alert of open.values()) count(alert);
+    for (const { alert } of this.#waiting.values()) count(alert);
+    for (const alert of conditions)
+      if (!open.has(alert.key) && !this.#waiting.has(alert.key) && count(alert) <= WEBHOOK_LIMITS.openAlerts)
+        this.#waiting.set(alert.key, { alert, since: now, isDue: alert.type !== 'backup.stale' });
+
+    const due: Delivery[] = [];
+    for (const entry of this.#waiting.values()) {
+      entry.isDue ||= now - entry.since >= STALE_AFTER_MS;
+      if (entry.isDue) due.push({ alert: entry.alert, status: 'firing' });
+    }
+    const gone = [...open.values()].filter(({ key }) => !current.has(key));
+    this.#goneSince = new Map(gone.map(({ key }) => [key, this.#goneSince.get(key) ?? now]));
+    for (const alert of gone)
+      if (now - (this.#goneSince.get(alert.key) ?? now) >= RESOLVE_AFTER_MS) due.push({ alert, status: 'resolved' });
+    return due;
+  }
+}

@@ -1,0 +1,41 @@
+import { type Static, Type } from 'typebox';
+import { CLOSED } from '../../model/record-schemas.ts';
+import { Name } from '../access/model.ts';
+
+export const ALERT_TYPES = ['machine.lost', 'task.failing', 'backup.stale', 'branch.created'] as const;
+export const WEBHOOK_LIMITS = { webhooks: 16, openAlerts: 256, messageLength: 512 } as const;
+
+/** `key` identifies the condition. */
+export const Alert = Type.Object(
+  {
+    key: Type.String({ maxLength: 256 }),
+    type: Type.Enum(ALERT_TYPES),
+    subject: Type.String({ maxLength: 160 }),
+    message: Type.String({ maxLength: WEBHOOK_LIMITS.messageLength }),
+  },
+  CLOSED,
+);
+export type Alert = Static<typeof Alert>;
+export type AlertStatus = 'firing' | 'resolved';
+
+const Events = Type.Array(Type.Enum(ALERT_TYPES), { minItems: 1, maxItems: ALERT_TYPES.length });
+export const WebhookView = Type.Object({ name: Name, origin: Type.String({ maxLength: 2048 }), events: Events });
+export type WebhookView = Static<typeof WebhookView>;
+
+/** `sealed`: the encrypted URL and signing secret. Branches up to `sinceIndex` are not new. */
+export const Webhook = Type.Object(
+  { ...WebhookView.properties, sealed: Type.String({ maxLength: 32_768 }), sinceIndex: Type.Integer() },
+  CLOSED,
+);
+export type Webhook = Static<typeof Webhook>;
+
+export const NewWebhook = Type.Object(
+  {
+    name: Name,
+    url: Type.String({ maxLength: 2048 }),
+    events: Type.Optional(Events),
+    secret: Type.Optional(Type.String({ minLength: 1, maxLength: 256, description: 'key of the HMAC signature' })),
+  },
+  CLOSED,
+);
+export type NewWebhook = Static<typeof NewWebhook>;

@@ -1,0 +1,72 @@
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import { TaskOrgError } from '../../model/errors.ts';
+import { type ApiContext, expectOk } from '../../services/api/context.ts';
+import { errors } from '../../services/api/openapi.ts';
+import { Name } from '../access/model.ts';
+import { addWebhook, removeWebhook, webhooks } from './core.ts';
+import { ALERT_TYPES, NewWebhook, type Webhook, WebhookView } from './model.ts';
+import { sealTarget, sendAlert } from './send.ts';
+
+type Named = { Params: { name: string } };
+const params = Type.Object({ name: Name });
+const response = { 200: WebhookView, ...errors };
+
+export function webhookRoutes(app: FastifyInstance, api: ApiContext): void {
+  const { driver } = api;
+  const meta = () => ({ by: api.self, at: api.clock.wall() });
+  const find = async (name: string): Promise<Webhook> => {
+    if (!webhooks.get(driver.peer.state(), name)) await driver.readCurrent();
+    const hook = webhooks.get(driver.peer.state(), name);
+    if (!hook) throw new TaskOrgError('not_found', `there is no webhook ${name}`, { hint: 'task-org webhook ls' });
+    return hook;
+  };
+
+  app.get(
+    '/webhooks',
+    { schema: { summary: 'Webhooks', response: { 200: Type.Object({ items: Type.Array(WebhookView) }), ...errors } } },
+    () => ({ items: [...webhooks.all(driver.peer.state()).values()].sort((a, b) => a.name.localeCompare(b.name)) }),
+  );
+  app.post<{ Body: NewWebhook }>(
+    '/webhooks',
+    { schema: { summary: 'Send alerts to a URL', body: NewWebhook, response } },
+    async ({ body }) => {
+      const { name, events = [...ALERT_TYPES] } = body;
+      const url = URL.parse(body.url);
+      if (url?.protocol !== 'http:' && url?.protocol !== 'https:')
+        throw new TaskOrgError('invalid_input', 'url: expected an http:// or https:// URL');
+      const hook = {
+        name,
+        events,
+        origin: url.origin,
+        sealed: sealTarget(api, body),
+        sinceIndex: driver.peer.state().applied,
+      };
+      expectOk(await driver.propose(addWebhook.create(meta(), hook)), `webhook ${name}`);
+      return hook;
+    },
+  );
+  app.delete<Named>(
+    '/webhooks/:name',
+    { schema: { summary: 'Remove a webhook', params, response } },
+    async ({ params: { name } }) => {
+      const hook = await find(name);
+      expectOk(await driver.propose(removeWebhook.create(meta(), { name })), `webhook ${name}`);
+      return hook;
+    },
+  );
+  app.post<Named>(
+    '/webhooks/:name/test',
+    { schema: { summary: 'Send a test alert from this peer', params, response } },
+    async ({ params: { name } }) => {
+      const hook = await find(name);
+      await sendAlert(
+        api,
+        hook,
+        { key: 'test', type: 'test', subject: name, message: 'test alert from task-org' },
+        'firing',
+      );
+      return hook;
+    },
+  );
+}

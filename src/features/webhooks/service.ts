@@ -1,0 +1,67 @@
+import type { ApiContext } from '../../services/api/context.ts';
+import type { LastLooks } from '../../services/api/task-data.ts';
+import { look, viewNode, viewTask } from '../../services/api/views.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import { branchAlerts, machineAlerts, taskAlerts } from './conditions.ts';
+import { webhooks } from './core.ts';
+import type { Alert } from './model.ts';
+import { Outbox } from './outbox.ts';
+import { webhookRoutes } from './routes.ts';
+
+const CHECK_MS = 2000;
+/** Asking for the state of backups costs a request to each machine. */
+const BACKUPS_EVERY_CHECKS = 5;
+
+/** The master sends the alerts. Without a majority, the caretaker of each side does. */
+export function createWebhookService({ driver: { peer }, notices, clock, log }: FeatureContext): FeatureService {
+  const outboxes = new Map<string, Outbox>();
+  let timer: NodeJS.Timeout | undefined;
+  let lastBackups: LastLooks = new Map();
+  let checks = 0;
+  let isCaretaker = false;
+  const unsubscribe = notices.subscribe((notice) => {
+    if (notice.type === 'caretaker') isCaretaker = notice.alone && notice.caretaker === peer.self;
+  });
+
+  async function conditions(api: ApiContext): Promise<Alert[]> {
+    if (checks++ % BACKUPS_EVERY_CHECKS === 0) lastBackups = await api.data.looks();
+    const view = look(peer, new Map(), lastBackups);
+    const { peers, tasks } = peer.state();
+    return [
+      ...[...peers.keys()].flatMap((id) => machineAlerts(viewNode(peer, id, clock.mono()))),
+      ...[...tasks.values()].flatMap((task) =>
+        taskAlerts(viewTask(view, task), task.spec.backup?.everyMs ?? 0, clock.wall()),
+      ),
+    ];
+  }
+
+  async function check(api: ApiContext): Promise<void> {
+    const hooks = webhooks.all(peer.state());
+    for (const [name, { hook }] of outboxes) if (hooks.get(name)?.sinceIndex !== hook.sinceIndex) outboxes.delete(name);
+    if (hooks.size === 0) return;
+    const common = isCaretaker || peer.leader() === peer.self ? await conditions(api) : undefined;
+    for (const [name, hook] of hooks) {
+      const outbox = outboxes.get(name) ?? new Outbox(api, hook);
+      outboxes.set(name, outbox);
+      const all = common?.concat(
+        [...peer.state().dataSets.values()].flatMap((set) => branchAlerts(set, hook.sinceIndex)),
+      );
+      void outbox.update(all?.filter(({ type }) => hook.events.includes(type)));
+    }
+  }
+
+  return {
+    routes: webhookRoutes,
+    problems: () =>
+      [...outboxes.values()].flatMap(({ error }) => (error ? [`${error}; alerts are retried`] : [])).slice(0, 1),
+    start: (api) => {
+      const onError = (error: unknown) => log.warn({ error: String(error) }, 'alerts not checked');
+      timer = setInterval(() => void check(api).catch(onError), CHECK_MS);
+    },
+    stop: () => {
+      clearInterval(timer);
+      unsubscribe();
+    },
+  };
+}

@@ -1,0 +1,151 @@
+import { createInterface } from 'node:readline';
+import { ApiClient, resolveTarget } from './client/api-client.ts';
+import { queryString } from './client/query-string.ts';
+import type { ApiTokenView, AuditEntry, Identity, IssuedToken, Role } from './features/access/model.ts';
+import type { RunRequest, RunView } from './features/code/schemas.ts';
+import type { ProcInfo, SysInfo, TelemetryPage, TelemetryQuery } from './features/telemetry/schemas.ts';
+import type { TaskDocument } from './model/task-document-schema.ts';
+import type {
+  ChangeView,
+  ClusterView,
+  EventView,
+  NodeView,
+  StatsView,
+  SubmitView,
+  TaskDetail,
+  TaskView,
+  VerdictView,
+  WhyView,
+} from './services/api/schemas.ts';
+import type { BackupView, RestoreView, VolumeView, WhatIfView } from './services/api/schemas-data.ts';
+import { decodeFrames, errorOfFrame, FRAME } from './services/remote/stream-frames.ts';
+
+// What `import 'task-org'` gives. The types come from the schemas that the routes are checked against.
+
+export { type ErrorCode, TaskOrgError } from './model/errors.ts';
+export type * from './services/api/schemas.ts';
+export type * from './services/api/schemas-data.ts';
+export type { ApiTokenView, AuditEntry, ProcInfo, Role, RunRequest, RunView, SysInfo, TaskDocument };
+
+/** What is left out is found as the command line finds it. */
+export interface ClientOptions {
+  /** `https://host:port`, `http://127.0.0.1:port` or `unix:/path`. The first that answers is used. */
+  readonly hosts?: readonly string[];
+  readonly token?: string;
+  /** CA certificate in PEM. */
+  readonly ca?: string;
+  readonly context?: string;
+  readonly dataDir?: string;
+}
+
+const path = (parts: TemplateStringsArray, ...names: string[]): string =>
+  `/v1${String.raw(parts, ...names.map(encodeURIComponent))}`;
+
+/** Methods reject with TaskOrgError. `get`, `json` and `stream` reach the routes that have no method here. */
+export class TaskOrgClient extends ApiClient {
+  constructor({ hosts: [host, ...fallbacks] = [], token, ca, ...flags }: ClientOptions = {}) {
+    super({
+      ...resolveTarget(host === undefined ? flags : { host }),
+      ...(host !== undefined && { fallbacks }),
+      ...(token !== undefined && { token }),
+      ...(ca !== undefined && { ca }),
+    });
+  }
+
+  readonly tasks = {
+    list: (query: { all?: boolean } = {}): Promise<TaskView[]> => this.#list(`/v1/tasks${queryString(query)}`),
+    get: (task: string): Promise<TaskDetail> => this.get(path`/tasks/${task}`),
+    why: (task: string): Promise<WhyView> => this.get(path`/tasks/${task}/why`),
+    stats: (): Promise<StatsView[]> => this.#list('/v1/stats'),
+    /** Waits for the master's verdict. With an `id` of your own, a retry is safe. */
+    submit: (document: TaskDocument, query: { id?: string } = {}): Promise<SubmitView> =>
+      this.json('POST', `/v1/tasks${queryString(query)}`, document),
+    /** Publishes it on the gossip topic; needs no master. */
+    publish: (document: TaskDocument, query: { id?: string } = {}): Promise<SubmitView> =>
+      this.json('POST', `/v1/publish${queryString(query)}`, document),
+    verdict: (id: string): Promise<VerdictView> => this.get(path`/submissions/${id}`),
+    update: (task: string, document: TaskDocument): Promise<ChangeView> =>
+      this.json('PUT', path`/tasks/${task}`, document),
+    start: (task: string): Promise<ChangeView> => this.json('POST', path`/tasks/${task}/start`),
+    stop: (task: string): Promise<ChangeView> => this.json('POST', path`/tasks/${task}/stop`),
+    restart: (task: string): Promise<ChangeView> => this.json('POST', path`/tasks/${task}/restart`),
+    scale: (task: string, replicas: number): Promise<ChangeView> =>
+      this.json('POST', path`/tasks/${task}/scale`, { replicas }),
+    remove: (task: string, query: { force?: boolean; volumes?: boolean } = {}): Promise<ChangeView> =>
+      this.json('DELETE', path`/tasks/${task}` + queryString(query)),
+  };
+
+  readonly nodes = {
+    list: (): Promise<NodeView[]> => this.#list('/v1/nodes'),
+    get: (node: string): Promise<NodeView> => this.get(path`/nodes/${node}`),
+    whatIf: (node: string): Promise<WhatIfView> => this.get(path`/nodes/${node}/what-if`),
+    drain: (node: string): Promise<ChangeView> => this.json('POST', path`/nodes/${node}/drain`),
+    undrain: (node: string): Promise<ChangeView> => this.json('POST', path`/nodes/${node}/undrain`),
+  };
+
+  readonly volumes = {
+    list: (query: { task?: string } = {}): Promise<VolumeView[]> => this.#list(`/v1/volumes${queryString(query)}`),
+    backups: (query: { task?: string } = {}): Promise<BackupView[]> => this.#list(`/v1/backups${queryString(query)}`),
+    restore: (volume: string, options: { backup?: string; stop?: boolean } = {}): Promise<RestoreView> =>
+      this.json('POST', path`/volumes/${volume}/restore`, options),
+  };
+
+  readonly code = {
+    run: (request: RunRequest): Promise<RunView> => this.json('POST', '/v1/code', request),
+    get: (id: string, query: { wait?: boolean } = {}): Promise<RunView> =>
+      this.get(path`/code/${id}` + queryString(query)),
+    cancel: (id: string): Promise<RunView> => this.json('POST', path`/code/${id}/cancel`),
+  };
+
+  readonly telemetry = {
+    sysInfo: (query: Omit<TelemetryQuery, 'format' | 'task'> = {}): Promise<TelemetryPage<SysInfo>> =>
+      this.get(`/v1/telemetry/sys_info${queryString(query)}`),
+    procInfo: (query: Omit<TelemetryQuery, 'format'> = {}): Promise<TelemetryPage<ProcInfo>> =>
+      this.get(`/v1/telemetry/proc_info${queryString(query)}`),
+  };
+
+  readonly tokens = {
+    list: (): Promise<ApiTokenView[]> => this.#list('/v1/api-tokens'),
+    create: (token: { name: string; role: Role; expiresMs?: number }): Promise<IssuedToken> =>
+      this.json('POST', '/v1/api-tokens', token),
+    revoke: (name: string): Promise<{ changed: boolean }> => this.json('DELETE', path`/api-tokens/${name}`),
+  };
+
+  cluster(): Promise<ClusterView> {
+    return this.get('/v1/cluster');
+  }
+
+  whoami(): Promise<Identity> {
+    return this.get('/v1/session');
+  }
+
+  audit(query: { since?: number } = {}): Promise<AuditEntry[]> {
+    return this.#list(`/v1/audit${queryString(query)}`);
+  }
+
+  /** Past events, then new ones until the loop is left. */
+  async *events(query: { since?: number } = {}): AsyncGenerator<EventView> {
+    const input = await this.stream('GET', `/v1/events${queryString({ ...query, follow: true })}`);
+    try {
+      for await (const line of createInterface({ input })) if (line !== '') yield JSON.parse(line) as EventView;
+    } finally {
+      input.destroy();
+    }
+  }
+
+  async *logs(
+    task: string,
+    query: { slot?: number; follow?: boolean; tail?: number } = {},
+  ): AsyncGenerator<{ stream: 'stdout' | 'stderr'; data: Uint8Array }> {
+    for await (const { kind, body } of decodeFrames(
+      await this.stream('GET', path`/tasks/${task}/logs` + queryString(query)),
+    )) {
+      if (kind === FRAME.error) throw errorOfFrame(body);
+      yield { stream: kind === FRAME.stderr ? 'stderr' : 'stdout', data: body };
+    }
+  }
+
+  async #list<T>(route: string): Promise<T[]> {
+    return (await this.get<{ items: T[] }>(route)).items;
+  }
+}

@@ -1,0 +1,218 @@
+import { execFile, spawnSync } from 'node:child_process';
+import { createHmac } from 'node:crypto';
+import { once } from 'node:events';
+import { statSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import { promisify } from 'node:util';
+import { afterAll, beforeAll, expect, it, vi } from 'vitest';
+import { until } from '../../src/chaos/scenario/until.ts';
+import { type EndpointView, type IssuedToken, ROLES, type SignInLink } from '../../src/features/access/model.ts';
+import { TaskOrgClient } from '../../src/index.ts';
+import { cli, TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
+
+// One cluster for all tests, in order: the last ones kill its peers.
+
+const cluster = new TestCluster();
+const caFile = join(cluster.dir, 'ca.pem');
+const tokens: Record<string, string> = {};
+const alerts: string[] = [];
+let ca = '';
+let endpoints: EndpointView[] = [];
+let requests = 0;
+const receiver = createServer(async (request, response) => {
+  const body = await text(request);
+  const { status, key } = JSON.parse(body) as Record<string, string>;
+  const isSigned =
+    request.headers['x-task-org-signature'] === `sha256=${createHmac('sha256', 'key').update(body).digest('hex')}`;
+  const isAccepted = isSigned && ++requests > 1;
+  if (isAccepted) alerts.push(`${status} ${key}`);
+  response.writeHead(isAccepted ? 204 : 503).end();
+});
+
+const url = (node: number, scheme = 'http:') =>
+  endpoints.find((one) => one.node === `node${node}` && one.url.startsWith(scheme))?.url ?? '';
+const local = (node = 1) => new TaskOrgClient({ dataDir: cluster.dataDir(node) });
+const remote = (token = '', node = 1) => new TaskOrgClient({ hosts: [url(node)], token });
+const signIn = (body: object, node = 1) => remote('', node).json<IssuedToken>('POST', '/v1/session', body);
+const status = async (token: string | undefined, method: string, path: string, headers = {}, body?: string) =>
+  (await remote(token).open(method, path, headers, body)).destroy().statusCode;
+const unauthorized = { code: 'unauthorized' };
+
+beforeAll(async () => {
+  vi.stubEnv('XDG_CONFIG_HOME', cluster.dir);
+  const env = { TASKORG_API_LISTEN: '127.0.0.1:0', TASKORG_TELEMETRY_INTERVAL: '500ms' };
+  for (const node of [1, 2, 3]) cluster.extras.set(node, { env });
+  await cluster.fleet.form({ peers: 3, joining: 0, witnesses: 0, runtime: 'process', seed: 'test' });
+  await until('version 8', WAIT_MS, async () => (await local().cluster()).version.current >= 8);
+  for (const role of ROLES) tokens[role] = (await local().tokens.create({ name: role, role })).token;
+  endpoints = (await local().get<{ items: EndpointView[] }>('/v1/endpoints')).items;
+  ca = (await local().get<{ pem: string }>('/v1/ca')).pem;
+  writeFileSync(caFile, ca);
+  await once(receiver.listen(0, '127.0.0.1'), 'listening');
+  const hook = {
+    name: 'test',
+    url: `http://127.0.0.1:${(receiver.address() as AddressInfo).port}/private`,
+    secret: 'key',
+  };
+  await local().json('POST', '/v1/webhooks', hook);
+  await local().tasks.submit({
+    name: 'broken',
+    runtime: 'process',
+    command: ['false'],
+    restart: 'no',
+    env: { PASSWORD: 'swordfish' },
+  });
+}, 180_000);
+
+afterAll(async () => {
+  vi.unstubAllEnvs();
+  receiver.close();
+  await cluster.dispose();
+});
+
+it('enforces the role of every route in the OpenAPI document', async () => {
+  const { paths } = await remote().get<{ paths: Record<string, Record<string, { 'x-role': string }>> }>(
+    '/v1/openapi.json',
+  );
+  const ranks = ['public', ...ROLES];
+  const roles: Record<string, string> = { 'GET /metrics': 'viewer' };
+  for (const [path, methods] of Object.entries(paths))
+    for (const [method, operation] of Object.entries(methods))
+      roles[`${method.toUpperCase()} ${path}`] = operation['x-role'];
+  for (const [route, needed] of Object.entries(roles)) {
+    const [method = '', path = ''] = route.replaceAll(/\{\w+\}/g, 'missing').split(' ');
+    // A malformed body stops an authorized change before it does anything.
+    const input = method === 'GET' ? [] : [{ 'content-type': 'application/json', 'content-length': '1' }, '{'];
+    expect(ranks).toContain(needed);
+    for (const role of ranks) {
+      const code = await status(tokens[role], method, path, ...(input as [object?, string?]));
+      const expected =
+        ranks.indexOf(role) >= ranks.indexOf(needed) ? [200, 400, 404, 409] : [role === 'public' ? 401 : 403];
+      expect.soft(expected, `${route} as ${role}`).toContain(code);
+    }
+  }
+  const only = (role: string) =>
+    Object.keys(roles)
+      .filter((route) => roles[route] === role)
+      .sort();
+  const changes = (role: string) => only(role).filter((route) => !route.startsWith('GET'));
+  expect(only('public')).toEqual(['POST /v1/session']);
+  expect(only('viewer')).toEqual(expect.arrayContaining(['GET /v1/nodes', 'GET /v1/tasks', 'GET /v1/cluster']));
+  expect(changes('viewer')).toEqual(['DELETE /v1/session', 'POST /v1/sign-in-links']);
+  expect(changes('submitter')).toEqual(['POST /v1/code', 'POST /v1/code/{id}/cancel']);
+  expect(only('admin')).toEqual(
+    expect.arrayContaining([
+      'GET /v1/export',
+      'GET /v1/config',
+      'POST /v1/nodes/{node}/stream',
+      'POST /v1/tokens',
+      'POST /v1/api-tokens',
+      'POST /v1/webhooks',
+    ]),
+  );
+}, 120_000);
+
+it('checks Host, Origin and the whole token, and keeps secrets out of answers', async () => {
+  const version = (headers: object) => status(tokens.admin, 'GET', '/v1/version', headers);
+  expect(await version({ origin: url(1) })).toBe(200);
+  for (const headers of [{ origin: url(2) }, { origin: 'null' }, { host: 'other.example' }])
+    expect(await version(headers)).toBe(403);
+  await expect(remote(`${tokens.admin?.slice(0, -8)}AAAAAAAA`).whoami()).rejects.toMatchObject(unauthorized);
+  expect(await status(tokens.operator, 'HEAD', '/v1/%65xport')).toBe(403);
+  expect((await remote(tokens.viewer).tasks.get('broken')).spec).toMatchObject({ env: { PASSWORD: '(hidden)' } });
+  expect((await remote(tokens.operator).tasks.get('broken')).spec).toMatchObject({ env: { PASSWORD: 'swordfish' } });
+  expect(JSON.stringify([await local().tokens.list(), await local().get('/v1/webhooks')])).not.toMatch(
+    /hash|torg_|private|sealed/,
+  );
+  for (const path of ['', '/start.js', '/swagger-ui.css', '/swagger-ui-bundle.js'])
+    expect(await status('', 'GET', `/docs${path}`)).toBe(200);
+});
+
+it('accepts a link once, and ends sessions and their streams on every peer with their token', async () => {
+  const { token } = await local().tokens.create({ name: 'guest', role: 'viewer' });
+  await expect(remote(token).json('POST', '/v1/sign-in-links', { role: 'admin' })).rejects.toMatchObject({
+    code: 'forbidden',
+  });
+  const { code } = await remote(token).json<SignInLink>('POST', '/v1/sign-in-links', {});
+  const session = remote((await signIn({ code })).token, 2);
+  await expect(signIn({ code })).rejects.toMatchObject(unauthorized);
+  expect(await session.whoami()).toMatchObject({ name: 'guest', role: 'viewer' });
+  const stream = await session.stream('GET', '/v1/events?follow=true');
+  expect(stream.headers['content-security-policy']).toContain("default-src 'none'");
+  await Promise.all([expect(text(stream)).rejects.toThrow('aborted'), local(3).tokens.revoke('guest')]);
+  await expect(session.whoami()).rejects.toMatchObject(unauthorized);
+});
+
+it('runs the publishing example over TLS, and records who did it', async () => {
+  await expect(new TaskOrgClient({ hosts: [url(2, 'https:')] }).cluster()).rejects.toThrow('certificate');
+  const env = { TASKORG_HOST: url(2, 'https:'), TASKORG_CA_FILE: caFile, TASKORG_TOKEN: tokens.operator };
+  const { stdout } = await promisify(execFile)(process.execPath, ['examples/publish/publish-task.mjs'], {
+    env,
+    timeout: WAIT_MS,
+  });
+  expect(stdout).toMatch(/^accepted/);
+  await cluster.untilRunning(1, 'hello');
+  const entry = await until('audited', WAIT_MS, async () =>
+    (await local(3).audit()).find(({ subject }) => subject === 'hello'),
+  );
+  expect(entry).toMatchObject({ user: 'operator', path: '/v1/publish', node: 'node2' });
+  for await (const { data } of remote(tokens.viewer).logs('hello', { follow: true })) {
+    expect(Buffer.from(data).toString()).toBe('hello\n');
+    break;
+  }
+  const row = await until(
+    'sampled',
+    WAIT_MS,
+    async () => (await local(3).telemetry.procInfo({ task: 'hello' })).items[0],
+  );
+  expect(row).toMatchObject({ task: 'hello', handler_ID: 0, mem_used: expect.any(Number) });
+  await expect(local().telemetry.sysInfo({ node: 'missing' })).rejects.toMatchObject({ code: 'not_found' });
+});
+
+it.skipIf(lacks('program:promtool'))('serves metrics that promtool accepts', async () => {
+  const input = await text(await remote(tokens.viewer).stream('GET', '/metrics'));
+  expect(input).toContain('taskorg_is_master');
+  expect(spawnSync('promtool', ['check', 'metrics'], { input, encoding: 'utf8' })).toMatchObject({
+    status: 0,
+    stderr: '',
+  });
+});
+
+it('fails over, keeps telemetry, alerts and signs in while machines die', async () => {
+  await until('the refused alert is retried', WAIT_MS, () => alerts.includes('firing task.failing/broken'));
+  const master = Number((await local().cluster()).masterName?.slice(4));
+  const [second = 0, last = 0] = [1, 2, 3].filter((node) => node !== master);
+  const create = ['context', 'create', 'lab', url(master, 'https:'), '--ca-file', caFile, '--token-file', '-'];
+  const [before] = (await local().telemetry.sysInfo({ node: `node${master}`, limit: 1 })).items;
+  expect(await cli(create, tokens.viewer)).toMatchObject({ code: 0, stderr: '' });
+  expect(statSync(join(cluster.dir, 'task-org/contexts.json')).mode & 0o777).toBe(0o600);
+  await until(
+    'a later sample',
+    WAIT_MS,
+    async () =>
+      (await local().telemetry.sysInfo({ node: `node${master}`, limit: 1 })).items[0]?.timestamp !== before?.timestamp,
+  );
+
+  await cluster.kill(master);
+  const csv = await cli(['--context', 'lab', 'telemetry', '--node', `node${master}`, '--format', 'csv']);
+  expect(csv.stderr).toContain('second copy');
+  expect(csv.stdout).toMatch(
+    /^timestamp,node_ID,cpu_util,mem_total,mem_util,gpu_util,gpu_mem_util,gpu_clock,gpu_power,/,
+  );
+  expect(csv.stdout).toContain(`\r\n${before?.timestamp},${before?.node_ID},${before?.cpu_util},`);
+  await until('the new master alerts', WAIT_MS, () => alerts.includes(`firing machine.lost/node${master}`));
+  expect(alerts.filter((one) => one.includes('broken'))).toHaveLength(1);
+
+  await cluster.kill(second);
+  await until('the caretaker alerts', WAIT_MS, () => alerts.includes(`firing machine.lost/node${second}`));
+  const { token } = await signIn({ token: tokens.viewer }, last);
+  expect((await remote(token, last).cluster()).quorum.ok).toBe(false);
+  const attempts = await Promise.all(
+    Array.from({ length: 41 }, () => signIn({ code: 'wrong' }, last).catch((error) => error.code)),
+  );
+  expect(attempts).toContain('rate_limited');
+}, 120_000);
