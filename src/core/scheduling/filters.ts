@@ -113,7 +113,7 @@ const constraint: Filter = {
     r.badConstraint ?? `${verb(one, 'does', 'do')} not match ${r.constraints.map((x) => x.text).join(', ')}`,
 };
 
-/** Compose adds this task by itself, so its user never asked for a process. */
+/** Compose adds this task by itself, so its user never chose its runtime. */
 const ownerHint = ({ stack, service, runtime }: TaskSpec): string =>
   runtime === 'process' && stack !== undefined && service === undefined
     ? ' (shared volumes need it: start the peer with --runtime both)'
