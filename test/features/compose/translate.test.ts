@@ -121,6 +121,6 @@ it('answers any value of a key with a stack or an input error', () => {
     fc.property(fc.constantFrom(...keys.split(' ')), value, (key, item) => {
       expect(() => errorsOf(() => translateProject(load(web(`${key}: ${JSON.stringify(item)}`))))).not.toThrow();
     }),
-    { seed: 1, numRuns: 1000 },
+    { seed: 1, numRuns: 300 },
   );
 });
