@@ -46,7 +46,10 @@ async function describeService(given: readonly string[], named: string | undefin
     dataDir,
     manager: (await hasSystemd()) ? 'systemd' : 'none',
     command: [process.execPath, program, '--data-dir', dataDir, ...args],
-    env: Object.fromEntries(INHERITED_ENV.flatMap((name) => (process.env[name] ? [[name, process.env[name]]] : []))),
+    env: {
+      TASK_ORG_SERVICE: '1',
+      ...Object.fromEntries(INHERITED_ENV.flatMap((name) => (process.env[name] ? [[name, process.env[name]]] : []))),
+    },
   };
 }
 

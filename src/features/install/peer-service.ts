@@ -188,5 +188,7 @@ export async function uninstallService({ dataDir, manager }: InstalledService): 
     rmSync(unitFile());
     await systemctl('daemon-reload');
   }
+  // The sidecar exits when its socket is gone.
+  rmSync(join(dataDir, 'net.sock'), { force: true });
   rmSync(serviceFile());
 }

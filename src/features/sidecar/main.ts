@@ -14,6 +14,8 @@ import type { SidecarRequest, SidecarStatus } from './model.ts';
 const CHECK_MS = 200;
 /** Containers run on while the whole peer is restarted, and still need their DNS server. */
 const LINGER_MS = 60_000;
+/** Set by `task-org service install`. A service that stops is usually being restarted. */
+const IS_SERVICE = process.env.TASK_ORG_SERVICE === '1';
 const FIRST_REQUEST_TIMEOUT_MS = 10_000;
 
 const socketPath = process.argv[2] ?? '';
@@ -62,7 +64,7 @@ function isOrphaned(): boolean {
   const now = performance.now();
   if (agent?.destroyed === false || (request && isRunning(request.supervisorPid))) supervisedAt = now;
   if (request === undefined) return now - supervisedAt > FIRST_REQUEST_TIMEOUT_MS;
-  return now - supervisedAt > (request.config.dns.zone.clients.length > 0 ? LINGER_MS : 0);
+  return now - supervisedAt > (IS_SERVICE || request.config.dns.zone.clients.length > 0 ? LINGER_MS : 0);
 }
 
 process.umask(0o077);
