@@ -6,6 +6,7 @@ import { type Credentials, type Principal, unauthorized } from './credentials.ts
 import { includesRole, LOCAL_USER } from './model.ts';
 import { requiredRole } from './policy.ts';
 import { createAttemptLimit } from './rate-limit.ts';
+import { withoutEnvValues } from './redact.ts';
 
 export const CONTENT_SECURITY_POLICY =
   "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; font-src 'self'; " +
@@ -43,14 +44,6 @@ function checkHostAndOrigin(
     });
   if (origin !== undefined && origin !== `http://${host}` && origin !== `https://${host}`)
     throw new TaskOrgError('forbidden', 'requests from pages of another origin are refused');
-}
-
-/** Environment values often are passwords. */
-function withoutEnvValues(payload: unknown): unknown {
-  const spec = (payload as { spec?: { env?: object } } | null)?.spec;
-  if (!spec?.env) return payload;
-  const env = Object.fromEntries(Object.keys(spec.env).map((name) => [name, '(hidden)']));
-  return { ...(payload as object), spec: { ...spec, env } };
 }
 
 interface GuardDependencies {

@@ -9,6 +9,7 @@ import { Credentials } from '../../../src/features/access/credentials.ts';
 import { Listeners } from '../../../src/features/access/listeners.ts';
 import { requiredRole } from '../../../src/features/access/policy.ts';
 import { createAttemptLimit } from '../../../src/features/access/rate-limit.ts';
+import { withoutEnvValues } from '../../../src/features/access/redact.ts';
 import type { FeatureContext } from '../../../src/features/context.ts';
 import type { PeerSettings } from '../../../src/model/config-schema.ts';
 import { clusterId } from '../../../src/model/ids.ts';
@@ -99,4 +100,12 @@ it('limits attempts per address and minute', () => {
 
 it('keeps an unlisted route for admins', () => {
   expect(requiredRole('GET', '/v1/tasks/:task/new')).toBe('admin');
+});
+
+it("hides the environment values of a job's tasks", () => {
+  const job = (KEY: string) => ({
+    name: 'job',
+    spec: { tasks: [{ spec: { env: { KEY }, labels: { env: 'prod' } } }] },
+  });
+  expect(withoutEnvValues(job('secret'))).toEqual(job('(hidden)'));
 });
