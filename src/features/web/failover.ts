@@ -26,7 +26,7 @@ export interface Failover extends Loss {
 
 export interface TaskHistory {
   readonly name: string;
-  readonly slots: readonly Pick<SlotView, 'slot' | 'node' | 'state' | 'generation' | 'startedAt'>[];
+  readonly slots: readonly Pick<SlotView, 'slot' | 'node' | 'state' | 'generation' | 'startedAt' | 'restarts'>[];
   readonly decisions: readonly Pick<DecisionView, 'at' | 'slot' | 'what' | 'node' | 'generation'>[];
 }
 
@@ -56,7 +56,8 @@ export function traceFailover(loss: Loss, tasks: readonly TaskHistory[]): Failov
       note(next.at, `is assigned to ${next.node}`);
       if (slot.state !== 'running' && slot.state !== 'finished') continue;
       recovered++;
-      if (slot.generation === next.generation && slot.startedAt !== null) note(slot.startedAt, `runs on ${slot.node}`);
+      if (slot.generation === next.generation && slot.restarts === 0 && slot.startedAt !== null)
+        note(slot.startedAt, `runs on ${slot.node}`);
     }
   }
   return { ...loss, replicas, recovered, steps: steps.sort((a, b) => a.at - b.at).slice(0, MAX_STEPS) };

@@ -38,7 +38,10 @@ export function Chart({ title, x, xLabel, series, format }: Props) {
         height: HEIGHT,
         cursor: { drag: { x: false }, y: false },
         scales: { x: { time: xLabel === undefined }, y: { range: (_, _min, max) => [0, max * 1.1 || 1] } },
-        axes: [AXIS, { ...AXIS, size: 80, values: (_, ticks) => ticks.map(format) }],
+        axes: [
+          { ...AXIS, size: 36, space: 70 },
+          { ...AXIS, size: 64, values: (_, ticks) => ticks.map(format) },
+        ],
         series: [{ label: xLabel ?? 'Time' }, ...lines],
       },
       undefined,

@@ -45,7 +45,8 @@ export function Sidebar({ section }: { section: string }) {
       </nav>
       <div class="account">
         <small>
-          {user?.name} ({user?.role}){self && ` on ${self}`}
+          {user?.name} · {user?.role}
+          {self && ` on ${self}`}
         </small>
         <Choice
           label="Theme"

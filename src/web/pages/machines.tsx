@@ -1,3 +1,4 @@
+import type { PendingNodes } from '../../features/pairing/schemas.ts';
 import type { NodeLoad } from '../../model/facts.ts';
 import { WhatIf } from '../components/exposure.tsx';
 import { Action, Field, textOf } from '../components/forms.tsx';
@@ -11,10 +12,7 @@ import { MachineCharts } from './machine-charts.tsx';
 import { TaskList } from './tasks.tsx';
 
 function Pending() {
-  const query = useQuery<{ enabled: boolean; items: Record<'id' | 'name' | 'address' | 'version', string>[] }>(
-    '/v1/pending-nodes',
-    { everyMs: 5000 },
-  );
+  const query = useQuery<PendingNodes>('/v1/pending-nodes', { everyMs: 5000 });
   return (
     <Card title="Waiting to join">
       <Loaded query={query}>

@@ -107,7 +107,7 @@ function Losses() {
   return (
     <Card
       title="What would I lose now?"
-      actions={<Choice label="Unplug" value={node} onChange={setNode} options={options} />}
+      actions={<Choice label="If I lost" value={node} onChange={setNode} options={options} />}
     >
       {node === ANY && quorum.ok && !hasSpare && <Notice>Losing a voter now would cost the quorum.</Notice>}
       {node === ANY ? (

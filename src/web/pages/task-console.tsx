@@ -16,7 +16,7 @@ function useReplica({ slots }: TaskView) {
 
 export function TaskLogs({ task }: { task: TaskView }) {
   const { replica, picker } = useReplica(task);
-  if (!replica || ['pending', 'assigned', 'preparing', 'moving', 'lost'].includes(replica.state))
+  if (!replica || ['pending', 'assigned', 'preparing', 'starting', 'moving', 'lost'].includes(replica.state))
     return (
       <Card title="Logs" actions={picker}>
         <Empty>Logs appear once the replica has started.</Empty>

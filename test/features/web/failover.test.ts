@@ -5,7 +5,7 @@ const loss: Loss = { node: 'a', at: 60_000, steps: [] };
 const assigned = (node: string, at: number) => ({ at, node, slot: 0, what: 'assigned', generation: node });
 const task = (state: string, node: string, ...later: ReturnType<typeof assigned>[]) => ({
   name: 'db',
-  slots: [{ slot: 0, node, state, generation: node, startedAt: 65_000 }],
+  slots: [{ slot: 0, node, state, generation: node, startedAt: 65_000, restarts: 0 }],
   decisions: [assigned('a', 0), ...later],
 });
 

@@ -1,0 +1,248 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Browser, Page } from 'playwright-core';
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { bubblewrapWorks } from '../../../src/features/code/bubblewrap.ts';
+import { accessibilityProblems, launchBrowser, untilSignInWorks } from '../../fixtures/browser.ts';
+import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+
+// One session in Chromium; the tests build on each other. SCREENSHOTS=DIR saves each view that is checked.
+
+const MARKUP = '<img src=x onerror=alert(1)>';
+const cannotCompile = lacks('program:bwrap', 'program:gcc') || !(await bubblewrapWorks());
+const errors: string[] = [];
+let cluster: TestCluster;
+let browser: Browser;
+let page: Page;
+let victim: number;
+
+const go = (path: string) => page.goto(new URL(`/#/${path}`, page.url()).href);
+const see = (text: string | RegExp) => page.getByText(text).first().waitFor();
+const card = (name: string) => page.getByRole('region', { name, exact: true });
+const button = (name: string) => page.getByRole('button', { name, exact: true });
+const fill = (label: string, text: string) => page.getByLabel(label, { exact: true }).fill(text);
+const follow = (name: string) => page.getByRole('link', { name, exact: true }).first().click();
+
+async function confirm(): Promise<void> {
+  await page.locator('dialog [type=submit]').press('Enter');
+  await page.locator('dialog').waitFor({ state: 'detached' });
+}
+
+async function screenshot(name: string): Promise<void> {
+  if (process.env.SCREENSHOTS)
+    await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}.png`), fullPage: true });
+}
+
+async function checkView(name: string): Promise<void> {
+  await screenshot(name);
+  expect.soft(await accessibilityProblems(page), name).toEqual([]);
+  expect.soft(await page.evaluate('document.documentElement.scrollWidth <= innerWidth'), `${name} fits`).toBe(true);
+}
+
+/** Chromium logs every failed request. */
+const allowErrors = (pattern: RegExp) =>
+  expect.soft(errors.splice(0).filter((text) => !pattern.test(text))).toEqual([]);
+
+describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web page', { timeout: 120_000 }, () => {
+  beforeAll(async () => {
+    browser = await launchBrowser();
+    [cluster, page] = await Promise.all([
+      TestCluster.start(3),
+      browser.newPage({ viewport: { width: 1360, height: 980 }, reducedMotion: 'reduce' }),
+    ]);
+    page.setDefaultTimeout(WAIT_MS);
+    page.on('pageerror', (error) => errors.push(String(error)));
+    page.on(
+      'console',
+      (message) => message.type() === 'error' && errors.push(`${message.text()} ${message.location().url}`),
+    );
+    await untilSignInWorks(cluster, 1);
+  });
+  afterEach(async ({ task }) => {
+    if (task.result?.state === 'fail') console.error(await page.locator('body').innerText(), errors);
+    await page.keyboard.press('Escape');
+    expect(errors.splice(0)).toEqual([]);
+  });
+  afterAll(() => Promise.all([browser?.close(), cluster?.dispose()]));
+
+  it('signs in with the link of task-org ui, within 200 kB', async () => {
+    const link = (await cluster.cli(1, ['ui', '--print'])).stdout.trim();
+    const response = await page.goto(new URL(link).origin);
+    expect(response?.headers()['content-security-policy']).toMatch(/^default-src 'none'(?!.*unsafe)/);
+    await see('API token');
+    await checkView('sign-in');
+    await page.goto(link);
+    await see('Nothing runs here yet');
+    expect(page.url()).not.toContain('code=');
+    expect(
+      await page.evaluate('performance.getEntries().reduce((sum, one) => sum + (one.encodedBodySize ?? 0), 0)'),
+    ).toBeLessThan(200_000);
+  });
+
+  it('drains a machine, deploys from the form and shows logs as text', async () => {
+    // Keeps the task off the page's own peer.
+    await follow('node1');
+    await button('Drain').click();
+    await confirm();
+    await go('deploy');
+    await fill('Name', 'notes');
+    await fill(
+      'Command',
+      `sh -c 'test -f data/note || echo first > data/note; echo "${MARKUP}" note=$(cat data/note); exec sleep 9999'`,
+    );
+    await fill('Volumes', 'data:/data');
+    await fill('Memory limit', 'plenty');
+    await button('Deploy').click();
+    await page.getByRole('alert').getByText('memory').waitFor();
+    allowErrors(/status of 400/);
+    await checkView('deploy');
+    await fill('Memory limit', '');
+    await button('Deploy').click();
+    await follow('Logs');
+    await see(`${MARKUP} note=first`);
+    await go('machines/node1');
+    await button('Undrain').click();
+    await button('Drain').waitFor();
+  });
+
+  it('backs up, and changes the data in a terminal', async () => {
+    await cluster.call(1, 'POST', '/v1/tasks', sleeper('web', { replicas: 3 }));
+    await cluster.call(1, 'POST', '/v1/tasks', sleeper('worker', { replicas: 2 }));
+    await go('tasks/notes/backups');
+    await button('Back up now').click();
+    await see('Backup saved');
+    await follow('Terminal');
+    await button('Connect').click();
+    await page.locator('.xterm textarea:focus').waitFor({ state: 'attached' });
+    await page.keyboard.insertText('echo second > data/note; echo $((6 * 7))');
+    await page.keyboard.type('ok\n');
+    await see('42ok');
+    await checkView('terminal');
+    await cluster.call(1, 'POST', '/v1/tasks/notes/backup');
+  });
+
+  it.skipIf(cannotCompile)('runs a C program and downloads its output', async () => {
+    await go('code/new');
+    await fill('Source code', '#include <stdio.h>\nint main() { int n; scanf("%d", &n); printf("%d\\n", n * n); }');
+    await fill('Standard input', '12');
+    await button('Run').click();
+    await card('stdout').getByText('144').waitFor();
+    const [download] = await Promise.all([
+      page.waitForEvent('download'),
+      page.getByRole('button', { name: /^stdout/ }).click(),
+    ]);
+    expect(readFileSync(await download.path(), 'utf8')).toBe('144\n');
+    await checkView('run');
+    await go('code?status=success');
+    await see('main.c');
+  });
+
+  it.skipIf(lacks('soak'))('shows jobs and machines with their charts', async () => {
+    await page.emulateMedia({ colorScheme: 'dark' });
+    await cluster.call(1, 'POST', '/v1/jobs', { name: 'sum', command: 'expr 4000 + 321' });
+    await go('jobs/sum');
+    await see('4321');
+    await see('succeeded');
+    await follow('Jobs');
+    await page.locator('canvas').first().waitFor();
+    await checkView('jobs');
+    await go('machines/node2');
+    await page.locator('canvas').first().waitFor();
+    await checkView('machine');
+    await follow('Machines');
+    await see('mDNS is off');
+  });
+
+  it("shows a killed peer's task come back, and why", async () => {
+    await page.emulateMedia({ colorScheme: 'light' });
+    await follow('Overview');
+    const { node } = await cluster.untilRunning(1, 'notes');
+    await card(node).getByText('notes').waitFor();
+    victim = Number(node.at(-1));
+    await cluster.kill(victim);
+    await card(`Failover of ${node}`)
+      .getByText(/notes runs on node/)
+      .waitFor();
+    await see('Losing a voter now');
+    await checkView('overview');
+    await card(`Failover of ${node}`).getByRole('link', { name: 'notes' }).first().click();
+    await card('Decisions, newest first')
+      .getByText(new RegExp(`${node} .*(dead|lease)`))
+      .first()
+      .waitFor();
+    await checkView('why');
+    await follow('Logs');
+    await see('note=second');
+    // Two machines would soon shrink to one voter, and the last test needs three.
+    await cluster.restart(victim);
+  });
+
+  it('restores a backup on a phone, in the dark theme', async () => {
+    await page.getByLabel('Theme').selectOption('dark');
+    await page.setViewportSize({ width: 375, height: 700 });
+    await go('tasks/notes/backups');
+    const restore = page.locator('tr', { hasText: 'pinned' }).getByText('Restore');
+    await restore.waitFor();
+    await checkView('phone');
+    await restore.press('Enter');
+    await confirm();
+    await cluster.untilRunning(1, 'notes');
+    await see(/^running$/);
+    await follow('Logs');
+    await page.locator('pre', { hasText: /note=first\s*$/ }).waitFor();
+    await page.setViewportSize({ width: 1360, height: 800 });
+  });
+
+  it.skipIf(lacks('soak'))('moves and rolls back a task', async () => {
+    await cluster.call(1, 'POST', '/v1/tasks', sleeper('app'));
+    const { node } = await cluster.untilRunning(1, 'app');
+    await go('tasks/app');
+    await button('Move').click();
+    await confirm();
+    await cluster.untilTask(1, 'app', (task) => task.node !== node && task.state === 'running', 'moved');
+    await cluster.call(1, 'PUT', '/v1/tasks/app', sleeper('app', { command: ['sleep', '777'] }));
+    await see('sleep 777');
+    await follow('Revisions');
+    await button('Roll back').click();
+    await confirm();
+    await follow('Summary');
+    await see('sleep 100000');
+  });
+
+  it.skipIf(lacks('soak'))('previews and deploys a Compose file', async () => {
+    await go('deploy/compose');
+    await fill('Compose file', 'name: shop\nservices:\n  cache:\n    image: redis:7\n');
+    await button('Preview').click();
+    await card('Plan').getByText('create').waitFor();
+    await button('Deploy').click();
+    await follow('Open shop');
+    await card('Services').getByText('redis:7').first().waitFor();
+    await checkView('stack');
+    await go('events?q=shop');
+    await page.locator('td', { hasText: 'shop' }).first().waitFor();
+  });
+
+  it('offers a viewer no changes, and continues on another peer, which has no quorum', async () => {
+    const { token } = await cluster.call<{ token: string }>(1, 'POST', '/v1/api-tokens', {
+      name: 'wall',
+      role: 'viewer',
+    });
+    await go('');
+    await see('3 voters alive');
+    await go('tasks/web');
+    await button('Sign out').click();
+    await fill('API token', token);
+    await Promise.all([page.waitForResponse('**/v1/endpoints'), button('Sign in').click()]);
+    await card('Replicas').waitFor();
+    expect(await page.locator('main button').count()).toBe(0);
+    await Promise.all([cluster.kill(1), cluster.kill(victim)]);
+    await see('Lost contact with node1');
+    await screenshot('lost-contact');
+    await page.getByRole('button', { name: `Continue on node${victim === 2 ? 3 : 2}` }).click();
+    await see('No quorum.');
+    expect(new URL(page.url()).hash).toBe('#/tasks/web');
+    await checkView('no-quorum');
+    allowErrors(/net::ERR_/);
+  });
+});
