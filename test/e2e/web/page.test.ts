@@ -60,7 +60,7 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
     await untilSignInWorks(cluster, 1);
   });
   afterEach(async ({ task }) => {
-    if (task.result?.state === 'fail') console.error(await page.locator('body').innerText(), errors);
+    if (task.result?.state === 'fail') console.error(await page.locator('body').textContent(), errors);
     await page.keyboard.press('Escape');
     expect(errors.splice(0)).toEqual([]);
   });
