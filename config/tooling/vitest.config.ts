@@ -2,7 +2,10 @@ import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 
 /** Clusters of processes, which mostly wait: as many at a time as there are processors. */
-const CLUSTERS = ['cli', 'data', 'faults', 'recovery', 'upgrade'].map((room) => `test/e2e/${room}/**/*.test.ts`);
+const CLUSTERS = ['test/e2e/{cli,data,faults,jobs,recovery,upgrade}/**/*.test.ts', 'test/e2e/*.test.ts'];
+
+/** No mocks and no global state: these share a process, so that the source is loaded once and not once per file. */
+const PURE = ['test/{core,model,chaos/sim,features/compose,features/jobs,features/rollout}/**/*.test.ts'];
 
 /** These have real machines, engines and processes, whose clocks run: one file after another keeps each of them quiet. */
 const MACHINES = ['adapters/docker', 'adapters/host', 'boot', 'campaign', 'contract', 'e2e', 'integration'].map(
@@ -23,13 +26,25 @@ export default defineConfig({
     hookTimeout: 120_000,
     pool: 'forks',
     reporters: ['default'],
+    // typebox is hundreds of small modules; bundled, each test file starts about half a second sooner.
+    deps: { optimizer: { ssr: { enabled: true, include: ['typebox', 'typebox/compile', 'typebox/format', 'typebox/value'] } } },
     projects: [
+      {
+        extends: true,
+        test: {
+          name: 'pure',
+          include: PURE,
+          isolate: false,
+          maxWorkers: availableParallelism(),
+          sequence: { groupOrder: 0 },
+        },
+      },
       {
         extends: true,
         test: {
           name: 'one process',
           include: ['test/**/*.test.ts'],
-          exclude: [...MACHINES, ...SOAK],
+          exclude: [...PURE, ...MACHINES, ...SOAK],
           maxWorkers: availableParallelism(),
           sequence: { groupOrder: 0 },
         },

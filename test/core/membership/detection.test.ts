@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { MemberStatus } from '../../../src/core/membership/types.ts';
 import { createRng } from '../../../src/model/random.ts';
 import { Network, type NetworkOptions } from './network.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Whole clusters in virtual time. The figures asserted are the project's targets for five machines.
 
@@ -116,23 +117,26 @@ describe('detection on five machines', () => {
 });
 
 describe('no false deaths', () => {
-  it('30 % of agents stalling for 2 s at random, 2 % of boot datagrams lost: none in 30 node-hours', () => {
-    let agentDown = 0;
-    for (let seed = 0; seed < 10; seed++) {
-      const net = started({ seed, bootLoss: 0.02 });
-      const rng = createRng(`stalls/${seed}`);
-      const cycle = (i: number): void => {
-        net.stall(net.at(i).id, 2000);
-        net.later(2000 + rng.next() * 9333, () => cycle(i));
-      };
-      for (let i = 0; i < 5; i++) net.later(rng.next() * 6667, () => cycle(i));
-      net.run((3 * 3_600_000) / 5);
-      expect(changesTo(net, 'dead'), `seed ${seed}`).toEqual([]);
-      agentDown += changesTo(net, 'agent-down').length;
-    }
-    // The stalls were seen for what they are.
-    expect(agentDown).toBeGreaterThan(1000);
-  });
+  it.skipIf(lacks('soak'))(
+    '30 % of agents stalling for 2 s at random, 2 % of boot datagrams lost: none in 30 node-hours',
+    () => {
+      let agentDown = 0;
+      for (let seed = 0; seed < 10; seed++) {
+        const net = started({ seed, bootLoss: 0.02 });
+        const rng = createRng(`stalls/${seed}`);
+        const cycle = (i: number): void => {
+          net.stall(net.at(i).id, 2000);
+          net.later(2000 + rng.next() * 9333, () => cycle(i));
+        };
+        for (let i = 0; i < 5; i++) net.later(rng.next() * 6667, () => cycle(i));
+        net.run((3 * 3_600_000) / 5);
+        expect(changesTo(net, 'dead'), `seed ${seed}`).toEqual([]);
+        agentDown += changesTo(net, 'agent-down').length;
+      }
+      // The stalls were seen for what they are.
+      expect(agentDown).toBeGreaterThan(1000);
+    },
+  );
   it('a stalled agent accuses nobody when it wakes, and knows that it is not well', () => {
     for (let seed = 0; seed < SEEDS; seed++) {
       const net = started({ seed });
