@@ -165,7 +165,7 @@ describe('what hangs', () => {
     boot.process.kill('SIGSTOP');
     const guard = pidIn('guard.pid');
     process.kill(guard, 'SIGKILL');
-    const program = fileURLToPath(new URL('../../src/cli/task-org-peer.ts', import.meta.url));
+    const program = fileURLToPath(new URL('../../dist/task-org-peer.js', import.meta.url));
     const after = spawn(process.execPath, [program, '--data-dir', bed.dataDir, '--after-stop'], { stdio: 'ignore' });
     expect(await once(after, 'exit')).toEqual([0, null]);
     await bed.gone(boot.pid);

@@ -11,8 +11,6 @@ export function createMetrics(deps: {
   const make = (): Registry => {
     const r = new Registry();
     collectDefaultMetrics({ register: r });
-    // Gauges with a counter's suffix. Each is the sum of the metric without that suffix.
-    for (const kind of ['handles', 'requests', 'resources']) r.removeSingleMetric(`nodejs_active_${kind}_total`);
     const { peer } = deps.driver;
     const gauge = (name: string, help: string, read: () => number): void => {
       new Gauge({

@@ -94,9 +94,11 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
     },
     { prefix: '/v1' },
   );
-  app.get('/metrics', { schema: { hide: true } }, async (_request, reply) => {
+  app.get('/metrics', { schema: { hide: true } }, async (request, reply) => {
     void reply.type('text/plain; version=0.0.4');
-    return ctx.metrics();
+    const text = await ctx.metrics();
+    // promtool rejects gauges with a counter's suffix. The Unix socket keeps them for programs that read them there.
+    return request.socket.remoteAddress === undefined ? text : text.replaceAll(/^.*nodejs_active_\w+_total.*\n/gm, '');
   });
   return app;
 }
