@@ -42,9 +42,9 @@ export function bestFor<T extends { readonly platform: string }>(images: readonl
 }
 
 /** The platform that an image's configuration names. One that cannot be parsed names none; the engine will refuse it. */
-export function platformInConfig(config: Uint8Array): string {
+export function platformInConfig(config: string): string {
   try {
-    const { architecture, os } = JSON.parse(new TextDecoder().decode(config)) as { architecture?: string; os?: string };
+    const { architecture, os } = JSON.parse(config) as { architecture?: string; os?: string };
     return platformOf(architecture ?? '', os || 'linux');
   } catch {
     return platformOf('');

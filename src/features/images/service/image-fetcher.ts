@@ -190,7 +190,7 @@ export function createImageFetcher(deps: {
     const begun = clock.mono();
     const { image: wanted, blocks, others } = await exchange.describe(image, holder, signal);
     const describedAt = clock.mono();
-    const platform = platformInConfig(wanted.config);
+    const platform = platformInConfig(new TextDecoder().decode(wanted.config));
     if (!canRun(process.arch, platform) && !emulatedPlatforms().includes(platform))
       throw wrongPlatform(image, [{ platform }], process.arch);
     const present = await imageStore.prepare(wanted, signal);
