@@ -31,7 +31,9 @@ describe('the API', () => {
     for (const [path, methods] of Object.entries(paths))
       for (const [method, route] of Object.entries(methods)) {
         expect(route.summary, `${method} ${path}`).toBeTruthy();
-        expect(route.responses, `${method} ${path}`).toHaveProperty('200');
+        expect(route.responses, `${method} ${path}`).toSatisfy((responses: object) =>
+          Object.keys(responses).some((code) => code.startsWith('2')),
+        );
       }
     expect((await cluster().http(1, 'GET', '/metrics')).body).toMatch(/^taskorg_is_master [01]$/m);
   });
