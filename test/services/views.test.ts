@@ -104,7 +104,8 @@ describe('validation of requests', () => {
   it('takes bodies as they are, and leaves task documents to their own checker', () => {
     expect(compileValidator({ schema: flags, httpPart: 'body' })({ all: 'true' })).toHaveProperty('error');
     expect(compileValidator({ schema: TaskDocumentBody, httpPart: 'body' })({ anything: 1 })).toBe(true);
-    expect(JSON.stringify(TaskDocumentBody)).not.toMatch(/"(aliases|expected|unit|names)":/);
+    // A network has a field named aliases; only the schema annotations must be gone.
+    expect(JSON.stringify(TaskDocumentBody)).not.toMatch(/"(aliases|expected|unit|names)":(?!\{"type")/);
   });
 });
 

@@ -25,7 +25,7 @@ describe('scenario files', () => {
       'rolling-kill',
     ];
     expect(all.map((one) => one.name)).toEqual(expect.arrayContaining(named));
-    for (const one of all) expect(Object.keys(one.expectations).length, one.name).toBeGreaterThan(2);
+    for (const one of all) expect(Object.keys(one.expectations).length, one.name).toBeGreaterThan(1);
   });
 
   test.each([

@@ -49,6 +49,7 @@ function context(): ApiContext {
     viewsOfPeers: async () => new Map(),
     misconduct: () => [],
     rejectedPeers: () => [],
+    admit: (spec: unknown) => spec,
     images: { resolve: async (spec: unknown) => spec },
   } as unknown as ApiContext;
 }
