@@ -2,6 +2,8 @@ import { createInterface } from 'node:readline';
 import { ApiClient, resolveTarget } from './client/api-client.ts';
 import { queryString } from './client/query-string.ts';
 import type { ApiTokenView, AuditEntry, Identity, IssuedToken, Role } from './features/access/model.ts';
+import { chainClient } from './features/chains/client.ts';
+import { architectureClient, strategyClient } from './features/strategies/client.ts';
 import type { RunRequest, RunView } from './features/code/schemas.ts';
 import type { ProcInfo, SysInfo, TelemetryPage, TelemetryQuery } from './features/telemetry/schemas.ts';
 import type { TaskDocument } from './model/task-document-schema.ts';
@@ -23,6 +25,8 @@ import { decodeFrames, errorOfFrame, FRAME } from './services/remote/stream-fram
 // What `import 'task-org'` gives. The types come from the schemas that the routes are checked against.
 
 export { type ErrorCode, TaskOrgError } from './model/errors.ts';
+export type * from './features/chains/client.ts';
+export type * from './features/strategies/client.ts';
 export type * from './services/api/schemas.ts';
 export type * from './services/api/schemas-data.ts';
 export type { ApiTokenView, AuditEntry, ProcInfo, Role, RunRequest, RunView, SysInfo, TaskDocument };
@@ -96,6 +100,10 @@ export class TaskOrgClient extends ApiClient {
       this.get(path`/code/${id}` + queryString(query)),
     cancel: (id: string): Promise<RunView> => this.json('POST', path`/code/${id}/cancel`),
   };
+
+  readonly chains = chainClient(this);
+  readonly architectures = architectureClient(this);
+  readonly strategies = strategyClient(this);
 
   readonly telemetry = {
     sysInfo: (query: Omit<TelemetryQuery, 'format' | 'task'> = {}): Promise<TelemetryPage<SysInfo>> =>

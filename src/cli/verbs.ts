@@ -85,6 +85,23 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => (await import('../features/jobs/cli/stress.ts')).stressCommand,
     ],
   ],
+  'Chains and strategies': [
+    [
+      'chain',
+      'run a pipeline of HTTP handlers',
+      async () => (await import('../features/chains/cli/chain.ts')).chainCommands,
+    ],
+    [
+      'architecture',
+      'manage the architectures that strategies deploy',
+      async () => (await import('../features/strategies/cli/architecture.ts')).architectureCommands,
+    ],
+    [
+      'strategy',
+      'keep a service up with fallback architectures',
+      async () => (await import('../features/strategies/cli/strategy.ts')).strategyCommands,
+    ],
+  ],
   'Data and images': [
     [
       'backup',

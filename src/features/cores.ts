@@ -9,6 +9,8 @@ import { rolloutCore } from './rollout/core/index.ts';
 import { hostAccessCore } from './host-access/core.ts';
 import { secretsCore } from './secrets/core.ts';
 import { jobsCore } from './jobs/core/index.ts';
+import { chainsCore } from './chains/core/index.ts';
+import { strategiesCore } from './strategies/core/index.ts';
 import { webhooksCore } from './webhooks/core.ts';
 
 /** Every feature's records, commands and leader controllers. Apply hooks run in this order, so append only. */
@@ -25,4 +27,6 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   codeCore,
   accessCore,
   webhooksCore,
+  chainsCore,
+  strategiesCore,
 ];

@@ -2,6 +2,8 @@ import type { FeatureService } from '../services/feature-service.ts';
 import { createAccessService } from './access/service.ts';
 import { type BackupService, createBackupService } from './backup/start.ts';
 import { createCodeService } from './code/start.ts';
+import { createChainService } from './chains/service/index.ts';
+import { createStrategyService } from './strategies/service/index.ts';
 import type { FeatureContext } from './context.ts';
 import { createImageService, type ImageService } from './images/start.ts';
 import { SidecarService } from './sidecar/service.ts';
@@ -35,9 +37,11 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const backup = await createBackupService(ctx, images, secrets);
   const mounts = createMountService(ctx, backup);
   const network = await createNetworkService(ctx);
+  const telemetry = createTelemetryService(ctx);
+  const chains = createChainService(ctx, { telemetry, images });
   const all: FeatureService[] = [
     createAccessService(ctx),
-    createTelemetryService(ctx),
+    telemetry,
     createWebhookService(ctx),
     images,
     backup,
@@ -49,7 +53,8 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createWebService(),
     createCodeService(ctx, backup, images),
   ];
-  all.push(createRolloutService(ctx, images), createJobService(ctx));
+  all.push(createRolloutService(ctx, images), createJobService(ctx), chains);
+  all.push(createStrategyService(ctx, { chains, backup, mounts, images }));
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
   return { images, hostAccess, backup, mounts, all: [hostAccess, ...all, secrets] };
 }

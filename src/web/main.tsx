@@ -4,6 +4,7 @@ import { ConnectionBanner } from './components/connection.tsx';
 import { toast } from './components/forms.tsx';
 import { Empty, ErrorNotice, NotFound } from './components/layout.tsx';
 import { applyTheme, Sidebar } from './components/sidebar.tsx';
+import { Chain, Chains } from './pages/chains.tsx';
 import { Run, Runs } from './pages/code.tsx';
 import { Deploy } from './pages/deploy.tsx';
 import { Events } from './pages/events.tsx';
@@ -12,6 +13,7 @@ import { Machine, Machines } from './pages/machines.tsx';
 import { Overview } from './pages/overview.tsx';
 import { resumeSession, SignIn } from './pages/sign-in.tsx';
 import { Stack, Stacks } from './pages/stacks.tsx';
+import { Strategies, Strategy } from './pages/strategies.tsx';
 import { Task } from './pages/task.tsx';
 import { Tasks } from './pages/tasks.tsx';
 import { cluster, connectionError, watchCluster } from './state/cluster.ts';
@@ -34,6 +36,8 @@ const PAGES = new Map<string, [index: FunctionComponent, detail?: FunctionCompon
     ['deploy', [() => <Deploy name="task" />, Deploy]],
     ['jobs', [Jobs, Job]],
     ['code', [Runs, Run]],
+    ['chains', [Chains, Chain]],
+    ['strategies', [Strategies, Strategy]],
     ['events', [Events]],
   ],
 );

@@ -1,4 +1,6 @@
 import { benchBackup } from './backup.ts';
+import { benchChain } from './chain.ts';
+import { benchStrategy } from './strategy.ts';
 import { benchCode } from './code.ts';
 import { benchCommit } from './commit.ts';
 import { benchCore } from './core.ts';
@@ -112,6 +114,8 @@ export const BENCHES: ReadonlyMap<
   ['page', { about: 'size and speed of the web page with 1,000 tasks (needs no hosts)', run: benchPage, trials: 5 }],
   ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
   ['jobs', { about: 'batch jobs and compile-and-run (against Nomad and xargs -P)', run: benchJobs, trials: 3 }],
+  ['chain', { about: 'throughput and planning of a chain (against direct calls)', run: benchChain, trials: 3 }],
+  ['strategy', { about: 'switch to a replacement after a power cut, and back', run: benchStrategy, trials: 3 }],
   ['telemetry', { about: 'CPU cost of telemetry (needs no hosts)', run: benchTelemetry, trials: 4 }],
   ['footprint', { about: 'memory, idle CPU and traffic of a peer', run: benchFootprint, trials: 1 }],
 ]);

@@ -14,6 +14,8 @@ const MENU = [
   ['stacks', 'Stacks', 'M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3'],
   ['jobs', 'Jobs', 'M2 3h7M5 8h9M3 13h8'],
   ['code', 'Compile and run', 'M5 4L1 8l4 4M11 4l4 4-4 4'],
+  ['chains', 'Chains', 'M1 6h4v4H1zM11 2h4v4h-4zM11 10h4v4h-4zM5 8h3M11 4H8v8h3'],
+  ['strategies', 'Strategies', 'M2 5h11M10 2l3 3-3 3M14 11H3M6 8l-3 3 3 3'],
   ['events', 'Events', 'M1 8h3l2-5 4 10 2-5h3'],
 ] as const;
 

@@ -1,0 +1,3 @@
+import type { FeatureCore } from '../../../core/peer/feature.ts';
+
+export const chainsCore: FeatureCore = {};

@@ -1,0 +1,6 @@
+import type { FeatureService } from '../../../services/feature-service.ts';
+import type { FeatureContext } from '../../context.ts';
+
+export function createChainService(_ctx: FeatureContext, _needs: object): FeatureService {
+  return {};
+}

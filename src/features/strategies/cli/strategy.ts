@@ -1,0 +1,5 @@
+import type { Command } from 'commander';
+
+export function strategyCommands(program: Command): void {
+  program.command('strategy');
+}
