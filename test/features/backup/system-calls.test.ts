@@ -93,7 +93,8 @@ it.each<Fault>(['killed', 'disk full'])(
       wasHit = await live('source', calls, fault, backUp);
       const { newest } = cluster;
       if (newest !== undefined && newest.root !== before) written.set(newest.root, now);
-      if (!wasHit) expect(newest?.root).not.toBe(before);
+      // The root may be the one before: after two interrupted rounds, the files are again what was last recorded.
+      if (!wasHit) expect(newest && written.get(newest.root)).toEqual(now);
       const holder = newest?.holders[calls % newest.holders.length];
       if (newest !== undefined && holder !== undefined)
         expect(await heldBy(holder, newest.root)).toEqual(written.get(newest.root));
