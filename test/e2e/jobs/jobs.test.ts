@@ -19,7 +19,8 @@ const cli = (line: string, input = '') => cluster.cli(2, line.split(' '), input)
 test("the exit code and the output of another machine's job come back", async () => {
   const file =
     'name: three\nnode: node1\nretries: 1\nretryDelay: 0\nenv: {V: 1.10}\ncommand: [sh, -c, "echo $V $TASKORG_ATTEMPT; exit 3"]';
-  expect(await cli('job submit - --wait', file)).toMatchObject({ code: 3, stdout: 'three\n' });
+  const connection = `--context default --host unix:${cluster.dataDir(2)}/api.sock`;
+  expect(await cli(`job submit - --wait ${connection}`, file)).toMatchObject({ code: 3, stdout: 'three\n' });
   expect(await cli('job logs three')).toEqual({ code: 0, stdout: '1.10 2\n', stderr: '' });
 });
 

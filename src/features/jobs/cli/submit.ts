@@ -51,7 +51,7 @@ async function readJobFile(path: string, overrides: Record<string, unknown>): Pr
 }
 
 async function documentsOf(words: readonly string[], command: Command): Promise<unknown[]> {
-  const { file, wait, format, host, dataDir, cpusetCpus, volume, constraint, env, ...same } = command.opts();
+  const { file, wait, format, host, dataDir, context, cpusetCpus, volume, constraint, env, ...same } = command.opts();
   // As with Docker, a variable without a value is taken from the environment.
   const variables = (env as string[]).flatMap((one) =>
     one.includes('=') ? one : process.env[one] === undefined ? [] : `${one}=${process.env[one]}`,
