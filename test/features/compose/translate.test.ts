@@ -45,6 +45,11 @@ it.each([
   'deploy: {update_config: {order: start-first}}',
   'networks: {default: {ipv4_address: 192.0.2.1}}',
   'post_start: [{command: a}]',
+  'stop_grace_period: 30m',
+  'healthcheck: {test: ok, interval: 24h}',
+  'healthcheck: {test: ok, timeout: 48h}',
+  'healthcheck: {test: ok, start_period: 48h}',
+  'healthcheck: {test: ok, retries: 5000}',
 ])('warns of %s', (line) => {
   const project = load(web(line));
   translateProject(project);
@@ -70,6 +75,11 @@ it('runs the example without a warning, and every mount survives', () => {
   expect(tasks.flatMap(({ spec }) => (spec.group ? spec.service : []))).toEqual(['app', 'worker']);
   expect(mounts.map(({ survives }) => survives)).toEqual(Array(6).fill(true));
   expect([...project.diagnostics.warnings]).toEqual([]);
+});
+
+it('names the config that is too large', () => {
+  const compose = `${web('configs: [big]')}\nconfigs: {big: {content: ${'x'.repeat(62_000)}}}`;
+  expect(errorsOf(() => stackFromText({ name: 'shop', compose }))).toContain('compose.yaml:5: configs.big: is larger');
 });
 
 it('passes build options to docker', () => {

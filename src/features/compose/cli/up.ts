@@ -1,4 +1,4 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { allowLine, requiredGrants } from '../../../model/host-access.ts';
@@ -31,6 +31,9 @@ export function printAllWarnings(warnings: Iterable<string>): void {
   for (const warning of warnings) printWarnings([warning]);
 }
 
+const readBytes = (path: string): Uint8Array | undefined =>
+  existsSync(path) && !statSync(path).isDirectory() ? readFileSync(path) : undefined;
+
 /** Groups depend on the whole project, so it is translated whole even if only some services are deployed. */
 async function prepare(options: LoadOptions, named: readonly string[], flags: UpFlags) {
   const selected = loadProject({ ...options, services: named });
@@ -46,7 +49,6 @@ async function prepare(options: LoadOptions, named: readonly string[], flags: Up
   );
   const holdings = mountPlan.holdings.filter(({ task }) => tasks.some(({ spec }) => spec.name === task));
   const draft = { tasks, holdings, mounts: whole.mounts.filter(({ service }) => selected.services.has(service)) };
-  const readBytes = (path: string) => (existsSync(path) ? readFileSync(path) : undefined);
   const request: DeployRequest = {
     tasks: tasks.map(({ document }) => document),
     services: [...project.allServices.keys()],

@@ -39,9 +39,22 @@ const CONDITIONS = {
 };
 /** Traffic goes only to healthy replicas, so the first passed check ends a failover. */
 const START_INTERVAL = '250ms';
+const MAX_RETRIES = 1000;
 
 const camelCase = (key: string): string => key.replace(/_(.)/g, (_, letter: string) => letter.toUpperCase());
 const nonZero = (duration: string | undefined): string | undefined => (duration === '0s' ? undefined : duration);
+
+/** Docker has no upper limits, so a longer duration is shortened with a warning instead of refused. */
+function atMost<K extends string>(
+  { diagnostics }: Project,
+  parent: { readonly [key in NoInfer<K>]?: string },
+  key: K,
+  maximum: string,
+): string | undefined {
+  if ((parseDurationMs(parent[key]) ?? 0) <= (parseDurationMs(maximum) ?? 0)) return parent[key];
+  diagnostics.warn(diagnostics.locate(parent, key), `is reduced to ${maximum}, the maximum`);
+  return maximum;
+}
 
 export const replicasOf = (service: Service): number => service.deploy?.replicas ?? service.scale ?? 1;
 
@@ -62,7 +75,7 @@ export function serviceFields(project: Project, name: string, service: Service):
     env: Object.fromEntries(Object.entries(service.environment ?? {}).filter(([, value]) => value !== null)),
     workdir: service.working_dir,
     labels: { ...deploy?.labels, ...service.labels },
-    stopGrace: service.stop_grace_period,
+    stopGrace: atMost(project, service, 'stop_grace_period', '10m'),
     restart: restartOf(project, name, service),
     update: update && {
       parallelism: update.parallelism,
@@ -70,7 +83,7 @@ export function serviceFields(project: Project, name: string, service: Service):
       monitor: update.monitor,
       failureAction: update.failure_action,
     },
-    healthCheck: healthCheckOf(service),
+    healthCheck: healthCheckOf(project, service),
     dependsOn: dependenciesOf(project, service),
     secrets: fileReferences(project, service, 'secrets'),
     configs: fileReferences(project, service, 'configs'),
@@ -93,18 +106,22 @@ function restartOf({ allServices }: Project, name: string, { deploy, restart }: 
   return restart || (isOneShot ? 'no' : 'on-failure');
 }
 
-function healthCheckOf({ healthcheck = {} }: Service): Fields {
+function healthCheckOf(project: Project, { healthcheck = {} }: Service): Fields {
   const { test, disable, start_interval } = healthcheck;
   if (disable || test?.[0] === 'NONE') return { disable: true };
   // Without a test, the image's own check and timing apply.
   const dockerDefault = test?.length ? '30s' : undefined;
-  const interval = nonZero(healthcheck.interval) ?? dockerDefault;
+  if ((healthcheck.retries ?? 0) > MAX_RETRIES)
+    project.diagnostics.warn(
+      project.diagnostics.locate(healthcheck, 'retries'),
+      `is reduced to ${MAX_RETRIES}, the maximum`,
+    );
   return {
     command: test?.length ? test : undefined,
-    interval: (parseDurationMs(interval) ?? 0) > 3_600_000 ? '1h' : interval,
-    timeout: nonZero(healthcheck.timeout) ?? dockerDefault,
-    retries: Math.min(healthcheck.retries ?? 0, 1000) || undefined,
-    startPeriod: healthcheck.start_period,
+    interval: nonZero(atMost(project, healthcheck, 'interval', '1h')) ?? dockerDefault,
+    timeout: nonZero(atMost(project, healthcheck, 'timeout', '10m')) ?? dockerDefault,
+    retries: Math.min(healthcheck.retries ?? 0, MAX_RETRIES) || undefined,
+    startPeriod: atMost(project, healthcheck, 'start_period', '1h'),
     startInterval: nonZero(start_interval) ?? START_INTERVAL,
   };
 }

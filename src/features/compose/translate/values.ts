@@ -1,4 +1,5 @@
 import { SECRET_KINDS } from '../../../model/task-secrets.ts';
+import { SECRET_LIMITS } from '../../secrets/model.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { StackValue } from '../schemas.ts';
 
@@ -24,6 +25,11 @@ export function projectValues(
             : 'a file or environment key';
         if (value === undefined)
           diagnostics[level](diagnostics.locate(resource), `cannot be deployed without ${source}`);
+        else if (Buffer.byteLength(value) > SECRET_LIMITS.valueBytes)
+          diagnostics.error(
+            diagnostics.locate(resource),
+            `is larger than ${SECRET_LIMITS.valueBytes / 1024} KiB; mount it as a read-only bind instead`,
+          );
         return { kind, name, data: Buffer.from(value ?? '').toString('base64') };
       });
   });
