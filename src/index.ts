@@ -1,10 +1,19 @@
 import { createInterface } from 'node:readline';
+import { buffer } from 'node:stream/consumers';
 import { ApiClient, resolveTarget } from './client/api-client.ts';
 import { queryString } from './client/query-string.ts';
 import type { ApiTokenView, AuditEntry, Identity, IssuedToken, Role } from './features/access/model.ts';
 import { chainClient } from './features/chains/client.ts';
 import { architectureClient, strategyClient } from './features/strategies/client.ts';
-import type { RunRequest, RunView } from './features/code/schemas.ts';
+import type { FileName } from './features/code/model.ts';
+import type { RunPage, RunRequest, RunView, SearchQuery } from './features/code/schemas.ts';
+import type { ComposeText, DeployView, StackChange, StackDetail, StackView } from './features/compose/schemas.ts';
+import type { JobDocument } from './features/jobs/model/document-schema.ts';
+import type { SchedulerSettings } from './features/jobs/model/job.ts';
+import type { SwarmDocument } from './features/jobs/model/restful-swarm.ts';
+import type { JobAccepted, JobDetail, JobPage, JobView, SchedulerView } from './features/jobs/model/views.ts';
+import type { RevisionView, RollbackView } from './features/rollout/routes.ts';
+import type { SecretView } from './features/secrets/routes.ts';
 import type { ProcInfo, SysInfo, TelemetryPage, TelemetryQuery } from './features/telemetry/schemas.ts';
 import type { TaskDocument } from './model/task-document-schema.ts';
 import type {
@@ -30,6 +39,7 @@ export type * from './features/strategies/client.ts';
 export type * from './services/api/schemas.ts';
 export type * from './services/api/schemas-data.ts';
 export type { ApiTokenView, AuditEntry, ProcInfo, Role, RunRequest, RunView, SysInfo, TaskDocument };
+export type { DeployView, JobDetail, JobDocument, JobView, RevisionView, SecretView, StackDetail, StackView };
 
 /** What is left out is found as the command line finds it. */
 export interface ClientOptions {
@@ -75,6 +85,9 @@ export class TaskOrgClient extends ApiClient {
     restart: (task: string): Promise<ChangeView> => this.json('POST', path`/tasks/${task}/restart`),
     scale: (task: string, replicas: number): Promise<ChangeView> =>
       this.json('POST', path`/tasks/${task}/scale`, { replicas }),
+    history: (task: string): Promise<RevisionView[]> => this.#list(path`/tasks/${task}/history`),
+    rollback: (task: string, options: { to?: number; withData?: boolean } = {}): Promise<RollbackView> =>
+      this.json('POST', path`/tasks/${task}/rollback`, options),
     remove: (task: string, query: { force?: boolean; volumes?: boolean } = {}): Promise<ChangeView> =>
       this.json('DELETE', path`/tasks/${task}` + queryString(query)),
   };
@@ -94,11 +107,47 @@ export class TaskOrgClient extends ApiClient {
       this.json('POST', path`/volumes/${volume}/restore`, options),
   };
 
+  readonly stacks = {
+    list: (): Promise<StackView[]> => this.#list('/v1/stacks'),
+    get: (stack: string): Promise<StackDetail> => this.get(path`/stacks/${stack}`),
+    /** Takes the text of a Compose file without builds or relative binds. */
+    deploy: (request: ComposeText): Promise<DeployView> => this.json('POST', '/v1/stacks', request),
+    remove: (stack: string, query: { volumes?: boolean } = {}): Promise<StackChange> =>
+      this.json('DELETE', path`/stacks/${stack}` + queryString(query)),
+  };
+
+  readonly secrets = this.#values('/v1/secrets');
+  readonly configs = this.#values('/v1/configs');
+
+  readonly jobs = {
+    /** With an `id` of your own, a retry is safe. */
+    submit: (document: JobDocument | SwarmDocument, query: { id?: string } = {}): Promise<JobAccepted> =>
+      this.json('POST', `/v1/jobs${queryString(query)}`, document),
+    /** One page; pass its `next` as `after` for the following one. */
+    list: (
+      query: { state?: JobView['state']; prefix?: string; limit?: number; after?: string } = {},
+    ): Promise<JobPage> => this.get(`/v1/jobs${queryString(query)}`),
+    /** With `waitMs` (at most 50,000), answers once the job has finished or that time has passed. */
+    get: (job: string, query: { waitMs?: number } = {}): Promise<JobDetail> =>
+      this.get(path`/jobs/${job}` + queryString(query)),
+    cancel: (job: string): Promise<ChangeView> => this.json('POST', path`/jobs/${job}/cancel`),
+    remove: (job: string, query: { force?: boolean } = {}): Promise<ChangeView> =>
+      this.json('DELETE', path`/jobs/${job}` + queryString(query)),
+  };
+
+  readonly scheduler = {
+    get: (): Promise<SchedulerView> => this.get('/v1/scheduler'),
+    set: (settings: Partial<SchedulerSettings>): Promise<SchedulerView> => this.json('PUT', '/v1/scheduler', settings),
+  };
+
   readonly code = {
     run: (request: RunRequest): Promise<RunView> => this.json('POST', '/v1/code', request),
     get: (id: string, query: { wait?: boolean } = {}): Promise<RunView> =>
       this.get(path`/code/${id}` + queryString(query)),
     cancel: (id: string): Promise<RunView> => this.json('POST', path`/code/${id}/cancel`),
+    search: (query: SearchQuery = {}): Promise<RunPage> => this.get(`/v1/code${queryString(query)}`),
+    download: async (id: string, file: FileName): Promise<Uint8Array> =>
+      buffer(await this.stream('GET', path`/code/${id}/files/${file}`)),
   };
 
   readonly chains = chainClient(this);
@@ -151,6 +200,16 @@ export class TaskOrgClient extends ApiClient {
       if (kind === FRAME.error) throw errorOfFrame(body);
       yield { stream: kind === FRAME.stderr ? 'stderr' : 'stdout', data: body };
     }
+  }
+
+  #values(route: string) {
+    type Changed = Promise<{ name: string; changed: boolean }>;
+    return {
+      list: (): Promise<SecretView[]> => this.#list(route),
+      create: (name: string, value: string | Uint8Array, options: { replace?: boolean } = {}): Changed =>
+        this.json('POST', route, { name, data: Buffer.from(value).toString('base64'), ...options }),
+      remove: (name: string): Changed => this.json('DELETE', `${route}/${encodeURIComponent(name)}`),
+    };
   }
 
   async #list<T>(route: string): Promise<T[]> {

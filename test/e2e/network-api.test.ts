@@ -173,6 +173,34 @@ it('runs the publishing example over TLS, and records who did it', async () => {
   await expect(local().telemetry.sysInfo({ node: 'missing' })).rejects.toMatchObject({ code: 'not_found' });
 });
 
+it('has typed methods for secrets, jobs, stacks and revisions', async () => {
+  const client = remote(tokens.operator);
+  await client.secrets.create('word', 'é');
+  await client.configs.create('unused', Uint8Array.of(0));
+  await client.configs.remove('unused');
+  expect([await client.secrets.list(), await client.configs.list()]).toMatchObject([[{ name: 'word' }], []]);
+  await client.scheduler.set({ waitTimeMs: 10 });
+  await client.jobs.submit({
+    name: 'check',
+    command: ['sh', '-c', 'test $W = é'],
+    secrets: [{ source: 'word', env: 'W' }],
+  });
+  const job = await until('the job ends', WAIT_MS, async () => {
+    const now = await client.jobs.get('check', { waitMs: 5000 });
+    return now.finishedAt !== null && now;
+  });
+  expect(job.state).toBe('succeeded');
+  await client.jobs.remove('check');
+  expect(await client.jobs.list({ prefix: 'check' })).toMatchObject({ total: 0 });
+  for (const image of ['a', 'b'])
+    await client.stacks.deploy({ name: 's', compose: `services: {x: {image: ${image}, scale: 0}}` });
+  await client.tasks.rollback('s-x');
+  expect((await client.tasks.history('s-x')).map(({ image }) => image)).toEqual(['a', 'b', 'a']);
+  expect(await client.stacks.remove('s')).toEqual({ tasks: ['s-x'] });
+  expect(await client.code.search({ user: 'nobody' })).toMatchObject({ total: 0 });
+  await expect(client.code.download('missing', 'stdout')).rejects.toThrow('no run missing');
+});
+
 it.skipIf(lacks('program:promtool'))('serves metrics that promtool accepts', async () => {
   const input = await text(await remote(tokens.viewer).stream('GET', '/metrics'));
   expect(input).toContain('taskorg_is_master');

@@ -13,7 +13,7 @@ const Count = (description: string) =>
   Type.Optional(Type.Integer({ minimum: 0, maximum: JOB_LIMITS.retries, description }));
 
 /** Fields of a task document that the job decides. */
-const SERVICE_ONLY = new Set([
+const SERVICE_ONLY = [
   'name',
   'replicas',
   'restart',
@@ -27,10 +27,12 @@ const SERVICE_ONLY = new Set([
   'group',
   'update',
   'address',
-]);
+] as const;
 
 export const TASK_FIELDS: Readonly<Record<string, TSchema>> = {
-  ...Object.fromEntries(Object.entries(TaskDocument.properties).filter(([key]) => !SERVICE_ONLY.has(key))),
+  ...Object.fromEntries(
+    Object.entries(TaskDocument.properties).filter(([key]) => !SERVICE_ONLY.some((one) => one === key)),
+  ),
   node: Type.Optional(Type.String({ maxLength: 128, description: 'Name of the machine that must run it.' })),
   sidecar: Type.Optional(Type.Boolean({ description: 'Stopped once the other tasks have succeeded.' })),
 };
@@ -89,6 +91,8 @@ const JobFields = Type.Object({
 });
 export type JobFields = Static<typeof JobFields>;
 
+type JobTask = Omit<TaskDocument, (typeof SERVICE_ONLY)[number]> & { node?: string; sidecar?: boolean };
+export type JobDocument = JobTask & Omit<JobFields, 'tasks'> & { tasks?: (JobTask & { name: string })[] };
 export const JobDocument = Type.Object(
   { ...TASK_FIELDS, ...JobFields.properties },
   {
