@@ -1,3 +1,31 @@
 import type { FeatureCore } from '../../../core/peer/feature.ts';
+import {
+  applyChainCommand,
+  deleteSessionCommand,
+  initSessionCommand,
+  recordLinks,
+  recordMeasurements,
+  removeChainCommand,
+  startSessionCommand,
+  stopSessionCommand,
+} from './commands.ts';
+import { sessionController } from './controller.ts';
+import { chains, links, sessions } from './records.ts';
+import { advanceSession, removeOrphans } from './stages.ts';
 
-export const chainsCore: FeatureCore = {};
+export const chainsCore: FeatureCore = {
+  records: [chains, sessions, links],
+  commands: [
+    applyChainCommand,
+    removeChainCommand,
+    initSessionCommand,
+    startSessionCommand,
+    stopSessionCommand,
+    deleteSessionCommand,
+    recordMeasurements,
+    recordLinks,
+    advanceSession,
+    removeOrphans,
+  ],
+  controllers: [sessionController],
+};

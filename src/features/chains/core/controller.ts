@@ -1,0 +1,224 @@
+import { conditionOf } from '../../../core/master/fleet.ts';
+import { DEFAULT_MEMBERSHIP_CONFIG } from '../../../core/membership/types.ts';
+import type { ControllerContext, ControllerResult, LeaderController } from '../../../core/peer/controllers.ts';
+import type { Command } from '../../../model/commands.ts';
+import { formatDuration } from '../../../model/human-units.ts';
+import { type MonoMs, monoMs, type NodeId } from '../../../model/ids.ts';
+import { hashText } from '../../../model/rendezvous.ts';
+import { CHAIN_LIMITS, type ChainRecord, isActive, type SessionRecord, type Stage } from '../model/chain.ts';
+import { QUICK_STEPS } from './allocator.ts';
+import { deleteSessionCommand } from './commands.ts';
+import { MachineHistory } from './machine-history.ts';
+import { makePlan, type PlanResult } from './planner.ts';
+import { planInput } from './problem.ts';
+import { chains, sessions, taskByName, variantDigest } from './records.ts';
+import { adoptStep, deployStep } from './replan.ts';
+import { advanceSession, isOrphan, removeOrphans, type Step } from './stages.ts';
+import { machineName, readyCount, replicasOf } from './status.ts';
+
+// Takes each active session from its plan to running tasks, and plans again when machines come or go. It decides from the records
+// and facts alone, so a new master continues where the last one stopped; only its timers start again.
+
+const TICK_MS = 250;
+/** Between two searches for a session whose plan cannot be repaired. */
+const REPAIR_EVERY_MS = 500;
+/** Between two searches for a better plan. */
+const REVIEW_EVERY_MS = 2000;
+const SWEEP_EVERY_MS = 30_000;
+/** Previous stages finish their packets in this time. */
+const DRAIN_MS = 2000;
+/** Without an answer from the worker thread by then, the controller's own plan is used. */
+const SEARCH_WAIT_MS = 5000;
+const MAX_RESTARTS_AT_START = 3;
+
+/** Timers of one version of a session. */
+interface Watch {
+  readonly version: number;
+  readonly since: number;
+  nextPlanAt: number;
+}
+
+class SessionController {
+  readonly #history = new MachineHistory();
+  readonly #watches = new Map<string, Watch>();
+  /** By task name. */
+  #unreadySince = new Map<string, number>();
+  /** The options of the last review that changed nothing, by session. */
+  readonly #reviewed = new Map<string, string>();
+  #masterSince: MonoMs | undefined;
+  #sweepAt = 0;
+  #hasPlanned = false;
+
+  step(ctx: ControllerContext, now: MonoMs): ControllerResult {
+    this.#masterSince ??= now;
+    this.#hasPlanned = false;
+    this.#history.observe(ctx, now);
+    const meta = { by: ctx.self, at: ctx.wall };
+    const all = sessions.all(ctx.state);
+    const commands: Command[] = [];
+    const unreadySince = new Map<string, number>();
+    for (const key of this.#watches.keys()) if (!all.has(key) && this.#watches.delete(key)) this.#reviewed.delete(key);
+    for (const [key, session] of all) {
+      const target = { chain: session.chain, session: session.name };
+      const chain = chains.get(ctx.state, session.chain);
+      for (const stage of session.stages)
+        if (readyCount(ctx, stage) < (stage.started ? 1 : stage.replicas))
+          unreadySince.set(stage.task, this.#unreadySince.get(stage.task) ?? now);
+      if (session.expiresAt !== undefined && session.expiresAt <= ctx.wall)
+        commands.push(deleteSessionCommand.create(meta, { ...target, force: true }));
+      else if (chain && isActive(session)) {
+        const step = this.#decide(ctx, chain, session, key, unreadySince, now);
+        if (step) commands.push(advanceSession.create(meta, { ...target, version: session.version, step }));
+      }
+    }
+    this.#unreadySince = unreadySince;
+    if (now >= this.#sweepAt) {
+      this.#sweepAt = now + SWEEP_EVERY_MS;
+      const tasks = [...ctx.state.taskNames.keys()].filter((name) => isOrphan(ctx.state, name));
+      if (tasks.length > 0) commands.push(removeOrphans.create(meta, { tasks: tasks.slice(0, CHAIN_LIMITS.handlers) }));
+    }
+    const isBusy = [...all.values()].some((session) => isActive(session) || session.expiresAt !== undefined);
+    return { commands, wakeAt: monoMs(isBusy ? now + TICK_MS : this.#sweepAt) };
+  }
+
+  #decide(
+    ctx: ControllerContext,
+    chain: ChainRecord,
+    session: SessionRecord,
+    key: string,
+    unreadySince: ReadonlyMap<string, number>,
+    now: MonoMs,
+  ): Step | undefined {
+    let watch = this.#watches.get(key);
+    if (watch?.version !== session.version) {
+      watch = { version: session.version, since: now, nextPlanAt: 0 };
+      this.#watches.set(key, watch);
+    }
+    const mayPlan = !this.#hasPlanned && now >= watch.nextPlanAt && this.#knowsMachines(ctx, session, now);
+    if (session.plan === undefined) return mayPlan ? this.#firstPlan(ctx, chain, session, watch, now) : undefined;
+    const faults = session.stages.flatMap((stage) => this.#faultOf(ctx, chain, stage, unreadySince, now) ?? []);
+    const [fault] = faults;
+    if (fault !== undefined && (session.state === 'starting' || session.expiresAt !== undefined))
+      return { type: 'roll-back', reason: `${fault}; all its tasks were removed` };
+    const isOutdated = session.plan.revision !== chain.revision && session.expiresAt === undefined;
+    if (fault !== undefined || isOutdated) {
+      if (!mayPlan) return undefined;
+      watch.nextPlanAt = now + REPAIR_EVERY_MS;
+      return this.#repair(ctx, chain, session, fault ?? 'the chain or its measurements changed', now);
+    }
+    if (session.stages.some(({ task }) => unreadySince.has(task))) return undefined;
+    if (session.state === 'starting' || session.stages.some(({ started }) => !started)) return { type: 'started' };
+    if (session.previous.length > 0) return now - watch.since >= DRAIN_MS ? { type: 'retire' } : undefined;
+    if (!mayPlan || session.expiresAt !== undefined) return undefined;
+    watch.nextPlanAt = now + REVIEW_EVERY_MS;
+    return this.#review(ctx, chain, session, key, now);
+  }
+
+  #condition(ctx: ControllerContext, node: NodeId, now: MonoMs) {
+    return conditionOf(node, ctx.self, ctx, this.#masterSince ?? now, now, DEFAULT_MEMBERSHIP_CONFIG.agentDownMs);
+  }
+
+  /** A plan made while one of the session's machines is in doubt would move handlers for nothing. */
+  #knowsMachines(ctx: ControllerContext, session: SessionRecord, now: MonoMs): boolean {
+    const isNewMaster = now - (this.#masterSince ?? now) < DEFAULT_MEMBERSHIP_CONFIG.agentDownMs;
+    if (isNewMaster && [...ctx.state.peers.keys()].some((id) => ctx.isAlive(id) && !ctx.facts.has(id))) return false;
+    return session.stages.every(({ node }) => this.#condition(ctx, node, now).kind !== 'unsure');
+  }
+
+  /** Why a stage must be replaced. */
+  #faultOf(
+    ctx: ControllerContext,
+    { spec }: ChainRecord,
+    stage: Stage,
+    unreadySince: ReadonlyMap<string, number>,
+    now: MonoMs,
+  ): string | undefined {
+    const machine = machineName(ctx.state, stage.node);
+    const condition = this.#condition(ctx, stage.node, now);
+    if (condition.kind === 'lost') return `machine ${machine} of handler ${stage.handler} ${condition.why}`;
+    const peer = ctx.state.peers.get(stage.node);
+    if (peer?.availability === 'drain' || peer?.maintenance === 'shutdown')
+      return `machine ${machine} of handler ${stage.handler} is being drained`;
+    const task = taskByName(ctx.state, stage.task);
+    if (task?.desired !== 'running' || task.spec.replicas !== stage.replicas)
+      return `task ${stage.task} was stopped, scaled or removed`;
+    const since = unreadySince.get(stage.task);
+    if (since === undefined) return undefined;
+    const replicas = replicasOf(ctx, stage);
+    const broken = replicas.find(({ state, restarts }) => state === 'failed' || restarts >= MAX_RESTARTS_AT_START);
+    let cause: string | undefined;
+    if (broken && !stage.started) cause = broken.error || `it exited with code ${broken.exitCode ?? 'unknown'}`;
+    else if (now - since >= spec.startTimeoutMs)
+      cause = `not ready after ${formatDuration(spec.startTimeoutMs)} (it must listen on $PORT)`;
+    if (cause === undefined) return undefined;
+    this.#history.recordFailure(`${spec.name} ${stage.digest}`, stage, `did not start: ${cause}`, now);
+    return `handler ${stage.handler} (${stage.variant}) did not start on ${machine}: ${cause}`.slice(0, 900);
+  }
+
+  /** With `stableOnly`, machines that came up lately are left out, except those that the session uses. */
+  #input(ctx: ControllerContext, chain: ChainRecord, session: SessionRecord, now: MonoMs, stableOnly: boolean) {
+    this.#hasPlanned = true;
+    const { name, replanAfterMs } = chain.spec;
+    const digests = digestsOf(chain);
+    const isUsable = (node: NodeId) =>
+      !stableOnly ||
+      this.#history.isStable(node, replanAfterMs, now) ||
+      session.stages.some((stage) => stage.node === node);
+    return planInput(ctx, chain, {
+      session,
+      avoid: (handler, variant, node) =>
+        isUsable(node)
+          ? this.#history.failureOf(`${name} ${digests.get(`${handler} ${variant}`)}`, handler, variant, node, now)
+          : 'has not been up for long enough',
+    });
+  }
+
+  #firstPlan(ctx: ControllerContext, chain: ChainRecord, session: SessionRecord, watch: Watch, now: MonoMs) {
+    if (session.needsSearch && now - watch.since < SEARCH_WAIT_MS) return undefined;
+    this.#hasPlanned = true;
+    const result = makePlan(planInput(ctx, chain, { session }), QUICK_STEPS);
+    if (!result.isProven && !session.needsSearch) return { type: 'search', needed: true } as const;
+    return adoptStep(ctx, chain, session, result);
+  }
+
+  #repair(ctx: ControllerContext, chain: ChainRecord, session: SessionRecord, reason: string, now: MonoMs) {
+    const search = (stableOnly: boolean): PlanResult =>
+      makePlan(this.#input(ctx, chain, session, now, stableOnly), QUICK_STEPS);
+    const preferred = search(true);
+    const { plan, problem } = preferred.plan?.meetsBounds ? preferred : search(false);
+    if (plan) return deployStep(ctx, chain, session, plan, reason);
+    const message = `${reason}, and ${problem}`.slice(0, 1024);
+    return message === session.message ? undefined : ({ type: 'report', message } as const);
+  }
+
+  #review(ctx: ControllerContext, chain: ChainRecord, session: SessionRecord, key: string, now: MonoMs) {
+    const isBest = (accuracy: number, h: number) =>
+      chain.spec.handlers[h]?.variants.every((variant) => variant.accuracy <= accuracy);
+    if (session.plan?.meetsBounds && session.plan.choices.every(({ accuracy }, h) => isBest(accuracy, h)))
+      return undefined;
+    const input = this.#input(ctx, chain, session, now, true);
+    const { handlers, capacity } = input.problem;
+    const fingerprint = String(hashText(JSON.stringify([chain.revision, input.hasMeasuredLinks, handlers, capacity])));
+    if (this.#reviewed.get(key) === fingerprint) return undefined;
+    const result = makePlan(input, QUICK_STEPS);
+    const step = adoptStep(ctx, chain, session, result);
+    if (step) return step;
+    // The worker thread knows nothing of this history, so it may search only when nothing is being avoided.
+    const { handlers: unrestricted } = planInput(ctx, chain, { session }).problem;
+    const isRestricted = unrestricted.some(({ options }, h) => options.length !== handlers[h]?.options.length);
+    this.#reviewed.set(key, fingerprint);
+    return result.isProven || isRestricted ? undefined : ({ type: 'search', needed: true } as const);
+  }
+}
+
+const digestsOf = ({ spec }: ChainRecord): Map<string, number> =>
+  new Map(spec.handlers.flatMap(({ name, variants }) => variants.map((v) => [`${name} ${v.name}`, variantDigest(v)])));
+
+export const sessionController: LeaderController = {
+  name: 'chains',
+  isActive: (state) => chains.all(state).size > 0,
+  create: () => {
+    const controller = new SessionController();
+    return (ctx, now) => controller.step(ctx, now);
+  },
+};

@@ -1,0 +1,40 @@
+import { defineRecord } from '../../../core/state/descriptors.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { encodeCbor } from '../../../model/cbor.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { hashText } from '../../../model/rendezvous.ts';
+import { ChainRecord, DEFAULT_SESSION, Links, SessionRecord, type Variant } from '../model/chain.ts';
+
+export const chains = defineRecord({ prefix: 'chain', schema: ChainRecord, since: 8, exported: true });
+/** By `CHAIN.SESSION`. */
+export const sessions = defineRecord({ prefix: 'chain-session', schema: SessionRecord, since: 8, exported: true });
+/** By the id of the machine that measured them. */
+export const links = defineRecord({ prefix: 'chain-links', schema: Links, since: 8 });
+
+export const sessionKey = (chain: string, session = DEFAULT_SESSION): string => `${chain}.${session}`;
+
+export const sessionOf = (state: ClusterState, chain: string, session?: string): SessionRecord | undefined =>
+  sessions.get(state, sessionKey(chain, session));
+
+/** Sorted by name. */
+export const sessionsOf = (state: ClusterState, chain: string): SessionRecord[] =>
+  [...sessions.all(state).values()].filter((one) => one.chain === chain).sort((a, b) => (a.name < b.name ? -1 : 1));
+
+export function taskByName(state: ClusterState, name: string): TaskRecord | undefined {
+  const id = state.taskNames.get(name);
+  return id === undefined ? undefined : state.tasks.get(id);
+}
+
+/** The tasks that a session has now. */
+export const tasksOfSession = (state: ClusterState, session: SessionRecord | undefined): TaskRecord[] =>
+  [...(session?.stages ?? []), ...(session?.previous ?? [])].flatMap(({ task }) => taskByName(state, task) ?? []);
+
+const digests = new WeakMap<Variant, number>();
+
+/** Changes when the variant needs new tasks. Canonical CBOR makes it independent of key order. */
+export function variantDigest(variant: Variant): number {
+  const { task, port, path, concurrency } = variant;
+  const digest = digests.get(variant) ?? hashText(encodeCbor([task, port, path, concurrency]).join());
+  digests.set(variant, digest);
+  return digest;
+}

@@ -1,0 +1,73 @@
+import type { ClusterState } from '../../../core/state/types.ts';
+import type { ReplicaFact } from '../../../model/facts.ts';
+import { type NodeId, type TaskId, wallMs } from '../../../model/ids.ts';
+import { type ChainSpec, isActive, type SessionRecord, type SessionState, type Stage } from '../model/chain.ts';
+import { QUICK_STEPS } from './allocator.ts';
+import { makePlan } from './planner.ts';
+import { type ClusterView, planInput } from './problem.ts';
+import { chains, sessionOf, taskByName } from './records.ts';
+
+export const machineName = (state: ClusterState, id: NodeId): string => state.peers.get(id)?.name ?? id;
+
+/** What the stage's machine reports of it. Empty if that machine is not alive. */
+export function replicasOf({ state, facts, isAlive }: ClusterView, stage: Stage): ReplicaFact[] {
+  const task = taskByName(state, stage.task);
+  if (task?.desired !== 'running' || !isAlive(stage.node)) return [];
+  return facts.get(stage.node)?.copies.filter(({ taskId }) => taskId === task.id) ?? [];
+}
+
+export const isReady = ({ state, health }: ReplicaFact): boolean =>
+  state === 'running' && (health === 'healthy' || health === 'none');
+
+export const readyCount = (ctx: ClusterView, stage: Stage): number => replicasOf(ctx, stage).filter(isReady).length;
+
+/** The stage that gets a handler's packets: the planned one once it is ready, until then the previous one. */
+export function servingStage(ctx: ClusterView, session: SessionRecord, planned: Stage): Stage | undefined {
+  const ready = readyCount(ctx, planned);
+  if (ready >= planned.replicas) return planned;
+  const previous = session.previous.find((stage) => stage.handler === planned.handler && readyCount(ctx, stage) > 0);
+  return previous ?? (ready > 0 ? planned : undefined);
+}
+
+export interface ChainStatus {
+  readonly state: SessionState | 'missing';
+  /** Every handler has a ready replica, so packets get results. */
+  readonly ready: boolean;
+  /** Ready, with a plan that meets the chain's bounds. */
+  readonly healthy: boolean;
+  /** Why it is not healthy. */
+  readonly reason: string;
+}
+
+export function chainStatus(ctx: ClusterView, chain: string, sessionName?: string): ChainStatus {
+  const session = sessionOf(ctx.state, chain, sessionName);
+  const state = session?.state ?? 'missing';
+  const notReady = (reason: string): ChainStatus => ({ state, ready: false, healthy: false, reason });
+  if (session === undefined) return notReady('it has not been started');
+  if (!isActive(session) || session.plan === undefined) return notReady(session.message || `it is ${state}`);
+  const down = session.stages.find((stage) => servingStage(ctx, session, stage) === undefined);
+  if (down) {
+    const error = replicasOf(ctx, down).find((replica) => replica.error !== '')?.error;
+    const cause = ctx.isAlive(down.node) ? (error ?? 'not ready') : 'the machine is down';
+    return notReady(`handler ${down.handler} on ${machineName(ctx.state, down.node)}: ${cause}`);
+  }
+  if (state === 'starting') return notReady('it is starting');
+  const { meetsBounds, explanation } = session.plan;
+  return { state, ready: true, healthy: meetsBounds, reason: meetsBounds ? '' : (explanation[0] ?? '') };
+}
+
+/**
+ * Whether the chain's default session could start now within its bounds. The chain need not be stored. Takes a few milliseconds.
+ * `without`: tasks to count as removed. `nodes`: the machine of each handler.
+ */
+export function canPlaceChain(
+  ctx: ClusterView,
+  spec: ChainSpec,
+  without: readonly TaskId[] = [],
+): { readonly ok: true; readonly nodes: readonly NodeId[] } | { readonly ok: false; readonly reason: string } {
+  const measured = chains.get(ctx.state, spec.name)?.measured ?? [];
+  const chain = { spec, measured, revision: 1, updatedAt: wallMs(0) };
+  const input = planInput(ctx, chain, { session: sessionOf(ctx.state, spec.name), without });
+  const { plan, problem } = makePlan(input, QUICK_STEPS);
+  return plan?.meetsBounds ? { ok: true, nodes: plan.choices.map(({ node }) => node) } : { ok: false, reason: problem };
+}
