@@ -1,5 +1,7 @@
+import { dataSetOf } from '../../model/backups.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { Command } from '../../model/commands.ts';
+import type { ReplicaFact } from '../../model/facts.ts';
 import { formatGeneration, sameGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, monoMs, type NodeId, type TaskId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
@@ -8,6 +10,7 @@ import { owesHandOver } from '../backup/hand-over.ts';
 import { dataOf } from '../backup/data-locations.ts';
 import { slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
+import { isAddedSlot } from '../state/apply-data.ts';
 import { lastHolder, nextGeneration } from '../state/state.ts';
 import { awaitNewestData } from './cold-start.ts';
 import { mayCloseAt } from './close-delay.ts';
@@ -21,7 +24,7 @@ import { groupOutage } from './groups.ts';
 import { groupMachine } from '../state/groups.ts';
 
 // From a task's record to what its slots need: commands that can be proposed at once go to `out`, slots that need a machine
-// to `wishes`.
+// to `placements`.
 
 /** How soon it is seen that a copy has left its machine. */
 const LEAVING_LOOK_MS = 20;
@@ -123,7 +126,7 @@ function lookAtSlot(
       m.wait(task, slot, need.reason, []);
       break;
     case 'place':
-      wish(m, { task, slot, text, need, dry: false }, to);
+      requestPlacement(m, { task, slot, text, need, dry: false }, to);
       break;
     case 'adopt':
       adopt(m, ctx, task, slot, text, need, now, to.out);
@@ -186,6 +189,7 @@ function leavingFrom(
 ): NodeId | undefined {
   const { state, generation } = slot;
   if (task.spec.backup === undefined || state.kind === 'assigned' || task.desired === 'stopped') return undefined;
+  if (isAddedSlot(slot)) return scaledAwayOn(m, ctx, task, slot, now);
   const node = dataOf(ctx.state, task, slot).data?.ranLast;
   if (node === undefined || m.condition(ctx, node, now).kind !== 'ok') return undefined;
   if (state.kind === 'closed' && (state.released || ctx.wall - state.at > task.spec.stopGraceMs + LEAVING_MS))
@@ -194,6 +198,25 @@ function leavingFrom(
     .get(node)
     ?.copies.find((c) => c.taskId === task.id && c.slot === slot.slot && sameGeneration(c.generation, generation));
   return copy === undefined || copy.state === 'finished' || copy.state === 'failed' ? undefined : node;
+}
+
+/** The machine on which a replica of this slot is still stopping after the task was scaled down, and up again. */
+function scaledAwayOn(
+  m: MasterState,
+  ctx: MasterContext,
+  task: TaskRecord,
+  { slot }: SlotRecord,
+  now: MonoMs,
+): NodeId | undefined {
+  if (!ctx.state.dataSets.has(dataSetOf(task.spec.name, slot))) return undefined;
+  const isStopping = (c: ReplicaFact): boolean =>
+    c.taskId === task.id &&
+    c.slot === slot &&
+    c.generation.provisional === undefined &&
+    (c.state === 'running' || c.state === 'stopping');
+  for (const [node, { copies }] of ctx.facts)
+    if (copies.some(isStopping) && m.condition(ctx, node, now).kind === 'ok') return node;
+  return undefined;
 }
 
 /** The machine that has yet to hand a slot over. One that is lost is not waited for: its slot goes on from the newest backup. */
@@ -262,8 +285,8 @@ function adopt(
   m.hold(text, node, task, false);
 }
 
-/** One slot at a time leaves a drained machine; the others wish again when it has gone. */
-function wish(m: MasterState, w: PendingPlacement, to: Decisions): void {
+/** One slot at a time leaves a drained machine; the others ask again when it has gone. */
+function requestPlacement(m: MasterState, w: PendingPlacement, to: Decisions): void {
   const move = w.need.drain && w.need.about !== null ? m.drains.get(w.need.about) : undefined;
   if (move === undefined || move.text === w.text) to.placements.push(w);
 }
@@ -277,7 +300,7 @@ function fence(
   to: Decisions,
 ): void {
   if (need.close) {
-    if (need.only === 'if-placeable') wish(m, { ...w, dry: true }, to);
+    if (need.only === 'if-placeable') requestPlacement(m, { ...w, dry: true }, to);
     else closeWhenDue(m, ctx, w, now, to.out);
     return;
   }
@@ -293,7 +316,7 @@ function fence(
   if (granted === undefined) return;
   const at = monoMs(Math.max(granted, m.barredUntil(ctx)));
   if (now >= at) {
-    wish(m, w, to);
+    requestPlacement(m, w, to);
     return;
   }
   m.wakes.setEarlier(`t${w.task.id}`, at);

@@ -49,8 +49,10 @@ export function backupCommit(c: Change, { taskId, slot, set, backup, laidIn }: O
   const known = c.state.dataSets.get(set);
   const owner = ownerOf(c.state, set);
   if (laidIn) return layIn(c, set, taskId, backup);
-  if (owner?.task.id === taskId && owner.slot.slot === slot) return record(c, owner.task, owner.slot, backup);
   const task = c.state.tasks.get(taskId);
+  if (task !== undefined && known !== undefined && continuesDroppedSlot(c.state, task, slot, known, backup))
+    return addNewest(c, keepOf(task), known, backup);
+  if (owner?.task.id === taskId && owner.slot.slot === slot) return record(c, owner.task, owner.slot, backup);
   if (task !== undefined && dataSetOf(task.spec.name, slot) !== set)
     return refused('refused', `the data of slot ${slot} of task ${task.spec.name} is not called ${set}`);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}: its task and its data were removed`);
@@ -58,7 +60,7 @@ export function backupCommit(c: Change, { taskId, slot, set, backup, laidIn }: O
     const keep = clusterSupports(c.state, RETENTION_VERSION) ? LIMITS.backupsPerSet + 1 : known.backups.length;
     return addNewest(c, { keep }, known, backup);
   }
-  const reason = task === undefined ? 'its task was removed before' : `task ${task.spec.name} has fewer copies now`;
+  const reason = task === undefined ? 'its task was removed before' : `task ${task.spec.name} has fewer replicas now`;
   return addBranch(c, known, backup, reason);
 }
 
@@ -67,6 +69,30 @@ function isLastWord(known: DataSetRecord, taskId: TaskRecord['id'], backup: Take
   const newest = newestBackup(known);
   if (known.taskId !== taskId || backup.generation.provisional !== undefined || newest === undefined) return false;
   return newest.chosen === undefined && compareBackup(backup, newest) > 0;
+}
+
+/** A slot that scaling up added, and that no machine has had since. It may have existed before, with data. */
+export const isAddedSlot = ({ state }: SlotRecord): boolean =>
+  state.kind === 'pending' && state.reason === 'new' && state.neverHeld !== true;
+
+/** Whether a replica that was scaled away wrote this on top of the newest backup. Scaling up again continues from it. */
+function continuesDroppedSlot(
+  state: ClusterState,
+  task: TaskRecord,
+  number: number,
+  known: DataSetRecord,
+  backup: TakenBackup,
+): boolean {
+  const { generation, epochId, parent } = backup;
+  const slot = task.slots[number];
+  const newest = newestBackup(known);
+  if (slot !== undefined && !(isAddedSlot(slot) && compareGeneration(generation, slot.generation) < 0)) return false;
+  if (!clusterSupports(state, 8) || task.spec.backup === undefined || newest === undefined) return false;
+  if (known.id !== dataSetOf(task.spec.name, number) || known.taskId !== task.id) return false;
+  if (generation.provisional !== undefined) return false;
+  if (epochId !== undefined && epochId !== epochIdOf(state.cluster, generation.epoch)) return false;
+  if (newest.chosen && sameGeneration(newest.generation, generation)) return false;
+  return parent === newest.root && compareBackup(backup, newest) > 0;
 }
 
 function record(c: Change, task: TaskRecord, slot: SlotRecord, backup: TakenBackup): ApplyResult {

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest';
 import type { Command } from '../../../src/model/commands.ts';
 import type { NodeFacts } from '../../../src/model/facts.ts';
 import { type NodeId, nodeId, taskId, wallMs } from '../../../src/model/ids.ts';
+import type { TaskRecord } from '../../../src/model/records.ts';
 import { A, B, C } from '../lease/fixtures.ts';
 import { choose, commit, desire, type Draft, POLICY, taken } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
@@ -24,6 +25,17 @@ const ranOnC = (onPartition: 'keep' | 'stop' = 'keep') => {
 
 test('an exclusive task with backup starts at once, high as its first generation is', () => {
   expect(ranOnC('stop').where()).toBe('assigned C g2');
+});
+
+test('a slot that was scaled away and added again waits for the last backup of its old replica', () => {
+  const h = ranOnC();
+  h.apply([said(backup(2, 1, C, C, A))]);
+  h.copy(C, 0, 2, { state: 'stopping' });
+  const { id, spec } = h.state.tasks.get(taskId('t')) as TaskRecord;
+  h.apply([0, 1].map((replicas) => said({ type: 'task.update', taskId: id, spec: { ...spec, replicas } })));
+  expect(h.settle()).toEqual([]);
+  h.fact(C, { copies: [] });
+  expect(h.at(h.now + 100)).toEqual([expect.stringMatching(/^assign t\.0/)]);
 });
 
 test('a lost machine is followed by one that holds the newest backup', () => {

@@ -57,6 +57,17 @@ describe('a planned move loses no write', () => {
     await cluster.cli(1, ['rm', '--force', '--volumes', 'deaf']);
   });
 
+  test('nor does scaling to 0 and back', async () => {
+    await run('scaled', 'stop', 'count; exit 0');
+    await expectCountsOn('scaled');
+    const before = (await slotOf('scaled'))?.generation;
+    for (const replicas of [0, 1])
+      expect(await cluster.cli(1, ['scale', `scaled=${replicas}`])).toMatchObject({ code: 0 });
+    await until('a new replica', WAIT_MS, async () => (await slotOf('scaled'))?.generation !== before);
+    await expectCountsOn('scaled');
+    await cluster.cli(1, ['rm', '--force', '--volumes', 'scaled']);
+  });
+
   test('when the agent is killed while its copy stops', async () => {
     const told = `${acksOf('orphan')}.told`;
     const from = await run('orphan', 'keep', `[ -e ${told} ] && exit; touch ${told}`);
