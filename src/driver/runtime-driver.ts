@@ -20,6 +20,12 @@ export type HealthChecker = (
   signal: AbortSignal,
 ) => Promise<{ ok: boolean; output: string }>;
 
+/**
+ * How long a stopping peer waits for work under way. It renews no lease any more, so an exclusive replica in its stop grace is
+ * soon frozen and would never end. The next agent finds such a replica and stops it.
+ */
+const DRAIN_MS = 2000;
+
 type StopEffect = Extract<RuntimeEffect, { type: 'stop' }>;
 
 export interface RuntimeDriver {
@@ -290,7 +296,10 @@ export function createRuntimeDriver(deps: {
     available: () => [...answering].sort(),
     stop: async () => {
       aborted.abort();
-      await Promise.allSettled([...running]);
+      const late = Promise.withResolvers<void>();
+      const timer = setTimeout(late.resolve, DRAIN_MS);
+      await Promise.race([Promise.allSettled([...running]), late.promise]);
+      clearTimeout(timer);
     },
   };
 }

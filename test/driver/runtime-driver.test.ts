@@ -138,3 +138,20 @@ it('a copy whose lease ends during its last backup counts as stopped only after 
   expect(posted).toEqual(['listing', 'stopped', 'stopped']);
   expect(afterStop).toHaveBeenCalledTimes(1);
 });
+
+it('a peer that stops does not wait out the stop grace of a replica', async () => {
+  const runtime = { kind: 'process', events: async () => {}, list: async () => [], stop: () => new Promise(() => {}) };
+  const driver = createRuntimeDriver({
+    runtimes: [runtime as unknown as Runtime],
+    boot: { registered: () => new Map() } as unknown as SupervisorLink,
+    post: () => {},
+    checkHealth: async () => ({ ok: true, output: '' }),
+    log: SILENT_LOG,
+  });
+  const stop = { type: 'stop', copyId: 'db.0.1.1.1', runtime: 'process', stopSignal: 'SIGTERM', reason: '' } as const;
+  driver.run({ ...stop, graceMs: 60_000, graceful: true, keep: false });
+  const stopped = vi.fn();
+  void driver.stop().then(stopped);
+  await vi.advanceTimersByTimeAsync(3_000);
+  expect(stopped).toHaveBeenCalled();
+});
