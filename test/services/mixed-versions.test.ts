@@ -1,12 +1,14 @@
 import Fastify from 'fastify';
 import { expect, it } from 'vitest';
 import { createState } from '../../src/core/state/state.ts';
+import { VERSION_SETTING } from '../../src/model/cluster-version.ts';
 import { nodeId } from '../../src/model/ids.ts';
 import type { PeerRecord } from '../../src/model/records.ts';
 import { KNOWS_BACKUPS, KNOWS_DRILLS_AND_JOBS } from '../../src/model/wire.ts';
 import type { ApiContext } from '../../src/services/api/context.ts';
 import { compileValidator } from '../../src/services/api/openapi.ts';
-import { taskRoutes } from '../../src/services/api/routes-tasks.ts';
+import { parseTask, taskRoutes } from '../../src/services/api/routes-tasks.ts';
+import { init, story, submit as submission } from '../core/state/fixtures.ts';
 
 // During a rolling upgrade nothing is accepted that the oldest peer could not read in its log.
 
@@ -50,4 +52,18 @@ it('so does a task of a job', async () => {
   const task = { name: 'web', image: 'nginx', job: 'shop' };
   expect((await submit(KNOWS_DRILLS_AND_JOBS - 1, task)).text).toContain('which knows no jobs');
   expect(await submit(KNOWS_DRILLS_AND_JOBS, task)).toMatchObject({ code: 200 });
+});
+
+it('a submission that is repeated after the upgrade is the same task, although the defaults have changed', () => {
+  const { state, run } = story(init);
+  const peer = { state: () => state, facts: () => new Map() };
+  const ctx = { admit: (spec: unknown) => spec, driver: { peer } } as unknown as ApiContext;
+  const document = { name: 'db', image: 'redis', volumes: ['data:/data'], stopSignal: 'SIGTERM' };
+  const send = (id: string, changes = {}) =>
+    run(submission(id, parseTask(ctx, { ...document, ...changes }, id))).result;
+  expect(send('first').ok).toBe(true);
+  run({ type: 'setting.set', key: VERSION_SETTING, value: '8' });
+  expect(send('first').ok).toBe(true);
+  expect(send('first', { image: 'valkey' })).toMatchObject({ code: 'already_exists' });
+  expect(parseTask(ctx, document, 'second').backup?.tiers).toBeDefined();
 });

@@ -2,8 +2,10 @@ import { isDeepStrictEqual } from 'node:util';
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { blockedHere } from '../../core/master/slots.ts';
+import { sameValue } from '../../core/state/stable.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type TaskId, taskId, wallMs } from '../../model/ids.ts';
+import { withoutPins } from '../../model/image-pin.ts';
 import type { Submission, TaskRecord } from '../../model/records.ts';
 import { submissionId } from '../../model/submission-id.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
@@ -24,7 +26,8 @@ import { hiddenVolumeWarnings, reusedVolumeWarnings } from './volume-warnings.ts
 export const SUBMISSION_EXPIRY_MS = 24 * 3_600_000;
 type TaskParams = { Params: { task: string } };
 
-export function parseTask(ctx: ApiContext, document: unknown): TaskSpec {
+/** `id`: the client's own. A task that got it before the upgrade is the same task, although it lacks the newer defaults. */
+export function parseTask(ctx: ApiContext, document: unknown, id?: string): TaskSpec {
   const parsed = parseTaskDocument(document);
   if (!parsed.ok)
     throw new TaskOrgError('invalid_input', 'the task document is not as expected', {
@@ -32,9 +35,13 @@ export function parseTask(ctx: ApiContext, document: unknown): TaskSpec {
       hint: 'nothing was changed; fix the fields and submit again',
     });
   expectKnown(ctx, parsed.spec);
-  return clusterSupports(ctx.driver.peer.state(), 8)
-    ? withDefaultRetention(ctx.driver.peer.state(), ctx.admit(parsed.spec), document)
-    : withoutExplicitSignal(parsed.spec);
+  const state = ctx.driver.peer.state();
+  const released = withoutExplicitSignal(parsed.spec);
+  if (!clusterSupports(state, 8)) return released;
+  const admitted = ctx.admit(parsed.spec);
+  const earlier = id === undefined ? undefined : state.tasks.get(taskId(id));
+  if (earlier !== undefined && sameValue(withoutPins(earlier.spec), released)) return released;
+  return withDefaultRetention(state, admitted, document);
 }
 
 function expectKnown(ctx: ApiContext, spec: TaskSpec): void {
@@ -196,7 +203,8 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
     async (request) => {
       const task = findTask(peer, request.params.task);
-      if (!ended(viewTask(look(peer, new Map()), task)) && request.query.force !== true) {
+      const view = viewTask(look(peer, new Map()), task);
+      if (!ended(view) && view.state !== 'stopped' && request.query.force !== true) {
         throw new TaskOrgError('refused', `task ${task.spec.name} is running`, {
           hint: `task-org stop ${task.spec.name} first, or task-org rm -f ${task.spec.name}`,
         });
@@ -267,7 +275,8 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
     '/tasks',
     { schema: { summary: "Submit a task and wait for the master's verdict", ...schema } },
     async (request) => {
-      const submission = makeSubmission(ctx, await ctx.images.resolve(parseTask(ctx, request.body)), request.query.id);
+      const { id } = request.query;
+      const submission = makeSubmission(ctx, await ctx.images.resolve(parseTask(ctx, request.body, id)), id);
       const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
       const warnings = reusedVolumeWarnings(ctx.driver.peer.state().tasks.values(), submission.spec);
       return {
@@ -288,7 +297,8 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request) => {
-      const submission = makeSubmission(ctx, parseTask(ctx, request.body), request.query.id);
+      const { id } = request.query;
+      const submission = makeSubmission(ctx, parseTask(ctx, request.body, id), id);
       // Kept durably here, spread on the topic; the verdict comes with the log, whenever there is a master.
       void ctx.driver.submit(submission);
       return { id: submission.id, name: submission.spec.name, status: 'published', index: 0 };
