@@ -1,24 +1,40 @@
 import { createHash } from 'node:crypto';
-import { accessSync, constants, mkdirSync, realpathSync, rmSync } from 'node:fs';
+import { accessSync, constants, mkdirSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { killNamed, readProcessFile } from '../adapters/process/process-file.ts';
 
-const RUNTIME_ROOT = '/run/task-org';
+/**
+ * Where the lease directory may be, best first. `cgroups` is the text of /proc/self/cgroup. A user's runtime directory is deleted
+ * when their systemd instance stops, so it serves only a peer that runs under that instance and ends with it.
+ */
+export function runtimeRoots(uid: number | undefined, cgroups: string): string[] {
+  const ownRoot = cgroups.includes(`/user@${uid}.service/`) ? [`/run/user/${uid}/task-org`] : [];
+  return ['/run/task-org', ...ownRoot];
+}
+
+function ownCgroups(): string {
+  try {
+    return readFileSync('/proc/self/cgroup', 'utf8');
+  } catch {
+    return '';
+  }
+}
 
 /**
  * Creates the directory for the registry and the guard's files. They are rewritten at every renewal and void after a reboot,
- * so they belong on the runtime tmpfs, which a full disk does not affect. Falls back to `DATA-DIR/run` for a user who may not
- * write there.
+ * so they belong on a runtime tmpfs, which a full disk does not affect. Falls back to `DATA-DIR/run` for a user who has none.
  */
-export function openLeaseDir(dataDir: string): string {
-  try {
-    const dir = join(RUNTIME_ROOT, createHash('sha256').update(realpathSync(dataDir)).digest('hex').slice(0, 16));
-    mkdirSync(dir, { recursive: true, mode: 0o700 });
-    accessSync(dir, constants.W_OK);
-    return dir;
-  } catch {
-    return join(dataDir, 'run');
-  }
+export function openLeaseDir(dataDir: string, roots = runtimeRoots(process.geteuid?.(), ownCgroups())): string {
+  for (const root of roots)
+    try {
+      const dir = join(root, createHash('sha256').update(realpathSync(dataDir)).digest('hex').slice(0, 16));
+      mkdirSync(dir, { recursive: true, mode: 0o700 });
+      accessSync(dir, constants.W_OK);
+      return dir;
+    } catch {
+      // Not writable for this user.
+    }
+  return join(dataDir, 'run');
 }
 
 /** Ends the guard that works from `dir` and removes its files. Only once another guard has taken over its replicas. */

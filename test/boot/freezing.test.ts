@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import {
   accessSync,
   constants,
@@ -15,10 +16,11 @@ import { isFrozen } from '../../src/adapters/process/fence-target.ts';
 import { freeze } from '../../src/adapters/process/freeze-target.ts';
 import { isAlive } from '../../src/adapters/process/kill-target.ts';
 import { bootId } from '../../src/adapters/process/proc-fs.ts';
-import { openLeaseDir } from '../../src/boot/lease-dir.ts';
+import { openLeaseDir, runtimeRoots } from '../../src/boot/lease-dir.ts';
 import { nameProcess, writeProcessFile } from '../../src/adapters/process/process-file.ts';
 import type { KillTarget, PausedBy } from '../../src/model/boot-protocol.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 import { BootBed } from './boot-bed.ts';
 
 let bed: BootBed;
@@ -144,4 +146,36 @@ it.skipIf(!isWritable('/run'))('moves the lease files of version 0.1 out of the 
   await victim.ended;
   expect(readdirSync(run).sort()).toEqual(['agent.pid', 'boot.lock']);
   expect(existsSync(join(openLeaseDir(bed.dataDir), 'registry.json'))).toBe(true);
+});
+
+it.skipIf(lacks('root'))('renews a lease while the disk of the data directory is full', async () => {
+  const run = join(bed.dataDir, 'run');
+  mkdirSync(run);
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', run]);
+  try {
+    bed.boot();
+    await bed.event('hello');
+    const { target } = bed.victim();
+    await bed.lease('db', target, 60_000);
+    expect(() => writeFileSync(join(run, 'filler'), Buffer.alloc(128 * 1024))).toThrow(/ENOSPC/);
+    const deadlineMs = Math.round(bed.time.nowMs()) + 600_000;
+    bed.tell({ do: 'deadline', copyId: 'db', deadlineMs });
+    await saved();
+    expect(readFileSync(join(openLeaseDir(bed.dataDir), 'registry.json'), 'utf8')).toContain(`${deadlineMs}`);
+    expect(isAlive(target)).toBe(true);
+  } finally {
+    execFileSync('umount', ['--lazy', run]);
+  }
+});
+
+it("uses a user's runtime directory only under that user's systemd instance", () => {
+  const slice = '0::/user.slice/user-1000.slice';
+  expect(runtimeRoots(1000, `${slice}/user@1000.service/app.slice/task-org-peer.service`)).toEqual([
+    '/run/task-org',
+    '/run/user/1000/task-org',
+  ]);
+  expect(runtimeRoots(1000, `${slice}/session-3.scope`)).toEqual(['/run/task-org']);
+  const [unusable, usable] = [join(bed.dataDir, 'agent.sock'), join(bed.dataDir, 'runtime')];
+  expect(openLeaseDir(bed.dataDir, [unusable, usable])).toContain(usable);
+  expect(openLeaseDir(bed.dataDir, [unusable])).toBe(join(bed.dataDir, 'run'));
 });
