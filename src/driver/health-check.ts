@@ -48,7 +48,10 @@ export const runHealthCheck: HealthChecker = async (copy, runtime, copyId, signa
     const exitCode = await session.exitCode;
     return {
       ok: exitCode === 0,
-      output: exitCode === 0 ? '' : `exit code ${exitCode}: ${output.slice(0, OUTPUT_LIMIT).trim()}`,
+      output:
+        exitCode === 0
+          ? ''
+          : [`exit code ${exitCode}`, output.slice(0, OUTPUT_LIMIT).trim()].filter(Boolean).join(': '),
     };
   }
   const { host, port } = (await runtime.endpoint?.(copyId, check.port, signal)) ?? {

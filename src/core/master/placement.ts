@@ -1,11 +1,12 @@
 import type { Command } from '../../model/commands.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
+import { unprotectedPaths } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { dataOf } from '../backup/data-locations.ts';
 import type { Placement, PlacementRequest } from '../scheduling/types.ts';
-import { nextGeneration } from '../state/state.ts';
-import type { MasterState } from './master-state.ts';
+import { lastHolder, nextGeneration } from '../state/state.ts';
+import { type MasterState, nameOf } from './master-state.ts';
 import { GIVEN_UP } from './slots.ts';
 import {
   close,
@@ -114,6 +115,14 @@ function targetOf(
   return { target: { to: state.move.to, from: state.node, must } };
 }
 
+/** A clause for the reason of an assignment that leaves volumes without backup on another machine; otherwise empty. */
+function leftBehind(ctx: MasterContext, { task, slot }: PendingPlacement, to: NodeId): string {
+  const paths = unprotectedPaths(task);
+  const from = paths.length === 0 ? undefined : lastHolder(task, slot);
+  if (from === undefined || from === to) return '';
+  return `; starts without its data in ${paths.join(', ')}, which has no backup and stays on ${nameOf(ctx, from)}`;
+}
+
 function carryOut(
   m: MasterState,
   ctx: MasterContext,
@@ -152,7 +161,7 @@ function carryOut(
     slot: slot.slot,
     generation,
     node: p.node,
-    reason: `${need.reason}; ${p.reason}`,
+    reason: `${need.reason}; ${p.reason}${leftBehind(ctx, w, p.node)}`,
     evidence: [...evidenceAbout(ctx, need.about), ...p.evidence].slice(0, MAX_EVIDENCE),
   });
   m.markInFlight(task, w.text, generation, p.node, now);

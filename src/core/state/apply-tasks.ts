@@ -240,7 +240,8 @@ export function taskRemove(c: Change, { taskId, data }: Of<'task.remove'>, reaso
     reason,
     forgetAt: verdict?.forgetAt ?? c.at,
   });
-  addEvent(c, 'task.removed', before.spec.name, `task ${before.spec.name} removed${data ? ', with its data' : ''}`);
+  const how = `${data ? ', with its data' : ''}${reason === '' ? '' : `: ${reason}`}`;
+  addEvent(c, 'task.removed', before.spec.name, `task ${before.spec.name} removed${how}`);
   return OK;
 }
 

@@ -38,6 +38,21 @@ test('a slot that was scaled away and added again waits for the last backup of i
   expect(h.at(h.now + 100)).toEqual([expect.stringMatching(/^assign t\.0/)]);
 });
 
+test('a failover says which volumes it leaves behind for want of a backup', () => {
+  const h = harness([A, B, C]);
+  h.fact(A, { runtimes: [] });
+  h.fact(B, { runtimes: [] });
+  h.submit({ onPartition: 'keep', volumes: [{ name: 'data', path: '/data', readOnly: false }] });
+  h.settle();
+  expect(h.state.events.at(-1)?.message).not.toContain('without its data');
+  h.fact(B, { runtimes: ['process'] });
+  h.status(C, 'dead');
+  h.settle();
+  expect(h.state.events.at(-1)?.message).toContain(
+    'without its data in /data, which has no backup and stays on node-C',
+  );
+});
+
 test('a lost machine is followed by one that holds the newest backup', () => {
   const h = ranOnC();
   h.apply([said(backup(2, 1, C, C, A)), said(backup(2, 2, C, C, nodeId('D')))]);
