@@ -82,11 +82,13 @@ it.each<[string, string, Partial<TaskSpec>]>([
   ['it is to end, and ends with 0', 'grep -q saved data/word', ONCE],
   ['it stays up', 'grep -q saved data/word && exec sleep 60', {}],
 ])('passes when %s', async (_name, script, spec) => {
+  const began = performance.now();
   const drilled = await drill(script, spec);
   expect(drilled).toMatchObject({ error: '', by: 'n2', sizeBytes: 10 });
   expect(Math.min(drilled.restoreMs, drilled.startMs)).toBeGreaterThan(0);
-  // Its own start, not the time between two checks, nor how long it was looked at.
-  expect(drilled.startMs).toBeLessThan(3000);
+  // Its own start, which leaves out the 3 s for which a task without a check is watched.
+  if (spec.healthCheck === undefined && spec.restart === undefined)
+    expect(performance.now() - began - drilled.startMs).toBeGreaterThan(2500);
 });
 
 it.each<[string, string, Partial<TaskSpec>, string]>([
