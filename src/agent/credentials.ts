@@ -8,7 +8,7 @@ import { clusterVersion } from '../model/cluster-version.ts';
 export const SECRET_SETTING = 'cluster.secret';
 
 /**
- * Follows the records: committed invitations open the door to joiners, and a rotated secret replaces the present one (peers
+ * Follows the records: committed invitations admit joiners, and a rotated secret replaces the present one (peers
  * struck from the allow-list never receive it, since they no longer receive the log).
  */
 export function createCredentialStore(

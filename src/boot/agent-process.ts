@@ -85,7 +85,7 @@ export class AgentProcess {
     try {
       writeProcessFile(this.#deps.pidFile, nameProcess(child.pid));
     } catch (error) {
-      log.warn({ error: String(error) }, 'the agent process id could not be written down');
+      log.warn({ error: String(error) }, 'the pid file of the agent could not be written');
     }
     log.info({ agentPid: child.pid, start: this.starts }, 'agent started');
   }
@@ -122,7 +122,7 @@ export class AgentProcess {
     this.#child?.kill('SIGKILL');
   }
 
-  /** Passes the wish to stop on; SIGKILL after the grace, or at once when it is asked a second time. */
+  /** Forwards a stop signal; SIGKILL after the grace, or at once when it is asked a second time. */
   stop(signal: NodeJS.Signals): void {
     // A shutdown may take minutes. Asking for it again, or the machine's own SIGTERM meanwhile, must not cut it short.
     if (this.#shuttingDown && signal !== 'SIGINT') return;

@@ -37,7 +37,7 @@ export class AgentWatch {
     else if (this.#unanswered++ < PINGS) ping();
     else {
       this.#unanswered = 0;
-      log.error({ pings: PINGS }, 'the agent answers nothing any more; it is killed and started again');
+      log.error({ pings: PINGS }, 'the agent does not respond; killing and restarting it');
       kill();
     }
   }

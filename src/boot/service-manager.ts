@@ -45,7 +45,7 @@ export function afterStop(dataDir: string, log: Log): number {
   const run = join(dataDir, 'run');
   for (const name of ['boot.lock', 'agent.pid']) {
     const left = readProcessFile(join(run, name));
-    if (killNamed(left)) log.warn({ pid: left?.pid, file: name }, 'killed what an ended peer had left behind');
+    if (killNamed(left)) log.warn({ pid: left?.pid, file: name }, 'killed a process left by a stopped peer');
   }
   for (const dir of new Set([run, openLeaseDir(dataDir)])) {
     const guard = readProcessFile(join(dir, 'guard.pid'));

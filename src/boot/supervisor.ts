@@ -192,10 +192,7 @@ export class Supervisor {
     this.#watch.heard();
     const message = parseAgentMessage(value);
     if (message === undefined) {
-      this.#log.warn(
-        { message: JSON.stringify(value)?.slice(0, 200) },
-        'the agent said something that is not understood',
-      );
+      this.#log.warn({ message: JSON.stringify(value)?.slice(0, 200) }, 'invalid message from the agent');
       return;
     }
     this.#handle(message);

@@ -51,6 +51,6 @@ function readToken(from: string | 0, read: (from: string | 0) => string): string
 
 function readSmall(from: string | 0): string {
   const bytes = readFileSync(from);
-  if (bytes.length > MOST_BYTES) throw new Error(`${bytes.length} bytes are no join token`);
+  if (bytes.length > MOST_BYTES) throw new Error(`${bytes.length} bytes are too long for a join token`);
   return bytes.toString('utf8');
 }

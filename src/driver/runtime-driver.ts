@@ -209,7 +209,8 @@ export function createRuntimeDriver(deps: {
         // Before the slot is given back: whoever takes it goes on from there.
         const isBackedUp = (await called) && (await inOrder);
         if (!isBackedUp) await data?.afterStop(copyId, effect.graceful || inOrder !== undefined);
-        if (keep) log.warn({ copyId }, 'the replica lost against another of its slot; what it wrote is set aside here');
+        if (keep)
+          log.warn({ copyId }, 'another replica of this slot was chosen; the data of this one is set aside here');
       }
       copies.delete(copyId);
       boot.forget(copyId);

@@ -54,7 +54,7 @@ export function createSandboxes(deps: {
     } finally {
       await clear(sandbox, own).catch((error: unknown) => {
         // An engine that does not answer, for one.
-        log.warn({ kind, error: String(error) }, 'temporary replicas are not gone yet; it is tried again');
+        log.warn({ kind, error: String(error) }, 'temporary replicas are not removed yet; retrying');
         clearLater();
       });
       await sandbox.close();

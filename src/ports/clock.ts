@@ -1,6 +1,6 @@
 import type { MonoMs, WallMs } from '../model/ids.ts';
 
-/** The only door to time. `mono` counts suspend (boot time), never steps; `wall` is for people. */
+/** The only source of time. `mono` counts suspend (boot time), never steps; `wall` is for people. */
 export interface Clock {
   mono(): MonoMs;
   wall(): WallMs;

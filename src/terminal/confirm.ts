@@ -6,7 +6,9 @@ import { escapeText } from '../model/terminal-text.ts';
 export async function confirm(question: string, yes: boolean | undefined): Promise<void> {
   if (yes === true) return;
   if (process.stdin.isTTY !== true)
-    throw new TaskOrgError('refused', 'nothing was changed: nobody is there to say yes', { hint: 'add --yes' });
+    throw new TaskOrgError('refused', 'nothing was changed: there is no terminal to ask for confirmation', {
+      hint: 'add --yes',
+    });
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   try {
     const answer = await terminal.question(`${escapeText(question)} [y/N] `);

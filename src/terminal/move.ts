@@ -129,7 +129,7 @@ async function callOff(client: ApiClient, path: string, slot: number, task: Task
   const reasons = waiting.rejections.filter(({ filter }) => filter !== 'target');
   for (const { reason } of reasons) note(`  ${reason}`);
   if (reasons.length === 0) note('  no machine that it could go to is alive and takes tasks: task-org node ls');
-  throw new TaskOrgError('refused', `no machine takes ${name}; it goes on where it is`, {
-    hint: `free some room, or name another machine: task-org migrate ${name} --to NODE`,
+  throw new TaskOrgError('refused', `no machine takes ${name}; it keeps running where it is`, {
+    hint: `free some resources, or name another machine: task-org migrate ${name} --to NODE`,
   });
 }

@@ -91,7 +91,7 @@ describe('boot and its agent', () => {
       { type: 'deadline', deadlines: [['a']] },
     ]) {
       bed.tell({ do: 'garbage', message });
-      await boot.lines.next((l) => String(l.msg).includes('not understood'));
+      await boot.lines.next((l) => String(l.msg).includes('invalid message'));
     }
     const path = '/sys/fs/cgroup/x\n1 p 1 1';
     bed.tell({
@@ -105,7 +105,7 @@ describe('boot and its agent', () => {
         targets: [{ type: 'cgroup', paths: [path] }],
       },
     });
-    await boot.lines.next((l) => String(l.msg).includes('not understood'));
+    await boot.lines.next((l) => String(l.msg).includes('invalid message'));
   });
 
   it('refuses a second boot on the same data directory, naming the first', async () => {

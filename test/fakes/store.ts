@@ -165,7 +165,7 @@ class MemoryStore implements Store {
         problems.push(`the log ends at ${image.lastIndex}, but entries up to ${promised.lastIndex} were promised`);
         if (promised.hardState.term >= hardState.term) hardState = promised.hardState;
       } else if (image.lost)
-        problems.push('this peer may have voted in a life that is forgotten: it has no vote until it is chosen again');
+        problems.push('this peer has lost the record of its votes: it does not vote until it is made a voter again');
       if (short) {
         this.#disk.apply(
           (i) => {

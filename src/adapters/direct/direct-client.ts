@@ -138,7 +138,7 @@ class Connection {
 
   #onChunk(chunk: StoredBytes): void {
     if (this.#request?.wanted.delete(chunk.id) !== true)
-      throw new TaskOrgError('invalid_input', 'a chunk came that nobody asked for');
+      throw new TaskOrgError('invalid_input', 'received a chunk that was not requested');
     this.#request.onChunk(chunk);
   }
 }

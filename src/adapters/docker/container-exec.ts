@@ -92,7 +92,7 @@ async function exitCodeOf(api: EngineApi, execId: string): Promise<number> {
     if (!state.Running && state.ExitCode !== null) return state.ExitCode;
     await delay(EXIT_LOOK_MS);
   }
-  throw new TaskOrgError('runtime_failed', 'the command goes on without its connection');
+  throw new TaskOrgError('runtime_failed', 'the command keeps running without its connection');
 }
 
 /** The API has no way to end a command: its process is killed, if it really is one of this container. */

@@ -184,7 +184,9 @@ async function learn(
   const copyId = formatReplicaId(copy);
   const now = await inspect(api, id);
   if (!now)
-    throw new TaskOrgError('runtime_failed', `the container of ${copyId} was removed by somebody`, { retryable: true });
+    throw new TaskOrgError('runtime_failed', `the container of ${copyId} was removed by another program`, {
+      retryable: true,
+    });
   const startedAt = Date.parse(now.State.StartedAt);
   if (startedAt > 0) state.startedAt.set(id, wallMs(startedAt));
   if (now.Config.StopSignal) state.stopSignals.set(id, now.Config.StopSignal);

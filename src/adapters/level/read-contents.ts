@@ -94,9 +94,7 @@ export async function readContents(db: Database, promised: VoteRecord | undefine
       setEnd(tail, undefined, undefined);
     }
   } else if (tail.state.applied > tail.lastIndex || tail.state.applied < tail.snapshot.index) {
-    problems.push(
-      `the state stands at ${tail.state.applied}, the log covers ${tail.snapshot.index} to ${tail.lastIndex}`,
-    );
+    problems.push(`the state is at ${tail.state.applied}, the log covers ${tail.snapshot.index} to ${tail.lastIndex}`);
     rewrite = true;
     sound = false;
     tail.lost = true;
@@ -109,7 +107,7 @@ export async function readContents(db: Database, promised: VoteRecord | undefine
   tail.sequence = Math.max(own?.sequence ?? 0, promised?.sequence ?? 0);
   tail.hardState = newerVote(own, promised);
   if (tail.lost && sound)
-    problems.push('this peer may have voted in a life that is forgotten: it has no vote until it is chosen again');
+    problems.push('this peer has lost the record of its votes: it does not vote until it is made a voter again');
   return {
     tail,
     entries,

@@ -296,7 +296,7 @@ export class AdmissionGate {
     if (!invitation)
       return new TaskOrgError(
         'token_invalid',
-        'this invitation is not known here: used up, withdrawn, or not heard of yet',
+        'this invitation is not known here: used up, withdrawn, or not replicated yet',
       );
     if (invitation.expiresAt <= this.#hooks.wallNow())
       return new TaskOrgError('token_expired', 'this invitation has expired');

@@ -85,7 +85,7 @@ export class PreAuthLimits {
       if (guest.left >= 0) return onData(data);
       forget();
       this.#counters.add('refused_allowance');
-      raw.abort(new Error('a stranger sends too much'));
+      raw.abort(new Error('an unauthenticated peer sends too much'));
     };
     raw.addEventListener('close', forget);
   }

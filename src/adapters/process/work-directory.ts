@@ -129,7 +129,7 @@ function linkVolume(work: string, path: string, dir: string): void {
       symlinkSync(target, link);
       return;
     }
-    throw new TaskOrgError('invalid_input', `something else stands at ${path} in the task's work directory`, {
+    throw new TaskOrgError('invalid_input', `something else exists at ${path} in the task's work directory`, {
       hint: 'mount the volume at another path',
     });
   }

@@ -137,4 +137,4 @@ export class WorkerLink<D extends WorkerMethods<D>> {
 }
 
 const aborted = (signal: AbortSignal): TaskOrgError =>
-  new TaskOrgError('aborted', 'nobody waits for the data worker any more', { cause: signal.reason });
+  new TaskOrgError('aborted', 'the request to the data worker was cancelled', { cause: signal.reason });

@@ -34,6 +34,6 @@ export function otherTerms(own: LeaseConfig, cluster: ClusterRecord | undefined)
     return [];
   const words = ({ leaseMs, clockRateError }: LeaseTerms): string => `${leaseMs} ms (clockRateError ${clockRateError})`;
   return [
-    `lease.lease is ${words(own)} here and ${words(agreed)} in this cluster; nothing runs twice by that, but tasks may move later`,
+    `lease.lease is ${words(own)} here and ${words(agreed)} in this cluster; this cannot make a task run twice, but tasks may move later`,
   ];
 }

@@ -55,7 +55,7 @@ export function conditionOf(
     case undefined: {
       if (now < until) return { kind: 'unsure', until };
       const why =
-        member === undefined ? 'was never heard of by this master' : `has had no agent for ${agentDownMs / 1000} s`;
+        member === undefined ? 'has never been seen by this master' : `has had no agent for ${agentDownMs / 1000} s`;
       return { kind: 'lost', why, removed: false };
     }
   }

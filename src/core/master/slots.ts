@@ -105,14 +105,14 @@ export function needOf(v: SlotView): Need {
       const about = state.kind === 'closed' ? state.node : null;
       let reason = state.reason || 'it has no machine';
       if (v.leaving !== undefined)
-        return { kind: 'wait', reason: `${v.nameOf(v.leaving)} stops it and backs up what it wrote last (${reason})` };
+        return { kind: 'wait', reason: `${v.nameOf(v.leaving)} stops it and takes a last backup (${reason})` };
       if (v.unsaved !== undefined) {
         const name = v.nameOf(v.unsaved);
-        reason = `${reason}, but ${name} has not backed up what it wrote last`;
+        reason = `${reason}, but ${name} has not taken its last backup`;
         if (v.draining(v.unsaved))
           return {
             kind: 'wait',
-            reason: `${reason}; it tries on, and its log says why. To go on there: task-org node undrain ${name}`,
+            reason: `${reason}; it keeps trying, and its log says why. To resume the task there: task-org node undrain ${name}`,
           };
       }
       // An exclusive slot that ever had a generation may still have a lease of it running somewhere; a new one too, if both

@@ -278,7 +278,7 @@ function adopt(
     generation,
     node,
     adopts: fact.generation,
-    reason: `${need.reason}; the replica that ${nameOf(ctx, node)} runs goes on as it is`,
+    reason: `${need.reason}; the replica that ${nameOf(ctx, node)} runs is adopted without a restart`,
     evidence: [...about, describe(ctx, need.copy)].slice(-MAX_EVIDENCE),
   });
   m.markInFlight(task, text, generation, node, now);

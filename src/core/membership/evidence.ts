@@ -25,6 +25,6 @@ export function ownEvidence(ctx: Context, m: Member): string[] {
 
 export function agreement(verdict: Verdict): string {
   const { agree, couldAccuse } = verdict;
-  if (couldAccuse === 1) return `nobody else to ask: ${agree.join(', ')}`;
+  if (couldAccuse === 1) return `no other peer to ask: ${agree.join(', ')}`;
   return `${agree.length} of ${count(couldAccuse, 'peer', 'peers')} agree: ${agree.join(', ')}`;
 }

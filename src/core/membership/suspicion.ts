@@ -62,7 +62,7 @@ export function verdictOn(ctx: Context, m: Member): Verdict {
     // Everybody who could confirm is silent too: a cut with this peer alone on its side.
     waitMs = ctx.config.suspicionMaxMs;
   } else {
-    // Two machines: nobody else to ask. A closed connection is a second witness of its own.
+    // Two machines: no other peer to ask. A closed connection is a second witness of its own.
     waitMs = m.view.hint === 'none' ? suspicionTimeoutMs(ctx.config, 1, CONFIRMATIONS) : ctx.config.suspicionMinMs;
   }
   return { deathAt: Math.max(firstAt + waitMs, m.notBefore), agree, couldAccuse };

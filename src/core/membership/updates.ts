@@ -57,12 +57,12 @@ function take(ctx: Context, m: Member, from: NodeId, u: MemberUpdate): void {
   }
   if (u.incarnation > m.view.incarnation) forgetClaims(m, ctx, u.incarnation);
   else if (settled(m.view.status)) {
-    if (m.view.status === 'dead' && u.status === 'left') over(ctx, m, 'left', [`left, said by ${from}`]);
+    if (m.view.status === 'dead' && u.status === 'left') over(ctx, m, 'left', [`left, reported by ${from}`]);
     return;
   }
   switch (u.status) {
     case 'left':
-      over(ctx, m, 'left', [`left, said by ${from}`]);
+      over(ctx, m, 'left', [`left, reported by ${from}`]);
       break;
     case 'dead':
       saidDead(ctx, m, from, u);
@@ -83,7 +83,7 @@ export function risen(ctx: Context, m: Member, incarnation: Incarnation, from: N
     m.nextProbeAt = ctx.now + Math.max(ctx.probeIntervalMs, grace);
     m.pingDeadline = undefined;
   }
-  setStatus(ctx, m, 'alive', [`incarnation ${incarnation}, said by ${from === m.id ? 'itself' : from}`]);
+  setStatus(ctx, m, 'alive', [`incarnation ${incarnation}, reported by ${from === m.id ? 'itself' : from}`]);
   ctx.spread.add(m.id);
 }
 
@@ -114,7 +114,7 @@ function saidSilent(ctx: Context, m: Member, from: NodeId, u: MemberUpdate, kind
   if (healthy(ctx, m)) return;
   // Of a slow agent our own probe is the better judge, as long as it may still find it well.
   if (kind === 'agent-down' ? !inTime(ctx, m) : !vouched(ctx, m, from))
-    showClaims(ctx, m, () => [`said by ${from}: ${kind}`]);
+    showClaims(ctx, m, () => [`reported by ${from}: ${kind}`]);
   if (news && m.monitored) inquire(ctx, m);
 }
 
@@ -126,7 +126,7 @@ function saidDead(ctx: Context, m: Member, from: NodeId, u: MemberUpdate): void 
       ctx,
       m,
       'dead',
-      [`said dead by ${from}, accused by ${u.accusers.join(', ')}`, ...ownEvidence(ctx, m)],
+      [`declared dead by ${from}, accused by ${u.accusers.join(', ')}`, ...ownEvidence(ctx, m)],
       u.accusers,
     );
     return;

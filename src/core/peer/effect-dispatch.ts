@@ -9,7 +9,7 @@ import type { Reads } from './reads.ts';
 import type { LocalReplicas, LocalReplicasEffect } from './local-replicas.ts';
 import type { Epochs } from './epochs.ts';
 
-// Carries out what the master's office and this machine's workshop ask for, and the lease messages between them: over the
+// Carries out what the leader and this machine's local replicas ask for, and the lease messages between them: over the
 // wire, or within the peer where it is its own master.
 
 export interface EffectDispatch {

@@ -14,7 +14,7 @@ import { place } from '../scheduling/scheduling.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { PeerConfig } from './types.ts';
 
-// The master's office: decisions and the granting of leases. Open on every peer, at work only on the one that leads.
+// The master's work: decisions and the granting of leases. Present on every peer, active only on the one that leads.
 
 export type LeaderRoleEffect =
   | { readonly type: 'read-index'; readonly id: number; readonly patient: boolean }

@@ -4,7 +4,7 @@ import type { FactsSync } from './facts-sync.ts';
 import type { PeerContext } from './context.ts';
 import type { LeaderRole } from './leader.ts';
 
-/** Carries out what membership asks for. `changed`: who hears of a member's new state besides the office. */
+/** Carries out what membership asks for. `changed`: who hears of a member's new state besides the leader. */
 export function applyMembershipEffect(
   hub: PeerContext,
   parts: {

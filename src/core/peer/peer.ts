@@ -320,7 +320,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     askCurrent,
   });
 
-  /** What the office decides from, as it is now. */
+  /** What the leader decides from, as it is now. */
   const known = (): LeaderRoleContext => ({
     state,
     wall,

@@ -211,8 +211,7 @@ export function waitsFor(room: ReconcileState, c: Replica): string {
   const runtime = room.runtimes.get(c.runtime);
   if (runtime === undefined) return `waits for the first listing of the ${c.runtime} runtime`;
   if (runtime.state === 'down') return `the ${c.runtime} runtime does not answer: ${runtime.reason}`;
-  if (room.released.has(c.keyText))
-    return 'given up here under this generation; waits for the master to assign it anew';
+  if (room.released.has(c.keyText)) return 'this machine released its lease; waits for the master to assign it again';
   if (room.slotBusy(c)) return 'waits until an older replica of this slot has stopped';
   if (c.exclusive === true && !room.leaseValid(c)) return 'waits for its lease from the master';
   return waitsForGroup(room, c);

@@ -92,7 +92,7 @@ const avoid: Filter = {
   name: 'avoid',
   passes: (r, { candidate }) => !r.request.avoid.has(candidate.id),
   reason: (r, { candidate }) => r.request.avoid.get(candidate.id) ?? 'not to be used',
-  summary: (_r, one) => `${verb(one, 'is', 'are')} not to be used for it now`,
+  summary: (_r, one) => `${verb(one, 'is', 'are')} excluded for now`,
 };
 
 export const isTarget = ({ target }: PlacementRequest, node: NodeId): boolean =>

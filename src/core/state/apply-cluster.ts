@@ -59,7 +59,7 @@ export function peerAdmit(c: Change, { peer, invitationId }: Of<'peer.admit'>): 
 
 function useInvitation(c: Change, id: string): ApplyResult {
   const invitation = c.state.invitations.get(id);
-  if (invitation === undefined) return refused('not_found', 'the invitation is not known; it may have been taken back');
+  if (invitation === undefined) return refused('not_found', 'the invitation is not known; it may have been revoked');
   if (invitation.expiresAt <= c.at) return refused('refused', 'the invitation has expired');
   if (invitation.usesLeft <= 0) return refused('refused', 'the invitation is used up');
   putInvitation(c, { ...invitation, usesLeft: invitation.usesLeft - 1 });
@@ -95,7 +95,7 @@ export function peerUpdate(c: Change, { nodeId, patch }: Of<'peer.update'>): App
       c,
       `peer.${record.availability}`,
       record.name,
-      `${record.name} is now ${record.availability === 'drain' ? 'drained: it gets nothing new' : 'active'}`,
+      `${record.name} is now ${record.availability === 'drain' ? 'drained: it gets no new replicas' : 'active'}`,
     );
   else if (patch.maintenance !== undefined) {
     const what = maintenance ?? 'returned';
@@ -147,7 +147,7 @@ export function invitationAdd(c: Change, { invitation }: Of<'invitation.add'>): 
   const spent = [...c.state.invitations.values()].filter((i) => i.expiresAt <= c.at || i.usesLeft <= 0);
   for (const id of spent.map((i) => i.id).sort()) deleteInvitation(c, id);
   if (c.state.invitations.size >= LIMITS.invitations)
-    return refused('limit', `${LIMITS.invitations} invitations stand already; take some back`);
+    return refused('limit', `${LIMITS.invitations} invitations exist already; revoke some`);
   putInvitation(c, invitation);
   addEvent(
     c,
@@ -184,7 +184,7 @@ export function settingSet(c: Change, { key, value }: Of<'setting.set'>): ApplyR
     return OK;
   }
   if (!c.state.settings.has(key) && c.state.settings.size >= LIMITS.settings)
-    return refused('limit', `${LIMITS.settings} settings stand already: remove one by setting it to nothing`);
+    return refused('limit', `${LIMITS.settings} settings exist already: remove one by giving it an empty value`);
   c.state.settings.set(key, value);
   c.puts.set(settingKey(key), value);
   return OK;

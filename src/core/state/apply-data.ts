@@ -137,7 +137,7 @@ function standingOf(
   if (order !== 0) {
     if (isOpenProvisional(task, slot, generation))
       return {
-        refusal: refused('refused', 'which copy of it goes on is not settled yet; say it again later'),
+        refusal: refused('refused', 'which of its replicas continues is not decided yet; try again later'),
       };
     const [now, then] = [formatGeneration(slot.generation), formatGeneration(backup.generation)];
     if (order > 0 && generation.provisional === undefined)
@@ -188,7 +188,7 @@ function addNewest(c: Change, keep: Retention | undefined, known: DataSetRecord,
   // A caretaker may have begun with an older one; and where recoveries met, or a log was read again from its beginning, one machine may
   // have written two histories under one generation.
   if (former !== undefined && backup.parent !== former.root) {
-    const aside = setAside(c, others, former, 'the newest until a copy that had not begun with it took over');
+    const aside = setAside(c, others, former, 'the newest until a replica that had not started from it took over');
     if ('code' in aside) return aside;
     others = aside;
   }
@@ -266,7 +266,7 @@ export function backupDrop(c: Change, { set, roots, all }: Of<'backup.drop'>): A
   if (unknown !== undefined) return noSuch(set, unknown);
   const newest = newestBackup(known);
   if (newest !== undefined && roots.includes(newest.root) && ownerOf(c.state, set) !== undefined)
-    return refused('refused', `${newest.root} is the newest backup of a task that lives: choose another one first`);
+    return refused('refused', `${newest.root} is the newest backup of an existing task: choose another one first`);
   const left = roots.reduce(without, known);
   if (left.backups.length + left.branches.length === 0) deleteDataSet(c, known);
   else putDataSet(c, left);
@@ -292,7 +292,7 @@ export function backupChoose(c: Change, { set, root }: Of<'backup.choose'>): App
     others = aside;
   }
   putDataSet(c, { ...others, backups: [...others.backups, { ...backup, ...place }] });
-  addEvent(c, 'backup.chosen', set, `${set} goes on from backup ${root}`);
+  addEvent(c, 'backup.chosen', set, `${set} continues from backup ${root}`);
   return OK;
 }
 
@@ -308,7 +308,7 @@ function placeOfChosen(
 
 function isToRun({ desired, spec: { name } }: TaskRecord, slot: SlotRecord): Refusal | undefined {
   if (desired !== 'running' || hasEnded(slot)) return undefined;
-  return refused('refused', `task ${name} is to be running; stop it first: task-org stop ${name}`);
+  return refused('refused', `task ${name} is running; stop it first: task-org stop ${name}`);
 }
 
 function layIn(c: Change, set: DataSetId, taskId: TaskRecord['id'], backup: TakenBackup): ApplyResult {
@@ -323,7 +323,7 @@ function layIn(c: Change, set: DataSetId, taskId: TaskRecord['id'], backup: Take
   if (newest?.root === backup.root) return OK;
   const laid = { ...backup, ...placeOfChosen(newest, slot.generation) };
   const done = addNewest(c, keepOf(task), { ...known, taskId }, laid);
-  if (done.ok) addEvent(c, 'backup.chosen', set, `${set} goes on from data that an operator laid in`);
+  if (done.ok) addEvent(c, 'backup.chosen', set, `${set} continues from data that an operator imported`);
   return done;
 }
 

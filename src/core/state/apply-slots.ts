@@ -96,9 +96,9 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
 /** Only an available slot has provisional copies, and only those that grew from its last committed generation can be adopted. */
 function adoptionFault(task: TaskRecord, slot: SlotRecord, adopts: Generation | undefined): string | undefined {
   if (adopts === undefined) return undefined;
-  if (isExclusive(task.spec)) return `task ${task.spec.name} is exclusive: it has no provisional copies`;
+  if (isExclusive(task.spec)) return `task ${task.spec.name} is exclusive: it has no provisional replicas`;
   if (adopts.provisional === undefined || !sameBase(adopts, slot.generation))
-    return `${formatGeneration(adopts)} is no provisional copy of ${formatGeneration(slot.generation)}`;
+    return `${formatGeneration(adopts)} is not a provisional replica of ${formatGeneration(slot.generation)}`;
   return hasLost(slot, adopts) ? `${formatGeneration(adopts)} was dropped` : undefined;
 }
 
@@ -126,7 +126,7 @@ export function slotDrop(c: Change, command: Of<'slot.drop'>): ApplyResult {
   const { task, slot } = found;
   const { generation, reason, evidence } = command;
   if (generation.provisional === undefined || !sameBase(generation, slot.generation) || hasLost(slot, generation))
-    return refused('stale', `${formatGeneration(generation)} is no open provisional copy of slot ${slot.slot}`);
+    return refused('stale', `${formatGeneration(generation)} is not an open provisional replica of slot ${slot.slot}`);
   const node = holderOf(slot);
   change(
     c,
@@ -146,7 +146,7 @@ export function slotDrop(c: Change, command: Of<'slot.drop'>): ApplyResult {
 /** The master may have decided before it saw a peer's removal or drain in the log; the log's order counts. */
 function unfitness(state: ClusterState, node: NodeId): string | undefined {
   const peer = state.peers.get(node);
-  if (peer === undefined) return `${node} is no peer of the cluster`;
+  if (peer === undefined) return `${node} is not a member of the cluster`;
   if (peer.witness) return `${peer.name} is a witness: it votes and runs nothing`;
   return peer.availability === 'drain' ? `${peer.name} is drained` : undefined;
 }

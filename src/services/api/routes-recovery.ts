@@ -9,7 +9,7 @@ import { findNode, nodeName, viewConflicts } from './views.ts';
 // A cluster whose majority is gone for good, and recoveries that meet.
 
 const RISKS =
-  'what only the lost machines know is lost; if their majority lives on somewhere, two clusters run until one of them is given up';
+  'what only the lost machines know is lost; if their majority is still running somewhere, two clusters run until one of them is given up';
 
 export function recoveryRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;

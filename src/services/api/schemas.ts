@@ -24,7 +24,7 @@ export const NodeView = Type.Object({
   copies: Type.Number({ description: 'running replicas' }),
   priority: Type.Number(),
   incarnation: Type.Number(),
-  factAgeMs: Nullable(Type.Number({ description: 'age of the newest fact heard of it; null = never heard' })),
+  factAgeMs: Nullable(Type.Number({ description: 'age of the newest fact about it; null if there is none' })),
   load: Nullable(Type.Unknown()),
   resources: Nullable(Type.Unknown()),
 });

@@ -42,7 +42,7 @@ describe('a slot with data that an operator moves', () => {
     expect(h.settle()).toEqual(['close t.0 g2']);
     h.copy(C, 0, 2, { state: 'stopping' });
     expect(h.at(h.now + 5_000)).toEqual([]);
-    expect(h.master.waiting().get(taskId('t'))?.reason).toContain('backs up what it wrote last');
+    expect(h.master.waiting().get(taskId('t'))?.reason).toContain('takes a last backup');
     h.apply([release]);
     expect(h.at(h.now + 50)).toEqual(['assign t.0 g3 D']);
   });

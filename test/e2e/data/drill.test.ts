@@ -101,7 +101,7 @@ describe('a drill', { timeout: 240_000 }, () => {
     const { node } = await task('fussy');
     const failed = await bed.cli(1, ['drill', 'fussy']);
     expect(failed).toMatchObject({ code: 1, stderr: expect.stringContaining('1 of 1 would not have come back') });
-    expect(failed.stdout).toMatch(/fussy\.0 +FAILED +node\d .* it ended with exit code 3; its last words: no licence/);
+    expect(failed.stdout).toMatch(/fussy\.0 +FAILED +node\d .* it ended with exit code 3; its last output: no licence/);
     expect(await bed.cli(1, ['drill', 'fussy', '--on', node])).toMatchObject({ code: 1, stdout: '' });
     await ok('rm', '-f', '--volumes', 'fussy');
   });

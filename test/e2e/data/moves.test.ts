@@ -125,7 +125,7 @@ describe('a planned move loses no write', () => {
       await expectCountsOn('large');
       expect(await nodeOf('large')).toBe(from);
       expect(moved).toMatchObject({ code: 1, stderr: expect.stringContaining('did not move') });
-      expect((await cluster.cli(1, ['why', 'large'])).stdout).toContain('has not backed up what it wrote last');
+      expect((await cluster.cli(1, ['why', 'large'])).stdout).toContain('has not taken its last backup');
     });
 
     test('it is not even stopped where that is known before', async () => {

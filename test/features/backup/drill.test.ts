@@ -93,7 +93,7 @@ it.each<[string, string, Partial<TaskSpec>]>([
 
 it.each<[string, string, Partial<TaskSpec>, string]>([
   ['it is to end, and ends otherwise', 'exit 3', ONCE, 'it ended with exit code 3'],
-  ['it does not stay up', 'echo no licence >&2; exit 0', {}, 'it ended with exit code 0; its last words: no licence'],
+  ['it does not stay up', 'echo no licence >&2; exit 0', {}, 'it ended with exit code 0; its last output: no licence'],
   ['it ends before it is healthy', 'exit 1', { healthCheck }, 'it ended with exit code 1'],
   ['its program is missing', '', { command: ['/nowhere/db'] }, 'command not found: /nowhere/db'],
 ])('fails when %s, and says why', async (_name, script, spec, error) => {

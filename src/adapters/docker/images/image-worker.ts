@@ -338,7 +338,7 @@ function checkRoom(dir: string | undefined, neededBytes: number): void {
     throw new TaskOrgError(
       'disk_full',
       `the image needs ${Math.ceil(neededBytes / 1024 ** 2)} MiB on the engine's disk, ${Math.floor(freeBytes / 1024 ** 2)} MiB are free`,
-      { hint: 'remove images that nobody needs: docker image prune' },
+      { hint: 'remove unused images: docker image prune' },
     );
 }
 

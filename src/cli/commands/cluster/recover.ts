@@ -37,7 +37,7 @@ export function recoveryCommands(cluster: Command): void {
           '  - what was accepted and is known to the missing machines only is lost (they keep it aside when they return);',
         );
         print(
-          '  - if a majority of them lives on out of reach, two clusters run until an operator gives one of them up;',
+          '  - if a majority of them is still running out of reach, two clusters run until an operator gives one of them up;',
         );
         print(
           '  - available tasks run at once; exclusive ones wait until each missing machine has returned, or is named with',

@@ -51,7 +51,7 @@ export function clusterCommands(program: Command): void {
         );
       for (const m of c.misconduct)
         print(
-          `throttled ${m.peer} ${m.what}: ${m.dropped} dropped${m.heldOffMs > 0 ? `, kept away for ${Math.ceil(m.heldOffMs / 1000)} s more` : ''}; if it goes on: task-org node rm --force ${m.peer}`,
+          `throttled ${m.peer} ${m.what}: ${m.dropped} dropped${m.heldOffMs > 0 ? `, kept away for ${Math.ceil(m.heldOffMs / 1000)} s more` : ''}; if it continues: task-org node rm --force ${m.peer}`,
         );
       print(
         `records   applied ${c.applied} of ${c.commit} committed; ${c.pendingSubmissions} submissions wait for a master`,

@@ -74,7 +74,9 @@ async function keyOf({ key, keyFile }: Options): Promise<Uint8Array> {
   if (found !== undefined) return found;
   throw new TaskOrgError(
     'invalid_input',
-    keyFile === undefined ? 'the recovery key is wanted: --key-file FILE, or --key KEY' : `there is no file ${keyFile}`,
+    keyFile === undefined
+      ? 'the recovery key is required: --key-file FILE, or --key KEY'
+      : `there is no file ${keyFile}`,
     { hint: 'it was shown, or written to a file, when the export was made first' },
   );
 }

@@ -26,7 +26,7 @@ import { chunksIn, listsIn, readList, removeList, writeList } from './export-dir
 /** The other machines' streams, through the peer that the client talks to. */
 const streamsOver = (client: ApiClient): Pick<Transport, 'openStream' | 'request'> => {
   const onlyTakes = (): Promise<never> =>
-    Promise.reject(new TaskOrgError('internal', 'an export asks and takes, it gives nothing'));
+    Promise.reject(new TaskOrgError('internal', 'an export does not serve chunks'));
   return {
     openStream: async (to, method, payload) => {
       const body = JSON.stringify({ method, payload: Buffer.from(payload).toString('base64url') });
@@ -121,7 +121,7 @@ export function openCopier(
       );
     }
     if (!ids.every((id) => files.has(id)))
-      throw new TaskOrgError('unreachable', `${from} did not give all of the image`, { retryable: true });
+      throw new TaskOrgError('unreachable', `${from} sent only part of the image`, { retryable: true });
   }
 
   return {

@@ -158,7 +158,7 @@ function decode<T>(bytes: Uint8Array, check: Check<T>, name: string): T {
 
 export const damaged = (name: string, why: string): TaskOrgError =>
   new TaskOrgError('invalid_input', `${name} is damaged: ${why}`, {
-    hint: 'take another of the exports with --at, or another copy of the directory; the next export makes a sound one',
+    hint: 'take another of the exports with --at, or another copy of the directory; the next export writes an intact one',
   });
 
 export const laterVersion = (name: string, version: number): TaskOrgError =>

@@ -99,7 +99,7 @@ async function chooseManifest({ dir, at, key }: RestoreOptions) {
     });
   if (header !== undefined && header.keyId !== recoveryKeyId(key))
     throw new TaskOrgError('refused', `this is not the recovery key of ${dir}`, {
-      hint: 'it was shown when the export was made first; while its cluster lives: task-org backup export ... --key-file FILE',
+      hint: 'it was shown at the first export; if its cluster still exists: task-org backup export ... --key-file FILE',
     });
   // Never an older state than asked for without a word.
   const later = broken.find(({ path }) => newest === undefined || basename(path) > basename(newest.path));

@@ -68,7 +68,7 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
         summary: 'Files of a backup (default: the newest) as a tar stream',
         params: VolumeParam,
         querystring: query({ path: Path, backup: Type.Optional(Type.String()) }),
-        response: { 200: bytesOf(TAR_TYPE, 'the last word of the path, and all below it'), ...errors },
+        response: { 200: bytesOf(TAR_TYPE, 'the last component of the path, and all below it'), ...errors },
       },
     },
     async (request, reply) => {

@@ -17,7 +17,7 @@ export async function restoreSlot(
   const runs = task?.desired === 'running';
   if (task !== undefined && runs && !mayStop)
     throw new TaskOrgError('refused', `task ${task.spec.name} is running, and has to be stopped for it`, {
-      hint: `say yes to that (--yes), or task-org stop ${task.spec.name} first`,
+      hint: `confirm with --yes, or task-org stop ${task.spec.name} first`,
     });
   if (task !== undefined) {
     if (runs)

@@ -193,7 +193,7 @@ function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
 function policyOf(ctx: BackupApiContext, spec: TaskSpec, body: unknown): TaskSpec['backup'] {
   const asked = (body as { backup?: unknown } | null)?.backup;
   if (asked === undefined || Object.keys(body as object).length !== 1)
-    throw new TaskOrgError('invalid_input', "expected {backup: ...} with the words of a task document's backup");
+    throw new TaskOrgError('invalid_input', "expected {backup: ...} with the fields of a task document's backup");
   const present = spec.backup && backupDocumentOf(spec.backup);
   // A scalar may be wrapped in an object that carries its source text.
   const isMapping = asked !== null && Object.getPrototypeOf(asked) === Object.prototype;

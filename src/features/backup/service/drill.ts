@@ -118,7 +118,7 @@ async function layOut(
   if (!isLeft) throw new TaskOrgError('not_found', 'no other machine in reach holds its data');
   const { roomBytes } = await store.usage(signal);
   if (backup.sizeBytes > roomBytes)
-    throw new TaskOrgError('disk_full', `there is no room on that machine for a second copy of ${set.id}`, {
+    throw new TaskOrgError('disk_full', `that machine lacks the resources for a second replica of ${set.id}`, {
       hint: 'choose another machine with --on',
     });
   const begun = clock.mono();
@@ -217,5 +217,5 @@ async function lastWords(runtime: Runtime, copyId: ReplicaId, signal: AbortSigna
   } catch {
     // It never began, or is gone with its engine: the reason stands without them.
   }
-  return words.trim() === '' ? '' : `; its last words: ${words.trim().slice(-LAST_CHARACTERS)}`;
+  return words.trim() === '' ? '' : `; its last output: ${words.trim().slice(-LAST_CHARACTERS)}`;
 }

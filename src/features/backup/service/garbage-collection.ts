@@ -31,7 +31,7 @@ async function* liveChunks(
   // One that began while the store was busy may have stored its chunks before the grace, and neither records nor stamps name them yet.
   if (isBackingUp()) throw new TaskOrgError('busy', 'no chunks are collected during a backup', { retryable: true });
   if (!(await current()))
-    throw new TaskOrgError('no_quorum', 'no chunks are collected while nobody tells which backups there are', {
+    throw new TaskOrgError('no_quorum', 'no chunks are collected while the current list of backups is unavailable', {
       retryable: true,
     });
   for (const user of room.chunkUsers ?? []) yield user.liveChunks();

@@ -19,7 +19,7 @@ export async function handOver(room: BackupContext, { set, task, slot }: OwedSlo
   const release = (backup?: TakenBackup): Command => {
     isReleased = true;
     const key = { taskId: task.id, slot: slot.slot, generation };
-    const reason = 'all that it wrote is backed up';
+    const reason = 'all its writes are backed up';
     return { type: 'slot.release', by: peer.self, at: clock.wall(), ...key, reason, ...(backup && { backup }) };
   };
   const stamp = await room.local.stamp(set);

@@ -126,7 +126,7 @@ export function createRemoteData(deps: {
     const isCurrent = await deps.current();
     const set = peer.state().dataSets.get(id);
     if (!isCurrent && newestBackup(set) === undefined)
-      throw new TaskOrgError('no_quorum', 'the machine that holds the backup has not heard of it yet', {
+      throw new TaskOrgError('no_quorum', 'the machine that holds the backup does not have its record yet', {
         retryable: true,
       });
     if (set === undefined) throw new TaskOrgError('not_found', `nothing is kept of ${id}`);

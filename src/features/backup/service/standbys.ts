@@ -25,7 +25,7 @@ export function createStandbys(room: BackupContext, signal: AbortSignal): () => 
     if ((newestBackup(set)?.sizeBytes ?? 0) > SHARE * freeBytes) return;
     const begun = clock.mono();
     await prefetchData(room, id, signal).catch((error: unknown) => {
-      log.debug({ set: id, error: String(error) }, 'data does not lie ready here now');
+      log.debug({ set: id, error: String(error) }, 'standby data is not available here now');
     });
     const now = clock.mono();
     restsUntil.set(id, (now + Math.max(FOLLOWS_MS, REST * (now - begun))) as MonoMs);

@@ -105,7 +105,7 @@ export async function fetchBlocks(
       const ids = first(open.keys(), BLOCKS_AT_ONCE, isForUs);
       if (ids.length > 0) {
         if ((await bring(ids, whole)) < ids.length)
-          throw new TaskOrgError('not_found', 'a source lacks blocks that it said to have');
+          throw new TaskOrgError('not_found', 'a source lacks blocks that it advertised');
       } else await Promise.race([wake.promise, pause(clock, ASK_AGAIN_MS, until)]);
     }
   }

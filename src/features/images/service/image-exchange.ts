@@ -177,7 +177,8 @@ export function createImageExchange(deps: {
       };
       for await (const { body } of splitFrames(stream.source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes })) {
         const block = decodeChunk(body);
-        if (!wanted.delete(block.id)) throw new TaskOrgError('invalid_input', 'a block came that nobody asked for');
+        if (!wanted.delete(block.id))
+          throw new TaskOrgError('invalid_input', 'received a block that was not requested');
         batch.push(block);
         if (batch.length >= 4) await store();
       }

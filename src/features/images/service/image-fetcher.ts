@@ -298,7 +298,7 @@ export function createImageFetcher(deps: {
       signal.removeEventListener('abort', onAbort);
       shared.watchers.delete(watcher);
       if (--shared.waiting === 0) {
-        shared.callOff.abort(new TaskOrgError('aborted', 'nobody waits for the image any more', { retryable: true }));
+        shared.callOff.abort(new TaskOrgError('aborted', 'the image transfer was cancelled', { retryable: true }));
         if (transfers.get(image) === shared) transfers.delete(image);
       }
     }

@@ -49,7 +49,7 @@ export function policyCommand(backup: Command): void {
   const command = backup
     .command('policy <task>')
     .description("show or change a task's backup policy, without a restart")
-    .addArgument(new Argument('[off]', 'no backups any more; those there stay').choices(['off']))
+    .addArgument(new Argument('[off]', 'stop taking backups; existing ones are kept').choices(['off']))
     .option('--every <duration>', 'from one backup to the next, 500ms to 1d')
     .option('--copies <n>', 'machines that hold them besides the one it runs on', whole(1, 7))
     .option(

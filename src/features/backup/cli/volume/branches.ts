@@ -30,7 +30,7 @@ export function branchCommands(volume: Command): void {
     .addOption(formatOption('table, or json (one object a line)'));
   diff.addHelpText(
     'after',
-    `${examples('task-org volume diff db', 'task-org volume diff db 4x7aqz2ldm3e')}\n\n+ only in the branch, - not in it, ~ another content`,
+    `${examples('task-org volume diff db', 'task-org volume diff db 4x7aqz2ldm3e')}\n\n+ only in the branch, - not in it, ~ different content`,
   );
   diff.action(
     withClient(diff, async (client, task: string, branch: string | undefined, options: { format?: string }) => {

@@ -75,7 +75,7 @@ export function cpCommand(volume: Command): void {
         await copyOut(client, { path: source.path, ...(backup === undefined ? {} : { backup }) }, source.task, to);
       if (target === undefined) return;
       if (backup !== undefined)
-        throw new TaskOrgError('invalid_input', '--backup is for copies out of one', {
+        throw new TaskOrgError('invalid_input', '--backup applies only when copying out of a task', {
           hint: `to restore it: task-org backup restore ${target.task} ${backup}`,
         });
       const name = basename(resolve(from));
