@@ -1,0 +1,46 @@
+import { expect, test } from 'vitest';
+import { ChainSpec } from '../../../src/features/chains/model/chain.ts';
+import { parseChainDocument, parseChainFile } from '../../../src/features/chains/model/document.ts';
+import { checker } from '../../../src/model/record-schemas.ts';
+
+const FILE = `name: camera
+latency: 200ms
+handlers:
+  merge: { after: [faces, plates], command: merge }
+  faces:
+    after: decode
+    image: faces:1
+    env: { LEVEL: 1.10 }
+    variants:
+      accurate: { accuracy: 0.95, time: { GPU: 8ms, default: 90ms }, env: [MODEL=a=b] }
+      fast: { accuracy: 0.8, port: 9000 }
+  plates: { after: decode, command: plates }
+  decode: { command: decode }
+`;
+
+test('sorts handlers, and gives variants the fields of their handler', () => {
+  const result = parseChainFile(FILE, 'camera.yaml');
+  if (!result.ok) throw new Error(JSON.stringify(result.issues));
+  expect(checker(ChainSpec)(result.spec).ok).toBe(true);
+  expect(result.spec.handlers.map(({ name }) => name)).toEqual(['decode', 'faces', 'plates', 'merge']);
+  expect(result.spec.handlers[1]?.variants).toMatchObject([
+    { times: [{ nodeType: 'gpu', ms: 8 }, { ms: 90 }], task: { env: { LEVEL: '1.10', MODEL: 'a=b', PORT: '8080' } } },
+    { task: { image: 'faces:1', ports: [{ container: 9000, host: 0, hostIp: '127.0.0.1' }] } },
+  ]);
+  expect(parseChainDocument(result.document)).toEqual({ ok: true, spec: result.spec });
+});
+
+test.each([
+  ['{ command: decode }', '{ command: decode, after: merge }', /cycle: merge after faces after decode after merge/],
+  ['[faces, plates]', '[faces, plate]', /^handlers.merge.after: there is no handler 'plate'.*plates.*yaml:4/],
+  ['[faces, plates]', '[faces, faces, plates]', /names faces twice/],
+  ['[faces, plates]', 'faces', /nothing comes after merge and plates/],
+  ['0.95', '95', /^handlers.faces.variants.accurate.accuracy: .*0 to 1.*yaml:10/],
+  ['200ms', '200', /^latency: /],
+  ['image: faces:1', 'variant: quick', /variant: expected one of accurate, fast, found 'quick'/],
+  ['{ command: decode }', '{}', /^handlers.decode.command: is required/],
+  ['latency', 'latncy', /latency/],
+])('refuses %s changed to %s', (from, to, message) => {
+  const result = parseChainFile(FILE.replace(from, to), 'camera.yaml');
+  expect(result.ok ? '' : `${result.issues[0]?.path}: ${result.issues[0]?.message}`).toMatch(message);
+});
