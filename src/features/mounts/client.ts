@@ -8,7 +8,14 @@ import { formatBytes } from '../../model/human-units.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { type Packable, packFiles, readFiles } from '../../services/archive/pack.ts';
 import { readManifest } from './manifest.ts';
-import { type MountPlan, type MountProject, planMounts, type ServiceMounts, storedVolumes } from './plan.ts';
+import {
+  isBindVolume,
+  type MountPlan,
+  type MountProject,
+  planMounts,
+  type ServiceMounts,
+  storedVolumes,
+} from './plan.ts';
 import type { ConflictView, Missing } from './routes.ts';
 
 // The side of `compose up` that reads the project directory and the local engine.
@@ -44,6 +51,27 @@ export async function prepareMounts(project: MountProject, services: readonly Se
   for (const { path } of planMounts(project, services).holdings)
     if (path !== undefined && !digests.has(path)) digests.set(path, await digestOf(path));
   return planMounts(project, services, digests);
+}
+
+export const projectVolumes = async (client: ApiClient, project: string): Promise<string[]> =>
+  (await client.get<{ items: string[] }>(projectRoute(project))).items;
+
+/**
+ * A bind's data is stored under its path, so it stays behind when the path changes or an enclosing directory becomes a bind.
+ * Describes that case: some bind starts without data, while the data of another is no longer mounted. `plan`: of the whole project.
+ */
+export function abandonedBinds({ project, holdings }: MountPlan, withData: readonly string[]): string | undefined {
+  const fresh = holdings.flatMap(({ path, volume, isData }) =>
+    path && isData && !withData.includes(volume) ? path : [],
+  );
+  const left = withData.filter(
+    (name) => isBindVolume(project, name) && !holdings.some(({ volume }) => volume === name),
+  );
+  if (fresh.length === 0 || left.length === 0) return undefined;
+  return (
+    `${[...new Set(fresh)].join(', ')} would start with the local files only, and what the application wrote to the bind ` +
+    `${left.join(', ')} would no longer be mounted; to keep using it, first copy it into the project with task-org volume cp`
+  );
 }
 
 /** Uploads what the cluster lacks. Call it before the tasks are submitted; running ones are not affected. */

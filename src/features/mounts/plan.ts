@@ -41,8 +41,8 @@ export interface MountPlan {
   readonly owners: TaskDocument[];
   /** Whether each mount survives the loss of its machine. */
   readonly verdicts: { service: string; target: string; survives: boolean; reason: string }[];
-  /** Which task holds which volume. `path` is set for binds, `dockerName` for named volumes. */
-  readonly holdings: (Store & { task: string; backedUp: boolean })[];
+  /** Which task holds which volume. `path` is set for binds, `dockerName` for named volumes. `isData`: not a read-only copy. */
+  readonly holdings: (Store & { task: string; isData: boolean; backedUp: boolean })[];
 }
 
 /** What one or more mounts refer to. */
@@ -71,6 +71,10 @@ const contains = (dir: string, path: string): boolean => `${path}/`.startsWith(`
 /** Stored in backups: the result for a given text must never change. */
 const validName = (text: string): string =>
   new RegExp(NAME_PATTERN).test(text) ? text : `${text.replaceAll(/[^\w-]+/g, '-').slice(0, 54)}-${digest(text, 8)}`;
+
+/** Whether this is the name that `planMounts` gives to a relative bind, `PROJECT/PATH` made valid. */
+export const isBindVolume = (project: string, volume: string): boolean =>
+  volume.startsWith(`${project}-`.slice(0, 54)) && /-[0-9a-f]{8}$/.test(volume);
 
 /** `digests`: of the content at each bind's path. Without them the plan can be shown but not deployed. */
 export function planMounts(
@@ -101,7 +105,7 @@ export function planMounts(
       const task = holder?.name ?? service.taskName;
       const backedUp = isData(use) && !service.global && !isOff((holder ?? service).backup);
       if (!plan.holdings.some((held) => held.task === task && held.volume === store.volume))
-        plan.holdings.push({ ...store, task, backedUp });
+        plan.holdings.push({ ...store, task, isData: isData(use), backedUp });
       const reason = isData(use) ? describe(service, holder, backedUp) : 'read-only copy of the project files';
       plan.verdicts.push({ service: service.name, target, survives: backedUp || !isData(use), reason });
     }

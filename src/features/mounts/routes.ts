@@ -14,6 +14,7 @@ import { commit } from '../backup/service/back-up.ts';
 import type { BackupContext } from '../backup/service/context.ts';
 import { Conflicts, conflictRecords, removeSeeds } from './core.ts';
 import { seedPrefix } from './plan.ts';
+import { volumesWithData } from './project-data.ts';
 import { SEED_PART } from './seeding.ts';
 import { arrangeVolumes, type Holding, newestOf, partsIn, replaceParts } from './stored-volumes.ts';
 
@@ -37,6 +38,23 @@ const response = { 200: Type.Object({}), ...errors };
 const body = bytesOf(TAR_TYPE, 'a tar archive of one file or directory');
 
 export function projectRoutes(app: FastifyInstance, ctx: BackupContext, isCurrent: () => Promise<boolean>): void {
+  const expectCurrent = async (): Promise<void> => {
+    if (!(await isCurrent())) throw new TaskOrgError('no_quorum', 'no master answers; try again', { retryable: true });
+  };
+  app.get<{ Params: Static<typeof Project> }>(
+    '/mounts/projects/:project',
+    {
+      schema: {
+        summary: 'Names of the volumes in which a project has data',
+        params: Project,
+        response: { 200: Type.Object({ items: Type.Array(Type.String()) }), ...errors },
+      },
+    },
+    async ({ params }, reply) => {
+      await expectCurrent();
+      return { items: await volumesWithData(ctx, params.project, whileWaited(reply)) };
+    },
+  );
   app.post<{ Params: Static<typeof Project>; Body: Static<typeof Wanted> }>(
     '/mounts/projects/:project',
     {
@@ -48,8 +66,7 @@ export function projectRoutes(app: FastifyInstance, ctx: BackupContext, isCurren
       },
     },
     async ({ params, body: { seeds, volumes } }, reply) => {
-      if (!(await isCurrent()))
-        throw new TaskOrgError('no_quorum', 'no master answers; try again', { retryable: true });
+      await expectCurrent();
       return {
         volumes: await arrangeVolumes(ctx, params.project, volumes, whileWaited(reply)),
         seeds: seeds.filter((seed) => newestOf(ctx, seed) === undefined),

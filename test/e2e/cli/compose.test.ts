@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { ApiClient } from '../../../src/client/api-client.ts';
@@ -68,4 +68,25 @@ it('deploys pasted text, changes only what differs, and hides its values', async
     'c unchanged',
   ]);
   expect(await client.get('/v1/stacks')).toMatchObject({ items: [{ name: 'shop', revision: 4 }] });
+});
+
+it('asks before it leaves behind or deletes the data of a bind', async () => {
+  const file = join(cluster.dir, 'compose.yaml');
+  const compose = (...args: string[]) => cluster.cli(1, ['compose', '-p', 'blog', '-f', file, ...args]);
+  // Two services share the bind, so a process holds it, which runs without Docker.
+  const write = (source: string) => {
+    const service = { image: 'a', scale: 0, volumes: [`${source}:/data`] };
+    writeFileSync(file, JSON.stringify({ services: { a: service, b: service } }));
+  };
+  const refusal = (text: RegExp) => ({ code: 1, stderr: expect.stringMatching(text) });
+  write('./data/db');
+  expect(await compose('up', '-d')).toMatchObject({ code: 0 });
+  write('./data');
+  expect(await compose('up', '-d')).toMatchObject(refusal(/blog-data-db-\w+ would no longer be mounted.*--yes/s));
+  await client.json('POST', '/v1/tasks/blog-a.volumes/backup');
+  await client.json('DELETE', '/v1/stacks/blog');
+  expect(await compose('down', '-v')).toMatchObject(refusal(/also deletes .*blog-data-db.*--yes/s));
+  expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [expect.any(String)] });
+  expect(await compose('down', '-v', '--yes')).toMatchObject({ code: 0 });
+  expect(await client.get('/v1/mounts/projects/blog')).toEqual({ items: [] });
 });

@@ -2,11 +2,12 @@ import type { Command } from 'commander';
 import { LIMITS } from '../../../model/limits.ts';
 import { collect, examples, formatOption, whole, withClient } from '../../../terminal/command.ts';
 import { type ExecFlags, execInTask } from '../../../terminal/exec.ts';
-import { note, print } from '../../../terminal/output.ts';
+import { print } from '../../../terminal/output.ts';
 import { loadProject } from '../loader/load-project.ts';
 import type { StackChange } from '../schemas.ts';
 import { buildImages } from './build.ts';
 import { configCommand } from './config.ts';
+import type { DownFlags } from './down.ts';
 import { lsCommand, psCommand } from './listings.ts';
 import { type LogFlags, showLogs } from './logs.ts';
 import { fetchServices, loadOptions, projectName, stackRoute } from './project.ts';
@@ -61,6 +62,7 @@ function upCommand(compose: Command): void {
     .option('--force-recreate', 'also replace unchanged containers')
     .option('--remove-orphans', 'remove services that are no longer in the file; their data stays')
     .option('--import-volumes', "fill new volumes from the local engine's volumes of this project")
+    .option('-y, --yes', "do not ask when a bind's data would no longer be mounted")
     .addOption(formatOption('table, or json'));
   command.action(
     withClient(command, async (client, services: string[], flags: UpFlags) =>
@@ -74,16 +76,12 @@ function downCommand(compose: Command): void {
     .command('down')
     .description('stop and remove all services of the project; their data stays')
     .option('-v, --volumes', 'also delete their data and backups')
+    .option('-y, --yes', 'do not ask before -v deletes the data of binds and external volumes')
     .option('--remove-orphans', 'accepted for compatibility: orphans are always removed');
   command.action(
-    withClient(command, async (client, { volumes = false }: { volumes?: boolean }) => {
-      const name = await projectName(compose);
-      note(`stopping ${name}`);
-      const { tasks } = await client.json<StackChange>('DELETE', `${stackRoute(name)}?volumes=${volumes}`);
-      if (volumes) await (await import('../../mounts/client.ts')).removeProjectFiles(client, name);
-      for (const task of tasks) print(`${task} removed`);
-      if (tasks.length === 0) note(`${name} has no services`);
-    }),
+    withClient(command, async (client, flags: DownFlags) =>
+      (await import('./down.ts')).down(client, await loadOptions(compose), flags),
+    ),
   );
 }
 

@@ -2,8 +2,9 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { allowLine, requiredGrants } from '../../../model/host-access.ts';
+import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printError, printTable, printWarnings } from '../../../terminal/output.ts';
-import { deliverMounts, mountConflicts, prepareMounts } from '../../mounts/client.ts';
+import { abandonedBinds, deliverMounts, mountConflicts, prepareMounts, projectVolumes } from '../../mounts/client.ts';
 import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { type StackDraft, serviceMounts, translateProject } from '../translate/stack.ts';
@@ -23,8 +24,12 @@ export interface UpFlags {
   readonly forceRecreate?: boolean;
   readonly removeOrphans?: boolean;
   readonly importVolumes?: boolean;
+  readonly yes?: boolean;
   readonly format?: string;
 }
+
+/** `abandoned`: the data that this deployment would leave behind. */
+type Preview = DeployView & { readonly abandoned?: string };
 
 /** A long list is not cut short: no ignored key may go unmentioned. */
 export function printAllWarnings(warnings: Iterable<string>): void {
@@ -58,7 +63,7 @@ async function prepare(options: LoadOptions, named: readonly string[], flags: Up
     removeOrphans: flags.removeOrphans === true,
   };
   printAllWarnings(project.diagnostics.warnings);
-  return { project, draft, request, mountPlan: { ...mountPlan, holdings } };
+  return { project, draft, request, wholePlan: mountPlan, mountPlan: { ...mountPlan, holdings } };
 }
 
 export async function up(
@@ -67,17 +72,30 @@ export async function up(
   named: readonly string[],
   flags: UpFlags,
 ): Promise<void> {
-  const { project, draft, request, mountPlan } = await prepare(options, named, flags);
+  const { project, draft, request, wholePlan, mountPlan } = await prepare(options, named, flags);
   const send = (dryRun: boolean): Promise<DeployView> =>
     client.json('PUT', stackRoute(project.name), { ...request, dryRun });
+  const preview = async (): Promise<Preview> => {
+    const plan = await send(true);
+    const mayAbandon =
+      !flags.yes &&
+      plan.steps.some(({ action }) => action !== 'unchanged') &&
+      mountPlan.holdings.some(({ path, isData }) => path && isData);
+    const abandoned = mayAbandon && abandonedBinds(wholePlan, await projectVolumes(client, project.name));
+    return { ...plan, ...(abandoned && { abandoned }) };
+  };
   if (flags.dryRun) {
-    const plan = await send(true).catch((error: unknown) => offlinePlan(error, project, draft));
+    const plan = await preview().catch((error: unknown) => offlinePlan(error, project, draft));
     return printPlan(plan, draft, servicesToBuild(project, plan, flags), flags);
   }
   // A refusal should come before minutes of building and uploading.
-  const preview = await send(true);
-  if (preview.blocked) throw new TaskOrgError('refused', preview.blocked);
-  const builds = servicesToBuild(project, preview, flags);
+  const plan = await preview();
+  if (plan.blocked) throw new TaskOrgError('refused', plan.blocked);
+  if (plan.abandoned) {
+    printWarnings([plan.abandoned]);
+    await confirm('Deploy without that data?', flags.yes);
+  }
+  const builds = servicesToBuild(project, plan, flags);
   await buildImages(project, builds);
   if (
     builds.length > 0 &&
@@ -128,9 +146,9 @@ function offlinePlan(error: unknown, { name }: Project, { tasks }: StackDraft): 
   return { name, changed: false, steps, warnings: [`${error.message}; this is the plan for an empty cluster`] };
 }
 
-function printPlan(plan: DeployView, { tasks, mounts }: StackDraft, builds: readonly string[], flags: UpFlags): void {
+function printPlan(plan: Preview, { tasks, mounts }: StackDraft, builds: readonly string[], flags: UpFlags): void {
   const allow = [...new Set(tasks.flatMap(({ spec }) => requiredGrants(spec)))];
-  printAllWarnings(plan.warnings.concat(plan.blocked ?? []));
+  printAllWarnings(plan.warnings.concat(plan.blocked ?? [], plan.abandoned ?? []));
   if (flags.format === 'json') {
     print(JSON.stringify({ ...plan, mounts, builds, allow }));
     return;

@@ -1,0 +1,58 @@
+import type { ApiClient } from '../../../client/api-client.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { confirm } from '../../../terminal/confirm.ts';
+import { note, print, printWarnings } from '../../../terminal/output.ts';
+import { projectVolumes, removeProjectFiles } from '../../mounts/client.ts';
+import { isBindVolume, type MountPlan, planMounts } from '../../mounts/plan.ts';
+import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
+import type { StackChange } from '../schemas.ts';
+import { serviceMounts } from '../translate/stack.ts';
+import { stackRoute } from './project.ts';
+
+export interface DownFlags {
+  readonly volumes?: boolean;
+  readonly yes?: boolean;
+}
+
+export async function down(
+  client: ApiClient,
+  options: LoadOptions,
+  { volumes = false, yes }: DownFlags,
+): Promise<void> {
+  const name = findProjectName(options);
+  const kept = volumes && !yes ? keptByDocker(name, await projectVolumes(client, name), options) : [];
+  if (kept.length > 0) {
+    printWarnings([`unlike Docker, this also deletes the cluster's data of ${kept.join(', ')}, with its backups`]);
+    await confirm('Delete it?', yes);
+  }
+  note(`stopping ${name}`);
+  const { tasks } = await client.json<StackChange>('DELETE', `${stackRoute(name)}?volumes=${volumes}`);
+  if (volumes) await removeProjectFiles(client, name);
+  for (const task of tasks) print(`${task} removed`);
+  if (tasks.length === 0) note(`${name} has no services`);
+}
+
+/** Docker's `down -v` leaves binds and external volumes alone. Here they share their backups with the other volumes. */
+export function keptByDocker(project: string, volumes: readonly string[], options: LoadOptions): string[] {
+  const { holdings, external } = declaredMounts(options);
+  return volumes.flatMap((volume) => {
+    const uses = holdings.filter((one) => one.volume === volume);
+    const { path, dockerName = '' } = uses[0] ?? {};
+    if (path !== undefined) return uses.some(({ isData }) => isData) ? path : [];
+    if (external.includes(dockerName)) return `the external volume ${dockerName}`;
+    return uses.length === 0 && isBindVolume(project, volume) ? `the bind ${volume}` : [];
+  });
+}
+
+/** Empty if the files are missing or have mistakes, because `down` has to work without them. */
+function declaredMounts(options: LoadOptions): { holdings: MountPlan['holdings']; external: (string | undefined)[] } {
+  for (const profiles of [['*'], options.profiles])
+    try {
+      const project = loadProject({ ...options, profiles });
+      const external = Object.values(project.model.volumes ?? {}).flatMap((one) => (one.external ? one.name : []));
+      return { holdings: planMounts(project, serviceMounts(project)).holdings, external };
+    } catch (error) {
+      if (!(error instanceof TaskOrgError)) throw error;
+    }
+  return { holdings: [], external: [] };
+}

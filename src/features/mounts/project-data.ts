@@ -1,0 +1,19 @@
+import { ownDataVolumes } from '../../model/task-mounts.ts';
+import type { BackupContext } from '../backup/service/context.ts';
+import { stackTasks, stacks } from '../compose/model.ts';
+import { newestOf, partsIn } from './stored-volumes.ts';
+
+/**
+ * Names of the volumes in which a project has data: those of its tasks, and those in the backups of its removed tasks.
+ * A backup does not say which of its binds were read-only, so those are included.
+ */
+export async function volumesWithData(ctx: BackupContext, project: string, signal: AbortSignal): Promise<string[]> {
+  const state = ctx.peer.state();
+  const volumes = stackTasks(state, project).flatMap(({ spec }) => ownDataVolumes(spec).map(({ name }) => name));
+  for (const owner of stacks.get(state, project)?.dataOwners ?? []) {
+    if (state.taskNames.has(owner)) continue;
+    const parts = await partsIn(ctx, newestOf(ctx, owner), signal);
+    volumes.push(...parts.flatMap((part) => /^volume\/(.+)/.exec(part)?.[1] ?? []));
+  }
+  return [...new Set(volumes)].sort();
+}
