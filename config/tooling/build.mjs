@@ -26,6 +26,7 @@ const entries = {
   'data-worker': 'src/data-worker.ts',
   'port-check': 'src/port-check.ts',
   sidecar: 'src/features/sidecar/main.ts',
+  'chain-planner': 'src/features/chains/planner-worker.ts',
   demo: 'src/cli/demo.ts',
   simulate: 'src/cli/simulate.ts',
 };

@@ -1,4 +1,12 @@
-import { RESOLUTIONS, type Resolution, ROWS_PER_SAMPLE, type Sample, type Samples } from './model.ts';
+import {
+  RESOLUTIONS,
+  type Resolution,
+  ROWS_PER_SAMPLE,
+  type Row,
+  type Sample,
+  type Samples,
+  type Selection,
+} from './model.ts';
 
 type Reading = number | null | undefined;
 
@@ -20,6 +28,19 @@ export const bucketOf = (at: number, resolution: Resolution): number => at - (at
 /** The margin keeps "the last hour" at the same resolution however long the request took. */
 export const resolutionFor = (ageMs: number): Resolution =>
   (['raw', '1m'] as const).find((one) => ageMs <= RESOLUTIONS[one].keepMs + 60_000) ?? '15m';
+
+export function isSelected(
+  { replica, packet }: Row,
+  { task, taskPrefix, chain, session, sequence }: Selection,
+): boolean {
+  return (
+    (task === undefined || replica?.id === task || replica?.name === task) &&
+    (taskPrefix === undefined || replica?.name.startsWith(taskPrefix) === true) &&
+    (chain === undefined || packet?.chain === chain) &&
+    (session === undefined || packet?.session === session) &&
+    (sequence === undefined || packet?.sequence === sequence)
+  );
+}
 
 /** The means of one table's samples, per machine and replica. */
 export function downsample(samples: readonly Sample[], at: number): Sample[] {

@@ -11,7 +11,7 @@ import { RESOLUTIONS, Sample, Samples, Selection } from './model.ts';
 import type { TelemetryStore } from './store.ts';
 
 const METHOD_COPY = 'telemetry.copy';
-const METHOD_READ = 'telemetry.read';
+export const METHOD_READ = 'telemetry.read';
 const TIMEOUT_MS = 3000;
 /** What a new holder of the second copy starts with: ten minutes at the default interval. */
 const RECENT_SAMPLES = 240;
@@ -75,6 +75,14 @@ export class TelemetryExchange {
       } catch {
         // Try the next one.
       }
+  }
+
+  /** Packet records are too large to be sent again to a new holder, so they get one try. */
+  copyPackets(sample: Sample): void {
+    if (this.#holder !== undefined)
+      this.#ctx.transport
+        .request(this.#holder, METHOD_COPY, encode([sample]), { timeoutMs: TIMEOUT_MS })
+        .catch(() => {});
   }
 
   /** Copies are read for live machines too: they hold the seconds before a power cut. */

@@ -11,7 +11,43 @@ export const ROWS_PER_SAMPLE = 256;
 
 const Text = Type.String({ maxLength: 128 });
 const Time = Type.Integer({ minimum: 0, maximum: 1e14 });
-const Table = Type.Enum(['sys_info', 'proc_info']);
+const Table = Type.Enum(['sys_info', 'proc_info', 'packet_info']);
+const Amount = Type.Number({ minimum: 0 });
+
+/** One packet at one handler. The four times are epoch milliseconds on that machine's clock, so only their differences compare. */
+export const Span = Type.Object({
+  handler: Text,
+  variant: Text,
+  node: Text,
+  /** The handler whose output arrived last; empty for the chain's input. */
+  via: Text,
+  /** Packets that the handler's replicas can process at a time. */
+  capacity: Amount,
+  recv: Amount,
+  start: Amount,
+  end: Amount,
+  sent: Amount,
+  inputBytes: Amount,
+  outputBytes: Amount,
+});
+export type Span = Static<typeof Span>;
+export const Spans = Type.Array(Span, { maxItems: 16 });
+
+/** A packet of a chain, as recorded by the machine where it entered. */
+export const PacketRecord = Type.Object({
+  chain: Text,
+  session: Text,
+  sequence: Amount,
+  at: Amount,
+  status: Type.Enum(['ok', 'failed', 'dropped']),
+  error: Type.String({ maxLength: 512 }),
+  attempts: Amount,
+  /** Until its last attempt began. */
+  waitMs: Amount,
+  totalMs: Amount,
+  spans: Spans,
+});
+export type PacketRecord = Static<typeof PacketRecord>;
 
 /** One machine's rows of one table at one time, as stored and sent. `values` are in column order: append only. */
 export const Sample = Type.Object({
@@ -22,6 +58,7 @@ export const Sample = Type.Object({
   rows: Type.Array(
     Type.Object({
       replica: Type.Optional(Type.Object({ id: Text, name: Text, slot: Type.Integer() })),
+      packet: Type.Optional(PacketRecord),
       values: Type.Array(Type.Union([Type.Number(), Type.Null()]), { maxItems: 32 }),
     }),
     { maxItems: ROWS_PER_SAMPLE },
@@ -38,6 +75,10 @@ export const Selection = Type.Object({
   limit: Type.Integer({ minimum: 1 }),
   node: Type.Optional(Text),
   task: Type.Optional(Text),
+  taskPrefix: Type.Optional(Text),
+  chain: Type.Optional(Text),
+  session: Type.Optional(Text),
+  sequence: Type.Optional(Amount),
 });
 export type Selection = Static<typeof Selection>;
 

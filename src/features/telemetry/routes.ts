@@ -13,7 +13,7 @@ import { MAX_ROWS, PROC_METRICS, pageOf, SYS_METRICS, TABLES, type Table, Teleme
 const DEFAULT_SPAN_MS = 15 * 60_000;
 const DAY_MS = 86_400_000;
 
-function viewRows({ table, at, nodeId, node, rows }: Sample): Record<string, unknown>[] {
+export function viewRows({ table, at, nodeId, node, rows }: Sample): Record<string, unknown>[] {
   const columns = Object.keys(table === 'sys_info' ? SYS_METRICS : PROC_METRICS);
   return rows.map(({ replica, values }) => ({
     timestamp: at / 1000,

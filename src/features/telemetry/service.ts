@@ -1,18 +1,30 @@
 import { join } from 'node:path';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import { TelemetryExchange } from './exchange.ts';
+import { METHOD_READ, TelemetryExchange } from './exchange.ts';
+import type { PacketRecord, Selection } from './model.ts';
+import { PacketLog } from './packet-log.ts';
 import { telemetryRoutes } from './routes.ts';
 import { Sampler } from './sampler.ts';
 import { TelemetryStore } from './store.ts';
 
 const FLUSH_MS = 30_000;
 
-export function createTelemetryService(ctx: FeatureContext): FeatureService {
+export interface TelemetryService extends FeatureService {
+  /** Keeps the record, unless telemetry is off or the chain exceeds its recording rate. */
+  recordPacket(packet: PacketRecord): void;
+  query(selection: Selection): ReturnType<TelemetryExchange['query']>;
+}
+
+export function createTelemetryService(ctx: FeatureContext): TelemetryService {
   const { settings, clock, log } = ctx;
   const store = new TelemetryStore(join(ctx.dataDir, 'telemetry'), log);
   const exchange = new TelemetryExchange(ctx, store);
   const sampler = new Sampler(ctx);
+  const packets = new PacketLog(ctx, (sample) => {
+    store.add([sample]);
+    exchange.copyPackets(sample);
+  });
   const timers: NodeJS.Timeout[] = [];
   let isSampling = false;
 
@@ -20,6 +32,7 @@ export function createTelemetryService(ctx: FeatureContext): FeatureService {
     if (isSampling) return;
     isSampling = true;
     try {
+      packets.flush();
       const samples = await sampler.sample();
       store.add(samples);
       await exchange.copy(samples);
@@ -32,7 +45,17 @@ export function createTelemetryService(ctx: FeatureContext): FeatureService {
 
   return {
     routes: (app, api) => telemetryRoutes(app, api, exchange),
-    onRequest: (method, payload, _signal, from) => exchange.onRequest(method, payload, from),
+    recordPacket: (packet) => {
+      if (settings.telemetry.enabled) packets.add(packet);
+    },
+    query: (selection) => {
+      packets.flush();
+      return exchange.query(selection);
+    },
+    onRequest: (method, payload, _signal, from) => {
+      if (method === METHOD_READ) packets.flush();
+      return exchange.onRequest(method, payload, from);
+    },
     start: async () => {
       if (!settings.telemetry.enabled) return;
       await sampler.start();
@@ -43,6 +66,7 @@ export function createTelemetryService(ctx: FeatureContext): FeatureService {
     },
     stop: () => {
       for (const timer of timers) clearInterval(timer);
+      packets.flush();
       return store.close(clock.wall());
     },
   };

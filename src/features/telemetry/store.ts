@@ -1,14 +1,14 @@
 import { rm } from 'node:fs/promises';
 import { Level } from 'level';
 import type { Log } from '../../ports/log.ts';
-import { bucketOf, downsample } from './core.ts';
+import { bucketOf, downsample, isSelected } from './core.ts';
 import { RESOLUTIONS, type Resolution, type Sample, type Samples, type Selection } from './model.ts';
 
 const MAX_PENDING = 4096;
 /** Of one answer, as JSON: it must fit an RPC frame. */
 const MAX_ANSWER_BYTES = 900_000;
 const PRUNE_EVERY_MS = 300_000;
-const TABLES = ['sys_info', 'proc_info'] as const;
+const TABLES = ['sys_info', 'proc_info', 'packet_info'] as const;
 const ROLLUPS = [
   ['raw', '1m'],
   ['1m', '15m'],
@@ -53,7 +53,8 @@ export class TelemetryStore {
     return this.#writing;
   }
 
-  async read({ table, resolution, since, until, limit, node, task }: Selection, now: number): Promise<Samples> {
+  async read(selection: Selection, now: number): Promise<Samples> {
+    const { table, resolution, since, until, limit, node } = selection;
     await this.flush(now);
     if (!this.#db) throw new Error('the telemetry store is not open');
     const range = {
@@ -65,8 +66,7 @@ export class TelemetryStore {
     let bytes = 0;
     for await (const sample of this.#db.values({ ...range, reverse: true })) {
       if (node !== undefined && node !== sample.nodeId && node !== sample.node) continue;
-      if (task !== undefined)
-        sample.rows = sample.rows.filter(({ replica }) => replica?.id === task || replica?.name === task);
+      sample.rows = sample.rows.filter((row) => isSelected(row, selection));
       if (sample.rows.length === 0) continue;
       bytes += JSON.stringify(sample).length;
       if (count >= limit || bytes > MAX_ANSWER_BYTES) return { samples, truncated: true };
@@ -90,7 +90,7 @@ export class TelemetryStore {
     await db.open();
     await db.batch(samples.map(put('raw')));
     for (const [table, ofTable] of Map.groupBy(samples, (sample) => sample.table))
-      for (const [from, to] of ROLLUPS)
+      for (const [from, to] of table === 'packet_info' ? [] : ROLLUPS)
         for (const at of new Set(ofTable.map((sample) => bucketOf(sample.at, to)))) {
           const range = { gte: keyAt(table, from, at), lt: keyAt(table, from, at + RESOLUTIONS[to].stepMs) };
           await db.batch(downsample(await db.values(range).all(), at).map(put(to)));

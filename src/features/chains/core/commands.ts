@@ -27,8 +27,8 @@ import { deployPlan, endSession, putSession, removeStages } from './stages.ts';
 
 const noChain = (name: string): Refusal =>
   refused('not_found', `no chain ${name}; create it with task-org chain apply`);
-const noSession = (chain: string, name: string): Refusal =>
-  refused('not_found', `chain ${chain} has no session ${name}; task-org chain start creates it`);
+const noSession = (name: string): Refusal =>
+  refused('not_found', `there is no session ${name}; task-org chain start creates it`);
 
 const graphOf = ({ handlers }: ChainSpec) => handlers.map(({ name, after }) => [name, after]);
 
@@ -52,13 +52,17 @@ const isCurrent = (spec: ChainSpec, { handler, variant, digest }: Measurement): 
     .find(({ name }) => name === handler)
     ?.variants.some((one) => one.name === variant && variantDigest(one) === digest) === true;
 
+/** The stored measurements that still hold for this definition. */
+export const measurementsFor = (state: ClusterState, spec: ChainSpec): Measurement[] =>
+  chains.get(state, spec.name)?.measured.filter((one) => isCurrent(spec, one)) ?? [];
+
 /** Creates or updates a chain. Its running sessions are planned again. */
 export function putChain(change: Change, spec: ChainSpec): ApplyResult {
   const refusal = checkChain(change.state, spec);
   if (refusal) return refusal;
   const before = chains.get(change.state, spec.name);
   if (before && sameValue(before.spec, spec)) return OK;
-  const measured = before?.measured.filter((one) => isCurrent(spec, one)) ?? [];
+  const measured = measurementsFor(change.state, spec);
   chains.put(change, spec.name, { spec, revision: (before?.revision ?? 0) + 1, updatedAt: change.at, measured });
   addEvent(change, 'chain.applied', spec.name, `chain ${spec.name} ${before ? 'updated' : 'created'}`);
   return OK;
@@ -116,7 +120,7 @@ export function startSession(
 /** Removes the session's tasks. */
 export function stopSession(change: Change, chain: string, name = DEFAULT_SESSION): ApplyResult {
   const session = sessionOf(change.state, chain, name);
-  if (session === undefined) return chains.get(change.state, chain) ? noSession(chain, name) : noChain(chain);
+  if (session === undefined) return chains.get(change.state, chain) ? noSession(name) : noChain(chain);
   if (!isActive(session)) return refused('refused', `session ${name} is ${session.state}, so there is nothing to stop`);
   endSession(change, session, 'stopped', '');
   return OK;
@@ -197,7 +201,7 @@ export const deleteSessionCommand = defineCommand({
   schema: Type.Object({ ...SESSION, force: Type.Boolean() }, CLOSED),
   apply: (change, { chain, session, force }) => {
     const record = sessionOf(change.state, chain, session);
-    return record ? deleteSessions(change, [record], force) : noSession(chain, session);
+    return record ? deleteSessions(change, [record], force) : noSession(session);
   },
 });
 

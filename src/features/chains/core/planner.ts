@@ -54,7 +54,7 @@ function explainVariants({ problem, handlers, machines }: PlanInput, { options }
   });
 }
 
-function toPlan(input: PlanInput, solution: Solution, summary: string, meetsBounds: boolean): Plan {
+export function toPlan(input: PlanInput, solution: Solution, summary: string, meetsBounds: boolean): Plan {
   const { linksMs, latencyMs } = timeline(input.problem, solution.options);
   const choices = solution.options.map(({ variant, machine, replicas, accuracy, timeMs }, h): Choice => {
     const handler = input.handlers[h] as PlanInput['handlers'][number];
@@ -74,7 +74,7 @@ function toPlan(input: PlanInput, solution: Solution, summary: string, meetsBoun
   if (unknown.length > 0)
     explanation.push(`no processing time is known for ${unknown.join(', ')}; measure it with task-org chain profile`);
   if (!input.hasMeasuredLinks && linksMs.some((one) => one > 0))
-    explanation.push('link times are assumed until the chain is started or profiled');
+    explanation.push('link times are assumed: none has been measured yet');
   return {
     choices,
     accuracy: Number(solution.accuracy.toPrecision(6)),

@@ -3,9 +3,10 @@ import type { ReplicaFact } from '../../../model/facts.ts';
 import { type NodeId, type TaskId, wallMs } from '../../../model/ids.ts';
 import { type ChainSpec, isActive, type SessionRecord, type SessionState, type Stage } from '../model/chain.ts';
 import { QUICK_STEPS } from './allocator.ts';
+import { measurementsFor } from './commands.ts';
 import { makePlan } from './planner.ts';
 import { type ClusterView, planInput } from './problem.ts';
-import { chains, sessionOf, taskByName } from './records.ts';
+import { sessionOf, taskByName } from './records.ts';
 
 export const machineName = (state: ClusterState, id: NodeId): string => state.peers.get(id)?.name ?? id;
 
@@ -65,7 +66,7 @@ export function canPlaceChain(
   spec: ChainSpec,
   without: readonly TaskId[] = [],
 ): { readonly ok: true; readonly nodes: readonly NodeId[] } | { readonly ok: false; readonly reason: string } {
-  const measured = chains.get(ctx.state, spec.name)?.measured ?? [];
+  const measured = measurementsFor(ctx.state, spec);
   const chain = { spec, measured, revision: 1, updatedAt: wallMs(0) };
   const input = planInput(ctx, chain, { session: sessionOf(ctx.state, spec.name), without });
   const { plan, problem } = makePlan(input, QUICK_STEPS);

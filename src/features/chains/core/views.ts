@@ -1,0 +1,47 @@
+import type { ClusterState } from '../../../core/state/types.ts';
+import type { ChainRecord, Plan, SessionRecord } from '../model/chain.ts';
+import type { ChainView, PlanView, SessionView } from '../model/views.ts';
+import type { ClusterView } from './problem.ts';
+import { sessionsOf } from './records.ts';
+import { chainStatus, machineName, readyCount } from './status.ts';
+
+export function viewPlan(state: ClusterState, plan: Plan | undefined, problem = ''): PlanView {
+  return {
+    feasible: plan?.meetsBounds === true,
+    accuracy: plan?.accuracy ?? 0,
+    latencyMs: plan?.latencyMs ?? 0,
+    choices: plan?.choices.map((choice) => ({ ...choice, node: machineName(state, choice.node) })) ?? [],
+    explanation: plan?.explanation ?? [problem],
+  };
+}
+
+export function viewSession(ctx: ClusterView, session: SessionRecord): SessionView {
+  const { chain, name, state, updatedAt, plan, message } = session;
+  const { ready, healthy, reason } = chainStatus(ctx, chain, name);
+  const stages = [...session.stages, ...session.previous].map((stage) => ({
+    handler: stage.handler,
+    variant: stage.variant,
+    node: machineName(ctx.state, stage.node),
+    replicas: stage.replicas,
+    ready: readyCount(ctx, stage),
+    task: stage.task,
+    retiring: session.previous.includes(stage),
+  }));
+  const isDegraded = state === 'running' && !healthy;
+  return {
+    ...{ chain, name, state, ready, healthy, updatedAt, stages },
+    message: isDegraded ? [reason, message].filter(Boolean).join('; ') : message,
+    plan: plan ? viewPlan(ctx.state, plan) : null,
+  };
+}
+
+export const viewChain = (ctx: ClusterView, { spec, revision }: ChainRecord): ChainView => ({
+  name: spec.name,
+  revision,
+  delivery: spec.delivery,
+  rate: spec.rate,
+  latencyMs: spec.latencyMs || null,
+  port: spec.port ?? null,
+  handlers: spec.handlers.map(({ name, after, variants }) => ({ name, after, variants: variants.map((v) => v.name) })),
+  sessions: sessionsOf(ctx.state, spec.name).map((session) => viewSession(ctx, session)),
+});

@@ -1,0 +1,184 @@
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { wallMs } from '../../../model/ids.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { documentBody, errors, query } from '../../../services/api/openapi.ts';
+import {
+  applyChainCommand,
+  deleteSessionCommand,
+  initSessionCommand,
+  measurementsFor,
+  removeChainCommand,
+  startSessionCommand,
+  stopSessionCommand,
+} from '../core/commands.ts';
+import { chains, sessionOf } from '../core/records.ts';
+import { viewChain, viewPlan, viewSession } from '../core/views.ts';
+import { type ChainSpec, isActive, SessionName } from '../model/chain.ts';
+import { ChainDocument } from '../model/document-schema.ts';
+import { parseChainDocument } from '../model/document.ts';
+import { ChainView, PlanView, SessionView } from '../model/views.ts';
+import { clusterView, findChain } from './cluster.ts';
+import type { ChainRuntime } from './runtime.ts';
+
+export type LoadRuntime = () => Promise<ChainRuntime>;
+export const ChainParam = Type.Object({ chain: Type.String() });
+export const SESSION_QUERY = { session: Type.Optional(Type.String({ ...SessionName, description: 'default: main' })) };
+const SessionParam = Type.Object({ chain: Type.String(), session: SessionName });
+const ForceQuery = query({ force: Type.Optional(Type.Boolean({ description: 'stop what runs' })) });
+const Removed = Type.Object({ removed: Type.String() });
+const DocumentBody = documentBody(ChainDocument);
+
+type OfChain = { Params: { chain: string }; Querystring: { session?: string; force?: boolean } };
+type OfSession = { Params: { chain: string; session: string }; Querystring: { force?: boolean } };
+
+const viewer = { role: 'viewer' } as const;
+const operator = { role: 'operator' } as const;
+
+/** Checks the document, its machines, secrets and host access, and pins its images. */
+async function admitChain(api: ApiContext, document: unknown): Promise<ChainSpec> {
+  const state = api.driver.peer.state();
+  const parsed = parseChainDocument(document);
+  const details = parsed.ok ? unknownMachines(api, parsed.spec) : parsed.issues;
+  if (!parsed.ok || details.length > 0)
+    throw new TaskOrgError('invalid_input', 'the chain document is not as expected', {
+      details,
+      hint: 'nothing was changed; fix the fields and apply it again',
+    });
+  const before = chains.get(state, parsed.spec.name)?.spec;
+  for (const handler of parsed.spec.handlers)
+    for (const variant of handler.variants) {
+      const earlier = before?.handlers
+        .find(({ name }) => name === handler.name)
+        ?.variants.find(({ name }) => name === variant.name);
+      const admitted = api.admit({ ...variant.task, name: handler.name });
+      variant.task = await api.images.resolve({ ...admitted, name: variant.task.name }, earlier?.task);
+    }
+  return parsed.spec;
+}
+
+function unknownMachines({ driver }: ApiContext, { source, handlers }: ChainSpec) {
+  const known = new Set<string>([...driver.peer.state().peers.values()].flatMap(({ name, nodeId }) => [name, nodeId]));
+  return [['source', source], ...handlers.map(({ name, pin }) => [`handlers.${name}.node`, pin.node])].flatMap(
+    ([path = '', machine]) =>
+      machine === undefined || known.has(machine)
+        ? []
+        : { path, message: `no machine ${machine}; see task-org node ls` },
+  );
+}
+
+export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRuntime): void {
+  const { peer } = api.driver;
+  const show = (name: string) => viewChain(clusterView(peer), findChain(peer.state(), name));
+  const route = (summary: string, answer: object, rest: object = {}) => ({
+    summary,
+    ...rest,
+    response: { 200: answer, ...errors },
+  });
+  const ofChain = { params: ChainParam };
+
+  app.get(
+    '/chains',
+    { config: viewer, schema: route('List chains', Type.Object({ items: Type.Array(ChainView) })) },
+    () => ({
+      items: [...chains.all(peer.state()).keys()].sort().map(show),
+    }),
+  );
+
+  app.get<OfChain>(
+    '/chains/:chain',
+    { config: viewer, schema: route('A chain with its sessions', ChainView, ofChain) },
+    ({ params }) => show(params.chain),
+  );
+
+  app.post(
+    '/chains',
+    { config: operator, schema: route('Create or update a chain', ChainView, { body: DocumentBody }) },
+    async ({ body }) => {
+      const spec = await admitChain(api, body);
+      await (await load()).commit(applyChainCommand, { spec, start: false }, spec.name);
+      return show(spec.name);
+    },
+  );
+
+  app.delete<OfChain>(
+    '/chains/:chain',
+    { config: operator, schema: route('Remove a chain', Removed, { ...ofChain, querystring: ForceQuery }) },
+    async ({ params: { chain }, query: { force = false } }) => {
+      await api.driver.readCurrent();
+      findChain(peer.state(), chain);
+      await (await load()).commit(removeChainCommand, { chain, force }, chain);
+      return { removed: chain };
+    },
+  );
+
+  app.get<OfChain>(
+    '/chains/:chain/plan',
+    {
+      config: viewer,
+      schema: route('The best plan now, and why', PlanView, { ...ofChain, querystring: query(SESSION_QUERY) }),
+    },
+    async ({ params: { chain }, query: { session } }) => {
+      const record = findChain(peer.state(), chain);
+      const { plan, problem } = await (await load()).plan(record, sessionOf(peer.state(), chain, session));
+      return viewPlan(peer.state(), plan, problem);
+    },
+  );
+
+  app.post(
+    '/chain-plans',
+    { config: operator, schema: route('Plan a document without storing it', PlanView, { body: DocumentBody }) },
+    async ({ body }) => {
+      const spec = await admitChain(api, body);
+      const record = { spec, revision: 1, updatedAt: wallMs(0), measured: measurementsFor(peer.state(), spec) };
+      const { plan, problem } = await (await load()).plan(record, sessionOf(peer.state(), spec.name));
+      return viewPlan(peer.state(), plan, problem);
+    },
+  );
+
+  const actions = {
+    init: ['Create a session', (runtime, target) => runtime.commit(initSessionCommand, target, target.chain)],
+    start: ['Plan a session and start its handlers', (runtime, target) => start(api, runtime, target)],
+    stop: ["Remove a session's tasks", (runtime, target) => runtime.commit(stopSessionCommand, target, target.chain)],
+  } satisfies Record<string, [string, (runtime: ChainRuntime, target: OfSession['Params']) => Promise<void>]>;
+  for (const [action, [summary, run]] of Object.entries(actions))
+    app.post<OfSession>(
+      `/chains/:chain/sessions/:session/${action}`,
+      { config: operator, schema: route(summary, SessionView, { params: SessionParam }) },
+      async ({ params: { chain, session } }) => {
+        await api.driver.readCurrent();
+        findChain(peer.state(), chain);
+        await run(await load(), { chain, session });
+        const record = sessionOf(peer.state(), chain, session);
+        if (record === undefined)
+          throw new TaskOrgError('timeout', 'the change is committed, but this peer lags behind');
+        return viewSession(clusterView(peer), record);
+      },
+    );
+
+  app.delete<OfSession>(
+    '/chains/:chain/sessions/:session',
+    { config: operator, schema: route('Delete a session', Removed, { params: SessionParam, querystring: ForceQuery }) },
+    async ({ params: { chain, session }, query: { force = false } }) => {
+      await api.driver.readCurrent();
+      findChain(peer.state(), chain);
+      await (await load()).commit(deleteSessionCommand, { chain, session, force }, chain);
+      return { removed: session };
+    },
+  );
+}
+
+/** Refuses a start whose bounds cannot be met, before any task exists. */
+async function start(api: ApiContext, runtime: ChainRuntime, { chain, session }: OfSession['Params']): Promise<void> {
+  const state = api.driver.peer.state();
+  const record = sessionOf(state, chain, session);
+  if (record && isActive(record))
+    throw new TaskOrgError('refused', `chain ${chain}: session ${session} is ${record.state} already`);
+  const { plan, problem } = await runtime.plan(findChain(state, chain), record);
+  if (!plan?.meetsBounds)
+    throw new TaskOrgError('refused', `chain ${chain} was not started: ${problem}`, {
+      hint: 'change its bounds or variants, or add a machine; task-org chain plan shows the nearest plan',
+    });
+  await runtime.commit(startSessionCommand, { chain, session, plan }, chain);
+}

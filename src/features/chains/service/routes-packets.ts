@@ -1,0 +1,91 @@
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
+import { streamOf, whileWaited } from '../../../services/api/streaming.ts';
+import { PACKETS_TYPE } from '../frames.ts';
+import { CHAIN_LIMITS } from '../model/chain.ts';
+import type { ProfileEvent } from '../model/views.ts';
+import { findChain } from './cluster.ts';
+import { readPacket, servePacket, serveStream } from './http-entry.ts';
+import { ChainParam, type LoadRuntime, SESSION_QUERY } from './routes-chains.ts';
+
+type Request = { Params: { chain: string }; Querystring: { session?: string; count?: number } };
+
+const ANY_BYTES = 'application/octet-stream';
+const PROFILE_COUNT = Type.Integer({ minimum: 1, maximum: 1000, description: 'packets per measurement; default: 10' });
+
+/** Once the answer has begun, an error is its last line. */
+async function* withErrorLine(events: AsyncIterable<ProfileEvent>): AsyncGenerator<ProfileEvent> {
+  try {
+    yield* events;
+  } catch (error) {
+    yield { error: toTaskOrgError(error).message };
+  }
+}
+
+/** Routes whose body is a packet of any media type. */
+export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: LoadRuntime): void {
+  const config = { role: 'submitter', audit: false } as const;
+  const target = { params: ChainParam, querystring: query(SESSION_QUERY) };
+  void parent.register(async (app) => {
+    app.removeAllContentTypeParsers();
+    app.addContentTypeParser('*', (_request, _payload, done) => done(null));
+
+    const single = { 200: bytesOf(ANY_BYTES, "the last handler's output, with its media type"), ...errors };
+    app.post<Request>(
+      '/chains/:chain/packets',
+      {
+        config,
+        schema: { summary: 'Send one packet', ...target, body: bytesOf(ANY_BYTES, 'of any type'), response: single },
+      },
+      async ({ params, query: { session }, raw }, reply) => {
+        const { dataPlane } = await load();
+        await servePacket(() => dataPlane.entry(params.chain, session), raw, reply.hijack().raw);
+      },
+    );
+
+    const frames = bytesOf(PACKETS_TYPE, 'frames: a 32-bit length, a line of JSON, the body');
+    app.post<Request>(
+      '/chains/:chain/stream',
+      {
+        config,
+        schema: {
+          summary: 'Send packets, and get their results in order',
+          ...target,
+          body: frames,
+          response: { 200: frames, ...errors },
+        },
+      },
+      async ({ params, query: { session }, raw }, reply) => {
+        const entry = (await load()).dataPlane.entry(params.chain, session);
+        await serveStream(entry, raw, reply.hijack().raw);
+      },
+    );
+
+    app.post<Request>(
+      '/chains/:chain/profile',
+      {
+        config: { role: 'operator' },
+        schema: {
+          summary: 'Measure processing and link times',
+          params: ChainParam,
+          querystring: query({ count: Type.Optional(PROFILE_COUNT) }),
+          body: bytesOf(ANY_BYTES, 'a typical packet'),
+          response: { 200: bytesOf('application/x-ndjson', 'progress, then the measurements'), ...errors },
+        },
+      },
+      async ({ params: { chain }, query: { count = 10 }, raw }, reply) => {
+        const { packet, size } = await readPacket(raw, CHAIN_LIMITS.packetBytes);
+        const { maxPacketBytes } = findChain(api.driver.peer.state(), chain).spec;
+        if (size > maxPacketBytes)
+          throw new TaskOrgError('too_large', `the sample exceeds maxPacket (${maxPacketBytes} bytes)`);
+        const { profile } = await import('./profile.ts');
+        const events = profile(await load(), { chain, packet, count, signal: whileWaited(reply) });
+        const lines = await streamOf(withErrorLine(events), (event) => `${JSON.stringify(event)}\n`);
+        return reply.type('application/x-ndjson').send(lines);
+      },
+    );
+  });
+}

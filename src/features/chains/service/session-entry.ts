@@ -1,0 +1,137 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { FeatureContext } from '../../context.ts';
+import type { TelemetryService } from '../../telemetry/service.ts';
+import { Entry, type EntryContext, type EntryEffect, type EntryEvent, type Outcome } from '../core/entry.ts';
+import { chains, sessionOf } from '../core/records.ts';
+import { chainStatus, servingStage } from '../core/status.ts';
+import { type ChainSpec, isActive, sessionLabel } from '../model/chain.ts';
+import type { Packet } from '../model/messages.ts';
+import { clusterView, preciseNow } from './cluster.ts';
+import { mediaType } from './handler-call.ts';
+import type { PeerStreams } from './peer-streams.ts';
+
+// Runs the entry of one session (core/entry.ts) on this machine.
+
+const TICK_MS = 20;
+
+export interface EntryParts {
+  readonly ctx: FeatureContext;
+  readonly streams: PeerStreams;
+  readonly telemetry: TelemetryService;
+  nextId(): number;
+}
+
+export class SessionEntry {
+  readonly #parts: EntryParts;
+  readonly #name: { readonly chain: string; readonly name: string };
+  readonly core = new Entry();
+  readonly #waiters = new Map<number, (outcome: Outcome) => void>();
+  /** Of the machines that packets were routed through. A new incarnation may have lost its queues. */
+  readonly #incarnations = new Map<NodeId, number | undefined>();
+  #view: EntryContext & { readonly spec: ChainSpec };
+  #viewAt = 0;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(parts: EntryParts, spec: ChainSpec, session: string) {
+    this.#parts = parts;
+    this.#name = { chain: spec.name, name: session };
+    this.#view = { spec, route: undefined, reason: '', capacity: 1, nextId: parts.nextId };
+  }
+
+  get spec(): ChainSpec {
+    return this.#view.spec;
+  }
+
+  get hasRoom(): boolean {
+    return this.spec.delivery === 'drop' || this.core.hasRoom(this.spec);
+  }
+
+  async waitForRoom(signal: AbortSignal): Promise<void> {
+    while (!this.hasRoom) await delay(5, undefined, { signal });
+  }
+
+  /** `size`: of a packet whose body was too large to keep. Throws busy if there is no room. */
+  submit(packet: Packet, size = packet.body.length): Promise<Outcome> {
+    if (!this.hasRoom)
+      throw new TaskOrgError('busy', `the queue of chain ${sessionLabel(this.#name)} is full`, {
+        retryable: true,
+        hint: 'send fewer packets at a time, or raise queue',
+      });
+    return new Promise((resolve) => {
+      this.#waiters.set(this.core.counts.accepted + 1, resolve);
+      this.post({ type: 'submit', packet, size });
+      this.#timer ??= setInterval(() => this.#tick(), TICK_MS);
+    });
+  }
+
+  post(event: EntryEvent): void {
+    const now = preciseNow();
+    if (now - this.#viewAt >= TICK_MS) this.#refresh(now);
+    for (const effect of this.core.step(event, this.#view, now)) this.#run(effect);
+  }
+
+  #tick(): void {
+    const { peer } = this.#parts.ctx.driver;
+    for (const [node, incarnation] of this.#incarnations) {
+      const member = peer.members().get(node);
+      if (member?.incarnation === incarnation && (member?.status === 'alive' || member?.status === 'suspect')) continue;
+      this.#incarnations.delete(node);
+      this.#viewAt = 0;
+      this.post({ type: 'lost', node });
+    }
+    const session = sessionOf(peer.state(), this.#name.chain, this.#name.name);
+    const reason = `chain ${sessionLabel(this.#name)} is not running`;
+    this.post(session && isActive(session) ? { type: 'tick' } : { type: 'closed', reason });
+    if (!this.core.isIdle) return;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
+  }
+
+  #refresh(now: number): void {
+    const { peer } = this.#parts.ctx.driver;
+    const cluster = clusterView(peer);
+    const { chain, name } = this.#name;
+    const session = sessionOf(cluster.state, chain, name);
+    const spec = chains.get(cluster.state, chain)?.spec ?? this.#view.spec;
+    const stages = session?.stages.flatMap((stage) => servingStage(cluster, session, stage) ?? []) ?? [];
+    const isComplete = stages.length === spec.handlers.length;
+    for (const { node } of stages)
+      if (node !== peer.self && !this.#incarnations.has(node))
+        this.#incarnations.set(node, peer.members().get(node)?.incarnation);
+    this.#viewAt = now;
+    this.#view = {
+      spec,
+      route: isComplete ? stages.map(({ node, task }) => ({ node, task })) : undefined,
+      reason: isComplete ? '' : chainStatus(cluster, chain, name).reason,
+      capacity: stages.reduce((sum, { replicas, concurrency }) => sum + replicas * concurrency, 0),
+      nextId: this.#parts.nextId,
+    };
+  }
+
+  #run(effect: EntryEffect): void {
+    const { ctx, streams, telemetry } = this.#parts;
+    const { chain, name: session } = this.#name;
+    if (effect.type === 'settle') {
+      const { sequence, status, error, attempts, waitMs, totalMs, spans } = effect.outcome;
+      this.#waiters.get(sequence)?.(effect.outcome);
+      this.#waiters.delete(sequence);
+      const at = ctx.clock.wall() - totalMs;
+      const record = { chain, session, sequence, at, status, attempts, waitMs, totalMs };
+      telemetry.recordPacket({ ...record, error: error.slice(0, 512), spans: [...spans] });
+      return;
+    }
+    const { id, sequence, route, budgetMs, isolate, packet } = effect;
+    const entry = ctx.transport.self;
+    const type = mediaType(packet.type);
+    const work = { kind: 'work', chain, session, entry, id, sequence, route, budgetMs, isolate, type } as const;
+    const isSent = route.every(
+      ({ node }, to) =>
+        this.spec.handlers[to]?.after.length !== 0 ||
+        streams.send(node, { ...work, from: -1, to, spans: [] }, packet.body),
+    );
+    const message = 'the link to the first handler is congested';
+    if (!isSent) streams.send(entry, { kind: 'failure', id, cause: 'unavailable', message, spans: [] }, packet.body);
+  }
+}

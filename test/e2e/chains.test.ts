@@ -1,0 +1,149 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { until } from '../../src/chaos/scenario/until.ts';
+import { type ChainDocument, TaskOrgClient } from '../../src/index.ts';
+import { TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
+import { freePort } from '../fixtures/free-port.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
+
+// One cluster of three peers; the tests build on each other.
+
+const PACKETS = lacks('soak') ? 400 : 10_000;
+const command = [process.execPath, new URL('../fixtures/chain-handler.mjs', import.meta.url).pathname];
+const handler = (TAG: string, more: object = {}) => ({ command, env: { TAG }, ...more });
+const text = (body: string) => ({ body: Buffer.from(body), type: 'text/plain' });
+const expected = (input: string) => `(left=${input}>a>l right=${input}>a>R)>z`;
+
+let cluster: TestCluster;
+let chains: TaskOrgClient['chains'];
+let port: number;
+const cli = (...args: string[]) => cluster.cli(1, ['chain', ...args]);
+
+const diamond = (): ChainDocument => ({
+  name: 'diamond',
+  maxPacket: '64k',
+  port,
+  handlers: {
+    first: handler('a', { node: 'node1' }),
+    left: handler('l', { after: 'first', node: 'node1', concurrency: 4 }),
+    right: {
+      after: 'first',
+      command,
+      constraints: ['node.name!=node1'],
+      variants: { exact: { accuracy: 0.9, env: { TAG: 'R' } }, rough: { accuracy: 0.5, env: { TAG: 'r' } } },
+    },
+    last: handler('z', { after: ['left', 'right'], node: 'node1' }),
+  },
+});
+
+async function collect(chain: string, inputs: readonly string[], onResult = async (_count: number) => {}) {
+  const results = [];
+  for await (const { body, ...result } of chains.stream(chain, inputs.map(text)))
+    await onResult(results.push({ ...result, text: Buffer.from(body).toString() }));
+  return results;
+}
+
+beforeAll(async () => {
+  [cluster, port] = await Promise.all([TestCluster.start(3), freePort()]);
+  chains = new TaskOrgClient({ dataDir: cluster.dataDir(1) }).chains;
+  await until('records version 8', WAIT_MS, async () => (await cluster.cluster(1)).version.current >= 8);
+});
+afterAll(() => cluster?.dispose());
+
+test('applies, starts and sends through a fan-out and a join', async () => {
+  const file = join(cluster.dir, 'diamond.json');
+  writeFileSync(file, JSON.stringify(diamond()));
+  expect(await cli('apply', '-f', file)).toMatchObject({ code: 0, stdout: 'diamond\n' });
+  await expect(chains.send('diamond', text('x'))).rejects.toThrow('chain diamond is not started');
+  expect(await cli('start', 'diamond')).toMatchObject({
+    code: 0,
+    stdout: expect.stringMatching(/right +exact +node[23]/),
+  });
+  await expect(chains.remove('diamond')).rejects.toThrow('session main is running; stop it first');
+  const sent = await cluster.cli(2, ['chain', 'send', 'diamond', '--lines'], 'one\ntwo\n');
+  expect(sent).toMatchObject({ code: 0, stdout: `${expected('one')}\n${expected('two')}\n` });
+});
+
+test('answers plain HTTP on its port', async () => {
+  const post = (body: string) => fetch(`http://127.0.0.1:${port}/any`, { method: 'POST', body });
+  expect(await (await post('plain')).text()).toBe(expected('plain'));
+  expect((await post('x'.repeat(70_000))).status).toBe(413);
+  expect((await post('reject:a')).status).toBe(422);
+});
+
+test('a packet that is too large, is rejected or crashes a handler fails alone', async () => {
+  const bad = ['x'.repeat(70_000), 'crash:l', 'reject:R', 'grow:a', 'x'.repeat(17 << 20)];
+  const results = await collect(
+    'diamond',
+    bad.flatMap((input, i) => [input, `${i}`, `${i}`]),
+  );
+  expect(results.map(({ cause, text }) => cause ?? text)).toEqual(
+    ['too_large', 'crashed', 'rejected', 'too_large', 'too_large'].flatMap((cause, i) => [
+      cause,
+      expected(`${i}`),
+      expected(`${i}`),
+    ]),
+  );
+});
+
+test('shows a waterfall, packet_info and proc_info from any peer', async () => {
+  const { sequence } = await chains.send('diamond', text('traced'));
+  const trace = await cluster.cli(3, ['chain', 'trace', 'diamond']);
+  expect(trace.stdout).toMatch(/^\d+ packets: \d+ ok, 7 failed.*^last +node1 .*#.*^Bottleneck: /ms);
+  const { items } = await chains.packetInfo('diamond', { sequence, handler: 'first' });
+  expect(items.map(({ event, size }) => `${event} ${size}`)).toEqual(['recv 6', 'start 6', 'end 8', 'sent 8']);
+  const usage = await until(
+    'a sample',
+    WAIT_MS,
+    async () => (await chains.procInfo('diamond', { handler: 'right' })).items[0],
+  );
+  expect(usage).toMatchObject({ session_ID: 'main', handler_ID: 'right', mem_used: expect.any(Number) });
+});
+
+test('profiles the variants that start, and plans with their times', async () => {
+  const variants = {
+    slow: { accuracy: 0.9, env: { DELAY_MS: 150 } },
+    broken: { accuracy: 0.1, command: ['/no/such/program'] },
+  };
+  const document: ChainDocument = {
+    name: 'timed',
+    latency: '100ms',
+    handlers: { only: { command, variants, variant: 'slow' } },
+  };
+  await chains.apply(document);
+  const warnings: unknown[] = [];
+  const rows = await chains.profile('timed', text('x'), {
+    count: 1,
+    onEvent: ({ warning }) => warning && warnings.push(warning),
+  });
+  expect(rows).toMatchObject([{ variant: 'slow', outputBytes: 2 }]);
+  expect(warnings).toEqual([expect.stringMatching(/only \(broken\).*did not start/)]);
+  await expect(chains.start('timed')).rejects.toThrow(/latency bound of 100 ms cannot be met/);
+  await chains.remove('timed');
+  expect((await cluster.tasks(1)).filter(({ name }) => name.startsWith('timed'))).toEqual([]);
+});
+
+test(`${PACKETS} packets give each result once and in order while a handler's machine is killed`, {
+  timeout: 600_000,
+}, async () => {
+  const placeOf = async () =>
+    (await chains.get('diamond')).sessions[0]?.stages.find((one) => one.handler === 'right')?.node;
+  const victim = await placeOf();
+  const inputs = Array.from({ length: PACKETS }, (_, i) => `${i}`.padEnd(lacks('soak') ? 4000 : 100, '.'));
+  const results = await collect('diamond', inputs, async (count) => {
+    if (count === PACKETS / 10) await cluster.kill(Number(victim?.slice(4)));
+  });
+  expect(results.filter(({ text }, i) => text !== expected(inputs[i] ?? '')).slice(0, 3)).toEqual([]);
+  expect(results.map(({ sequence }) => sequence - Number(results[0]?.sequence))).toEqual([...inputs.keys()]);
+  expect(results.some(({ attempts }) => attempts > 1)).toBe(true);
+  expect(await placeOf()).not.toBe(victim);
+});
+
+test('stops and removes', async () => {
+  await chains.stop('diamond');
+  await expect(chains.stop('diamond')).rejects.toThrow('session main is stopped');
+  expect(await cluster.tasks(1)).toEqual([]);
+  await chains.remove('diamond');
+  expect(await chains.list()).toEqual([]);
+});
