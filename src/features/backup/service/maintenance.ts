@@ -1,6 +1,7 @@
 import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { newestBackup } from '../../../model/backups.ts';
 import type { MonoMs } from '../../../model/ids.ts';
+import { backUpBetweenRuns } from './between-runs.ts';
 import { type CollectionDeps, collectChunks } from './garbage-collection.ts';
 import { handOverOwed } from './hand-over.ts';
 import { reconcileOrphanedData } from './orphaned-data.ts';
@@ -99,6 +100,7 @@ export function createRounds(
     // First, because the other steps may fail for lack of space.
     await thin().catch((error: unknown) => room.log.debug({ error: String(error) }, 'thinning of backups postponed'));
     await reconcileOrphanedData(room, signal);
+    await backUpBetweenRuns(room, signal);
     await followBackups();
     await repairBackups(room, signal);
     if (due.scrub || due.collect) await scrub(due.collect);

@@ -1,0 +1,40 @@
+import type { LocalStamp } from '../../../core/backup/start.ts';
+import { membersOf } from '../../../core/state/groups.ts';
+import { newestBackup, partsOfDataSet } from '../../../model/backups.ts';
+import { sameGeneration } from '../../../model/generation.ts';
+import { backUp } from './back-up.ts';
+import type { BackupContext } from './context.ts';
+
+// A replica that exits soon after each start, such as a periodic script or a crashing server, never runs until its next backup is
+// due. Its data is backed up while it waits to be restarted. The restart takes the data set's lock, which cancels such a backup.
+
+/** One pass over this machine's data. */
+export async function backUpBetweenRuns(room: BackupContext, signal: AbortSignal): Promise<void> {
+  const { peer, local, locks, log } = room;
+  if (!peer.copies().some(({ state }) => state === 'backoff')) return;
+  for (const found of await local.stamps()) {
+    signal.throwIfAborted();
+    if (!isDue(room, found)) continue;
+    await locks
+      .run(found.set, signal, async (s) => {
+        const stamp = await local.stamp(found.set);
+        if (stamp !== undefined && isDue(room, stamp)) await backUp(room, stamp, undefined, s);
+      })
+      .catch((error: unknown) => log.debug({ set: found.set, error: String(error) }, 'backup between runs postponed'));
+  }
+}
+
+function isDue({ peer, clock }: BackupContext, stamp: LocalStamp): boolean {
+  const state = peer.state();
+  const spec = state.tasks.get(stamp.taskId)?.spec;
+  if (spec?.backup === undefined || stamp.partial === true) return false;
+  if (stamp.settled && stamp.parent === stamp.root) return false;
+  // Members of its group still write to the volumes, and a container's layer moves when the engine removes the container.
+  if (membersOf(state, spec.name).length > 0 || stamp.parts.some(({ name }) => name === 'layer')) return false;
+  const newest = newestBackup(state.dataSets.get(stamp.set));
+  if (newest !== undefined && Math.abs(clock.wall() - newest.at) < spec.backup.everyMs) return false;
+  const { slot } = partsOfDataSet(stamp.set);
+  const [replica, ...others] = peer.copies().filter((c) => c.taskId === stamp.taskId && c.slot === slot);
+  if (replica?.state !== 'backoff' || others.length > 0) return false;
+  return replica.restarts > 0 && sameGeneration(replica.generation, stamp.generation);
+}

@@ -1,0 +1,39 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterEach, expect, it, vi } from 'vitest';
+import { backUpBetweenRuns } from '../../../src/features/backup/service/between-runs.ts';
+import type { ReplicaState } from '../../../src/model/facts.ts';
+import { nodeId, wallMs } from '../../../src/model/ids.ts';
+import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import { never } from '../../fixtures/trees.ts';
+
+vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
+
+const cluster = new DataCluster(['source', 'second'], 1);
+afterEach(() => cluster.machines.end());
+
+it('a replica that keeps exiting is backed up while it waits for its restart, once per interval', async () => {
+  cluster.records.assign(cluster.slot, nodeId('source'));
+  cluster.machines.add('second');
+  mkdirSync(cluster.volume('source'), { recursive: true });
+  const room = await cluster.room(cluster.machines.add('source'));
+  const everyMs = cluster.records.task.spec.backup?.everyMs ?? 0;
+  let now = Date.now();
+  /** Runs it once, leaves it in `state`, and returns whether a pass made a backup. */
+  const run = async (text: string, state: ReplicaState): Promise<boolean> => {
+    await cluster.layOut(room);
+    expect(await room.local.stamp(SET)).toMatchObject({ settled: false });
+    writeFileSync(join(cluster.volume('source'), 'n'), text);
+    const before = cluster.newest?.root;
+    const copies = () => room.peer.copies().map((copy) => ({ ...copy, state, restarts: 1 }));
+    const clock = { ...room.clock, wall: () => wallMs(now) };
+    await backUpBetweenRuns({ ...room, clock, peer: { ...room.peer, copies } }, never);
+    return cluster.newest?.root !== before;
+  };
+  expect(await run('1', 'starting')).toBe(false);
+  expect(await run('22', 'backoff')).toBe(true);
+  expect(await run('333', 'backoff')).toBe(false);
+  now += everyMs;
+  expect(await run('4444', 'backoff')).toBe(true);
+  expect(cluster.records.latest.dataSets.get(SET)?.branches).toEqual([]);
+});
