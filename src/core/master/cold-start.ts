@@ -17,11 +17,12 @@ export function findUnseenNodes(m: MasterState, ctx: MasterContext): void {
   for (const id of ctx.state.peers.keys()) if (id !== m.self && !ctx.facts.has(id)) m.unseenNodes.add(id);
 }
 
-/** A machine is back once it is alive and its facts are known. The two arrive in either order. */
+/** A machine is back once it is alive, its facts are known and it has withdrawn any announced shutdown. These arrive in any order. */
 export function updateUnseenNodes(m: MasterState, ctx: MasterContext, now: MonoMs): void {
   for (const id of m.unseenNodes) {
-    const isBack = ctx.facts.has(id) && m.condition(ctx, id, now).kind === 'ok';
-    if (!isBack && ctx.state.peers.has(id)) continue;
+    const peer = ctx.state.peers.get(id);
+    const isUp = ctx.facts.has(id) && m.condition(ctx, id, now).kind === 'ok';
+    if (peer !== undefined && (!isUp || peer.maintenance !== undefined)) continue;
     m.unseenNodes.delete(id);
     m.roomFreed = true;
   }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { DEFAULT_POWER_CUT_WAIT_MS } from '../../../src/core/master/cold-start.ts';
-import { taskId } from '../../../src/model/ids.ts';
+import { taskId, wallMs } from '../../../src/model/ids.ts';
 import type { BackupPolicy } from '../../../src/model/task-spec.ts';
 import { A, B, C } from '../lease/fixtures.ts';
 import { POLICY } from '../state/fixtures.ts';
@@ -38,6 +38,23 @@ test('after a power cut a task waits for the machine with its newest data, and s
   expect(h.master.waiting().size).toBe(0);
   h.status(C, 'dead');
   expect(h.settle()).toContain('close t.0 g2');
+});
+
+test('after a shutdown it waits until its machine takes tasks again', () => {
+  const h = lostOnC(POLICY);
+  const announce = (maintenance: 'shutdown' | null) =>
+    h.apply([{ type: 'peer.update', by: C, at: wallMs(h.now), nodeId: C, patch: { maintenance } }]);
+  h.fact(A, { runtimes: [] });
+  announce('shutdown');
+  expect([...h.settle(), ...h.at(h.now + 5000)]).toEqual(['close t.0 g2']);
+  h.fact(A, { runtimes: ['process'] });
+  restartWithoutC(h);
+  expect(h.at(h.now + 10_000)).toEqual([]);
+  h.fact(C, nodeFacts(C));
+  h.status(C, 'alive');
+  expect([...h.settle(), ...h.at(h.now + 5000)]).toEqual([]);
+  announce(null);
+  expect([...h.settle(), ...h.at(h.now + 5000)]).toEqual(['assign t.0 g3 C']);
 });
 
 test('it also waits when its machine lost power a moment before the others', () => {
