@@ -1,3 +1,4 @@
+import { NO_DEADLINE } from '../core/lease/single-machine.ts';
 import type { ReplicaId, DesiredReplica, ReconcileEffect, ReconcileEvent } from '../core/reconcile/types.ts';
 import { toTaskOrgError } from '../model/errors.ts';
 import type { MonoMs } from '../model/ids.ts';
@@ -21,10 +22,10 @@ export type HealthChecker = (
 ) => Promise<{ ok: boolean; output: string }>;
 
 /**
- * How long a stopping peer waits for work under way. It renews no lease any more, so an exclusive replica in its stop grace is
- * soon frozen and would never end. The next agent finds such a replica and stops it.
+ * How long a stopping peer waits while a replica whose lease expires is in its stop grace. The peer renews no lease any more, so
+ * that replica is frozen by then and would never end. The next agent finds it and ends it.
  */
-const DRAIN_MS = 2000;
+const FENCED_STOP_MS = 4000;
 
 type StopEffect = Extract<RuntimeEffect, { type: 'stop' }>;
 
@@ -298,7 +299,8 @@ export function createRuntimeDriver(deps: {
     stop: async () => {
       aborted.abort();
       const late = Promise.withResolvers<void>();
-      const timer = setTimeout(late.resolve, DRAIN_MS);
+      const isFenced = (copyId: ReplicaId): boolean => (deadlines.get(prefixOf(copyId)) ?? NO_DEADLINE) < NO_DEADLINE;
+      const timer = setTimeout(() => [...stopping.keys()].some(isFenced) && late.resolve(), FENCED_STOP_MS);
       await Promise.race([Promise.allSettled([...running]), late.promise]);
       clearTimeout(timer);
     },

@@ -1,6 +1,8 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { NO_DEADLINE } from '../../src/core/lease/single-machine.ts';
 import type { ObservedReplica } from '../../src/core/reconcile/types.ts';
 import { createRuntimeDriver, type RuntimeEffect } from '../../src/driver/runtime-driver.ts';
+import { monoMs } from '../../src/model/ids.ts';
 import type { SupervisorLink } from '../../src/ports/boot.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';
 import type { Runtime, RuntimeEvent } from '../../src/ports/runtime.ts';
@@ -139,7 +141,11 @@ it('a copy whose lease ends during its last backup counts as stopped only after 
   expect(afterStop).toHaveBeenCalledTimes(1);
 });
 
-it('a peer that stops does not wait out the stop grace of a replica', async () => {
+it.each([
+  ['a replica that is about to be frozen', monoMs(3000), false],
+  ['the replica of a single machine', NO_DEADLINE, true],
+  ['a replica without a lease', undefined, true],
+])('whether a peer that stops waits out the stop grace of %s', async (_name, deadline, waits) => {
   const runtime = { kind: 'process', events: async () => {}, list: async () => [], stop: () => new Promise(() => {}) };
   const driver = createRuntimeDriver({
     runtimes: [runtime as unknown as Runtime],
@@ -149,9 +155,10 @@ it('a peer that stops does not wait out the stop grace of a replica', async () =
     log: SILENT_LOG,
   });
   const stop = { type: 'stop', copyId: 'db.0.1.1.1', runtime: 'process', stopSignal: 'SIGTERM', reason: '' } as const;
+  driver.deadline('db.0.1.1.', deadline);
   driver.run({ ...stop, graceMs: 60_000, graceful: true, keep: false });
   const stopped = vi.fn();
   void driver.stop().then(stopped);
-  await vi.advanceTimersByTimeAsync(3_000);
-  expect(stopped).toHaveBeenCalled();
+  await vi.advanceTimersByTimeAsync(10_000);
+  expect(stopped).toHaveBeenCalledTimes(waits ? 0 : 1);
 });
