@@ -3,6 +3,7 @@ import { saveEpoch } from '../adapters/data-dir/epoch-file.ts';
 import type { PeerDriver } from '../driver/peer-driver.ts';
 import { EXIT_AGAIN, EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
 import type { NodeId } from '../model/ids.ts';
+import { escapeText } from '../model/terminal-text.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import type { AgentDrills } from '../features/backup/service/start-drills.ts';
@@ -78,7 +79,7 @@ export function createExitHandlers(deps: {
       for (const feature of deps.features().toReversed())
         await feature.onRemoved?.().catch((error: unknown) => log.warn({ error: String(error) }, 'clean-up failed'));
       if (onLeft) return onLeft();
-      process.stderr.write(`task-org-peer: ${message}\n  hint: ${REMOVED_HINT}\n`);
+      process.stderr.write(`task-org-peer: ${escapeText(message)}\n  hint: ${REMOVED_HINT}\n`);
       finish(EXIT_CONFIGURATION);
     })();
     return leaving;
@@ -139,7 +140,7 @@ export function createExitHandlers(deps: {
             log.warn({ error: String(error) }, 'duplicate identity not recorded'),
           );
         process.stderr.write(
-          `task-org-peer: ${message}\n  hint: ${isDuplicate ? duplicateHint(dataDir) : UPGRADE_HINT}\n`,
+          `task-org-peer: ${escapeText(message)}\n  hint: ${isDuplicate ? duplicateHint(dataDir) : UPGRADE_HINT}\n`,
         );
         finish(EXIT_CONFIGURATION);
       })();

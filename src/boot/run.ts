@@ -1,6 +1,7 @@
 import { raisePriority } from '../adapters/host/priority.ts';
 import { EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
 import { TaskOrgError } from '../model/errors.ts';
+import { escapeText } from '../model/terminal-text.ts';
 import { createBootLog } from './log.ts';
 import { parseBootArguments } from './options.ts';
 import { feedWatchdog } from './service-manager.ts';
@@ -14,7 +15,9 @@ export async function runBoot(argv: readonly string[]): Promise<number> {
     supervisor = new Supervisor(parseBootArguments(argv), log);
   } catch (error) {
     const hint = error instanceof TaskOrgError && error.hint !== undefined ? `\n  hint: ${error.hint}` : '';
-    process.stderr.write(`task-org-peer: ${error instanceof Error ? error.message : String(error)}${hint}\n`);
+    process.stderr.write(
+      escapeText(`task-org-peer: ${error instanceof Error ? error.message : String(error)}${hint}\n`),
+    );
     return EXIT_CONFIGURATION;
   }
   // A supervisor that dies of its own fault would leave the machine to its guard.

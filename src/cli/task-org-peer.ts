@@ -31,7 +31,8 @@ try {
   // Overwrites what this process shows as its command line.
   if (taken.exposed) process.title = process.argv[1] ?? 'task-org-peer';
 } catch (error) {
-  process.stderr.write(`task-org-peer: ${(error as Error).message}\n`);
+  const { escapeText } = await import('../model/terminal-text.ts');
+  process.stderr.write(`task-org-peer: ${escapeText((error as Error).message)}\n`);
   process.exit(78);
 }
 

@@ -167,6 +167,11 @@ describe('a peer that cannot start', () => {
     expectFinal(await cluster.attempt(joiner('flag'), ['--frobnicate']), /frobnicate/, /--help/);
   });
 
+  test('an error shows control characters escaped', async () => {
+    const { stderr } = await cluster.attempt(joiner('escape'), ['--join-file', 'no\u001b[2Jfile']);
+    expect(stderr).toContain('no\\u001b[2Jfile');
+  });
+
   test('the client says so when no peer runs there', async () => {
     const nobody = await cluster.cli(99, ['ps']);
     expect(nobody.stderr).toMatch(/no peer is running here[\s\S]*task-org-peer/);
