@@ -71,7 +71,7 @@ describe('tasks', () => {
     expect(moved.out).toMatch(/^shop\.0: .*n3/m);
     expect(moved.out).toMatch(/^shop\.1: .*n3/m);
     expect(moved.out).toMatch(/^shop\.\d: n\d -> n3, not running for about \d+ ms$/m);
-    expect(moved.out + moved.err).toMatch(/pinned.*it (went|goes) on where it (was|is)/);
+    expect(moved.out + moved.err).toMatch(/pinned.*it (resumed|keeps running) where it (was|is)/);
     expect(moved).toMatchObject({ code: 1, err: expect.stringContaining('1 of 3 replicas of job shop did not move') });
     const nodes = new Map((await ofShop()).map((t) => [t.name, t.node]));
     expect([nodes.get('pinned'), nodes.get('shop')]).toEqual(['n2', 'n3']);
