@@ -83,7 +83,7 @@ describe.skipIf(lacks('soak', 'lab'))('mounts of containers', { timeout: TEST_MS
     expect.soft(await compose('up', '-d')).toContain(`conflict: ${project}/site/y`);
     expect.soft(await taskOrg('exec', 'blog-b', 'cat', '/p/post', '/x')).toBe('old\n2\n');
     expect.soft(await taskOrg('migrate', 'blog-b')).not.toContain('FAILED');
-    await compose('down', '-v');
+    await compose('down', '-v', '--yes');
     expect.soft(await taskOrg('volume', 'ls')).not.toMatch(/blog|files-/);
   });
 
