@@ -103,7 +103,12 @@ it('enforces the role of every route in the OpenAPI document', async () => {
   expect(only('public')).toEqual(['POST /v1/session']);
   expect(only('viewer')).toEqual(expect.arrayContaining(['GET /v1/nodes', 'GET /v1/tasks', 'GET /v1/cluster']));
   expect(changes('viewer')).toEqual(['DELETE /v1/session', 'POST /v1/sign-in-links']);
-  expect(changes('submitter')).toEqual(['POST /v1/code', 'POST /v1/code/{id}/cancel']);
+  expect(changes('submitter')).toEqual([
+    'POST /v1/chains/{chain}/packets',
+    'POST /v1/chains/{chain}/stream',
+    'POST /v1/code',
+    'POST /v1/code/{id}/cancel',
+  ]);
   expect(only('admin')).toEqual(
     expect.arrayContaining([
       'GET /v1/export',

@@ -1,0 +1,116 @@
+import { expect, test } from 'vitest';
+import {
+  Entry,
+  type EntryContext,
+  type EntryEffect,
+  type EntryEvent,
+  type Outcome,
+} from '../../../src/features/chains/core/entry.ts';
+import type { Failure } from '../../../src/features/chains/model/messages.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { createRng } from '../../../src/model/random.ts';
+
+type Send = Extract<EntryEffect, { type: 'send' }>;
+const NODE = nodeId('n2');
+
+/** An entry in virtual time. `respond` plays the rest of the chain. */
+class Bed {
+  readonly entry = new Entry();
+  readonly outcomes: Outcome[] = [];
+  readonly #later = new Map<number, EntryEvent[]>();
+  readonly #respond: (send: Send, bed: Bed) => void;
+  ctx: EntryContext;
+  now = 0;
+
+  constructor(spec: Partial<EntryContext['spec']>, respond: (send: Send, bed: Bed) => void) {
+    let id = 0;
+    this.#respond = respond;
+    this.ctx = {
+      spec: { delivery: 'retry', queue: 16, timeoutMs: 60_000, maxPacketBytes: 100, ...spec },
+      route: [{ node: NODE, task: 't' }],
+      reason: 'handler a is down',
+      capacity: 2,
+      nextId: () => ++id,
+    };
+  }
+
+  post(event: EntryEvent): void {
+    for (const effect of this.entry.step(event, this.ctx, this.now))
+      if (effect.type === 'send') this.#respond(effect, this);
+      else this.outcomes.push(effect.outcome);
+  }
+
+  submit(text: string): void {
+    this.post({ type: 'submit', packet: { body: Buffer.from(text) }, size: text.length });
+  }
+
+  after(ms: number, event: EntryEvent): void {
+    const at = this.now + 10 * Math.max(1, Math.ceil(ms / 10));
+    this.#later.set(at, [...(this.#later.get(at) ?? []), event]);
+  }
+
+  run(ms: number): void {
+    for (const end = this.now + ms; this.now < end; ) {
+      this.now += 10;
+      for (const event of [...(this.#later.get(this.now) ?? []), { type: 'tick' } as const]) this.post(event);
+    }
+  }
+}
+
+const result = ({ id, packet }: Send): EntryEvent => ({ type: 'result', id, packet, spans: [] });
+const failure = ({ id }: Send, cause: Failure['cause']): EntryEvent => ({
+  type: 'failure',
+  failure: { kind: 'failure', id, cause, message: cause, spans: [] },
+});
+
+test('10,000 packets get one result each although answers are lost, late and repeated', () => {
+  const rng = createRng('entry');
+  const bed = new Bed({}, (send, { now }) => {
+    const luck = rng.next();
+    if (luck < 0.001 && !silenced.has(send.sequence)) silenced.add(send.sequence);
+    else if (luck < 0.05) bed.after(20, failure(send, 'unavailable'));
+    else for (let i = 0; i < (luck < 0.2 ? 2 : 1); i++) bed.after(rng.int(1, 80), result(send));
+    if (now % 1000 === 0) bed.after(10, { type: 'lost', node: NODE });
+  });
+  const silenced = new Set<number>();
+  for (let sent = 0; sent < 10_000 || !bed.entry.isIdle; bed.run(10))
+    while (sent < 10_000 && bed.entry.hasRoom(bed.ctx.spec)) bed.submit(String(++sent));
+  expect(bed.outcomes.filter(({ sequence, body }) => Buffer.from(body).toString() !== String(sequence))).toEqual([]);
+  expect(new Set(bed.outcomes.map(({ sequence }) => sequence)).size).toBe(10_000);
+  expect(bed.entry.counts).toMatchObject({ accepted: 10_000, completed: 10_000, failed: 0, dropped: 0 });
+  expect(bed.entry.counts.retried).toBeGreaterThan(500);
+});
+
+test('a packet fails after crashing a handler twice on its own', () => {
+  const causes = ['interrupted', 'crashed', 'crashed'] as const;
+  const isolated: boolean[] = [];
+  const bed = new Bed({}, (send) => bed.after(10, failure(send, causes[isolated.push(send.isolate) - 1] ?? 'error')));
+  bed.submit('poison');
+  bed.run(1000);
+  expect(isolated).toEqual([false, true, true]);
+  expect(bed.outcomes).toMatchObject([{ status: 'failed', cause: 'crashed', attempts: 3 }]);
+});
+
+test('without a route, packets wait for the timeout and then say why', () => {
+  const bed = new Bed({ timeoutMs: 1000 }, () => {});
+  bed.ctx = { ...bed.ctx, route: undefined };
+  bed.submit('x');
+  bed.run(990);
+  expect(bed.outcomes).toEqual([]);
+  bed.run(10);
+  expect(bed.outcomes).toMatchObject([{ cause: 'timeout', error: expect.stringContaining('handler a is down') }]);
+});
+
+test('in drop mode, an overloaded chain keeps its full throughput and counts the rest', () => {
+  let freeAt = 0;
+  const bed = new Bed({ delivery: 'drop', timeoutMs: 1000, queue: 64 }, (send) => {
+    freeAt = Math.max(freeAt, bed.now) + 100;
+    bed.after(freeAt - bed.now, result(send));
+  });
+  for (let i = 0; i < 1000; i++, bed.run(20)) bed.submit('frame');
+  bed.run(2000);
+  const { completed, dropped, failed, retried } = bed.entry.counts;
+  expect({ total: completed + dropped, failed, retried }).toEqual({ total: 1000, failed: 0, retried: 0 });
+  expect(completed).toBeGreaterThanOrEqual(200);
+  expect(Math.max(...bed.outcomes.map(({ totalMs }) => totalMs))).toBeLessThanOrEqual(1000);
+});

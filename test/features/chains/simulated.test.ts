@@ -1,0 +1,192 @@
+import { expect, test } from 'vitest';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import type { Peer } from '../../../src/core/peer/peer.ts';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
+import type { CommandDescriptor } from '../../../src/core/state/descriptors.ts';
+import {
+  applyChainCommand,
+  deleteSessionCommand,
+  initSessionCommand,
+  startSessionCommand,
+  stopSessionCommand,
+} from '../../../src/features/chains/core/commands.ts';
+import { sessionOf } from '../../../src/features/chains/core/records.ts';
+import { canPlaceChain, chainStatus } from '../../../src/features/chains/core/status.ts';
+import { parseChainDocument } from '../../../src/features/chains/model/document.ts';
+import { clusterView } from '../../../src/features/chains/service/cluster.ts';
+
+// Five machines of 64 cores. Only the last can run the accurate variant. A handler whose command is `bad` keeps exiting.
+
+function simulation(seed: string) {
+  const world = makeWorld(`chains-${seed}`, 5, { traced: false });
+  formCluster(world);
+  const wait = (ms: number) => world.run(world.now + ms);
+  wait(12_000);
+  const strong = world.machines.findLast((machine) => machine !== world.leader()) as Machine;
+  const alive = () => world.machines.filter(({ powered }) => powered);
+  const entry = () => alive().find((machine) => machine !== strong) as Machine;
+  const peer = () => entry().peer as Peer;
+  const starts: string[] = [];
+  world.observers.add({
+    onCopyRuns: (machine, replica) => {
+      const [word = ''] = replica.spec.command;
+      starts.push(word);
+      if (word !== 'bad') return;
+      const copyId = formatReplicaId(replica);
+      machine.after(1, () => {
+        const running = machine.copies.get(copyId);
+        if (running) machine.engine.copyGone(running);
+        machine.post({ type: 'runtime', event: { type: 'exited', copyId, exitCode: 1, error: '' } });
+      });
+    },
+  });
+  const spec = (top: object = {}, detect: object = {}) => {
+    const variants = {
+      accurate: { command: 'accurate', accuracy: 0.9, time: '100ms', constraints: [`node.id==${strong.id}`] },
+      fast: { command: 'fast', accuracy: 0.6, time: '20ms' },
+    };
+    const handlers = {
+      decode: { command: 'decode', node: entry().id },
+      detect: { after: 'decode', variants, ...detect },
+    };
+    const parsed = parseChainDocument({ name: 'cam', handlers, ...top });
+    if (!parsed.ok) throw new Error(JSON.stringify(parsed.issues));
+    return parsed.spec;
+  };
+  /** Returns the reason of a refusal. */
+  const propose = <T>({ name }: CommandDescriptor<T>, body: T): string => {
+    let reason: string | undefined;
+    world.propose(entry(), { type: 'feature', name, body }, (answer) => {
+      reason = !answer.ok ? answer.message : answer.result.ok ? '' : answer.result.reason;
+    });
+    while (reason === undefined) wait(1);
+    return reason;
+  };
+  const session = () => sessionOf(peer().state(), 'cam');
+  const until = (holds: () => unknown) => {
+    for (const end = world.now + 60_000; !holds(); wait(2)) expect(world.now).toBeLessThan(end);
+  };
+  return {
+    ...{ world, wait, until, strong, peer, starts, spec, propose, session },
+    run: (...given: Parameters<typeof spec>) => propose(applyChainCommand, { spec: spec(...given), start: true }),
+    status: () => chainStatus(clusterView(peer()), 'cam'),
+    running: () =>
+      alive()
+        .flatMap(({ copies }) => [...copies.values()].map(({ desired }) => desired.spec.command[0]))
+        .sort(),
+  };
+}
+
+test('falls back when the strong machine dies, and returns later each time it does', () => {
+  const { run, wait, until, strong, running, starts, status } = simulation('flapping');
+  run();
+  wait(5000);
+  expect(running()).toEqual(['accurate', 'decode']);
+  const waits = [0, 1].map(() => {
+    strong.powerOff();
+    wait(4000);
+    expect([running(), status().healthy]).toEqual([['decode', 'fast'], true]);
+    strong.powerOn();
+    let seconds = 0;
+    for (; running().includes('fast') && seconds < 60; seconds += 0.1, wait(100)) expect(status().ready).toBe(true);
+    until(() => running().join() === 'accurate,decode');
+    return seconds;
+  });
+  expect(waits[0]).toBeGreaterThan(10);
+  expect(waits[1]).toBeGreaterThan(20);
+  expect(starts.filter((word) => word === 'decode')).toHaveLength(1);
+});
+
+test.each(['requested', 'planned', 'replaced', 'retiring'])('a new master continues once a plan is %s', (step) => {
+  const { world, run, spec, propose, wait, until, session, running, status, peer } = simulation(step);
+  const free = { handlers: { only: { command: 'old' } } };
+  run(free);
+  if (step === 'planned') until(() => session()?.plan);
+  if (step === 'replaced' || step === 'retiring') {
+    until(() => status().healthy);
+    propose(applyChainCommand, { spec: spec({ handlers: { only: { command: 'new' } } }), start: false });
+    until(() => session()?.previous.length && session()?.stages[0]?.started === (step === 'retiring'));
+  }
+  const wasOnMaster = () => session()?.stages[0]?.node === master?.id;
+  const master = world.leader();
+  const losesHandler = session()?.state === 'starting' && wasOnMaster();
+  master?.powerOff();
+  wait(15_000);
+  const expected = losesHandler ? [] : [step === 'replaced' || step === 'retiring' ? 'new' : 'old'];
+  expect([session()?.state, running()]).toEqual([losesHandler ? 'failed' : 'running', expected]);
+  expect(peer().state().tasks.size).toBe(expected.length);
+});
+
+test('a partial start rolls back, also under a new master', () => {
+  const { world, run, wait, until, session, running, starts, peer } = simulation('partial');
+  const [node] = world.machines.filter((machine) => machine !== world.leader()).map(({ id }) => id);
+  run({ handlers: { good: { command: 'good', node }, bad: { after: 'good', command: 'bad', node } } });
+  until(() => starts.includes('good'));
+  world.leader()?.powerOff();
+  wait(15_000);
+  expect(session()).toMatchObject({ state: 'failed', message: expect.stringMatching(/handler bad .*did not start/) });
+  expect([running(), peer().state().tasks.size]).toEqual([[], 0]);
+});
+
+test('an update that does not start leaves the old handler serving', () => {
+  const { run, wait, until, status, running, starts } = simulation('update');
+  run({ handlers: { only: { command: 'old' } } });
+  until(() => status().healthy);
+  run({ handlers: { only: { command: 'bad' } } });
+  for (let i = 0; i < 40; i++, wait(500)) expect(status().ready).toBe(true);
+  run({ handlers: { only: { command: 'old' } } });
+  wait(5000);
+  expect([running(), starts.filter((word) => word === 'old')]).toEqual([['old'], ['old']]);
+});
+
+test('a handler that fills its machine makes room for its successor', () => {
+  const { run, wait, strong, running } = simulation('room');
+  for (const command of ['old', 'new']) {
+    run({ handlers: { only: { command, cpus: 40, node: strong.id } } });
+    wait(6000);
+    expect(running()).toEqual([command]);
+  }
+});
+
+test('replicas follow the rate, and a bound that cannot be met is named', () => {
+  const { run, wait, spec, peer, session, strong, status, running, propose } = simulation('bounds');
+  const reason = (...given: Parameters<typeof spec>) => canPlaceChain(clusterView(peer()), spec(...given));
+  expect(reason({ latency: '10ms' })).toMatchObject({
+    reason: expect.stringMatching(/bound of 10 ms.*detect takes 20 ms/),
+  });
+  expect(reason({ rate: 1000 })).toMatchObject({ reason: expect.stringMatching(/rate of 1000.*needs 25 replicas/) });
+  expect(reason({}, { gpus: 1 })).toMatchObject({ reason: expect.stringMatching(/detect fits no machine.*1 GPU/) });
+  run({ rate: 100, latency: '50ms' });
+  wait(5000);
+  expect(session()?.plan).toMatchObject({
+    choices: [{ replicas: 1 }, { variant: 'fast', replicas: 3 }],
+    explanation: expect.arrayContaining([expect.stringMatching(/accurate.*needs 13 replicas, but maxReplicas is 8/)]),
+  });
+  const variants = {
+    quick: { command: 'quick', time: '20ms', constraints: [`node.id==${strong.id}`] },
+    slow: { command: 'slow', time: '80ms' },
+  };
+  propose(applyChainCommand, { spec: spec({ latency: '50ms' }, { variants }), start: false });
+  wait(6000);
+  strong.powerOff();
+  wait(5000);
+  expect([running(), status()]).toMatchObject([['decode', 'slow'], { ready: true, healthy: false }]);
+});
+
+test('lifecycle calls out of order are refused by name', () => {
+  const { propose, spec, run } = simulation('lifecycle');
+  const night = { chain: 'cam', session: 'night' };
+  expect(propose(initSessionCommand, night)).toMatch(/no chain cam/);
+  propose(applyChainCommand, { spec: spec(), start: false });
+  expect(propose(stopSessionCommand, night)).toMatch(/no session night/);
+  expect(propose(initSessionCommand, night)).toBe('');
+  expect(propose(initSessionCommand, night)).toMatch(/night exists/);
+  expect(propose(stopSessionCommand, night)).toMatch(/night is initialized/);
+  expect(propose(startSessionCommand, night)).toBe('');
+  expect(propose(startSessionCommand, night)).toMatch(/night is starting already/);
+  expect(propose(deleteSessionCommand, { ...night, force: false })).toMatch(/stop it first/);
+  expect(run({ handlers: { other: { command: 'x' } } })).toMatch(/cannot change while session night runs/);
+  expect(propose(stopSessionCommand, night)).toBe('');
+  expect(propose(deleteSessionCommand, { ...night, force: false })).toBe('');
+});
