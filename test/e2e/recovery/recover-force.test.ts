@@ -72,8 +72,9 @@ describe('three of five machines are lost', { timeout: 2 * LONG_MS }, () => {
       const { unaccounted } = await cluster.cluster(1);
       return unaccounted.length === 3 && gone.every((name) => unaccounted.includes(name));
     });
-    const why = await cluster.cli(1, ['why', 'sole']);
-    expect(why.stdout).toMatch(/recovered by force, and (node[345](, )?){3} may still run it/s);
+    await expect
+      .poll(async () => (await cluster.cli(1, ['why', 'sole'])).stdout, { timeout: LONG_MS, interval: 200 })
+      .toMatch(/recovered by force, and (node[345](, )?){3} may still run it/s);
     expect((await cluster.task(1, 'sole'))?.state).not.toBe('running');
     const one = await cluster.cli(2, ['cluster', 'recover', '--force', '--dead', 'node5']);
     expect([one.code, one.stdout]).toEqual([0, expect.stringContaining('noted')]);
