@@ -22,7 +22,9 @@ export function createEpochBar(): EpochBar {
       if (cluster === last) return false;
       const before = last;
       last = cluster;
-      if (cluster?.parents === undefined || cluster.unsettled !== undefined) return false;
+      if (cluster?.parents === undefined) return false;
+      // Waiting tasks name the machines that are not accounted for.
+      if (cluster.unsettled !== undefined) return true;
       if (before?.epochId === cluster.epochId && before.unsettled === undefined) return false;
       settledAt = now;
       return true;

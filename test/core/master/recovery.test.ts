@@ -44,6 +44,17 @@ function recovered(...dead: NodeId[]) {
 }
 const assigned = (said: readonly string[]): string[] => said.filter((word) => word.startsWith('assign'));
 
+test('the reason of a waiting task stops naming a machine once it is accounted for', () => {
+  const h = recovered();
+  const reason = () => h.master.waiting().get(taskId('t'))?.reason;
+  h.at(h.now + 60_000);
+  h.at(h.now + 60_000);
+  expect(reason()).toContain('node-B, node-C may still run it');
+  h.apply([account(B)]);
+  h.settle();
+  expect(reason()).toContain('and node-C may still run it');
+});
+
 test('machines of another epoch are given no vote: they would never answer', () => {
   const h = recovered();
   for (const id of [B, C]) h.status(id, 'alive', h.now);
