@@ -101,6 +101,11 @@ describe('input', () => {
     expect(await ok(1, 'ps', '-a')).not.toContain('once');
   });
 
+  it('rm needs no force for a task without replicas', async () => {
+    await ok(1, 'run', '--name', 'idle', '--replicas', '0', '--runtime', 'process', '--', 'true');
+    await ok(1, 'rm', 'idle');
+  });
+
   it('apply leaves alone a task whose id starts with the name; the API keeps numbers as typed', async () => {
     const body = '{"name":"nightly","command":["true"],"replicas":0,"env":{"V":1.10}}';
     await cluster().http(1, 'POST', '/v1/tasks?id=backup-2026', body);
