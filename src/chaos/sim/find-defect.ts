@@ -19,6 +19,7 @@ const GROUND: Partial<Record<Defect, Partial<CampaignOptions>>> = {
   'witness-works': { witness: true },
   'living-named-dead': { losses: true },
   'forget-submissions': { favour: ['majorityDown', 'blackout'] },
+  'clock-without-suspend': { favour: ['freeze'] },
   'never-thaws': { favour: ['switchOutage'] },
   'restart-thaws': { favour: ['agentDown'] },
   'torn-entry': { favour: ['crashInWrite'] },
