@@ -1,7 +1,10 @@
 import type { Endpoint } from '../dns/model.ts';
 
 export interface ProxyRoute {
+  /** Or strategy. */
   readonly task: string;
+  /** Route each HTTP request instead of each connection. */
+  readonly http?: boolean;
   readonly listen: Endpoint;
   /** Healthy replicas: these get new connections. */
   readonly backends: readonly Endpoint[];

@@ -1,0 +1,55 @@
+import { once } from 'node:events';
+import { connect, type Socket } from 'node:net';
+import { setTimeout as delay } from 'node:timers/promises';
+import { type Endpoint, formatEndpoint } from '../dns/model.ts';
+import type { ProxyRoute } from './model.ts';
+
+export const MAX_CONNECTIONS = 4096;
+const CONNECT_TIMEOUT_MS = 1000;
+/** How long a new connection waits for a replica: enough for the failover of an exclusive task. */
+export const BACKEND_WAIT_MS = 10_000;
+const RETRY_MS = 50;
+export const SOCKET_OPTIONS = { allowHalfOpen: true, noDelay: true, keepAlive: true, keepAliveInitialDelay: 30_000 };
+
+/** Tries the route's backends in turn, from number `first`. Undefined if none answers in time, or the client has left. */
+export async function connectToBackend(
+  route: () => ProxyRoute,
+  first: number,
+  client: Socket,
+): Promise<{ upstream: Socket; backend: string } | undefined> {
+  const deadline = performance.now() + BACKEND_WAIT_MS;
+  for (let attempt = 0; !client.destroyed && performance.now() < deadline; attempt++) {
+    const { backends } = route();
+    const backend = backends[(first + attempt) % backends.length];
+    const upstream = backend && (await dial(backend));
+    if (backend && upstream && !client.destroyed) return { upstream, backend: formatEndpoint(backend) };
+    if (upstream) reset(upstream);
+    if (attempt + 1 >= route().backends.length) await delay(RETRY_MS);
+  }
+  return undefined;
+}
+
+async function dial(backend: Endpoint): Promise<Socket | undefined> {
+  const socket = connect({ ...backend, ...SOCKET_OPTIONS }).on('error', () => {});
+  try {
+    await once(socket, 'connect', { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) });
+    return socket;
+  } catch {
+    socket.destroy();
+    return undefined;
+  }
+}
+
+/** Passes on a half-close as a half-close and an abort as an abort, so that a cut stream never looks complete. */
+export function relay(from: Socket, to: Socket): void {
+  from.pipe(to);
+  from.once('close', () => {
+    if (!from.readableEnded || !from.writableFinished) reset(to);
+  });
+}
+
+export function reset(socket: Socket): void {
+  // libuv refuses to reset a socket that is shutting down.
+  if (socket.destroyed || socket.writableEnded) socket.destroy();
+  else socket.resetAndDestroy();
+}
