@@ -49,12 +49,12 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     mounts,
     network,
     createPairingService(ctx),
-    new SidecarService(ctx),
+    new SidecarService(ctx, (chain) => chains.localEntry(chain)),
     createWebService(),
     createCodeService(ctx, backup, images),
   ];
   all.push(createRolloutService(ctx, images), createJobService(ctx), chains);
-  all.push(createStrategyService(ctx, { chains, backup, mounts, images }));
+  all.push(createStrategyService(ctx));
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
   return { images, hostAccess, backup, mounts, all: [hostAccess, ...all, secrets] };
 }

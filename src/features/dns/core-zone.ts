@@ -39,13 +39,15 @@ export interface Directory {
   readonly master: MachineEntry | undefined;
   readonly machines: readonly MachineEntry[];
   readonly tasks: readonly TaskEntry[];
+  /** Names that lead to a port of this machine, which passes connections on. */
+  readonly stableNames?: readonly { readonly name: string; readonly port: number; readonly machine: MachineEntry }[];
   readonly clients: Zone['clients'];
 }
 
 /** Tasks on their machine's network, which every container can reach. No real network can have this name. */
 const HOST_NETWORK = '(host)';
 
-export function buildZone({ domain, master, machines, tasks, clients }: Directory): Zone {
+export function buildZone({ domain, master, machines, tasks, stableNames = [], clients }: Directory): Zone {
   const local = new Set(clients.flatMap(([, names]) => names));
   const networks = new Map<string, ZoneRecord[]>([...local, HOST_NETWORK].map((name) => [name, []]));
   const external: ZoneRecord[] = [];
@@ -55,6 +57,14 @@ export function buildZone({ domain, master, machines, tasks, clients }: Director
     if (local.size === 0) continue;
     if (task.networks.length === 0) networks.get(HOST_NETWORK)?.push(...records);
     for (const { name, aliases } of task.networks) networks.get(name)?.push(...internalRecords(task, aliases));
+  }
+  for (const { name, port, machine } of stableNames) {
+    const records = [
+      address(name, machine.addresses.slice(0, 1)),
+      ...services(name, { container: port, host: port, protocol: 'tcp' }, port, name),
+    ];
+    external.push(...records);
+    networks.get(HOST_NETWORK)?.push(...records);
   }
   return {
     domain,

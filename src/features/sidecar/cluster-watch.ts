@@ -5,9 +5,11 @@ import type { NodeId, TaskId } from '../../model/ids.ts';
 import { isIngress, networkMode } from '../../model/task-network.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Directory, MachineEntry, TaskEntry } from '../dns/core-zone.ts';
-import { DNS_PORT, type DnsConfig, isLoopback } from '../dns/model.ts';
+import { DNS_PORT, type DnsConfig, type Endpoint, isLoopback } from '../dns/model.ts';
 import { type Service, serviceDirectory } from '../network/core/directory.ts';
 import { configOf, domainOf, machines, subnetOf } from '../network/core/records.ts';
+import type { ProxyRoute } from '../proxy/model.ts';
+import { hasStableNames, stableNames, type Target } from '../strategies/core/stable-names.ts';
 
 /** `master` keeps its address for this long without a leader, so that no lookup fails during an election. */
 const ELECTION_GRACE_MS = 10_000;
@@ -18,7 +20,12 @@ export interface ClusterSnapshot {
   readonly clientUpstreams: NonNullable<DnsConfig['clientUpstreams']>;
   /** Tasks outside the service network, whose ingress ports the kernel does not serve. */
   readonly proxied: readonly TaskEntry[];
+  /** The stable ports of strategies. */
+  readonly strategies: readonly (Omit<ProxyRoute, 'listen'> & { readonly port: number })[];
 }
+
+/** Opens this machine's entry to a chain, on loopback. */
+export type ChainEntry = (chain: string) => Promise<Endpoint>;
 
 /** Reads what DNS and the proxy need from this peer's records, facts and membership. */
 export class ClusterWatch {
@@ -26,12 +33,16 @@ export class ClusterWatch {
   readonly #clock: Clock;
   /** Local containers by address, from before their first fact. One for each slot. */
   readonly #started = new Map<string, { readonly taskId: TaskId; readonly slot: number }>();
+  readonly #openChain: ChainEntry;
+  /** Undefined while it is being opened. */
+  #chainEntries = new Map<string, Endpoint | undefined>();
   #master: { readonly id: NodeId; readonly seenAt: number } | undefined;
   #inputs: readonly unknown[] = [];
   #checkedIndex = -1;
   #services: readonly Service[] = [];
 
-  constructor(peer: Peer, clock: Clock) {
+  constructor(peer: Peer, clock: Clock, openChain: ChainEntry) {
+    this.#openChain = openChain;
     this.#peer = peer;
     this.#clock = clock;
   }
@@ -41,7 +52,11 @@ export class ClusterWatch {
     const state = this.#peer.state();
     if (state.applied === this.#checkedIndex) return false;
     this.#checkedIndex = state.applied;
-    return this.#bridge() !== undefined || [...state.tasks.values()].some(({ spec }) => spec.ports.some(isIngress));
+    return (
+      this.#bridge() !== undefined ||
+      hasStableNames(state) ||
+      [...state.tasks.values()].some(({ spec }) => spec.ports.some(isIngress))
+    );
   }
 
   /** Whether a restarted agent has heard of the master, and from every live machine that has replicas. */
@@ -92,12 +107,15 @@ export class ClusterWatch {
       .filter(({ spec }) => networkMode(spec) !== 'none')
       .map((service) => taskEntry(service, nodes));
     const clients = this.#clients(services);
+    const strategies = this.#strategies(services, nodes);
+    const machine = nodes.get(peer.self) ?? { name: '', addresses: [] };
     return {
       directory: {
         domain: domainOf(state),
         master: this.#master && nodes.get(this.#master.id),
         machines: [...nodes.values()],
         tasks,
+        stableNames: strategies.map(({ task: name, port }) => ({ name, port, machine })),
         clients: clients.map(([address, { networks }]) => [address, networks.map(({ name }) => name)]),
       },
       clientUpstreams: Object.fromEntries(
@@ -107,7 +125,39 @@ export class ClusterWatch {
       ),
       bridge: this.#bridge(),
       proxied: tasks.filter(({ vip }) => vip === undefined),
+      strategies,
     };
+  }
+
+  #strategies(services: readonly Service[], nodes: ReadonlyMap<NodeId, MachineEntry>): ClusterSnapshot['strategies'] {
+    const peer = this.#peer;
+    const known = this.#chainEntries;
+    this.#chainEntries = new Map();
+    const endpointOf = (target: Target): Endpoint | never[] => {
+      if ('node' in target) {
+        const [host] = nodes.get(target.node)?.addresses ?? [];
+        return host === undefined ? [] : { host, port: target.port };
+      }
+      if (!known.has(target.chain)) void this.#openEntry(target.chain);
+      this.#chainEntries.set(target.chain, known.get(target.chain));
+      return known.get(target.chain) ?? [];
+    };
+    const isAlive = (node: NodeId): boolean => peer.members().get(node)?.status !== 'dead';
+    return stableNames({ state: peer.state(), facts: peer.facts(), isAlive }, services).map((one) => ({
+      task: one.name,
+      port: one.port,
+      http: one.protocol === 'http',
+      backends: one.ready.flatMap(endpointOf),
+      draining: one.draining.flatMap(endpointOf),
+    }));
+  }
+
+  /** After a failure, the next change tries again. */
+  async #openEntry(chain: string): Promise<void> {
+    const entry = await this.#openChain(chain).catch(() => undefined);
+    if (entry === undefined) return void this.#chainEntries.delete(chain);
+    this.#chainEntries.set(chain, entry);
+    this.#inputs = [];
   }
 
   #bridge(): DnsConfig['bridge'] {

@@ -5,6 +5,7 @@ import { readProcStat } from '../../adapters/process/proc-fs.ts';
 import { VERSION } from '../../model/version.ts';
 import { Resolver } from '../dns/resolver.ts';
 import { listenDns } from '../dns/server.ts';
+import type { ProxyRoute } from '../proxy/model.ts';
 import { listenProxy } from '../proxy/tcp-proxy.ts';
 import { createListenerSet } from './listeners.ts';
 import type { SidecarRequest, SidecarStatus } from './model.ts';
@@ -26,7 +27,9 @@ let resolver: Resolver;
 let queue = Promise.resolve();
 let supervisedAt = performance.now();
 const syncDns = createListenerSet(({ listen }) => listenDns(listen, resolver));
-const syncProxy = createListenerSet(listenProxy);
+const syncProxy = createListenerSet(async (route: ProxyRoute) =>
+  route.http ? (await import('../proxy/http-proxy.ts')).listenHttpProxy(route) : listenProxy(route),
+);
 
 function reconcile(): void {
   queue = queue.then(async () => {

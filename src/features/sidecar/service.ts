@@ -8,7 +8,7 @@ import { dnsRoutes } from '../dns/routes.ts';
 import { parseDnsSettings } from '../dns/settings.ts';
 import { vipOf } from '../network/core/records.ts';
 import { proxyRoutes, withFreePorts } from '../proxy/core.ts';
-import { ClusterWatch } from './cluster-watch.ts';
+import { type ChainEntry, ClusterWatch } from './cluster-watch.ts';
 import { SidecarLink } from './link.ts';
 import type { ListenerStatus, SidecarConfig, SidecarStatus } from './model.ts';
 
@@ -38,7 +38,7 @@ export class SidecarService implements FeatureService {
   #poll: NodeJS.Timeout | undefined;
   #report: NodeJS.Timeout | undefined;
 
-  constructor(ctx: FeatureContext) {
+  constructor(ctx: FeatureContext, openChain: ChainEntry) {
     const { dns, listen } = ctx.settings;
     this.#ctx = ctx;
     this.#dns = parseDnsSettings(dns);
@@ -46,7 +46,7 @@ export class SidecarService implements FeatureService {
     const port = dns.port || (listen.includes('/ip4/0.0.0.0/tcp/7420') ? DEFAULT_DNS_PORT : 0);
     this.#loopback = { host: '127.0.0.1', port };
     this.#isWanted = port !== 0 || dns.listen.length > 0;
-    this.#watch = new ClusterWatch(ctx.driver.peer, ctx.clock);
+    this.#watch = new ClusterWatch(ctx.driver.peer, ctx.clock, openChain);
     this.#link = new SidecarLink(join(ctx.dataDir, 'net.sock'), ctx.log, (status) => {
       this.#status = status;
       this.#report ??= setTimeout(() => this.#reportProblems(), BIND_GRACE_MS).unref();
@@ -84,7 +84,7 @@ export class SidecarService implements FeatureService {
     this.#catchUpUntil = 0;
     this.#isWanted ||= this.#watch.needsSidecar();
     if (!this.#isWanted || !this.#watch.hasChanged()) return;
-    const { directory, bridge, proxied, clientUpstreams } = this.#watch.read();
+    const { directory, bridge, proxied, strategies, clientUpstreams } = this.#watch.read();
     const listen = [this.#loopback, ...this.#dns.listen, ...(bridge ? [{ host: bridge.gateway, port: DNS_PORT }] : [])];
     // A peer that listens on loopback only must not open a port to the LAN.
     const hosts = this.#ctx.settings.listen.map((address) => address.split('/')[2] ?? '');
@@ -98,7 +98,10 @@ export class SidecarService implements FeatureService {
         ...(this.#ctx.settings.dns.forward && { clientUpstreams }),
         ...(bridge ? { bridge } : {}),
       },
-      proxy: proxyRoutes(proxied, proxyHost),
+      proxy: [
+        ...proxyRoutes(proxied, proxyHost),
+        ...strategies.map(({ port, ...route }) => ({ ...route, listen: { host: proxyHost, port } })),
+      ],
     };
     this.#link.configure(this.#config, this.#supervisorPid);
   }

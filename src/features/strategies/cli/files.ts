@@ -1,0 +1,58 @@
+import { dirname, resolve } from 'node:path';
+import type { TSchema } from 'typebox';
+import { readTextFile, readTextStream } from '../../../adapters/host/text-file.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { isRecord } from '../../../model/schema-check.ts';
+import { readSource, type SourceDocument } from '../../../model/yaml-source.ts';
+import { ChainDocument } from '../../chains/model/document-schema.ts';
+
+export interface FileDocument extends SourceDocument {
+  readonly file: string;
+}
+
+/** The documents of a file (`-`: standard input), for the peer to check. */
+export async function readDocuments(path: string, schema: TSchema): Promise<FileDocument[]> {
+  const file = path === '-' ? 'standard input' : path;
+  const read = readSource(
+    path === '-' ? await readTextStream(process.stdin, file) : readTextFile(path),
+    'yaml',
+    schema,
+  );
+  if (!read.ok)
+    throw new TaskOrgError('invalid_input', `${file} is not valid YAML or JSON`, {
+      details: read.errors.map(({ line, column, message }) => ({ path: `${file}:${line}:${column}`, message })),
+    });
+  if (read.documents.length === 0) throw new TaskOrgError('invalid_input', `${file} is empty`);
+  return read.documents.map((document) => ({ ...document, file }));
+}
+
+export async function readDocument(path: string, schema: TSchema): Promise<FileDocument> {
+  const [first, ...others] = await readDocuments(path, schema);
+  if (first !== undefined && others.length === 0) return first;
+  throw new TaskOrgError(
+    'invalid_input',
+    `${path} holds ${others.length + 1} documents; put each in a file of its own`,
+  );
+}
+
+/** Replaces a path under `compose` or `chain` by that file's content. Paths are relative to the document. */
+export async function withIncludes({ value, file }: FileDocument): Promise<unknown> {
+  if (!isRecord(value)) return value;
+  const { compose, chain } = value;
+  const beside = (path: string): string => resolve(dirname(file), path);
+  return {
+    ...value,
+    ...(typeof compose === 'string' && !/[\n{]/.test(compose) && { compose: readTextFile(beside(compose)) }),
+    ...(typeof chain === 'string' && { chain: (await readDocument(beside(chain), ChainDocument)).value }),
+  };
+}
+
+/** Adds the file and line to each field that the peer refuses. */
+export function located(error: unknown, { file, lineOf }: FileDocument, isOwn = (_path: string) => true): never {
+  if (!(error instanceof TaskOrgError) || error.details.length === 0) throw error;
+  const details = error.details.map(({ path, message }) => ({
+    path,
+    message: isOwn(path) && !path.startsWith('compose (') ? `${message} (${file}:${lineOf(path)})` : message,
+  }));
+  throw new TaskOrgError(error.code, error.message, { details, ...(error.hint && { hint: error.hint }) });
+}

@@ -1,0 +1,41 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { whole } from '../../../terminal/command.ts';
+import { showProgress } from '../../../terminal/progress.ts';
+
+const POLL_MS = 100;
+
+export interface WaitOptions {
+  readonly detach?: boolean;
+  readonly waitTimeout: number;
+}
+
+export const waitOptions = (command: Command): Command =>
+  command
+    .option('-d, --detach', 'return at once')
+    .option('--wait-timeout <seconds>', 'stop waiting after this long', whole(1, 86_400), 300);
+
+/** Shows each new text of `pending` until it returns undefined. Giving up leaves the order in force. */
+export async function waitFor(
+  { detach, waitTimeout }: WaitOptions,
+  hint: string,
+  pending: () => Promise<{ readonly text: string; readonly failed?: boolean } | undefined>,
+): Promise<void> {
+  if (detach) return;
+  const progress = showProgress(false);
+  const deadline = performance.now() + waitTimeout * 1000;
+  try {
+    for (let shown = ''; ; await delay(POLL_MS)) {
+      const status = await pending();
+      if (status === undefined) return;
+      if (status.failed) throw new TaskOrgError('runtime_failed', status.text, { hint });
+      if (performance.now() > deadline)
+        throw new TaskOrgError('timeout', `not done after ${waitTimeout} s: ${status.text}`, { hint });
+      if (status.text !== shown) progress.step(status.text);
+      shown = status.text;
+    }
+  } finally {
+    progress.end();
+  }
+}

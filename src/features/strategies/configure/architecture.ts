@@ -1,0 +1,89 @@
+import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
+import { checkValue, joinPath, MAX_ISSUES } from '../../../model/schema-check.ts';
+import { coerceValue } from '../../../model/schema-coerce.ts';
+import { didYouMean } from '../../../model/suggest.ts';
+import { ArchitectureDocument, ArchitectureOutline, type ParameterValues } from '../model/documents.ts';
+import { STRATEGY_LIMITS } from '../model/limits.ts';
+import { mapTexts } from '../model/template.ts';
+import { type Draft, draftArchitecture } from './draft.ts';
+import { linkDraft, type Surroundings } from './link.ts';
+
+export function throwIssues(what: string, issues: readonly FieldIssue[]): void {
+  if (issues.length === 0) return;
+  throw new TaskOrgError('invalid_input', `${what} is not as expected`, {
+    details: issues.slice(0, MAX_ISSUES),
+    hint: 'nothing was changed; fix the fields and try again',
+  });
+}
+
+function kindIssues(document: ArchitectureDocument): FieldIssue[] {
+  const kinds = (['tasks', 'compose', 'chain'] as const).filter((kind) => document[kind] !== undefined);
+  const conditions: [isWrong: boolean, path: string, message: string][] = [
+    [kinds.length !== 1, '', `expected one of tasks, compose and chain, found ${kinds.join(' and ') || 'none'}`],
+    [document.services !== undefined && !kinds.includes('compose'), 'services', 'needs a Compose file under compose'],
+    [
+      document.endpoint !== undefined && kinds.includes('chain'),
+      'endpoint',
+      'a chain is its own endpoint; leave it out',
+    ],
+    [
+      Object.keys(document.parameters ?? {}).length > STRATEGY_LIMITS.parameters,
+      'parameters',
+      `expected at most ${STRATEGY_LIMITS.parameters}`,
+    ],
+    [
+      Buffer.byteLength(JSON.stringify(document)) > STRATEGY_LIMITS.documentBytes,
+      '',
+      `is larger than ${STRATEGY_LIMITS.documentBytes / 1024} KiB; put files into a data set`,
+    ],
+  ];
+  return conditions.flatMap(([isWrong, path, message]) => (isWrong ? { path, message } : []));
+}
+
+/** Checks everything that does not depend on a required parameter. Throws invalid_input. */
+export function readArchitecture(input: unknown): { document: ArchitectureDocument; warnings: string[] } {
+  const document = coerceValue(ArchitectureDocument, input) as ArchitectureDocument;
+  throwIssues('the architecture', checkValue(ArchitectureOutline, document));
+  const what = `architecture ${document.name}`;
+  throwIssues(what, kindIssues(document));
+  const parameters = Object.entries(document.parameters ?? {});
+  const required = parameters.filter(([, value]) => value === null).map(([name]) => name);
+  const usesRequired = (text: string): boolean => required.some((name) => new RegExp(`\\$\\{?${name}\\b`).test(text));
+  const open: string[] = [];
+  mapTexts(document, '', (text, path) => (usesRequired(text) ? String(open.push(path)) : text));
+  const issues: FieldIssue[] = [];
+  const values = new Map(parameters.map(([name, value]) => [name, String(value ?? 1)]));
+  const draft = draftArchitecture(document, document.name, values, issues);
+  if (issues.length === 0) linkDraft(draft, { auxiliaries: undefined, hasServiceNetwork: false }, issues);
+  const isCertain = ({ path, message }: FieldIssue): boolean =>
+    /is not a (parameter|reference)|there is no entity/.test(message) ||
+    !open.some((one) => path.startsWith(one) || one.startsWith(`${path}[`));
+  throwIssues(what, issues.filter(isCertain));
+  return { document, warnings: draft.warnings };
+}
+
+/** Fills in the parameters and resolves the references. Throws invalid_input. `at`: where the values were given. */
+export function configureDraft(
+  document: ArchitectureDocument,
+  { name, given, at }: { readonly name: string; readonly given: ParameterValues; readonly at: string },
+  around: Surroundings,
+): Draft {
+  const declared = new Map(Object.entries(document.parameters ?? {}));
+  const values = new Map([...declared, ...Object.entries(given)]);
+  const issues = [...values].flatMap(([key, value]): FieldIssue[] => {
+    const path = joinPath(at, key);
+    if (!declared.has(key))
+      return [{ path, message: `${document.name} has no such parameter${didYouMean(key, declared.keys())}` }];
+    return value === null ? [{ path, message: `is required by ${document.name}; give it a value` }] : [];
+  });
+  throwIssues(`the configuration of ${name}`, issues);
+  const draft = draftArchitecture(
+    document,
+    name,
+    new Map([...values].map(([key, value]) => [key, String(value)])),
+    issues,
+  );
+  if (issues.length === 0) linkDraft(draft, around, issues);
+  throwIssues(`architecture ${document.name}, configured as ${name},`, issues);
+  return draft;
+}

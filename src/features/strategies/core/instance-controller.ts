@@ -1,0 +1,107 @@
+import { termsOf } from '../../../core/lease/terms.ts';
+import { lastHolder } from '../../../core/state/state.ts';
+import type { Command, CommandMeta } from '../../../model/commands.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
+import { stackTasks } from '../../compose/model.ts';
+import { machines } from '../../network/core/records.ts';
+import { configurations, type Instance, instances, isUp, type Reference } from '../model/records.ts';
+import { referenceKey } from '../model/template.ts';
+import { readyReplicas } from './health.ts';
+import { bindValues, windDown } from './instance-commands.ts';
+import { configurationOf, type Outlook } from './mapping.ts';
+import type { Timers } from './timers.ts';
+
+// What the master does for every instance: it resolves references while the instance is deployed, and carries out its undeployment.
+
+/** A last backup gets this long beyond the stop grace, as in `compose down`. */
+const LAST_BACKUP_MS = 150_000;
+
+function machineAddress({ state, facts }: Outlook, node: NodeId): string | undefined {
+  const all = (facts.get(node)?.addresses ?? []).flatMap((address) => /^\/ip4\/([^/]+)/.exec(address)?.[1] ?? []);
+  return machines.get(state, node)?.address ?? all.find((ip) => !ip.startsWith('127.')) ?? all[0];
+}
+
+/** The port of its machine on which a replica answers. A container on the host's network publishes none. */
+export const machinePort = (
+  spec: Pick<TaskSpec, 'ports'>,
+  bound: readonly TaskSpec['ports'][number][],
+  port: number,
+): number | undefined =>
+  spec.ports.length === 0 ? port : bound.find((one) => one.container === port && one.protocol === 'tcp')?.host;
+
+/** An address stays the same for as long as that replica is ready. */
+function resolve(outlook: Outlook, { instance, entity, port }: Reference, before: string | undefined) {
+  if (port === null) {
+    const { outputs = {} } = instances.get(outlook.state, instance) ?? {};
+    return Object.hasOwn(outputs, entity) ? outputs[entity] : undefined;
+  }
+  const target = configurations.get(outlook.state, instance)?.entities.find(({ name }) => name === entity);
+  if (target === undefined) return undefined;
+  const addresses = readyReplicas(outlook, target).flatMap(({ node, fact }) => {
+    const [host, bound] = [machineAddress(outlook, node), machinePort(target.spec, fact.ports, port)];
+    return host && bound ? `${host}:${bound}` : [];
+  });
+  return addresses.find((address) => address === before) ?? addresses[0];
+}
+
+function changedValues(outlook: Outlook, instance: Instance): Record<string, string> {
+  const references = configurationOf(outlook.state, instance.name).entities.flatMap((entity) => entity.references);
+  return Object.fromEntries(
+    references.flatMap((reference) => {
+      const key = referenceKey(reference);
+      const value = resolve(outlook, reference, instance.values[key]);
+      return value === undefined || value === instance.values[key] ? [] : [[key, value]];
+    }),
+  );
+}
+
+const hasReplicas = (outlook: Outlook, { id }: TaskRecord): boolean =>
+  [...outlook.facts].some(
+    ([node, { copies }]) =>
+      copies.some(({ taskId, state }) => taskId === id && state !== 'finished' && state !== 'failed') &&
+      outlook.condition(node).kind !== 'lost',
+  );
+
+/** The tasks to stop next, dependents first; none when all can be removed; undefined while there is something to wait for. */
+function nextToStop(outlook: Outlook, instance: Instance, timers: Timers): string[] | undefined {
+  const { state } = outlook;
+  const { entities, chain } = configurationOf(state, instance.name);
+  const tasks = chain ? [] : stackTasks(state, instance.name);
+  const isStopping = (task: TaskRecord): boolean =>
+    task.desired === 'stopped' &&
+    hasReplicas(outlook, task) &&
+    !timers.passed(`stopping ${task.id}`, task.spec.stopGraceMs + LAST_BACKUP_MS);
+  if (!timers.passed('drain', instance.drainMs) || tasks.filter(isStopping).length > 0) return undefined;
+  const running = tasks.filter(({ desired }) => desired === 'running').map(({ spec }) => spec);
+  const needs = (spec: TaskSpec, other: TaskSpec): boolean =>
+    spec.group === other.name ||
+    spec.dependsOn?.some(({ task }) => task === other.name) === true ||
+    (entities.find((entity) => entity.spec.name === spec.name)?.references ?? []).some(
+      ({ instance: owner, entity }) =>
+        owner === instance.name && entities.some((one) => one.name === entity && one.spec.name === other.name),
+    );
+  const free = running.filter((spec) => !running.some((other) => needs(other, spec)));
+  if (running.length > 0) return (free.length > 0 ? free : running).map(({ name }) => name);
+  // A task of the same name would not wait for the lease of a removed one, so it must have run out by now.
+  const isUnconfirmed = (task: TaskRecord): boolean =>
+    isExclusive(task.spec) &&
+    task.slots.some((slot) => {
+      const holder = lastHolder(task, slot);
+      if (holder !== undefined) return outlook.condition(holder).kind !== 'ok';
+      return slot.generation.g > 0 && [...state.peers.keys()].some((node) => outlook.condition(node).kind !== 'ok');
+    });
+  const fenceMs = tasks.filter(isUnconfirmed).map(({ spec }) => spec.stopGraceMs + 2 * termsOf(state.cluster).leaseMs);
+  return timers.passed('fence', Math.max(0, ...fenceMs)) ? [] : undefined;
+}
+
+export function instanceStep(outlook: Outlook, instance: Instance, timers: Timers, meta: CommandMeta): Command[] {
+  const { name, deployment } = instance;
+  if (isUp(instance)) {
+    const values = changedValues(outlook, instance);
+    return Object.keys(values).length === 0 ? [] : [bindValues.create(meta, { name, deployment, values })];
+  }
+  const stop = instance.state === 'undeploying' ? nextToStop(outlook, instance, timers) : undefined;
+  return stop === undefined ? [] : [windDown.create(meta, { name, deployment, stop })];
+}

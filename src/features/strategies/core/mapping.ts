@@ -1,0 +1,204 @@
+import { createFleet, conditionOf, type Condition } from '../../../core/master/fleet.ts';
+import { placeOnCluster } from '../../../core/master/place-on-cluster.ts';
+import { slotText } from '../../../core/lease/keys.ts';
+import type { ControllerContext } from '../../../core/peer/controllers.ts';
+import type { PlacementRequest } from '../../../core/scheduling/types.ts';
+import { DEFAULT_MEMBERSHIP_CONFIG } from '../../../core/membership/types.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { formatBytes } from '../../../model/human-units.ts';
+import type { MonoMs, NodeId } from '../../../model/ids.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { checkChain } from '../../chains/core/commands.ts';
+import { sessionOf, tasksOfSession } from '../../chains/core/records.ts';
+import { canPlaceChain } from '../../chains/core/status.ts';
+import type { ChainSpec } from '../../chains/model/chain.ts';
+import { planDeployment } from '../../compose/core/plan.ts';
+import { stackTasks } from '../../compose/model.ts';
+import {
+  type Configuration,
+  configurations,
+  consumersOf,
+  type Entity,
+  type Instance,
+  instances,
+  WHOLE_CHAIN,
+} from '../model/records.ts';
+
+// Dry runs of the cluster's scheduler: whether an architecture fits, and where.
+
+/** The cluster as one peer sees it. */
+export interface Outlook extends Pick<ControllerContext, 'state' | 'facts' | 'wall'> {
+  condition(node: NodeId): Condition;
+}
+
+/** `since`: when this peer began to watch. A machine that it has not heard of counts as lost some time after that. */
+export const outlookOf = (
+  ctx: Pick<ControllerContext, 'self' | 'state' | 'facts' | 'members' | 'wall'>,
+  since: MonoMs,
+  now: MonoMs,
+): Outlook => ({
+  state: ctx.state,
+  facts: ctx.facts,
+  wall: ctx.wall,
+  condition: (node) => conditionOf(node, ctx.self, ctx, since, now, DEFAULT_MEMBERSHIP_CONFIG.agentDownMs),
+});
+
+export const nodeName = (state: ClusterState, node: NodeId): string => state.peers.get(node)?.name ?? node;
+
+/** The two records of an instance, which are created and removed together. */
+export const instanceOf = (state: ClusterState, name: string): Instance => instances.get(state, name) as Instance;
+export const configurationOf = (state: ClusterState, name: string): Configuration =>
+  configurations.get(state, name) as Configuration;
+
+export const tasksOf = (state: ClusterState, name: string): TaskRecord[] =>
+  configurations.get(state, name)?.chain ? tasksOfSession(state, sessionOf(state, name)) : stackTasks(state, name);
+
+/** Of a task's 32 constraints, its document may use 16 and the association 8. A chain adds one. */
+export const OWN_CONSTRAINTS = 16;
+const STORAGE_CONSTRAINTS = 7;
+
+/** More constraints, by entity. */
+export type StorageConstraints = Record<string, string[]>;
+
+function freeBytes({ facts }: Outlook, node: NodeId): number {
+  const machine = facts.get(node);
+  return machine === undefined ? 0 : machine.resources.diskBytes - machine.load.diskUsedBytes;
+}
+
+/** By entity. What has been deployed may have used its space up since, so it needs none. */
+function storageNeeds(state: ClusterState, name: string): Map<string, number> {
+  const { state: phase } = instanceOf(state, name);
+  const waiting = consumersOf(configurationOf(state, name)).filter(
+    (one) => phase !== 'serving' && (phase !== 'deployed' || one.phase === 'serve'),
+  );
+  return new Map(waiting.map((one) => [one.name, one.storageBytes]));
+}
+
+/** The scheduler does not count disk space, so machines that lack it are excluded by name. If many do, the emptiest is chosen. */
+export function storageConstraints(outlook: Outlook, name: string): StorageConstraints {
+  const { state } = outlook;
+  const machines = [...state.peers.keys()].sort((a, b) => freeBytes(outlook, b) - freeBytes(outlook, a));
+  const entries = [...storageNeeds(state, name)].flatMap(([entity, storageBytes]) => {
+    const lacking = machines.filter((node) => outlook.facts.has(node) && freeBytes(outlook, node) < storageBytes);
+    if (storageBytes === 0 || lacking.length === 0) return [];
+    const constraints =
+      lacking.length <= STORAGE_CONSTRAINTS
+        ? lacking.map((node) => `node.name!=${nodeName(state, node)}`)
+        : [`node.name==${nodeName(state, machines[0] as NodeId)}`];
+    return [[entity, constraints.sort()] as const];
+  });
+  return Object.fromEntries(entries);
+}
+
+/** The task of an entity, without its data. */
+export const placedSpec = (
+  { name, spec }: Pick<Entity, 'name' | 'spec'>,
+  instance: Instance,
+  storage: StorageConstraints,
+): TaskSpec => ({
+  ...spec,
+  constraints: [
+    ...spec.constraints,
+    ...instance.constraints,
+    ...(Object.hasOwn(storage, name) ? (storage[name] ?? []) : []),
+  ],
+});
+
+export const mapVariants = (spec: ChainSpec, map: (task: TaskSpec) => TaskSpec): ChainSpec => ({
+  ...spec,
+  handlers: spec.handlers.map((handler) => ({
+    ...handler,
+    variants: handler.variants.map((variant) => ({ ...variant, task: map(variant.task) })),
+  })),
+});
+
+export interface Placed {
+  readonly entity: string;
+  readonly slot: number;
+  /** Null: it fits nowhere, for `reason`. */
+  readonly node: NodeId | null;
+  readonly reason: string;
+}
+
+interface Replica {
+  readonly entity: string;
+  readonly slot: number;
+  readonly spec: TaskSpec;
+}
+
+/** Places replicas on the machines in reach, as if the instances in `without` were gone. */
+export function tryPlacing(outlook: Outlook, replicas: readonly Replica[], without: readonly string[] = []): Placed[] {
+  const { state } = outlook;
+  const fleet = createFleet();
+  const gone = new Set(without.flatMap((name) => tasksOf(state, name)).map(({ id }) => id));
+  for (const [node, slots] of state.assignments)
+    for (const ref of slots.values())
+      if (!gone.has(ref.taskId)) fleet.hold(slotText(ref), node, state.tasks.get(ref.taskId), false);
+  const owners = new Set(replicas.map(({ spec }) => spec.group));
+  const requests = replicas.map(({ spec, slot }): PlacementRequest => {
+    const group = spec.group ?? (owners.has(spec.name) ? spec.name : undefined);
+    const taskId = state.taskNames.get(spec.name) ?? spec.name;
+    return { taskId, slot, spec, avoid: new Map(), ...(group && { group: { id: group, colocate: true } }) };
+  });
+  const isReachable = (node: NodeId): boolean => outlook.condition(node).kind === 'ok';
+  const placed = placeOnCluster(outlook, requests, { fleet, isReachable });
+  return replicas.map(({ entity, slot }, i) => {
+    const placement = placed.get(`${requests[i]?.taskId}.${slot}`);
+    return { entity, slot, node: placement?.ok ? placement.node : null, reason: placement?.reason ?? '' };
+  });
+}
+
+function placeChain(outlook: Outlook, spec: ChainSpec, without: readonly string[]): Placed[] {
+  const isAlive = (node: NodeId): boolean => outlook.condition(node).kind === 'ok';
+  const gone = without.flatMap((name) => tasksOf(outlook.state, name)).map(({ id }) => id);
+  const plan = canPlaceChain({ ...outlook, isAlive }, spec, gone);
+  if (!plan.ok) return [{ entity: WHOLE_CHAIN, slot: 0, node: null, reason: plan.reason }];
+  return spec.handlers.map(({ name }, i) => ({ entity: name, slot: 0, node: plan.nodes[i] ?? null, reason: '' }));
+}
+
+/** Where every replica of both phases would run if the instance were deployed now. */
+export function planMapping(outlook: Outlook, name: string, without: readonly string[] = []): Placed[] {
+  const { state } = outlook;
+  const { entities, chain } = configurationOf(state, name);
+  const needs = storageNeeds(state, name);
+  const storage = storageConstraints(outlook, name);
+  const replicas = entities.flatMap((entity) => {
+    const spec = placedSpec(entity, instanceOf(state, name), storage);
+    return Array.from({ length: spec.replicas }, (_, slot) => ({ entity: entity.name, slot, spec }));
+  });
+  const most = Math.max(
+    0,
+    ...[...state.peers.keys()].map((node) => (outlook.condition(node).kind === 'ok' ? freeBytes(outlook, node) : 0)),
+  );
+  const constrained = (spec: TaskSpec) => placedSpec({ name: WHOLE_CHAIN, spec }, instanceOf(state, name), storage);
+  const all = chain
+    ? placeChain(outlook, mapVariants(chain.spec, constrained), without)
+    : tryPlacing(outlook, replicas, [name, ...without]);
+  return all.map((placed) => {
+    const wanted = needs.get(chain ? WHOLE_CHAIN : placed.entity) ?? 0;
+    if (wanted <= most) return placed;
+    return {
+      ...placed,
+      node: null,
+      reason: `needs ${formatBytes(wanted)} of storage, ${formatBytes(most)} free at most`,
+    };
+  });
+}
+
+/** Why the instance cannot be deployed now, or undefined. `without`: instances that would be undeployed first. */
+export function whyUnfit(outlook: Outlook, name: string, without: readonly string[] = []): string | undefined {
+  const unplaced = planMapping(outlook, name, without).find(({ node }) => node === null);
+  if (unplaced !== undefined) return `${unplaced.entity}: ${unplaced.reason}`;
+  let { state } = outlook;
+  const { entities, chain } = configurationOf(state, name);
+  if (chain !== null) return checkChain(state, chain.spec)?.reason;
+  const specs = entities.map(({ spec }) => spec);
+  if (without.length > 0) {
+    const tasks = new Map(state.tasks);
+    for (const { id } of without.flatMap((other) => tasksOf(outlook.state, other))) tasks.delete(id);
+    state = { ...state, tasks };
+  }
+  const plan = planDeployment(state, { name, specs });
+  return plan.ok ? undefined : plan.reason;
+}

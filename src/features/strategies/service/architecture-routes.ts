@@ -1,0 +1,206 @@
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { documentBody, errors, query } from '../../../services/api/openapi.ts';
+import { listOf } from '../../../services/api/schemas.ts';
+import { addData, instancesOf, removeArchitecture, removeData } from '../core/architecture-commands.ts';
+import { problemsOf } from '../core/health.ts';
+import { associateInstance, endInstance, lifecycleRefusal, startInstance } from '../core/instance-commands.ts';
+import { missingData } from '../core/lifecycle.ts';
+import { instanceOf, storageConstraints, whyUnfit } from '../core/mapping.ts';
+import { ArchitectureDocument, InstanceName, Name } from '../model/documents.ts';
+import { architectures, dataSets, type Phase, sorted } from '../model/records.ts';
+import {
+  ArchitectureView,
+  AssociateRequest,
+  ConfigureRequest,
+  DataRequest,
+  InstanceView,
+  PhaseRequest,
+} from '../schemas.ts';
+import {
+  commit,
+  current,
+  findArchitecture,
+  findInstance,
+  listing,
+  OPERATOR,
+  outlookNow,
+  readConstraints,
+  Removed,
+  removeStoredValues,
+  VIEWER,
+} from './requests.ts';
+import { viewArchitecture, viewInstance } from './views.ts';
+
+type Named = { Params: { name: string } };
+type DataParams = { Params: { name: string; set: string } };
+
+export function architectureRoutes(app: FastifyInstance, api: ApiContext): void {
+  const state = () => api.driver.peer.state();
+  const view = (name: string): ArchitectureView => viewArchitecture(state(), findArchitecture(state(), name));
+  const params = Type.Object({ name: Name });
+  const response = { 200: ArchitectureView, ...errors };
+  app.get(
+    '/architectures',
+    { ...VIEWER, schema: { summary: 'List architectures', response: { 200: listOf(ArchitectureView), ...errors } } },
+    () =>
+      listing(
+        api,
+        sorted(architectures.all(state())).map(({ name }) => view(name)),
+      ),
+  );
+  app.get<Named>(
+    '/architectures/:name',
+    { ...VIEWER, schema: { summary: 'Show an architecture', params, response } },
+    ({ params: { name } }) => view(name),
+  );
+  app.post(
+    '/architectures',
+    {
+      ...OPERATOR,
+      schema: { summary: 'Add or replace an architecture', body: documentBody(ArchitectureDocument), response },
+    },
+    async ({ body }) => {
+      const { name, warnings } = await (await import('./configure.ts')).add(api, body);
+      return { ...view(name), warnings };
+    },
+  );
+  const querystring = query({ data: Type.Optional(Type.Boolean({ description: 'also delete its data sets' })) });
+  app.delete<Named & { Querystring: { data?: boolean } }>(
+    '/architectures/:name',
+    {
+      ...OPERATOR,
+      schema: {
+        summary: 'Remove an architecture and its instances',
+        params,
+        querystring,
+        response: { 200: Removed, ...errors },
+      },
+    },
+    async ({ params: { name }, query: { data = false } }) => {
+      findArchitecture(await current(api), name);
+      const owned = instancesOf(state(), name).map((instance) => instance.name);
+      await commit(api, `architecture ${name}`, removeArchitecture, { name, data });
+      await removeStoredValues(api, owned);
+      return { name };
+    },
+  );
+  const ofSet = Type.Object({ name: Name, set: Name });
+  app.put<DataParams & { Body: DataRequest }>(
+    '/architectures/:name/data/:set',
+    {
+      ...OPERATOR,
+      schema: { summary: 'Name uploaded files as a data set', params: ofSet, body: DataRequest, response },
+    },
+    async ({ params: { name, set }, body }) => {
+      if (Object.keys(body).length === 0) throw new TaskOrgError('invalid_input', 'expected deploy, serve or both');
+      await commit(api, `data set ${set}`, addData, { architecture: name, name: set, ...body });
+      return view(name);
+    },
+  );
+  app.delete<DataParams>(
+    '/architectures/:name/data/:set',
+    { ...OPERATOR, schema: { summary: 'Delete a data set', params: ofSet, response } },
+    async ({ params: { name, set } }) => {
+      if (dataSets.get(await current(api), `${name}.${set}`) === undefined)
+        throw new TaskOrgError('not_found', `architecture ${name} has no data set ${set}`, {
+          hint: 'task-org architecture data ls lists them',
+        });
+      await commit(api, `data set ${set}`, removeData, { architecture: name, name: set });
+      return view(name);
+    },
+  );
+}
+
+/** Everything that would keep the phase from starting is refused here, by name. */
+async function start(api: ApiContext, name: string, phase: Phase, request: PhaseRequest): Promise<void> {
+  const state = await current(api);
+  const refusal = lifecycleRefusal(state, name, phase);
+  if (refusal !== undefined)
+    throw new TaskOrgError(refusal.code === 'not_found' ? 'not_found' : 'refused', refusal.reason);
+  const data = request.data ?? instanceOf(state, name).data;
+  const outlook = outlookNow(api);
+  const [problem] = phase === 'serve' ? problemsOf(outlook, name) : [];
+  const obstacle = missingData(state, name, data, [phase]) ?? problem?.text ?? whyUnfit(outlook, name);
+  if (obstacle !== undefined)
+    throw new TaskOrgError('refused', `cannot ${phase} ${name}: ${obstacle}`, {
+      hint: `task-org architecture ${problem ? 'status' : 'mapping'} ${name}`,
+    });
+  await commit(api, `instance ${name}`, startInstance, {
+    name,
+    phase,
+    data,
+    storage: storageConstraints(outlook, name),
+  });
+}
+
+export function instanceRoutes(app: FastifyInstance, api: ApiContext): void {
+  const view = (name: string): InstanceView =>
+    viewInstance(outlookNow(api), findInstance(api.driver.peer.state(), name).name);
+  const params = Type.Object({ name: InstanceName });
+  const response = { 200: InstanceView, ...errors };
+  const route = '/architecture-instances/:name';
+  app.post<Named>(
+    '/architectures/:name/configure',
+    {
+      ...OPERATOR,
+      schema: {
+        summary: 'Create an instance with these parameters',
+        params,
+        body: documentBody(ConfigureRequest),
+        response,
+      },
+    },
+    async ({ params: { name }, body }) => view(await (await import('./configure.ts')).configure(api, name, body)),
+  );
+  app.get<Named>(
+    route,
+    { ...VIEWER, schema: { summary: "An instance's status and mapping", params, response } },
+    (request) => view(request.params.name),
+  );
+  app.post<Named & { Body: AssociateRequest }>(
+    `${route}/associate`,
+    {
+      ...OPERATOR,
+      schema: { summary: 'Choose the machines that an instance may use', params, body: AssociateRequest, response },
+    },
+    async ({ params: { name }, body }) => {
+      await commit(api, 'architecture', associateInstance, { name, constraints: readConstraints(body.constraints) });
+      return view(name);
+    },
+  );
+  for (const phase of ['deploy', 'serve'] as const)
+    app.post<Named & { Body: PhaseRequest }>(
+      `${route}/${phase}`,
+      {
+        ...OPERATOR,
+        schema: { summary: `Start the entities of the ${phase} phase`, params, body: PhaseRequest, response },
+      },
+      async ({ params: { name }, body }) => {
+        await start(api, name, phase, body);
+        return view(name);
+      },
+    );
+  app.post<Named>(
+    `${route}/undeploy`,
+    { ...OPERATOR, schema: { summary: "Stop and remove an instance's tasks; volumes stay", params, response } },
+    async ({ params: { name } }) => {
+      await commit(api, 'architecture', endInstance, { name, call: 'undeploy' });
+      return view(name);
+    },
+  );
+  app.delete<Named>(
+    route,
+    {
+      ...OPERATOR,
+      schema: { summary: 'Remove an instance that is not deployed', params, response: { 200: Removed, ...errors } },
+    },
+    async ({ params: { name } }) => {
+      await commit(api, 'architecture', endInstance, { name, call: 'remove' });
+      await removeStoredValues(api, [name]);
+      return { name };
+    },
+  );
+}

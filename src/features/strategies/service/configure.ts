@@ -1,0 +1,104 @@
+import { encodeCbor } from '../../../model/cbor.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { checkValue } from '../../../model/schema-check.ts';
+import { coerceValue } from '../../../model/schema-coerce.ts';
+import { SECRET_KINDS } from '../../../model/task-secrets.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { withDefaultRetention } from '../../../services/api/default-retention.ts';
+import { storeValues } from '../../compose/service/specs.ts';
+import { configOf } from '../../network/core/records.ts';
+import { admitSpec } from '../../secrets/admission.ts';
+import { decrypt, encrypt } from '../../secrets/cipher.ts';
+import { secretValue } from '../../secrets/values.ts';
+import { configureDraft, readArchitecture, throwIssues } from '../configure/architecture.ts';
+import type { Draft } from '../configure/draft.ts';
+import { withQuickStart } from '../configure/link.ts';
+import { readStrategy } from '../configure/strategy.ts';
+import { addArchitecture } from '../core/architecture-commands.ts';
+import { configureInstance } from '../core/instance-commands.ts';
+import { mapVariants } from '../core/mapping.ts';
+import { defineStrategy } from '../core/strategy-commands.ts';
+import type { ArchitectureDocument } from '../model/documents.ts';
+import { STRATEGY_LIMITS } from '../model/limits.ts';
+import { architectures, type Configuration, dataSets } from '../model/records.ts';
+import { ConfigureRequest } from '../schemas.ts';
+import { commit, current, findArchitecture } from './requests.ts';
+
+// The requests that read documents. Loaded on first use, because it brings in the Compose loader.
+
+function documentOf(api: ApiContext, name: string): ArchitectureDocument {
+  const { sealed } = findArchitecture(api.driver.peer.state(), name);
+  return JSON.parse(decrypt(api.dataKeys, `architecture ${name}`, sealed).toString()) as ArchitectureDocument;
+}
+
+/** Checks the tasks against allow-lists and secrets, and encrypts their environment. */
+async function admit(api: ApiContext, draft: Draft): Promise<Configuration> {
+  const { values, warnings: _, ...configuration } = draft;
+  const state = api.driver.peer.state();
+  const stored = await storeValues(api, draft.name, { tasks: [], values }, true);
+  const entities = draft.entities.map(({ path: _path, outputDocument: _output, document, ...entity }) => {
+    const spec = withQuickStart(withDefaultRetention(state, entity.spec, document));
+    const files = SECRET_KINDS.flatMap((kind) => {
+      const references = spec[`${kind}s`]?.map((one) => {
+        const source = stored.get(`${kind}/${one.source}`);
+        if (source === undefined) secretValue(state, api.dataKeys, kind, one.source);
+        return source === undefined ? one : { ...(one.env === undefined && { target: one.source }), ...one, source };
+      });
+      return references ? [[`${kind}s`, references] as const] : [];
+    });
+    return { ...entity, spec: admitSpec(api, { ...spec, ...Object.fromEntries(files) }, { dryRun: true }) };
+  });
+  const { chain } = draft;
+  return { ...configuration, entities, chain: chain && { ...chain, spec: mapVariants(chain.spec, api.admit) } };
+}
+
+async function admitAll(api: ApiContext, what: string, drafts: readonly Draft[]): Promise<Configuration[]> {
+  const all = await Promise.all(drafts.map((draft) => admit(api, draft)));
+  if (encodeCbor(all).length > STRATEGY_LIMITS.documentBytes)
+    throw new TaskOrgError('invalid_input', `${what}: its tasks exceed ${STRATEGY_LIMITS.documentBytes / 1024} KiB`, {
+      hint: 'move long values into a data set, a config or an image',
+    });
+  // Their names depend on their content, so no task sees them before the configuration is accepted.
+  for (const { name, values } of drafts) await storeValues(api, name, { tasks: [], values }, false);
+  return all;
+}
+
+export async function add(api: ApiContext, body: unknown): Promise<{ name: string; warnings: string[] }> {
+  const { document, warnings } = readArchitecture(body);
+  const { name, description = '', parameters = {} } = document;
+  await commit(api, `architecture ${name}`, addArchitecture, {
+    name,
+    description,
+    kind: document.chain ? 'chain' : document.tasks ? 'tasks' : 'stack',
+    parameters: Object.keys(parameters),
+    sealed: encrypt(api.dataKeys, `architecture ${name}`, Buffer.from(JSON.stringify(document))),
+  });
+  return { name, warnings };
+}
+
+/** Returns the instance's name. */
+export async function configure(api: ApiContext, architecture: string, body: unknown): Promise<string> {
+  const request = coerceValue(ConfigureRequest, body ?? {}) as ConfigureRequest;
+  throwIssues('the request', checkValue(ConfigureRequest, request));
+  const state = await current(api);
+  const { name = architecture, parameters: given = {} } = request;
+  const around = { auxiliaries: new Map(), hasServiceNetwork: configOf(state).range !== undefined };
+  const draft = configureDraft(documentOf(api, architecture), { name, given, at: 'parameters' }, around);
+  const [configuration] = await admitAll(api, `instance ${name}`, [draft]);
+  await commit(api, `instance ${name}`, configureInstance, configuration as Configuration);
+  return name;
+}
+
+/** Returns the strategy's name. */
+export async function define(api: ApiContext, body: unknown): Promise<string> {
+  const state = await current(api);
+  const { definition, drafts } = readStrategy(body, {
+    architectures: [...architectures.all(state).keys()],
+    hasServiceNetwork: configOf(state).range !== undefined,
+    documentOf: (name) => documentOf(api, name),
+    hasDataSet: (architecture, name) => dataSets.get(state, `${architecture}.${name}`) !== undefined,
+  });
+  const what = `strategy ${definition.name}`;
+  await commit(api, what, defineStrategy, { definition, configurations: await admitAll(api, what, drafts) });
+  return definition.name;
+}

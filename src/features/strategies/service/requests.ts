@@ -1,0 +1,88 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { Type } from 'typebox';
+import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { parseConstraint } from '../../../model/constraint.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { monoMs } from '../../../model/ids.ts';
+import { didYouMean } from '../../../model/suggest.ts';
+import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { knowledge, oldestFactMs } from '../../../services/api/views.ts';
+import { removeStack } from '../../compose/core/commands.ts';
+import { stackTasks } from '../../compose/model.ts';
+import { SECRET_TABLES } from '../../secrets/model.ts';
+import { type Outlook, outlookOf } from '../core/mapping.ts';
+import { architectures, instances, strategies } from '../model/records.ts';
+
+// What the routes share.
+
+const APPLY_WAIT_MS = 5000;
+
+export const VIEWER = { config: { role: 'viewer' } } as const;
+export const OPERATOR = { config: { role: 'operator' } } as const;
+export const Removed = Type.Object({ name: Type.String() });
+
+export const listing = <T>({ driver: { peer }, clock }: ApiContext, items: readonly T[]) => ({
+  items,
+  seenBy: knowledge(peer),
+  oldestFactMs: oldestFactMs(peer, clock.mono()),
+});
+
+/** Also waits until this peer has applied it, so that the answer shows the change. */
+export async function commit<T>(api: ApiContext, what: string, command: CommandDescriptor<T>, body: T): Promise<void> {
+  const { driver, clock } = api;
+  const checked = command.check(body);
+  if (!checked.ok) throw new TaskOrgError('invalid_input', `${what}: ${checked.error}`);
+  const { index } = expectOk(await driver.propose(command.create({ by: api.self, at: clock.wall() }, body)), what);
+  const deadline = clock.mono() + APPLY_WAIT_MS;
+  while (driver.peer.state().applied < index && clock.mono() < deadline) await delay(5);
+}
+
+/** The records with everything that was committed before the call. */
+export async function current({ driver }: ApiContext): Promise<ClusterState> {
+  expectOk(await driver.readCurrent(), 'reading the records');
+  return driver.peer.state();
+}
+
+export function outlookNow({ driver: { peer }, clock }: Pick<ApiContext, 'driver' | 'clock'>): Outlook {
+  const ctx = {
+    self: peer.self,
+    state: peer.state(),
+    facts: peer.facts(),
+    members: peer.members(),
+    wall: clock.wall(),
+  };
+  return outlookOf(ctx, monoMs(Number.NEGATIVE_INFINITY), clock.mono());
+}
+
+function find<T>(all: ReadonlyMap<string, T>, kind: string, name: string, hint: string): T {
+  const found = all.get(name);
+  if (found !== undefined) return found;
+  throw new TaskOrgError('not_found', `there is no ${kind} ${name}${didYouMean(name, all.keys())}`, { hint });
+}
+
+export const findArchitecture = (state: ClusterState, name: string) =>
+  find(architectures.all(state), 'architecture', name, 'task-org architecture ls lists them');
+export const findInstance = (state: ClusterState, name: string) =>
+  find(instances.all(state), 'instance', name, 'task-org architecture configure creates one');
+export const findStrategy = (state: ClusterState, name: string) =>
+  find(strategies.all(state), 'strategy', name, 'task-org strategy ls lists them');
+
+export function readConstraints(texts: readonly string[] = []): string[] {
+  return texts.map((text, i) => {
+    const parsed = parseConstraint(text);
+    if (!parsed.ok) throw new TaskOrgError('invalid_input', `constraints[${i}]: ${parsed.error}`);
+    return parsed.constraint.text;
+  });
+}
+
+/** Removes the secrets and configs that the Compose files of removed instances brought. Volumes stay. */
+export async function removeStoredValues(api: ApiContext, names: readonly string[]): Promise<void> {
+  const state = api.driver.peer.state();
+  const owners = new Set(
+    Object.values(SECRET_TABLES).flatMap((table) => [...table.all(state).values()].map(({ stack }) => stack)),
+  );
+  for (const name of names)
+    if (owners.has(name) && instances.get(state, name) === undefined && stackTasks(state, name).length === 0)
+      await commit(api, `instance ${name}`, removeStack, { name, data: false });
+}

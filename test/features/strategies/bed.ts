@@ -1,0 +1,120 @@
+import { expect } from 'vitest';
+import { formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import type { Peer } from '../../../src/core/peer/peer.ts';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
+import type { CommandDescriptor } from '../../../src/core/state/descriptors.ts';
+import { readArchitecture } from '../../../src/features/strategies/configure/architecture.ts';
+import type { Draft } from '../../../src/features/strategies/configure/draft.ts';
+import { withQuickStart } from '../../../src/features/strategies/configure/link.ts';
+import { readStrategy } from '../../../src/features/strategies/configure/strategy.ts';
+import { addArchitecture } from '../../../src/features/strategies/core/architecture-commands.ts';
+import { probedEntity, readyReplicas, startOf } from '../../../src/features/strategies/core/health.ts';
+import { reportQuality } from '../../../src/features/strategies/core/instance-commands.ts';
+import { configurationOf, instanceOf, outlookOf } from '../../../src/features/strategies/core/mapping.ts';
+import { controlStrategy, defineStrategy } from '../../../src/features/strategies/core/strategy-commands.ts';
+import { type Configuration, type Strategy, strategies } from '../../../src/features/strategies/model/records.ts';
+import { viewStrategyDetail } from '../../../src/features/strategies/service/views.ts';
+import { monoMs, wallMs } from '../../../src/model/ids.ts';
+
+export const onNode = (n: number) => ({ constraints: [`node.name==node${n}`] });
+
+/** One entity, `api`. Replicas with the argument `crash` exit soon after each start. */
+export const architecture = (name: string, fields: object = {}, ...others: object[]) => ({
+  name,
+  endpoint: { entity: 'api', port: 80 },
+  tasks: [{ name: 'api', command: ['sim'], ...fields }, ...others],
+});
+
+export function repositoryOf(documents: readonly object[]) {
+  const all = new Map(documents.map((one) => readArchitecture(one).document).map((one) => [one.name, one]));
+  return {
+    architectures: [...all.keys()],
+    hasServiceNetwork: false,
+    documentOf: (name: string) => all.get(name) as never,
+    hasDataSet: () => false,
+  };
+}
+
+export const configurationFrom = ({ values: _v, warnings: _w, entities, ...draft }: Draft): Configuration => ({
+  ...draft,
+  entities: entities.map(({ path: _p, document: _d, outputDocument: _o, ...entity }) => ({
+    ...entity,
+    spec: withQuickStart(entity.spec),
+  })),
+});
+
+/** Five simulated machines with these architectures. */
+export function simulatedCluster(seed: string, documents: readonly object[]) {
+  const world = makeWorld(`strategy-${seed}`, 5, { traced: false });
+  formCluster(world);
+  const alive = () => world.machines.filter((machine) => machine.powered);
+  const entry = () => world.leader() ?? (alive()[0] as Machine);
+  const peer = () => entry().peer as Peer;
+  const until = (what: string, holds: () => boolean, withinMs = 60_000): number => {
+    const from = world.now;
+    expect(world.run(from + withinMs, holds), what).toBe(true);
+    return world.now - from;
+  };
+  /** Returns the reason of a refusal. */
+  function propose<T>(command: CommandDescriptor<T>, body: T): string | undefined {
+    let outcome: { refusal: string | undefined } | undefined;
+    expect(command.check(body)).toMatchObject({ ok: true });
+    world.propose(entry(), { type: 'feature', name: command.name, body }, (answer) => {
+      outcome = { refusal: !answer.ok ? answer.message : answer.result.ok ? undefined : answer.result.reason };
+    });
+    until(command.name, () => outcome !== undefined);
+    return outcome?.refusal;
+  }
+  world.observers.add({
+    onCopyRuns: (machine, replica) => {
+      if (replica.spec.args[0] !== 'crash') return;
+      const copyId = formatReplicaId(replica);
+      machine.after(20, () => {
+        const running = machine.copies.get(copyId);
+        if (running) machine.engine.copyGone(running);
+        machine.post({ type: 'runtime', event: { type: 'exited', copyId, exitCode: 1, error: '' } });
+      });
+    },
+  });
+  const repository = repositoryOf(documents);
+  for (const name of repository.architectures)
+    propose(addArchitecture, { name, description: '', kind: 'tasks', parameters: [], sealed: new Uint8Array(1) });
+  const outlook = () => {
+    const { self } = peer();
+    const ctx = { self, state: peer().state(), facts: peer().facts(), members: peer().members() };
+    return outlookOf({ ...ctx, wall: wallMs(world.wallNow()) }, monoMs(0), entry().now());
+  };
+  const strategy = () => strategies.get(peer().state(), 'web') as Strategy;
+  const control = (call: 'start' | 'serve' | 'stop' | 'remove') =>
+    propose(controlStrategy, { name: 'web', call, constraints: [], data: null });
+  const define = (fields: object) => {
+    const { definition, drafts } = readStrategy({ name: 'web', port: 8080, ...fields }, repository);
+    return propose(defineStrategy, { definition, configurations: drafts.map(configurationFrom) });
+  };
+  return {
+    ...{ world, peer, until, propose, strategy, control, define, repository },
+    node: (n: number) => world.machines[n - 1] as Machine,
+    wait: (ms: number) => world.run(world.now + ms),
+    view: () => viewStrategyDetail(outlook(), strategy()),
+    serve: (fields: object) => expect([define(fields), control('start'), control('serve')].join('')).toBe(''),
+    untilActive: (instance: string, withinMs?: number) =>
+      until(`${instance} is active`, () => strategy()?.active === instance && strategy().switching === null, withinMs),
+    outcomes: () => strategy().history.map(({ event, outcome, to }) => `${event} ${outcome} ${to ?? ''}`.trim()),
+    tasks: () => [...peer().state().taskNames.keys()].sort(),
+    running: () =>
+      alive()
+        .flatMap((machine) => [...machine.copies.values()].map((one) => one.desired.spec.name))
+        .sort(),
+    /** What the machine of the instance's `api` would report. */
+    report: (name: string, ok: boolean) => {
+      const replicas = () => {
+        const entity = probedEntity(outlook(), name, configurationOf(peer().state(), name).probes[0]?.entity ?? '');
+        return entity && peer().state().taskNames.has(entity.spec.name) ? readyReplicas(outlook(), entity) : [];
+      };
+      until(`${name} can be probed`, () => replicas().length > 0, 600_000);
+      const report = { probe: 0, slot: 0, start: startOf(replicas()[0] as never), ok, text: ok ? 'fast' : 'slow' };
+      propose(reportQuality, { name, deployment: instanceOf(peer().state(), name).deployment, report });
+    },
+  };
+}
