@@ -1,31 +1,32 @@
-import { type ChildProcess, spawn } from 'node:child_process';
-import { closeSync, openSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
 import { request } from 'node:http';
-import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import Docker from 'dockerode';
-import { ApiClient } from '../client/api-client.ts';
-import { Fleet, nodeName } from '../chaos/scenario/fleet.ts';
-import { apiSocket, peerProgram } from '../chaos/scenario/peer-command.ts';
-import { killPeer, STAGE_MARK } from '../chaos/scenario/processes-of-peer.ts';
+import { nodeName } from '../chaos/scenario/fleet.ts';
 import type { EventView, TaskView } from '../services/api/schemas.ts';
 import type { BackupView } from '../services/api/schemas-data.ts';
 import { LEDGER_PROGRAM } from './ledger.ts';
+import { freePort, type LocalCluster, type Print } from './local-cluster.ts';
 import { DEMO_IMAGE, ensureDemoImage } from './node-image.ts';
 
 const PEERS = 5;
 const TASK = 'ledger';
 const RECOVERY_TIMEOUT_MS = 30_000;
 const LOOK_MS = 5;
+const COMMANDS = [
+  'node ls',
+  'ps',
+  'ui',
+  `why ${TASK}`,
+  `logs ${TASK}`,
+  `resolve --type SRV ${TASK}`,
+  'run --runtime process --name tick -- sh -c "while :; do date; sleep 1; done"',
+];
 
 export interface DemoOptions {
   /** Leave when the recovery was shown, instead of keeping the cluster open. */
   readonly exit: boolean;
   readonly runtime: 'auto' | 'docker' | 'process';
-  readonly print: (line: string) => void;
+  readonly print: Print;
 }
 
 interface Step {
@@ -33,20 +34,18 @@ interface Step {
   readonly text: string;
 }
 
-/** Five peers on this machine, one is killed with what it runs, its task comes back. Resolves to the exit code. */
-export class Demo {
+/** Five peers on this machine, one is killed with what it runs, its task comes back. Throws if it does not. */
+export class FailoverDemo {
   readonly #options: DemoOptions;
-  readonly #children = new Map<number, ChildProcess>();
-  readonly #ports = new Map<number, number>();
-  #dir = '';
+  readonly #cluster: LocalCluster;
   #docker: Docker | undefined;
-  #fleet: Fleet | undefined;
 
-  constructor(options: DemoOptions) {
+  constructor(cluster: LocalCluster, options: DemoOptions) {
+    this.#cluster = cluster;
     this.#options = options;
   }
 
-  async run(): Promise<number> {
+  async run(): Promise<void> {
     const { print } = this.#options;
     this.#docker = await this.#engine();
     print(
@@ -56,23 +55,7 @@ export class Demo {
     );
     if (this.#docker && (await ensureDemoImage(this.#docker)))
       print(`Made the image ${DEMO_IMAGE} from this machine's Node (no registry).`);
-    this.#dir = await mkdtemp(join(tmpdir(), 'task-org-demo-'));
-    const fleet = new Fleet({
-      socketPath: (node) => apiSocket(this.#dataDir(node)),
-      launch: (node, o) => this.#launch(node, o.token),
-    });
-    this.#fleet = fleet;
-    const from = performance.now();
-    await fleet.form({
-      peers: PEERS,
-      joining: 0,
-      witnesses: 0,
-      runtime: this.#docker ? 'docker' : 'process',
-      seed: 'demo',
-    });
-    print(
-      `${PEERS} peers found each other and elected node${await fleet.master()} master in ${seconds(performance.now() - from)}.`,
-    );
+    await this.#cluster.form(PEERS, () => ['--runtime', this.#docker ? 'both' : 'process'], print);
 
     const port = await freePort();
     const before = await this.#startTask(port);
@@ -97,9 +80,7 @@ export class Demo {
     );
     const lines = linesIn(await ask(port, 'GET'));
     if (lines < 3) throw new Error(`the ledger has ${lines} lines on ${after.node}, 3 were backed up`);
-    if (this.#options.exit) return 0;
-    await this.#invite(holder);
-    return 0;
+    if (!this.#options.exit) await this.#cluster.invite(holder === 1 ? 2 : 1, COMMANDS, print);
   }
 
   async #engine(): Promise<Docker | undefined> {
@@ -115,41 +96,6 @@ export class Demo {
       if (this.#options.runtime === 'docker') throw new Error(`no Docker Engine answers: ${String(error)}`);
       return undefined;
     }
-  }
-
-  #dataDir(node: number): string {
-    return join(this.#dir, nodeName(node));
-  }
-
-  async #launch(node: number, token: string | undefined): Promise<void> {
-    const port = this.#ports.get(node) ?? (await freePort());
-    this.#ports.set(node, port);
-    const log = openSync(join(this.#dir, `${nodeName(node)}.log`), 'a');
-    const args = [
-      peerProgram(),
-      '--data-dir',
-      this.#dataDir(node),
-      '--name',
-      nodeName(node),
-      '--listen',
-      `/ip4/127.0.0.1/tcp/${port}`,
-      '--no-mdns',
-      '--runtime',
-      this.#docker ? 'both' : 'process',
-    ];
-    if (token !== undefined) args.push('--join', token);
-    const child = spawn(process.execPath, args, {
-      detached: true,
-      stdio: ['ignore', log, log],
-      env: { ...process.env, TASKORG_IMAGES_REGISTRY: 'never', [STAGE_MARK]: this.#dataDir(node) },
-    });
-    closeSync(log);
-    child.unref();
-    this.#children.set(node, child);
-  }
-
-  #client(node: number): ApiClient {
-    return new ApiClient({ host: `unix:${apiSocket(this.#dataDir(node))}` });
   }
 
   async #startTask(port: number): Promise<TaskView> {
@@ -175,14 +121,14 @@ export class Demo {
           command: [process.execPath, '-e', LEDGER_PROGRAM],
           env: { LEDGER_DIR: 'data' },
         };
-    await this.#client(1).json('POST', '/v1/tasks', document);
+    await this.#cluster.client(1).json('POST', '/v1/tasks', document);
     await this.#until(1, 'runs', (task) => task.state === 'running');
     return this.#until(1, 'has a port on this machine', (task) => (task.slots[0]?.ports.length ?? 0) > 0);
   }
 
   /** Resolves when all that was appended until now stands elsewhere too. */
   async #backUp(): Promise<BackupView> {
-    const { items } = await this.#client(1).json<{ items: BackupView[] }>('POST', `/v1/tasks/${TASK}/backup`);
+    const { items } = await this.#cluster.client(1).json<{ items: BackupView[] }>('POST', `/v1/tasks/${TASK}/backup`);
     const [backup] = items;
     if (backup === undefined) throw new Error('the backup is not in the records');
     return backup;
@@ -191,7 +137,8 @@ export class Demo {
   async #until(node: number, what: string, holds: (task: TaskView) => boolean): Promise<TaskView> {
     const until = Date.now() + RECOVERY_TIMEOUT_MS;
     for (;;) {
-      const task = await this.#client(node)
+      const task = await this.#cluster
+        .client(node)
         .get<TaskView>(`/v1/tasks/${TASK}`)
         .catch(() => undefined);
       if (task && holds(task)) return task;
@@ -207,7 +154,7 @@ export class Demo {
   async #pullThePlug(holder: number, before: TaskView, port: number): Promise<{ after: TaskView; steps: Step[] }> {
     const survivors = Array.from({ length: PEERS }, (_, i) => i + 1).filter((n) => n !== holder);
     const watcher = survivors[0] as number;
-    const masterKilled = (await this.#fleet?.master()) === holder;
+    const masterKilled = (await this.#cluster.fleet.master()) === holder;
     const steps: Step[] = [];
     const seen = new Set<string>();
     let killedAt = Number.POSITIVE_INFINITY;
@@ -218,7 +165,7 @@ export class Demo {
     };
     const streams = await Promise.all(
       survivors.map(async (node) => {
-        const response = await this.#client(node).stream('GET', `/v1/events?since=${Date.now()}&follow=true`);
+        const response = await this.#cluster.client(node).stream('GET', `/v1/events?since=${Date.now()}&follow=true`);
         const lines = createInterface({ input: response });
         // Breaks off when its peer ends: Ctrl-C may come at any time.
         lines.on('error', () => {});
@@ -239,15 +186,14 @@ export class Demo {
       }),
     );
     killedAt = Date.now();
-    await Promise.all([killPeer(this.#children.get(holder)?.pid, this.#dataDir(holder)), this.#killContainer(before)]);
-    this.#children.delete(holder);
+    await Promise.all([this.#cluster.kill(holder), this.#killContainer(before)]);
     const after = await this.#until(
       watcher,
       'runs elsewhere',
       (task) => task.generation !== before.generation && task.state === 'running',
     );
     const runsAt = Date.now();
-    const why = await this.#client(watcher).get<{
+    const why = await this.#cluster.client(watcher).get<{
       decisions: { at: number; what: string; node: string | null; generation: string | null; by: string }[];
     }>(`/v1/tasks/${TASK}/why`);
     for (const d of why.decisions)
@@ -270,36 +216,8 @@ export class Demo {
         .catch(() => {});
   }
 
-  async #invite(killed: number): Promise<void> {
-    const { print } = this.#options;
-    const survivor = killed === 1 ? 2 : 1;
-    const socket = apiSocket(this.#dataDir(survivor));
-    const { url } = await this.#client(survivor).json<{ url: string }>('POST', '/v1/sign-in-links', {});
-    print('');
-    print(`See it in your browser: ${url}`);
-    print('The cluster stays open. In another terminal:');
-    print(`  export TASKORG_HOST=unix:${socket}`);
-    for (const line of [
-      'npx task-org node ls',
-      'npx task-org ps',
-      'npx task-org ui',
-      `npx task-org why ${TASK}`,
-      `npx task-org logs ${TASK}`,
-      `npx task-org resolve --type SRV ${TASK}`,
-      'npx task-org run --runtime process --name tick -- sh -c "while :; do date; sleep 1; done"',
-    ])
-      print(`  ${line}`);
-    print('Ctrl-C ends it.');
-  }
-
-  /** Where the peers' files and logs are; empty before there are any. */
-  get dir(): string {
-    return this.#dir;
-  }
-
-  async stop(keepFiles = false): Promise<void> {
-    this.#fleet?.close();
-    for (const [node, child] of this.#children) await killPeer(child.pid, this.#dataDir(node));
+  /** Call once the peers are gone. */
+  async removeContainers(): Promise<void> {
     if (this.#docker) {
       for (const c of await this.#docker
         .listContainers({ all: true, filters: { ancestor: [DEMO_IMAGE], label: ['org.task-org.task'] } })
@@ -309,15 +227,12 @@ export class Demo {
           .remove({ force: true })
           .catch(() => {});
     }
-    if (this.#dir !== '' && !keepFiles) await rm(this.#dir, { recursive: true, force: true });
   }
 }
 
 const urlOf = (port: number): string => `http://127.0.0.1:${port}`;
 
 const linesIn = (answer: string): number => (JSON.parse(answer) as { lines: number }).lines;
-
-const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`;
 
 function ask(port: number, method: string): Promise<string> {
   return new Promise((resolve, reject) => {
@@ -346,17 +261,4 @@ async function untilAnswers(port: number): Promise<string> {
     if (Date.now() > until) throw new Error(`the task does not answer on port ${port}`);
     await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
   }
-}
-
-function freePort(): Promise<number> {
-  return new Promise((resolve, reject) => {
-    const server = createServer();
-    server.once('error', reject);
-    server.listen(0, '127.0.0.1', () => {
-      const address = server.address();
-      server.close(() =>
-        typeof address === 'object' && address ? resolve(address.port) : reject(new Error('no free port')),
-      );
-    });
-  });
 }
