@@ -17,9 +17,11 @@ const HANDLERS = 3;
 const HOPS = HANDLERS + 1;
 const PACKET = Buffer.alloc(16 * 1024, 'x');
 const CLIENTS = 16;
-const WINDOW_MS = 5000;
+const WINDOW_MS = 1500;
+/** Short windows in turn, so that other load on the machine meets both sides. */
+const WINDOWS_PER_TRIAL = 3;
 const WORK_MS = 10;
-const agent = new Agent({ keepAlive: true });
+const agent = new Agent({ keepAlive: true, timeout: 1000 });
 
 const post = (port: number): Promise<void> =>
   new Promise((done, fail) => {
@@ -120,7 +122,7 @@ export async function benchChain({ trials, log }: BenchContext): Promise<BenchRe
       await chains.start(name);
       await chains.send(name, { body: PACKET });
       for (const port of Object.values(ports)) await load(port, CLIENTS);
-      for (let trial = 0; trial < trials; trial++)
+      for (let trial = 0; trial < trials * WINDOWS_PER_TRIAL; trial++)
         for (const [subject, port] of Object.entries(ports)) {
           const { perSecond } = await load(port, CLIENTS);
           of(subject, name === 'busy' ? busy : idle).samples.push(perSecond);

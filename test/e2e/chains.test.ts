@@ -1,8 +1,9 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { type ChainDocument, TaskOrgClient } from '../../src/index.ts';
+import { accessibilityProblems, launchBrowser } from '../fixtures/browser.ts';
 import { TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
 import { freePort } from '../fixtures/free-port.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
@@ -37,10 +38,16 @@ const diamond = (): ChainDocument => ({
   },
 });
 
-async function collect(chain: string, inputs: readonly string[], onResult = async (_count: number) => {}) {
+const placeOf = async () =>
+  (await chains.get('diamond')).sessions[0]?.stages.find((one) => one.handler === 'right')?.node;
+
+async function collect(chain: string, inputs: Iterable<string>, onResult = (_count: number) => {}) {
+  function* packets() {
+    for (const input of inputs) yield text(input);
+  }
   const results = [];
-  for await (const { body, ...result } of chains.stream(chain, inputs.map(text)))
-    await onResult(results.push({ ...result, text: Buffer.from(body).toString() }));
+  for await (const { body, ...result } of chains.stream(chain, packets()))
+    onResult(results.push({ ...result, text: Buffer.from(body).toString() }));
   return results;
 }
 
@@ -101,6 +108,28 @@ test('shows a waterfall, packet_info and proc_info from any peer', async () => {
   expect(usage).toMatchObject({ session_ID: 'main', handler_ID: 'right', mem_used: expect.any(Number) });
 });
 
+test.skipIf(lacks('soak', 'program:chromium'))('the page shows the plan, a waterfall and errors as text', async () => {
+  const browser = await launchBrowser();
+  onTestFinished(() => browser.close());
+  const page = await browser.newPage();
+  await chains.send('diamond', text('reject:a'));
+  await page.goto((await cluster.cli(1, ['ui', '--print'])).stdout.trim());
+  for (const name of ['Chains', 'diamond']) await page.getByRole('link', { name, exact: true }).click();
+  await page.getByText('<b>no picture</b>').first().waitFor();
+  expect(await page.getByRole('region', { name: 'Plan' }).textContent()).toContain('exact');
+  expect(await page.getByRole('region', { name: 'Waterfall' }).getByRole('img').count()).toBe(4);
+  expect(await accessibilityProblems(page)).toEqual([]);
+});
+
+test.skipIf(lacks('soak'))("no packet is lost when the agent of a handler's machine is killed", async () => {
+  const victim = Number((await placeOf())?.slice(4));
+  const inputs = Array.from({ length: 2000 }, (_, i) => `${i}`);
+  const results = await collect('diamond', inputs, (count) => {
+    if (count === 100) cluster.killAgent(victim);
+  });
+  expect(results.map(({ text }) => text)).toEqual(inputs.map(expected));
+});
+
 test('profiles the variants that start, and plans with their times', async () => {
   const variants = {
     slow: { accuracy: 0.9, env: { DELAY_MS: 150 } },
@@ -127,12 +156,19 @@ test('profiles the variants that start, and plans with their times', async () =>
 test(`${PACKETS} packets give each result once and in order while a handler's machine is killed`, {
   timeout: 600_000,
 }, async () => {
-  const placeOf = async () =>
-    (await chains.get('diamond')).sessions[0]?.stages.find((one) => one.handler === 'right')?.node;
   const victim = await placeOf();
-  const inputs = Array.from({ length: PACKETS }, (_, i) => `${i}`.padEnd(lacks('soak') ? 4000 : 100, '.'));
-  const results = await collect('diamond', inputs, async (count) => {
-    if (count === PACKETS / 10) await cluster.kill(Number(victim?.slice(4)));
+  const inputs: string[] = [];
+  let last = Number.POSITIVE_INFINITY;
+  // Packets flow until the machine is gone, so that some are under way at that moment.
+  function* source(): Generator<string> {
+    while (inputs.length < Math.max(PACKETS, last))
+      yield inputs[inputs.push(`${inputs.length}`.padEnd(1000)) - 1] ?? '';
+  }
+  const results = await collect('diamond', source(), (count) => {
+    if (count !== PACKETS / 10) return;
+    void cluster.kill(Number(victim?.slice(4))).then(() => {
+      last = inputs.length + 10;
+    });
   });
   expect(results.filter(({ text }, i) => text !== expected(inputs[i] ?? '')).slice(0, 3)).toEqual([]);
   expect(results.map(({ sequence }) => sequence - Number(results[0]?.sequence))).toEqual([...inputs.keys()]);

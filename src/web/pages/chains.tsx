@@ -2,7 +2,7 @@ import type { ChainView, PlanView, SessionView } from '../../features/chains/mod
 import { Action, Choice } from '../components/forms.tsx';
 import { Badge, Card, Facts, Heading, Link, Loaded, Notice } from '../components/layout.tsx';
 import { Table } from '../components/table.tsx';
-import { duration, NONE } from '../format.ts';
+import { NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
 import { useQuery } from '../state/query.ts';
 import { href, navigate, useParam } from '../state/router.ts';
@@ -50,7 +50,7 @@ function Plan({ chain, plan, stages = [] }: { chain: ChainView; plan: PlanView; 
         items={{
           Accuracy: hasChoices && plan.accuracy,
           Latency: hasChoices && milliseconds(plan.latencyMs),
-          'Latency bound': chain.latencyMs !== null && duration(chain.latencyMs),
+          'Latency bound': chain.latencyMs !== null && milliseconds(chain.latencyMs),
           Rate: chain.rate > 0 && `${chain.rate} packets/s`,
           Delivery: chain.delivery,
           Port: chain.port,

@@ -174,6 +174,19 @@ test('replicas follow the rate, and a bound that cannot be met is named', () => 
   expect([running(), status()]).toMatchObject([['decode', 'slow'], { ready: true, healthy: false }]);
 });
 
+test('a plan too large for the controller waits for the worker thread, but not for ever', () => {
+  const { run, until, session, status } = simulation('large');
+  const variants = Object.fromEntries(
+    [1, 2, 3].map((n) => [`v${n}`, { command: 'x', accuracy: 0.6 + n / 10, time: `${10 * n * n}ms` }]),
+  );
+  const handlers = Array.from({ length: 10 }, (_, i) => [`h${i}`, { variants, after: i > 0 ? [`h${i - 1}`] : [] }]);
+  run({ latency: '400ms', handlers: Object.fromEntries(handlers) });
+  until(() => session()?.needsSearch);
+  expect(session()?.stages).toEqual([]);
+  until(() => status().healthy);
+  expect(session()?.plan?.latencyMs).toBeLessThanOrEqual(400);
+});
+
 test('lifecycle calls out of order are refused by name', () => {
   const { propose, spec, run } = simulation('lifecycle');
   const night = { chain: 'cam', session: 'night' };

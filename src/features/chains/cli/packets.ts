@@ -96,7 +96,8 @@ function printResult(input: string, index: number, { body, ...result }: PacketRe
   if (options.format === 'json') {
     const content = file ? { file } : isUtf8(data) ? { text: data.toString() } : { base64: data.toString('base64') };
     print(JSON.stringify({ input, ...result, ...(isOk && content) }));
-  } else if (!isOk) note(escapeLine(`${input}: ${result.status}: ${result.error}`));
+  } else if (result.status === 'dropped' && options.quiet) return;
+  else if (!isOk) note(escapeLine(`${input}: ${result.status}: ${result.error}`));
   else if (file || options.quiet) return;
   else if (isUtf8(data) && process.stdout.isTTY) print(data.toString().replace(/\n$/, ''));
   else if (process.stdout.isTTY)
@@ -120,7 +121,7 @@ export function sendCommand(chain: Command): void {
     .option('-n, --repeat <times>', 'send each packet this often', whole(1, 1e9), 1)
     .option('--rate <per-second>', 'default: as fast as the chain takes them', positive)
     .option('-o, --output <directory>', 'write each result to a file')
-    .option('-q, --quiet', 'do not print results')
+    .option('-q, --quiet', 'print only failures and counts')
     .addOption(formatOption('table, or json (one object a line)'));
   send.action(
     withClient(send, async (client, name: string, files: string[], options: SendOptions) => {

@@ -130,7 +130,8 @@ export class Entry {
       isolate: false,
     };
     this.#heldBytes += packet.body.length;
-    if (size > spec.maxPacketBytes) {
+    // A body that was cut off under an earlier limit must not pass a raised one.
+    if (size > Math.min(spec.maxPacketBytes, packet.body.length)) {
       const error = `the packet exceeds ${spec.maxPacketBytes} bytes; raise maxPacket or send a smaller one`;
       this.#settle(pending, now, { status: 'failed', cause: 'too_large', error });
       return;

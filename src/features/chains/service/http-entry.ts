@@ -10,6 +10,7 @@ import type { SessionEntry } from './session-entry.ts';
 
 // Packets over HTTP: one per request, or a stream with results in order.
 
+const MAX_RECEIVING_BYTES = 256 * 1024 * 1024;
 const NO_BODY = new Uint8Array(0);
 const checkHeader = checker(PacketHeader);
 
@@ -31,20 +32,37 @@ export function sendError(response: ServerResponse, status: number, { code, mess
     .end(body);
 }
 
-/** Reads to the end, so that the client gets its answer, but keeps nothing of a body over the limit. */
+/** Of all requests whose body has not arrived completely. */
+let receivingBytes = 0;
+
+/** Reads to the end, so that the client gets its answer, but keeps nothing of a body over the limit. May reject with busy. */
 export function readPacket(request: IncomingMessage, maxBytes: number): Promise<{ packet: Packet; size: number }> {
   return new Promise((resolve, reject) => {
     const chunks: Buffer[] = [];
     let size = 0;
+    let isRefused = false;
+    const release = (): Buffer[] => {
+      for (const { length } of chunks) receivingBytes -= length;
+      return chunks.splice(0);
+    };
     request.on('data', (chunk: Buffer) => {
       size += chunk.length;
-      if (size > maxBytes) chunks.length = 0;
-      else chunks.push(chunk);
+      isRefused ||= receivingBytes > MAX_RECEIVING_BYTES;
+      if (size > maxBytes || isRefused) release();
+      else {
+        chunks.push(chunk);
+        receivingBytes += chunk.length;
+      }
     });
-    request.on('error', reject);
+    request.on('error', (error) => {
+      release();
+      reject(error);
+    });
     request.on('end', () => {
-      const body = chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks);
-      resolve({ packet: { body, type: request.headers['content-type'] }, size });
+      const parts = release();
+      const body = parts.length === 1 ? (parts[0] as Buffer) : Buffer.concat(parts);
+      if (isRefused) reject(new TaskOrgError('busy', 'too many packets are being uploaded to this peer; try again'));
+      else resolve({ packet: { body, type: request.headers['content-type'] }, size });
     });
   });
 }

@@ -41,6 +41,7 @@ export class SessionEntry {
   }
 
   get spec(): ChainSpec {
+    this.#refresh(preciseNow());
     return this.#view.spec;
   }
 
@@ -68,7 +69,7 @@ export class SessionEntry {
 
   post(event: EntryEvent): void {
     const now = preciseNow();
-    if (now - this.#viewAt >= TICK_MS) this.#refresh(now);
+    this.#refresh(now);
     for (const effect of this.core.step(event, this.#view, now)) this.#run(effect);
   }
 
@@ -90,6 +91,7 @@ export class SessionEntry {
   }
 
   #refresh(now: number): void {
+    if (now - this.#viewAt < TICK_MS) return;
     const { peer } = this.#parts.ctx.driver;
     const cluster = clusterView(peer);
     const { chain, name } = this.#name;
@@ -128,7 +130,7 @@ export class SessionEntry {
     const work = { kind: 'work', chain, session, entry, id, sequence, route, budgetMs, isolate, type } as const;
     const isSent = route.every(
       ({ node }, to) =>
-        this.spec.handlers[to]?.after.length !== 0 ||
+        this.#view.spec.handlers[to]?.after.length !== 0 ||
         streams.send(node, { ...work, from: -1, to, spans: [] }, packet.body),
     );
     const message = 'the link to the first handler is congested';
