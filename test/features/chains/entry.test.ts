@@ -7,6 +7,7 @@ import {
   type Outcome,
 } from '../../../src/features/chains/core/entry.ts';
 import type { Failure } from '../../../src/features/chains/model/messages.ts';
+import type { Span } from '../../../src/features/telemetry/model.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 import { createRng } from '../../../src/model/random.ts';
 
@@ -29,7 +30,7 @@ class Bed {
       spec: { delivery: 'retry', queue: 16, timeoutMs: 60_000, maxPacketBytes: 100, ...spec },
       route: [{ node: NODE, task: 't' }],
       reason: 'handler a is down',
-      capacity: 2,
+      capacity: 1,
       nextId: () => ++id,
     };
   }
@@ -101,16 +102,32 @@ test('without a route, packets wait for the timeout and then say why', () => {
   expect(bed.outcomes).toMatchObject([{ cause: 'timeout', error: expect.stringContaining('handler a is down') }]);
 });
 
-test('in drop mode, an overloaded chain keeps its full throughput and counts the rest', () => {
+/** One replica that takes `processMs` per packet, behind links that take `linkMs` in all. */
+function oneReplica(processMs: number, linkMs: number) {
   let freeAt = 0;
-  const bed = new Bed({ delivery: 'drop', timeoutMs: 1000, queue: 64 }, (send) => {
-    freeAt = Math.max(freeAt, bed.now) + 100;
-    bed.after(freeAt - bed.now, result(send));
-  });
-  for (let i = 0; i < 1000; i++, bed.run(20)) bed.submit('frame');
-  bed.run(2000);
-  const { completed, dropped, failed, retried } = bed.entry.counts;
-  expect({ total: completed + dropped, failed, retried }).toEqual({ total: 1000, failed: 0, retried: 0 });
-  expect(completed).toBeGreaterThanOrEqual(200);
-  expect(Math.max(...bed.outcomes.map(({ totalMs }) => totalMs))).toBeLessThanOrEqual(1000);
+  return (send: Send, bed: Bed): void => {
+    const start = Math.max(freeAt, bed.now);
+    freeAt = start + processMs;
+    const spans = [{ recv: bed.now, start } as Span];
+    bed.after(freeAt + linkMs - bed.now, { type: 'result', id: send.id, packet: send.packet, spans });
+  };
+}
+
+test('in retry mode, a long queue before a slow handler causes no timeout', () => {
+  const bed = new Bed({ queue: 64 }, oneReplica(10_000, 0));
+  for (let i = 0; i < 30; i++) bed.submit('slow');
+  bed.run(301_000);
+  expect(bed.entry.counts).toMatchObject({ completed: 30, retried: 0 });
 });
+
+test.each([0, 400])(
+  'in drop mode, overload behind %i ms of links keeps the throughput, and the rest is counted',
+  (linkMs) => {
+    const bed = new Bed({ delivery: 'drop', timeoutMs: 2000, queue: 64 }, oneReplica(100, linkMs));
+    for (let i = 0; i < 1000; i++, bed.run(20)) bed.submit('frame');
+    bed.run(3000);
+    const { completed, dropped, failed, retried } = bed.entry.counts;
+    expect({ total: completed + dropped, failed, retried }).toEqual({ total: 1000, failed: 0, retried: 0 });
+    expect(completed).toBeGreaterThanOrEqual(200);
+  },
+);

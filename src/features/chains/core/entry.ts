@@ -14,6 +14,8 @@ const FIRST_BACKOFF_MS = 20;
 const MAX_BACKOFF_MS = 500;
 /** Without any word of an attempt after this share of the timeout, the packet is sent again. */
 const RESEND_AFTER = 2 / 3;
+/** The share of the timeout that a packet should spend in the handlers' queues at most. */
+const QUEUEING_TARGET = 1 / 32;
 const NO_BODY = new Uint8Array(0);
 
 export type EntryEvent =
@@ -48,7 +50,7 @@ export interface EntryContext {
   readonly route: Route | undefined;
   /** Why there is no route. */
   readonly reason: string;
-  /** Packets that all handlers together can process at a time. */
+  /** Packets that the handler with the fewest replicas can process at a time. */
   readonly capacity: number;
   /** Unique on this machine, also across restarts. */
   nextId(): number;
@@ -80,6 +82,8 @@ export class Entry {
   readonly #byId = new Map<number, Pending>();
   #heldBytes = 0;
   #progressAt = 0;
+  /** How many packets may be open beyond the handlers' capacity. */
+  #slack = 1;
   #effects: EntryEffect[] = [];
 
   get isIdle(): boolean {
@@ -102,6 +106,7 @@ export class Entry {
     else if (event.type === 'result') {
       const pending = this.#byId.get(event.id);
       const { body, type = '' } = event.packet;
+      if (pending) this.#adapt(event.spans, ctx);
       if (pending) this.#settle(pending, now, { status: 'ok', body, type, spans: event.spans });
     } else if (event.type === 'failure') this.#onFailure(event.failure, ctx, now);
     else if (event.type === 'lost') {
@@ -142,6 +147,19 @@ export class Entry {
       this.#drop(this.#waiting.shift() as Pending, 'newer packets filled the queue', now);
   }
 
+  /**
+   * Delay-based window, as in TCP Vegas: it grows until packets queue at the handlers. The excess then waits here, where in retry
+   * mode it does not age, and in drop mode it is discarded before any work is spent on it.
+   */
+  #adapt(spans: readonly Span[], { spec, capacity }: EntryContext): void {
+    const queuedMs = spans.reduce((sum, { recv, start }) => sum + start - recv, 0);
+    const targetMs = spec.timeoutMs * QUEUEING_TARGET;
+    // One packet per round trip; larger steps oscillate.
+    const step = 1 / this.#open.size;
+    if (queuedMs > 2 * targetMs) this.#slack = Math.max(1, this.#slack - step);
+    else if (queuedMs < targetMs && this.#open.size >= capacity + Math.floor(this.#slack)) this.#slack += step;
+  }
+
   #onFailure({ id, cause, message, spans }: Failure, ctx: EntryContext, now: number): void {
     const pending = this.#byId.get(id);
     if (pending?.route === undefined || pending.ids.at(-1) !== id) return;
@@ -171,8 +189,10 @@ export class Entry {
       else this.#settle(pending, now, { status: 'failed', cause: 'timeout', error });
     };
     for (const pending of this.#open) {
-      if (now >= pending.deadline) giveUp(pending);
-      else if (delivery === 'retry' && pending.route && now - pending.sentAt > RESEND_AFTER * timeoutMs)
+      if (now >= pending.deadline) {
+        this.#slack = 1;
+        giveUp(pending);
+      } else if (delivery === 'retry' && pending.route && now - pending.sentAt > RESEND_AFTER * timeoutMs)
         this.#retry(pending, now);
     }
     // In retry mode, waiting one's turn behind packets that get results is no reason to fail.
@@ -189,8 +209,7 @@ export class Entry {
       this.counts.retried++;
       this.#send(pending, route, ctx, now);
     }
-    // A small window makes a chain in drop mode discard packets here, before any work is spent on them.
-    const window = Math.min(spec.queue, spec.delivery === 'drop' ? capacity + 1 : 4 * capacity);
+    const window = Math.min(spec.queue, capacity + Math.floor(this.#slack));
     while (this.#open.size < window && this.#waiting.length > 0) {
       const pending = this.#waiting.shift() as Pending;
       if (spec.delivery === 'retry') pending.deadline = now + spec.timeoutMs;

@@ -107,7 +107,7 @@ export class SessionEntry {
       spec,
       route: isComplete ? stages.map(({ node, task }) => ({ node, task })) : undefined,
       reason: isComplete ? '' : chainStatus(cluster, chain, name).reason,
-      capacity: stages.reduce((sum, { replicas, concurrency }) => sum + replicas * concurrency, 0),
+      capacity: Math.min(spec.queue, ...stages.map(({ replicas, concurrency }) => replicas * concurrency)),
       nextId: this.#parts.nextId,
     };
   }
