@@ -176,8 +176,12 @@ test(`${PACKETS} packets give each result once and in order while a handler's ma
   expect(await placeOf()).not.toBe(victim);
 });
 
-test('stops and removes', async () => {
-  await chains.stop('diamond');
+test('a stop ends streams and removes the tasks', async () => {
+  function* endless(): Generator<string> {
+    for (;;) yield 'x';
+  }
+  const stopAtFirst = (count: number) => count === 1 && chains.stop('diamond');
+  await expect(collect('diamond', endless(), stopAtFirst)).rejects.toThrow('chain diamond is stopped');
   await expect(chains.stop('diamond')).rejects.toThrow('session main is stopped');
   expect(await cluster.tasks(1)).toEqual([]);
   await chains.remove('diamond');

@@ -43,7 +43,7 @@ async function* streamPackets(
   try {
     for await (const { header, body } of readFrames(response)) {
       const { fatal, ...result } = header as Omit<PacketResult, 'body'> & { fatal?: string };
-      if (fatal !== undefined) throw new TaskOrgError('invalid_input', fatal);
+      if (fatal !== undefined) throw new TaskOrgError('refused', fatal);
       yield { ...result, body };
     }
   } catch (cause) {

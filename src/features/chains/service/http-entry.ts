@@ -11,6 +11,7 @@ import type { SessionEntry } from './session-entry.ts';
 // Packets over HTTP: one per request, or a stream with results in order.
 
 const MAX_RECEIVING_BYTES = 256 * 1024 * 1024;
+const LINGER_MS = 5000;
 const NO_BODY = new Uint8Array(0);
 const checkHeader = checker(PacketHeader);
 
@@ -84,7 +85,7 @@ export async function servePacket(open: () => SessionEntry, request: IncomingMes
 }
 
 /** Reads no further while the entry or the client is behind. A last frame with `fatal` tells why a stream ends early. */
-export async function serveStream(entry: SessionEntry, request: IncomingMessage, response: ServerResponse) {
+export async function serveStream(open: () => SessionEntry, request: IncomingMessage, response: ServerResponse) {
   const gone = new AbortController();
   const { signal } = gone;
   response.once('close', () => gone.abort());
@@ -101,6 +102,9 @@ export async function serveStream(entry: SessionEntry, request: IncomingMessage,
     for await (const { header, body } of readFrames(request.iterator({ destroyOnReturn: false }))) {
       if (!checkHeader(header).ok) throw new Error('expected a header such as {"type": "image/jpeg"} in each frame');
       const { type, size = 0 } = header as { type?: string; size?: number };
+      signal.throwIfAborted();
+      // Throws once the session has stopped.
+      const entry = open();
       // In drop mode, holding the client back would only make its packets stale where nobody counts them.
       const limit = entry.spec.delivery === 'drop' ? 4096 : entry.spec.queue;
       if (unwritten.length >= limit || response.writableNeedDrain) await unwritten[0];
@@ -118,6 +122,10 @@ export async function serveStream(entry: SessionEntry, request: IncomingMessage,
     request.resume();
   }
   await last;
-  if (fatal !== undefined) await write({ fatal }, NO_BODY);
+  if (fatal !== undefined) {
+    await write({ fatal }, NO_BODY);
+    // Closing while the client still sends would reset the connection before it has read the reason.
+    await finished(request, { signal: AbortSignal.timeout(LINGER_MS) }).catch(() => {});
+  }
   response.end();
 }

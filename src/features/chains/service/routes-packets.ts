@@ -59,8 +59,11 @@ export function packetRoutes(parent: FastifyInstance, api: ApiContext, load: Loa
         },
       },
       async ({ params, query: { session }, raw }, reply) => {
-        const entry = (await load()).dataPlane.entry(params.chain, session);
-        await serveStream(entry, raw, reply.hijack().raw);
+        const { dataPlane } = await load();
+        const open = () => dataPlane.entry(params.chain, session);
+        // A chain that is not running is an ordinary error response.
+        open();
+        await serveStream(open, raw, reply.hijack().raw);
       },
     );
 
