@@ -87,7 +87,7 @@ export async function showStrategy(cluster: LocalCluster, exit: boolean, print: 
   if (!exit)
     await cluster.invite(
       1,
-      ['strategy ls', `strategy why ${NAME}`, `resolve ${NAME}`, `node drain node${STRONG_NODE}`],
+      ['strategy ls', `strategy why ${NAME}`, `resolve ${NAME}`, `node drain --detach node${STRONG_NODE}`],
       print,
     );
 }

@@ -1,7 +1,7 @@
 import { describeEntry } from '../../features/strategies/model/history.ts';
 import type { ArchitectureView, StrategyDetail, StrategyView } from '../../features/strategies/schemas.ts';
 import { Action } from '../components/forms.tsx';
-import { Badge, Card, Empty, Heading, Link, Loaded, Notice, Stat, type Tone } from '../components/layout.tsx';
+import { Badge, Card, Empty, Heading, Link, Loaded, Notice, Stat, type Tone, toneOf } from '../components/layout.tsx';
 import { Table } from '../components/table.tsx';
 import { ago, count, dateTime, duration, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
@@ -77,7 +77,7 @@ function Member({ member, isActive }: { member: StrategyDetail['members'][number
     <li class={`card member${isActive ? ' active' : ''}`} aria-current={isActive}>
       <div class="heading">
         <h3>{instance.name}</h3>
-        <Badge state={instance.state} />
+        <span class={`badge ${instance.online ? 'good' : toneOf(instance.state)}`}>{instance.state}</span>
       </div>
       <small>
         {role}, architecture {instance.architecture}

@@ -82,7 +82,7 @@ test('poor quality switches a strategy and back, and no request on an open conne
     endpoint: { port: 80 },
     tasks: [{ name: 'api', command: SERVER, env: { ANSWER: `\${answer}`, QUALITY: quality } }],
   });
-  const probe = { field: 'score', min: 0.5, interval: '100ms', window: 2 };
+  const probe = { field: 'score', min: 0.5, interval: '100ms', timeout: '1m', window: 2 };
   const member = (name: string) => ({ architecture: 'server', name, parameters: { answer: name } });
   const file = write('web.json', {
     name: 'web',

@@ -169,7 +169,7 @@ describe('strategies', () => {
       'value 6 (above 5)',
     ],
     [
-      { min: 0, errorRate: '20%' },
+      { min: 0, errorRate: '0.2' },
       [
         ['1', 1],
         ['', 1],

@@ -1,5 +1,5 @@
 import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
-import { checkValue, joinPath, MAX_ISSUES } from '../../../model/schema-check.ts';
+import { checkValue, isRecord, joinPath, MAX_ISSUES } from '../../../model/schema-check.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import { ArchitectureDocument, ArchitectureOutline, type ParameterValues } from '../model/documents.ts';
@@ -43,6 +43,10 @@ function kindIssues(document: ArchitectureDocument): FieldIssue[] {
 /** Checks everything that does not depend on a required parameter. Throws invalid_input. */
 export function readArchitecture(input: unknown): { document: ArchitectureDocument; warnings: string[] } {
   const document = coerceValue(ArchitectureDocument, input) as ArchitectureDocument;
+  if (isRecord(document) && document.services && !('compose' in document || 'tasks' in document || 'chain' in document))
+    throw new TaskOrgError('invalid_input', 'this is a Compose file, not an architecture', {
+      hint: 'write a file with name: NAME and compose: PATH, and add that',
+    });
   throwIssues('the architecture', checkValue(ArchitectureOutline, document));
   const what = `architecture ${document.name}`;
   throwIssues(what, kindIssues(document));

@@ -49,7 +49,7 @@ function readProbe(draft: Draft, doc: ProbeDocument, path: string, issues: Field
       ...{ entity, check, timeoutMs, latencyMs, min, max },
       intervalMs: parseDurationMs(doc.interval) ?? 1000,
       window: doc.window ?? 5,
-      errorRate: typeof errorRate === 'string' ? Number.parseFloat(errorRate) / 100 : errorRate,
+      errorRate: Number.parseFloat(String(errorRate)) / (String(errorRate).endsWith('%') ? 100 : 1),
     },
   ];
 }

@@ -149,10 +149,16 @@ const Probe = Type.Object(
     entity: Type.Optional(Text("The endpoint's by default.", 63)),
     latency: Type.Optional(Duration(1, 60_000, 'Highest median time of a probe.')),
     errorRate: Type.Optional(
-      Type.Union([Type.Number({ minimum: 0, maximum: 1 }), Type.String({ pattern: '^(100|\\d{1,2}(\\.\\d+)?) ?%$' })], {
-        expected: 'a share from 0 to 1, or a percentage such as 20%',
-        description: 'Highest share of failed probes; 0.5 by default.',
-      }),
+      Type.Union(
+        [
+          Type.Number({ minimum: 0, maximum: 1 }),
+          Type.String({ pattern: '^((100|\\d{1,2}(\\.\\d+)?) ?%|0?\\.\\d+|0|1(\\.0+)?)$' }),
+        ],
+        {
+          expected: 'a share from 0 to 1, or a percentage such as 20%',
+          description: 'Highest share of failed probes; 0.5 by default.',
+        },
+      ),
     ),
     min: Type.Optional(Type.Number({ description: 'Lowest median of the numbers that the probe returns.' })),
     max: Type.Optional(Type.Number({ description: 'Highest median of those numbers.' })),
