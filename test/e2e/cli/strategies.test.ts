@@ -5,6 +5,7 @@ import { text } from 'node:stream/consumers';
 import { expect, test, vi } from 'vitest';
 import { TaskOrgClient } from '../../../src/index.ts';
 import { freePort } from '../../fixtures/free-port.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 import { clusterForTests, rows } from './cluster.ts';
 
 const { cluster, cli, ok } = clusterForTests();
@@ -123,3 +124,76 @@ test('poor quality switches a strategy and back, and no request on an open conne
   await ok(1, 'strategy', 'stop', 'web');
   expect(await strategies.list()).toMatchObject([{ state: 'defined', active: null }]);
 }, 120_000);
+
+const answerAt = async (port: number, init: RequestInit = {}): Promise<string> =>
+  (await fetch(`http://127.0.0.1:${port}`, { ...init, headers: { connection: 'close' } })).text();
+
+test.skipIf(lacks('soak'))(
+  "an entity is restarted when an auxiliary's address changes",
+  async () => {
+    const port = await freePort();
+    const { architectures, strategies, tasks } = client();
+    const db = {
+      name: 'db',
+      command: SERVER,
+      ports: [80],
+      env: { ANSWER: '{"key":"k1"}' },
+      output: { http: '/', field: 'key' },
+    };
+    await architectures.add({ name: 'store', tasks: [db] });
+    const env = { ANSWER: `\${store.db.output} \${store.db.port}` };
+    await architectures.add({ name: 'front', endpoint: { port: 80 }, tasks: [{ name: 'api', command: SERVER, env }] });
+    await strategies.define({ name: 'app', port, protocol: 'tcp', main: 'front', auxiliaries: ['store'] });
+    await ok(1, 'strategy', 'start', 'app', '--serve');
+    const followsDb = () =>
+      eventually(async () => {
+        const [key, dbPort] = (await answerAt(port)).split(' ');
+        expect([key, await answerAt(Number(dbPort))]).toEqual(['k1', '{"key":"k1"}']);
+        return dbPort;
+      });
+    const before = await followsDb();
+    const { node } = await tasks.get('app-store-db');
+    await ok(1, 'migrate', 'app-store-db', '--to', node === 'n1' ? 'n2' : 'n1');
+    await eventually(async () => expect(await followsDb()).not.toBe(before));
+    await ok(1, 'strategy', 'stop', 'app');
+  },
+  120_000,
+);
+
+test.skipIf(lacks('soak'))(
+  'a chain file is an architecture, by hand and in a strategy that probes its handler',
+  async () => {
+    const port = await freePort();
+    const { architectures, strategies, chains } = client();
+    const env = { ANSWER: `\${answer}`, QUALITY: write('score', '1') };
+    write('chain/chain.yaml', { name: 'ignored', handlers: { only: { command: SERVER, env } } });
+    await ok(
+      1,
+      'architecture',
+      'add',
+      write('chain/piped.yaml', { name: 'piped', parameters: { answer: 'first' }, chain: 'chain.yaml' }),
+    );
+    for (const verb of ['configure', 'associate', 'deploy', 'serve', 'status'])
+      await ok(1, 'architecture', verb, 'piped');
+    expect(Buffer.from((await chains.send('piped', { body: Buffer.from('x') })).body).toString()).toBe('first');
+    await ok(1, 'architecture', 'undeploy', 'piped');
+    await strategies.define({
+      name: 'pipe',
+      port,
+      main: { architecture: 'piped', quality: [{ http: '/quality', min: 1, interval: '100ms', window: 2 }] },
+      replacements: [{ architecture: 'piped', name: 'spare', parameters: { answer: 'second' } }],
+      watch: { settle: '100ms' },
+    });
+    await ok(1, 'strategy', 'start', 'pipe', '--serve');
+    const answers = (wanted: string) =>
+      eventually(async () => expect(await answerAt(port, { method: 'POST', body: 'x' })).toBe(wanted));
+    await answers('first');
+    write('score', '0');
+    await answers('second');
+    await ok(1, 'strategy', 'stop', 'pipe');
+    await strategies.remove('pipe');
+    await architectures.remove('piped');
+    expect(await chains.list()).toEqual([]);
+  },
+  120_000,
+);
