@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { makeSpec } from '../../../src/chaos/sim/campaign.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { instances } from '../../../src/features/strategies/model/records.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 import { architecture, onNode, simulatedCluster } from './bed.ts';
 
 const STRONG = architecture('strong', onNode(5));
@@ -232,5 +233,31 @@ describe.each(Object.entries(CASES))(
       while (run(steps)) steps++;
       expect(steps).toBeGreaterThanOrEqual(10);
     });
+  },
+);
+
+test.each(Array.from({ length: lacks('soak') ? 3 : 60 }, (_, seed) => seed))(
+  'after random power cuts and agent crashes only the main architecture is left (seed %i)',
+  (seed) => {
+    const exclusive = { onPartition: 'stop', stopGrace: '1s' };
+    const documents = [
+      architecture('strong', { ...onNode(5), ...exclusive }, feeder),
+      chain('second', onNode(4)),
+      architecture('light', exclusive),
+    ];
+    const bed = simulatedCluster(`random-${seed}`, documents);
+    bed.serve({ main: 'strong', replacements: ['second', 'light'], watch: { ...QUICK.watch, backoffCap: '8s' } });
+    const random = bed.world.rngFor('faults');
+    for (let i = 0; i < 16; i++) {
+      const machine = bed.node(Math.min(5, 1 + Math.floor(random.next() * 7)));
+      if (!machine.powered) machine.powerOn();
+      else if (random.next() < 0.25) machine.killAgent(random.next() * 8000);
+      else machine.powerOff();
+      bed.wait(random.next() * 5000);
+    }
+    for (const machine of bed.world.machines) if (!machine.powered) machine.powerOn();
+    bed.wait(45_000);
+    expect(bed.view().condition).toBe('main');
+    expect([bed.tasks(), bed.running()]).toEqual(Array(2).fill(['web-strong-api', 'web-strong-feeder']));
   },
 );
