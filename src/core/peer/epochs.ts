@@ -38,6 +38,8 @@ export interface Epochs {
   /** Facts of a peer came in. */
   met(peer: NodeId, facts: NodeFacts | undefined): void;
   leaderChanged(leader: NodeId | null): void;
+  /** Publishes a new epoch at once: a returning sole voter takes facts without it as proof that nobody recovered. */
+  recordsChanged(): void;
   /** An operator gives this peer's epoch up for another. */
   ordered(epochId: string): void;
   tick(): void;
@@ -65,6 +67,7 @@ export function createEpochs(
   let gone = false;
   let supersededAt: MonoMs | undefined;
   let lookAt: MonoMs | undefined;
+  let publishedEpoch: string | undefined;
   const told = new Map<string, number>();
 
   const current = (): string => {
@@ -193,6 +196,12 @@ export function createEpochs(
         lostAt = undefined;
       }
       if (hub.state().cluster?.parents !== undefined) deps.restate();
+    },
+    recordsChanged: () => {
+      const { cluster } = hub.state();
+      if (cluster?.parents === undefined || cluster.epochId === publishedEpoch) return;
+      publishedEpoch = cluster.epochId;
+      deps.restate();
     },
     ordered: (epochId) => {
       if (!gone) leave(epochId, true);

@@ -199,6 +199,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       }
       case 'committed':
         records.apply(effect.entries);
+        epochs.recordsChanged();
         return askCurrent();
       case 'proposal':
         return proposals.onProposal(effect);
@@ -291,6 +292,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     hub.emit({ type: 'notify', notice: { type: 'records-changed', keys: 'all' } });
     stepConsensus({ type: 'snapshot-installed', index: event.index, term: event.term, membership: event.membership });
     peersChanged();
+    epochs.recordsChanged();
     hub.emit({ type: 'credentials-changed' });
     dispatch.localReplicas(localReplicas.recordsChanged(state, 'all', now, wall));
   }

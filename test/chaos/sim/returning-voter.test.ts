@@ -23,3 +23,22 @@ test.each(['a', 'b', 'c'])('a sole voter that was named dead starts nothing when
   wait(20_000);
   expect([voter.epoch, voter.copies.size, survivor.copies.size]).toEqual(['recovered', 0, 2]);
 });
+
+test.each(['a', 'b', 'c'])('nor when it returns just after the recovery (seed %s)', (seed) => {
+  const world = makeWorld(`returning-soon-${seed}`, 2);
+  formCluster(world);
+  world.submit(world.machines[0] as Machine, makeSpec('db', true, 2));
+  world.run(world.now + 15_000);
+  const voter = world.leader() as Machine;
+  const survivor = world.machines.find((m) => m !== voter) as Machine;
+
+  voter.powerOff();
+  world.run(world.now + 10_000);
+  survivor.epochs.recover('recovered', [voter.id]);
+  expect(world.run(world.now + 10_000, () => survivor.peer?.state().cluster?.epoch === 2)).toBe(true);
+  expect(survivor.peer?.facts().get(survivor.id)?.epoch?.id).toBe('recovered');
+
+  voter.powerOn();
+  world.run(world.now + 30_000);
+  expect([voter.epoch, voter.copies.size, survivor.copies.size]).toEqual(['recovered', 0, 2]);
+});
