@@ -75,6 +75,7 @@ export async function createBackupService(
     local: await openLocalData(dataDir, log),
     locks: createSetLocks(),
     newcomers: new InitialTransfers(),
+    unconfirmed: new Map(),
     trials: new Map(),
     scratchDir,
     standbyBytes: settings.standbyBytes,

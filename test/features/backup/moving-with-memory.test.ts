@@ -62,6 +62,7 @@ function machine(parts: readonly DataPart[]) {
     local: { stamp: async () => stamp },
     locks: createSetLocks(),
     newcomers: new InitialTransfers(),
+    unconfirmed: new Map(),
     clock: { mono: () => monoMs(now), wall: () => wallMs(now), at: () => () => {} },
     log: SILENT_LOG,
   } as unknown as BackupContext);

@@ -98,6 +98,7 @@ export class Agent implements Station {
         clock,
         locks: createSetLocks(),
         newcomers: new InitialTransfers(),
+        unconfirmed: new Map(),
         trials: new Map(),
         log: this.#log(),
         scratchDir: '',

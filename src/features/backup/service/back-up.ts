@@ -54,10 +54,12 @@ export async function backUp(
   const spreadAt = clock.mono();
   const generation = writer?.generation ?? stamp.generation;
   const backup = numbered(room, heard(), { ...taken, generation, holders, at });
+  room.unconfirmed.set(set, backup);
   const recorded = commit(room, `the backup of ${set}`, entryOf(backup));
   // A master that dies now never answers, and somebody may wait for data that no copy uses. That of a running copy is waited for: its
   // last backup would bear the same number, and become a branch.
   await (settled ? unlessAborted(recorded, signal) : recorded);
+  if (backupOf(peer.state().dataSets.get(set), backup.root) !== undefined) room.unconfirmed.delete(set);
   const took = { snapshotMs: takenAt - begunAt, spreadMs: spreadAt - takenAt, recordMs: clock.mono() - spreadAt };
   const { sizeBytes, newBytes, sequence } = backup;
   log.debug({ set, sequence, sizeBytes, newBytes, ...took }, 'backup recorded');
@@ -66,13 +68,17 @@ export async function backUp(
 }
 
 function numbered(
-  { peer }: BackupContext,
+  { peer, unconfirmed }: BackupContext,
   { set, parent, epochId }: LocalStamp,
   taken: Omit<TakenBackup, 'sequence' | 'parent' | 'source'>,
 ): TakenBackup {
   const newest = newestBackup(peer.state().dataSets.get(set));
   const { root, generation, files, sizeBytes, newBytes, holders, at } = taken;
-  const sequence = newest !== undefined && sameGeneration(newest.generation, generation) ? newest.sequence + 1 : 1;
+  // With the number of a proposal that is committed late, this backup would become a branch and the older data the newest.
+  const earlier = [newest, unconfirmed.get(set)].map((one) =>
+    one !== undefined && sameGeneration(one.generation, generation) ? one.sequence : 0,
+  );
+  const sequence = Math.max(...earlier) + 1;
   return {
     root,
     generation,

@@ -1,6 +1,6 @@
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { ClientResult } from '../../../core/peer/types.ts';
-import type { ChunkId, DataSetId, VerifiedRestore } from '../../../model/backups.ts';
+import type { ChunkId, DataSetId, TakenBackup, VerifiedRestore } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { ChunkStore } from '../../../ports/chunk-store.ts';
 import type { Clock } from '../../../ports/clock.ts';
@@ -31,6 +31,8 @@ export interface BackupContext {
   readonly local: LocalData;
   readonly locks: SetLocks;
   readonly newcomers: InitialTransfers;
+  /** The last backup of each data set that was proposed here and is not known to be recorded. It may still be committed. */
+  readonly unconfirmed: Map<DataSetId, TakenBackup>;
   /** Trial restores under way here. */
   readonly trials: Map<DataSetId, Promise<VerifiedRestore>>;
   /** For data that is laid out for a moment. */
