@@ -79,7 +79,9 @@ export class RunBook {
       const last = spans.at(-1);
       if (run.lasting && run.endedAtMs === null && last) last.toMs = Math.max(last.fromMs, run.frozenAtMs ?? nowMs);
       const { task, slot, generation, node, copy } = run;
-      return { task, slot, generation, node, copy, spans, endedAtMs: silent ? heard : run.endedAtMs };
+      const endedAtMs = silent ? heard : run.endedAtMs;
+      const isFrozen = endedAtMs === null && run.frozenAtMs !== undefined;
+      return { task, slot, generation, node, copy, spans, endedAtMs, ...(isFrozen && { isFrozen }) };
     });
   }
 

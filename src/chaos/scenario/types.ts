@@ -87,6 +87,8 @@ export interface CopyRun {
   readonly spans: readonly { readonly fromMs: number; readonly toMs: number }[];
   /** Null while it lives. */
   readonly endedAtMs: number | null;
+  /** Fenced or paused now: it lives, but does not run. */
+  readonly isFrozen?: boolean;
 }
 
 /** What happened, for the printed timeline. */

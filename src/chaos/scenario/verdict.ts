@@ -125,11 +125,11 @@ export function doubledSlots(runs: readonly CopyRun[]): readonly string[] {
     .map(([key]) => key);
 }
 
-/** Everything accepted runs, each slot once. */
+/** Everything accepted runs, each slot once. A fenced replica on a machine that is cut off stays frozen until the cut heals. */
 export function isSettled(accepted: ReadonlyMap<string, number>, runs: readonly CopyRun[]): boolean {
-  const living = runs.filter((run) => run.endedAtMs === null);
-  const slots = living.map((run) => slotKey(run.task, run.slot));
-  return lostSlots(accepted, runs).length === 0 && new Set(slots).size === slots.length;
+  const running = runs.filter((run) => run.endedAtMs === null && run.isFrozen !== true);
+  const slots = running.map((run) => slotKey(run.task, run.slot));
+  return lostSlots(accepted, running).length === 0 && new Set(slots).size === slots.length;
 }
 
 /** Copies that ended though nothing had been done to their machine since they started. */

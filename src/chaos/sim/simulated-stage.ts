@@ -26,7 +26,7 @@ const LOOK_MS = 10;
 const MIN_DELAY_MS = 0.2;
 const AGENT_RESTART_MS = 400;
 
-type OpenRun = { -readonly [K in Exclude<keyof CopyRun, 'spans'>]: CopyRun[K] } & {
+type OpenRun = { -readonly [K in Exclude<keyof CopyRun, 'spans' | 'isFrozen'>]: CopyRun[K] } & {
   readonly spans: { fromMs: number; toMs: number }[];
   /** Its span ends here unless it is thawed. */
   frozenAtMs?: number | undefined;
@@ -251,7 +251,11 @@ class SimulatedStage implements ScenarioStage {
     const now = this.world.now;
     return this.#runs.map((r) =>
       r.endedAtMs === null
-        ? { ...r, spans: r.spans.map((s, i) => (i === r.spans.length - 1 ? { ...s, toMs: r.frozenAtMs ?? now } : s)) }
+        ? {
+            ...r,
+            isFrozen: r.frozenAtMs !== undefined,
+            spans: r.spans.map((s, i) => (i === r.spans.length - 1 ? { ...s, toMs: r.frozenAtMs ?? now } : s)),
+          }
         : r,
     );
   }

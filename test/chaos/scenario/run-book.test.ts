@@ -73,6 +73,9 @@ describe("the verdict's measures", () => {
     expect(lostSlots(accepted, [run(1, 'a', 0, 100)])).toEqual(['web[0]']);
     expect(isSettled(accepted, [run(1, 'a', 0, 100, false)])).toBe(true);
     expect(isSettled(accepted, [run(1, 'a', 0, 100, false), run(2, 'b', 0, 100, false)])).toBe(false);
+    const fenced = { ...run(1, 'a', 0, 100, false), isFrozen: true };
+    expect(isSettled(accepted, [fenced])).toBe(false);
+    expect(isSettled(accepted, [fenced, run(2, 'b', 200, 300, false)])).toBe(true);
   });
 
   test("recovery counts from the cut, or from the copy's own end where only its engine was killed", () => {
