@@ -1,7 +1,7 @@
 import { mkdirSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { Fleet, nodeName } from '../../src/chaos/scenario/fleet.ts';
 import { launchPeer, peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
@@ -51,7 +51,7 @@ async function upgradeCluster(): Promise<void> {
     await fleet.form({ peers: HOSTS.length, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
     for (const host of HOSTS) {
       await net.api.json('POST', '/v1/tasks', webServer(`old${host}`, { ...onHost(host), ports: ['8081:80'] }));
-      await eventually(() => published(host, 8081)).toBe(`old${host}.0`);
+      await vi.waitFor(async () => expect(await published(host, 8081)).toBe(`old${host}.0`), 60_000);
     }
     before = await mainProcesses();
     for (const [node, peer] of peers) {
