@@ -101,6 +101,8 @@ export interface ApplyHook {
   onTaskUpdate?(change: Change, before: TaskRecord, after: TaskRecord): TaskRecord;
   /** May refuse a new or updated task before anything changes. */
   checkTask?(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined;
+  /** What of this feature listens on a TCP port of every machine, such as `strategy web`. */
+  portOwner?(state: ClusterState, port: number): string | undefined;
 }
 
 /** What a feature adds to the replicated state machine. */
@@ -124,3 +126,7 @@ export function featureRefusal(state: ClusterState, id: TaskId, spec: TaskSpec):
   }
   return undefined;
 }
+
+/** What any feature has listening on this TCP port of every machine. */
+export const portOwners = (state: ClusterState, port: number): string[] =>
+  state.catalog.hooks.flatMap((hook) => hook.portOwner?.(state, port) ?? []);

@@ -1,6 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { makeSpec } from '../../../src/chaos/sim/campaign.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
+import { applyChainCommand } from '../../../src/features/chains/core/commands.ts';
+import { parseChainDocument } from '../../../src/features/chains/model/document.ts';
 import { instances } from '../../../src/features/strategies/model/records.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { architecture, onNode, simulatedCluster } from './bed.ts';
@@ -149,6 +151,27 @@ test('a name and a port belong to a strategy or to a task, never to both', () =>
   bed.world.submit(bed.node(1), makeSpec('Web', false));
   bed.wait(1000);
   expect(bed.peer().state().events.at(-1)?.message).toContain('the name web is taken by strategy web');
+});
+
+test('a chain shares its port with no task, strategy or other chain', () => {
+  const bed = simulatedCluster('chain-ports', [STRONG, LIGHT]);
+  const submit = (name: string, host: number) => {
+    bed.world.submit(bed.node(1), { ...makeSpec(name, false), ports: [{ container: 80, host, protocol: 'tcp' }] });
+    bed.wait(1000);
+  };
+  const apply = (name: string, port: number) => {
+    const read = parseChainDocument({ name, port, handlers: { only: { command: ['sim'] } } });
+    if (!read.ok) throw new Error(JSON.stringify(read));
+    return bed.propose(applyChainCommand, { spec: read.spec, start: false });
+  };
+  bed.define({ ...PAIR, port: 8080 });
+  submit('other', 8081);
+  expect(apply('camera', 8080)).toBe('port: 8080 is taken by strategy web; choose another');
+  expect(apply('camera', 8081)).toBe('port: 8081 is taken by task other; choose another');
+  expect([apply('camera', 8082), apply('camera', 8082)]).toEqual([undefined, undefined]);
+  expect(apply('second', 8082)).toBe('port: 8082 is taken by chain camera; choose another');
+  submit('late', 8082);
+  expect(bed.peer().state().events.at(-1)?.message).toContain('port 8082 is taken by chain camera');
 });
 
 test('a task that was removed by hand is deployed again when nothing can replace it', () => {

@@ -20,6 +20,7 @@ import {
   type SessionRecord,
   sessionLabel,
 } from '../model/chain.ts';
+import { otherPortOwner } from './ports.ts';
 import { chains, links, sessionKey, sessionOf, sessions, sessionsOf, variantDigest } from './records.ts';
 import { deployPlan, endSession, putSession, removeStages } from './stages.ts';
 
@@ -37,10 +38,8 @@ export function checkChain(state: ClusterState, spec: ChainSpec): Refusal | unde
   const before = chains.get(state, spec.name);
   if (before === undefined && chains.all(state).size >= CHAIN_LIMITS.chains)
     return refused('limit', `the limit of ${CHAIN_LIMITS.chains} chains is reached; remove one`);
-  const others = [...chains.all(state).values()].filter((other) => other !== before);
-  const portOwner = spec.port === undefined ? undefined : others.find((other) => other.spec.port === spec.port);
-  if (portOwner)
-    return refused('refused', `port: ${spec.port} is taken by chain ${portOwner.spec.name}; choose another`);
+  const owner = spec.port === undefined ? undefined : otherPortOwner(state, spec.name, spec.port);
+  if (owner) return refused('refused', `port: ${spec.port} is taken by ${owner}; choose another`);
   const active = sessionsOf(state, spec.name).find(isActive);
   if (before && active && !sameValue(graphOf(before.spec), graphOf(spec)))
     return refused('refused', `handlers and links cannot change while session ${active.name} runs; stop it first`);

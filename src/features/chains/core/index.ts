@@ -10,6 +10,7 @@ import {
   stopSessionCommand,
 } from './commands.ts';
 import { sessionController } from './controller.ts';
+import { chainPorts } from './ports.ts';
 import { chains, links, sessions } from './records.ts';
 import { advanceSession, removeOrphans } from './stages.ts';
 
@@ -27,5 +28,6 @@ export const chainsCore: FeatureCore = {
     advanceSession,
     removeOrphans,
   ],
+  afterApply: chainPorts,
   controllers: [sessionController],
 };

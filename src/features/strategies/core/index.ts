@@ -16,7 +16,7 @@ import {
 } from './instance-commands.ts';
 import { instanceStep } from './instance-controller.ts';
 import { outlookOf } from './mapping.ts';
-import { checkTask, controlStrategy, defineStrategy } from './strategy-commands.ts';
+import { checkTask, controlStrategy, defineStrategy, portOwner } from './strategy-commands.ts';
 import { advanceStrategy } from './switch-commands.ts';
 import { createTimers } from './timers.ts';
 import { nextStep } from './watcher.ts';
@@ -78,6 +78,6 @@ export const strategiesCore: FeatureCore = {
     controlStrategy,
     advanceStrategy,
   ],
-  afterApply: { since: 8, run: () => {}, checkTask: (state, _id, spec) => checkTask(state, spec) },
+  afterApply: { since: 8, run: () => {}, checkTask: (state, _id, spec) => checkTask(state, spec), portOwner },
   controllers: [controller],
 };

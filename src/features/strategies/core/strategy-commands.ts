@@ -44,6 +44,11 @@ export function checkTask(state: ClusterState, spec: TaskSpec): Refusal | undefi
   return undefined;
 }
 
+export function portOwner(state: ClusterState, port: number): string | undefined {
+  const owner = sorted(strategies.all(state)).find((strategy) => strategy.port === port);
+  return owner && `strategy ${owner.name}`;
+}
+
 function definitionRefusal(
   state: ClusterState,
   definition: StrategyDefinition,

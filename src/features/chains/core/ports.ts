@@ -1,0 +1,33 @@
+import { type ApplyHook, portOwners } from '../../../core/state/descriptors.ts';
+import { refused } from '../../../core/state/results.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { chains } from './records.ts';
+
+// A chain's port is open on every machine, so no task, strategy or other chain may have it.
+
+const tcpPorts = ({ ports }: TaskSpec): number[] =>
+  ports.flatMap(({ host, protocol }) => (host && protocol === 'tcp' ? [host] : []));
+
+function portOwner(state: ClusterState, port: number): string | undefined {
+  for (const { spec } of chains.all(state).values()) if (spec.port === port) return `chain ${spec.name}`;
+  return undefined;
+}
+
+export function otherPortOwner(state: ClusterState, chain: string, port: number): string | undefined {
+  const tasks = [...state.tasks.values()].filter(({ spec }) => tcpPorts(spec).includes(port));
+  const owners = [...portOwners(state, port), ...tasks.map(({ spec }) => `task ${spec.name}`).sort()];
+  return owners.find((owner) => owner !== `chain ${chain}`);
+}
+
+export const chainPorts: ApplyHook = {
+  since: 8,
+  run: () => {},
+  portOwner,
+  checkTask: (state, _id, spec) => {
+    const port = tcpPorts(spec).find((one) => portOwner(state, one) !== undefined);
+    return port === undefined
+      ? undefined
+      : refused('refused', `port ${port} is taken by ${portOwner(state, port)}; choose another`);
+  },
+};
