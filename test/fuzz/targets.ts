@@ -1,6 +1,7 @@
 import type { FuzzTarget } from './target.ts';
 import { apiTargets } from './targets/api.ts';
 import { bootTargets } from './targets/boot.ts';
+import { chainTargets } from './targets/chains.ts';
 import { diskTargets } from './targets/disk.ts';
 import { documentTargets } from './targets/documents.ts';
 import { exportTargets } from './targets/export.ts';
@@ -20,4 +21,5 @@ export const allTargets = (): FuzzTarget[] => [
   ...apiTargets(),
   ...nameTargets(),
   ...documentTargets(),
+  ...chainTargets(),
 ];
