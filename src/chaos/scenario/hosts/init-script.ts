@@ -21,6 +21,7 @@ mount -t sysfs sysfs /sys
 mount --rbind "$h/cg" /sys/fs/cgroup
 umount -l "$h/cg"
 mount --bind "$h/run" /run
+mount -t tmpfs tmpfs /dev/shm
 echo 1 >/proc/sys/net/ipv4/ip_forward
 echo ready >&3
 exec 3>&-
