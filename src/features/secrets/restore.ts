@@ -1,11 +1,11 @@
 import type { ApiClient } from '../../client/api-client.ts';
-import { decodeCbor } from '../../model/cbor.ts';
-import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { toTaskOrgError } from '../../model/errors.ts';
 import { referencesOf, SECRET_KINDS, type SecretKind } from '../../model/task-secrets.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
+import { recordsOf } from '../backup/export/feature-restore.ts';
 import type { ExportedTask, Manifest } from '../backup/export/manifest.ts';
 import { decrypt, openEnv } from './cipher.ts';
-import { SECRET_TABLES, type SecretRecord } from './model.ts';
+import { SECRET_TABLES } from './model.ts';
 
 // An export holds values encrypted with the old cluster's key. They are decrypted in memory and submitted like new ones.
 
@@ -25,13 +25,12 @@ export async function restoreSecrets(
 ): Promise<string[]> {
   const wanted = only?.flatMap(({ document }) => referencesOf(document)).map(({ kind, source }) => `${kind}/${source}`);
   const problems: string[] = [];
-  for (const { key, value } of manifest.records ?? []) {
-    const kind = secretKindOf(key);
-    if (kind === undefined || wanted?.includes(key) === false) continue;
-    const decoded = decodeCbor(Buffer.from(value, 'base64url'), value.length);
-    const checked = decoded.ok ? SECRET_TABLES[kind].check(decoded.value) : decoded;
-    if (!checked.ok) throw new TaskOrgError('invalid_input', `${key} in the export is damaged: ${checked.error}`);
-    const { name, labels, stack, registry, sealed } = checked.value as SecretRecord;
+  const all = SECRET_KINDS.flatMap((kind) =>
+    [...recordsOf(manifest, SECRET_TABLES[kind])].map(([id, record]) => ({ kind, key: `${kind}/${id}`, record })),
+  );
+  for (const { kind, key, record } of all) {
+    if (wanted?.includes(key) === false) continue;
+    const { name, labels, stack, registry, sealed } = record;
     const data = decrypt(manifest.dataKeys, key, sealed).toString('base64');
     await client.json('POST', `/v1/${kind}s`, { name, labels, stack, registry, data }).catch((error: unknown) => {
       if (toTaskOrgError(error).code !== 'already_exists') throw error;

@@ -56,7 +56,7 @@ async function restore(client: ApiClient, options: Options): Promise<void> {
   const failed = done.tasks.filter(({ state }) => state === 'failed');
   const problems = [
     ...failed.map(({ name, error }) => ({ path: name, message: error })),
-    ...done.problems.map((message) => ({ path: 'images', message })),
+    ...done.problems.map((message) => ({ path: 'restore', message })),
   ];
   if (problems.length > 0)
     throw new TaskOrgError('refused', `not everything was restored as of ${new Date(done.at).toISOString()}`, {

@@ -17,6 +17,9 @@ import { chunksIn, dirError, readHeader, readList, readManifests } from './expor
 import type { ExportedTask, Manifest } from './manifest.ts';
 import { recoveryKeyId } from './recovery-key.ts';
 import type { ProgressReporter } from '../../../terminal/progress.ts';
+import { chainRestore } from '../../chains/restore.ts';
+import { strategyRestore } from '../../strategies/restore.ts';
+import type { FeatureRestore } from './feature-restore.ts';
 import { restoreSecrets, secretKindOf, withPlainEnv } from '../../secrets/restore.ts';
 
 // Order: all is checked that can be; then settings, images, and task by task: taken in without a copy, stopped, given its copies,
@@ -64,13 +67,24 @@ export async function restoreExport(
       });
     const tasks = manifest.tasks.filter(({ name }) => only.length === 0 || only.includes(name));
     await checkChunks(dir, tasks);
-    await checkNames(client, manifest.clusterId, tasks);
+    const features = only.length === 0 ? await featureRestores(client, manifest) : [];
+    const actionFor = (task: ExportedTask) => features.map((feature) => feature.actionFor(task)).find(Boolean);
+    const wanted = tasks.filter((task) => actionFor(task) !== 'skip');
+    await checkNames(client, manifest.clusterId, wanted);
     const work: Work = { client, dir, manifest, teller, sent: 0 };
-    if (only.length === 0) await restoreSettings(work);
+    if (only.length === 0) await restoreSettings(work, features);
     const problems = await restoreSecrets(client, manifest, only.length === 0 ? undefined : tasks);
     problems.push(...(await restoreImages(work, tasks)));
     const done: Restored['tasks'][number][] = [];
-    for (const task of tasks) done.push(await restoreTask(work, task));
+    for (const task of wanted) done.push(await restoreTask(work, task, actionFor(task) === 'data'));
+    const lacksData = done.some(
+      ({ state }, i) => state === 'failed' && actionFor(wanted[i] as ExportedTask) === 'data',
+    );
+    for (const [name, start] of features.flatMap((feature) => feature.starts())) {
+      teller.step(name);
+      if (lacksData) problems.push(`${name} was not started, because data of an architecture is missing`);
+      else await start().catch((error: unknown) => problems.push(`${name}: ${problemOf(error)}`));
+    }
     return { at, tasks: done, problems };
   } catch (error) {
     throw dirError(dir, error);
@@ -83,6 +97,12 @@ interface Work {
   readonly manifest: Manifest;
   readonly teller: ProgressReporter;
   sent: number;
+}
+
+/** The first that has an action for a task decides. */
+async function featureRestores(client: ApiClient, manifest: Manifest): Promise<FeatureRestore[]> {
+  const strategies = await strategyRestore(client, manifest);
+  return [strategies, chainRestore(client, manifest, strategies.hasInstance)];
 }
 
 async function chooseManifest({ dir, at, key }: RestoreOptions) {
@@ -149,13 +169,15 @@ async function checkNames(client: ApiClient, clusterId: string, tasks: readonly 
 }
 
 /** One that the cluster has already stays as it is. */
-async function restoreSettings({ client, manifest }: Work): Promise<void> {
+async function restoreSettings({ client, manifest }: Work, features: readonly FeatureRestore[]): Promise<void> {
   const { items } = await client.get<{ items: { key: string }[] }>('/v1/settings');
   const there = new Set(items.map(({ key }) => key));
   for (const [key, value] of Object.entries(manifest.settings))
     if (!there.has(key)) await client.json('PUT', `/v1/settings/${encodeURIComponent(key)}`, { value });
   for (const record of manifest.records ?? [])
-    if (secretKindOf(record.key) === undefined) await client.json('POST', '/v1/import/records', record);
+    if (secretKindOf(record.key) === undefined && !features.some((feature) => feature.ownsRecord(record.key)))
+      await client.json('POST', '/v1/import/records', record);
+  for (const feature of features) await feature.importRecords();
 }
 
 /** Those that no machine has. A task whose image does not come waits for it. */
@@ -190,13 +212,16 @@ function problemOf(error: unknown): string {
   return hint === undefined ? message : `${message} (${hint})`;
 }
 
-async function restoreTask(work: Work, task: ExportedTask): Promise<Restored['tasks'][number]> {
+/** `dataOnly`: the task is removed again, and the next one of its name continues from its volumes. */
+async function restoreTask(work: Work, task: ExportedTask, dataOnly: boolean): Promise<Restored['tasks'][number]> {
   const { name, desired, data } = task;
   const sizeBytes = data.reduce((sum, one) => sum + one.sizeBytes, 0);
   work.teller.step(name);
   try {
-    const wasThere = await bringBack(work, withPlainEnv(work.manifest, task));
-    return { name, state: wasThere ? 'there' : desired, sizeBytes, error: '' };
+    const plain = withPlainEnv(work.manifest, task);
+    const wasThere = await bringBack(work, dataOnly ? { ...plain, desired: 'stopped' } : plain);
+    if (dataOnly) await work.client.json('DELETE', `/v1/tasks/${name}`);
+    return { name, state: wasThere && !dataOnly ? 'there' : desired, sizeBytes, error: '' };
   } catch (error) {
     return { name, state: 'failed', sizeBytes, error: problemOf(error) };
   }

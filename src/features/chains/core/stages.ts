@@ -193,7 +193,7 @@ export const advanceSession = defineCommand({
   },
 });
 
-/** Whether a task was made for a session that no longer lists it, as after restoring an export. */
+/** Whether a task was made for a session that no longer lists it, as after `cluster restore --only`. */
 export function isOrphan(state: ClusterState, name: string): boolean {
   const [chain = '', sessionName, ...rest] = name.split('.');
   if (rest.length !== 2 || taskByName(state, name)?.spec.labels[CHAIN_LABEL] !== chain) return false;

@@ -32,7 +32,7 @@ import { configurationOf, instanceOf, mapVariants, placedSpec, type StorageConst
 // one log entry, so no task exists that an instance does not account for.
 
 const DATA_VOLUME = 'architecture-data';
-const NO_OBSERVATIONS = { values: {}, outputs: {}, outputErrors: {}, reports: [] };
+export const NO_OBSERVATIONS = { values: {}, outputs: {}, outputErrors: {}, reports: [] };
 
 export function updateInstance(change: Change, name: string, fields: Partial<Instance>): void {
   instances.put(change, name, { ...instanceOf(change.state, name), ...fields });

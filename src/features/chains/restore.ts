@@ -1,0 +1,37 @@
+import type { ApiClient } from '../../client/api-client.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import { type FeatureRestore, isRecordOf, recordsOf } from '../backup/export/feature-restore.ts';
+import type { Manifest } from '../backup/export/manifest.ts';
+import { chainClient } from './client.ts';
+import { sessions } from './core/records.ts';
+import { CHAIN_LABEL, isActive, type SessionRecord, sessionLabel } from './model/chain.ts';
+
+/** A session's plan names machines of the exported cluster, so it is started anew. Handlers have no data. */
+export function chainRestore(
+  client: ApiClient,
+  manifest: Manifest,
+  isOwned: (chain: string) => boolean,
+): FeatureRestore {
+  const api = chainClient(client);
+  const exported = [...recordsOf(manifest, sessions).values()];
+
+  async function start(session: SessionRecord): Promise<void> {
+    const existing = (await api.get(session.chain)).sessions.find(({ name }) => name === session.name);
+    if (existing?.state === 'starting' || existing?.state === 'running') return;
+    if (isActive(session)) await api.start(session.chain, session.name);
+    else if (existing === undefined) await api.init(session.chain, session.name);
+  }
+
+  return {
+    ownsRecord: (key) => isRecordOf([sessions], key),
+    actionFor: ({ name, document }) => {
+      const chain = (document as Partial<TaskSpec>).labels?.[CHAIN_LABEL];
+      return chain !== undefined && name.startsWith(`${chain}.`) ? 'skip' : undefined;
+    },
+    importRecords: async () => {},
+    starts: () =>
+      exported
+        .filter(({ chain, expiresAt }) => expiresAt === undefined && !isOwned(chain))
+        .map((session) => [`chain ${sessionLabel(session)}`, () => start(session)]),
+  };
+}

@@ -1,0 +1,75 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { TaskOrgClient } from '../../../src/index.ts';
+import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
+import { freePort } from '../../fixtures/free-port.ts';
+
+const eventually = <T>(check: () => Promise<T>) => vi.waitFor(check, { timeout: WAIT_MS, interval: 100 });
+const HANDLER = [process.execPath, new URL('../../fixtures/chain-handler.mjs', import.meta.url).pathname];
+/** Keeps the path of a POST in its volume, and answers with it, a variable and a file of its data set. */
+const SERVER = `http.createServer((q, r) => {
+  if (q.method === 'POST') fs.writeFileSync('db/note', q.url);
+  r.end([fs.readFileSync('db/note'), process.env.WORD, fs.readFileSync('models/model')].join(' '));
+}).on('listening', () => fs.appendFileSync('db/note', '')).listen(process.env.PORT)`;
+
+async function startCluster() {
+  const cluster = await TestCluster.start(2);
+  onTestFinished(() => cluster.dispose());
+  await eventually(async () => expect((await cluster.cluster(1)).version.current).toBeGreaterThanOrEqual(8));
+  const ok = async (...args: string[]) => expect(await cluster.cli(1, args)).toMatchObject({ code: 0 });
+  return { cluster, ok, client: new TaskOrgClient({ dataDir: cluster.dataDir(1) }) };
+}
+
+test('chains, architectures and strategies run again from an export, with their data', async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'task-org-export-'));
+  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+  mkdirSync(join(dir, 'models'));
+  writeFileSync(join(dir, 'models', 'model'), 'large');
+  const [port, chainPort] = [await freePort(), await freePort()];
+  const ask = async (to: number, path = '', init = {}) =>
+    (await fetch(`http://127.0.0.1:${to}/${path}`, { ...init, headers: { connection: 'close' } })).text();
+  const chainOf = (TAG: string) => ({ handlers: { only: { command: HANDLER, env: { TAG } } } });
+  const packet = { body: Buffer.from('x'), type: 'text/plain' };
+
+  const old = await startCluster();
+  const { architectures, strategies, chains } = old.client;
+  const api = { name: 'api', command: [process.execPath, '-e', SERVER], volumes: ['db:/db'], data: '/models' };
+  await architectures.add({
+    name: 'notes',
+    parameters: { word: null },
+    endpoint: { port: 80 },
+    tasks: [{ ...api, env: { WORD: `\${word}` }, backup: { every: '1h', copies: 1 } }],
+  });
+  await architectures.addData('notes', 'day', { deploy: join(dir, 'models') });
+  await architectures.add({ name: 'tagger', chain: { name: 'tagger', ...chainOf('s') } });
+  await strategies.define({ name: 'web', port, main: { architecture: 'notes', parameters: { word: 'hidden' } } });
+  await strategies.define({ name: 'tags', port: chainPort, main: 'tagger' });
+  await old.ok('strategy', 'start', 'web', '--serve', '--data', 'day');
+  await old.ok('strategy', 'start', 'tags', '--serve');
+  await architectures.add({ name: 'idle', tasks: [{ name: 'sleeper', command: ['sleep', '600'] }] });
+  for (const verb of ['configure', 'associate', 'deploy', 'serve']) await old.ok('architecture', verb, 'idle');
+  await chains.apply({ name: 'plain', ...chainOf('p') });
+  await old.ok('chain', 'start', 'plain');
+  await eventually(async () => expect(await ask(port, 'kept', { method: 'POST' })).toBe('/kept hidden large'));
+  const key = ['--key-file', join(dir, 'key')];
+  await old.ok('backup', 'export', '--all', '--to', join(dir, 'disk'), ...key);
+  await old.cluster.dispose();
+
+  const { ok, client } = await startCluster();
+  await ok('cluster', 'restore', '--from', join(dir, 'disk'), ...key);
+  await eventually(async () => expect(await ask(port)).toBe('/kept hidden large'));
+  await eventually(async () => expect(await ask(chainPort, '', { method: 'POST', body: 'x' })).toBe('x>s'));
+  expect(Buffer.from((await client.chains.send('plain', packet)).body).toString()).toBe('x>p');
+  expect(await client.architectures.status('idle')).toMatchObject({ state: 'serving' });
+  await client.architectures.configure('notes', { name: 'second', parameters: { word: 'readable' } });
+
+  // A second run changes nothing.
+  const ids = async () => (await client.tasks.list({ all: true })).map(({ id }) => id).sort();
+  const before = await ids();
+  expect(before).toHaveLength(4);
+  expect(await ask(port, 'newer', { method: 'POST' })).toBe('/newer hidden large');
+  await ok('cluster', 'restore', '--from', join(dir, 'disk'), ...key);
+  expect([await ids(), await ask(port)]).toEqual([before, '/newer hidden large']);
+}, 240_000);
