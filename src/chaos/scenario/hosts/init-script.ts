@@ -20,8 +20,8 @@ mount --rbind /sys/fs/cgroup "$h/cg"
 mount -t sysfs sysfs /sys
 mount --rbind "$h/cg" /sys/fs/cgroup
 umount -l "$h/cg"
-mount --bind "$h/run" /run
 mount -t tmpfs tmpfs /dev/shm
+mount --bind "$h/run" /run
 echo 1 >/proc/sys/net/ipv4/ip_forward
 echo ready >&3
 exec 3>&-
