@@ -101,6 +101,7 @@ export async function startAgent(
     adapters,
     peer,
     features: features.all,
+    notices,
     log,
   });
   const api = await openApi({ loaded, adapters, peer, features, others, exits, notices, log });

@@ -2,6 +2,7 @@ import { createHostMetrics } from '../adapters/host/host-metrics.ts';
 import { otherTerms } from '../core/lease/terms.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import type { Log } from '../ports/log.ts';
+import type { NoticeBus } from '../services/api/context.ts';
 import type { FeatureService } from '../services/feature-service.ts';
 import type { AgentAdapters } from './adapters.ts';
 import { type HostWatch, probeAddresses, watchHost } from './host-watch.ts';
@@ -10,10 +11,10 @@ import { peerConfigOf } from './restore.ts';
 import { NO_ENGINE } from './runtimes.ts';
 import type { HostAccess } from '../model/host-access.ts';
 import { emulatedPlatforms } from '../adapters/host/emulation.ts';
-import { clusterSupports } from '../model/cluster-version.ts';
+import { clusterSupports, clusterVersion } from '../model/cluster-version.ts';
 
 /** What this machine is and can do, and why not all, told to the others by its peer. */
-export function publishHostFacts(deps: {
+export async function publishHostFacts(deps: {
   readonly settings: PeerSettings;
   readonly dataDir: string;
   readonly name: string;
@@ -21,6 +22,7 @@ export function publishHostFacts(deps: {
   readonly peer: AgentPeer;
   readonly features: readonly FeatureService[];
   readonly hostAccess: () => HostAccess | undefined;
+  readonly notices: NoticeBus;
   readonly log: Log;
 }): Promise<HostWatch> {
   const { settings, dataDir, name, log } = deps;
@@ -30,7 +32,8 @@ export function publishHostFacts(deps: {
   const engineProblems = (): readonly string[] =>
     runtimes.some((r) => r.kind === 'docker') && !copies.available().includes('docker') ? [NO_ENGINE] : [];
   const leaseProblems = (): readonly string[] => otherTerms(settings.lease, driver.peer.state().cluster);
-  return watchHost({
+  let version = clusterVersion(driver.peer.state());
+  const watch = await watchHost({
     settings,
     name,
     everyMs: peerConfigOf(settings).factsHeadMs,
@@ -60,4 +63,11 @@ export function publishHostFacts(deps: {
       driver.post({ type: 'host-facts', head: { ...head, resources } });
     },
   });
+  // Some facts depend on the cluster version, which a joining peer learns only after its first report.
+  deps.notices.subscribe(({ type }) => {
+    if (type !== 'records-changed' || clusterVersion(driver.peer.state()) === version) return;
+    version = clusterVersion(driver.peer.state());
+    watch.changed();
+  });
+  return watch;
 }
