@@ -17,6 +17,12 @@ test('a seed is one history', async () => {
   expect(again).toEqual(once);
 });
 
+test('replicas start from their backups', async () => {
+  const { counts, broken } = await runInterleavings('restores', 0, 30);
+  expect(broken).toBeUndefined();
+  expect(counts.restores).toBeGreaterThan(counts.failedStarts);
+});
+
 /** Seeds that once broke a rule. */
 test.each([
   ['r-1796', 'the index of a backup rotted, and all below it was collected as garbage'],

@@ -62,7 +62,7 @@ export interface DataOfMachine {
   readonly remembered: Map<string, ChunkId>;
 }
 
-type Needed = Pick<DataTrees, 'capture' | 'restore' | 'chunksOf' | 'standBy'>;
+type Needed = Pick<DataTrees, 'capture' | 'restore' | 'parts' | 'chunksOf' | 'standBy'>;
 
 export class SimTrees implements Needed {
   readonly #turns: Turns;
@@ -110,6 +110,14 @@ export class SimTrees implements Needed {
       for (const id of chunksBelow(root)) this.#read(id);
       this.#data.files.set(parts[0]?.path ?? '', filesOf(root));
       return { files: 1, sizeBytes: 100 };
+    });
+  }
+
+  /** Simulated snapshots hold no volumes besides their task's own, but the root must be readable. */
+  parts(root: ChunkId): Promise<readonly string[]> {
+    return this.#turns.wait(this.#thread, () => {
+      this.#read(root);
+      return [];
     });
   }
 
