@@ -141,7 +141,8 @@ const isUntouched = (stat: FileStat, [, , , , , mtime, mtimeNs, size]: Row, touc
   stat.mtime === mtime &&
   stat.mtimeNs === mtimeNs &&
   (stat.kind !== 'file' || stat.size === size) &&
-  stat.ctime * 1000 + stat.ctimeNs / 1e6 <= touchedAt &&
+  // `touchedAt` is rounded down to a whole millisecond.
+  stat.ctime * 1000 + Math.floor(stat.ctimeNs / 1e6) <= touchedAt &&
   isSettled(stat, Date.now());
 
 /** Undefined when a chunk of it is not here. */

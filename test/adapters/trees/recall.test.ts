@@ -18,10 +18,12 @@ import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
+import { openChunkFiles } from '../../../src/adapters/chunks/chunk-files.ts';
+import { recall, recordRestored } from '../../../src/adapters/trees/restore-cache.ts';
 import { RACY_MS } from '../../../src/adapters/trees/tree.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { anyTree, bytesOf, makeTree } from '../../fixtures/random-trees.ts';
-import { describeTree, never, treesForTest } from '../../fixtures/trees.ts';
+import { chunksIn, describeTree, never, treesForTest } from '../../fixtures/trees.ts';
 
 const { trees, dir, end } = treesForTest();
 afterAll(end);
@@ -68,6 +70,24 @@ describe('the first snapshot after a restore', () => {
     const copy = mkdtempSync(join(dir, 'copy-'));
     await trees.restore(changed.root, parts(copy), never);
     expect(describeTree(copy)).toEqual(describeTree(again.target));
+  });
+
+  it('trusts a file that the restore touched in its last millisecond, and none touched later', async ({
+    onTestFinished,
+  }) => {
+    const source = mkdtempSync(join(dir, 'source-'));
+    writeFileSync(join(source, 'a'), bytesOf(200_000, 1));
+    const { root, target } = await laidOut(source);
+    const chunks = openChunkFiles(chunksIn(dir));
+    onTestFinished(() => chunks.close());
+    const job = { root, previous: root, parts: parts(target), memoryPath: join(dir, 'note') };
+    const isTrusted = (restoreEndedAt: number) => {
+      recordRestored(job.memoryPath, job, restoreEndedAt);
+      return recall(job, chunks, () => {})?.parts[0]?.root.children[0]?.known;
+    };
+    // What Date.now() returns at the instant of the change.
+    const changedAt = Number(statSync(join(target, 'a'), { bigint: true }).ctimeMs);
+    expect([isTrusted(changedAt), isTrusted(changedAt - 1)]).toEqual([true, false]);
   });
 
   it('sees every change, also under the old time', async () => {
