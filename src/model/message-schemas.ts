@@ -246,6 +246,15 @@ export type WireGossip =
   | { readonly topic: 'members'; readonly message: MessageOf<typeof MEMBERS> }
   | { readonly topic: 'log'; readonly message: Static<typeof CommittedEntries> };
 
+/** Every message by `CHANNEL/TYPE` or `gossip/TOPIC`, to be frozen at a release. The `members` topic reuses channel messages. */
+export const MESSAGE_SCHEMAS: Readonly<Record<string, TSchema>> = Object.fromEntries([
+  ...Object.entries(CHANNELS).flatMap(([channel, schemas]) =>
+    Object.entries(schemas).map(([type, schema]) => [`${channel}/${type}`, schema]),
+  ),
+  ['gossip/tasks', SubmissionSchema],
+  ['gossip/log', CommittedEntries],
+]);
+
 type Check = (value: unknown, sizeBytes: number) => Checked<unknown>;
 const byType = (schemas: Record<string, TSchema>): Check => {
   const checks = new Map<string, Check>(Object.entries(schemas).map(([type, schema]) => [type, checker(schema)]));

@@ -18,6 +18,7 @@ export interface RecordDescriptor {
   readonly since: number;
   /** Included in `backup export --all`, and imported by `cluster restore`. */
   readonly exported: boolean;
+  readonly schema: TSchema;
   check(value: unknown): Checked<unknown>;
 }
 
@@ -50,6 +51,7 @@ export function defineRecord<S extends TSchema>(definition: {
     prefix,
     since,
     exported,
+    schema,
     check: checker(schema),
     all,
     get: (state, id) => all(state).get(id),
@@ -69,6 +71,7 @@ export interface CommandDescriptor<T = unknown> {
   readonly since: number;
   /** Refused when another peer forwards it: only the leader's controllers may decide it. */
   readonly leaderOnly: boolean;
+  readonly schema: TSchema;
   check(body: unknown): Checked<unknown>;
   /** Deterministic, and must not throw. A refusal must leave the state unchanged, so check everything first. */
   apply(change: Change, body: T): ApplyResult;
@@ -88,6 +91,7 @@ export function defineCommand<S extends TSchema>(definition: {
     since,
     leaderOnly,
     apply,
+    schema,
     check: checker(schema),
     create: ({ by, at }, body) => ({ type: 'feature', by, at, name, body }),
   };

@@ -1,9 +1,15 @@
 import { decodeCbor } from '../../model/cbor.ts';
-import { clusterVersion, requireSupported, UpgradeRequired, VERSION_SETTING } from '../../model/cluster-version.ts';
+import {
+  clusterVersion,
+  FIRST_RELEASED_VERSION,
+  requireSupported,
+  UpgradeRequired,
+  VERSION_SETTING,
+} from '../../model/cluster-version.ts';
 import { COMMAND_BYTES, type DecodedCommand } from '../../model/command-codec.ts';
 import { COMMAND_VERSION } from '../../model/commands.ts';
 import type { LogIndex } from '../../model/ids.ts';
-import { isReleasedCommand, unreadableAt } from '../../model/released/commands.ts';
+import { isFirstReleaseCommand, unreadableAt } from '../../model/released/commands.ts';
 import type { ClusterState, ReadCommand } from './types.ts';
 import { featureCommandError } from './catalog.ts';
 
@@ -15,11 +21,12 @@ import { featureCommandError } from './catalog.ts';
 export function readEntry(state: ClusterState, index: LogIndex, bytes: Uint8Array, read: ReadCommand): DecodedCommand {
   const decoded = read(bytes);
   const version = clusterVersion(state);
+  const isUncheckedLog = state.cluster !== undefined && version === FIRST_RELEASED_VERSION;
   if (!decoded.ok) {
     const raw = decodeCbor(bytes, COMMAND_BYTES);
     const { v, type } = ((raw.ok && raw.value) || {}) as { readonly v?: unknown; readonly type?: unknown };
     if (typeof v !== 'number' || typeof type !== 'string') return decoded;
-    if (v === COMMAND_VERSION && state.cluster !== undefined && isReleasedCommand(version, type)) return decoded;
+    if (v === COMMAND_VERSION && isUncheckedLog && isFirstReleaseCommand(type)) return decoded;
     throw new UpgradeRequired(`log entry ${index} is from a newer release (${decoded.error})`);
   }
   const { command } = decoded;
@@ -27,7 +34,7 @@ export function readEntry(state: ClusterState, index: LogIndex, bytes: Uint8Arra
   if (error !== undefined) throw new UpgradeRequired(`log entry ${index} is from a newer release (${error})`);
   if (command.type === 'cluster.init') requireSupported(command.cluster.version ?? version);
   if (command.type === 'setting.set' && command.key === VERSION_SETTING) requireSupported(Number(command.value));
-  const unsupported = state.cluster === undefined ? undefined : unreadableAt(version, command);
+  const unsupported = isUncheckedLog ? unreadableAt(version, command) : undefined;
   return unsupported === undefined
     ? decoded
     : { ok: false, error: `'${unsupported}' is invalid at version ${version}` };

@@ -1,30 +1,53 @@
 import type { TSchema } from 'typebox';
-import { COMMAND_VERSION } from '../commands.ts';
+import { COMMAND_VERSION, type Command } from '../commands.ts';
 import { type Checked, checker } from '../record-schemas.ts';
-import version7 from './commands-v7.json' with { type: 'json' };
+import { RECORDS_VERSION } from '../wire.ts';
+import commandsV7 from './commands-v7.json' with { type: 'json' };
+import { misfits } from './misfit.ts';
+import type { SchemaSet } from './schema-set.ts';
+import { version8 } from './v8.ts';
 
-// The command schemas of each released records version, frozen. Checking a command against them finds every new command, new
-// field and raised limit, so none of these needs a version check of its own. Never edit the JSON files.
+// The schemas of each released records version, frozen. Checking a command against them finds every new command, new field and
+// raised limit, so none of these needs a version check of its own.
 
-type Checks = ReadonlyMap<string, (value: unknown) => Checked<unknown>>;
+export const RELEASED: ReadonlyMap<number, () => SchemaSet> = new Map([
+  [7, () => ({ commands: commandsV7, featureCommands: {}, records: {}, messages: {} })],
+  [8, version8],
+]);
 
-const checksOf = (schemas: Readonly<Record<string, TSchema>>): Checks =>
-  new Map(Object.entries(schemas).map(([type, schema]) => [type, checker(schema)]));
+// Built and compiled on first use, which never comes in a cluster at the current version.
+const built = new Map<number, SchemaSet>();
+const checks = new Map<object, (value: unknown, sizeBytes: number) => Checked<unknown>>();
 
-const RELEASED: ReadonlyMap<number, Checks> = new Map([[7, checksOf(version7)]]);
-
-/** What a peer of that released version could not decode in the command. Undefined: it can, or the version is the current one. */
-export function unreadableAt(version: number, command: { readonly type: string }): string | undefined {
-  const checks = RELEASED.get(version);
-  if (checks === undefined) return undefined;
-  const checked = checks.get(command.type)?.({ v: COMMAND_VERSION, ...command });
-  if (checked === undefined) return command.type;
-  return checked.ok
-    ? undefined
-    : checked.error
-        .split(' ')[0]
-        ?.replace(/^(\/submission)?(\/spec)?\//, '')
-        .replaceAll('/', '.');
+function schemasAt(version: number): SchemaSet | undefined {
+  const schemas = version === RECORDS_VERSION ? undefined : (built.get(version) ?? RELEASED.get(version)?.());
+  if (schemas !== undefined) built.set(version, schemas);
+  return schemas;
 }
 
-export const isReleasedCommand = (version: number, type: string): boolean => RELEASED.get(version)?.has(type) === true;
+/** The first field of `value` that the schema `name` rejects, or `name` itself if there is no such schema. */
+function rejectedField(schemas: SchemaSet['commands'], name: string, value: unknown): string | undefined {
+  const schema = Object.hasOwn(schemas, name) ? schemas[name] : undefined;
+  if (schema === undefined) return name;
+  const check = checks.get(schema) ?? checker(schema as TSchema);
+  checks.set(schema, check);
+  if (check(value, Number.POSITIVE_INFINITY).ok) return undefined;
+  const [path = []] = misfits(schema, value);
+  // A task's fields are named as in its document.
+  return path.join('.').replace(/^(submission\.)?spec\./, '') || name;
+}
+
+/** What a peer of that released version could not decode in the command. Undefined: it can, or the version is the current one. */
+export function unreadableAt(version: number, command: Command): string | undefined {
+  const schemas = schemasAt(version);
+  if (schemas === undefined) return undefined;
+  const field = rejectedField(schemas.commands, command.type, { v: COMMAND_VERSION, ...command });
+  if (field !== undefined || command.type !== 'feature') return field;
+  const inBody = rejectedField(schemas.featureCommands, command.name, command.body);
+  if (inBody !== undefined || command.name !== 'record.import') return inBody;
+  // An older peer would refuse to import a record that a newer one accepts, and their states would differ.
+  const { key, value } = command.body as { readonly key: string; readonly value: unknown };
+  return rejectedField(schemas.records, key.split('/')[0] ?? '', value);
+}
+
+export const isFirstReleaseCommand = (type: string): boolean => Object.hasOwn(commandsV7, type);
