@@ -77,18 +77,18 @@ export function partsToBackUp(
 }
 
 /** A restore rejects a snapshot with unexpected parts. It has fetched the index by then, so a second attempt expects them. */
-export async function retryWithImageParts(
+export async function retryWithImageParts<T>(
   room: BackupContext,
   root: ChunkId | undefined,
   signal: AbortSignal,
-  restore: () => Promise<void>,
-): Promise<void> {
+  restore: () => Promise<T>,
+): Promise<T> {
   try {
-    await restore();
+    return await restore();
   } catch (error) {
     if (toTaskOrgError(error).code !== 'invalid_input' || (await volumePartsIn(room, root, signal)).length === 0)
       throw error;
-    await restore();
+    return await restore();
   }
 }
 

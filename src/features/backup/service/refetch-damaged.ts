@@ -12,13 +12,13 @@ const READ_BYTES = 4 * 1024 * 1024;
  * Work that fetches what is missing of a snapshot, and then reads it here. A chunk that rotted on this disk is found when it is read, and set
  * aside; then all others are looked at as well, and the work is done again: it fetches good ones from other machines.
  */
-export async function withRefetch(
+export async function withRefetch<T>(
   room: Pick<BackupContext, 'store' | 'trees' | 'log'>,
   root: ChunkId | undefined,
   signal: AbortSignal,
-  work: () => Promise<void>,
+  work: () => Promise<T>,
   tell: (words: string) => void = () => {},
-): Promise<void> {
+): Promise<T> {
   for (let tries = 1; ; tries++)
     try {
       return await work();

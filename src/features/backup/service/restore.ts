@@ -41,6 +41,9 @@ const ALONGSIDE_BYTES = 64 * 1024 * 1024;
 /** Of data that nothing is remembered of: older than whatever the records know. */
 const UNKNOWN = { epoch: 0, g: 0 } as const;
 
+/** What a replica starts from. `resumed`: the data that it had itself before a restart; `local`: other data of this machine that is in no backup. */
+export type RestoreOutcome = 'backup' | 'local' | 'empty' | 'resumed';
+
 /** Throws when a backup that the copy needs cannot be had; nothing of what was here is lost then. */
 export async function restoreData(
   room: BackupContext,
@@ -48,8 +51,8 @@ export async function restoreData(
   runtime: Runtime,
   signal: AbortSignal,
   tell: (words: string) => void = () => {},
-): Promise<void> {
-  await retryWithImageParts(room, copy.base?.root, signal, () => prepareData(room, copy, runtime, signal, tell));
+): Promise<RestoreOutcome> {
+  return await retryWithImageParts(room, copy.base?.root, signal, () => prepareData(room, copy, runtime, signal, tell));
 }
 
 async function prepareData(
@@ -58,7 +61,7 @@ async function prepareData(
   runtime: Runtime,
   signal: AbortSignal,
   tell: (words: string) => void,
-): Promise<void> {
+): Promise<RestoreOutcome> {
   const { local } = room;
   const set = dataSetOf(copy.spec.name, copy.slot);
   const { taskId, generation, base } = copy;
@@ -75,7 +78,10 @@ async function prepareData(
   const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
   if (goesOn && !isElsewhere) {
     const kept = partsToBackUp(room, copy, withRemovedVolumes(room, stamp, parts));
-    return await local.write({ ...next, parts: kept, root: stamp?.root ?? null, parent });
+    await local.write({ ...next, parts: kept, root: stamp?.root ?? null, parent });
+    if (stamp === undefined) return 'empty';
+    if (stamp.settled && stamp.root === base?.root) return 'backup';
+    return isSameCopy(copy, epochId, stamp) ? 'resumed' : 'local';
   }
   if (base !== undefined) room.trees.standBy().catch(() => {}); // whatever hinders them is said when they are needed
   const former = await makeRoom(room, set, taskId, parts);
@@ -91,6 +97,7 @@ async function prepareData(
     parent: base?.root ?? null,
   });
   if (former !== undefined) await local.discard(former);
+  return base === undefined ? 'empty' : 'backup';
 }
 
 /** Whether a backup has all volumes that a task or its image declares: no engine has to fill a new one from its image. False while its index is not here. */
