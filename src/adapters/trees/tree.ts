@@ -173,6 +173,7 @@ export function lookAgain(root: TreeNode, open: OpenPath, guard: () => void, int
   const stat = fd === undefined ? undefined : statAt(fd, '');
   if (fd === undefined || stat === undefined) throw new TaskOrgError('not_found', 'the directory is gone');
   into.seen.add(root);
+  if (stat.device !== root.stat.device) distrust(root);
   if (!root.known || !sameStat(stat, root.stat)) touched(root, stat, fd, '.', into);
   // Not recursive: a tree may be two thousand directories deep.
   const waiting: TreeNode[] = [root];
@@ -184,6 +185,15 @@ export function lookAgain(root: TreeNode, open: OpenPath, guard: () => void, int
       throw new TaskOrgError('too_large', `more than ${MAX_FILES} files in one data set`, {
         hint: 'divide the task, or keep fewer files in its volumes',
       });
+  }
+}
+
+/** The file system was mounted again under another device number: every entry is examined again. */
+function distrust(root: TreeNode): void {
+  const waiting = [root];
+  for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
+    node.known = false;
+    for (const child of node.children) waiting.push(child);
   }
 }
 
@@ -306,7 +316,8 @@ function list(node: TreeNode, fd: number): boolean {
     const old = before.get(name);
     const stat = old?.stat ?? statAt(fd, name);
     if (stat === undefined) continue;
-    if (foreign(node, stat)) node.leftOut++;
+    // A cached device number may be from an earlier mount. `lookInto` checks cached entries against the disk.
+    if (old === undefined && foreign(node, stat)) node.leftOut++;
     else children.push(old ?? newNode(name, node, stat));
     before.delete(name);
   }
