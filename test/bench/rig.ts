@@ -44,7 +44,7 @@ export async function onHosts<T>(
 ): Promise<T> {
   const { prefix, subnet } = context;
   const lab = createHostLab(
-    { hosts, dir: join(context.dir, prefix), prefix, subnet, docker, ...engine },
+    { hosts, dir: join(context.dir, prefix), prefix, subnet, docker, disks: 'directories', ...engine },
     { log: context.log },
   );
   const all = Array.from({ length: hosts }, (_, index) => index + 1);

@@ -1,10 +1,11 @@
+import { execFileSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { untilLine } from '../../src/chaos/scenario/follow-file.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
-import { whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
+import { requireTool, whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
 import type { HostLab, HostProcess } from '../../src/chaos/scenario/hosts/types.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
@@ -117,6 +118,7 @@ describe.skipIf(lacks('lab'))('three hosts', () => {
   test('boots again on the same disk, with an empty /run', async () => {
     await lab.start(3);
     await lab.run(3, ['sh', '-c', 'touch "$HOME/kept" /etc/kept /run/lost']);
+    await lab.flush(3);
     await lab.kill(3);
     await lab.start(3);
     expect(await lab.run(3, ['sh', '-c', 'cd /; ls "$HOME/kept" /etc/kept >/dev/null && ls -A /run'])).toBe('');
@@ -174,6 +176,10 @@ describe.skipIf(lacks('lab'))('three hosts', () => {
     await next.down();
     rmSync(other, { recursive: true, force: true });
     expect(existsSync(join(other, 'l'))).toBe(false);
+    expect(readFileSync('/proc/self/mounts', 'utf8')).not.toContain(dir);
+    expect(execFileSync(requireTool('losetup', 'mount'), ['--list'], { encoding: 'utf8' })).not.toContain(
+      `-${PREFIX}-`,
+    );
     expect(existsSync('/run/netns') ? readdirSync('/run/netns').filter((name) => name.startsWith(PREFIX)) : []).toEqual(
       [],
     );

@@ -100,7 +100,8 @@ describe.skipIf(lacks('lab'))('batch jobs on real hosts', { timeout: 600_000 }, 
   });
 
   it(`gives each of ${JOBS} jobs one result while masters and workers lose power`, async () => {
-    const ledger = 'echo $TASKORG_JOB/$TASKORG_ATTEMPT >>../../ledger';
+    const ledgerFile = join(lab.paths(1).log, 'ledger'); // not on a disk that loses power
+    const ledger = `echo $TASKORG_JOB/$TASKORG_ATTEMPT >>${ledgerFile}`;
     await submit({ name: 'many', array: JOBS, cpus: 0.25, command: ['sh', '-c', ledger] });
     const finished = (count: number) =>
       until(
@@ -124,9 +125,7 @@ describe.skipIf(lacks('lab'))('batch jobs on real hosts', { timeout: 600_000 }, 
     await finished(JOBS);
     await inspect('many', WAIT_MS);
     const jobs = await list(3);
-    const ran = new Set(
-      HOSTS.flatMap((host) => readFileSync(join(peerDataDir(lab, host), 'ledger'), 'utf8').split('\n')),
-    );
+    const ran = new Set(readFileSync(ledgerFile, 'utf8').split('\n'));
     const results = new Set(jobs.map((job) => JSON.stringify(job)));
     expect.soft(jobs).toHaveLength(JOBS);
     expect

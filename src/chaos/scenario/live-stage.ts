@@ -182,8 +182,11 @@ export class LiveStage implements ScenarioStage {
   async #kill(node: number): Promise<number> {
     this.#fleet.setReachable([node], false);
     this.#up.delete(node);
+    const onHost = this.#backend.kind === 'hosts';
+    if (onHost) this.#files.unfollow(node);
     const atMs = await this.#backend.kill(node);
-    this.#book.nodeDied(node, Date.now()); // it may have written until its last process was reaped
+    // A host stops at one instant; plain processes may have written until the last one was reaped.
+    this.#book.nodeDied(node, onHost ? atMs : Date.now());
     return atMs;
   }
 

@@ -44,8 +44,10 @@ export function witnessDocument(document: TaskDocument, runtime: 'docker' | 'pro
 export class FileWitness {
   readonly #book: RunBook;
   readonly #onChange: () => void;
-  readonly #files = new Map<string, { readonly inode: number; readonly stop: () => void }>();
+  readonly #files = new Map<string, { readonly node: number; readonly inode: number; readonly stop: () => void }>();
   readonly #watchers = new Map<number, FSWatcher>();
+  /** By node: lines up to this time were read before its last power cut. */
+  readonly #readUntil = new Map<number, number>();
 
   constructor(book: RunBook, onChange: () => void) {
     this.#book = book;
@@ -62,6 +64,18 @@ export class FileWitness {
     this.#watchers.set(node, watcher);
     for (const name of readdirSync(dataDir, { recursive: true, encoding: 'utf8' })) {
       if (FILE.test(basename(name))) this.#followFile(node, join(dataDir, name));
+    }
+  }
+
+  /** Closes the node's files, so that its disk can be unmounted. */
+  unfollow(node: number): void {
+    this.#readUntil.set(node, Date.now());
+    this.#watchers.get(node)?.close();
+    this.#watchers.delete(node);
+    for (const [path, file] of this.#files) {
+      if (file.node !== node) continue;
+      file.stop();
+      this.#files.delete(path);
     }
   }
 
@@ -87,11 +101,12 @@ export class FileWitness {
       if (!match) return;
       // a rebooted host deals out the same pids again, so the generation belongs to the copy's name
       const [, at, generation = '', pid, slot] = match;
+      if (Number(at) <= (this.#readUntil.get(node) ?? 0)) return;
       const copy = `pid:${pid} of ${generation}`;
       this.#book.seen({ task, slot: slot ? Number(slot) : (place?.slot ?? 0), generation, node, copy }, Number(at));
       this.#onChange();
     });
-    this.#files.set(path, { inode, stop });
+    this.#files.set(path, { node, inode, stop });
   }
 }
 

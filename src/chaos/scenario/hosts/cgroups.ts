@@ -99,8 +99,12 @@ export class LabCgroups {
     return [...seen];
   }
 
-  /** Resolves when every process of the host stands still, or may run again. Throws where there is no freezer. */
-  async freeze(host: number, frozen: boolean): Promise<void> {
+  /** No process of the host returns from the kernel any more. Does not wait for system calls under way, such as a flush. */
+  suspend(host: number): void {
+    this.#freezer(host).order(true);
+  }
+
+  #freezer(host: number) {
     const dir = `${this.#prefix}/${host}`;
     const v1 = join(this.#mount, 'freezer', dir, 'freezer.state');
     const v2 = join(this.#v2 ? this.#mount : join(this.#mount, 'unified'), dir);
@@ -108,11 +112,17 @@ export class LabCgroups {
     if (!old && !existsSync(join(v2, 'cgroup.freeze'))) {
       throw new HostLabError('failed', `cannot freeze host ${host}: no cgroup freezer on this machine`);
     }
-    const order = (): void =>
+    const order = (frozen: boolean): void =>
       old
         ? writeFileSync(v1, frozen ? 'FROZEN' : 'THAWED')
         : writeFileSync(join(v2, 'cgroup.freeze'), frozen ? '1' : '0');
-    order();
+    return { old, v1, v2, order };
+  }
+
+  /** Resolves when every process of the host stands still, or may run again. Throws where there is no freezer. */
+  async freeze(host: number, frozen: boolean): Promise<void> {
+    const { old, v1, v2, order } = this.#freezer(host);
+    order(frozen);
     // Both kernels answer before the last process has stopped.
     const done = (): boolean =>
       old
@@ -125,7 +135,7 @@ export class LabCgroups {
       if (!old || !frozen || Date.now() < again) continue;
       // A process that waits for another, which stands still already, never gets there: all of them go on for a moment (as runc does it).
       writeFileSync(v1, 'THAWED');
-      order();
+      order(frozen);
       again += FREEZE_AGAIN_MS;
     }
   }

@@ -3,11 +3,12 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { LabCgroups } from './cgroups.ts';
 import { mustRun } from './command.ts';
+import { LabDisks, removeDisks } from './disks.ts';
 import { LabEngine } from './engine.ts';
 import { EngineApi } from './engine-api.ts';
 import { type HostBirth, layDisk, startInit } from './host-boot.ts';
 import { HOME_INSIDE, initTag } from './init-script.ts';
-import { allPids, commandLine, signalPid, trafficOf, untilGone } from './processes.ts';
+import { allPids, commandLine, commandName, signalPid, trafficOf, untilGone } from './processes.ts';
 import { LabPrograms } from './programs.ts';
 import { checkOptions, DEFAULT_PRIVATE_DIRS, whyNoHostLab } from './requirements.ts';
 import { LabSwitch } from './switch.ts';
@@ -33,9 +34,8 @@ const INOTIFY_INSTANCES = 4096;
 /**
  * N hosts on this machine. A host is a network namespace on a switch, and pid, mount, uts and ipc namespaces under one
  * pid 1, so that one SIGKILL is a power cut; an own /run, $HOME and copy-on-write /etc and /var/lib; a cgroup subtree;
- * and, if wanted, an own Docker Engine on the default socket. The rest of the file system (programs, /tmp) is shared.
- * What it cannot show: the page cache survives `kill`, so unsynced writes are not lost, and all hosts share one clock;
- * delay and loss on the wires are not offered here. Needs root.
+ * disks of its own; and, if wanted, an own Docker Engine on the default socket. The rest of the file system (programs,
+ * /tmp) is shared. What it cannot show: a disk's own write cache and torn sectors, and clocks that differ. Needs root.
  */
 export function createHostLab(options: HostLabOptions, deps: HostLabDeps = {}): HostLab {
   return new Lab(options, deps);
@@ -50,6 +50,7 @@ class Lab implements HostLab {
   readonly #switch: LabSwitch;
   readonly #programs: LabPrograms;
   readonly #engine: LabEngine;
+  readonly #disks: LabDisks | undefined;
   readonly #inits = new Map<number, number>();
   readonly #booting = new Set<number>();
   #cgroupTree: LabCgroups | undefined;
@@ -61,6 +62,11 @@ class Lab implements HostLab {
     this.#log = deps.log ?? (() => {});
     this.#net = net;
     this.#switch = new LabSwitch(options.prefix, net, options.network);
+    const { disks = {}, docker, prefix } = options;
+    if (disks !== 'directories') {
+      const { fileSystem = 'ext4', layout = docker ? 'two' : 'one' } = disks;
+      this.#disks = new LabDisks(prefix, { fileSystem, layout }, (host) => this.#dir(host));
+    }
     this.#programs = new LabPrograms(this, (host) => this.#cgroups.procsFiles(host));
     this.#engine = new LabEngine(this, {
       containerNet,
@@ -77,7 +83,8 @@ class Lab implements HostLab {
   }
 
   async up(): Promise<void> {
-    const why = whyNoHostLab(this.#options.docker);
+    const { docker, disks } = this.#options;
+    const why = whyNoHostLab(docker, disks === 'directories' ? undefined : disks?.fileSystem);
     if (why) throw why;
     await this.down();
     mkdirSync(this.#options.dir, { recursive: true });
@@ -105,7 +112,8 @@ class Lab implements HostLab {
     this.#inits.clear();
     await this.#switch.removeAll();
     await this.#cgroups.removeAll();
-    const { dir } = this.#options;
+    const { dir, prefix } = this.#options;
+    await removeDisks(prefix);
     if (!existsSync(join(dir, MARKER))) return;
     // The marker last: a disk that cannot be removed now is removed next time, and no host wakes up with it.
     for (const name of readdirSync(dir))
@@ -130,17 +138,43 @@ class Lab implements HostLab {
     return this.#programs.spawn(host, name, command, options);
   }
 
-  async kill(host: number): Promise<number> {
-    const pid = this.initPid(host);
-    await this.#switch.unplug(host);
-    const at = Date.now();
-    await this.#thawQuietly(host); // on v1 a frozen process does not die
-    signalPid(pid, 'SIGKILL');
-    await this.#untilDead([pid], [host]);
-    this.#inits.delete(host);
-    await this.#switch.removeHost(host);
-    await this.#cgroups.remove(host);
+  async kill(...hosts: readonly number[]): Promise<number> {
+    const inits = hosts.map((host) => this.initPid(host));
+    const at = this.#disks ? await this.#cutPower(hosts, this.#disks) : await this.#unplug(hosts);
+    for (const host of hosts) await this.#thawQuietly(host); // on v1 a frozen process does not die
+    for (const pid of inits) signalPid(pid, 'SIGKILL');
+    await this.#untilDead(inits, hosts);
+    await Promise.all(
+      hosts.map(async (host) => {
+        this.#inits.delete(host);
+        await this.#switch.removeHost(host);
+        await this.#cgroups.remove(host);
+        await this.#disks?.recover(host);
+      }),
+    );
     return at;
+  }
+
+  /** The processes stop before the disks do and never run again: none sees an I/O error or acknowledges a lost write. */
+  async #cutPower(hosts: readonly number[], disks: LabDisks): Promise<number> {
+    for (const host of hosts) this.#cgroups.suspend(host);
+    const at = Date.now();
+    for (const host of hosts) disks.powerOff(host);
+    await this.#unplug(hosts);
+    // An nsenter is outside the host's pid namespace, and has to reap its child.
+    for (const pid of hosts.flatMap((host) => this.#cgroups.pids(host, '')))
+      if (commandName(pid) !== 'nsenter') signalPid(pid, 'SIGKILL');
+    return at;
+  }
+
+  async #unplug(hosts: readonly number[]): Promise<number> {
+    await this.#switch.unplug(...hosts);
+    return Date.now();
+  }
+
+  async flush(host: number): Promise<void> {
+    this.#check(host);
+    await this.#disks?.flush(host);
   }
 
   /** Engines freeze containers for a moment to kill them, and may have died just then. */
@@ -168,13 +202,13 @@ class Lab implements HostLab {
     this.#check(host);
     if (this.isUp(host))
       throw new HostLabError('host_up', `${this.hostname(host)} is up: kill it before its disk is wiped`);
+    await removeDisks(this.#options.prefix, host);
     rmSync(this.#dir(host), { recursive: true, force: true });
   }
 
   async cut(host: number): Promise<number> {
     this.initPid(host);
-    await this.#switch.unplug(host);
-    return Date.now();
+    return await this.#unplug([host]);
   }
 
   async heal(host?: number): Promise<number> {
@@ -233,6 +267,7 @@ class Lab implements HostLab {
     } finally {
       engine.close();
     }
+    await this.flush(host);
   }
 
   socketPath(host: number): string {
@@ -275,6 +310,7 @@ class Lab implements HostLab {
   async #boot(host: number): Promise<void> {
     this.#booting.add(host);
     try {
+      await this.#disks?.create(host);
       layDisk(this.#birth(host));
       this.#cgroups.create(host);
       this.#cgroups.weigh(this.size);

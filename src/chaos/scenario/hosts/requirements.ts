@@ -1,6 +1,6 @@
-import { accessSync, constants } from 'node:fs';
+import { accessSync, constants, existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import type { HostLabOptions } from './types.ts';
+import type { FileSystem, HostLabOptions } from './types.ts';
 import { HostLabError } from './types.ts';
 
 /** Programs the lab runs, with the Debian package that has them. */
@@ -9,7 +9,13 @@ const TOOLS = [
   { tool: 'nsenter', package: 'util-linux' },
   { tool: 'unshare', package: 'util-linux' },
   { tool: 'mount', package: 'mount' },
+  { tool: 'losetup', package: 'mount' },
 ] as const;
+const MKFS_PACKAGES: Readonly<Record<FileSystem, string>> = {
+  ext4: 'e2fsprogs',
+  xfs: 'xfsprogs',
+  btrfs: 'btrfs-progs',
+};
 const ENGINE_TOOLS = [
   { tool: 'dockerd', package: 'docker.io' },
   { tool: 'containerd', package: 'containerd' },
@@ -51,7 +57,7 @@ export function requireTool(tool: string, debianPackage: string): string {
 }
 
 /** Why this machine cannot run a host lab; undefined when it can. */
-export function whyNoHostLab(docker: boolean): HostLabError | undefined {
+export function whyNoHostLab(docker: boolean, fileSystem: FileSystem = 'ext4'): HostLabError | undefined {
   if (process.platform !== 'linux') {
     return new HostLabError('not_linux', `hosts are made of Linux namespaces; this machine runs ${process.platform}`);
   }
@@ -61,7 +67,10 @@ export function whyNoHostLab(docker: boolean): HostLabError | undefined {
       'hosts need root (namespaces, mounts, cgroups): run the command again as root, e.g. with sudo',
     );
   }
-  const missing = [...TOOLS, ...(docker ? ENGINE_TOOLS : [])].filter(({ tool }) => findTool(tool) === undefined);
+  if (!existsSync('/dev/loop-control'))
+    return new HostLabError('missing_tool', "the hosts' disks need loop devices: modprobe loop");
+  const mkfs = { tool: `mkfs.${fileSystem}`, package: MKFS_PACKAGES[fileSystem] };
+  const missing = [...TOOLS, mkfs, ...(docker ? ENGINE_TOOLS : [])].filter(({ tool }) => findTool(tool) === undefined);
   if (missing.length === 0) return undefined;
   const names = missing.map(({ tool }) => tool).join(', ');
   const packages = [...new Set(missing.map((entry) => entry.package))].join(' ');

@@ -82,8 +82,8 @@ export class LabSwitch {
     if (hosts.length > 0) await this.#onSwitch(hosts.map((host) => `link set p${host} master ${bridge}`));
   }
 
-  async unplug(host: number): Promise<void> {
-    await this.#onSwitch([`link set p${host} nomaster`]);
+  async unplug(...hosts: readonly number[]): Promise<void> {
+    await this.#onSwitch(hosts.map((host) => `link set p${host} nomaster`));
   }
 
   /** One batch, so that the split happens within a millisecond. */

@@ -2,6 +2,17 @@ import type { NetworkShaping } from '../types.ts';
 
 // Words of the host lab: N real hosts on one Linux machine.
 
+export const FILE_SYSTEMS = ['ext4', 'xfs', 'btrfs'] as const;
+export type FileSystem = (typeof FILE_SYSTEMS)[number];
+export const DISK_LAYOUTS = ['one', 'two'] as const;
+
+export interface DiskOptions {
+  /** Default ext4. */
+  readonly fileSystem?: FileSystem;
+  /** Whether Docker's directory and the peer's are on one file system or on two. Default: two, with Docker. */
+  readonly layout?: (typeof DISK_LAYOUTS)[number];
+}
+
 export interface HostLabOptions {
   /** Hosts 1..hosts. At most 250. */
   readonly hosts: number;
@@ -21,6 +32,11 @@ export interface HostLabOptions {
   readonly imageStore?: 'overlay2' | 'containerd' | ((host: number) => 'overlay2' | 'containerd');
   /** Copy-on-write directories of each host, kept over kill and start. Default /etc and /var/lib. */
   readonly privateDirs?: readonly string[];
+  /**
+   * Each host has disks of its own, which lose unflushed data at a power cut and come back under other device numbers.
+   * `directories`: plain directories below `dir`, which lose nothing; for benchmarks.
+   */
+  readonly disks?: DiskOptions | 'directories';
   /** Shaped links are served by this process, and end with it. */
   readonly network?: NetworkShaping | undefined;
 }
@@ -79,8 +95,13 @@ export interface HostLab {
   run(host: number, command: readonly string[], options?: ExecOptions): Promise<string>;
   /** Starts a background process; its output is appended to `logFile`. Resolves once it runs. */
   spawn(host: number, name: string, command: readonly string[], options?: SpawnOptions): Promise<HostProcess>;
-  /** Power cut: the port is unplugged first, so that no FIN or RST leaves; then everything dies. Returns epoch ms of the cut. */
-  kill(host: number): Promise<number>;
+  /**
+   * Power cut of all these hosts at one instant: no FIN or RST leaves, and unflushed data is lost. Returns epoch ms of
+   * the cut. No file on their disks may be open outside the hosts.
+   */
+  kill(...hosts: readonly number[]): Promise<number>;
+  /** Flushes the host's disks, so that what a test has put there survives a power cut. */
+  flush(host: number): Promise<void>;
   /** Boots a killed host on the same disk; /run is cleared. */
   start(host: number): Promise<void>;
   /** Forgets a killed host's disk. */
@@ -101,7 +122,7 @@ export interface HostLab {
   dockerd(host: number, action: 'kill' | 'stop' | 'start'): Promise<number>;
   /** CPU bandwidth in cores and memory in MiB of the whole host; null = unlimited. */
   limit(host: number, cpus: number | null, memoryMiB: number | null): Promise<void>;
-  /** `docker load` of a tar (path or bytes). */
+  /** `docker load` of a tar (path or bytes), flushed to disk. */
   loadImage(host: number, tar: string | Buffer): Promise<void>;
   /** The host's Docker socket as reachable from outside its network. */
   socketPath(host: number): string;

@@ -1,0 +1,229 @@
+import {
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmdirSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
+import { createRequire } from 'node:module';
+import { basename, join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { mustRun } from './command.ts';
+import { LAB_PATH } from './requirements.ts';
+import { type DiskOptions, type FileSystem, HostLabError } from './types.ts';
+
+/** Images are sparse files. */
+const DISK_BYTES = 32 * 1024 ** 3;
+const RELEASE_TIMEOUT_MS = 20_000;
+/** The shutdown request of ext4, XFS and btrfs, and its flag for writing neither data nor journal. */
+const FS_IOC_SHUTDOWN = 0x8004_587d;
+const NO_LOG_FLUSH = 2;
+/** btrfs takes the lowest free anonymous device number; at most this many are occupied to make it take another. */
+const MAX_PLACEHOLDERS = 8;
+
+const FORMATS: Readonly<Record<FileSystem, { readonly mkfs: readonly string[]; readonly options: string }>> = {
+  ext4: { mkfs: ['mkfs.ext4', '-qF', '-E', 'lazy_itable_init=1,lazy_journal_init=1'], options: 'noinit_itable' },
+  xfs: { mkfs: ['mkfs.xfs', '-qf'], options: 'defaults' },
+  btrfs: { mkfs: ['mkfs.btrfs', '-qf'], options: 'defaults' },
+};
+const PEER_DIRS = ['home', 'cow'];
+const ENGINE_DIRS = ['docker', 'containerd'];
+
+interface Disk {
+  readonly image: string;
+  readonly mountPoint: string;
+  /** The host's directories on this disk. Each has a symbolic link beside the mount point. */
+  readonly dirs: readonly string[];
+}
+
+const run = (...argv: string[]): Promise<string> => mustRun(argv, { env: { ...process.env, PATH: LAB_PATH } });
+
+/**
+ * The hosts' disks: file systems in image files on loop devices. They are mounted in this process's mount namespace,
+ * also while their host is down, so that tests can read them.
+ */
+export class LabDisks {
+  readonly #prefix: string;
+  readonly #options: Required<DiskOptions>;
+  readonly #hostDir: (host: number) => string;
+  /** By mount point: its device number at the last power cut. XFS refuses `stat` afterwards. */
+  readonly #lastDevice = new Map<string, number>();
+
+  constructor(prefix: string, options: Required<DiskOptions>, hostDir: (host: number) => string) {
+    this.#prefix = prefix;
+    this.#options = options;
+    this.#hostDir = hostDir;
+  }
+
+  /** Formats and mounts the disks that the host does not have yet. */
+  async create(host: number): Promise<void> {
+    const dir = this.#hostDir(host);
+    mkdirSync(dir, { recursive: true });
+    for (const disk of this.#disks(host)) {
+      if (existsSync(disk.image)) continue;
+      writeFileSync(disk.image, '');
+      truncateSync(disk.image, DISK_BYTES);
+      await run(...FORMATS[this.#options.fileSystem].mkfs, disk.image);
+      await this.#mount(disk, await attach(disk.image));
+      for (const name of disk.dirs) {
+        mkdirSync(join(disk.mountPoint, name));
+        symlinkSync(join(disk.mountPoint, name), join(dir, name));
+      }
+    }
+    await this.flush(host);
+  }
+
+  async flush(host: number): Promise<void> {
+    await run('sync', '--file-system', ...this.#disks(host).map((disk) => disk.mountPoint));
+  }
+
+  /** Nothing more is written to the host's disks: what is only in the page cache is lost. */
+  powerOff(host: number): void {
+    const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
+    const ioctl = koffi.load(null).func('int ioctl(int, unsigned long, void *)');
+    for (const { mountPoint } of this.#disks(host)) {
+      this.#lastDevice.set(mountPoint, statSync(mountPoint).dev);
+      const fd = openSync(mountPoint, 'r');
+      const errno = ioctl(fd, FS_IOC_SHUTDOWN, Uint32Array.of(NO_LOG_FLUSH)) < 0 ? koffi.errno() : 0;
+      closeSync(fd);
+      if (errno !== 0)
+        throw new HostLabError(
+          'failed',
+          `this kernel cannot shut down ${this.#options.fileSystem} at ${mountPoint} (errno ${errno}): choose another file system`,
+        );
+    }
+  }
+
+  /** After `powerOff`, once the host's processes are gone: replays the journals, under other device numbers. */
+  async recover(host: number): Promise<void> {
+    await Promise.all(this.#disks(host).map((disk) => this.#recover(disk)));
+  }
+
+  async #recover(disk: Disk): Promise<void> {
+    const before = this.#lastDevice.get(disk.mountPoint);
+    const old = loopDevices().filter((loop) => loop.name === basename(disk.image));
+    // Attached while the old device still exists, so that it gets another number.
+    const device = await attach(disk.image);
+    for (const loop of old) await release(loop);
+    const placeholders: string[] = [];
+    try {
+      await this.#mount(disk, device);
+      while (statSync(disk.mountPoint).dev === before) {
+        if (placeholders.length === MAX_PLACEHOLDERS)
+          throw new HostLabError('failed', `${disk.mountPoint} keeps its device number ${before}`);
+        for (const loop of loopDevices()) if (loop.name === basename(disk.image)) await release(loop);
+        const placeholder = `${disk.image}.${placeholders.length}`;
+        mkdirSync(placeholder);
+        await run('mount', '-t', 'tmpfs', basename(disk.image), placeholder);
+        placeholders.push(placeholder);
+        await this.#mount(disk, await attach(disk.image));
+      }
+    } finally {
+      for (const placeholder of placeholders) await unmount(placeholder);
+    }
+  }
+
+  async #mount(disk: Disk, device: string): Promise<void> {
+    const { fileSystem } = this.#options;
+    mkdirSync(disk.mountPoint, { recursive: true });
+    await run('mount', '-t', fileSystem, '-o', FORMATS[fileSystem].options, device, disk.mountPoint);
+    // A device in use is only marked: the kernel detaches it when the file system is unmounted.
+    await run('losetup', '--detach', device);
+  }
+
+  #disks(host: number): Disk[] {
+    const groups =
+      this.#options.layout === 'one'
+        ? { disk: [...PEER_DIRS, ...ENGINE_DIRS] }
+        : { disk: PEER_DIRS, disk2: ENGINE_DIRS };
+    return Object.entries(groups).map(([name, dirs]) => ({
+      image: join(this.#hostDir(host), `taskorg-${this.#prefix}-${host}-${name}.img`),
+      mountPoint: join(this.#hostDir(host), name),
+      dirs,
+    }));
+  }
+}
+
+/** Unmounts and detaches the disks of one host or of all, also those that an earlier run left in another directory. */
+export async function removeDisks(prefix: string, host?: number): Promise<void> {
+  const ours = new RegExp(`^taskorg-${prefix}-${host ?? '\\d+'}-disk2?\\.img$`);
+  for (const { source, target } of mounts()) if (ours.test(source)) await unmount(target);
+  const loops = loopDevices().filter((loop) => ours.test(loop.name));
+  // Somebody may still have a file open. The kernel then detaches the device when it is closed.
+  await Promise.all(loops.map((loop) => detach(loop)));
+  for (const loop of loops) rmSync(loop.image, { force: true });
+}
+
+interface LoopDevice {
+  readonly device: string;
+  readonly image: string;
+  readonly name: string;
+  /** Changes whenever the device is attached or detached. */
+  readonly sequence: string;
+}
+
+async function attach(image: string): Promise<string> {
+  return (await run('losetup', '--find', '--show', image)).trim();
+}
+
+async function detach(loop: LoopDevice): Promise<void> {
+  const targets = mounts().filter(({ source }) => source === loop.device);
+  if (loopAttribute(loop.device, 'loop/autoclear') === '0') await run('losetup', '--detach', loop.device);
+  for (const { target } of targets) await unmount(target);
+}
+
+/** Resolves when the old file system is gone from the kernel: two at once on one image would damage it. */
+async function release(loop: LoopDevice): Promise<void> {
+  await detach(loop);
+  const deadline = Date.now() + RELEASE_TIMEOUT_MS;
+  while (loopDevices().some(({ device, sequence }) => device === loop.device && sequence === loop.sequence)) {
+    if (Date.now() > deadline)
+      throw new HostLabError(
+        'failed',
+        `${loop.device} (${loop.image}) is still in use: close the files that are open on a host's disk before its power cut`,
+      );
+    await delay(5);
+  }
+}
+
+/** Mount namespaces created since the mount have a copy of it. Removing the directory unmounts those too. */
+async function unmount(mountPoint: string): Promise<void> {
+  await run('umount', '--lazy', mountPoint);
+  rmdirSync(mountPoint);
+}
+
+function loopDevices(): LoopDevice[] {
+  return readdirSync('/sys/block')
+    .filter((name) => name.startsWith('loop'))
+    .flatMap((name) => {
+      const device = `/dev/${name}`;
+      const image = loopAttribute(device, 'loop/backing_file').replace(/ \(deleted\)$/, '');
+      return image === '' ? [] : [{ device, image, name: basename(image), sequence: loopAttribute(device, 'diskseq') }];
+    });
+}
+
+/** Empty when the device is not attached. */
+function loopAttribute(device: string, attribute: string): string {
+  try {
+    return readFileSync(join('/sys/block', basename(device), attribute), 'utf8').trim();
+  } catch {
+    return '';
+  }
+}
+
+/** The lab's paths contain no spaces, so nothing in them is escaped. */
+function mounts(): { readonly source: string; readonly target: string }[] {
+  return readFileSync('/proc/self/mounts', 'utf8')
+    .split('\n')
+    .map((line) => {
+      const [source = '', target = ''] = line.split(' ');
+      return { source, target };
+    });
+}
