@@ -35,12 +35,25 @@ describe('random faults', () => {
   });
 });
 
-describe('planted defects are found', () => {
-  test('there are at least fifty', () => {
+describe('planted defects', () => {
+  test('the list names at least fifty', () => {
     expect(Object.keys(DEFECTS).length).toBeGreaterThanOrEqual(50);
   });
 
-  test.skipIf(lacks('soak')).each(Object.entries(DEFECTS))(`%s: %s (within ${HUNT_SEEDS} seeds)`, (name) => {
+  // Almost any seed finds these in a fraction of a second, so a change to the simulator does not hide them.
+  test.each<[Defect, string]>([
+    ['vote-before-fsync', 'entries durable before reply'],
+    ['commit-on-minority', 'committed is what a majority holds'],
+    ['early-acceptance', 'accepted means committed'],
+    ['lease-from-receipt', 'lease counts from sending'],
+    ['boot-asleep', 'exclusive run inside its lease'],
+    ['starts-twice', 'exclusive runs once'],
+    ['clings-to-data', 'restored data descends from the newest backup'],
+  ])('%s is found by the invariant "%s"', (defect, rule) => {
+    expect(findDefect(defect).rule).toBe(rule);
+  });
+
+  test.skipIf(lacks('soak')).each(Object.entries(DEFECTS))(`%s: %s (found within ${HUNT_SEEDS} seeds)`, (name) => {
     const { seeds, rule } = findDefect(name as Defect);
     expect(seeds).toBeLessThanOrEqual(HUNT_SEEDS);
     expect(rule).not.toBe('');

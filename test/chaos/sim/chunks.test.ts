@@ -52,7 +52,10 @@ test.skipIf(lacks('soak'))(
 /** Where the rare ones were found last, so that nobody waits for them; when the simulation changes, the hunt goes on from there. */
 const FOUND_AT: Partial<Record<ChunkDefect, number>> = { 'no-grace': 190, 'ages-with-the-clock': 900 };
 
-test.skipIf(lacks('soak')).each(ALL_DEFECTS)(
+/** The first few interleavings find these; the soak looks for all. */
+const QUICK: readonly ChunkDefect[] = ['half-marks', 'fsync-lies', 'record-first', 'has-everything'];
+
+test.each(lacks('soak') ? QUICK : ALL_DEFECTS)(
   `planted: %s is caught within ${HUNT_RUNS} interleavings`,
   async (defect) => {
     expect((await findChunkDefect(defect, FOUND_AT[defect])).error).toMatch(/is not whole there/);
