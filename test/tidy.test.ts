@@ -47,6 +47,19 @@ function imports(file: string): string[] {
   return [...read(file).matchAll(/(?:from|import)\s*\(?\s*'([^']+)'/g)].map((m) => m[1] ?? '');
 }
 
+const SKIPS = [
+  /\b(it|test|describe)(\.\w+)*\.(only|skip|todo)\b/,
+  /\.runIf\(/,
+  /\.skipIf\((?!\s*lacks\([^()]*\),?\s*\))/,
+  /\b(it|test|describe)\('',\s*\{[^}]*\b(skip|only|todo):/,
+  /(?<!\b(it|test|describe))\.skip\(\)|(?<![.\w])skip\(|\b(context|ctx)\.skip\(/,
+];
+/** A test that inspects the machine itself can return early or assert less, and nobody notices. */
+const PROBES = [/process\.(getuid|platform)\b/, /[!(]findTool\(/, /process\.env\.TASKORG_TEST_(SOAK|DOCKER)/];
+
+const bypassesIn = (file: string, text: string): string[] =>
+  [...SKIPS, ...(file.endsWith('.test.ts') ? PROBES : [])].flatMap((rule) => rule.exec(codeOf(text))?.[0] ?? []);
+
 describe('house rules', () => {
   it('imports run one way, and never out of src', () => {
     const wrong: string[] = [];
@@ -120,11 +133,29 @@ describe('house rules', () => {
     expect(wrong).toEqual([]);
   });
 
-  it('no test is focused or skipped unconditionally', () => {
-    const wrong: string[] = [];
-    for (const file of files('test').filter((f) => f !== 'test/tidy.test.ts')) {
-      if (/\b(it|test|describe)\.(only|skip)\(/.test(read(file))) wrong.push(`${file}: only or skip`);
-    }
-    expect(wrong).toEqual([]);
+  it('tests are skipped only through test/fixtures/prerequisites.ts, and none is focused', () => {
+    const exempt = ['test/tidy.test.ts', 'test/fixtures/prerequisites.ts'];
+    const wrong = files('test')
+      .filter((file) => !exempt.includes(file))
+      .flatMap((file) => bypassesIn(file, read(file)).map((found) => `${file}: ${found}`));
+    expect(wrong, 'use skipIf(lacks(...)), so that TEST_REQUIRE applies').toEqual([]);
+  });
+
+  it.each([
+    "it.only('a', run)",
+    "describe.skip.each(all)('a', run)",
+    "it.todo('a')",
+    "it.runIf(isRoot)('a', run)",
+    "it.skipIf(!hasPostgres)('a', run)",
+    "it.skipIf(lacks('lab') || !hasPostgres)('a', run)",
+    "it('a', { skip: !hasPostgres }, run)",
+    "it('a', ({ skip }) => skip())",
+    "it('a', (context) => context.skip())",
+    'if (process.getuid?.() !== 0) return;',
+    "if (process.platform !== 'linux') return;",
+    "if (!findTool('nft')) return;",
+    'if (!process.env.TASKORG_TEST_SOAK) return;',
+  ])('refuses %s', (code) => {
+    expect(bypassesIn('a.test.ts', code)).toHaveLength(1);
   });
 });

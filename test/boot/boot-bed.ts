@@ -113,18 +113,14 @@ export class BootBed {
     return { pid, target: { type: 'process-group', pgid: pid, startTicks: readProcStat(pid)?.startTicks ?? 0 }, ended };
   }
 
-  /** A process in a cgroup of its own; undefined where this user may make none. */
+  /** A process in a cgroup of its own. Needs the `cgroups` prerequisite. */
   cgroupVictim(
     name: string,
     mount = cgroupMounts().find((m) => m.v2 || m.controllers.includes('freezer')),
     script?: string,
-  ): { target: KillTarget; ended: Promise<number> } | undefined {
+  ): { target: KillTarget; ended: Promise<number> } {
     const dir = join(mount?.dir ?? '/nonexistent', name);
-    try {
-      mkdirSync(join(dir, 'below'), { recursive: true });
-    } catch {
-      return undefined;
-    }
+    mkdirSync(join(dir, 'below'), { recursive: true });
     this.#cgroups.push(join(dir, 'below'), dir);
     const victim = this.victim(script);
     writeFileSync(join(dir, 'below', 'cgroup.procs'), String(victim.pid));

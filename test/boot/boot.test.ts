@@ -10,6 +10,7 @@ import { parseBootArguments } from '../../src/boot/options.ts';
 import type { KillTarget, SelfTestResult } from '../../src/model/boot-protocol.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { BootBed } from './boot-bed.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 let bed: BootBed;
 beforeEach(async () => {
@@ -245,20 +246,22 @@ describe('deadlines of exclusive copies', () => {
     expect(result.problems).toHaveLength(result.cgroup ? 0 : 1);
   });
 
-  it('the self-test ends what an earlier one left frozen when its boot was killed', async () => {
-    const left = bed.cgroupVictim('task-org-selftest-0');
-    if (left?.target.type === 'cgroup') {
-      const [dir = ''] = left.target.paths;
-      const isV2 = existsSync(join(dir, 'cgroup.freeze'));
-      writeFileSync(join(dir, isV2 ? 'cgroup.freeze' : 'freezer.state'), isV2 ? '1' : 'FROZEN');
-      utimesSync(dir, 0, 0);
-    }
-    bed.boot();
-    const result = ((await bed.event('hello')).facts as { selfTest: SelfTestResult }).selfTest;
-    // Who may make no cgroup has left none.
-    expect(result.cgroup).toBe(left !== undefined);
-    await left?.ended;
-  });
+  it.skipIf(lacks('cgroups'))(
+    'the self-test ends what an earlier one left frozen when its boot was killed',
+    async () => {
+      const left = bed.cgroupVictim('task-org-selftest-0');
+      if (left.target.type === 'cgroup') {
+        const [dir = ''] = left.target.paths;
+        const isV2 = existsSync(join(dir, 'cgroup.freeze'));
+        writeFileSync(join(dir, isV2 ? 'cgroup.freeze' : 'freezer.state'), isV2 ? '1' : 'FROZEN');
+        utimesSync(dir, 0, 0);
+      }
+      bed.boot();
+      const result = ((await bed.event('hello')).facts as { selfTest: SelfTestResult }).selfTest;
+      expect(result.cgroup).toBe(true);
+      await left.ended;
+    },
+  );
 });
 
 describe('the guard', () => {
@@ -375,7 +378,7 @@ describe('the guard’s script', () => {
     process.kill(victim.pid, 'SIGKILL');
     await victim.ended;
     const targets: KillTarget[] = [victim.target];
-    const inCgroup = bed.cgroupVictim('task-org test');
+    const inCgroup = lacks('cgroups') ? undefined : bed.cgroupVictim('task-org test');
     if (inCgroup !== undefined) targets.push(inCgroup.target);
     const file = join(bed.dataDir, 'guard-file');
     writeFileSync(file, guardFile([{ targets, killAtMs: bed.time.nowMs() - 2000 }], 1000));

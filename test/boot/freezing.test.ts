@@ -1,14 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import {
-  accessSync,
-  constants,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { cgroupMounts } from '../../src/adapters/process/cgroup-fs.ts';
@@ -29,14 +20,6 @@ beforeEach(async () => {
 });
 afterEach(() => bed.dispose());
 
-function isWritable(dir: string | undefined): boolean {
-  try {
-    accessSync(dir ?? '', constants.W_OK);
-    return true;
-  } catch {
-    return false;
-  }
-}
 const renew = (inMs: number): void => bed.tell({ do: 'deadline', copyId: 'db', deadlineMs: bed.time.nowMs() + inMs });
 const frozen = (target: KillTarget) => until('a freeze', 10_000, async () => isFrozen(target));
 async function pause(by: PausedBy): Promise<unknown> {
@@ -53,7 +36,7 @@ for (const [version, mount] of [
   ['v1', cgroupMounts().find((m) => !m.v2 && m.controllers.includes('freezer'))],
   ['v2', cgroupMounts().find((m) => m.v2)],
 ] as const)
-  describe.skipIf(!isWritable(mount?.dir))(`fencing with the cgroup ${version} freezer`, () => {
+  describe.skipIf(lacks(`freezer-${version}`))(`fencing with the cgroup ${version} freezer`, () => {
     async function writer() {
       const boot = bed.boot();
       await bed.event('hello');
@@ -64,7 +47,6 @@ for (const [version, mount] of [
         mount,
         `while sleep 0.01; do echo >>'${file}'; done`,
       );
-      if (victim === undefined) throw new Error('no cgroup could be created');
       await bed.lease('db', victim.target, 60_000);
       const writes = (): number => statSync(file).size;
       const runs = (from = writes()) => until('a write', 10_000, async () => writes() > from);
@@ -120,7 +102,7 @@ for (const [version, mount] of [
     });
   });
 
-it.skipIf(!isWritable('/run'))('moves the lease files of version 0.1 out of the data directory', async () => {
+it.skipIf(lacks('root'))('moves the lease files of version 0.1 out of the data directory', async () => {
   const run = join(bed.dataDir, 'run');
   mkdirSync(run);
   const [victim, oldGuard] = [bed.victim(), bed.victim()];

@@ -14,7 +14,7 @@ import { BUSYBOX, importBusybox } from '../fixtures/images.ts';
 import { BASE_SPEC, copyFrom, LOOP, nextEvent, run, runtimeContract, text } from './runtime-contract.ts';
 import { sandboxContract } from './sandbox-contract.ts';
 import { imageSettingsContract } from './image-settings-contract.ts';
-import { skipWithoutEngine } from '../fixtures/prerequisites.ts';
+import { lacks, skipWithoutEngine } from '../fixtures/prerequisites.ts';
 
 const engine = await testEngine([
   '--bip',
@@ -298,7 +298,7 @@ else {
       }
     });
 
-    test.runIf(daemon !== undefined)(
+    test.skipIf(lacks('own-engine'))(
       'a start that a hanging engine still owes is not called dead, and leaves nothing',
       () =>
         using(async (runtime) => {
@@ -326,7 +326,7 @@ else {
         }),
     );
 
-    test.runIf(daemon !== undefined)('an engine that hangs: stop ends by the cgroup', () =>
+    test.skipIf(lacks('own-engine'))('an engine that hangs: stop ends by the cgroup', () =>
       using(async (runtime) => {
         const { observed } = await run(runtime, copyFrom(spec(LOOP)));
         daemon?.kill('SIGSTOP');
@@ -339,7 +339,7 @@ else {
       }),
     );
 
-    test.runIf(daemon !== undefined)(
+    test.skipIf(lacks('own-engine'))(
       'an engine that hangs: kill leaves no process, and the container goes when it answers',
       () =>
         using(async (runtime) => {

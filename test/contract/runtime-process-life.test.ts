@@ -304,7 +304,7 @@ describe('beside the copy', () => {
       tty: true,
       size: { columns: 91, rows: 27 },
     });
-    if (!existsSync('/usr/bin/script')) {
+    if (lacks('file:/usr/bin/script')) {
       await expect(m.runtime.exec(copy.copyId, options, never)).rejects.toMatchObject({
         hint: expect.stringContaining('util-linux'),
       });

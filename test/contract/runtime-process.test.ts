@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import type { KillTarget } from '../../src/ports/runtime.ts';
 import { lives, Machine, never, sh } from './runtime-process-bed.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 
 let m: Machine;
 beforeEach(() => {
@@ -162,7 +163,7 @@ describe('start', () => {
 
   it('runs as another user where it may', async () => {
     const { desired } = m.copy(sh('id -u; id -g; id -G; echo mine >f', { user: '4321:4322' }));
-    if (process.getuid?.() !== 0) {
+    if (lacks('root')) {
       await expect(m.runtime.prepare(desired, never)).rejects.toMatchObject({ code: 'invalid_input' });
       return;
     }
@@ -243,14 +244,8 @@ describe('stop and kill', () => {
 });
 
 describe('limits', () => {
-  const own = (controller: string): string | undefined =>
-    groupsOf(m.targets[0]).length > 0 && existsSync(`/sys/fs/cgroup/${controller}/cgroup.procs`)
-      ? controller
-      : undefined;
-
-  it('tells a death for want of memory apart', async () => {
+  it.skipIf(lacks('cgroups'))('tells a death for want of memory apart', async () => {
     const copy = await m.start(sh('exec tail /dev/zero', { memoryBytes: 32 << 20 }));
-    if (own('memory') === undefined && m.warnings.length > 0) return void (await m.runtime.kill(copy.copyId, never));
     expect(await m.exit(copy.copyId)).toMatchObject({ exitCode: 137, oomKilled: true });
   });
 
@@ -259,7 +254,7 @@ describe('limits', () => {
       sh('grep Cpus_allowed_list /proc/self/status; grep -h . /proc/self/cgroup; exec sleep 100', { cpus: 1 }),
     );
     const line = await m.line(copy.copyId, /Cpus_allowed_list/);
-    if (m.warnings.length > 0) expect(line).toMatch(/:/);
+    if (lacks('cgroups')) expect(line).toMatch(/:/);
     else expect(line).toMatch(/:\s*\d+$/);
     const pids =
       groupsOf(m.targets[0]).length > 0

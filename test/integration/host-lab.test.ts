@@ -2,14 +2,13 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { untilLine } from '../../src/chaos/scenario/follow-file.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
-import { requireTool, whyNoHostLab } from '../../src/chaos/scenario/hosts/requirements.ts';
+import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
 import type { HostLab, HostProcess } from '../../src/chaos/scenario/hosts/types.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
-const why = whyNoHostLab(false);
 const PREFIX = 'tolabtest';
 const NODE = process.execPath;
 
@@ -188,8 +187,10 @@ describe.skipIf(lacks('lab'))('three hosts', () => {
   });
 });
 
-describe.runIf(why !== undefined)('without what it needs', () => {
-  test('says what to do', async () => {
+describe('without what it needs', () => {
+  test('says what to do', async ({ onTestFinished }) => {
+    const getuid = vi.spyOn(process, 'getuid').mockReturnValue(1000);
+    onTestFinished(() => getuid.mockRestore());
     const lab = createHostLab({
       hosts: 1,
       dir: '/tmp/tolab-none',

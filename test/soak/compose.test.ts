@@ -4,16 +4,14 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { OurCluster } from '../bench/ours.ts';
-import { ExampleApp } from '../fixtures/example-app.ts';
+import { EXAMPLE_NEEDS, ExampleApp } from '../fixtures/example-app.ts';
 import { loadExampleImages } from '../fixtures/example-images.ts';
-import { hasPostgres } from '../fixtures/postgres-image.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
 // The shipped example, unchanged, on three hosts with default settings. Only host 1 starts with any image.
 
 const TEST_MS = 300_000;
 const HOSTS = [1, 2, 3];
-const isSkipped = lacks('soak', 'lab', 'program:nginx', 'program:redis-server', 'program:curl') || !hasPostgres;
 
 let lab: HostLab;
 let cluster: OurCluster;
@@ -34,7 +32,7 @@ async function printDiagnostics(): Promise<void> {
     report((await lab.exec(host, ['sh', '-c', 'for c in $(docker ps -aq); do docker logs -n 4 $c 2>&1; done'])).stdout);
 }
 
-describe.skipIf(isSkipped)('examples/uploads', { timeout: TEST_MS }, () => {
+describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads', { timeout: TEST_MS }, () => {
   beforeAll(async () => {
     lab = createHostLab({
       hosts: 3,
@@ -54,7 +52,7 @@ describe.skipIf(isSkipped)('examples/uploads', { timeout: TEST_MS }, () => {
     await lab.down();
   }, TEST_MS);
 
-  it.skipIf(isSkipped || lacks('program:docker-compose'))('runs under docker-compose', async () => {
+  it.skipIf(lacks('program:docker-compose'))('runs under docker-compose', async () => {
     await app.dockerCompose(1, 'up', '--wait');
     await app.upload(1, 'from-docker');
     uploads.push('from-docker');

@@ -28,52 +28,46 @@ const CHECKS = {
   'stat -c %u:%a /etc/key': '5:400',
 };
 
-it.skipIf(lacks('soak', 'root', 'program:dockerd'))(
-  'container options, binds and secrets take effect',
-  { timeout: 200_000 },
-  async ({ skip }) => {
-    const engine = await testEngine();
-    if (engine === undefined) return skip('no engine: set TASKORG_TEST_DOCKER=1');
-    const cluster = new TestCluster();
-    const api = new EngineApi(engine.socketPath);
-    onTestFinished(async () => {
-      await cluster.dispose();
-      api.close();
-      await engine.stop();
-    }, 60_000);
-    await importBusybox(engine.socketPath);
-    const media = join(cluster.dir, 'media');
-    const env = { DOCKER_HOST: `unix://${engine.socketPath}`, TASKORG_ALLOW: media };
-    cluster.extras.set(1, { args: ['--runtime', 'docker'], env });
-    await cluster.fleet.form({ peers: 1, joining: 0, witnesses: 0, runtime: 'docker', seed: 'test' });
-    const cli = (...args: string[]) => cluster.cli(1, args);
-    await cluster.cli(1, ['secret', 'create', 'db'], 'sesame');
-    expect.soft((await cli('run', '--privileged', BUSYBOX, 'true')).stderr).toContain(`allow: [${media}, privileged]`);
+it.skipIf(lacks('lab'))('container options, binds and secrets take effect', { timeout: 200_000 }, async () => {
+  const engine = await testEngine();
+  if (engine === undefined) throw new Error('no Docker Engine answers');
+  const cluster = new TestCluster();
+  const api = new EngineApi(engine.socketPath);
+  onTestFinished(async () => {
+    await cluster.dispose();
+    api.close();
+    await engine.stop();
+  }, 60_000);
+  await importBusybox(engine.socketPath);
+  const media = join(cluster.dir, 'media');
+  const env = { DOCKER_HOST: `unix://${engine.socketPath}`, TASKORG_ALLOW: media };
+  cluster.extras.set(1, { args: ['--runtime', 'docker'], env });
+  await cluster.fleet.form({ peers: 1, joining: 0, witnesses: 0, runtime: 'docker', seed: 'test' });
+  const cli = (...args: string[]) => cluster.cli(1, args);
+  await cluster.cli(1, ['secret', 'create', 'db'], 'sesame');
+  expect.soft((await cli('run', '--privileged', BUSYBOX, 'true')).stderr).toContain(`allow: [${media}, privileged]`);
 
-    const command = [BUSYBOX, 'sh', '-c', 'echo hello | tee /media/note; exec sleep 1000000'];
-    expect(
-      await cli('run', '--name', 'app', '-v', `${media}/new:/media`, ...OPTIONS.split(/\s+/), ...command),
-    ).toMatchObject({ code: 0 });
-    const why = async () => JSON.stringify(await cluster.call(1, 'GET', '/v1/tasks/app/why'));
-    await expect.poll(why, WAIT).toContain(`has no ${media}/new`);
-    mkdirSync(join(media, 'new'), { recursive: true });
-    await expect.poll(why, WAIT).toContain('"now":"running');
-    const script = Object.keys(CHECKS)
-      .map((check) => `echo $(${check})`)
-      .join('\n');
-    expect
-      .soft((await cli('exec', 'app', 'sh', '-c', script)).stdout.trim().split('\n'))
-      .toEqual(Object.values(CHECKS));
-    expect.soft((await cli('logs', 'app')).stdout).toContain('hello');
-    expect.soft(readFileSync(join(media, 'new/note'), 'utf8')).toBe('hello\n');
-    expect.soft((await cli('migrate', 'app')).stderr).toContain('would stay behind');
+  const command = [BUSYBOX, 'sh', '-c', 'echo hello | tee /media/note; exec sleep 1000000'];
+  expect(
+    await cli('run', '--name', 'app', '-v', `${media}/new:/media`, ...OPTIONS.split(/\s+/), ...command),
+  ).toMatchObject({ code: 0 });
+  const why = async () => JSON.stringify(await cluster.call(1, 'GET', '/v1/tasks/app/why'));
+  await expect.poll(why, WAIT).toContain(`has no ${media}/new`);
+  mkdirSync(join(media, 'new'), { recursive: true });
+  await expect.poll(why, WAIT).toContain('"now":"running');
+  const script = Object.keys(CHECKS)
+    .map((check) => `echo $(${check})`)
+    .join('\n');
+  expect.soft((await cli('exec', 'app', 'sh', '-c', script)).stdout.trim().split('\n')).toEqual(Object.values(CHECKS));
+  expect.soft((await cli('logs', 'app')).stdout).toContain('hello');
+  expect.soft(readFileSync(join(media, 'new/note'), 'utf8')).toBe('hello\n');
+  expect.soft((await cli('migrate', 'app')).stderr).toContain('would stay behind');
 
-    const containers = (await api.call('GET', '/containers/json')) as { Mounts: { Source: string }[] }[];
-    const files = containers
-      .flatMap(({ Mounts }) => Mounts.map(({ Source }) => Source))
-      .filter((path) => path.includes('task-org-secrets'));
-    expect.soft(files.filter(existsSync)).toHaveLength(2);
-    await cli('rm', '-f', 'app');
-    await expect.poll(() => files.filter(existsSync), WAIT).toEqual([]);
-  },
-);
+  const containers = (await api.call('GET', '/containers/json')) as { Mounts: { Source: string }[] }[];
+  const files = containers
+    .flatMap(({ Mounts }) => Mounts.map(({ Source }) => Source))
+    .filter((path) => path.includes('task-org-secrets'));
+  expect.soft(files.filter(existsSync)).toHaveLength(2);
+  await cli('rm', '-f', 'app');
+  await expect.poll(() => files.filter(existsSync), WAIT).toEqual([]);
+});

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -13,7 +13,11 @@ import { clientOf, startCalls, stopStrategy, untilOnlyMain, WAIT_MS } from '../f
 // examples/faces on lab hosts. Needs python3-opencv, opencv-data and python3-skimage.
 
 const PORTRAIT = '/usr/lib/python3/dist-packages/skimage/data/astronaut.png';
-const PACKAGES = [PORTRAIT, '/usr/share/opencv4/haarcascades', '/usr/share/doc/python3-opencv'];
+const PACKAGES = [
+  `file:${PORTRAIT}`,
+  'file:/usr/share/opencv4/haarcascades',
+  'file:/usr/share/doc/python3-opencv',
+] as const;
 const NOSE = { x: 225, y: 125 };
 const STRONG = 3;
 
@@ -23,7 +27,7 @@ function expectFace(answer: string, variant: string): void {
   expect([result.variant, hits.length]).toEqual([variant, 1]);
 }
 
-it.skipIf(lacks('soak', 'lab') || !PACKAGES.every(existsSync))(
+it.skipIf(lacks('soak', 'lab', ...PACKAGES))(
   'faces are detected under one name while the strong machine loses power and returns',
   { timeout: 330_000 },
   async () => {

@@ -12,7 +12,7 @@ import { ApiClient } from '../../src/client/api-client.ts';
 import type { NetworkStatus } from '../../src/features/network/views.ts';
 import { cli } from '../fixtures/cluster.ts';
 import { NetworkLab, NOT_ON_FIRST, onHost, programImage, webServer } from '../fixtures/network-lab.ts';
-import { hasPostgres, loadPostgresImage, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
+import { loadPostgresImage, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { describeContainerDns } from './dns-checks.ts';
 
@@ -199,7 +199,7 @@ describe.skipIf(lacks('lab', ...PROGRAMS))('service network', { timeout: 180_000
   describeContainerDns(() => net);
 
   describe('failover', () => {
-    it.skipIf(!hasPostgres)('keeps db:5432 and a floating address through a move and a power cut', async () => {
+    it.skipIf(lacks('postgres'))('keeps db:5432 and a floating address through a move and a power cut', async () => {
       await loadPostgresImage(lab, [1, 2, 3]);
       const db = {
         name: 'db',

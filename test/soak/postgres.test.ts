@@ -8,7 +8,7 @@ import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { cli } from '../fixtures/cluster.ts';
-import { hasPostgres, loadPostgresImage, PGDATA, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
+import { loadPostgresImage, PGDATA, POSTGRES_IMAGE, postgresProgram } from '../fixtures/postgres-image.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
 // PostgreSQL under pgbench on three hosts with default settings. The task names no volume and no stop signal: both come from
@@ -108,7 +108,7 @@ async function startDatabase(): Promise<void> {
   await lab.run(CLIENT, [postgresProgram('pgbench'), '--initialize', connection(await serverAmong(2, 3))]);
 }
 
-describe.skipIf(!hasPostgres || lacks('lab'))('PostgreSQL under pgbench', { timeout: TEST_MS }, () => {
+describe.skipIf(lacks('lab', 'postgres'))('PostgreSQL under pgbench', { timeout: TEST_MS }, () => {
   beforeAll(startDatabase, TEST_MS);
   afterEach(async ({ task }) => {
     if (task.result?.state === 'fail') process.stdout.write(await taskOrg('why', 'db'));

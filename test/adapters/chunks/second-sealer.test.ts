@@ -1,11 +1,12 @@
 import { createCipheriv, hash } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
-import { availableParallelism, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { openChunkFiles } from '../../../src/adapters/chunks/chunk-files.ts';
 import { Sealing } from '../../../src/adapters/chunks/sealing.ts';
 import { type Sealed, ParallelSealer } from '../../../src/adapters/chunks/parallel-sealer.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 const DATA_KEYS = [new Uint8Array(32).fill(1)];
 const CHUNK_BYTES = 256 * 1024;
@@ -53,7 +54,7 @@ describe('SecondSealer', () => {
     expect(sealAll(new ParallelSealer(DATA_KEYS, sealerHere().here))).toEqual(expected);
   });
 
-  it.runIf(availableParallelism() > 1)('does a part of it elsewhere, once another thread has started', () => {
+  it.skipIf(lacks('two-cores'))('does a part of it elsewhere, once another thread has started', () => {
     const { here: first, count } = sealerHere();
     const sealer = new ParallelSealer(DATA_KEYS, first);
     let done = 0;

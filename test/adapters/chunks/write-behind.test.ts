@@ -9,10 +9,11 @@ import { openChunkFiles } from '../../../src/adapters/chunks/chunk-files.ts';
 import { THIS_MACHINE } from '../../../src/adapters/chunks/host.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { chunksIn } from '../../fixtures/trees.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 vi.mock('node:child_process', { spy: true });
 
-it.runIf(process.platform === 'linux')('much that is stored at once starts one program, not one for each part', () => {
+it.skipIf(lacks('linux'))('much that is stored at once starts one program, not one for each part', () => {
   const dir = mkdtempSync(join(tmpdir(), 'behind-'));
   const files = openChunkFiles(chunksIn(dir));
   // A capture is one piece of work: nobody hears of a child's end before it is over, and dead children would pile up.
@@ -22,7 +23,7 @@ it.runIf(process.platform === 'linux')('much that is stored at once starts one p
   rmSync(dir, { recursive: true, force: true });
 });
 
-it.runIf(process.platform === 'linux')(
+it.skipIf(lacks('linux'))(
   'what is taken while more comes is seen by others before a flush, and counts as pending until then',
   async () => {
     const dir = mkdtempSync(join(tmpdir(), 'behind-'));
@@ -41,7 +42,7 @@ it.runIf(process.platform === 'linux')(
   },
 );
 
-it.runIf(process.platform === 'linux')(
+it.skipIf(lacks('linux'))(
   'an error of the disk that was told to the writer behind is not lost on the flush',
   async () => {
     const dir = mkdtempSync(join(tmpdir(), 'behind-'));

@@ -1,4 +1,3 @@
-import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -32,19 +31,13 @@ ls -d /gone /replaced/* /kept/* /root/*; cat /kept/changed; wc -l </root/starts;
 i=$(cat /n); while :; do i=$((i+1)); echo $i >/n.new; mv /n.new /n; echo $i >/data/n.new; mv /data/n.new /data/n; sleep 0.01; done`;
 const FILES = ['/kept/changed', '/kept/same', '/replaced/new', '/root/link', '/root/starts'];
 
-/** Engines that know it (24 and newer) can leave containers to containerd, which keeps their files elsewhere. */
-function containerdConfig(): string | undefined {
-  const version = execFileSync('dockerd', ['--version'], { encoding: 'utf8' });
-  return Number(/version (\d+)/.exec(version)?.[1]) >= 24 ? '{"features":{"containerd-snapshotter":true}}' : undefined;
-}
-
-const config = lacks('lab') ? undefined : containerdConfig();
 const dir = mkdtempSync(join(tmpdir(), 'tolayer-'));
 afterAll(() => rmSync(dir, { recursive: true, force: true }));
 
 const engines: [string, TestEngine | undefined][] = [["the engine's own storage", await testEngine()]];
-if (config !== undefined) {
-  writeFileSync(join(dir, 'daemon.json'), config);
+// Engines from 24 on can leave containers to containerd, which keeps their files elsewhere.
+if (!lacks('lab', 'engine-24')) {
+  writeFileSync(join(dir, 'daemon.json'), '{"features":{"containerd-snapshotter":true}}');
   const args = ['--config-file', join(dir, 'daemon.json'), '--bip', '10.97.0.1/24'];
   engines.push(["containerd's snapshots", await privateEngine(args)]);
 }

@@ -79,7 +79,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
     await trees.restore(root, await there.dataParts(next, SIGNAL()), never);
   };
 
-  test.runIf(takesUp)('comes along: the program goes on in the middle of its work', async () => {
+  test.skipIf(lacks('soak', 'criu-restore'))('comes along: the program goes on in the middle of its work', async () => {
     const [copy, next] = [counter('goes-on'), counter('goes-on')];
     await here.dataParts(copy, SIGNAL());
     await run(here, copy);
@@ -99,7 +99,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
     exited.close();
   });
 
-  test.runIf(criu)(
+  test.skipIf(lacks('soak', 'criu'))(
     'is saved while it runs, of one instant with its files; it goes on here, and there from that instant',
     async () => {
       const [copy, next] = [counter('both'), counter('both')];
@@ -134,7 +134,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
     },
   );
 
-  test.runIf(criu)('is of no use to another program, and nothing is left of it', async () => {
+  test.skipIf(lacks('soak', 'criu'))('is of no use to another program, and nothing is left of it', async () => {
     const copy = counter('changed');
     await here.dataParts(copy, SIGNAL());
     await run(here, copy);
@@ -149,18 +149,21 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
     expect((await says(here, copy, 2))[0]).toBe('begins');
   });
 
-  test.runIf(criu)('that cannot be taken up: it begins anew with its data, and says why', async () => {
-    const copy = counter('damaged');
-    await here.dataParts(copy, SIGNAL());
-    await run(here, copy);
-    await says(here, copy, 5);
-    await stopWithMemory(copy);
-    const memory = (await here.dataParts(copy, SIGNAL())).find((p) => p.name === 'memory')?.path ?? '';
-    execFileSync('sh', ['-c', `rm ${memory}/pages-*.img`]);
-    const { note } = (await run(here, copy)).observed;
-    expect(note).toContain('began anew, without its memory: ');
-    expect((await says(here, copy, 2))[0]).toBe('begins');
-  });
+  test.skipIf(lacks('soak', 'criu'))(
+    'that cannot be taken up: it begins anew with its data, and says why',
+    async () => {
+      const copy = counter('damaged');
+      await here.dataParts(copy, SIGNAL());
+      await run(here, copy);
+      await says(here, copy, 5);
+      await stopWithMemory(copy);
+      const memory = (await here.dataParts(copy, SIGNAL())).find((p) => p.name === 'memory')?.path ?? '';
+      execFileSync('sh', ['-c', `rm ${memory}/pages-*.img`]);
+      const { note } = (await run(here, copy)).observed;
+      expect(note).toContain('began anew, without its memory: ');
+      expect((await says(here, copy, 2))[0]).toBe('begins');
+    },
+  );
 
   test('that cannot be saved: it is stopped as ever, and the next copy says why', async () => {
     // CRIU leaves connections alone unless the machine's owner says otherwise.

@@ -1,13 +1,13 @@
-import { execFileSync, spawnSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 const PAIR = fileURLToPath(new URL('../../fixtures/mdns-pair.ts', import.meta.url));
 const LINK = 'ip link add lan0 type veth peer name lan1 && ip link set lan0 up && ip link set lan1 up';
 const ROUTE = 'ip route add default dev lan0';
-const canIsolate = spawnSync('unshare', ['-rn', 'sh', '-c', LINK]).status === 0;
 
-test.skipIf(!canIsolate).each([
+test.skipIf(lacks('namespaces')).each([
   ['a private network, through @libp2p/mdns', '10.9.0.1', ROUTE, 1],
   ['a network without a default route', '10.9.0.1', 'true', 0],
   ['a public network', '11.9.0.1', ROUTE, 0],

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { availableParallelism, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Worker } from 'node:worker_threads';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
@@ -10,11 +10,12 @@ import { Chunker } from '../../../src/adapters/chunks/chunker.ts';
 import { captureTrees } from '../../../src/adapters/trees/capture.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
 import { chunksIn } from '../../fixtures/trees.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 /** Beyond 24 MB a second thread helps. */
 const LARGE_BYTES = 32 * 1024 * 1024;
 
-describe.runIf(availableParallelism() > 1)('a capture that fails while a second thread seals', () => {
+describe.skipIf(lacks('two-cores'))('a capture that fails while a second thread seals', () => {
   let dir: string;
   let files: OpenChunkFiles;
   /** Chunks that were handed over, and are not stored. */

@@ -1,10 +1,11 @@
 import { createSecretKey, randomBytes } from 'node:crypto';
 import { closeSync, mkdtempSync, openSync, rmSync, writeSync } from 'node:fs';
-import { availableParallelism, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { gmac } from '../../../src/adapters/chunks/gmac.ts';
 import { type Placed, ParallelReader } from '../../../src/adapters/trees/parallel-reader.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 const TAG_KEY = randomBytes(32);
 const PIECE_BYTES = 8 * 1024;
@@ -39,7 +40,7 @@ function writeAndCompare(reader: ParallelReader, compare: (placed: Placed) => bo
   expect([...reader.changed(known, compare)]).toEqual(expected);
 }
 
-describe.runIf(availableParallelism() > 1)('SecondReader', () => {
+describe.skipIf(lacks('two-cores'))('SecondReader', () => {
   it('finds what one thread finds, with a part of it read by another', () => {
     const reader = new ParallelReader(TAG_KEY);
     let here = PIECES;

@@ -5,11 +5,12 @@ import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
 import { untilLine } from '../../../src/chaos/scenario/follow-file.ts';
 import { killPeer, processesOfPeer } from '../../../src/chaos/scenario/processes-of-peer.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 const dir = mkdtempSync(join(tmpdir(), 'to-peer-'));
 afterAll(() => rmSync(dir, { recursive: true, force: true }));
 
-test.runIf(process.platform === 'linux')(
+test.skipIf(lacks('linux'))(
   'killing a peer takes its copies with it, whatever session they made, and nobody else',
   async () => {
     const log = join(dir, 'log');

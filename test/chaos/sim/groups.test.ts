@@ -6,9 +6,10 @@ import { checkRecords, unsettled } from '../../../src/chaos/sim/settled.ts';
 import { taskId } from '../../../src/model/ids.ts';
 import { createRng } from '../../../src/model/random.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 const NAMES = ['owner', 'app', 'worker'];
-const SEEDS = Array.from({ length: process.env.TASKORG_TEST_SOAK ? 40 : 3 }, (_, i) => `groups-${i}`);
+const SEEDS = Array.from({ length: lacks('soak') ? 3 : 40 }, (_, i) => `groups-${i}`);
 
 const move = (name: string) => ({ type: 'slot.move', taskId: taskId(`t-${name}`), slot: 0, to: null });
 const desire = (name: string, desired: string, restart = false) => ({

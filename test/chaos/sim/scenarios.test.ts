@@ -7,9 +7,10 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 
 const dir = new URL('../../../scenarios/', import.meta.url);
 const files = readdirSync(dir).filter((name) => name.endsWith('.yaml'));
+const read = (file: string) => parseScenario(readFileSync(new URL(file, dir), 'utf8'), file);
 
 const unmet = async (file: string, seed: string): Promise<string[]> => {
-  const scenario = parseScenario(readFileSync(new URL(file, dir), 'utf8'), file);
+  const scenario = read(file);
   const stage = simulatedStage({ dir: '', log: () => {}, keep: false });
   const { verdict } = await runScenario(scenario, stage, { seed });
   return verdict.findings
@@ -17,18 +18,19 @@ const unmet = async (file: string, seed: string): Promise<string[]> => {
     .map((f) => `${f.what}: expected ${f.expected}, happened ${f.happened}`);
 };
 
-test('there are scenarios', () => {
-  expect(files.length).toBeGreaterThanOrEqual(9);
-});
-
 /** Copies that a scenario starts, from which on one seed is enough of it. */
 const LARGE = 100;
 
-test.for(files)('%s holds on virtual time', async (file, { skip }) => {
-  const scenario = parseScenario(readFileSync(new URL(file, dir), 'utf8'), file);
-  const { supports } = simulatedStage({ dir: '', log: () => {}, keep: false });
-  // What only real hosts can do is played there.
-  if (scenario.faults.some((f) => f.do !== 'kill-master' && !supports.has(f.do))) skip('needs real hosts');
+// The others have faults that need real hosts.
+const { supports } = simulatedStage({ dir: '', log: () => {}, keep: false });
+const simulated = files.filter((file) => read(file).faults.every((f) => f.do === 'kill-master' || supports.has(f.do)));
+
+test('most scenarios can be simulated', () => {
+  expect(simulated.length).toBeGreaterThan(files.length / 2);
+});
+
+test.for(simulated)('%s holds on virtual time', async (file) => {
+  const scenario = read(file);
   const copies = scenario.load.reduce((sum, load) => sum + (load.count ?? 1), 0);
   for (const seed of copies > LARGE || lacks('soak') ? ['1'] : ['1', '2', '3'])
     expect([seed, await unmet(file, seed)]).toEqual([seed, []]);

@@ -1,15 +1,12 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { bubblewrapWorks } from '../../../src/features/code/bubblewrap.ts';
 import type { RunPage } from '../../../src/features/code/schemas.ts';
 import { TestCluster } from '../../fixtures/cluster.ts';
 import { codeClient, expectLimits, expectStatuses, PROGRAMS, script } from '../../fixtures/code-runs.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
-const cannotRun = lacks('program:bwrap', 'program:g++', 'program:python3') || !(await bubblewrapWorks());
-
-describe.skipIf(cannotRun)('compile-and-run under bubblewrap', () => {
+describe.skipIf(lacks('sandbox', 'program:g++', 'program:python3'))('compile-and-run under bubblewrap', () => {
   let cluster: TestCluster;
   const at = (node: number) => codeClient(cluster.dataDir(node));
   beforeAll(async () => {

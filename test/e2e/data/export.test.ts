@@ -17,10 +17,11 @@ import type { TaskView } from '../../../src/services/api/schemas.ts';
 import { type Ended, sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { makeOddFiles } from '../../fixtures/odd-files.ts';
 import { describeTree } from '../../fixtures/trees.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // A cluster is exported, lost with all of its disks, and restored on empty machines: each step goes on from the one before.
 
-const isRoot = process.getuid?.() === 0;
+const isRoot = !lacks('root');
 const home = mkdtempSync(join(tmpdir(), 'task-org-off-'));
 const disk = join(home, 'disk');
 const keyFile = join(home, 'key');

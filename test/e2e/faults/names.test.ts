@@ -8,6 +8,7 @@ import { processesOfPeer } from '../../../src/chaos/scenario/processes-of-peer.t
 import { DEFAULT_DOMAIN } from '../../../src/features/network/model.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { freePort } from '../../fixtures/free-port.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Each peer has a loopback address of its own, which only Linux offers. Each test continues from the one before.
 
@@ -20,7 +21,7 @@ async function pidBehind(socket: Socket): Promise<string> {
   return String(await once(socket, 'data', { signal: AbortSignal.timeout(WAIT_MS) }));
 }
 
-describe.skipIf(process.platform !== 'linux')('names and ingress ports of process tasks', { timeout: 120_000 }, () => {
+describe.skipIf(lacks('linux'))('names and ingress ports of process tasks', { timeout: 120_000 }, () => {
   let cluster: TestCluster;
   let nodes = [1, 2, 3];
   let dnsPort: number;

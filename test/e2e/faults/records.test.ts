@@ -10,7 +10,7 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 
 // What stands in the records outlives the peers that hold them.
 
-const isRoot = process.getuid?.() === 0;
+const isRoot = !lacks('root');
 /** Accepted, kept, and never run: no machine has the label. */
 const waiting = (name: string): { readonly name: string } => sleeper(name, { constraints: ['node.labels.none==here'] });
 const names = (prefix: string, count: number): string[] => Array.from({ length: count }, (_, i) => `${prefix}-${i}`);

@@ -2,7 +2,6 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { bubblewrapWorks } from '../../../src/features/code/bubblewrap.ts';
 import { accessibilityProblems, launchBrowser, untilSignInWorks } from '../../fixtures/browser.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -10,7 +9,6 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 // One session in Chromium; the tests build on each other. SCREENSHOTS=DIR saves each view that is checked.
 
 const MARKUP = '<img src=x onerror=alert(1)>';
-const cannotCompile = lacks('program:bwrap', 'program:gcc') || !(await bubblewrapWorks());
 const errors: string[] = [];
 let cluster: TestCluster;
 let browser: Browser;
@@ -122,7 +120,7 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
     await cluster.call(1, 'POST', '/v1/tasks/notes/backup');
   });
 
-  it.skipIf(cannotCompile)('runs a C program and downloads its output', async () => {
+  it.skipIf(lacks('sandbox', 'program:gcc'))('runs a C program and downloads its output', async () => {
     await go('code/new');
     await fill('Source code', '#include <stdio.h>\nint main() { int n; scanf("%d", &n); printf("%d\\n", n * n); }');
     await fill('Standard input', '12');
