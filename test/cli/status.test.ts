@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { quorumText, voterNotes } from '../../src/cli/commands/cluster/quorum-text.ts';
 import { seenBy } from '../../src/cli/commands/cluster/status.ts';
 
 describe('who sees a peer alive', () => {
@@ -12,5 +13,26 @@ describe('who sees a peer alive', () => {
     [[], '0 of 4'],
   ])('%j: %s', (names, text) => {
     expect(seenBy({ ...a, seenBy: names }, all)).toBe(text);
+  });
+});
+
+describe('the quorum line', () => {
+  const voting = { hasMajority: true, outgoing: null, catchingUp: [], shrink: false };
+  const peers = ['a', 'b', 'c'].map((name) => ({ id: name, name, status: 'alive', seenBy: [] }));
+  const base = { voters: ['a', 'b', 'c'], master: null, voting, peers, quorum: { alive: 2, needed: 2, ok: false } };
+
+  it.each([
+    [{ master: 'a', quorum: { alive: 2, needed: 2, ok: true } }, /^yes: 2 of 3 voters in reach, 2 needed/],
+    [{ quorum: { alive: 1, needed: 2, ok: false } }, /^NO: 1 of 3 voters in reach, 2 needed/],
+    [{}, /^not yet: 2 of 3 .* no master is elected yet/],
+    [{ voting: { ...voting, hasMajority: false, outgoing: ['a', 'd', 'e'] } }, /^NO: .* previous ones .*a, d, e/],
+    [{ voters: [], quorum: { alive: 0, needed: 0, ok: false } }, /^unknown/],
+  ])('agrees with its numbers: %j', (change, text) => {
+    expect(quorumText({ ...base, ...change })).toMatch(text);
+  });
+
+  it('warns of a single voter among three members', () => {
+    expect(voterNotes(base)).toEqual([]);
+    expect(voterNotes({ ...base, voters: ['a'] })).toEqual([expect.stringContaining('only a votes')]);
   });
 });

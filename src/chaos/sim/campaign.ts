@@ -1,3 +1,4 @@
+import { voterTarget } from '../../core/consensus/voters.ts';
 import { DEFAULT_CONSENSUS_CONFIG } from '../../core/consensus/types.ts';
 import { DEFAULT_LEASE_CONFIG } from '../../core/lease/types.ts';
 import { DEFAULT_MEMBERSHIP_CONFIG } from '../../core/membership/types.ts';
@@ -122,13 +123,9 @@ export function formCluster(world: World): void {
   ok('joining', () => world.machines.every((m) => m.peer?.state().peers.size === world.machines.length));
   ok(
     'choosing voters',
-    () =>
-      (world.leader()?.peer?.consensus().membership.voters.length ?? 0) >=
-      Math.min(world.machines.length, wantedVoters(world.machines.length)),
+    () => (world.leader()?.peer?.consensus().membership.voters.length ?? 0) >= voterTarget(world.machines.length),
   );
 }
-
-const wantedVoters = (n: number): number => (n <= 2 ? 1 : n <= 4 ? 3 : n <= 6 ? 5 : 7);
 
 /** Shares of new tasks that take an old name, and of changes that are an operator's choice of a backup. */
 const OLD_NAMES = 0.25;

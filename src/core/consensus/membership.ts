@@ -121,15 +121,19 @@ export function onChangeVoters(c: Core, voters: readonly NodeId[], proposalId: n
   }
 }
 
-/** One change at a time, none before the term's no-op is committed, and only to peers whose log is nearly whole. */
+/**
+ * One change at a time, none before the term's no-op is committed, and only to peers whose log is nearly whole. A peer that is
+ * down may be added whatever its log, if those that are up make a majority of the new set: no commit waits for it.
+ */
 function mayChange(c: Core, l: LeaderState, next: readonly NodeId[]): boolean {
   const settled = c.membership.outgoing === null && currentIndex(c) <= c.commit && c.commit >= l.noopIndex;
   if (!settled || l.transfer !== null || l.change !== null) return false;
   if (next.length === 0 || next.length > MAX_VOTERS) return false;
+  const hasLiveMajority = next.filter((id) => id === c.self || c.alive.has(id)).length > next.length / 2;
   return next.every((id) => {
     if (id === c.self || c.membership.voters.includes(id)) return true;
     const p = l.progress.get(id);
-    return p !== undefined && p.match + CATCH_UP_ENTRIES >= c.log.last;
+    return p !== undefined && (p.match + CATCH_UP_ENTRIES >= c.log.last || (hasLiveMajority && !c.alive.has(id)));
   });
 }
 

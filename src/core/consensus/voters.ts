@@ -1,7 +1,14 @@
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 
-// Who should vote: 1 of 1-2 machines, 3 of 3-4, 5 of 5-6, 7 from 7 on. Pure; the leader asks now and then and proposes what
-// it is told through `change-voters` (joint consensus, so any set may follow any other).
+// Who should vote: 1 of 1-2 machines, 3 of 3-4, 5 of 5-6, 7 from 7 on. Dead machines are not counted, but three members
+// keep three voters, so that any two of them are a majority. Pure; the leader asks now and then and proposes what it is told
+// through `change-voters` (joint consensus, so any set may follow any other).
+
+/** Cluster setting, 'on' or absent: the set follows the live machines all the way down to one voter. */
+export const SHRINK_VOTERS_SETTING = 'cluster.shrink-voters';
+export const shrinksVoters = (settings: ReadonlyMap<string, string>): boolean =>
+  settings.get(SHRINK_VOTERS_SETTING) === 'on';
+const MIN_VOTERS = 3;
 
 /** A voter counts as gone, and its successor as there to stay, after this long in that state. */
 export const VOTER_STABLE_MS = 10_000;
@@ -30,6 +37,8 @@ export interface VoterCandidate {
    * back, and it votes again only once it has received the committed change that lets it in.
    */
   readonly logLost?: boolean;
+  /** Not seen since a forced recovery: it has none of this epoch's log. */
+  readonly otherEpoch?: boolean;
 }
 
 export interface VoterQuestion {
@@ -39,6 +48,8 @@ export interface VoterQuestion {
   readonly now: MonoMs;
   /** Kept before others where the set shrinks, so that no hand-over is needed. */
   readonly leader?: NodeId;
+  /** SHRINK_VOTERS_SETTING. */
+  readonly shrink?: boolean;
 }
 
 /** How many should vote of so many machines. */
@@ -58,15 +69,17 @@ export function chooseVoters(q: VoterQuestion): NodeId[] | null {
   const successor = successorOfOnlyVoter(q);
   if (successor !== undefined) return [successor];
   const isCurrent = (m: VoterCandidate): boolean => current.includes(m.id);
-  const gone = (m: VoterCandidate): boolean => !m.healthy && now - m.since >= VOTER_STABLE_MS;
-  const lost = (m: VoterCandidate): boolean => m.logLost === true && isCurrent(m);
+  // The same sum as the leader's timer: a difference of fractional times can round to just below the limit.
+  const gone = (m: VoterCandidate): boolean => !m.healthy && now >= m.since + VOTER_STABLE_MS;
+  const lost = (m: VoterCandidate): boolean => m.logLost === true && isCurrent(m) && !gone(m);
 
   const counted = admitted.filter((m) => !gone(m) && !lost(m));
-  const target = voterTarget(counted.length);
+  const minimum = q.shrink !== true && admitted.length >= MIN_VOTERS ? MIN_VOTERS : 1;
+  const target = Math.max(minimum, voterTarget(counted.length));
   const growing = target > current.filter((id) => admitted.some((m) => m.id === id)).length;
   const steadyMs = growing ? VOTER_GROW_MS : VOTER_STABLE_MS;
   const newcomer = (m: VoterCandidate): boolean =>
-    m.healthy && m.caughtUp && m.stopping !== true && m.availability === 'active' && now - m.since >= steadyMs;
+    m.healthy && m.caughtUp && m.stopping !== true && m.availability === 'active' && now >= m.since + steadyMs;
 
   /** Lower is better; undefined = not to be chosen. */
   const standing = (m: VoterCandidate): number | undefined => {
@@ -90,6 +103,14 @@ export function chooseVoters(q: VoterQuestion): NodeId[] | null {
       chosen.findLastIndex((m) => !votes(m)),
       1,
     );
+  // Two voters and no third that qualifies: a drained or dead member is better than leaving the only vote with one machine.
+  // Only if the two can commit the change by themselves.
+  if (chosen.length === minimum - 1 && chosen.every((m) => m.healthy && votes(m))) {
+    const rest = admitted.filter((m) => !chosen.includes(m) && m.otherEpoch !== true);
+    const isReserve = (m: VoterCandidate): boolean => gone(m) || newcomer({ ...m, availability: 'active' });
+    const reserves = rest.filter((m) => isReserve(m) && !lost(m)).map((m) => ({ m, s: m.healthy ? 0 : 1 }));
+    chosen.push(...pick(reserves, 1));
+  }
   // An even set needs one more for its majority than the odd one below it: it only makes every failure count.
   if (chosen.length % 2 === 0) chosen.pop();
 

@@ -19,7 +19,7 @@ export function mayCloseAt(m: MasterState, ctx: MasterContext, key: LeaseKey, no
   if (member?.status !== 'dead' || !ctx.state.peers.has(node) || ctx.granter.isReleased(key, node)) return now;
   const { waitMs } = ctx.granter;
   const since = majoritySince(m.self, ctx);
-  // Remembered, because the voters may change meanwhile: the missing machine is about to lose its vote.
+  // Remembered, because the voters may change meanwhile: the missing machine may lose its vote.
   m.reconnectingUntil = Math.max(m.reconnectingUntil, since === undefined ? now + RECHECK_MS : since + waitMs);
   const latest = Math.max(member.since, m.masterSince) + 2 * waitMs;
   return Math.min(latest, Math.max(ctx.granter.expiresAt(key, now), m.reconnectingUntil));

@@ -1,7 +1,13 @@
 import type { NodeFacts } from '../../model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { PeerRecord } from '../../model/records.ts';
-import { chooseVoters, VOTER_GROW_MS, VOTER_STABLE_MS, type VoterCandidate } from '../consensus/voters.ts';
+import {
+  chooseVoters,
+  shrinksVoters,
+  VOTER_GROW_MS,
+  VOTER_STABLE_MS,
+  type VoterCandidate,
+} from '../consensus/voters.ts';
 import type { MasterConfig } from './config.ts';
 import { isOfEpoch } from './recovery.ts';
 import type { MasterContext, MasterEffect } from './types.ts';
@@ -90,11 +96,13 @@ export function createLeadership(config: MasterConfig): Leadership {
         availability: peer.availability,
         stopping: peer.maintenance !== undefined,
         logLost: logLost?.has(peer.nodeId) === true,
+        otherEpoch: !isOfEpoch(ctx, peer.nodeId),
       });
     }
     if (soonest !== undefined) wake(soonest);
     if (admitted.some((m) => (m.healthy ? !m.caughtUp || m.logLost : !isOfEpoch(ctx, m.id)))) wake(now + RECHECK_MS);
-    const next = chooseVoters({ admitted, current: membership.voters, now, leader: self });
+    const shrink = shrinksVoters(ctx.state.settings);
+    const next = chooseVoters({ admitted, current: membership.voters, now, leader: self, shrink });
     if (next === null) return [];
     changeFrom = current;
     changeUntil = now + config.proposalTimeoutMs;

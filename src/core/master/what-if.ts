@@ -41,6 +41,8 @@ export interface Outlook {
   readonly facts: ReadonlyMap<NodeId, NodeFacts>;
   readonly isAlive: (id: NodeId) => boolean;
   readonly voters: readonly NodeId[];
+  /** From a caller that also knows of changes under way and of voters that cannot vote. Otherwise `voters` are counted. */
+  readonly hasMajorityWithout?: (node: NodeId) => boolean;
 }
 
 interface Victim {
@@ -52,7 +54,7 @@ export function whatIf(now: Outlook, node: NodeId): WhatIf {
   const { state, voters } = now;
   const isLeft = (id: NodeId): boolean => id !== node && now.isAlive(id);
   const left = voters.filter(isLeft).length;
-  const hasMajority = left >= Math.floor(voters.length / 2) + 1;
+  const hasMajority = now.hasMajorityWithout?.(node) ?? left >= Math.floor(voters.length / 2) + 1;
   const victims = victimsOn(state, node);
   const held = victims.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
   const movable = held.filter((v) => v.task.spec.group === undefined && whyNot(v, hasMajority) === undefined);

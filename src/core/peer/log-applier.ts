@@ -2,6 +2,7 @@ import type { NodeId, TaskId } from '../../model/ids.ts';
 import type { LogEntry } from '../consensus/types.ts';
 import { applyEntry } from '../state/state.ts';
 import type { Applied, ReadCommand, StatePut } from '../state/types.ts';
+import { SHRINK_VOTERS_SETTING } from '../consensus/voters.ts';
 import type { PeerContext } from './context.ts';
 import type { LeaderRole } from './leader.ts';
 import type { Proposals } from './proposals.ts';
@@ -54,6 +55,7 @@ export function createLogApplier(
       if (command.type === 'slot.assign' && result.ok) listeners.assigned(command.node);
       else if (command.type === 'slot.end') listeners.ended(command);
       else if (command.type === 'slot.incident') listeners.incident(command);
+      else if (command.type === 'setting.set' && command.key === SHRINK_VOTERS_SETTING) leaderRole.mark({ all: true });
     }
     for (const node of assignedByFeatures(results)) listeners.assigned(node);
     if (results.some((r) => ofCredentials(r.command.type))) hub.emit({ type: 'credentials-changed' });

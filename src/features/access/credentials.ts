@@ -2,7 +2,7 @@ import { hash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { TaskOrgError } from '../../model/errors.ts';
 import { expectOk } from '../../services/api/context.ts';
-import { quorumOf } from '../../services/api/views.ts';
+import { quorumOf } from '../../services/api/quorum.ts';
 import type { FeatureContext } from '../context.ts';
 import { apiTokens, createToken, isExpired, revokeToken } from './core.ts';
 import { ACCESS_LIMITS, type Identity, type IssuedToken, type Role, type TokenRecord } from './model.ts';

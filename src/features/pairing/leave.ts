@@ -3,7 +3,7 @@ import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { type ApiContext, proposeOrThrow } from '../../services/api/context.ts';
-import { quorumOf } from '../../services/api/views.ts';
+import { hasMajorityWithout, isNeededForMajority } from '../../services/api/quorum.ts';
 import type { FeatureContext } from '../context.ts';
 import { whyNeeded } from './core.ts';
 
@@ -21,10 +21,7 @@ export function checkLeave({ driver: { peer } }: FeatureContext): NodeId {
   if (!clusterSupports(state, 8))
     throw refused('some members are not upgraded', 'drain and stop it, then run task-org node rm on another machine');
   const other = [...state.peers.keys()].find((id) => id !== peer.self && peer.members().get(id)?.status === 'alive');
-  const { voters } = peer.consensus().membership;
-  const { alive, needed } = quorumOf(peer);
-  const ownVote = voters.length > 1 && voters.includes(peer.self) ? 1 : 0;
-  if (other === undefined || alive - ownVote < needed)
+  if (other === undefined || !hasMajorityWithout(peer, null) || isNeededForMajority(peer, peer.self))
     throw refused(
       'the others would have no majority',
       'start the missing machines, or remove them with task-org node rm',

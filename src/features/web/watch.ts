@@ -5,13 +5,13 @@ import type { LastLooks } from '../../services/api/task-data.ts';
 import {
   look,
   nodeName,
-  quorumOf,
   viewDecisions,
   viewEvent,
   viewNode,
   viewTask,
   type WaitingTasks,
 } from '../../services/api/views.ts';
+import { quorumOf } from '../../services/api/quorum.ts';
 import { type Failover, traceFailover } from './failover.ts';
 import type { MemberHistory } from './member-history.ts';
 

@@ -1,6 +1,6 @@
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { quorumOf } from '../../services/api/views.ts';
+import { quorumOf } from '../../services/api/quorum.ts';
 import { openAlerts, recordDelivery } from './core.ts';
 import { AlertTracker, type Delivery } from './core-tracker.ts';
 import type { Alert, Webhook } from './model.ts';

@@ -13,7 +13,6 @@ import {
   named,
   nodeName,
   oldestFactMs,
-  quorumOf,
   viewEvent,
   viewNode,
   viewConflicts,
@@ -22,6 +21,8 @@ import {
   viewUnaccounted,
 } from './views.ts';
 import { upgradeBlockers } from '../../core/peer/version-gate.ts';
+import { hasMajorityWithout, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
+import { shrinksVoters } from '../../core/consensus/voters.ts';
 import { clusterVersion } from '../../model/cluster-version.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 
@@ -64,6 +65,12 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
         term: view.term,
         quorum: quorumOf(peer),
         voters: view.membership.voters.map((v) => nodeName(peer, v)),
+        voting: {
+          hasMajority: hasMajorityWithout(peer, null),
+          outgoing: view.membership.outgoing?.map((v) => nodeName(peer, v)) ?? null,
+          catchingUp: view.membership.voters.filter((v) => !mayVote(peer, v)).map((v) => nodeName(peer, v)),
+          shrink: shrinksVoters(state.settings),
+        },
         commit: view.commit,
         applied: state.applied,
         peers: [...state.peers.keys()].map((id) => ({
@@ -141,6 +148,10 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
       if (nodeId === ctx.self)
         throw new TaskOrgError('refused', 'a peer cannot remove itself', {
           hint: 'run task-org node rm on another peer',
+        });
+      if (isNeededForMajority(peer, nodeId))
+        throw new TaskOrgError('refused', `without ${name} the voters in reach would have no majority`, {
+          hint: 'start the missing machines, or remove them first',
         });
       const done = await proposeOrThrow(ctx, 'node rm', { type: 'peer.remove', nodeId });
       await ctx.rotateSecret();

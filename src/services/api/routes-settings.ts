@@ -1,12 +1,13 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
+import { SHRINK_VOTERS_SETTING } from '../../core/consensus/voters.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { errors } from './openapi.ts';
 import { ChangeView } from './schemas.ts';
 
 // Small values that people and programs keep in the cluster's log: on every peer, agreed on, at most LIMITS.settings of them
-// together with the cluster's own. The cluster's own settings are not reachable here: every key begins with `user.`.
+// together with the cluster's own. The cluster's own settings are not reachable by key: every key begins with `user.`.
 
 const VALUE_CHARACTERS = 4096;
 const Params = Type.Object({ key: Type.String({ pattern: '^user\\.[A-Za-z0-9_./-]{1,123}$' }) });
@@ -18,6 +19,26 @@ const Body = Type.Object(
 const OWN = 'user.';
 
 export function settingRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  app.put<{ Body: { shrinkVoters: boolean } }>(
+    '/cluster/settings',
+    {
+      schema: {
+        summary: 'Change settings of the whole cluster',
+        body: Type.Object(
+          { shrinkVoters: Type.Boolean({ description: 'leave one voter while only two machines are up' }) },
+          { additionalProperties: false },
+        ),
+        response: { 200: ChangeView, ...errors },
+      },
+    },
+    ({ body }) =>
+      proposeOrThrow(ctx, 'cluster configure', {
+        type: 'setting.set',
+        key: SHRINK_VOTERS_SETTING,
+        value: body.shrinkVoters ? 'on' : '',
+      }),
+  );
+
   app.get(
     '/settings',
     {

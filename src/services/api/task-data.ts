@@ -5,6 +5,7 @@ import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup } from '../
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
+import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
 import type { LastBackup } from '../../ports/task-backups.ts';
 
@@ -24,6 +25,7 @@ export const outlookOf = (peer: Peer): Outlook => ({
   facts: peer.facts(),
   isAlive: isThere(peer),
   voters: peer.consensus().membership.voters,
+  hasMajorityWithout: (node) => hasMajorityWithout(peer, node),
 });
 
 /** `task` undefined: it was removed. */

@@ -10,6 +10,7 @@ import type { ClusterEvent, SlotRecord, TaskRecord } from '../../model/records.t
 import type { Misconduct } from '../../ports/transport.ts';
 import { placedReplica, provisionalCopies } from '../placed-replica.ts';
 import { nodeCondition } from './node-condition.ts';
+import { quorumOf } from './quorum.ts';
 import { type LastLooks, viewTaskData } from './task-data.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
 import { taskAt } from '../../model/task-update.ts';
@@ -279,15 +280,6 @@ export const viewEvent = (peer: Peer, e: ClusterEvent): EventView => ({
   subject: named(peer, e.subject),
   message: named(peer, e.message),
 });
-
-export function quorumOf(peer: Peer): ClusterView['quorum'] {
-  const voters = peer.consensus().membership.voters;
-  // A learner that has just joined knows the master before it has the records that name the voters.
-  if (voters.length === 0) return { needed: 0, alive: 0, ok: peer.leader() !== null };
-  const needed = Math.floor(voters.length / 2) + 1;
-  const alive = voters.filter((v) => v === peer.self || peer.members().get(v)?.status === 'alive').length;
-  return { needed, alive, ok: alive >= needed && peer.leader() !== null };
-}
 
 /** Set while no majority is in reach: since when, and who is caretaker of this side. */
 export function viewSide(peer: Peer, now: MonoMs): ClusterView['side'] {

@@ -16,9 +16,10 @@ const machine = (id: string, more: Partial<VoterCandidate> = {}): VoterCandidate
   ...more,
 });
 const dead = (forMs: number): Partial<VoterCandidate> => ({ healthy: false, since: (NOW - forMs) as MonoMs });
-const choose = (admitted: VoterCandidate[], current: string, leader = current[0] ?? '') =>
-  chooseVoters({ admitted, current: current.split('') as NodeId[], now: NOW, leader: leader as NodeId })?.join('') ??
-  null;
+const choose = (admitted: VoterCandidate[], current: string, leader = current[0] ?? '', shrink = false) =>
+  chooseVoters({ admitted, current: current.split('') as NodeId[], now: NOW, leader: leader as NodeId, shrink })?.join(
+    '',
+  ) ?? null;
 const many = (names: string): VoterCandidate[] => names.split('').map((n) => machine(n));
 
 test.each([
@@ -57,7 +58,33 @@ describe('chooseVoters', () => {
       'ABC',
       null,
     ],
-    ['three, one dead for good: the vote is left to one', [...many('AB'), machine('C', dead(10_000))], 'ABC', 'A'],
+    ['three, one dead: it keeps its vote', [...many('AB'), machine('C', dead(60_000))], 'ABC', null],
+    ['a dead witness keeps its vote', [...many('AB'), machine('W', { witness: true, ...dead(60_000) })], 'ABW', null],
+    ['four, two dead', [...many('AB'), machine('C', dead(60_000)), machine('D', dead(60_000))], 'ABC', null],
+    ['five, two dead', [...many('ABC'), machine('D', dead(60_000)), machine('E', dead(60_000))], 'ABCDE', 'ABC'],
+    ['three with one voter: the dead one gets a vote', [...many('AB'), machine('C', dead(60_000))], 'A', 'ABC'],
+    ['a voter is removed, and the only learner is dead', [...many('AB'), machine('D', dead(60_000))], 'ABC', 'ABD'],
+    [
+      'a voter is removed: a drained learner before a dead one',
+      [...many('AB'), machine('D', dead(60_000)), machine('E', { availability: 'drain' })],
+      'ABC',
+      'ABE',
+    ],
+    ['one of three is removed', many('AB'), 'ABC', 'A'],
+    ['no vote for two dead ones', [machine('A'), machine('B', dead(60_000)), machine('C', dead(60_000))], 'A', null],
+    [
+      'no vote for one that a recovery left behind',
+      [...many('AB'), machine('C', { ...dead(60_000), otherEpoch: true })],
+      'A',
+      null,
+    ],
+    [
+      'no vote for a dead one while the second cannot vote',
+      [machine('A'), machine('B', { logLost: true }), machine('C', dead(60_000))],
+      'A',
+      null,
+    ],
+    ['its log lost, and dead again', [...many('AB'), machine('C', { ...dead(60_000), logLost: true })], 'ABC', null],
     [
       'no majority of the present set: nothing can be committed',
       [machine('A'), machine('B', dead(60_000)), machine('C', dead(60_000))],
@@ -90,8 +117,8 @@ describe('chooseVoters', () => {
     expect(choose(admitted, 'A')).toBe('ACD');
   });
 
-  test('shrinking keeps the leader', () => {
-    expect(choose([...many('AB'), machine('C', dead(20_000))], 'ABC', 'B')).toBe('B');
+  test('shrinking, where it is set, keeps the leader', () => {
+    expect(choose([...many('AB'), machine('C', dead(20_000))], 'ABC', 'B', true)).toBe('B');
   });
 
   test('always odd, committable, made of admitted peers, and stable once taken', () => {
@@ -107,10 +134,10 @@ describe('chooseVoters', () => {
       votes: fc.boolean(),
     });
     fc.assert(
-      fc.property(fc.array(candidate, { minLength: 1, maxLength: 9 }), (list) => {
+      fc.property(fc.array(candidate, { minLength: 1, maxLength: 9 }), fc.boolean(), (list, shrink) => {
         const admitted = list.map(({ votes: _, since, ...m }, i) => machine(`N${i}`, { ...m, since: since as MonoMs }));
         const current = admitted.filter((_, i) => list[i]?.votes).map((m) => m.id);
-        const next = chooseVoters({ admitted, current, now: NOW });
+        const next = chooseVoters({ admitted, current, now: NOW, shrink });
         if (next === null) return;
         const well = (id: NodeId) => admitted.some((m) => m.id === id && m.healthy);
         expect(next.length % 2).toBe(1);
@@ -118,10 +145,10 @@ describe('chooseVoters', () => {
         expect(next.filter(well).length * 2).toBeGreaterThan(next.length);
         expect(current.filter(well).length * 2).toBeGreaterThan(current.length);
         for (const id of next)
-          if (!current.includes(id))
+          if (!current.includes(id) && (shrink || next.length > 3 || well(id)))
             expect(admitted.find((m) => m.id === id)).toMatchObject({ healthy: true, caughtUp: true });
         const after = admitted.map((m) => ({ ...m, logLost: false }));
-        const again = chooseVoters({ admitted: after, current: next, now: NOW });
+        const again = chooseVoters({ admitted: after, current: next, now: NOW, shrink });
         if (!admitted.some((m) => m.logLost)) expect(again).toBe(null);
       }),
       { numRuns: 300 },

@@ -172,7 +172,7 @@ describe.skipIf(lacks('program:chromium', 'program:script', 'root'))('the web pa
     await checkView('why');
     await follow('Logs');
     await see('note=second');
-    // Two machines would soon shrink to one voter, and the last test needs three.
+    // The last test needs three machines.
     await cluster.restart(victim);
   });
 

@@ -3,6 +3,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { ClusterView, RecoveryView } from '../../../services/api/schemas.ts';
 import { collect, examples, withClient } from '../../../terminal/command.ts';
 import { note, print } from '../../../terminal/output.ts';
+import { quorumText } from './quorum-text.ts';
 
 /** `cluster recover` and `cluster rejoin`: what an operator decides when no majority can. */
 export function recoveryCommands(cluster: Command): void {
@@ -27,9 +28,7 @@ export function recoveryCommands(cluster: Command): void {
           .filter((p) => p.status !== 'alive')
           .map((p) => p.name)
           .sort();
-        print(
-          `quorum    ${before.quorum.ok ? 'yes' : 'NO'}: ${before.quorum.alive} of ${before.voters.length} voters in reach`,
-        );
+        print(`quorum    ${quorumText(before)}`);
         print(`missing   ${gone.join(', ') || 'nobody'}`);
         print('');
         print('Recovery makes the records of this peer those of the cluster, in a new epoch:');

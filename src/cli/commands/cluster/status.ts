@@ -4,6 +4,8 @@ import { examples, formatOption, withClient } from '../../../terminal/command.ts
 import { print, printTable } from '../../../terminal/output.ts';
 import { recoveryCommands } from './recover.ts';
 import { restoreCommand } from '../../../features/backup/cli/cluster-restore.ts';
+import { configureCommand } from './configure.ts';
+import { quorumText, voterNotes } from './quorum-text.ts';
 import { rebalanceCommand } from './rebalance.ts';
 import { printNetworkSummary } from '../../../features/network/cli/status.ts';
 import type { NetworkStatus } from '../../../features/network/views.ts';
@@ -15,6 +17,7 @@ export function clusterCommands(program: Command): void {
   recoveryCommands(cluster);
   restoreCommand(cluster);
   rebalanceCommand(cluster);
+  configureCommand(cluster);
   const command = cluster
     .command('status')
     .description('show the master, term, quorum and connectivity between peers')
@@ -27,15 +30,14 @@ export function clusterCommands(program: Command): void {
       const alive = c.peers.filter((p) => p.status === 'alive').length;
       print(`cluster   ${c.clusterId}${c.name ? ` (${c.name})` : ''}, epoch ${c.epoch}`);
       print(`master    ${c.masterName ?? 'none known here'}, term ${c.term}`);
-      print(
-        `quorum    ${c.quorum.ok ? 'yes' : 'NO'}: ${c.quorum.alive} of ${c.voters.length} voters in reach, ${c.quorum.needed} needed (${c.voters.join(', ')})`,
-      );
+      print(`quorum    ${quorumText(c)}`);
+      for (const line of voterNotes(c)) print(`voters    ${line}`);
       printVersion(c);
       // A peer of the first release has neither a version nor this route.
       if (c.version !== undefined) printNetworkSummary(await client.get<NetworkStatus>('/v1/network'));
-      if (c.side)
+      if (c.side && !c.quorum.ok)
         print(
-          `side      no majority in reach for ${(c.side.sinceMs / 1000).toFixed(0)} s; ${
+          `side      no master with a majority for ${(c.side.sinceMs / 1000).toFixed(0)} s; ${
             c.side.caretaker === null
               ? 'this side is choosing a caretaker'
               : `${c.side.caretaker} is caretaker: it revives available tasks, exclusive ones wait for a majority`

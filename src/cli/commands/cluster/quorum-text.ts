@@ -1,0 +1,28 @@
+import type { ClusterView } from '../../../services/api/schemas.ts';
+
+type Status = Pick<ClusterView, 'quorum' | 'voters' | 'master' | 'voting' | 'peers'>;
+
+/** The verdict and the numbers behind it. Where the numbers alone would suggest another verdict, it says why. */
+export function quorumText({ quorum, voters, master, voting }: Status): string {
+  if (voters.length === 0) return 'unknown: this peer has not yet received the list of voters';
+  const count = `${quorum.alive} of ${voters.length} voters in reach, ${quorum.needed} needed (${voters.join(', ')})`;
+  if (quorum.ok) return `yes: ${count}`;
+  if (quorum.alive < quorum.needed) return `NO: ${count}`;
+  if (voting?.outgoing != null && !voting.hasMajority)
+    return `NO: the voters are changing, and too few of the previous ones are in reach (${voting.outgoing.join(', ')})`;
+  const state = master === null ? 'no master is elected yet' : 'the master is not confirmed';
+  return `not yet: ${count}, but ${state}; if this lasts, compare task-org cluster status on the other machines`;
+}
+
+/** What an operator should know about the voters; usually nothing. A peer of an earlier release does not report `voting`. */
+export function voterNotes({ voters, voting, peers }: Status): string[] {
+  if (voting === undefined) return [];
+  const notes: string[] = [];
+  if (voting.outgoing !== null) notes.push(`changing from ${voting.outgoing.join(', ')} to ${voters.join(', ')}`);
+  for (const name of voting.catchingUp)
+    notes.push(`${name} is not counted until it has caught up: its log was lost or rolled back`);
+  if (voters.length === 1 && peers.length >= 3)
+    notes.push(`only ${voters[0]} votes: if it fails, exclusive tasks wait for it`);
+  if (voting.shrink) notes.push('may shrink to one (task-org cluster configure --shrink-voters off)');
+  return notes;
+}
