@@ -1,17 +1,20 @@
 import { linkSync, readFileSync, renameSync, rmSync, unlinkSync, writeFileSync } from 'node:fs';
-import { isSameProcess, readProcStat } from './proc-fs.ts';
+import { bootId, isSameProcess, readProcStat } from './proc-fs.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 
-/** A process by a name that is never given again on this boot of the machine. */
+/** A process by a name that is never given again. */
 export interface ProcessName {
   readonly pid: number;
   /** Field 22 of /proc/PID/stat; 0 where there is no /proc. */
   readonly startTicks: number;
+  /** Another boot can repeat both numbers. Absent in files of earlier releases, and where there is no /proc. */
+  readonly boot?: string;
 }
 
 export const nameProcess = (pid: number): ProcessName => ({ pid, startTicks: readProcStat(pid)?.startTicks ?? 0 });
 
-export function isRunning({ pid, startTicks }: ProcessName): boolean {
+export function isRunning({ pid, startTicks, boot }: ProcessName): boolean {
+  if (boot !== undefined && boot !== bootId()) return false;
   if (startTicks !== 0) return isSameProcess(pid, startTicks);
   try {
     return process.kill(pid, 0);
@@ -22,16 +25,18 @@ export function isRunning({ pid, startTicks }: ProcessName): boolean {
 
 export function readProcessFile(path: string): ProcessName | undefined {
   try {
-    const [pid, startTicks] = readFileSync(path, 'utf8').trim().split(' ').map(Number);
+    const words = readFileSync(path, 'utf8').trim().split(' ');
+    const [pid, startTicks] = words.map(Number);
+    const boot = words[2];
     return Number.isInteger(pid) && (pid ?? 0) > 1 && Number.isInteger(startTicks)
-      ? { pid: pid as number, startTicks: startTicks as number }
+      ? { pid: pid as number, startTicks: startTicks as number, ...(boot ? { boot } : {}) }
       : undefined;
   } catch {
     return undefined;
   }
 }
 
-const text = ({ pid, startTicks }: ProcessName): string => `${pid} ${startTicks}\n`;
+const text = ({ pid, startTicks }: ProcessName): string => `${pid} ${startTicks} ${bootId()}\n`;
 
 export function writeProcessFile(path: string, name: ProcessName): void {
   const temporary = `${path}.${process.pid}`;

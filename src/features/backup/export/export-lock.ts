@@ -2,6 +2,7 @@ import { open, readFile, rename, rm } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { isRunning, nameProcess, type ProcessName } from '../../../adapters/process/process-file.ts';
+import { bootId } from '../../../adapters/process/proc-fs.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 
 /** To take the place of a dead one. */
@@ -10,7 +11,7 @@ const ATTEMPTS = 3;
 /** One export at a time into a directory, also where machines share it. Returns the release. Throws busy. */
 export async function lockExport(dir: string): Promise<() => Promise<void>> {
   const path = join(dir, 'exporting');
-  const own = { host: hostname(), ...nameProcess(process.pid) };
+  const own = { host: hostname(), ...nameProcess(process.pid), boot: bootId() };
   for (let attempt = 1; ; attempt++) {
     try {
       const file = await open(path, 'wx', 0o600);
@@ -55,9 +56,9 @@ const wordsFor = (holder: Holder | undefined): string =>
 
 async function readHolder(path: string): Promise<Holder | undefined> {
   try {
-    const { host, pid, startTicks } = JSON.parse(await readFile(path, 'utf8')) as Partial<Holder>;
+    const { host, pid, startTicks, boot } = JSON.parse(await readFile(path, 'utf8')) as Partial<Holder>;
     return typeof host === 'string' && Number.isInteger(pid) && Number.isInteger(startTicks)
-      ? { host, pid: pid as number, startTicks: startTicks as number }
+      ? { host, pid: pid as number, startTicks: startTicks as number, ...(boot ? { boot } : {}) }
       : undefined;
   } catch {
     return undefined;
