@@ -5,7 +5,8 @@ import type { Capture, DataPart } from '../../ports/data-trees.ts';
 import { Contents, type Cutter, PACKED_BYTES } from './contents.ts';
 import { withHighPriority } from './priority.ts';
 import { IndexWriter, type PartTree } from './index-writer.ts';
-import { loadMemory, type Memory, noMemory, saveMemory } from './scan-cache.ts';
+import { loadMemory, type Memory, type Mounts, noMemory, saveMemory } from './scan-cache.ts';
+import { mountIdentity } from './mount-identity.ts';
 import { PausedReader } from './paused-reader.ts';
 import { readerOf } from './read-at.ts';
 import { recall } from './restore-cache.ts';
@@ -85,7 +86,9 @@ export function* captureTrees(
   guard: () => void,
   clock: () => number = () => performance.now(),
 ): Generator<Stage, void, undefined> {
-  const loaded = job.previous === null ? undefined : loadMemory(job.memoryPath, job.previous, (id) => chunks.has(id));
+  const mounts: Mounts = new Map(job.parts.map(({ name, path }) => [name, mountIdentity(path)]));
+  const loaded =
+    job.previous === null ? undefined : loadMemory(job.memoryPath, job.previous, mounts, (id) => chunks.has(id));
   const memory = loaded ?? recall(job, chunks, guard) ?? noMemory();
   const patience = new Patience(guard, clock);
   const contents = new Contents(chunks, cutter, memory.tagKey, patience.guard);
@@ -102,7 +105,7 @@ export function* captureTrees(
       else if (run.wasStill()) break;
       else pauses++;
     }
-    yield { ask: 'nothing', captured: run.finish(memory, chunks) };
+    yield { ask: 'nothing', captured: run.finish(memory, mounts, chunks) };
   } finally {
     chunks.abandon();
     run.close();
@@ -314,7 +317,7 @@ class CaptureRun {
     }
   }
 
-  finish(memory: Memory, chunks: ChunkFiles): Omit<Capture, 'pauseMs'> {
+  finish(memory: Memory, mounts: Mounts, chunks: ChunkFiles): Omit<Capture, 'pauseMs'> {
     const contents = this.#contents;
     this.#paused.store();
     contents.settle();
@@ -322,12 +325,16 @@ class CaptureRun {
     const written = index.write(this.#parts);
     chunks.flush();
     if (this.#hasNews)
-      saveMemory(this.#job.memoryPath, {
-        root: written.root,
-        parts: this.#parts,
-        leaves: index.leaves,
-        tagKey: memory.tagKey,
-      });
+      saveMemory(
+        this.#job.memoryPath,
+        {
+          root: written.root,
+          parts: this.#parts,
+          leaves: index.leaves,
+          tagKey: memory.tagKey,
+        },
+        mounts,
+      );
     return { ...written, newBytes: contents.newBytes, newChunks: contents.newChunks };
   }
 

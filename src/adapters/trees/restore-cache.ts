@@ -7,7 +7,8 @@ import { PACKED_BYTES } from './contents.ts';
 import { type Entry, piecesOf, readRoot } from './index-reader.ts';
 import type { LeafRows } from './index-writer.ts';
 import type { RestoreJob } from './restore.ts';
-import { bootId, type Memory, noMemory, readRemembered, writeRemembered } from './scan-cache.ts';
+import { mountIdentity } from './mount-identity.ts';
+import { type Memory, noMemory, readRemembered, writeRemembered } from './scan-cache.ts';
 import { emptyPoorPacks } from './packs.ts';
 import type { Root, Row } from './snapshot-format.ts';
 import { byteString, close, type FileStat, openDirectory, statAt, type Xattr } from './system-calls.ts';
@@ -27,16 +28,19 @@ import {
 // who sets it back changes the file's ctime, which is then later than the restore. (Unless he does both within one tick of the
 // clock after the restore's last touch. A flush, a stamp and the start of a copy lie in between.)
 
-const VERSION = 'laid out 1';
+const VERSION = 'laid out 2';
 
 interface Note {
   readonly version: typeof VERSION;
-  /** A power cut may take what was laid out back. */
-  readonly boot: string;
   readonly root: ChunkId;
   /** When the restore touched it last, in ms since 1970. */
   readonly touchedAt: number;
-  readonly parts: readonly { readonly name: string; readonly device: number; readonly inode: number }[];
+  readonly parts: readonly {
+    readonly name: string;
+    readonly mount: string | undefined;
+    readonly device: number;
+    readonly inode: number;
+  }[];
 }
 
 type KnownJob = Pick<CaptureJob, 'previous' | 'memoryPath' | 'parts'>;
@@ -45,16 +49,16 @@ type KnownJob = Pick<CaptureJob, 'previous' | 'memoryPath' | 'parts'>;
 export function recordRestored(path: string, job: Pick<RestoreJob, 'root' | 'parts'>, touchedAt: number): void {
   const parts = job.parts.flatMap(({ name, path }) => {
     const stat = directoryAt(path);
-    return stat === undefined ? [] : [{ name, device: stat.device, inode: stat.inode }];
+    return stat === undefined ? [] : [{ name, mount: mountIdentity(path), device: stat.device, inode: stat.inode }];
   });
-  const note: Note = { version: VERSION, boot: bootId(), root: job.root, touchedAt, parts };
+  const note: Note = { version: VERSION, root: job.root, touchedAt, parts };
   writeRemembered(path, note);
 }
 
 /** What is known of the parts because the `previous` snapshot was laid out there. Undefined when it was not, or its index is gone. */
 export function recall(job: KnownJob, chunks: ChunkFiles, guard: () => void): Memory | undefined {
   const note = readRemembered(job.memoryPath) as Note | undefined;
-  if (note?.version !== VERSION || note.root !== job.previous || note.boot !== bootId()) return undefined;
+  if (note?.version !== VERSION || note.root !== job.previous) return undefined;
   try {
     return memoryOf(note, job.parts, chunks, guard);
   } catch {
@@ -77,6 +81,7 @@ function memoryOf(note: Note, parts: readonly DataPart[], chunks: ChunkFiles, gu
     const stat = path === undefined ? undefined : directoryAt(path);
     // A container's layer is laid out in one place and lives in another.
     if (path === undefined || stat?.inode !== place?.inode || stat?.device !== place?.device) return [];
+    if (mountIdentity(path) !== place?.mount) return [];
     const root = treeOf({ part, path, touchedAt: note.touchedAt, chunks, isHere, leaves, guard });
     return [{ name: part.name, root }];
   });

@@ -11,7 +11,9 @@ import { newNode, type Piece, type TreeNode } from './tree.ts';
 // What this machine remembers of a data set's last snapshot: which file had which times and which content. It is worth time only:
 // when it is missing, damaged, of another version or of another snapshot, everything is read.
 
-const VERSION = 1;
+const VERSION = 2;
+/** Has no `mounts`, and may list a directory as empty that is not. Its chunks are reused, but every file is read again. */
+const UNTRUSTED_VERSION = 1;
 const DIGEST_BYTES = 32;
 const TAG_BYTES = 16;
 const TAG_KEY_BYTES = 32;
@@ -34,11 +36,13 @@ export const noMemory = (): Memory => ({
   tagKey: randomBytes(TAG_KEY_BYTES),
 });
 
+/** By part: its `mountIdentity` when the capture began. */
+export type Mounts = ReadonlyMap<string, string | undefined>;
+
 /** In columns: a hundred thousand files are read back in some tens of milliseconds. */
 interface Columns {
   readonly version: number;
-  /** Of this start of the machine. A power cut may take written data back and leave its times. */
-  readonly boot: string;
+  readonly mounts?: Mounts;
   readonly root: ChunkId;
   readonly tagKey: Uint8Array;
   readonly partNames: readonly string[];
@@ -66,10 +70,7 @@ interface Rare {
   readonly leftOut: number;
 }
 
-/** Of this start of the machine. */
-export const bootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim();
-
-export function saveMemory(path: string, memory: Memory & { readonly root: ChunkId }): void {
+export function saveMemory(path: string, memory: Memory & { readonly root: ChunkId }, mounts: Mounts): void {
   const nodes: TreeNode[] = [];
   const parents: number[] = [];
   for (const part of memory.parts) {
@@ -81,7 +82,7 @@ export function saveMemory(path: string, memory: Memory & { readonly root: Chunk
         waiting.push({ node: next.node.children[i] as TreeNode, parent: index });
     }
   }
-  writeRemembered(path, columnsOf(memory, nodes, Int32Array.from(parents)));
+  writeRemembered(path, { ...columnsOf(memory, nodes, Int32Array.from(parents)), mounts });
 }
 
 export function writeRemembered(path: string, value: unknown): void {
@@ -135,7 +136,6 @@ function columnsOf(
   }
   return {
     version: VERSION,
-    boot: bootId(),
     root: memory.root,
     tagKey: memory.tagKey,
     partNames: memory.parts.map((p) => p.name),
@@ -156,16 +156,23 @@ function columnsOf(
 }
 
 /** What is remembered of `root`; undefined when that is nothing. `isHere` says whether a chunk can be counted on. */
-export function loadMemory(path: string, root: ChunkId, isHere: (id: ChunkId) => boolean): Memory | undefined {
+export function loadMemory(
+  path: string,
+  root: ChunkId,
+  mounts: Mounts,
+  isHere: (id: ChunkId) => boolean,
+): Memory | undefined {
   const columns = readRemembered(path) as Columns | undefined;
-  if (columns?.version !== VERSION || columns.root !== root) return undefined;
-  const parts = partsOf(columns, isHere);
+  if (columns?.root !== root || ![VERSION, UNTRUSTED_VERSION].includes(columns.version)) return undefined;
+  const parts = partsOf(columns, mounts, isHere);
   emptyPoorPacks(parts);
   return { root, tagKey: columns.tagKey, parts, leaves: new Map(columns.leaves) };
 }
 
-function partsOf(columns: Columns, isHere: (id: ChunkId) => boolean): PartTree[] {
-  const sameBoot = columns.boot === bootId();
+function partsOf(columns: Columns, mounts: Mounts, isHere: (id: ChunkId) => boolean): PartTree[] {
+  const isSameMount = columns.partNames.map(
+    (name) => mounts.has(name) && columns.mounts?.get(name) === mounts.get(name),
+  );
   const names = columns.names.split('\0');
   const leaves = columns.leaves.map(([id]) => (isHere(id) ? id : undefined));
   const chunks = columns.chunks.map((id) => (isHere(id) ? id : undefined));
@@ -179,7 +186,8 @@ function partsOf(columns: Columns, isHere: (id: ChunkId) => boolean): PartTree[]
     const count = columns.pieceCounts[i] as number;
     const pieces = count < 0 ? undefined : piecesOf(columns, piece, count, chunks);
     piece += Math.max(count, 0);
-    node.known = sameBoot && columns.known[i] === 1 && (count < 0 || pieces !== undefined);
+    const part = parent === undefined ? roots.length : roots.length - 1;
+    node.known = isSameMount[part] === true && columns.known[i] === 1 && (count < 0 || pieces !== undefined);
     node.leaf = leaves[columns.leaf[i] as number];
     if (pieces !== undefined) node.content = { pieces, digest: columns.digests.get(i) };
     node.target = rare?.target;

@@ -206,6 +206,13 @@ export const isStill = (directory: number, name: string, was: FileStat): boolean
 
 const wide = (at: number): number => view.getUint32(at, true) + view.getUint32(at + 4, true) * 2 ** 32;
 
+/** An id that no other mount gets until the next boot. Undefined before Linux 6.8. */
+export function uniqueMountId(fd: number): bigint | undefined {
+  const [AT_EMPTY_PATH, STATX_MNT_ID_UNIQUE] = [0x1000, 0x4000];
+  check(statx(fd, put(first, ''), AT_EMPTY_PATH, STATX_MNT_ID_UNIQUE, result.at), '');
+  return view.getUint32(0, true) & STATX_MNT_ID_UNIQUE ? view.getBigUint64(144, true) : undefined;
+}
+
 /** Undefined when it is not there, or is a link or no directory. */
 export function openDirectory(parent: number | undefined, name: string): number | undefined {
   const flags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW | O_CLOEXEC;
