@@ -11,10 +11,11 @@ import { apiSocket, peerCommand } from '../../src/chaos/scenario/peer-command.ts
 import { until } from '../../src/chaos/scenario/until.ts';
 import { cli } from '../fixtures/cluster.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
+import { releaseDist } from '../fixtures/releases.ts';
 
-// Data that release 0.1.0 (EARLIER_DIST) left in anonymous volumes. Each test continues from the one before.
+// Data that release 0.1.0 left in anonymous volumes. Each test continues from the one before.
 
-const released = process.env.EARLIER_DIST ?? '';
+const released = releaseDist('0.1.0');
 const HOSTS = [1, 2];
 const WAIT_MS = 40_000;
 const TEST_MS = 240_000;

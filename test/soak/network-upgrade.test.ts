@@ -12,8 +12,9 @@ import { RECORDS_VERSION } from '../../src/model/wire.ts';
 import { cli } from '../fixtures/cluster.ts';
 import { NetworkLab, onHost, webServer } from '../fixtures/network-lab.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
+import { releaseDist } from '../fixtures/releases.ts';
 
-// A cluster of release 0.1.0 (EARLIER_DIST) gets the service network. Host 2 has no nftables at first, and a stub resolver holds
+// A cluster of release 0.1.0 gets the service network. Host 2 has no nftables at first, and a stub resolver holds
 // 127.0.0.53 on host 1. Each test continues from the one before.
 
 const HOSTS = [1, 2];
@@ -42,7 +43,7 @@ async function upgradeCluster(): Promise<void> {
     launch: async (node, options) => {
       mkdirSync(peerDataDir(lab, node), { recursive: true, mode: 0o700 });
       const command = peerCommand({ dataDir: join(lab.homeInside, 'task-org'), name: nodeName(node), ...options });
-      const released = command.with(1, join(process.env.EARLIER_DIST ?? '', 'task-org-peer.js'));
+      const released = command.with(1, join(releaseDist('0.1.0'), 'task-org-peer.js'));
       // The release refuses settings that it does not know.
       peers.set(node, await lab.spawn(node, 'released-peer', ['env', '-u', 'TASKORG_TEST_SOAK', ...released]));
     },

@@ -1,5 +1,7 @@
+import { clusterVersion } from '../../model/cluster-version.ts';
 import type { Command } from '../../model/commands.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
+import { whySpecUnsupported } from '../../model/released/commands.ts';
 import type { MasterConfig } from './config.ts';
 import type { MasterContext } from './types.ts';
 
@@ -46,15 +48,17 @@ export function createSubmissionQueue(config: MasterConfig, self: NodeId): Submi
         }
         inFlight.set(id, now + config.proposalTimeoutMs);
         const meta = { by: self, at: ctx.wall };
-        if (submission.expiresAt > ctx.wall) commands.push({ type: 'task.submit', ...meta, submission });
-        else
-          commands.push({
-            type: 'task.refuse',
-            ...meta,
-            id,
-            reason: 'it expired before a master could take it',
-            expiresAt: submission.expiresAt,
-          });
+        const { expiresAt } = submission;
+        // Gossip may bring a field that older members cannot read. Without a verdict its sender would wait until it expires.
+        const reason =
+          expiresAt > ctx.wall
+            ? whySpecUnsupported(clusterVersion(ctx.state), submission.spec)
+            : 'it expired before a master could take it';
+        commands.push(
+          reason === undefined
+            ? { type: 'task.submit', ...meta, submission }
+            : { type: 'task.refuse', ...meta, id, reason, expiresAt },
+        );
       }
       return commands;
     },

@@ -3,7 +3,7 @@ import { decodeCommand } from '../../model/command-codec.ts';
 import type { ApplyResult } from '../../model/commands.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
-import { unreadableAt } from '../../model/released/commands.ts';
+import { whyUnsupported } from '../../model/released/commands.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { LeaderController } from './controllers.ts';
@@ -20,16 +20,8 @@ export function checkProposal(state: ClusterState, bytes: Uint8Array): Extract<A
   if (error !== undefined) return { ok: false, code: 'refused', reason: `invalid command: ${error}` };
   // A peer that has just joined does not know the version yet; the master checks again.
   if (state.cluster === undefined) return undefined;
-  const version = clusterVersion(state);
-  const descriptor = command.type === 'feature' ? state.catalog.commands.get(command.name) : undefined;
-  const feature =
-    descriptor !== undefined && descriptor.since > version ? descriptor.name : unreadableAt(version, command);
-  if (feature === undefined) return undefined;
-  return {
-    ok: false,
-    code: 'refused',
-    reason: `'${feature}' is not supported at cluster version ${version}; upgrade every machine first (task-org cluster status lists them)`,
-  };
+  const reason = whyUnsupported(clusterVersion(state), command);
+  return reason === undefined ? undefined : { ok: false, code: 'refused', reason };
 }
 
 /** Members that hold the cluster version back: older ones, and offline ones, which may come back with any release. */

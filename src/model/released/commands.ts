@@ -1,6 +1,9 @@
 import type { TSchema } from 'typebox';
+import { decodeCommand, encodeCommand } from '../command-codec.ts';
 import { COMMAND_VERSION, type Command } from '../commands.ts';
+import { nodeId, taskId, wallMs } from '../ids.ts';
 import { type Checked, checker } from '../record-schemas.ts';
+import type { TaskSpec } from '../task-spec.ts';
 import { RECORDS_VERSION } from '../wire.ts';
 import commandsV7 from './commands-v7.json' with { type: 'json' };
 import { misfits } from './misfit.ts';
@@ -41,13 +44,29 @@ function rejectedField(schemas: SchemaSet['commands'], name: string, value: unkn
 export function unreadableAt(version: number, command: Command): string | undefined {
   const schemas = schemasAt(version);
   if (schemas === undefined) return undefined;
-  const field = rejectedField(schemas.commands, command.type, { v: COMMAND_VERSION, ...command });
-  if (field !== undefined || command.type !== 'feature') return field;
+  if (command.type !== 'feature')
+    return rejectedField(schemas.commands, command.type, { v: COMMAND_VERSION, ...command });
   const inBody = rejectedField(schemas.featureCommands, command.name, command.body);
   if (inBody !== undefined || command.name !== 'record.import') return inBody;
   // An older peer would refuse to import a record that a newer one accepts, and their states would differ.
   const { key, value } = command.body as { readonly key: string; readonly value: unknown };
   return rejectedField(schemas.records, key.split('/')[0] ?? '', value);
+}
+
+/** The reason to refuse a command at that cluster version, if there is one. */
+export function whyUnsupported(version: number, command: Command): string | undefined {
+  const field = unreadableAt(version, command);
+  return field === undefined
+    ? undefined
+    : `'${field}' is not supported at cluster version ${version}; upgrade every machine first (task-org cluster status lists them)`;
+}
+
+/** The same for a task that is not in a command yet, or that a command carries encrypted. */
+export function whySpecUnsupported(version: number, spec: TaskSpec): string | undefined {
+  if (version === RECORDS_VERSION) return undefined;
+  const update = { type: 'task.update', by: nodeId('any'), at: wallMs(0), taskId: taskId('any'), spec } as const;
+  const decoded = decodeCommand(encodeCommand(update));
+  return decoded.ok ? whyUnsupported(version, decoded.command) : undefined;
 }
 
 export const isFirstReleaseCommand = (type: string): boolean => Object.hasOwn(commandsV7, type);

@@ -3,6 +3,7 @@ import { granterWaitMs } from '../../../src/core/lease/keys.ts';
 import { DEFAULT_LEASE_CONFIG } from '../../../src/core/lease/types.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import { monoMs, type NodeId, nodeId, taskId, wallMs } from '../../../src/model/ids.ts';
+import type { ClusterRecord } from '../../../src/model/records.ts';
 import { A, B, C, gen, key } from '../lease/fixtures.ts';
 import { harness, nodeFacts, submission, words } from './harness.ts';
 
@@ -313,6 +314,20 @@ describe('submissions', () => {
     h.apply(again);
     h.master.mark({ submissions: true });
     expect(h.settle()).toEqual(['assign x.0 g1 A', 'assign z.0 g1 A']);
+  });
+
+  test('one with a field that older members cannot read is refused by name', () => {
+    const h = harness([A]);
+    h.settle();
+    h.state.cluster = { ...(h.state.cluster as ClusterRecord), version: 7 };
+    h.pending.set(taskId('x'), submission('x', { maxReplicasPerNode: 1 }, h.now));
+    expect(proposals(h.decide())).toMatchObject([
+      {
+        type: 'task.refuse',
+        id: 'x',
+        reason: expect.stringContaining("'maxReplicasPerNode' is not supported at cluster version 7"),
+      },
+    ]);
   });
 });
 

@@ -7,16 +7,17 @@ import { RECORDS_VERSION } from '../../../src/model/wire.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
+import { releaseDist } from '../../fixtures/releases.ts';
 
-// A cluster of the last release is upgraded one peer at a time; each test continues from the one before.
-//   config/tooling/build-release.sh DIR && EARLIER_DIST=DIR/dist npm test -- upgrade
+// A cluster of release 0.1.0 is upgraded one peer at a time; each test continues from the one before.
+//   config/tooling/build-release.sh DIR && EARLIER_RELEASES=DIR npm test -- upgrade
 
-const released = process.env.EARLIER_DIST ?? '';
+const released = releaseDist('0.1.0');
 
 // The release refuses variables that it does not know.
 const env = { TASKORG_IMAGES_REGISTRY: undefined, TASKORG_TEST_SOAK: undefined };
 
-describe.skipIf(lacks('release'))('an upgrade from the last release', { timeout: 120_000 }, () => {
+describe.skipIf(lacks('release'))('an upgrade from 0.1.0', { timeout: 120_000 }, () => {
   let cluster: TestCluster;
   beforeAll(async () => {
     cluster = new TestCluster();

@@ -2,6 +2,7 @@ import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
 import { checkValue, isRecord, joinPath, MAX_ISSUES } from '../../../model/schema-check.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
 import { didYouMean } from '../../../model/suggest.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
 import { ArchitectureDocument, ArchitectureOutline, type ParameterValues } from '../model/documents.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import { mapTexts } from '../model/template.ts';
@@ -41,7 +42,11 @@ function kindIssues(document: ArchitectureDocument): FieldIssue[] {
 }
 
 /** Checks everything that does not depend on a required parameter. Throws invalid_input. */
-export function readArchitecture(input: unknown): { document: ArchitectureDocument; warnings: string[] } {
+export function readArchitecture(input: unknown): {
+  document: ArchitectureDocument;
+  warnings: string[];
+  specs: TaskSpec[];
+} {
   const document = coerceValue(ArchitectureDocument, input) as ArchitectureDocument;
   if (isRecord(document) && document.services && !('compose' in document || 'tasks' in document || 'chain' in document))
     throw new TaskOrgError('invalid_input', 'this is a Compose file, not an architecture', {
@@ -63,7 +68,9 @@ export function readArchitecture(input: unknown): { document: ArchitectureDocume
     /is not a (parameter|reference)|there is no entity/.test(message) ||
     !open.some((one) => path.startsWith(one) || one.startsWith(`${path}[`));
   throwIssues(what, issues.filter(isCertain));
-  return { document, warnings: draft.warnings };
+  const variants = draft.chain?.spec.handlers.flatMap((handler) => handler.variants) ?? [];
+  const specs = [...draft.entities.map(({ spec }) => spec), ...variants.map(({ task }) => task)];
+  return { document, warnings: draft.warnings, specs };
 }
 
 /** Fills in the parameters and resolves the references. Throws invalid_input. `at`: where the values were given. */

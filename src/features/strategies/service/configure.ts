@@ -1,5 +1,7 @@
 import { encodeCbor } from '../../../model/cbor.ts';
+import { clusterVersion } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
+import { whySpecUnsupported } from '../../../model/released/commands.ts';
 import { checkValue } from '../../../model/schema-check.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
 import { SECRET_KINDS } from '../../../model/task-secrets.ts';
@@ -64,8 +66,13 @@ async function admitAll(api: ApiContext, what: string, drafts: readonly Draft[])
 }
 
 export async function add(api: ApiContext, body: unknown): Promise<{ name: string; warnings: string[] }> {
-  const { document, warnings } = readArchitecture(body);
+  const { document, warnings, specs } = readArchitecture(body);
   const { name, description = '', parameters = {} } = document;
+  // The command carries the document encrypted, so the check of proposals cannot see its tasks.
+  for (const spec of specs) {
+    const reason = whySpecUnsupported(clusterVersion(api.driver.peer.state()), spec);
+    if (reason !== undefined) throw new TaskOrgError('refused', `architecture ${name}: ${reason}`);
+  }
   await commit(api, `architecture ${name}`, addArchitecture, {
     name,
     description,

@@ -1,0 +1,108 @@
+import type { TSchema } from 'typebox';
+import { beforeAll, describe, expect, test, vi } from 'vitest';
+import { plainSchema } from '../../../config/tooling/schema-set.ts';
+import { runCampaign } from '../../../src/chaos/sim/campaign.ts';
+import { Network } from '../../../src/chaos/sim/network.ts';
+import { World } from '../../../src/chaos/sim/world.ts';
+import { stableText } from '../../../src/core/state/stable.ts';
+import * as current from '../../../src/core/state/state.ts';
+import type { Applied, ClusterState } from '../../../src/core/state/types.ts';
+import { checker } from '../../../src/model/record-schemas.ts';
+import { misfits } from '../../../src/model/released/misfit.ts';
+import { version8 } from '../../../src/model/released/v8.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+import { loadStateMachine, RELEASES } from '../../fixtures/releases.ts';
+
+// Compares this source with that of 0.2.0, without starting peers.
+
+const VERSION = RELEASES['0.2.0'];
+
+describe.skipIf(lacks('release'))('release 0.2.0', () => {
+  let released: Awaited<ReturnType<typeof loadStateMachine>>;
+  beforeAll(async () => {
+    released = await loadStateMachine('0.2.0');
+  });
+
+  test('has exactly the frozen schemas', () => {
+    const { commands, records } = released.createCatalog(released.FEATURE_CORES);
+    const plain = (entries: (readonly [string, object])[]) =>
+      Object.fromEntries(entries.map(([name, schema]) => [name, plainSchema(schema)]));
+    expect(version8()).toEqual({
+      commands: plain(Object.entries(released.COMMAND_SCHEMAS)),
+      featureCommands: plain([...commands].map(([name, { schema }]) => [name, schema])),
+      records: plain([...records].map(([prefix, { schema }]) => [prefix, schema])),
+      messages: plain([
+        ...Object.entries(released.CHANNELS).flatMap(([channel, schemas]) =>
+          Object.entries(schemas).map(([type, schema]) => [`${channel}/${type}`, schema] as const),
+        ),
+        ['gossip/tasks', released.SubmissionSchema],
+        ['gossip/log', released.CommittedEntries],
+      ]),
+    });
+  });
+
+  /** Keeps simulated clusters at the released version: they are founded at it, and every machine reports it. */
+  function holdVersion(): void {
+    const { hostFacts, propose } = World.prototype;
+    World.prototype.hostFacts = function (machine) {
+      return Object.assign(hostFacts.call(this, machine), { wireVersion: VERSION });
+    };
+    World.prototype.propose = function (machine, command, then) {
+      const { type, cluster } = command;
+      const held = type === 'cluster.init' ? { cluster: { ...(cluster as object), version: VERSION } } : {};
+      propose.call(this, machine, { ...command, ...held }, then);
+    };
+  }
+
+  /** Reports each message that the release would drop. */
+  function checkMessages(problems: Set<string>, seen: Set<string>): void {
+    const schemas = Object.entries(version8().messages);
+    const checks = new Map(schemas.map(([name, schema]) => [name, { schema, fits: checker(schema as TSchema) }]));
+    const check = (name: string, message: object): void => {
+      seen.add(name);
+      const known = checks.get(name);
+      if (!known?.fits(message, Number.POSITIVE_INFINITY).ok)
+        problems.add(`${name}: ${known ? misfits(known.schema, message)[0]?.join('.') : 'unknown message'}`);
+    };
+    const { send, publish } = Network.prototype;
+    Network.prototype.send = function (from, to, effect) {
+      check(`${effect.channel}/${effect.message.type}`, effect.message);
+      send.call(this, from, to, effect);
+    };
+    Network.prototype.publish = function (from, gossip) {
+      if (gossip.topic !== 'members') check(`gossip/${gossip.topic}`, gossip.message);
+      else
+        check(`${gossip.message.type === 'updates' ? 'membership' : 'facts'}/${gossip.message.type}`, gossip.message);
+      publish.call(this, from, gossip);
+    };
+  }
+
+  /** Applies each log entry with the release too, and reports where the outcomes differ. */
+  function compareApply(problems: Set<string>, seen: Set<string>): void {
+    const catalog = released.createCatalog(released.FEATURE_CORES);
+    const twins = new WeakMap<ClusterState, ClusterState>();
+    const outcome = ({ result, puts }: Applied) => stableText([result.ok, puts]);
+    const { applyEntry, dumpState } = current;
+    vi.spyOn(current, 'applyEntry').mockImplementation((state, index, bytes, read) => {
+      const twin = twins.get(state) ?? released.restoreState(dumpState(state), state.applied, catalog);
+      twins.set(state, twin);
+      const [ours, theirs] = [applyEntry(state, index, bytes, read), released.applyEntry(twin, index, bytes)];
+      seen.add(ours.command.type);
+      if (outcome(ours) !== outcome(theirs)) problems.add(`${outcome(ours)} instead of ${outcome(theirs)}`);
+      return ours;
+    });
+  }
+
+  test('can read every message of a simulated cluster at its version, and applies every entry alike', () => {
+    const [problems, seen] = [new Set<string>(), new Set<string>()];
+    holdVersion();
+    checkMessages(problems, seen);
+    compareApply(problems, seen);
+    for (const machines of [2, 3, 5])
+      runCampaign({ seed: `upgrade-${machines}`, machines, seconds: 120, faultEveryMs: 8000, tasks: 6 });
+    expect([...problems].slice(0, 5)).toEqual([]);
+    expect([...seen]).toEqual(
+      expect.arrayContaining(['facts/facts-full', 'slot.assign', 'slot.close', 'backup.commit']),
+    );
+  });
+});
