@@ -1,5 +1,5 @@
 import { NO_DEADLINE } from '../core/lease/single-machine.ts';
-import type { ReplicaId, DesiredReplica, ReconcileEffect, ReconcileEvent } from '../core/reconcile/types.ts';
+import type { ReplicaId, DesiredReplica, ReconcileEvent, RuntimeEffect } from '../core/reconcile/types.ts';
 import { toTaskOrgError } from '../model/errors.ts';
 import type { MonoMs } from '../model/ids.ts';
 import { isExclusive } from '../model/task-spec.ts';
@@ -13,7 +13,6 @@ import type { DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
 
 // Carries out what reconciliation decides, through the runtimes, and reports what came of it.
 
-export type RuntimeEffect = Extract<ReconcileEffect, { type: 'start' | 'stop' | 'check-health' }>;
 export type HealthChecker = (
   copy: DesiredReplica,
   runtime: Runtime,
@@ -61,6 +60,8 @@ export function createRuntimeDriver(deps: {
   const { boot, post, log } = deps;
   const byKind = new Map(deps.runtimes.map((r) => [r.kind, r]));
   const copies = new Set<ReplicaId>(boot.registered().keys());
+  /** Replicas that were started since the machine booted. The supervisor remembers them across restarts of the peer. */
+  const ofThisBoot = new Set(copies);
   const deadlines = new Map<string, MonoMs | undefined>();
   const starting = new Map<ReplicaId, AbortController>();
   /** Stops in good order that are under way. Each tells whether it came to its end. */
@@ -143,6 +144,7 @@ export function createRuntimeDriver(deps: {
           copy.spec.gpus > 0 ? await gpus.assign(copy) : copy,
           async (target) => {
             copies.add(copyId);
+            ofThisBoot.add(copyId);
             await boot.register(copyId, isExclusive(copy.spec), [target]);
             if (isExclusive(copy.spec)) boot.deadline(copyId, deadlines.get(prefixOf(copyId)));
           },
@@ -214,6 +216,7 @@ export function createRuntimeDriver(deps: {
           log.warn({ copyId }, 'another replica of this slot was chosen; the data of this one is set aside here');
       }
       copies.delete(copyId);
+      ofThisBoot.delete(copyId);
       boot.forget(copyId);
       log.debug({ copyId }, 'replica stopped, and its last backup recorded');
       post({ type: 'stopped', copyId });
@@ -230,6 +233,20 @@ export function createRuntimeDriver(deps: {
     const runtime = byKind.get(effect.copy.spec.runtime);
     if (!check || !runtime) return;
     post(await healthEvent(deps.checkHealth, runtime, effect, check.timeoutMs, aborted.signal));
+  }
+
+  async function backUp({ copyId, copy }: Extract<RuntimeEffect, { type: 'back-up' }>): Promise<void> {
+    // An engine can remember an exit code of 0 whose output a power cut took from the page cache.
+    if (!ofThisBoot.has(copyId)) return post({ type: 'backed-up', copyId, result: 'data-lost', error: '' });
+    try {
+      await deps.data?.()?.afterCompletion(copyId, copy, aborted.signal);
+      post({ type: 'backed-up', copyId, result: 'recorded', error: '' });
+    } catch (cause) {
+      if (aborted.signal.aborted) return;
+      const error = toTaskOrgError(cause).message;
+      log.warn({ copyId, error }, 'the last backup of a completed replica failed');
+      post({ type: 'backed-up', copyId, result: 'failed', error });
+    }
   }
 
   async function listAndPost(runtime: Runtime): Promise<void> {
@@ -286,6 +303,7 @@ export function createRuntimeDriver(deps: {
     run: (effect) => {
       if (effect.type === 'start') track(start(effect));
       else if (effect.type === 'stop') track(stop(effect));
+      else if (effect.type === 'back-up') track(backUp(effect));
       else track(checkHealth(effect));
     },
     deadline: (prefix, deadline) => {

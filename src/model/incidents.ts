@@ -3,8 +3,19 @@ import type { TaskId } from './ids.ts';
 
 // An incident is something that happened to a replica on its machine. It is recorded for `why` and `events` and decides nothing.
 
-export const INCIDENT_KINDS = ['killed', 'frozen', 'thawed', 'restarting', 'check-failed', 'start-failed'] as const;
+export const INCIDENT_KINDS = [
+  'killed',
+  'frozen',
+  'thawed',
+  'restarting',
+  'check-failed',
+  'start-failed',
+  'backup-failed',
+] as const;
 export type IncidentKind = (typeof INCIDENT_KINDS)[number];
+
+/** First records version with `backup-failed`. */
+export const BACKUP_INCIDENT_VERSION = 9;
 
 /** Longest reason, in characters. */
 export const INCIDENT_REASON_LENGTH = 512;

@@ -28,6 +28,8 @@ export interface DataHooks {
    * kept here, so nobody else needs to set it aside.
    */
   beforeStop(copyId: ReplicaId): Promise<boolean>;
+  /** After a replica has exited with 0 for good: records a backup of all that it wrote, or throws. */
+  afterCompletion(copyId: ReplicaId, copy: DesiredReplica, signal: AbortSignal): Promise<void>;
   /** Whether a copy that is being stopped is to be stopped with its memory. */
   takesMemory(copyId: ReplicaId): boolean;
   /**

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { NO_DEADLINE } from '../../src/core/lease/single-machine.ts';
-import type { ObservedReplica } from '../../src/core/reconcile/types.ts';
-import { createRuntimeDriver, type RuntimeEffect } from '../../src/driver/runtime-driver.ts';
+import type { ObservedReplica, RuntimeEffect } from '../../src/core/reconcile/types.ts';
+import { createRuntimeDriver } from '../../src/driver/runtime-driver.ts';
 import { monoMs } from '../../src/model/ids.ts';
 import type { SupervisorLink } from '../../src/ports/boot.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';
@@ -120,6 +120,7 @@ it('a copy whose lease ends during its last backup counts as stopped only after 
       beforeStop: async () => true,
       takesMemory: () => false,
       afterStop,
+      afterCompletion: async () => {},
     }),
   });
   const stop = {
@@ -161,4 +162,24 @@ it.each([
   void driver.stop().then(stopped);
   await vi.advanceTimersByTimeAsync(10_000);
   expect(stopped).toHaveBeenCalledTimes(waits ? 0 : 1);
+});
+
+it('backs up a completed run only if it was started since the machine booted', async () => {
+  const posted: object[] = [];
+  const afterCompletion = vi.fn(async () => {});
+  const driver = createRuntimeDriver({
+    runtimes: [],
+    boot: { registered: () => new Map([['new.0.1.1.1', undefined]]) } as unknown as SupervisorLink,
+    post: (event) => void posted.push(event),
+    checkHealth: async () => ({ ok: true, output: '' }),
+    log: SILENT_LOG,
+    data: () => ({ afterCompletion }) as never,
+  });
+  for (const copyId of ['old.0.1.1.1', 'new.0.1.1.1']) driver.run({ type: 'back-up', copyId } as RuntimeEffect);
+  await driver.stop();
+  expect(posted).toMatchObject([
+    { copyId: 'old.0.1.1.1', result: 'data-lost' },
+    { copyId: 'new.0.1.1.1', result: 'recorded' },
+  ]);
+  expect(afterCompletion).toHaveBeenCalledTimes(1);
 });

@@ -78,6 +78,9 @@ export class SimEngine {
           );
         },
       );
+    } else if (effect.type === 'back-up') {
+      const event = { type: 'backed-up', copyId: effect.copyId, result: 'recorded', error: '' } as const;
+      soon(5, () => this.#machine.post({ type: 'runtime', event }));
     } else
       soon(5, () =>
         this.#machine.post({ type: 'runtime', event: { type: 'health', copyId: effect.copyId, ok: true, output: '' } }),

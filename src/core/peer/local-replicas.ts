@@ -2,6 +2,7 @@ import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ReplicaFact } from '../../model/facts.ts';
 import type { Generation } from '../../model/generation.ts';
 import type { Incarnation, MonoMs, NodeId, TaskId, WallMs } from '../../model/ids.ts';
+import { BACKUP_INCIDENT_VERSION } from '../../model/incidents.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import type { Orders } from '../caretaker/types.ts';
 import { createLeaseHolder, type HolderEffect } from '../lease/holder.ts';
@@ -10,7 +11,7 @@ import { withSingleMachineLeases } from '../lease/single-machine.ts';
 import { termsOf } from '../lease/terms.ts';
 import type { LeaseKey, RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
 import { createReconcile } from '../reconcile/reconcile.ts';
-import type { DesiredReplica, ReconcileEffect, ReconcileEvent } from '../reconcile/types.ts';
+import type { DesiredReplica, ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
 import type { ClusterState } from '../state/types.ts';
 import { earlier } from './context.ts';
 import { IncidentQueue, type IncidentReport } from './incident-queue.ts';
@@ -23,7 +24,7 @@ import { taskAt } from '../../model/task-update.ts';
 // let its exclusive copies live.
 
 export type LocalReplicasEffect =
-  | { readonly type: 'runtime'; readonly effect: Extract<ReconcileEffect, { type: 'start' | 'stop' | 'check-health' }> }
+  | { readonly type: 'runtime'; readonly effect: RuntimeEffect }
   | { readonly type: 'renew'; readonly message: RenewMessage }
   | { readonly type: 'deadline'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
   | { readonly type: 'facts' }
@@ -125,6 +126,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         case 'start':
         case 'stop':
         case 'check-health':
+        case 'back-up':
           out.push({ type: 'runtime', effect });
           break;
         case 'facts':
@@ -141,7 +143,11 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
           });
           break;
         case 'incident':
-          incidents.add(effect.incident, now, wall);
+          if (
+            effect.incident.kind !== 'backup-failed' ||
+            (records && clusterSupports(records, BACKUP_INCIDENT_VERSION))
+          )
+            incidents.add(effect.incident, now, wall);
           break;
         case 'released':
           if (!staying.has(leaseText(effect.key))) hold(holder.released(effect.key, now));

@@ -14,7 +14,7 @@ import type {
 } from '../consensus/types.ts';
 import type { LeaseConfig, LeaseKey, LeaseMessage, SlotKey } from '../lease/types.ts';
 import type { MemberChange, MembershipConfig, MembershipMessage, MemberUpdate } from '../membership/types.ts';
-import type { ReconcileEffect, ReconcileEvent } from '../reconcile/types.ts';
+import type { ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
 import type { ReadCommand, StatePut } from '../state/types.ts';
 
 // One whole peer as a value: membership, consensus, replicated state, master, leases and reconciliation wired together.
@@ -152,7 +152,7 @@ export type PeerEffect =
   /** Invitations or the cluster secret changed in the records. */
   | { readonly type: 'credentials-changed' }
   | { readonly type: 'incarnation'; readonly incarnation: Incarnation }
-  | { readonly type: 'runtime'; readonly effect: Extract<ReconcileEffect, { type: 'start' | 'stop' | 'check-health' }> }
+  | { readonly type: 'runtime'; readonly effect: RuntimeEffect }
   /** Tell boot until when this exclusive slot's copies may live; undefined = kill now. */
   | { readonly type: 'lease-deadline'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
   | {

@@ -18,6 +18,9 @@ export interface ReconcileConfig {
   readonly stopRetryCapMs: DurationMs;
   /** A second stop of a copy whose first was answered is waited for this long. */
   readonly stopAnswerMs: DurationMs;
+  /** First and longest pause before the last backup of a completed run is tried again. */
+  readonly backupRetryMs: DurationMs;
+  readonly backupRetryCapMs: DurationMs;
   /** The end of a run is reported until the master has committed it. */
   readonly endRetryMs: DurationMs;
   readonly endRetryCapMs: DurationMs;
@@ -39,6 +42,8 @@ export const DEFAULT_RECONCILE_CONFIG: ReconcileConfig = {
   stopRetryMs: ms(500),
   stopRetryCapMs: ms(30_000),
   stopAnswerMs: ms(5000),
+  backupRetryMs: ms(500),
+  backupRetryCapMs: ms(30_000),
   endRetryMs: ms(500),
   endRetryCapMs: ms(10_000),
   keepEndedMs: ms(600_000),

@@ -1,5 +1,6 @@
 import { assertNever, monoMs } from '../../model/ids.ts';
 import { afterExit, asNamed, backoffMs, type Replica, type Exit, mayRun } from './replica.ts';
+import { beginFinalBackup, mayHaveData } from './final-backup.ts';
 import { setFrozen } from './freezing.ts';
 import type { ReconcileState } from './reconcile-state.ts';
 import { healthCheckOf, isFailureExcused, nextCheckMs, withHealthCheck } from './health.ts';
@@ -58,6 +59,10 @@ function decide(room: ReconcileState, c: Replica): void {
       if (c.desired !== undefined && fenceless && c.exit?.exitCode !== 0) killedForLease(room, c);
       else if (c.desired !== undefined) onExit(room, c, c.exit ?? { exitCode: null, error: '' });
       else if (unwanted) clear(room, c);
+      return;
+    case 'backing-up':
+      // An orderly stop takes the last backup.
+      if (unwanted) stop(room, c, true, 'no longer assigned here');
       return;
     case 'ended':
       if (c.desired === undefined && c.exclusive === true && room.current) room.release(c.key, c.keyText);
@@ -169,6 +174,10 @@ function onExit(room: ReconcileState, c: Replica, exit: Exit): void {
   room.timers.delete(`h${c.id}`);
   room.factsDirty = true;
   const next = afterExit(spec, c.restarts, exit);
+  if (!next.restart && next.outcome === 'finished' && mayHaveData(spec) && !exit.isBackedUp) {
+    beginFinalBackup(room, c);
+    return;
+  }
   if (!next.restart) {
     c.phase = 'ended';
     c.outcome = next.outcome;

@@ -21,6 +21,7 @@ import {
   stopRetryAt,
   waitsFor,
 } from './decide.ts';
+import { onFinalBackup, requestFinalBackup } from './final-backup.ts';
 import { ReconcileState, type RuntimeKind } from './reconcile-state.ts';
 import { onStartFailed } from './start-failure.ts';
 import type {
@@ -114,6 +115,7 @@ function onEvent(room: ReconcileState, event: Exclude<ReconcileEvent, { type: 'd
     case 'stopped':
     case 'stop-failed':
     case 'health':
+    case 'backed-up':
     case 'end-committed': {
       const c = room.copies.get(event.copyId);
       if (c !== undefined) onCopyEvent(room, c, event);
@@ -153,6 +155,9 @@ function onCopyEvent(room: ReconcileState, c: Replica, event: CopyEvent): void {
       return;
     case 'health':
       if (c.healthOut && !retryAfterPause(room, c, event)) checked(room, c, event.ok, event.output);
+      return;
+    case 'backed-up':
+      onFinalBackup(room, c, event);
       return;
     case 'end-committed':
       if (c.phase !== 'ended' || c.endCommitted) return;
@@ -360,6 +365,7 @@ function onTimer(room: ReconcileState, name: string): void {
   if (name.startsWith('h')) healthTimer(room, c);
   else if (name.startsWith('e')) reportEnd(room, c);
   else if (name.startsWith('k')) clearKept(room, c);
+  else if (c.phase === 'backing-up') requestFinalBackup(room, c);
   else if (c.phase === 'stopping') {
     if (c.stopsOut === 0) sendStop(room, c, false, 'again, after a failed stop');
     else {

@@ -21,6 +21,8 @@ export type Phase =
   | 'lost'
   /** Ran and ended; the restart policy has not been asked yet (it is asked once the copy is wanted). */
   | 'exited'
+  /** Exited with 0 for good; its last backup is not recorded yet. */
+  | 'backing-up'
   /** Waits out its restart back-off. */
   | 'backoff'
   /** Cannot start on this machine; tried again slowly. */
@@ -33,6 +35,7 @@ export type Phase =
 export interface Exit {
   /** Learned from a listing: it ended while the agent or the runtime was down. */
   readonly unobserved?: true;
+  readonly isBackedUp?: true;
   readonly exitCode: number | null;
   readonly error: string;
 }
@@ -70,6 +73,7 @@ export interface Replica {
   outcome: 'finished' | 'failed';
   endCommitted: boolean;
   endTries: number;
+  backupFailures: number;
   startedAt: WallMs | null;
   startedMono: MonoMs | undefined;
   /** Restarts under this generation, counted as Docker counts them: never reset. */
@@ -127,6 +131,7 @@ export function createReplica(
     outcome: 'failed',
     endCommitted: false,
     endTries: 0,
+    backupFailures: 0,
     startedAt: null,
     startedMono: undefined,
     restarts: 0,
@@ -190,6 +195,7 @@ function stateOf(c: Replica): ReplicaState {
       return 'backoff';
     case 'blocked':
       return 'failed';
+    case 'backing-up':
     case 'stopping':
       return 'stopping';
     case 'ended':

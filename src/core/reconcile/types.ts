@@ -111,6 +111,13 @@ export type ReconcileEvent =
     }
   /** Lease of an exclusive copy: deadline moved on, or refused/expired (undefined). */
   | { readonly type: 'lease'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
+  /** `data-lost`: the machine restarted since the run, so its last writes may never have reached the disk. */
+  | {
+      readonly type: 'backed-up';
+      readonly copyId: ReplicaId;
+      readonly result: 'recorded' | 'failed' | 'data-lost';
+      readonly error: string;
+    }
   /** The master has committed the end of this copy's run: it may be forgotten. */
   | { readonly type: 'end-committed'; readonly copyId: ReplicaId };
 
@@ -130,6 +137,8 @@ export type ReconcileEffect =
       readonly keep: boolean;
     }
   | { readonly type: 'check-health'; readonly copyId: ReplicaId; readonly copy: DesiredReplica }
+  /** Record a backup of what a completed run wrote. Answered by backed-up. */
+  | { readonly type: 'back-up'; readonly copyId: ReplicaId; readonly copy: DesiredReplica }
   | { readonly type: 'incident'; readonly incident: Incident }
   /** The facts of this machine's copies changed (whole list). */
   | { readonly type: 'facts'; readonly copies: readonly ReplicaFact[] }
@@ -145,3 +154,6 @@ export type ReconcileEffect =
     }
   /** This exclusive copy is proven dead: the next renewal may say `released`. */
   | { readonly type: 'released'; readonly key: LeaseKey };
+
+/** The effects that the machine's runtimes and data layer carry out. */
+export type RuntimeEffect = Extract<ReconcileEffect, { type: 'start' | 'stop' | 'check-health' | 'back-up' }>;

@@ -10,6 +10,7 @@ const VERBS: Readonly<Record<IncidentKind, string>> = {
   restarting: 'is restarted',
   'check-failed': 'failed a health check',
   'start-failed': 'did not start',
+  'backup-failed': 'is not finished, because its last backup failed',
 };
 
 /** Adds an incident to the task's history and the events. Old generations are accepted: a machine that was cut off reports late. */

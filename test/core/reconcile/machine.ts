@@ -51,6 +51,7 @@ export function bench(config: Partial<ReconcileConfig> = {}) {
     switch (e.type) {
       case 'start':
       case 'check-health':
+      case 'back-up':
         return `${e.type} ${e.copyId}`;
       case 'stop':
         return `${e.graceful ? 'stop' : 'kill'} ${e.copyId}`;

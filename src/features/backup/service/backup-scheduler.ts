@@ -9,6 +9,7 @@ import { formatGeneration, sameGeneration } from '../../../model/generation.ts';
 import type { MonoMs } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { backUp } from './back-up.ts';
+import { requireNotBranch, unsavedGroupData } from './final-backup.ts';
 import { handOver } from './hand-over.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
@@ -237,6 +238,38 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
     }
   }
 
+  async function backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord> {
+    const entry = need(set);
+    // One under way may have looked before the caller's last write.
+    while (entry.work !== undefined) await entry.work.done.catch(() => {});
+    log.debug({ set, generation: formatGeneration(entry.of.copy.generation) }, 'a backup was asked for');
+    const backup = await begin(entry, memory || undefined).catch((cause: unknown) => {
+      if (entries.get(set) === entry && !closing.signal.aborted) throw cause;
+      const why = closing.signal.aborted ? 'the peer is shutting down' : 'the task stopped or moved';
+      throw new TaskOrgError('busy', `interrupted because ${why}`, { retryable: true, cause });
+    });
+    if (memory && entry.look.error !== '') throw new TaskOrgError('refused', entry.look.error);
+    return backup;
+  }
+
+  async function afterCompletion(copyId: ReplicaId, copy: DesiredReplica, outer: AbortSignal): Promise<void> {
+    copiesChanged();
+    const set = dataSetOf(copy.spec.name, copy.slot);
+    const entry = entries.get(set);
+    if (entry !== undefined) {
+      const signal = AbortSignal.any([outer, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+      // A periodic backup gives way to this one, and this one to a stop.
+      const backup = await room.locks.soon(set, signal, async (s) => {
+        const stamp = await stampOf(entry.of, s);
+        return await backUp(room, stamp, undefined, s);
+      });
+      requireNotBranch(room, set, backup);
+    } else if (peer.state().tasks.get(copy.taskId)?.spec.backup !== undefined)
+      throw new TaskOrgError('busy', `replica ${copyId} is being stopped`, { retryable: true });
+    const shared = await unsavedGroupData(room, copy);
+    if (shared !== undefined) requireNotBranch(room, shared, await backUpNow(shared));
+  }
+
   return {
     beforeStart: async (copy, runtime, signal, tell) => {
       if (copy.spec.backup === undefined) return;
@@ -274,20 +307,9 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
       return isMoved && until !== undefined && clock.mono() < until;
     },
     afterStop,
+    afterCompletion,
     copiesChanged,
-    backUpNow: async (set, memory) => {
-      const entry = need(set);
-      // One under way may have looked before the caller's last write.
-      while (entry.work !== undefined) await entry.work.done.catch(() => {});
-      log.debug({ set, generation: formatGeneration(entry.of.copy.generation) }, 'a backup was asked for');
-      const backup = await begin(entry, memory || undefined).catch((cause: unknown) => {
-        if (entries.get(set) === entry && !closing.signal.aborted) throw cause;
-        const why = closing.signal.aborted ? 'the peer is shutting down' : 'the task stopped or moved';
-        throw new TaskOrgError('busy', `interrupted because ${why}`, { retryable: true, cause });
-      });
-      if (memory && entry.look.error !== '') throw new TaskOrgError('refused', entry.look.error);
-      return backup;
-    },
+    backUpNow,
     looked: () => new Map([...entries].map(([set, { look }]) => [set, look])),
     isBackingUp: () => underWay > 0 || stopping.size > 0,
     stop: async () => {

@@ -3,6 +3,7 @@ import { termsOf } from '../../../core/lease/terms.ts';
 import type { ReplicaId } from '../../../core/reconcile/types.ts';
 import { membersOf } from '../../../core/state/groups.ts';
 import { pausesOf } from '../../../driver/pause-watch.ts';
+import type { ReplicaFact } from '../../../model/facts.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
@@ -25,6 +26,10 @@ interface Turn {
   readonly kind: 'start' | 'snapshot';
   readonly done: Promise<void>;
 }
+
+/** A replica that has exited is `stopping` while it waits for its last backup. */
+const mayWrite = ({ state, exitCode }: ReplicaFact): boolean =>
+  state === 'starting' || state === 'running' || (state === 'stopping' && exitCode === null);
 
 class GroupWriters {
   readonly #ctx: Context;
@@ -62,7 +67,7 @@ class GroupWriters {
     const fencedAt = clock.mono() + 2 * termsOf(peer.state().cluster).leaseMs;
     const isSilent = ({ kind }: Runtime): boolean => !peer.facts().get(peer.self)?.runtimes.includes(kind);
     while (
-      peer.copies().some((c) => members.has(c.taskId) && ['starting', 'running', 'stopping'].includes(c.state)) ||
+      peer.copies().some((c) => members.has(c.taskId) && mayWrite(c)) ||
       (clock.mono() < fencedAt && this.#runtimes(members).some(isSilent))
     )
       await delay(POLL_MS, undefined, { signal });

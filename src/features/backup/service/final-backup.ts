@@ -1,0 +1,24 @@
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { groupOwner } from '../../../core/state/groups.ts';
+import { type BackupRecord, type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { BackupContext } from './context.ts';
+import { isSavedHere } from './orphaned-data.ts';
+
+// Checks for the backup that a run needs before it counts as finished.
+
+/** A backup that was recorded as a branch is not what the next replica, or a reader of the result, gets. */
+export function requireNotBranch({ peer }: BackupContext, set: DataSetId, { root }: BackupRecord): void {
+  const branches = peer.state().dataSets.get(set)?.branches;
+  const branch = branches?.find((one) => one.root === root);
+  if (branch !== undefined) throw new TaskOrgError('refused', `it was recorded as a branch: ${branch.reason}`);
+}
+
+/** The data set of the group whose volumes a replica writes to. Undefined if it has no backups, or all of it is in one. */
+export async function unsavedGroupData(ctx: BackupContext, { spec }: DesiredReplica): Promise<DataSetId | undefined> {
+  const owner = groupOwner(ctx.peer.state(), spec);
+  if (owner?.spec.backup === undefined) return undefined;
+  const set = dataSetOf(owner.spec.name, 0);
+  const stamp = await ctx.local.stamp(set);
+  return stamp !== undefined && isSavedHere(ctx, stamp) ? undefined : set;
+}
