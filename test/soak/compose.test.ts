@@ -1,56 +1,14 @@
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
-import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
-import { OurCluster } from '../bench/ours.ts';
-import { EXAMPLE_NEEDS, ExampleApp } from '../fixtures/example-app.ts';
-import { loadExampleImages } from '../fixtures/example-images.ts';
+import { describe, expect, it } from 'vitest';
+import { EXAMPLE_NEEDS } from '../fixtures/example-app.ts';
+import { HOSTS, report, useExampleCluster } from '../fixtures/example-cluster.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
 // The shipped example, unchanged, on three hosts with default settings. Only host 1 starts with any image.
 
-const TEST_MS = 300_000;
-const HOSTS = [1, 2, 3];
-
-let lab: HostLab;
-let cluster: OurCluster;
-let app: ExampleApp;
-const uploads: string[] = [];
-const compose = (...args: string[]): Promise<string> => app.taskOrg(1, 'compose', ...args);
-const report = (text: string): boolean => process.stdout.write(`${text}\n`);
-
-async function printDiagnostics(): Promise<void> {
-  const alive = HOSTS.filter((host) => lab.isUp(host));
-  for (const args of [
-    ['ps', '-a', '--no-trunc'],
-    ['compose', 'logs', '-n', '8'],
-    ['image', 'ls'],
-  ])
-    report(await app.taskOrg(alive[0] ?? 1, ...args).catch(String));
-  for (const host of alive)
-    report((await lab.exec(host, ['sh', '-c', 'for c in $(docker ps -aq); do docker logs -n 4 $c 2>&1; done'])).stdout);
-}
-
-describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads', { timeout: TEST_MS }, () => {
-  beforeAll(async () => {
-    lab = createHostLab({
-      hosts: 3,
-      dir: join(tmpdir(), 'tocmp'),
-      prefix: 'tocmp',
-      subnet: '10.128.0.0/24',
-      docker: true,
-    });
-    cluster = new OurCluster(lab, HOSTS);
-    app = new ExampleApp(lab);
-    await lab.up();
-    await loadExampleImages(lab, 1);
-  }, TEST_MS);
-  afterEach(({ task }) => (task.result?.state === 'fail' ? printDiagnostics() : undefined), TEST_MS);
-  afterAll(async () => {
-    cluster.close();
-    await lab.down();
-  }, TEST_MS);
+describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads', { timeout: 300_000 }, () => {
+  const { lab, cluster, app } = useExampleCluster('tocmp', '10.128.0.0/24');
+  const uploads: string[] = [];
+  const compose = (...args: string[]): Promise<string> => app.taskOrg(1, 'compose', ...args);
 
   it.skipIf(lacks('program:docker-compose'))('runs under docker-compose', async () => {
     await app.dockerCompose(1, 'up', '--wait');

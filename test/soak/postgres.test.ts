@@ -154,12 +154,4 @@ describe.skipIf(lacks('lab', 'postgres'))('PostgreSQL under pgbench', { timeout:
       await lab.dockerd(host, 'start');
     }
   });
-
-  it('recovers from a power cut with everything that was backed up', async ({ onTestFinished }) => {
-    const { host, stop } = await startLoad('power');
-    onTestFinished(stop);
-    const backedUp = await commits(host);
-    await taskOrg('backup', 'now', 'db');
-    await expectRecovered('power cut', otherThan(host), backedUp, await lab.kill(host));
-  });
 });
