@@ -1,8 +1,11 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { DISK_LAYOUTS, FILE_SYSTEMS } from '../../src/chaos/scenario/hosts/types.ts';
 import { runCampaign } from './campaign.ts';
 import { playRows, ROWS } from './few-machines.ts';
+import { runPowerCuts } from './power-cuts/campaign.ts';
+import { formatPowerCuts, powerCutsPassed } from './power-cuts/report.ts';
 import { campaignHeld, formatCampaign } from './report.ts';
 
 const DEFAULTS = { hosts: '5', kills: '300', partitions: '60', freezes: '20' };
@@ -16,6 +19,9 @@ export const CAMPAIGN_USAGE = `usage: npm run campaign -- [options]
   --seed TEXT        of the schedule (default: a new one, printed)
   --no-enforcement   leases are not enforced: shows that the witness sees the overlaps that follow
   --few-machines     instead: every row of the table for two machines, with and without a witness
+  --power-cuts N     instead: N power cuts of three hosts with PostgreSQL, SQLite and files under writes
+  --fs NAME          of the disks, with --power-cuts: ext4 (default), xfs or btrfs
+  --layout one|two   with --power-cuts: file systems for Docker's directory and the peer's (default two)
   --prefix NAME      of the hosts; campaigns side by side need different ones, and subnets (default tocamp)
   --subnet CIDR      default 10.70.0.0/24; containers get the next second octet
   --dir DIR          disks, logs and ticks (default: under ${tmpdir()})
@@ -44,6 +50,9 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
         seed: { type: 'string' },
         'no-enforcement': { type: 'boolean', default: false },
         'few-machines': { type: 'boolean', default: false },
+        'power-cuts': { type: 'string' },
+        fs: { type: 'string' },
+        layout: { type: 'string' },
         prefix: { type: 'string', default: 'tocamp' },
         subnet: { type: 'string', default: '10.70.0.0/24' },
         dir: { type: 'string' },
@@ -59,6 +68,8 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
     const { prefix, subnet } = values;
     const dir = values.dir ?? join(tmpdir(), `task-org-campaign-${prefix}`);
     const log = (message: string): void => err(`  ${message}`);
+    if (values['power-cuts'] === undefined && (values.fs ?? values.layout) !== undefined)
+      throw new Error('--fs and --layout need --power-cuts');
     if (values['few-machines']) {
       const results = await playRows(ROWS, { dir, prefix, subnet, log });
       const wrong = results.filter((result) => result.wrong.length > 0).length;
@@ -69,6 +80,16 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
     }
     const seed = values.seed ?? String(Math.floor(Math.random() * 1e9));
     err(`  seed ${seed}`);
+    if (values['power-cuts'] !== undefined) {
+      const cuts = number('power-cuts', values['power-cuts'], 1, 1_000);
+      const disks = {
+        fileSystem: oneOf('fs', values.fs ?? 'ext4', FILE_SYSTEMS),
+        layout: oneOf('layout', values.layout ?? 'two', DISK_LAYOUTS),
+      };
+      const report = await runPowerCuts({ cuts, seed, disks, dir, keep: values.keep, prefix, subnet, log });
+      out(values.json ? JSON.stringify(report) : formatPowerCuts(report));
+      return powerCutsPassed(report) ? 0 : 1;
+    }
     const report = await runCampaign({
       hosts: number('hosts', values.hosts, 3, 20),
       kills: number('kills', values.kills, 0, 100_000),
@@ -88,6 +109,12 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
     err(`campaign: ${error instanceof Error ? error.message : String(error)}`);
     return 2;
   }
+}
+
+function oneOf<T extends string>(name: string, text: string, choices: readonly T[]): T {
+  const choice = choices.find((one) => one === text);
+  if (choice === undefined) throw new Error(`--${name} is one of ${choices.join(', ')}, not '${text}'`);
+  return choice;
 }
 
 function number(name: string, text: string, least: number, most: number): number {

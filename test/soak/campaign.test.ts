@@ -1,5 +1,6 @@
 import { execFile, execFileSync } from 'node:child_process';
 import { beforeAll, describe, expect, it } from 'vitest';
+import type { PowerCutReport } from '../campaign/power-cuts/report.ts';
 import type { CampaignReport } from '../campaign/report.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
@@ -9,7 +10,9 @@ import { lacks } from '../fixtures/prerequisites.ts';
 const APART = ['--prefix', 'tocampt', '--subnet', '10.72.0.0/24'];
 
 /** Runs the test build, the only one whose peers can be told not to enforce leases. */
-async function campaign(args: readonly string[]): Promise<{ code: unknown; report: CampaignReport; said: string }> {
+async function campaign<Report = CampaignReport>(
+  args: readonly string[],
+): Promise<{ code: unknown; report: Report; said: string }> {
   const { code, stdout, stderr } = await new Promise<{ code: unknown; stdout: string; stderr: string }>((resolve) => {
     execFile(
       process.execPath,
@@ -18,7 +21,7 @@ async function campaign(args: readonly string[]): Promise<{ code: unknown; repor
       (error, stdout, stderr) => resolve({ code: error ? error.code : 0, stdout, stderr }),
     );
   });
-  return { code, report: JSON.parse(stdout || '{}') as CampaignReport, said: stderr + stdout };
+  return { code, report: JSON.parse(stdout || '{}') as Report, said: stderr + stdout };
 }
 const sum = (counts: Readonly<Record<string, number>>): number => Object.values(counts).reduce((a, b) => a + b, 0);
 
@@ -60,4 +63,17 @@ describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
     expect(code, said).toBe(0);
     expect(report.overlaps.length).toBeGreaterThan(0);
   });
+
+  it.skipIf(lacks('postgres', 'program:sqlite3'))(
+    '7 power cuts lose no backed-up write',
+    { timeout: 400_000 },
+    async () => {
+      const { code, report, said } = await campaign<PowerCutReport>(['--power-cuts', '7', '--seed', 'ci']);
+      expect(code, said).toBe(0);
+      expect(report.cuts).toBe(7);
+      expect(report.rounds.some(({ restarts }) => restarts > 0)).toBe(true);
+      expect(report.rounds.some(({ failovers }) => failovers > 0)).toBe(true);
+      expect(report.tasks.filter(({ checks }) => checks > report.rounds.length)).toHaveLength(3);
+    },
+  );
 });
