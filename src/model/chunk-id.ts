@@ -1,6 +1,6 @@
 import { base32 } from 'multiformats/bases/base32';
 import type { ChunkId } from './backups.ts';
-import { TaskOrgError } from './errors.ts';
+import { type FieldIssue, TaskOrgError } from './errors.ts';
 
 // A ChunkId is text (`bafkrei...`, 59 characters) wherever people and records meet it. Inside indexes it is its 32-byte digest.
 
@@ -30,3 +30,10 @@ export function chunkDigest(id: string): Uint8Array {
     });
   return bytes.subarray(PREFIX.length);
 }
+
+/** For the `details` of an error that says that a chunk is damaged or missing on this machine. */
+export const unreadableDetails = (id: ChunkId): readonly FieldIssue[] => [{ path: 'chunk', message: id }];
+
+/** The chunk that such an error is about: fetching it from another machine cures the error. */
+export const unreadableChunk = (error: unknown): string | undefined =>
+  error instanceof TaskOrgError ? error.details.find(({ path }) => path === 'chunk')?.message : undefined;

@@ -51,7 +51,31 @@ export interface DataTrees {
   changes(older: ChunkId, newer: ChunkId, signal: AbortSignal): AsyncIterable<readonly TreeChange[]>;
   /** Compares what stands in the parts' directories with a snapshot, byte by byte: the first difference in plain words, or empty. */
   difference(root: ChunkId, parts: readonly DataPart[], signal: AbortSignal): Promise<string>;
+  /**
+   * Compares directories that should equal a snapshot with it, by content, and durably repairs damaged files in place. Parts of the
+   * snapshot that are not in `parts` are skipped. Nobody may write there meanwhile.
+   */
+  repair(root: ChunkId, parts: readonly DataPart[], options: RepairOptions, signal: AbortSignal): Promise<RepairResult>;
   close(): Promise<void>;
+}
+
+export interface RepairOptions {
+  /** Accepts what somebody may have done on purpose: changes that modification times show, further files, modes and owners. */
+  readonly keepEdits: boolean;
+  /** One thread at low priority, reading from the disk instead of the page cache. */
+  readonly background: boolean;
+  /** Content whose chunk cannot be loaded counts as unchecked; otherwise that is an error. */
+  readonly skipLostChunks?: boolean;
+}
+
+export interface RepairResult {
+  /** Paths as in TreeFile. */
+  readonly repaired: readonly string[];
+  /** A difference that needs a new restore, such as a missing or an extra file; empty if there is none. */
+  readonly mismatch: string;
+  readonly uncheckedFiles: number;
+  /** Read from the files. */
+  readonly bytes: number;
 }
 
 export interface RestoreOptions {

@@ -2,7 +2,7 @@ import { hash } from 'node:crypto';
 import { dirname, join } from 'node:path';
 import { threadId } from 'node:worker_threads';
 import type { ChunkId } from '../../model/backups.ts';
-import { chunkDigest, chunkIdOf } from '../../model/chunk-id.ts';
+import { chunkDigest, chunkIdOf, unreadableDetails } from '../../model/chunk-id.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkFiles, StoredChunk } from '../../ports/chunks.ts';
 import { beginWriting, makeDurable } from './durable.ts';
@@ -170,10 +170,12 @@ class FilesOfOneThread implements OpenChunkFiles {
     const quick = this.#isOpen ? this.#openAsItIs(id) : undefined;
     if (quick !== undefined) return quick;
     const stored = this.#look(id);
-    if (stored === 'missing') throw new TaskOrgError('not_found', `chunk ${id} is not on this machine`);
+    if (stored === 'missing')
+      throw new TaskOrgError('not_found', `chunk ${id} is not on this machine`, { details: unreadableDetails(id) });
     if (stored === 'spoiled')
       throw new TaskOrgError('internal', `chunk ${id} was damaged on this machine's disk and is set aside`, {
         retryable: true,
+        details: unreadableDetails(id),
         hint: 'it is fetched again from another machine; check the disk',
       });
     return this.#open(stored);

@@ -8,6 +8,8 @@ import type {
   CaptureRequest,
   DataPart,
   DataTrees,
+  RepairOptions,
+  RepairResult,
   RestoreOptions,
   TreeChange,
   TreeEntry,
@@ -47,6 +49,8 @@ class DirectoryTrees implements DataTrees {
   /** For the one restore that begins before all its chunks are here: it waits for a network. */
   readonly #patient: Threads;
   #isComing = false;
+  /** For background checks, which must delay neither a backup nor a restore. */
+  readonly #scrubs: Threads;
   /** For what is read bit by bit while somebody fetches or looks: it never holds up the others. */
   readonly #reader: Thread;
 
@@ -55,6 +59,7 @@ class DirectoryTrees implements DataTrees {
     this.#captures = new Threads(options.chunks, options.captures);
     this.#restores = new Threads(options.chunks, options.restorers);
     this.#patient = new Threads(options.chunks, options.restorers);
+    this.#scrubs = new Threads(options.chunks, 1);
     this.#reader = newThread(options.chunks);
   }
 
@@ -147,6 +152,41 @@ class DirectoryTrees implements DataTrees {
     return laidOut;
   }
 
+  repair(
+    root: ChunkId,
+    parts: readonly DataPart[],
+    options: RepairOptions,
+    signal: AbortSignal,
+  ): Promise<RepairResult> {
+    const { keepEdits, background, skipLostChunks = false } = options;
+    const job = { root, parts, keepEdits, fromDisk: background, skipLostChunks };
+    const [threads, shares] = background ? [this.#scrubs, 1] : [this.#restores, this.#options.restorers];
+    return flagged(signal, async (flag) => {
+      let failure: unknown;
+      const inspections = Array.from({ length: shares }, (_, share) =>
+        threads
+          .run(signal, (thread) => thread.call('inspect', { job, share, shares, flag }, NEVER))
+          .catch((error: unknown) => {
+            failure ??= error;
+            raise(flag, 'aborted');
+            return [];
+          }),
+      );
+      const found = (await Promise.all(inspections)).flat();
+      if (failure !== undefined) throw failure;
+      const damaged = found.flatMap((one) => one.damaged);
+      return {
+        repaired:
+          damaged.length === 0
+            ? []
+            : await threads.run(signal, (thread) => thread.call('repair', { job, damaged, flag }, NEVER)),
+        mismatch: found.find((one) => one.mismatch !== '')?.mismatch ?? '',
+        uncheckedFiles: found.reduce((sum, one) => sum + one.uncheckedFiles, 0),
+        bytes: found.reduce((sum, one) => sum + one.bytes, 0),
+      };
+    });
+  }
+
   /** A set's name may hold what a file's name may not. */
   #memoryPath(set: string): string {
     return join(this.#options.dir, 'known', hash('sha256', set, 'hex').slice(0, 32));
@@ -190,7 +230,13 @@ class DirectoryTrees implements DataTrees {
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#captures.close(), this.#restores.close(), this.#patient.close(), this.#reader.close()]);
+    await Promise.all([
+      this.#captures.close(),
+      this.#restores.close(),
+      this.#patient.close(),
+      this.#scrubs.close(),
+      this.#reader.close(),
+    ]);
   }
 }
 

@@ -267,7 +267,7 @@ function writeSmall(entry: Entry, at: Directories, loaded: LoadedChunks): void {
   dress(entry, directory, entry.name);
 }
 
-function writeAll(fd: number, bytes: Uint8Array, offset: number): void {
+export function writeAll(fd: number, bytes: Uint8Array, offset: number): void {
   for (let done = 0; done < bytes.length; ) done += writeSync(fd, bytes, done, bytes.length - done, offset + done);
 }
 
@@ -336,7 +336,7 @@ class LargeFile {
 }
 
 /** Owner, mode, extended attributes and times, in the order in which none undoes another. */
-function dress(entry: Entry, directory: number, name: string): void {
+export function dress(entry: Entry, directory: number, name: string): void {
   const [, , mode, uid, gid, mtime, mtimeNs, , , , xattrs] = entry.row;
   if (isRoot) setOwner(directory, name, uid, gid);
   if (entry.kind !== 'link') {

@@ -25,6 +25,7 @@ const SEEK_HOLE = 4;
 const SYNC_FILE_RANGE_WRITE = 2;
 const SYNC_FILE_RANGE_WRITE_AND_WAIT = 7;
 const FALLOC_FL_PUNCH_HOLE_KEEP_SIZE = 3;
+const POSIX_FADV_DONTNEED = 4;
 const UTIME_OMIT = 0x3ffffffe;
 
 /** `whiteout`: says in the upper directory of an overlay that a name of the lower ones is deleted. A character device 0:0. */
@@ -82,6 +83,8 @@ function load(): { readonly calls: Readonly<Record<string, Call>>; address(b: Ui
       'int fallocate(int, int, int64_t, int64_t)',
       'int sync_file_range(int, int64_t, int64_t, uint)',
       'int syncfs(int)',
+      'int posix_fadvise(int, long, long, int)',
+      'int lremovexattr(uintptr_t, uintptr_t)',
       'intptr_t llistxattr(uintptr_t, uintptr_t, size_t)',
       'intptr_t lgetxattr(uintptr_t, uintptr_t, uintptr_t, size_t)',
       'int lsetxattr(uintptr_t, uintptr_t, uintptr_t, size_t, int)',
@@ -310,6 +313,9 @@ export const settle = (fd: number): number => syncFileRange(fd, 0, 0, SYNC_FILE_
 /** Starts the writing of what is dirty, so that a flush has less to wait for. */
 export const beginWriting = (fd: number): number => syncFileRange(fd, 0, 0, SYNC_FILE_RANGE_WRITE);
 
+/** The next read of the file comes from the disk, except for pages that are dirty or mapped. */
+export const dropCache = (fd: number): number => call('posix_fadvise')(fd, 0, 0, POSIX_FADV_DONTNEED);
+
 /** Everything written to the filesystem that holds the open directory is on disk, names included. */
 export function flushFilesystem(directory: number): void {
   check(syncfs(directory), 'syncfs');
@@ -344,6 +350,10 @@ export function setXattr(directory: number, name: string, xattr: Xattr): boolean
     lsetxattr(put(first, within(directory, name)), put(second, xattr.name), result.at, xattr.value.length, 0) === 0
   );
 }
+
+/** False where the filesystem, or the rights of this process, do not allow it. */
+export const removeXattr = (directory: number, name: string, xattr: string): boolean =>
+  call('lremovexattr')(put(first, within(directory, name)), put(second, xattr)) === 0;
 
 /** What was opened here; node closes only what it opened itself. */
 export const close = (fd: number): number => closeFd(fd);

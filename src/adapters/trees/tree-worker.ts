@@ -8,6 +8,7 @@ import { Moved, serve } from '../worker/serve.ts';
 import { type CaptureJob, captureTrees, type Stage } from './capture.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
 import { type Coming, type Flag, guardOf } from './flag.ts';
+import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
 import { withHighPriority } from './priority.ts';
 import { fill, finish, type RestoreJob, prepare } from './restore.ts';
 import { BlockingLoader } from './blocking-loader.ts';
@@ -83,10 +84,21 @@ export class TreeWorkerMethods {
     return differenceOnDisk(job, this.#chunks, guardOf(flag));
   }
 
+  inspect({ job, share, shares, flag }: IntegrityShare): Findings {
+    const work = () => inspect(job, this.#chunks, share, shares, guardOf(flag));
+    return job.fromDisk ? work() : withHighPriority(work);
+  }
+
+  repair({ job, damaged, flag }: Pick<IntegrityShare, 'job' | 'flag'> & Pick<Findings, 'damaged'>): string[] {
+    return repair(job, damaged, this.#chunks, guardOf(flag));
+  }
+
   close(): void {
     this.#chunks.close();
   }
 }
+
+type IntegrityShare = Pick<Share, 'share' | 'shares' | 'flag'> & { readonly job: IntegrityJob };
 
 interface Compared {
   readonly root: ChunkId;

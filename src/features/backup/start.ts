@@ -12,6 +12,8 @@ import { createDirectChannel } from './service/direct-channel.ts';
 import { createBackupScheduler, type BackupScheduler } from './service/backup-scheduler.ts';
 import { InitialTransfers } from './service/initial-transfers.ts';
 import type { BackupContext, ChunkUser } from './service/context.ts';
+import { refetchingTrees } from './service/refetch-damaged.ts';
+import { ReuseChecks } from './service/reused-data.ts';
 import { createSetLocks } from './service/set-locks.ts';
 import { startMaintenance } from './service/maintenance.ts';
 import { type AgentDrills, openDrills } from './service/start-drills.ts';
@@ -71,7 +73,8 @@ export async function createBackupService(
     runtime: deps.runtime,
     store,
     exchange,
-    trees,
+    trees: refetchingTrees({ peer: driver.peer, exchange, store, trees, log }),
+    reuse: new ReuseChecks(),
     local: await openLocalData(dataDir, log),
     locks: createSetLocks(),
     newcomers: new InitialTransfers(),

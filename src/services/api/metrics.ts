@@ -6,6 +6,7 @@ import type { Transport } from '../../ports/transport.ts';
 export function createMetrics(deps: {
   readonly driver: PeerDriver;
   readonly transport: Transport;
+  readonly dataChecks: Readonly<Record<string, number>>;
 }): () => Promise<string> {
   let registry: Registry | undefined;
   const make = (): Registry => {
@@ -53,6 +54,15 @@ export function createMetrics(deps: {
       registers: [r],
       collect() {
         for (const [counter, n] of Object.entries(deps.transport.counters())) this.set({ counter }, n);
+      },
+    });
+    new Gauge({
+      name: 'taskorg_data_checks',
+      help: 'comparisons of standbys and other reused data with their backups',
+      labelNames: ['counter'],
+      registers: [r],
+      collect() {
+        for (const [counter, n] of Object.entries(deps.dataChecks)) this.set({ counter }, n);
       },
     });
     new Gauge({

@@ -11,6 +11,7 @@ import { type ChunkExchange, createChunkExchange } from '../../../features/backu
 import { createBackupScheduler, type BackupScheduler } from '../../../features/backup/service/backup-scheduler.ts';
 import { InitialTransfers } from '../../../features/backup/service/initial-transfers.ts';
 import type { BackupContext } from '../../../features/backup/service/context.ts';
+import { ReuseChecks } from '../../../features/backup/service/reused-data.ts';
 import { createSetLocks } from '../../../features/backup/service/set-locks.ts';
 import { createRounds } from '../../../features/backup/service/maintenance.ts';
 import { dataSetOf } from '../../../model/backups.ts';
@@ -97,6 +98,7 @@ export class Agent implements Station {
         trees,
         clock,
         locks: createSetLocks(),
+        reuse: new ReuseChecks(),
         newcomers: new InitialTransfers(),
         unconfirmed: new Map(),
         trials: new Map(),

@@ -4,7 +4,7 @@ import type { ChunkId } from '../../../model/backups.ts';
 import { chunkIdOf } from '../../../model/chunk-id.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ChunkFiles } from '../../../ports/chunks.ts';
-import type { Capture, CaptureRequest, DataPart, DataTrees } from '../../../ports/data-trees.ts';
+import type { Capture, CaptureRequest, DataPart, DataTrees, RepairResult } from '../../../ports/data-trees.ts';
 import type { Doer, Turns } from './turns.ts';
 
 // Snapshots of simulated data: a few files of one chunk each, and a root that names them. What the files are is simulated, where
@@ -62,7 +62,7 @@ export interface DataOfMachine {
   readonly remembered: Map<string, ChunkId>;
 }
 
-type Needed = Pick<DataTrees, 'capture' | 'restore' | 'parts' | 'chunksOf' | 'standBy'>;
+type Needed = Pick<DataTrees, 'capture' | 'restore' | 'repair' | 'parts' | 'chunksOf' | 'standBy'>;
 
 export class SimTrees implements Needed {
   readonly #turns: Turns;
@@ -111,6 +111,11 @@ export class SimTrees implements Needed {
       this.#data.files.set(parts[0]?.path ?? '', filesOf(root));
       return { files: 1, sizeBytes: 100 };
     });
+  }
+
+  /** Simulated files do not rot; only chunks do. */
+  async repair(): Promise<RepairResult> {
+    return { repaired: [], mismatch: '', uncheckedFiles: 0, bytes: 0 };
   }
 
   /** Simulated snapshots hold no volumes besides their task's own, but the root must be readable. */

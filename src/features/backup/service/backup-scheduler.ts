@@ -15,6 +15,7 @@ import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
 import { hasAllVolumes, restoreData } from './restore.ts';
 import { withRefetch } from './refetch-damaged.ts';
+import { noteStopped } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
 import type { Writer } from './snapshots.ts';
 import type { DataHooks } from '../../../ports/replica-hooks.ts';
@@ -230,6 +231,7 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
         const stamp = of && (await stampOf(of, s));
         if (owed !== undefined) await handOver(room, owed, s);
         else if (stamp !== undefined) await backUp(room, stamp, undefined, s);
+        await noteStopped(room, set);
       });
     } catch (error) {
       log.warn({ set, error: String(error) }, 'the last backup of a stopped replica failed; its data stays here');

@@ -1,5 +1,6 @@
 import { encode } from '@ipld/dag-cbor';
 import type { ChunkId } from '../../../model/backups.ts';
+import { unreadableChunk } from '../../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { type Frame, frame, splitFrames } from '../../../model/framing.ts';
 import type { MonoMs, NodeId } from '../../../model/ids.ts';
@@ -177,10 +178,22 @@ export function createChunkExchange(deps: {
     async function* parts(): AsyncGenerator<readonly ChunkId[]> {
       for await (const level of trees.chunksOf(root, signal)) yield* slices(level, LIMITS.chunkIdsPerCall);
     }
-    return await bringAll(parts, async (ids) => {
+    let bytes = 0;
+    const bring = async (ids: readonly ChunkId[]): Promise<number> => {
       const missing = await missingHere(ids, signal);
-      return missing.length > 0 ? await get(missing, from, signal, onBytes).finally(() => store.flush(signal)) : 0;
-    });
+      if (missing.length > 0) bytes += await get(missing, from, signal, onBytes).finally(() => store.flush(signal));
+      return 0;
+    };
+    // Reading a damaged index chunk sets it aside, so the next pass fetches it.
+    for (const damaged = new Set<string>(); ; )
+      try {
+        await bringAll(parts, bring);
+        return bytes;
+      } catch (error) {
+        const chunk = unreadableChunk(error);
+        if (chunk === undefined || damaged.has(chunk)) throw error;
+        damaged.add(chunk);
+      }
   }
 
   /** Every holder works through what is left; what one lacks or fails at is left to the others. */

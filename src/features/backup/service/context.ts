@@ -10,6 +10,7 @@ import type { Log } from '../../../ports/log.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import type { ChunkExchange } from './chunk-exchange.ts';
 import type { InitialTransfers } from './initial-transfers.ts';
+import type { ReuseChecks } from './reused-data.ts';
 import type { SetLocks } from './set-locks.ts';
 
 /** Another feature that keeps data in the chunk store. */
@@ -30,6 +31,7 @@ export interface BackupContext {
   readonly trees: DataTrees;
   readonly local: LocalData;
   readonly locks: SetLocks;
+  readonly reuse: ReuseChecks;
   readonly newcomers: InitialTransfers;
   /** The last backup of each data set that was proposed here and is not known to be recorded. It may still be committed. */
   readonly unconfirmed: Map<DataSetId, TakenBackup>;

@@ -65,6 +65,8 @@ async function repairSet(
     const begun = clock.mono();
     for (const to of holdersFor(set.id, candidates, missing, exclude)) {
       if (newcomers.isComing(set.id, to)) continue;
+      // A failed push may have set a damaged chunk aside; this replaces it for the next attempt.
+      await fetchSnapshot(room, { root, holders: from }, signal);
       await newcomers.bring(set.id, to, () => exchange.push(root, to, signal));
       added.push(to);
     }

@@ -27,6 +27,7 @@ import {
 } from './image-parts.ts';
 import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts';
 import { withRefetch } from './refetch-damaged.ts';
+import { confirmLocalData, type Purpose, restoreAndConfirm } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
 import { fetchSnapshot } from './scratch.ts';
 
@@ -76,7 +77,7 @@ async function prepareData(
   const parent = stamp !== undefined && isSameCopy(copy, epochId, stamp) ? stamp.parent : (base?.root ?? null);
   const goesOn = stamp === undefined ? base === undefined : goesOnHere(copy, epochId, stamp);
   const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
-  if (goesOn && !isElsewhere) {
+  if (goesOn && !isElsewhere && (await confirmLocalData(room, stamp, copy, 'start', signal))) {
     const kept = partsToBackUp(room, copy, withRemovedVolumes(room, stamp, parts));
     await local.write({ ...next, parts: kept, root: stamp?.root ?? null, parent });
     if (stamp === undefined) return 'empty';
@@ -87,7 +88,9 @@ async function prepareData(
   const former = await makeRoom(room, set, taskId, parts);
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
-    const restored = await restoreBase(room, set, base, parts, former, signal, tell);
+    const restored = await restoreAndConfirm(room, { set, root: base.root, parts }, former, 'start', signal, () =>
+      restoreBase(room, set, base, parts, former, signal, tell),
+    );
     room.log.info(restored, RESTORED);
   }
   await local.write({
@@ -123,7 +126,7 @@ export async function prefetchData(
   room: BackupContext,
   set: DataSetId,
   closing: AbortSignal,
-  turn: 'run' | 'soon' = 'run',
+  turn: Exclude<Purpose, 'start'> = 'run',
 ): Promise<void> {
   const { peer, local } = room;
   const newest = newestBackup(peer.state().dataSets.get(set));
@@ -139,7 +142,9 @@ export async function prefetchData(
     const next = nextGeneration(peer.state(), slot);
     const nextEpoch = epochIdOf(peer.state().cluster, next.epoch);
     // It would go on with what is here.
-    if (stamp !== undefined && goesOnHere({ taskId, generation: next, base: baseOf(backup) }, nextEpoch, stamp)) return;
+    const successor = { taskId, generation: next, base: baseOf(backup) };
+    const goesOn = stamp !== undefined && goesOnHere(successor, nextEpoch, stamp);
+    if (goesOn && (await confirmLocalData(room, stamp, successor, turn, signal))) return;
     if (runtime === undefined || (stamp !== undefined && stamp.partial !== true && isInUse(room, stamp)))
       throw new TaskOrgError('refused', `this machine cannot take ${set} now`);
     const copy = { taskId, slot: slot.slot, generation: next, specVersion, spec, exclusive: false };
@@ -159,7 +164,9 @@ export async function prefetchData(
     };
     const former = await makeRoom(room, set, taskId, parts);
     await local.write({ ...ahead, recorded: true });
-    const restored = await restoreBase(room, set, backup, parts, former, signal);
+    const restored = await restoreAndConfirm(room, { set, root, parts }, former, turn, signal, () =>
+      restoreBase(room, set, backup, parts, former, signal),
+    );
     // A standby follows its backup again and again, and has all of it already.
     if (restored.fetchedBytes > 0) room.log.info(restored, RESTORED);
     else room.log.debug(restored, RESTORED);
@@ -167,11 +174,12 @@ export async function prefetchData(
     if (former !== undefined) await local.discard(former);
   };
   const root = newest?.root;
-  await room.locks[turn](
+  await room.locks[turn === 'soon' ? 'soon' : 'run'](
     set,
     closing,
     (signal) => withRefetch(room, root, signal, () => retryWithImageParts(room, root, signal, () => work(signal))),
-    root,
+    // A start does not wait for a scrub, which is slow.
+    turn === 'scrub' ? undefined : root,
   );
 }
 

@@ -11,6 +11,9 @@ import { isStandby } from './standby-policy.ts';
 const FOLLOWS_MS = 30_000;
 /** After that this machine rests so many times as long. */
 const REST = 20;
+/** A standby is compared with its backup this often; first after FIRST_SCRUB_MS, so that frequent restarts do not prevent it. */
+const SCRUB_MS = 3_600_000;
+const FIRST_SCRUB_MS = 300_000;
 /** Of the free disk that one may take. */
 const SHARE = 0.1;
 
@@ -18,22 +21,33 @@ const SHARE = 0.1;
 export function createStandbys(room: BackupContext, signal: AbortSignal): () => Promise<void> {
   const { peer, clock, store, log } = room;
   const restsUntil = new Map<DataSetId, MonoMs>();
+  const scrubsAt = new Map<DataSetId, number>();
+  /** Scrubs of all standbys together take a twentieth of the time at most. */
+  let scrubsRestUntil = 0;
 
   async function follow(set: DataSetRecord): Promise<void> {
     const { id } = set;
     const { freeBytes } = await store.usage(signal);
     if ((newestBackup(set)?.sizeBytes ?? 0) > SHARE * freeBytes) return;
     const begun = clock.mono();
-    await prefetchData(room, id, signal).catch((error: unknown) => {
+    const scrubAt = scrubsAt.get(id) ?? begun + FIRST_SCRUB_MS;
+    const isScrub = begun >= Math.max(scrubAt, scrubsRestUntil);
+    scrubsAt.set(id, scrubAt);
+    try {
+      await prefetchData(room, id, signal, isScrub ? 'scrub' : 'run');
+      if (isScrub) scrubsAt.set(id, clock.mono() + SCRUB_MS);
+    } catch (error) {
       log.debug({ set: id, error: String(error) }, 'standby data is not available here now');
-    });
+    }
     const now = clock.mono();
+    if (isScrub) scrubsRestUntil = now + REST * (now - begun);
     restsUntil.set(id, (now + Math.max(FOLLOWS_MS, REST * (now - begun))) as MonoMs);
   }
 
   return async () => {
     const { dataSets } = peer.state();
-    for (const id of restsUntil.keys()) if (!dataSets.has(id)) restsUntil.delete(id);
+    for (const bySet of [restsUntil, scrubsAt, room.reuse.valid])
+      for (const id of bySet.keys()) if (!dataSets.has(id)) bySet.delete(id);
     for (const set of dataSets.values()) {
       signal.throwIfAborted();
       if (clock.mono() >= (restsUntil.get(set.id) ?? 0) && isStandby(room, set.id)) await follow(set);

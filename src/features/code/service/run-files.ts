@@ -4,6 +4,7 @@ import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { ChunkStore } from '../../../ports/chunk-store.ts';
 import { createChunkExchange } from '../../backup/service/chunk-exchange.ts';
+import { setDamagedAside } from '../../backup/service/refetch-damaged.ts';
 import type { FeatureContext } from '../../context.ts';
 import { allRuns, setHolders } from '../core/commands.ts';
 import { chunksOf, type FileSet, type StoredFile } from '../model.ts';
@@ -61,6 +62,7 @@ export function createRunFiles({ driver, transport, clock }: FeatureContext, sto
   async function fetch({ files, holders }: FileSet, signal: AbortSignal): Promise<void> {
     const ids = chunksOf(files);
     if (ids[0] === undefined) return;
+    await setDamagedAside(store, ids, signal);
     try {
       await exchangeOf(ids).fetch(
         ids[0],

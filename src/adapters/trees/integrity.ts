@@ -1,0 +1,386 @@
+import { ftruncateSync } from 'node:fs';
+import type { ChunkLoader } from '../../ports/chunks.ts';
+import { type Named, namedOf } from './comparing.ts';
+import { digestOf, PACKED_BYTES } from './contents.ts';
+import { Directories } from './directories.ts';
+import { type Entry, LoadedChunks, type Piece, piecesOf, readRoot } from './index-reader.ts';
+import { readerOf } from './read-at.ts';
+import { dress, type RestoreJob, writeAll } from './restore.ts';
+import {
+  close,
+  dataAfter,
+  dropCache,
+  type FileStat,
+  flushFilesystem,
+  linkTarget,
+  namesIn,
+  openDirectory,
+  openFile,
+  openForWriting,
+  printable,
+  punchHole,
+  removeXattr,
+  setMode,
+  statAt,
+  byteString,
+  xattrsOf,
+} from './system-calls.ts';
+import { isKeptXattr } from './tree.ts';
+
+// Compares directories with the snapshot that they are supposed to equal, by content, and repairs damaged files in place.
+// Unchanged timestamps prove nothing here: a disk that rots changes none.
+
+const READ_BYTES = 1024 * 1024;
+/** Threads take turns on a large file in stripes of this size. */
+const STRIPE_BYTES = 16 * 1024 * 1024;
+const ZEROS = Buffer.alloc(READ_BYTES);
+const isRoot = process.getuid?.() === 0;
+
+export interface IntegrityJob extends Pick<RestoreJob, 'root' | 'parts'> {
+  /** See `RepairOptions`. */
+  readonly keepEdits: boolean;
+  readonly fromDisk: boolean;
+  /** Content whose chunk cannot be loaded is counted as unchecked instead of failing the check. */
+  readonly skipLostChunks: boolean;
+}
+
+export interface Findings {
+  /** Entries that `repair` can correct, as `PART/path` byte strings. */
+  readonly damaged: string[];
+  /** The first difference that needs a new restore; empty if there is none. */
+  mismatch: string;
+  uncheckedFiles: number;
+  bytes: number;
+}
+
+const codeOf = (error: unknown): unknown => (error as NodeJS.ErrnoException).code;
+const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
+const hasMtimeOf = (stat: FileStat, { row }: Entry): boolean => stat.mtime === row[5] && stat.mtimeNs === row[6];
+const nameOf = (entry: Entry): string => (entry.path === '' ? '.' : entry.name);
+
+/** The `share`-th of `shares` threads. Changes nothing. */
+export function inspect(
+  job: IntegrityJob,
+  chunks: ChunkLoader,
+  share: number,
+  shares: number,
+  guard: () => void,
+): Findings {
+  const found: Findings = { damaged: [], mismatch: '', uncheckedFiles: 0, bytes: 0 };
+  const contents = new ContentCheck(job, chunks, found, guard);
+  for (const part of readRoot(chunks, job.root).parts) {
+    const path = job.parts.find(({ name }) => name === part.name)?.path;
+    if (path === undefined) continue;
+    const top = openDirectory(undefined, byteString(path));
+    if (top === undefined) {
+      found.mismatch ||= `${part.name} is missing`;
+      continue;
+    }
+    close(top);
+    const check = new PartCheck(job, part.name, path, contents, found);
+    try {
+      let index = 0;
+      for (const named of namedOf(chunks, part)) {
+        guard();
+        const turn = index++;
+        check.visit(named, (offset) => (turn + Math.floor(offset / STRIPE_BYTES)) % shares === share);
+      }
+      check.leaveUntil(undefined);
+    } finally {
+      check.close();
+    }
+  }
+  return found;
+}
+
+interface OpenDirectory {
+  readonly path: string;
+  /** Names on disk that the snapshot has not mentioned so far. */
+  readonly unseen: Set<string>;
+  readonly device: number;
+  /** Its modification time shows that somebody added or removed names. */
+  readonly isEdited: boolean;
+}
+
+class PartCheck {
+  readonly #job: IntegrityJob;
+  readonly #part: string;
+  readonly #at: Directories;
+  readonly #linked: Directories;
+  readonly #contents: ContentCheck;
+  readonly #found: Findings;
+  readonly #open: OpenDirectory[] = [];
+
+  constructor(job: IntegrityJob, part: string, path: string, contents: ContentCheck, found: Findings) {
+    this.#job = job;
+    this.#part = part;
+    this.#at = new Directories(path);
+    this.#linked = new Directories(path);
+    this.#contents = contents;
+    this.#found = found;
+  }
+
+  /** In the order of the tree. `isMine` says which offsets of the file this thread reads. */
+  visit(named: Named, isMine: (offset: number) => boolean): void {
+    const { entry } = named;
+    if (entry.path !== '') {
+      this.leaveUntil(entry.directory);
+      // Its directory is missing or unreadable, which has been noted.
+      if (this.#open.at(-1)?.path !== entry.directory) return;
+      this.#open.at(-1)?.unseen.delete(entry.name);
+    }
+    if (entry.kind !== 'directory' && entry.row[7] <= STRIPE_BYTES && !isMine(0)) return;
+    try {
+      this.#compare(named, isMine);
+    } catch (error) {
+      if (codeOf(error) === 'EACCES') this.#found.uncheckedFiles += Number(isMine(0));
+      else if (['EIO', 'EUCLEAN', 'EBADMSG'].includes(String(codeOf(error))))
+        this.#mismatch(entry.path, 'is unreadable');
+      else throw error;
+    }
+  }
+
+  /** Finishes the directories that do not contain `directory`; all of them for undefined. */
+  leaveUntil(directory: string | undefined): void {
+    for (let top = this.#open.at(-1); top !== undefined; top = this.#open.at(-1)) {
+      if (directory !== undefined && (top.path === '' || `${directory}/`.startsWith(`${top.path}/`))) return;
+      this.#open.pop();
+      for (const name of this.#job.keepEdits ? [] : top.unseen) {
+        const stat = statAt(this.#at.fd(top.path), name);
+        // No snapshot holds sockets, devices or mounts.
+        if (stat !== undefined && stat.kind !== 'special' && stat.device === top.device)
+          this.#mismatch(top.path === '' ? name : `${top.path}/${name}`, 'is not in the backup');
+      }
+    }
+  }
+
+  #compare(named: Named, isMine: (offset: number) => boolean): void {
+    const { entry } = named;
+    const { keepEdits } = this.#job;
+    const directory = this.#at.fd(entry.directory);
+    const stat = statAt(directory, nameOf(entry));
+    const misfit = this.#misfit(entry, directory, stat);
+    if (stat === undefined || misfit !== '') {
+      if (!keepEdits || this.#open.at(-1)?.isEdited !== true) this.#mismatch(entry.path, misfit);
+      return;
+    }
+    const isEdited = !hasMtimeOf(stat, entry);
+    if (entry.kind === 'same') return;
+    if (entry.kind === 'file' && isEdited) {
+      if (!keepEdits) this.#mismatch(entry.path, 'was modified');
+      return;
+    }
+    const isDamaged =
+      (!keepEdits && isMine(0) && !hasAttributes(entry, directory, stat)) ||
+      (entry.kind === 'file' && (stat.size !== entry.row[7] || !this.#contents.matches(named, directory, isMine)));
+    if (isDamaged) this.#found.damaged.push(`${this.#part}/${entry.path}`);
+    if (entry.kind !== 'directory') return;
+    const unseen = new Set(keepEdits ? [] : namesIn(this.#at.fd(entry.path)));
+    this.#open.push({ path: entry.path, unseen, device: stat.device, isEdited });
+  }
+
+  #misfit(entry: Entry, directory: number, stat: FileStat | undefined): string {
+    if (stat === undefined) return 'is missing';
+    if (stat.kind !== (entry.kind === 'same' ? 'file' : entry.kind)) return 'has another type';
+    if (entry.kind === 'link' && linkTarget(directory, entry.name) !== textOf(entry.row[9]))
+      return 'has another target';
+    if (entry.kind === 'same' && this.#inodeAt(textOf(entry.row[10][0] as Uint8Array)) !== stat.inode)
+      return 'is no longer a hard link';
+    return '';
+  }
+
+  #inodeAt(path: string): number | undefined {
+    const slash = path.lastIndexOf('/');
+    try {
+      return statAt(this.#linked.fd(path.slice(0, Math.max(slash, 0))), path.slice(slash + 1))?.inode;
+    } catch {
+      return undefined; // its directory is missing
+    }
+  }
+
+  #mismatch(path: string, what: string): void {
+    // An edit elsewhere in the tree may explain a broken hard link.
+    if (this.#job.keepEdits && what === 'is no longer a hard link') return;
+    this.#found.mismatch ||= `${this.#part}/${printable(path)} ${what}`;
+  }
+
+  close(): void {
+    this.#at.close();
+    this.#linked.close();
+  }
+}
+
+/** Mode, owner, time and extended attributes, as far as a restore by this user sets them. */
+function hasAttributes(entry: Entry, directory: number, stat: FileStat): boolean {
+  const [, , mode, uid, gid, , , , , , wanted] = entry.row;
+  if (!hasMtimeOf(stat, entry) || (isRoot && (stat.uid !== uid || stat.gid !== gid))) return false;
+  if (entry.kind === 'link') return true;
+  if (stat.mode !== mode && (isRoot || stat.mode !== (mode & 0o1777))) return false;
+  const xattrs = xattrsOf(directory, nameOf(entry), isKeptXattr).flatMap((x) => [x.name, textOf(x.value)]);
+  return xattrs.length === wanted.length && wanted.every((bytes, i) => textOf(bytes) === xattrs[i]);
+}
+
+class ContentCheck {
+  readonly #job: IntegrityJob;
+  readonly #loaded: LoadedChunks;
+  readonly #found: Pick<Findings, 'bytes' | 'uncheckedFiles'>;
+  readonly #guard: () => void;
+  readonly #buffer = Buffer.allocUnsafeSlow(READ_BYTES);
+
+  constructor(
+    job: IntegrityJob,
+    chunks: ChunkLoader,
+    found: Pick<Findings, 'bytes' | 'uncheckedFiles'>,
+    guard: () => void,
+  ) {
+    this.#job = job;
+    this.#loaded = new LoadedChunks(chunks);
+    this.#found = found;
+    this.#guard = guard;
+  }
+
+  matches(named: Named, directory: number, isMine: (offset: number) => boolean): boolean {
+    const [first] = this.damagedPieces(named, directory, isMine);
+    return first === undefined;
+  }
+
+  /** With their offsets. `bytes` is undefined for a hole, and valid until the next piece. */
+  *damagedPieces(
+    { entry, rows }: Named,
+    directory: number,
+    isMine: (offset: number) => boolean,
+  ): Generator<{ readonly offset: number; readonly length: number; readonly bytes: Uint8Array | undefined }> {
+    const fd = openFile(directory, entry.name);
+    if (fd === undefined) return;
+    let isUnchecked = false;
+    try {
+      if (this.#job.fromDisk) dropCache(fd);
+      const [, , , , , , , size, , digest] = entry.row;
+      // A small file has a digest of its own, so its chunk is not needed.
+      const whole = size <= PACKED_BYTES ? this.#read(fd, 0, size) : undefined;
+      if (whole !== undefined && Buffer.compare(digestOf(whole), digest) === 0) return;
+      let end = 0;
+      for (const piece of rows.flatMap((row) => [...piecesOf(row)])) {
+        const offset = end;
+        end += piece.length;
+        if (!isMine(offset)) continue;
+        this.#guard();
+        const bytes = this.#expected(piece);
+        if (bytes === null) isUnchecked = true;
+        else if (!this.#holds(fd, offset, piece.length, bytes)) yield { offset, length: piece.length, bytes };
+      }
+    } finally {
+      this.#found.uncheckedFiles += Number(isUnchecked);
+      close(fd);
+    }
+  }
+
+  /** Undefined for a hole, null for a lost chunk. */
+  #expected({ chunk, from, length }: Piece): Uint8Array | undefined | null {
+    try {
+      return chunk === undefined ? undefined : this.#loaded.piece(chunk, from, length);
+    } catch (error) {
+      if (this.#job.skipLostChunks) return null;
+      throw error;
+    }
+  }
+
+  #holds(fd: number, offset: number, length: number, bytes: Uint8Array | undefined): boolean {
+    for (let done = 0; done < length; done += READ_BYTES) {
+      if (bytes === undefined) {
+        this.#guard();
+        done = (dataAfter(fd, offset + done)?.start ?? Number.POSITIVE_INFINITY) - offset;
+        if (done >= length) break;
+      }
+      const size = Math.min(READ_BYTES, length - done);
+      const expected = bytes === undefined ? ZEROS.subarray(0, size) : bytes.subarray(done, done + size);
+      if (this.#read(fd, offset + done, size)?.equals(expected) !== true) return false;
+    }
+    return true;
+  }
+
+  /** Undefined if the file ends before that, or the disk cannot read it. */
+  #read(fd: number, offset: number, length: number): Buffer | undefined {
+    const into = this.#buffer.subarray(0, length);
+    this.#found.bytes += length;
+    try {
+      return readerOf(fd)(into, offset) === length ? into : undefined;
+    } catch (error) {
+      if (codeOf(error) === 'EIO') return undefined;
+      throw error;
+    }
+  }
+}
+
+/**
+ * Corrects the entries that `inspect` found damaged, durably, and returns those that changed. One that the filesystem cannot
+ * represent (it has no extended attributes, or coarser times) is not among them.
+ */
+export function repair(
+  job: IntegrityJob,
+  damaged: readonly string[],
+  chunks: ChunkLoader,
+  guard: () => void,
+): string[] {
+  const wanted = new Set(damaged);
+  const contents = new ContentCheck(job, chunks, { bytes: 0, uncheckedFiles: 0 }, guard);
+  const repaired: string[] = [];
+  for (const part of readRoot(chunks, job.root).parts) {
+    const path = job.parts.find(({ name }) => name === part.name)?.path;
+    if (path === undefined || !damaged.some((one) => one.startsWith(`${part.name}/`))) continue;
+    const at = new Directories(path);
+    try {
+      for (const named of namedOf(chunks, part)) {
+        guard();
+        const { path: below, directory } = named.entry;
+        if (wanted.has(`${part.name}/${below}`) && repairEntry(job, named, at.fd(directory), contents))
+          repaired.push(`${part.name}/${printable(below)}`);
+      }
+      flushFilesystem(at.fd(''));
+    } finally {
+      at.close();
+    }
+  }
+  return repaired;
+}
+
+function repairEntry(job: IntegrityJob, named: Named, directory: number, contents: ContentCheck): boolean {
+  const name = nameOf(named.entry);
+  const stat = statAt(directory, name);
+  if (stat?.kind !== named.entry.kind) return false;
+  const hadAttributes = hasAttributes(named.entry, directory, stat);
+  const xattrs = stat.kind === 'link' ? [] : xattrsOf(directory, name, isKeptXattr);
+  const row: Entry['row'] = [...named.entry.row];
+  if (job.keepEdits) {
+    [row[2], row[3], row[4]] = [stat.mode, stat.uid, stat.gid];
+    row[10] = xattrs.flatMap((xattr) => [Buffer.from(xattr.name, 'latin1'), xattr.value]);
+  }
+  let isRewritten = false;
+  try {
+    if (stat.kind === 'file') {
+      setMode(directory, name, 0o600);
+      isRewritten = rewrite(named, directory, stat, contents);
+    }
+    for (const xattr of xattrs) removeXattr(directory, name, xattr.name);
+  } finally {
+    // Also after a failure: a changed time would make the remaining damage look like an edit.
+    dress({ ...named.entry, row }, directory, name);
+  }
+  return isRewritten || (!hadAttributes && hasAttributes(named.entry, directory, statAt(directory, name) ?? stat));
+}
+
+function rewrite(named: Named, directory: number, { size }: FileStat, contents: ContentCheck): boolean {
+  const fd = openForWriting(directory, named.entry.name);
+  try {
+    let isChanged = size !== named.entry.row[7];
+    if (isChanged) ftruncateSync(fd, named.entry.row[7]);
+    for (const { offset, length, bytes } of contents.damagedPieces(named, directory, () => true)) {
+      if (bytes === undefined) punchHole(fd, offset, length);
+      else writeAll(fd, bytes, offset);
+      isChanged = true;
+    }
+    return isChanged;
+  } finally {
+    close(fd);
+  }
+}

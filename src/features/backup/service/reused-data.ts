@@ -1,0 +1,138 @@
+import type { LocalStamp } from '../../../core/backup/start.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { backupOf, type ChunkId, type DataPart, type DataSetId, LAYER_PARTS } from '../../../model/backups.ts';
+import type { RepairOptions, RepairResult } from '../../../ports/data-trees.ts';
+import type { AsideData } from '../../../ports/local-data.ts';
+import type { BackupContext } from './context.ts';
+
+// Data that has been lying on this disk and is taken as equal to a backup is compared with that backup before a replica uses it.
+
+/** A check stays valid for this long, or for twice its duration: from a prefetch to the start that follows it. */
+const VALID_MS = 60_000;
+/** Larger data is not checked when its replica restarts within VALID_MS: that would lengthen every update. */
+const RESTART_CHECK_BYTES = 256 * 1024 * 1024;
+
+/** Why the data is wanted: for a starting replica, for one that is about to come, for a standby, or to scrub a standby. */
+export type Purpose = 'start' | 'soon' | 'run' | 'scrub';
+
+export class ReuseChecks {
+  /** Data that was checked or written moments ago, until a monotonic time. */
+  readonly valid = new Map<DataSetId, { readonly root: ChunkId; readonly until: number }>();
+  /** Since the agent started. */
+  readonly counts = { checked_bytes: 0, repaired_files: 0, unchecked_files: 0, replaced_data_sets: 0 };
+}
+
+interface Restored {
+  readonly set: DataSetId;
+  readonly root: ChunkId;
+  readonly parts: readonly DataPart[];
+}
+
+/** Removes the note of a recent check, and returns its end if it covers `root` now. */
+function takeValidity({ reuse, clock }: BackupContext, set: DataSetId, root: ChunkId | null): number | undefined {
+  const note = reuse.valid.get(set);
+  reuse.valid.delete(set);
+  return note?.root === root && clock.mono() < note.until ? note.until : undefined;
+}
+
+function validUntil({ clock }: BackupContext, begun: number): number {
+  return clock.mono() + Math.max(VALID_MS, 2 * (clock.mono() - begun));
+}
+
+/** To be called after the last backup of a stopped replica. */
+export async function noteStopped(room: BackupContext, set: DataSetId): Promise<void> {
+  const stamp = await room.local.stamp(set);
+  if (stamp?.settled !== true || stamp.root === null) return;
+  const sizeBytes = backupOf(room.peer.state().dataSets.get(set), stamp.root)?.sizeBytes ?? 0;
+  if (sizeBytes > RESTART_CHECK_BYTES)
+    room.reuse.valid.set(set, { root: stamp.root, until: room.clock.mono() + VALID_MS });
+}
+
+/**
+ * Whether the `next` replica may use the local data, after damaged files have been repaired. If not, the stamp says that the data is
+ * incomplete, and the backup must be restored. Data with writes that no backup holds cannot be checked and is accepted.
+ */
+export async function confirmLocalData(
+  room: BackupContext,
+  stamp: LocalStamp | undefined,
+  next: Pick<DesiredReplica, 'taskId' | 'generation'> & { readonly base?: { readonly root: ChunkId } | undefined },
+  purpose: Purpose,
+  signal: AbortSignal,
+): Promise<boolean> {
+  if (purpose === 'run' || stamp?.settled !== true || stamp.root === null || stamp.root !== next.base?.root)
+    return true;
+  const { set, root } = stamp;
+  const isStandby = stamp.partial === true;
+  const steps = stamp.taskId === next.taskId ? next.generation.g - stamp.generation.g : 1;
+  // The same replica restarts, and the members of its group may still be writing.
+  if (!isStandby && steps === 0) return true;
+  const begun = room.clock.mono();
+  let until = takeValidity(room, set, root);
+  if (until === undefined || purpose === 'scrub') {
+    // Where the task ran last, an operator may have edited its files while it was stopped.
+    const keepEdits = !isStandby && steps <= 1;
+    // The engine moves and rewrites the layer of a container that has run.
+    const parts = stamp.parts.filter(({ name }) => isStandby || !(LAYER_PARTS as readonly string[]).includes(name));
+    const { mismatch } = await check(
+      room,
+      { set, root, parts },
+      { keepEdits, background: purpose === 'scrub' },
+      signal,
+    );
+    if (mismatch !== '') {
+      room.reuse.counts.replaced_data_sets++;
+      room.log.error({ set, root, mismatch }, 'local data differs from its backup, which is restored again');
+      // What a replica left may have been changed on purpose: it becomes a branch.
+      if (!isStandby) await room.local.setAside({ ...stamp, settled: false }, stamp.parts);
+      await room.local.write({ ...stamp, partial: true, settled: false });
+      return false;
+    }
+    until = validUntil(room, begun);
+  }
+  if (purpose === 'soon') room.reuse.valid.set(set, { root, until });
+  return true;
+}
+
+/** Runs a restore, and then checks the files that it took from `former`. A standby is checked when it is scrubbed or needed. */
+export async function restoreAndConfirm<T>(
+  room: BackupContext,
+  restored: Restored,
+  former: AsideData | undefined,
+  purpose: Purpose,
+  signal: AbortSignal,
+  restore: () => Promise<T>,
+): Promise<T> {
+  const begun = room.clock.mono();
+  const inherited = takeValidity(room, restored.set, former?.stamp.root ?? null);
+  const result = await restore();
+  // The restore has just made every name, and takes only files whose size and time fit. So no mismatch is left to act on.
+  if (former !== undefined && inherited === undefined && purpose !== 'run')
+    await check(room, restored, { keepEdits: false, background: purpose === 'scrub' }, signal);
+  const until = inherited ?? (purpose === 'soon' ? validUntil(room, begun) : undefined);
+  if (until !== undefined && purpose !== 'start') room.reuse.valid.set(restored.set, { root: restored.root, until });
+  return result;
+}
+
+async function check(
+  { trees, reuse, clock, log }: BackupContext,
+  { set, root, parts }: Restored,
+  options: RepairOptions,
+  signal: AbortSignal,
+): Promise<RepairResult> {
+  const begun = clock.mono();
+  const result = await trees.repair(root, parts, options, signal);
+  const { bytes, repaired, uncheckedFiles } = result;
+  reuse.counts.checked_bytes += bytes;
+  reuse.counts.repaired_files += repaired.length;
+  reuse.counts.unchecked_files += uncheckedFiles;
+  if (repaired.length > 0)
+    log.error(
+      { set, root, files: repaired.length, paths: repaired.slice(0, 5) },
+      'damaged files were repaired from their backup; check this disk',
+    );
+  if (uncheckedFiles > 0)
+    log.warn({ set, root, files: uncheckedFiles }, 'files are used unchecked: they or their chunks cannot be read');
+  const ms = Math.round(clock.mono() - begun);
+  log[options.background ? 'debug' : 'info']({ set, bytes, ms }, 'local data compared with its backup');
+  return result;
+}
