@@ -11,7 +11,7 @@ export interface DataTrees {
   /**
    * Snapshots the parts as they are at one instant: reads while the copy runs, pauses it, reads what changed, resumes it, and only
    * then chunks what was read last. Files that the `previous` snapshot of this machine has unchanged are not read again. All its
-   * chunks are durable here when it resolves. `freeze.resume` is called whatever happens.
+   * chunks, and the files that it was read from, are durable here when it resolves. `freeze.resume` is called whatever happens.
    */
   capture(request: CaptureRequest, signal: AbortSignal): Promise<Capture>;
   /**
@@ -124,6 +124,8 @@ export interface Capture {
   readonly newChunks: number;
   /** The longest pause; 0 when nothing was written meanwhile, so that none was needed. */
   readonly pauseMs: number;
+  /** The snapshot is complete, but the files could not be flushed: after a restart of the machine they may be older than it. */
+  readonly flushError?: string | undefined;
 }
 
 export interface TreeFile {

@@ -3,6 +3,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { Capture, DataPart } from '../../ports/data-trees.ts';
 import { Contents, type Cutter, PACKED_BYTES } from './contents.ts';
+import { changesIn, flushChanges } from './flush-changes.ts';
 import { withHighPriority } from './priority.ts';
 import { IndexWriter, type PartTree } from './index-writer.ts';
 import { loadMemory, type Memory, type Mounts, noMemory, saveMemory } from './scan-cache.ts';
@@ -322,8 +323,10 @@ class CaptureRun {
     this.#paused.store();
     contents.settle();
     const index = new IndexWriter((bytes) => contents.store(bytes), memory.leaves);
+    const changes = this.#parts.map(changesIn);
     const written = index.write(this.#parts);
     chunks.flush();
+    const flushError = written.root === this.#job.previous ? undefined : flushChanges(changes);
     if (this.#hasNews)
       saveMemory(
         this.#job.memoryPath,
@@ -335,7 +338,7 @@ class CaptureRun {
         },
         mounts,
       );
-    return { ...written, newBytes: contents.newBytes, newChunks: contents.newChunks };
+    return { ...written, newBytes: contents.newBytes, newChunks: contents.newChunks, flushError };
   }
 
   close(): void {
