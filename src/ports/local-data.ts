@@ -4,7 +4,7 @@ import type { DataPart } from './data-trees.ts';
 
 /** What this machine remembers of the data on its disk, durable with every call. */
 export interface LocalData {
-  /** Undefined also where somebody removed the data by hand. */
+  /** Undefined also where somebody removed the data by hand, or rolled back the data or the stamp without the other. */
   stamp(set: DataSetId): Promise<LocalStamp | undefined>;
   /** As they were written: whether the data is there still, `stamp` says. */
   stamps(): Promise<readonly LocalStamp[]>;

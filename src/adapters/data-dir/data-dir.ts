@@ -69,7 +69,12 @@ export async function writeWhole(path: string, bytes: Uint8Array): Promise<void>
     await file.close();
   }
   await rename(temporary, path);
-  const directory = await open(join(path, '..'), 'r');
+  await syncDirectory(join(path, '..'));
+}
+
+/** Makes the names in a directory durable. */
+export async function syncDirectory(path: string): Promise<void> {
+  const directory = await open(path, 'r');
   try {
     await directory.sync();
   } finally {

@@ -5,13 +5,18 @@ import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import type { LocalStamp } from '../../core/backup/start.ts';
 import { type ChunkId, type DataSetId, LAYER_PARTS } from '../../model/backups.ts';
+import { sameGeneration } from '../../model/generation.ts';
 import { GenerationSchema, TaskIdSchema } from '../../model/record-schemas.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { AsideData, LocalData } from '../../ports/local-data.ts';
 import type { Log } from '../../ports/log.ts';
-import { readJson, writeWhole } from './data-dir.ts';
+import { readJson, syncDirectory, writeWhole } from './data-dir.ts';
+import { hasMarker, needsMarker, renewMarker } from './volume-markers.ts';
 
 // `data/SET.json`: what is known of a slot's data on this disk. `data/aside/ID.json`: data that was moved out of the way.
+
+/** Version 1 has no `version`, `markers`, `sequence` or `unflushed`. Its readers ignore these fields. */
+const STAMP_VERSION = 2;
 
 const Parts = Type.Array(Type.Object({ name: Type.String(), path: Type.String() }));
 const Stamp = Type.Object({
@@ -25,13 +30,22 @@ const Stamp = Type.Object({
   settled: Type.Boolean(),
   partial: Type.Optional(Type.Literal(true)),
   recorded: Type.Optional(Type.Literal(true)),
+  sequence: Type.Optional(Type.Integer({ minimum: 0 })),
+  unflushed: Type.Optional(Type.Literal(true)),
 });
 const Aside = Type.Object({
   stamp: Stamp,
   parts: Parts,
 });
-/** Which directory each part stood in (`placeOf`); stamps of earlier versions do not say. */
-const Placed = Type.Object({ places: Type.Optional(Type.Array(Type.String())) });
+const Placed = Type.Object({
+  version: Type.Optional(Type.Literal(STAMP_VERSION)),
+  /** Which directory each part stood in (`placeOf`); stamps of earlier versions do not say. */
+  places: Type.Optional(Type.Array(Type.String())),
+  /** The id in each directory's marker (`volume-markers.ts`), by the directory's path. */
+  markers: Type.Optional(Type.Record(Type.String(), Type.String())),
+});
+type StoredStamp = LocalStamp & Static<typeof Placed>;
+const withoutPlaces = ({ version: _v, places: _p, markers: _m, ...stamp }: StoredStamp): LocalStamp => stamp;
 const stampCheck = Compile(Type.Intersect([Stamp, Placed]));
 const asideCheck = Compile(Aside);
 
@@ -42,7 +56,7 @@ export async function openLocalData(dataDir: string, log: Log): Promise<LocalDat
   const stampFile = (set: DataSetId): string => join(dir, `${set}.json`);
   const json = (value: unknown): Uint8Array => new TextEncoder().encode(`${JSON.stringify(value)}\n`);
 
-  async function read(set: DataSetId): Promise<(LocalStamp & Static<typeof Placed>) | undefined> {
+  async function read(set: DataSetId): Promise<StoredStamp | undefined> {
     const value = await readJson(stampFile(set));
     if (value === undefined) return undefined;
     // Read as data that was never here: it will be set aside, not used and not lost.
@@ -53,13 +67,35 @@ export async function openLocalData(dataDir: string, log: Log): Promise<LocalDat
   async function stamp(set: DataSetId): Promise<LocalStamp | undefined> {
     const found = await read(set);
     if (found === undefined) return undefined;
-    const { places = [], ...known } = found;
-    for (const [i, part] of known.parts.entries())
+    const { places = [], markers = {} } = found;
+    for (const [i, part] of found.parts.entries())
       if (await wasTaken(part, places[i])) {
         log.warn({ set, ...part }, 'data that was on this disk was removed by hand; its backup is used');
         return undefined;
       }
-    return known;
+    for (const [path, id] of Object.entries(markers))
+      if (!(await hasMarker(path, id))) {
+        log.warn({ set, path }, 'a volume or the data directory was replaced or rolled back; the backup is used');
+        return undefined;
+      }
+    return withoutPlaces(found);
+  }
+
+  /** A directory whose marker cannot be written gets none, because a full disk must not prevent its backup. */
+  async function markersFor(next: LocalStamp): Promise<Record<string, string>> {
+    const before = await read(next.set);
+    const isSame = before?.root === next.root && sameGeneration(before.generation, next.generation);
+    const markers: Record<string, string> = {};
+    for (const path of new Set(next.parts.map(directoryOf))) {
+      const id = before?.markers?.[path];
+      try {
+        if (isSame && id !== undefined && (await hasMarker(path, id))) markers[path] = id;
+        else if (await needsMarker(path, dataDir)) markers[path] = await renewMarker(path, id);
+      } catch (error) {
+        log.debug({ set: next.set, path, error: String(error) }, 'the marker of a volume could not be written');
+      }
+    }
+    return markers;
   }
 
   const files = async (from: string): Promise<string[]> =>
@@ -69,11 +105,11 @@ export async function openLocalData(dataDir: string, log: Log): Promise<LocalDat
     stamp,
     stamps: async () => {
       const found = await Promise.all((await files(dir)).map((name) => read(name.slice(0, -5) as DataSetId)));
-      return found.filter((s) => s !== undefined).map(({ places: _, ...known }) => known);
+      return found.filter((s) => s !== undefined).map(withoutPlaces);
     },
     write: async (s) => {
       const places = await Promise.all(s.parts.map(placeOf));
-      await writeWhole(stampFile(s.set), json({ ...s, places }));
+      await writeWhole(stampFile(s.set), json({ ...s, version: STAMP_VERSION, places, markers: await markersFor(s) }));
     },
     forget: (set) => rm(stampFile(set), { force: true }),
     setAside: async (of, parts) => {
@@ -109,13 +145,13 @@ export async function openLocalData(dataDir: string, log: Log): Promise<LocalDat
   };
 }
 
-/**
- * Tells the directory that a part stands in from every other that ever had its path; empty: there is none. The parts of a container's layer
- * come and go, in a directory that stays.
- */
-async function placeOf({ name, path }: DataPart): Promise<string> {
-  const stays = (LAYER_PARTS as readonly string[]).includes(name) ? dirname(path) : path;
-  const found = await stat(stays, { bigint: true }).catch(() => undefined);
+/** The parts of a container's layer come and go, in a directory that stays. */
+const directoryOf = ({ name, path }: DataPart): string =>
+  (LAYER_PARTS as readonly string[]).includes(name) ? dirname(path) : path;
+
+/** Tells the directory that a part stands in from every other that ever had its path; empty: there is none. */
+async function placeOf(part: DataPart): Promise<string> {
+  const found = await stat(directoryOf(part), { bigint: true }).catch(() => undefined);
   return found === undefined ? '' : `${found.ino}.${found.birthtimeNs}`;
 }
 
@@ -141,4 +177,5 @@ async function moveContents(from: string, to: string): Promise<void> {
   await mkdir(from);
   await chmod(from, mode & 0o7777);
   if (process.getuid?.() === 0) await chown(from, uid, gid);
+  await syncDirectory(dirname(from));
 }

@@ -1,5 +1,7 @@
 import {
+  type BackupRecord,
   backupOf,
+  baseOf,
   type ChunkId,
   type DataPart,
   type DataSetId,
@@ -8,6 +10,7 @@ import {
 } from '../../model/backups.ts';
 import { compareGeneration, type Generation, sameGeneration } from '../../model/generation.ts';
 import type { TaskId } from '../../model/ids.ts';
+import type { SlotRecord } from '../../model/records.ts';
 import type { DesiredReplica } from '../reconcile/types.ts';
 
 /** What a machine remembers of a data set that lies on its disk, and where it came from. */
@@ -36,6 +39,41 @@ export interface LocalStamp extends DataStamp {
   readonly parts: readonly DataPart[];
   /** The cluster has had a record of this data: when that is gone, it was removed by order. */
   readonly recorded?: true;
+  /** The highest sequence number that a snapshot of this data can have been recorded under in this generation. Absent: 0. */
+  readonly sequence?: number;
+  /** The disk failed to store data that a snapshot holds. Only a restore clears it. */
+  readonly unflushed?: true;
+}
+
+type SlotGenerations = Pick<SlotRecord, 'generation' | 'grewFrom'>;
+
+/** Whether the replica of that generation took the backup. An adopted replica records its backups under the slot's generation. */
+const wasTakenBy = (backup: BackupRecord, generation: Generation, slot: SlotGenerations | undefined): boolean =>
+  backup.chosen === undefined &&
+  (sameGeneration(backup.generation, generation) ||
+    (slot?.grewFrom !== undefined &&
+      sameGeneration(slot.grewFrom, generation) &&
+      sameGeneration(backup.generation, slot.generation)));
+
+/**
+ * Whether the stamp's own replica recorded a backup that the stamp does not know. A stamp is on disk before its snapshot is proposed,
+ * so the disk was restored to an earlier state. Records that lag behind the stamp never make this true.
+ */
+export const isRolledBack = (stamp: LocalStamp, newest: BackupRecord, slot: SlotGenerations | undefined): boolean =>
+  stamp.partial !== true &&
+  wasTakenBy(newest, stamp.generation, slot) &&
+  newest.root !== stamp.root &&
+  newest.root !== stamp.parent &&
+  newest.sequence > (stamp.sequence ?? 0);
+
+/** A replica that restarts needs its own newest backup if its data is gone, not the one that it was assigned with. */
+export function withNewestBase(
+  replica: DesiredReplica,
+  newest: BackupRecord | undefined,
+  slot: SlotGenerations | undefined,
+): DesiredReplica {
+  const isOwn = newest !== undefined && wasTakenBy(newest, replica.generation, slot);
+  return isOwn ? { ...replica, base: baseOf(newest) } : replica;
 }
 
 /**

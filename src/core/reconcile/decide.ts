@@ -223,6 +223,9 @@ export function waitsFor(room: ReconcileState, c: Replica): string {
   if (room.released.has(c.keyText)) return 'this machine released its lease; waits for the master to assign it again';
   if (room.slotBusy(c)) return 'waits until an older replica of this slot has stopped';
   if (c.exclusive === true && !room.leaseValid(c)) return 'waits for its lease from the master';
+  // Records from a rolled-back disk lack the newest backups, so outdated local data would seem to be the newest.
+  if (c.exclusive === true && c.spec?.backup !== undefined && !room.wasCurrent)
+    return "waits until this machine has the cluster's current records";
   return waitsForGroup(room, c);
 }
 

@@ -44,6 +44,8 @@ export class ReconcileState {
   now = monoMs(0);
   wall = 0 as WallMs;
   current = false;
+  /** The records have been current at least once since this agent started. */
+  wasCurrent = false;
   startsOut = 0;
   factsDirty = false;
   effects: ReconcileEffect[] = [];

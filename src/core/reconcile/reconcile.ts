@@ -228,6 +228,7 @@ function onDesired(room: ReconcileState, event: Extract<ReconcileEvent, { type: 
   }
   if (current && !room.current) for (const c of room.copies.values()) room.touch(c);
   room.current = current;
+  room.wasCurrent ||= current;
   if (first) for (const kind of room.runtimes.keys()) if (room.runtimeUp(kind)) disinherit(room, kind);
 }
 

@@ -29,6 +29,9 @@ import type { ClusterState } from './types.ts';
 // Backups and branches of the slots' data. One rule carries the rest: a living slot's generation is never below that of its
 // newest backup, so what a copy of the current generation writes can always follow.
 
+/** First records version that explains a branch of data with no known generation. */
+const KNOWS_UNKNOWN_DATA = 9;
+
 type Of<T extends Command['type']> = Extract<Command, { type: T }>;
 /** What becomes of a backup: the newest, a branch with its reason, or nothing. */
 type Standing = { readonly newest: BackupRecord } | { readonly branch: string } | { readonly refusal: Refusal };
@@ -128,6 +131,8 @@ function standingOf(
 ): Standing {
   const { name, backup: policy } = task.spec;
   if (policy === undefined) return { refusal: refused('refused', `task ${name} has no backup (any more)`) };
+  if (backup.generation.epoch === 0 && clusterSupports(state, KNOWS_UNKNOWN_DATA))
+    return { branch: 'found on a disk that was rolled back, replaced or failing, or in a volume that no backup had' };
   // Where recoveries met, the same generation was given in an epoch that was left, too.
   const { epochId } = backup;
   if (epochId !== undefined && epochId !== epochIdOf(state.cluster, backup.generation.epoch))

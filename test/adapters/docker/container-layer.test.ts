@@ -123,7 +123,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
     const parts = await here.dataParts(copy, SIGNAL());
     expect((await start(here, copy)).slice(0, 8)).toEqual([...FILES, 'old', 'more', '1']);
     const writer = { copyId: formatReplicaId(copy), runtime: here, policy };
-    const { root } = await takeSnapshot({ trees, local }, stampOf(copy, parts), writer, SIGNAL());
+    const { root } = (await takeSnapshot({ trees, local }, stampOf(copy, parts), writer, 1, SIGNAL())).taken;
     const files = (await all(trees.list(root, never))).flat().map((f) => f.path);
     expect(files).toEqual(expect.arrayContaining(['volume/data/n', 'layer/n', 'layer/gone', 'layer/kept/changed']));
     // Neither what is the image's, nor what is mounted.

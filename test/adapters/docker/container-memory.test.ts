@@ -119,7 +119,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
         lacks: (why: string) => void lacking.push(why),
       };
       const local = { write: async () => {} } as unknown as LocalData;
-      const { root } = await takeSnapshot({ trees, local }, stamp, writer, SIGNAL());
+      const { root } = (await takeSnapshot({ trees, local }, stamp, writer, 1, SIGNAL())).taken;
       expect(lacking).toEqual([]);
       const saved = Number(Buffer.concat(await all(trees.read(root, 'layer/count', never))).toString());
       await says(here, copy, saved + 20);

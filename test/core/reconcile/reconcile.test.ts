@@ -27,6 +27,17 @@ describe('starting', () => {
     expect(b.fact()).toMatchObject({ state: 'running', error: '', handle: 'pid:1' });
   });
 
+  test('an exclusive replica with data waits until the records have been current', () => {
+    const b = bench();
+    const backup = { everyMs: 10_000, copies: 2, keep: 5, before: [], after: [] };
+    const replicas = [wanted(1, { ...stop, backup })];
+    b.listing([]);
+    b.lease(1, 4000);
+    expect(b.desired(replicas, false)).toEqual([]);
+    expect(b.fact()?.error).toContain('current records');
+    expect(b.desired(replicas, true)).toEqual(['start t.0.1.1.1']);
+  });
+
   test('how it began otherwise than was asked is told while it runs', () => {
     const b = bench();
     b.listing([]);

@@ -34,15 +34,18 @@ export async function backUp(
   const begunAt = clock.mono();
   const group = partsOfDataSet(set).taskName;
   if (writer === undefined) await groupWriters(room).untilStopped(group, signal);
-  const taken = await (writer === undefined
-    ? takeSnapshot(room, heard(), undefined, signal)
+  const generation = writer?.generation ?? found.generation;
+  const sequence = nextSequence(room, found, generation);
+  const { taken, stamp: written } = await (writer === undefined
+    ? takeSnapshot(room, heard(), undefined, sequence, signal)
     : groupWriters(room).snapshot(group, signal, (members) =>
-        takeSnapshot(room, heard(), { ...writer, members }, signal),
+        takeSnapshot(room, heard(), { ...writer, members }, sequence, signal),
       ));
   const takenAt = clock.mono();
+  if (taken.flushError !== undefined)
+    log.error({ set, error: taken.flushError }, 'the disk cannot store this data; the next start uses the backup');
   const settled = writer === undefined;
-  const remember = (): Promise<void> =>
-    room.local.write({ ...stamp, root: taken.root, parent: taken.root, settled, recorded: true });
+  const remember = (): Promise<void> => room.local.write({ ...written, parent: taken.root, recorded: true });
   const stamp = heard();
   const before = newestBackup(peer.state().dataSets.get(set));
   if (before?.root === taken.root) {
@@ -52,8 +55,7 @@ export async function backUp(
   const copies = writer?.policy.copies ?? peer.state().tasks.get(stamp.taskId)?.spec.backup?.copies ?? DEFAULT_COPIES;
   const holders = await replicateSnapshot(room, set, taken.root, copies, signal);
   const spreadAt = clock.mono();
-  const generation = writer?.generation ?? stamp.generation;
-  const backup = numbered(room, heard(), { ...taken, generation, holders, at });
+  const backup = recordOf(room, heard(), { ...taken, generation, sequence, holders, at });
   room.unconfirmed.set(set, backup);
   const recorded = commit(room, `the backup of ${set}`, entryOf(backup));
   // A master that dies now never answers, and somebody may wait for data that no copy uses. That of a running copy is waited for: its
@@ -61,24 +63,27 @@ export async function backUp(
   await (settled ? unlessAborted(recorded, signal) : recorded);
   if (backupOf(peer.state().dataSets.get(set), backup.root) !== undefined) room.unconfirmed.delete(set);
   const took = { snapshotMs: takenAt - begunAt, spreadMs: spreadAt - takenAt, recordMs: clock.mono() - spreadAt };
-  const { sizeBytes, newBytes, sequence } = backup;
+  const { sizeBytes, newBytes } = backup;
   log.debug({ set, sequence, sizeBytes, newBytes, ...took }, 'backup recorded');
   await remember();
   return backup;
 }
 
-function numbered(
-  { peer, unconfirmed }: BackupContext,
-  { set, parent, epochId }: LocalStamp,
-  taken: Omit<TakenBackup, 'sequence' | 'parent' | 'source'>,
-): TakenBackup {
-  const newest = newestBackup(peer.state().dataSets.get(set));
-  const { root, generation, files, sizeBytes, newBytes, holders, at } = taken;
+function nextSequence({ peer, unconfirmed }: BackupContext, stamp: LocalStamp, generation: Generation): number {
+  const newest = newestBackup(peer.state().dataSets.get(stamp.set));
   // With the number of a proposal that is committed late, this backup would become a branch and the older data the newest.
-  const earlier = [newest, unconfirmed.get(set)].map((one) =>
+  const earlier = [newest, unconfirmed.get(stamp.set)].map((one) =>
     one !== undefined && sameGeneration(one.generation, generation) ? one.sequence : 0,
   );
-  const sequence = Math.max(...earlier) + 1;
+  return Math.max(stamp.sequence ?? 0, ...earlier) + 1;
+}
+
+function recordOf(
+  { peer }: BackupContext,
+  { parent, epochId }: LocalStamp,
+  taken: Omit<TakenBackup, 'parent' | 'source'>,
+): TakenBackup {
+  const { root, generation, sequence, files, sizeBytes, newBytes, holders, at } = taken;
   return {
     root,
     generation,

@@ -1,9 +1,9 @@
 import { owedAfter } from '../../../core/backup/hand-over.ts';
-import type { LocalStamp } from '../../../core/backup/start.ts';
+import { type LocalStamp, withNewestBase } from '../../../core/backup/start.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica } from '../../../core/reconcile/types.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
-import { type BackupRecord, type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { formatGeneration, sameGeneration } from '../../../model/generation.ts';
 import type { MonoMs } from '../../../model/ids.ts';
@@ -273,9 +273,12 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
   }
 
   return {
-    beforeStart: async (copy, runtime, signal, tell) => {
-      if (copy.spec.backup === undefined) return;
-      const set = dataSetOf(copy.spec.name, copy.slot);
+    beforeStart: async (assigned, runtime, signal, tell) => {
+      if (assigned.spec.backup === undefined) return;
+      const set = dataSetOf(assigned.spec.name, assigned.slot);
+      const { dataSets, tasks } = peer.state();
+      const slot = tasks.get(assigned.taskId)?.slots[assigned.slot];
+      const copy = withNewestBase(assigned, newestBackup(dataSets.get(set)), slot);
       const root = copy.base?.root;
       const layOut = (s: AbortSignal) =>
         withRefetch(room, root, s, () => restoreData(room, copy, runtime, s, tell), tell);

@@ -8,6 +8,7 @@ import { isExclusive } from '../../../model/task-spec.ts';
 import { backUp, commit } from './back-up.ts';
 import { isInUse } from './orphaned-data.ts';
 import type { BackupContext } from './context.ts';
+import { trustedStamp } from './trusted-stamp.ts';
 
 // The end of a planned move on the machine that is left. The rule is in `core/backup/hand-over.ts`.
 
@@ -22,7 +23,7 @@ export async function handOver(room: BackupContext, { set, task, slot }: OwedSlo
     const reason = 'all its writes are backed up';
     return { type: 'slot.release', by: peer.self, at: clock.wall(), ...key, reason, ...(backup && { backup }) };
   };
-  const stamp = await room.local.stamp(set);
+  const stamp = await trustedStamp(room, set, 'save');
   if (stamp !== undefined && isToHandOver(peer.state(), task, slot, stamp)) {
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
     await backUp(room, { ...stamp, taskId: task.id, generation, epochId }, undefined, signal, release);

@@ -1,12 +1,13 @@
 import { isSaved, type LocalStamp } from '../../../core/backup/start.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import { ownerOf } from '../../../core/state/state.ts';
-import { newestBackup, partsOfDataSet } from '../../../model/backups.ts';
+import { type DataSetId, newestBackup, partsOfDataSet } from '../../../model/backups.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
 import { backUp } from './back-up.ts';
 import type { BackupContext } from './context.ts';
 import { isStandby } from './standby-policy.ts';
+import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 
 // Data that stands on this machine though no copy of its slot does: written after the last backup by a copy that was killed or
 // lost, or set aside for a newer one. It is backed up, so that it becomes the newest backup or a branch, and then makes room.
@@ -19,8 +20,8 @@ export async function reconcileOrphanedData(room: BackupContext, signal: AbortSi
     if (isInUse(room, stamp)) continue;
     await locks
       .run(stamp.set, signal, async (s) => {
-        const now = await local.stamp(stamp.set);
-        if (now === undefined) await local.forget(stamp.set);
+        const now = await trustedStamp(room, stamp.set);
+        if (now === undefined) await giveUpStamp(room, stamp.set);
         else if (!isInUse(room, now)) await tend(room, now, s);
       })
       .catch((error: unknown) =>
@@ -47,6 +48,15 @@ export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' |
   return peer
     .copies()
     .some((c) => c.taskId === stamp.taskId && c.slot === slot && c.state !== 'finished' && c.state !== 'failed');
+}
+
+/** What the directories of a stamp that cannot be trusted still hold becomes a branch, unless it is the only data there is. */
+async function giveUpStamp(room: BackupContext, set: DataSetId): Promise<void> {
+  const stamp = (await room.local.stamps()).find((one) => one.set === set);
+  if (stamp !== undefined && isInUse(room, stamp)) return;
+  if (stamp !== undefined && newestBackup(room.peer.state().dataSets.get(set)) !== undefined)
+    await room.local.setAside({ ...unknownStamp(set, stamp.taskId, stamp.parts), recorded: true }, stamp.parts);
+  await room.local.forget(set);
 }
 
 async function tend(room: BackupContext, stamp: LocalStamp, signal: AbortSignal): Promise<void> {

@@ -14,7 +14,6 @@ import {
 } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { formatBytes } from '../../../model/human-units.ts';
-import type { TaskId } from '../../../model/ids.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import {
@@ -30,6 +29,7 @@ import { withRefetch } from './refetch-damaged.ts';
 import { confirmLocalData, type Purpose, restoreAndConfirm } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
 import { fetchSnapshot } from './scratch.ts';
+import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 
 // A copy's data, laid out as it should be before the copy starts.
 
@@ -39,8 +39,6 @@ const TELL_MS = 5_000;
 const MUCH_BYTES = 1024 ** 3;
 /** Fetched, before what comes is laid out while the rest is on its way: that takes threads of its own. */
 const ALONGSIDE_BYTES = 64 * 1024 * 1024;
-/** Of data that nothing is remembered of: older than whatever the records know. */
-const UNKNOWN = { epoch: 0, g: 0 } as const;
 
 /** What a replica starts from. `resumed`: the data that it had itself before a restart; `local`: other data of this machine that is in no backup. */
 export type RestoreOutcome = 'backup' | 'local' | 'empty' | 'resumed';
@@ -66,7 +64,7 @@ async function prepareData(
   const { local } = room;
   const set = dataSetOf(copy.spec.name, copy.slot);
   const { taskId, generation, base } = copy;
-  const found = await local.stamp(set);
+  const found = await trustedStamp(room, set);
   const isRemoved = found !== undefined && wasRemoved(room, found);
   if (isRemoved) await removeData(room, found);
   const stamp = isRemoved ? undefined : found;
@@ -74,18 +72,19 @@ async function prepareData(
   const recorded = base !== undefined || stamp?.recorded === true ? { recorded: true as const } : {};
   const epochId = epochIdOf(room.peer.state().cluster, generation.epoch);
   const next = { set, taskId, parts, generation, epochId, settled: false, ...recorded };
-  const parent = stamp !== undefined && isSameCopy(copy, epochId, stamp) ? stamp.parent : (base?.root ?? null);
+  const isResumed = stamp !== undefined && stamp.partial !== true && isSameCopy(copy, epochId, stamp);
+  const history = isResumed ? { parent: stamp.parent, sequence: stamp.sequence ?? 0 } : { parent: base?.root ?? null };
   const goesOn = stamp === undefined ? base === undefined : goesOnHere(copy, epochId, stamp);
   const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
   if (goesOn && !isElsewhere && (await confirmLocalData(room, stamp, copy, 'start', signal))) {
     const kept = partsToBackUp(room, copy, withRemovedVolumes(room, stamp, parts));
-    await local.write({ ...next, parts: kept, root: stamp?.root ?? null, parent });
+    await local.write({ ...next, parts: kept, root: stamp?.root ?? null, ...history });
     if (stamp === undefined) return 'empty';
-    if (stamp.settled && stamp.root === base?.root) return 'backup';
-    return isSameCopy(copy, epochId, stamp) ? 'resumed' : 'local';
+    if (isResumed) return 'resumed';
+    return stamp.settled && stamp.root === base?.root ? 'backup' : 'local';
   }
   if (base !== undefined) room.trees.standBy().catch(() => {}); // whatever hinders them is said when they are needed
-  const former = await makeRoom(room, set, taskId, parts);
+  const former = await makeRoom(room, stamp, unknownStamp(set, taskId, parts));
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
     const restored = await restoreAndConfirm(room, { set, root: base.root, parts }, former, 'start', signal, () =>
@@ -137,7 +136,7 @@ export async function prefetchData(
       throw new TaskOrgError('not_found', `there is no backup of ${set} that a task has now`);
     const { task, slot } = owner;
     const runtime = room.runtime(task.spec.runtime);
-    const stamp = await local.stamp(set);
+    const stamp = await trustedStamp(room, set);
     const { id: taskId, specVersion, spec } = task;
     const next = nextGeneration(peer.state(), slot);
     const nextEpoch = epochIdOf(peer.state().cluster, next.epoch);
@@ -145,7 +144,8 @@ export async function prefetchData(
     const successor = { taskId, generation: next, base: baseOf(backup) };
     const goesOn = stamp !== undefined && goesOnHere(successor, nextEpoch, stamp);
     if (goesOn && (await confirmLocalData(room, stamp, successor, turn, signal))) return;
-    if (runtime === undefined || (stamp !== undefined && stamp.partial !== true && isInUse(room, stamp)))
+    const written = stamp ?? (await local.stamps()).find((one) => one.set === set);
+    if (runtime === undefined || (written !== undefined && written.partial !== true && isInUse(room, written)))
       throw new TaskOrgError('refused', `this machine cannot take ${set} now`);
     const copy = { taskId, slot: slot.slot, generation: next, specVersion, spec, exclusive: false };
     const parts = await partsOf(room, runtime, copy, { stamp, root: backup.root }, signal);
@@ -162,7 +162,7 @@ export async function prefetchData(
       settled: false,
       partial: true,
     };
-    const former = await makeRoom(room, set, taskId, parts);
+    const former = await makeRoom(room, stamp, unknownStamp(set, taskId, parts));
     await local.write({ ...ahead, recorded: true });
     const restored = await restoreAndConfirm(room, { set, root, parts }, former, turn, signal, () =>
       restoreBase(room, set, backup, parts, former, signal),
@@ -189,13 +189,12 @@ export async function prefetchData(
  */
 async function makeRoom(
   room: BackupContext,
-  set: DataSetId,
-  taskId: TaskId,
-  parts: readonly DataPart[],
+  stamp: LocalStamp | undefined,
+  unknown: LocalStamp,
 ): Promise<AsideData | undefined> {
   const { local, log } = room;
-  const unknown = { set, taskId, parts, generation: UNKNOWN, epochId: '', root: null, parent: null, settled: false };
-  const of: LocalStamp = (await local.stamp(set)) ?? unknown;
+  const { set, parts } = unknown;
+  const of = stamp ?? unknown;
   const { tracked, untracked } = splitByStamp(of, parts);
   if (untracked.length > 0 && (await local.setAside(unknown, untracked)) !== undefined)
     log.warn({ set }, 'volumes that are in no backup are set aside as a branch');

@@ -27,13 +27,14 @@ export interface Writer {
   readonly lacks?: Remembering['lacks'];
 }
 
-/** Remembers the snapshot in the stamp. Without a writer the data is settled by it. */
+/** Remembers the snapshot in the stamp. Without a writer the data is settled by it. `sequence`: its number, should it be recorded. */
 export async function takeSnapshot(
   deps: { readonly trees: DataTrees; readonly local: LocalData },
   stamp: LocalStamp,
   writer: Writer | undefined,
+  sequence: number,
   signal: AbortSignal,
-): Promise<Capture> {
+): Promise<{ readonly taken: Capture; readonly stamp: LocalStamp }> {
   const { set, root: previous } = stamp;
   const parts = await Promise.all(stamp.parts.map(whereItIs));
   let taken: Capture;
@@ -56,8 +57,15 @@ export async function takeSnapshot(
       await runHook(writer, 'after', policy.after, AbortSignal.timeout(HOOK_TIMEOUT_MS));
     }
   }
-  await deps.local.write({ ...stamp, root: taken.root, settled: writer === undefined });
-  return taken;
+  const written: LocalStamp = {
+    ...stamp,
+    root: taken.root,
+    settled: writer === undefined,
+    ...(taken.root === previous ? {} : { sequence }),
+    ...(taken.flushError === undefined ? {} : { unflushed: true }),
+  };
+  await deps.local.write(written);
+  return { taken, stamp: written };
 }
 
 /** A container has its layer itself while it is there: a link leads to it. */
