@@ -194,7 +194,8 @@ async function makeRoom(
 ): Promise<AsideData | undefined> {
   const { local, log } = room;
   const { set, parts } = unknown;
-  const of = stamp ?? unknown;
+  // Read again, because a failed comparison with the backup changes it.
+  const of = (stamp && (await local.stamp(set))) ?? unknown;
   const { tracked, untracked } = splitByStamp(of, parts);
   if (untracked.length > 0 && (await local.setAside(unknown, untracked)) !== undefined)
     log.warn({ set }, 'volumes that are in no backup are set aside as a branch');
