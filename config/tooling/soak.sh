@@ -1,12 +1,34 @@
 #!/usr/bin/env bash
-# `npm run soak`: every test including the slow ones, then long simulations. With arguments, only the matching test files.
+# `npm run soak`: every test including the slow ones, and long simulations. With arguments, only the matching test files.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+export PATH="$PWD/node_modules/.bin:$PATH"
 
-failed=0
-TASKORG_TEST_SOAK=1 npm test -- "$@" || failed=1
+logs=$(mktemp -d)
+trap 'jobs -pr | xargs -r kill; rm -rf "$logs"' EXIT
+declare -A simulations=()
+failed=()
+
+# At the lowest priority beside the tests, most of which wait for timeouts and leave the processors idle.
+simulate() {
+  nice -n 19 node dist/simulate.js --workers 1 "${@:2}" >"$logs/$1" 2>&1 &
+  simulations[$1]=$!
+}
+
+npm run -s build
 if [ $# -eq 0 ]; then
-  npm run simulate -- --hours 15 --min-seeds 30 --machines mixed || failed=1
-  npm run simulate -- --chunks || failed=1
+  simulate cluster --hours 15 --min-seeds 30 --machines mixed
+  simulate chunk --chunks
 fi
-exit "$failed"
+
+TASKORG_TEST_SOAK=1 vitest run --config config/tooling/vitest.config.ts \
+  --reporter default --reporter ./config/tooling/progress-reporter.ts "$@" || failed+=(tests)
+
+for name in "${!simulations[@]}"; do
+  printf '\n== %s simulation\n' "$name"
+  wait "${simulations[$name]}" || failed+=("$name-simulation")
+  cat "$logs/$name"
+done
+
+printf '\nThe soak took %d min %d s. Failed: %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "${failed[*]:-nothing}"
+[ ${#failed[@]} -eq 0 ]

@@ -12,8 +12,13 @@ const MACHINES = ['adapters/docker', 'adapters/host', 'boot', 'campaign', 'contr
   (room) => `test/${room}/**/*.test.ts`,
 );
 
-/** Long runs: only with TASKORG_TEST_SOAK=1. */
+/** Long runs, only with TASKORG_TEST_SOAK=1. Most wait for lab hosts, so two run at a time; each lab needs its own prefix. */
 const SOAK = ['test/soak/**/*.test.ts'];
+
+/** These need an idle machine, assert latencies, or start an engine outside a lab: they run one at a time. */
+const SOAK_ALONE = ['test/soak/{chains,code-containers,container-options,detection,flood,rollout}.test.ts'];
+
+const inSoak = (files: string[]): string[] => (process.env.TASKORG_TEST_SOAK === '1' ? files : []);
 
 // Workers, peers and commands share compiled code; otherwise each new peer compiles the whole agent again.
 process.env.NODE_COMPILE_CACHE ??= new URL('../../node_modules/.cache/compiled', import.meta.url).pathname;
@@ -27,7 +32,9 @@ export default defineConfig({
     pool: 'forks',
     reporters: ['default'],
     // typebox is hundreds of small modules; bundled, each test file starts about half a second sooner.
-    deps: { optimizer: { ssr: { enabled: true, include: ['typebox', 'typebox/compile', 'typebox/format', 'typebox/value'] } } },
+    deps: {
+      optimizer: { ssr: { enabled: true, include: ['typebox', 'typebox/compile', 'typebox/format', 'typebox/value'] } },
+    },
     projects: [
       {
         extends: true,
@@ -55,12 +62,16 @@ export default defineConfig({
       },
       {
         extends: true,
+        test: { name: 'soak', include: inSoak(SOAK), exclude: SOAK_ALONE, maxWorkers: 2, sequence: { groupOrder: 2 } },
+      },
+      {
+        extends: true,
         test: {
           name: 'machines',
-          include: process.env.TASKORG_TEST_SOAK === '1' ? [...MACHINES, ...SOAK] : MACHINES,
+          include: [...MACHINES, ...inSoak(SOAK_ALONE)],
           exclude: CLUSTERS,
           fileParallelism: false,
-          sequence: { groupOrder: 2 },
+          sequence: { groupOrder: 3 },
         },
       },
     ],
