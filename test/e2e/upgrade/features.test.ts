@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { EndpointView } from '../../../src/features/access/model.ts';
@@ -45,11 +46,16 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
   const rowsFile = async (of: TestCluster) => join(of.dataDir(await holder(of)), 'volumes/db.0/data/rows');
   const versionAt = async (node: number) => (await cluster.cluster(node)).version.current;
 
-  async function upgrade(node: number): Promise<void> {
+  /** A master hands over when it stops, so that peer is a follower afterwards. */
+  async function restart(node: number): Promise<void> {
     await cluster.stop(node);
-    cluster.extras.set(node, { env });
     await cluster.restart(node);
     await cluster.fleet.untilAlive(3);
+  }
+
+  async function upgrade(node: number): Promise<void> {
+    cluster.extras.set(node, { env });
+    await restart(node);
   }
 
   /** A stack whose service prints its secret and its encrypted environment. */
@@ -106,10 +112,14 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     expect(await new TaskOrgClient({ hosts, token }).whoami()).toMatchObject({ name: 'reader', role: 'viewer' });
   }
 
-  function expectNoPeerComplained(): void {
+  /** A peer halts at an entry that it cannot read, but only counts such a message. */
+  async function expectNoPeerComplained(): Promise<void> {
     for (const node of NODES) {
       expect(cluster.peer(node).child.exitCode).toBeNull();
       expect(cluster.peer(node).text).not.toMatch(/upgrade this peer|command not proposed/);
+      const metrics = await text(await client(node).stream('GET', '/metrics'));
+      expect(metrics).toContain('taskorg_rejected_input');
+      expect(metrics.match(/^taskorg_rejected_input.*/gm)).toBeNull();
     }
   }
 
@@ -140,25 +150,28 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     expect(JSON.parse(exported)).toMatchObject({ problems: [] });
   });
 
-  test('all of it works with one peer upgraded, through either release', async () => {
+  test('all of it works with one peer upgraded, under a master of the release', async () => {
     await upgrade(1);
+    await eventually(async () => expect((await cluster.cluster(1)).masterName).toMatch(/node[23]/));
     for (const node of [1, 3]) await useEverything(node);
     expect(await versionAt(1)).toBe(RELEASES['0.2.0']);
-    expectNoPeerComplained();
+    await expectNoPeerComplained();
   });
 
-  test('all of it works with one peer left', async () => {
+  test('all of it works with one peer left, under an upgraded master', async () => {
     await upgrade(2);
+    await restart(3);
+    await eventually(async () => expect((await cluster.cluster(3)).masterName).toMatch(/node[12]/));
     await useEverything(2);
     expect((await cluster.cluster(2)).version).toMatchObject({ current: RELEASES['0.2.0'], waitingFor: ['node3'] });
-    expectNoPeerComplained();
+    await expectNoPeerComplained();
   });
 
   test('the version rises with the last peer, and all of it still works', async () => {
     await upgrade(3);
     for (const node of NODES) await eventually(async () => expect(await versionAt(node)).toBe(RECORDS_VERSION));
     await useEverything(3);
-    expectNoPeerComplained();
+    await expectNoPeerComplained();
   });
 
   test('a backup that the release took restores', async () => {

@@ -5,6 +5,7 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { RECORDS_VERSION } from '../../../src/model/wire.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
+import type { BackupView } from '../../../src/services/api/schemas-data.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { releaseDist } from '../../fixtures/releases.ts';
@@ -19,6 +20,7 @@ const env = { TASKORG_IMAGES_REGISTRY: undefined, TASKORG_TEST_SOAK: undefined }
 
 describe.skipIf(lacks('release'))('an upgrade from 0.1.0', { timeout: 120_000 }, () => {
   let cluster: TestCluster;
+  let releasedBackup: string;
   beforeAll(async () => {
     cluster = new TestCluster();
     for (const node of [1, 2, 3, 4]) cluster.extras.set(node, { programs: released, env });
@@ -36,8 +38,10 @@ describe.skipIf(lacks('release'))('an upgrade from 0.1.0', { timeout: 120_000 },
       ])
     ).stdout;
   const exportArgs = () => [join(cluster.dir, 'export'), '--key-file', join(cluster.dir, 'key')];
-  const holder = async (of: TestCluster, at = 1) => Number((await of.untilRunning(at, 'db')).slots[0]?.node?.slice(4));
-  const rowsFile = async (of: TestCluster, at = 1) => join(of.dataDir(await holder(of, at)), 'volumes/db.0/data/rows');
+  const rowsFile = async (of: TestCluster, task = 'db') => {
+    const holder = Number((await of.untilRunning(1, task)).slots[0]?.node?.slice(4));
+    return join(of.dataDir(holder), `volumes/${task}.0/data/rows`);
+  };
   const upgrade = async (node: number) => {
     await cluster.stop(node);
     cluster.extras.delete(node);
@@ -49,8 +53,14 @@ describe.skipIf(lacks('release'))('an upgrade from 0.1.0', { timeout: 120_000 },
   test('the release runs a task with data and exports it', async () => {
     await cluster.fleet.submit(sleeper('db', withData));
     writeFileSync(await rowsFile(cluster), 'written before the upgrade');
+    // A task of its own, so that no later backup displaces this one.
+    await cluster.fleet.submit(sleeper('archive', { ...withData, backup: { every: '1h', copies: 2 } }));
+    writeFileSync(await rowsFile(cluster, 'archive'), 'backed up by 0.1.0');
+    await releasedCli(1, 'backup', 'now', 'archive');
+    const { items } = await cluster.call<{ items: BackupView[] }>(1, 'GET', '/v1/backups?task=archive');
+    releasedBackup = items.find((one) => one.newest)?.id ?? 'none';
     const exported = await releasedCli(1, 'backup', 'export', '--all', '--format', 'json', '--to', ...exportArgs());
-    expect(JSON.parse(exported)).toMatchObject({ tasks: 1, problems: [] });
+    expect(JSON.parse(exported)).toMatchObject({ tasks: 2, problems: [] });
   });
 
   test('peers of both releases run and back up what is submitted to either', async () => {
@@ -95,6 +105,12 @@ describe.skipIf(lacks('release'))('an upgrade from 0.1.0', { timeout: 120_000 },
     await cluster.fleet.submit(withNewField);
     for (const name of ['on-1', 'on-2', 'meanwhile']) await cluster.untilRunning(3, name);
     expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written before the upgrade');
+  });
+
+  test('a backup that the release took restores', async () => {
+    writeFileSync(await rowsFile(cluster, 'archive'), 'overwritten');
+    expect(await cluster.cli(1, ['backup', 'restore', 'archive', releasedBackup, '--yes'])).toMatchObject({ code: 0 });
+    expect(readFileSync(await rowsFile(cluster, 'archive'), 'utf8')).toBe('backed up by 0.1.0');
   });
 
   test('the released client drives the upgraded peers', async () => {
