@@ -1,3 +1,4 @@
+import type { Hold, LiveCheck } from './backup-checks.ts';
 import { compareGeneration, type Generation } from './generation.ts';
 import type { Brand, LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
 
@@ -17,6 +18,11 @@ export const chunkId = (s: string): ChunkId => s as ChunkId;
  */
 export type DataSetId = Brand<string, 'DataSetId'>;
 export const dataSetOf = (taskName: string, slot: number): DataSetId => `${taskName}.${slot}` as DataSetId;
+
+export interface DataSize {
+  readonly files: number;
+  readonly sizeBytes: number;
+}
 
 /** One snapshot of a slot's data, committed once its chunks stand on `holders`. */
 export interface BackupRecord {
@@ -38,6 +44,12 @@ export interface BackupRecord {
   /** Size of the data, and of the chunks that were new with this snapshot as stored. */
   readonly sizeBytes: number;
   readonly newBytes: number;
+  /** Sockets, devices, mount points and subvolumes that it does not have. Absent: not counted. */
+  readonly leftOut?: number;
+  /** The part of `files` and `sizeBytes` that is process memory. */
+  readonly memory?: DataSize;
+  /** Kept until it is released, because later backups may be bad. */
+  readonly held?: Hold;
   /** An operator put this one in place (`backup restore`, `volume promote`): data found on a machine does not outrank it. */
   readonly chosen?: true;
   /** A manual backup: kept until it is removed. */
@@ -45,7 +57,7 @@ export interface BackupRecord {
 }
 
 /** A backup as the machine that took it proposes it: only an operator chooses one. */
-export type TakenBackup = Omit<BackupRecord, 'chosen' | 'pinned'>;
+export type TakenBackup = Omit<BackupRecord, 'chosen' | 'pinned' | 'held'>;
 
 /** Data that lost: written by a copy that another outranked, or newer than the last backup on a machine that came back late. */
 export interface BranchRecord extends BackupRecord {
@@ -93,6 +105,10 @@ export interface DataSetRecord {
   readonly verified?: VerifiedRestore;
   /** The last one. Absent: never yet. */
   readonly drilled?: Drill;
+  /** The last comparison with the live volume. */
+  readonly compared?: LiveCheck;
+  /** How small the data has lately become in sudden drops, and when it last dropped. */
+  readonly lowMark?: DataSize & { readonly at: WallMs };
 }
 
 /** What a copy begins with: the newest backup when its slot was assigned. */

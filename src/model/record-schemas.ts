@@ -60,6 +60,8 @@ export const BackupSchema = Type.Object(
     files: Whole(),
     sizeBytes: Whole(),
     newBytes: Whole(),
+    leftOut: Type.Optional(Whole()),
+    memory: Type.Optional(Type.Object({ files: Whole(), sizeBytes: Whole() }, CLOSED)),
   },
   CLOSED,
 );

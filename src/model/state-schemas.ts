@@ -1,4 +1,5 @@
 import { Type } from 'typebox';
+import { HoldSchema, LiveCheckSchema } from './backup-checks.ts';
 import {
   BackupSchema,
   ChunkIdSchema,
@@ -29,7 +30,7 @@ const ended = {
   at: WallSchema,
 };
 const chosen = Type.Optional(Type.Literal(true));
-const Backup = Type.Object({ ...BackupSchema.properties, chosen });
+const Backup = Type.Object({ ...BackupSchema.properties, chosen, held: Type.Optional(HoldSchema) });
 const Branch = Type.Object({ ...Backup.properties, index: IndexSchema, reason: Type.String() });
 const Base = Type.Object({
   root: ChunkIdSchema,
@@ -96,6 +97,8 @@ export const RECORD_SCHEMAS = {
     branches: Type.Array(Branch),
     verified: Type.Optional(VerifiedSchema),
     drilled: Type.Optional(DrillSchema),
+    compared: Type.Optional(LiveCheckSchema),
+    lowMark: Type.Optional(Type.Object({ files: Whole(), sizeBytes: Whole(), at: WallSchema })),
   }),
   event: Type.Object({
     index: IndexSchema,

@@ -1,4 +1,5 @@
-import type { ChunkId, DataPart } from '../model/backups.ts';
+import type { LiveFindings } from '../model/backup-checks.ts';
+import type { ChunkId, DataPart, DataSize } from '../model/backups.ts';
 
 export type { DataPart };
 
@@ -56,6 +57,8 @@ export interface DataTrees {
    * snapshot that are not in `parts` are skipped. Nobody may write there meanwhile.
    */
   repair(root: ChunkId, parts: readonly DataPart[], options: RepairOptions, signal: AbortSignal): Promise<RepairResult>;
+  /** Compares a snapshot with directories that may be in use, as far as they have not changed since. Uses no cache. */
+  compareLive(request: LiveRequest, signal: AbortSignal): Promise<LiveFindings>;
   close(): Promise<void>;
 }
 
@@ -76,6 +79,22 @@ export interface RepairResult {
   readonly uncheckedFiles: number;
   /** Read from the files. */
   readonly bytes: number;
+}
+
+export interface LiveRequest {
+  readonly root: ChunkId;
+  readonly parts: readonly DataPart[];
+  /** Just before the capture began. */
+  readonly since: Instant;
+  /** The share of the content that is read, from 0 to 1. */
+  readonly contentShare: number;
+  readonly bytesPerSecond?: number;
+}
+
+/** By the kernel's own clocks, in ms: the one that file times come from, and the monotonic one that all threads share. */
+export interface Instant {
+  readonly wall: number;
+  readonly mono: number;
 }
 
 export interface RestoreOptions {
@@ -119,6 +138,10 @@ export interface Capture {
   readonly root: ChunkId;
   readonly files: number;
   readonly sizeBytes: number;
+  /** Sockets, devices, mount points and subvolumes, which no snapshot has. */
+  readonly leftOut?: number;
+  /** The part of `files` and `sizeBytes` that is process memory, if any is. */
+  readonly memory?: DataSize;
   /** Chunks that were not in this store before, in stored form. */
   readonly newBytes: number;
   readonly newChunks: number;

@@ -1,5 +1,6 @@
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
+import type { LiveFindings } from '../../model/backup-checks.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
@@ -8,6 +9,7 @@ import type {
   CaptureRequest,
   DataPart,
   DataTrees,
+  LiveRequest,
   RepairOptions,
   RepairResult,
   RestoreOptions,
@@ -48,6 +50,8 @@ class DirectoryTrees implements DataTrees {
   readonly #restores: Threads;
   /** For the one restore that begins before all its chunks are here: it waits for a network. */
   readonly #patient: Threads;
+  /** For comparisons with live volumes, which must not delay captures: one in the background and one on request. */
+  readonly #comparisons: Threads;
   #isComing = false;
   /** For background checks, which must delay neither a backup nor a restore. */
   readonly #scrubs: Threads;
@@ -60,6 +64,7 @@ class DirectoryTrees implements DataTrees {
     this.#restores = new Threads(options.chunks, options.restorers);
     this.#patient = new Threads(options.chunks, options.restorers);
     this.#scrubs = new Threads(options.chunks, 1);
+    this.#comparisons = new Threads(options.chunks, 2);
     this.#reader = newThread(options.chunks);
   }
 
@@ -229,12 +234,19 @@ class DirectoryTrees implements DataTrees {
     );
   }
 
+  compareLive(request: LiveRequest, signal: AbortSignal): Promise<LiveFindings> {
+    return this.#comparisons.run(signal, (thread) =>
+      flagged(signal, (flag) => thread.call('compareLive', { request, flag }, signal)),
+    );
+  }
+
   async close(): Promise<void> {
     await Promise.all([
       this.#captures.close(),
       this.#restores.close(),
       this.#patient.close(),
       this.#scrubs.close(),
+      this.#comparisons.close(),
       this.#reader.close(),
     ]);
   }

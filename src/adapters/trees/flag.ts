@@ -28,3 +28,16 @@ export function guardOf(flag: Flag): () => void {
     throw new TaskOrgError('busy', 'too much changed to be read within the longest pause', { retryable: true });
   };
 }
+
+/** A guard that is told the bytes of each step, and blocks its thread to keep them under the rate. */
+export function pacedGuardOf(flag: Flag, bytesPerSecond = Number.POSITIVE_INFINITY): (bytes: number) => void {
+  const guard = guardOf(flag);
+  const SHORTEST_WAIT_MS = 20;
+  let dueAt = 0;
+  return (bytes) => {
+    guard();
+    const now = performance.now();
+    dueAt = Math.max(dueAt, now - SHORTEST_WAIT_MS) + (1000 * bytes) / bytesPerSecond;
+    if (dueAt - now > SHORTEST_WAIT_MS) Atomics.wait(flag, 0, FLAG.running, dueAt - now);
+  };
+}

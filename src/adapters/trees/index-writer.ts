@@ -1,6 +1,7 @@
-import type { ChunkId } from '../../model/backups.ts';
+import type { ChunkId, DataSize } from '../../model/backups.ts';
 import { chunkDigest } from '../../model/chunk-id.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import type { Capture } from '../../ports/data-trees.ts';
 import { digestOf } from './contents.ts';
 import {
   encodeIndex,
@@ -53,9 +54,13 @@ export class IndexWriter {
     this.#before = before;
   }
 
-  write(parts: readonly PartTree[]): { readonly root: ChunkId; readonly files: number; readonly sizeBytes: number } {
+  write(parts: readonly PartTree[]): Pick<Capture, 'root' | 'files' | 'sizeBytes' | 'leftOut' | 'memory'> {
+    let memory: DataSize | undefined;
     const written: Root['parts'] = parts.map(({ name, root }) => {
+      const [files, sizeBytes] = [this.#files, this.#sizeBytes];
       const { leaves, leftOut } = this.#leavesOf(root);
+      if (name === 'memory' && this.#files > files)
+        memory = { files: this.#files - files, sizeBytes: this.#sizeBytes - sizeBytes };
       let below = leaves;
       let level = 0;
       for (; below.length > BELOW_ROOT; level++) below = this.#branches(below);
@@ -63,7 +68,8 @@ export class IndexWriter {
       return { name, level, below: digestsOf(below), leftOut };
     });
     const root = this.#store(encodeIndex('root', { parts: written, files: this.#files, sizeBytes: this.#sizeBytes }));
-    return { root, files: this.#files, sizeBytes: this.#sizeBytes };
+    const leftOut = written.reduce((sum, part) => sum + part.leftOut, 0);
+    return { root, files: this.#files, sizeBytes: this.#sizeBytes, leftOut, ...(memory && { memory }) };
   }
 
   #branches(below: readonly ChunkId[]): ChunkId[] {

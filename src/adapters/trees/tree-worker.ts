@@ -1,13 +1,15 @@
 import type { MessagePort } from 'node:worker_threads';
+import type { LiveFindings } from '../../model/backup-checks.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { TreeChange, TreeEntry, TreeFile } from '../../ports/data-trees.ts';
+import type { LiveRequest, TreeChange, TreeEntry, TreeFile } from '../../ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
 import { Chunker } from '../chunks/chunker.ts';
 import { Moved, serve } from '../worker/serve.ts';
 import { type CaptureJob, captureTrees, type Stage } from './capture.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
-import { type Coming, type Flag, guardOf } from './flag.ts';
+import { type Coming, type Flag, guardOf, pacedGuardOf } from './flag.ts';
+import { compareLive } from './live-comparison.ts';
 import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
 import { withHighPriority } from './priority.ts';
 import { fill, finish, type RestoreJob, prepare } from './restore.ts';
@@ -91,6 +93,10 @@ export class TreeWorkerMethods {
 
   repair({ job, damaged, flag }: Pick<IntegrityShare, 'job' | 'flag'> & Pick<Findings, 'damaged'>): string[] {
     return repair(job, damaged, this.#chunks, guardOf(flag));
+  }
+
+  compareLive({ request, flag }: { readonly request: LiveRequest; readonly flag: Flag }): LiveFindings {
+    return compareLive(request, this.#chunks, pacedGuardOf(flag, request.bytesPerSecond));
   }
 
   close(): void {

@@ -12,13 +12,13 @@ const PERIOD_MS: Record<TierName, number> = { minutely: 60_000, hourly: 3_600_00
 /** 1970-01-01 was a Thursday; weeks start on Monday. */
 const FIRST_MONDAY_MS = 4 * DAY_MS;
 
-/** The backups that a policy keeps, oldest first like `backups`. Pinned ones are kept in addition, and the newest always is. */
+/** The backups that a policy keeps, oldest first like `backups`. Pinned and held ones are kept in addition, and the newest always is. */
 export function retained(backups: readonly BackupRecord[], { keep, tiers }: Retention): BackupRecord[] {
   const automatic = backups.filter((backup) => !backup.pinned);
   const kept = new Set(automatic.slice(-keep));
   if (tiers !== undefined)
     for (const name of TIER_NAMES) for (const backup of tier(automatic, PERIOD_MS[name], tiers[name])) kept.add(backup);
-  return backups.filter((backup) => backup.pinned || kept.has(backup));
+  return backups.filter((backup) => backup.pinned || backup.held || kept.has(backup));
 }
 
 /**
@@ -38,7 +38,10 @@ function tier(backups: readonly BackupRecord[], periodMs: number, count: number)
 /** Backups that may be removed to free space: those that only a tier keeps. Oldest first. */
 export function thinnable(set: DataSetRecord, policy: Retention | undefined): BackupRecord[] {
   if (policy?.tiers === undefined) return [];
-  return set.backups.filter((backup) => !backup.pinned).slice(0, -policy.keep);
+  return set.backups
+    .filter((backup) => !backup.pinned)
+    .slice(0, -policy.keep)
+    .filter((backup) => !backup.held);
 }
 
 /** Every second one of `candidates`, so that the history gets coarser before it gets shorter. The oldest goes last. */

@@ -11,6 +11,7 @@ import {
   partsOfDataSet,
   type TakenBackup,
 } from '../../model/backups.ts';
+import { BACKUP_CHECKS_VERSION, MAX_HELD } from '../../model/backup-checks.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { compareGeneration, formatGeneration, type Generation, sameGeneration } from '../../model/generation.ts';
@@ -19,6 +20,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { RETENTION_VERSION } from '../../model/retention.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
+import { shrinkage, withHold, withoutHold } from '../backup/holds.ts';
 import { type Retention, retained } from '../backup/retention.ts';
 import { addEvent, type Change, deleteDataSet, putDataSet } from './change.ts';
 import { epochIdOf } from './epoch-id.ts';
@@ -196,10 +198,25 @@ function addNewest(c: Change, keep: Retention | undefined, known: DataSetRecord,
     const aside = setAside(c, others, former, 'the newest until a replica that had not started from it took over');
     if ('code' in aside) return aside;
     others = aside;
-  }
-  const all = [...others.backups, find(known, backup.root)?.pinned ? { ...backup, pinned: true as const } : backup];
+  } else if (former !== undefined && !backup.chosen && clusterSupports(c.state, BACKUP_CHECKS_VERSION))
+    others = holdIfShrunk(c, others, former, backup);
+  const { pinned, held } = find(known, backup.root) ?? {};
+  // The data is back to what was held, so nothing has shrunk any more.
+  const kept = { ...(pinned && { pinned }), ...(held?.cause === 'mismatch' && { held }) };
+  const all = [...others.backups, { ...backup, ...kept }];
   putDataSet(c, { ...others, backups: keep === undefined ? all : retained(all, keep) });
   return OK;
+}
+
+function holdIfShrunk(c: Change, set: DataSetRecord, former: BackupRecord, next: BackupRecord): DataSetRecord {
+  const shrunk = shrinkage(set, former, next);
+  if (shrunk === undefined) return set;
+  const { lowMark, reason } = shrunk;
+  if (reason === '') return { ...set, lowMark };
+  const held = withHold(set, former.root, { cause: 'shrunk', reason });
+  const outcome = held === set ? `is not held, because ${MAX_HELD} are already` : 'is held';
+  addEvent(c, 'backup.shrunk', set.id, `${set.id}: backup ${former.root} ${outcome}: ${reason}`);
+  return { ...held, lowMark };
 }
 
 /** The newest backup gives way to one that is not its successor: it is kept as a branch. */
@@ -207,7 +224,7 @@ function setAside(c: Change, set: DataSetRecord, newest: BackupRecord, reason: s
   const others = without(set, newest.root);
   const full = branchesFull(others);
   if (full !== undefined) return full;
-  const { chosen: _chosen, ...former } = newest;
+  const { chosen: _chosen, ...former } = withoutHold(newest);
   return { ...others, branches: [...others.branches, { ...former, index: c.index, reason }] };
 }
 
@@ -288,7 +305,7 @@ export function backupChoose(c: Change, { set, root }: Of<'backup.choose'>): App
   if (busy !== undefined) return busy;
   const newest = newestBackup(known);
   if (newest?.root === root && newest.chosen) return OK;
-  const { index: _index, reason: _reason, ...backup } = picked as BranchRecord;
+  const { index: _index, reason: _reason, ...backup } = withoutHold(picked as BranchRecord);
   const place = placeOfChosen(newest, owner?.slot.generation ?? newest?.generation ?? backup.generation);
   let others = without(known, root);
   if (newest !== undefined && newest.root !== root) {
@@ -296,7 +313,9 @@ export function backupChoose(c: Change, { set, root }: Of<'backup.choose'>): App
     if ('code' in aside) return aside;
     others = aside;
   }
-  putDataSet(c, { ...others, backups: [...others.backups, { ...backup, ...place }] });
+  // An operator who restores did not expect the data to shrink.
+  const { lowMark: _lowMark, ...restored } = others;
+  putDataSet(c, { ...restored, backups: [...others.backups, { ...backup, ...place }] });
   addEvent(c, 'backup.chosen', set, `${set} continues from backup ${root}`);
   return OK;
 }

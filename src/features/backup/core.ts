@@ -6,6 +6,7 @@ import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
+import { recordLiveCheck, releaseHolds } from './core-checks.ts';
 
 // An exclusive replica whose machine died cannot start elsewhere until its lease has expired. Its data is restored on the next
 // machine meanwhile, so that only the start is left to do.
@@ -57,4 +58,4 @@ export const prefetchController: LeaderController = {
   },
 };
 
-export const backupCore: FeatureCore = { controllers: [prefetchController] };
+export const backupCore: FeatureCore = { commands: [recordLiveCheck, releaseHolds], controllers: [prefetchController] };

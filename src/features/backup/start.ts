@@ -15,6 +15,7 @@ import type { BackupContext, ChunkUser } from './service/context.ts';
 import { refetchingTrees } from './service/refetch-damaged.ts';
 import { ReuseChecks } from './service/reused-data.ts';
 import { createSetLocks } from './service/set-locks.ts';
+import { startLiveChecks } from './service/live-check.ts';
 import { startMaintenance } from './service/maintenance.ts';
 import { type AgentDrills, openDrills } from './service/start-drills.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
@@ -88,6 +89,7 @@ export async function createBackupService(
   const keeper = createBackupScheduler(room);
   const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
   const maintenance = startMaintenance(room, { current, isBackingUp: keeper.isBackingUp });
+  const liveChecks = startLiveChecks(room, keeper, current);
   const drills = openDrills({
     dataDir,
     clusterId,
@@ -122,7 +124,7 @@ export async function createBackupService(
       exchange.onRequest(method, payload, signal) ?? remote.onRequest(method, payload, signal),
     onStream: exchange.onStream,
     stop: async () => {
-      await Promise.all([keeper.stop(), maintenance.stop(), drills.stop()]);
+      await Promise.all([keeper.stop(), maintenance.stop(), liveChecks.stop(), drills.stop()]);
       await trees.close();
       await store.close();
     },

@@ -1,3 +1,4 @@
+import { checkFailure } from '../../model/backup-checks.ts';
 import type { DataSetRecord } from '../../model/backups.ts';
 import type { NodeView, TaskView } from '../../services/api/schemas.ts';
 import { type Alert, WEBHOOK_LIMITS } from './model.ts';
@@ -31,6 +32,19 @@ export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): 
     const message = `task ${name} has had no backup for ${Math.round(ageMs / 60_000)} minutes`;
     alerts.push(alert('backup.stale', name, data.error ? `${message}: ${data.error}` : message));
   }
+  return alerts;
+}
+
+/** One alert per held backup, until it is released, and one while the last verification has failed. */
+export function backupAlerts({ id, backups, compared, verified }: DataSetRecord): Alert[] {
+  const alerts = backups.flatMap(({ root, held }) =>
+    held?.cause === 'shrunk'
+      ? [alert('backup.shrunk', id, `backup ${root} of ${id} is held: ${held.reason}`, `${id}/${root}`)]
+      : [],
+  );
+  const mismatch = backups.find(({ held }) => held?.cause === 'mismatch')?.held?.reason;
+  const failure = verified?.error || checkFailure(compared) || mismatch;
+  if (failure) alerts.push(alert('backup.mismatch', id, `a backup of ${id} failed verification: ${failure}`));
   return alerts;
 }
 

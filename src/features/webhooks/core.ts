@@ -3,9 +3,11 @@ import type { FeatureCore } from '../../core/peer/feature.ts';
 import { addEvent } from '../../core/state/change.ts';
 import { defineCommand, defineRecord } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
+import { BACKUP_CHECKS_VERSION } from '../../model/backup-checks.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { CLOSED } from '../../model/record-schemas.ts';
 import { Name } from '../access/model.ts';
-import { ALERT_TYPES, Alert, WEBHOOK_LIMITS, Webhook } from './model.ts';
+import { ALERT_TYPES, Alert, FIRST_ALERT_TYPES, WEBHOOK_LIMITS, Webhook } from './model.ts';
 
 export const webhooks = defineRecord({ prefix: 'webhook', schema: Webhook, since: 8 });
 /** By webhook: alerts that were delivered and are not resolved, so that a new master does not repeat them. */
@@ -51,7 +53,8 @@ export const recordDelivery = defineCommand({
     if (!webhooks.get(change.state, name)) return OK;
     const alerts = (openAlerts.get(change.state, name)?.alerts ?? []).filter(({ key }) => key !== alert.key);
     if (status === 'firing') alerts.push(alert);
-    openAlerts.put(change, name, { alerts: alerts.slice(-ALERT_TYPES.length * WEBHOOK_LIMITS.openAlerts) });
+    const types = clusterSupports(change.state, BACKUP_CHECKS_VERSION) ? ALERT_TYPES : FIRST_ALERT_TYPES;
+    openAlerts.put(change, name, { alerts: alerts.slice(-types.length * WEBHOOK_LIMITS.openAlerts) });
     return OK;
   },
 });

@@ -2,7 +2,9 @@ import { type Static, Type } from 'typebox';
 import { CLOSED } from '../../model/record-schemas.ts';
 import { Name } from '../access/model.ts';
 
-export const ALERT_TYPES = ['machine.lost', 'task.failing', 'backup.stale', 'branch.created'] as const;
+/** All that a cluster below records version 9 has. */
+export const FIRST_ALERT_TYPES = ['machine.lost', 'task.failing', 'backup.stale', 'branch.created'] as const;
+export const ALERT_TYPES = [...FIRST_ALERT_TYPES, 'backup.shrunk', 'backup.mismatch'] as const;
 export const WEBHOOK_LIMITS = { webhooks: 16, openAlerts: 256, messageLength: 512 } as const;
 
 /** `key` identifies the condition. */
@@ -28,6 +30,10 @@ export const Webhook = Type.Object(
   CLOSED,
 );
 export type Webhook = Static<typeof Webhook>;
+
+/** A webhook that takes all of the first types, as one added without `events` does, also takes those added later. */
+export const eventsOf = ({ events }: WebhookView): WebhookView['events'] =>
+  FIRST_ALERT_TYPES.every((type) => events.includes(type)) ? [...ALERT_TYPES] : events;
 
 export const NewWebhook = Type.Object(
   {

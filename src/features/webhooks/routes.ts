@@ -5,7 +5,7 @@ import { type ApiContext, expectOk } from '../../services/api/context.ts';
 import { errors } from '../../services/api/openapi.ts';
 import { Name } from '../access/model.ts';
 import { addWebhook, removeWebhook, webhooks } from './core.ts';
-import { ALERT_TYPES, NewWebhook, type Webhook, WebhookView } from './model.ts';
+import { eventsOf, FIRST_ALERT_TYPES, NewWebhook, type Webhook, WebhookView } from './model.ts';
 import { sealTarget, sendAlert } from './send.ts';
 
 type Named = { Params: { name: string } };
@@ -25,13 +25,17 @@ export function webhookRoutes(app: FastifyInstance, api: ApiContext): void {
   app.get(
     '/webhooks',
     { schema: { summary: 'Webhooks', response: { 200: Type.Object({ items: Type.Array(WebhookView) }), ...errors } } },
-    () => ({ items: [...webhooks.all(driver.peer.state()).values()].sort((a, b) => a.name.localeCompare(b.name)) }),
+    () => ({
+      items: [...webhooks.all(driver.peer.state()).values()]
+        .map((hook) => ({ ...hook, events: eventsOf(hook) }))
+        .sort((a, b) => a.name.localeCompare(b.name)),
+    }),
   );
   app.post<{ Body: NewWebhook }>(
     '/webhooks',
     { schema: { summary: 'Send alerts to a URL', body: NewWebhook, response } },
     async ({ body }) => {
-      const { name, events = [...ALERT_TYPES] } = body;
+      const { name, events = [...FIRST_ALERT_TYPES] } = body;
       const url = URL.parse(body.url);
       if (url?.protocol !== 'http:' && url?.protocol !== 'https:')
         throw new TaskOrgError('invalid_input', 'url: expected an http:// or https:// URL');

@@ -1,11 +1,13 @@
+import { BACKUP_CHECKS_VERSION } from '../../model/backup-checks.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import type { LastLooks } from '../../services/api/task-data.ts';
 import { look, viewNode, viewTask } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import { branchAlerts, machineAlerts, taskAlerts } from './conditions.ts';
+import { backupAlerts, branchAlerts, machineAlerts, taskAlerts } from './conditions.ts';
 import { webhooks } from './core.ts';
-import type { Alert } from './model.ts';
+import { type Alert, eventsOf } from './model.ts';
 import { Outbox } from './outbox.ts';
 import { webhookRoutes } from './routes.ts';
 
@@ -27,8 +29,9 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
   async function conditions(api: ApiContext): Promise<Alert[]> {
     if (checks++ % BACKUPS_EVERY_CHECKS === 0) lastBackups = await api.data.looks();
     const view = look(peer, new Map(), lastBackups);
-    const { peers, tasks } = peer.state();
+    const { peers, tasks, dataSets } = peer.state();
     return [
+      ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
       ...[...peers.keys()].flatMap((id) => machineAlerts(viewNode(peer, id, clock.mono()))),
       ...[...tasks.values()].flatMap((task) =>
         taskAlerts(viewTask(view, task), task.spec.backup?.everyMs ?? 0, clock.wall()),
@@ -47,7 +50,8 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
       const all = common?.concat(
         [...peer.state().dataSets.values()].flatMap((set) => branchAlerts(set, hook.sinceIndex)),
       );
-      void outbox.update(all?.filter(({ type }) => hook.events.includes(type)));
+      const events = eventsOf(hook);
+      void outbox.update(all?.filter(({ type }) => events.includes(type)));
     }
   }
 

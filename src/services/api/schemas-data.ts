@@ -4,6 +4,12 @@ import { type Static, Type } from 'typebox';
 
 export const Nullable = <T extends Parameters<typeof Type.Union>[0][number]>(t: T) => Type.Union([t, Type.Null()]);
 
+const HeldView = Type.Object({
+  backup: Type.String(),
+  cause: Type.String({ description: 'shrunk | mismatch' }),
+  reason: Type.String(),
+});
+
 /** What a task's data is worth if its machine dies now; of several copies, the one that is worst off. */
 export const TaskDataView = Type.Object({
   recoveryPointAt: Nullable(
@@ -15,6 +21,11 @@ export const TaskDataView = Type.Object({
   copiesWanted: Type.Number(),
   verifiedAt: Nullable(Type.Number({ description: 'epoch ms of the last trial restore' })),
   verifiedError: Type.String({ description: 'empty: it was as saved' }),
+  comparedAt: Type.Optional(Type.Number({ description: 'epoch ms of the last comparison with the live volume' })),
+  comparedError: Type.Optional(Type.String({ description: 'how backup and volume differed; absent if they did not' })),
+  held: Type.Optional(
+    Type.Array(HeldView, { description: 'backups kept until released, because later ones may be bad' }),
+  ),
   drilledAt: Nullable(Type.Number({ description: 'epoch ms of the last drill' })),
   drilledError: Type.String({ description: 'empty: it passed' }),
   recoveryMs: Nullable(
@@ -44,6 +55,10 @@ export const BackupView = Type.Object({
   files: Type.Number(),
   sizeBytes: Type.Number(),
   newBytes: Type.Number({ description: 'stored for it alone, compressed' }),
+  leftOut: Type.Optional(
+    Type.Number({ description: 'sockets, devices, mount points and subvolumes; absent: not counted' }),
+  ),
+  held: Type.Optional(Type.String({ description: 'why it is kept until it is released' })),
   generation: Type.String(),
   reason: Type.String({ description: 'why it is a branch' }),
 });
@@ -91,6 +106,21 @@ export const RestoreView = Type.Object({
 });
 export type RestoreView = Static<typeof RestoreView>;
 
+export const LiveCheckView = Type.Object({
+  backup: Type.String(),
+  node: Type.String({ description: 'where the replica runs' }),
+  compared: Type.Number({ description: 'directory entries that had not changed since the backup' }),
+  comparedBytes: Type.Number(),
+  changed: Type.Number({ description: 'entries not compared, because they may have changed since' }),
+  missing: Type.Number({ description: 'entries that the backup should have and lacks' }),
+  different: Type.Number(),
+  unreadable: Type.Number(),
+  examples: Type.Array(Type.String(), { description: 'the first of those that are missing, different or unreadable' }),
+  leftOut: Type.Number({ description: 'sockets, devices, mount points and subvolumes' }),
+  leftOutExamples: Type.Array(Type.String()),
+});
+export type LiveCheckView = Static<typeof LiveCheckView>;
+
 export const TrialView = Type.Object({
   set: Type.String(),
   backup: Type.String(),
@@ -98,8 +128,11 @@ export const TrialView = Type.Object({
   at: Type.Number(),
   sizeBytes: Type.Number(),
   ms: Type.Number(),
-  ok: Type.Boolean(),
+  ok: Type.Boolean({ description: 'neither the restore nor the comparison with the live volume found a fault' }),
   error: Type.String(),
+  restoreError: Type.Optional(Type.String({ description: 'of the restore alone; empty: it was as saved' })),
+  live: Type.Optional(LiveCheckView),
+  notCompared: Type.Optional(Type.String({ description: 'why `live` is absent' })),
 });
 export type TrialView = Static<typeof TrialView>;
 

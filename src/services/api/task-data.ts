@@ -1,6 +1,7 @@
 import { copiesHeld, DEFAULT_COPIES, expectedRecoveryMs, runsOn } from '../../core/backup/recovery-estimate.ts';
 import type { Outlook } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
+import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
@@ -28,6 +29,12 @@ export const outlookOf = (peer: Peer): Outlook => ({
   hasMajorityWithout: (node) => hasMajorityWithout(peer, node),
 });
 
+const checksOf = (comparedAt: number | null, comparedError: string, held: NonNullable<TaskDataView['held']>) => ({
+  ...(comparedAt !== null && { comparedAt }),
+  ...(comparedError !== '' && { comparedError }),
+  ...(held.length > 0 && { held }),
+});
+
 /** `task` undefined: it was removed. */
 export function viewSlotData(
   peer: Sight,
@@ -46,6 +53,11 @@ export function viewSlotData(
     copiesWanted: task === undefined ? DEFAULT_COPIES : (task.spec.backup?.copies ?? 0),
     verifiedAt: known?.verified?.at ?? null,
     verifiedError: known?.verified?.error ?? '',
+    ...checksOf(
+      known?.compared?.at ?? null,
+      checkFailure(known?.compared),
+      (known?.backups ?? []).flatMap(({ root, held }) => (held ? [{ backup: root, ...held }] : [])),
+    ),
     drilledAt: known?.drilled?.at ?? null,
     drilledError: known?.drilled?.error ?? '',
     recoveryMs: expectedRecoveryMs(known, task !== undefined && isExclusive(task.spec)),
@@ -71,6 +83,11 @@ export function viewTaskData(peer: Sight, looks: LastLooks, task: TaskRecord): T
     copiesWanted: task.spec.backup.copies,
     verifiedAt: worst((v) => v.verifiedAt, Math.min),
     verifiedError: views.map((v) => v.verifiedError).find((e) => e !== '') ?? '',
+    ...checksOf(
+      worst((v) => v.comparedAt ?? null, Math.min),
+      views.find((v) => v.comparedError)?.comparedError ?? '',
+      views.flatMap((v) => v.held ?? []),
+    ),
     drilledAt: worst((v) => v.drilledAt, Math.min),
     drilledError: views.map((v) => v.drilledError).find((e) => e !== '') ?? '',
     recoveryMs: worst((v) => v.recoveryMs, Math.max),

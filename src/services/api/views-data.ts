@@ -123,6 +123,8 @@ export function viewBackups(peer: Peer, { id, set, task, slot }: SlotData): Back
       files: b.files,
       sizeBytes: b.sizeBytes,
       newBytes: b.newBytes,
+      ...(b.leftOut !== undefined && { leftOut: b.leftOut }),
+      ...(b.held && { held: b.held.reason }),
       generation: named(peer, formatGeneration(b.generation)),
       reason: 'reason' in b ? named(peer, b.reason) : '',
     };

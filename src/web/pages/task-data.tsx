@@ -40,6 +40,7 @@ export function Backups({ task }: { task: TaskView }) {
           'Would lose': <Exposure task={task} />,
           'Copies elsewhere': data && `${data.copies} of ${data.copiesWanted}`,
           'Last test restore': data && (data.verifiedError || ago(data.verifiedAt)),
+          'Last comparison with the volume': data && (data.comparedError ?? ago(data.comparedAt ?? null)),
           'Last drill': data && (data.drilledError || ago(data.drilledAt)),
         }}
       />

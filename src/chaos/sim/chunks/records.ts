@@ -1,6 +1,8 @@
 import type { ClientResult } from '../../../core/peer/types.ts';
+import { createCatalog } from '../../../core/state/catalog.ts';
 import { apply, createState, nextGeneration } from '../../../core/state/state.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
+import { backupCore } from '../../../features/backup/core.ts';
 import type { Command, CommandMeta } from '../../../model/commands.ts';
 import { clusterId, logIndex, type NodeId, type TaskId, taskId, wallMs } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
@@ -21,7 +23,7 @@ const specOf = (copies: number): TaskSpec => ({
 
 /** Real records, as the log makes them, and how they were after each entry: a machine may know only an earlier part of the log. */
 export class Records {
-  readonly #state = createState();
+  readonly #state = createState(createCatalog([backupCore]));
   readonly #views: ClusterState[] = [];
   readonly #wall: () => number;
   readonly #first: NodeId;

@@ -10,6 +10,7 @@ import {
   printList,
   shortId,
 } from '../../../terminal/output.ts';
+import { warnOfBackups } from './backup-warnings.ts';
 import { warnOfBranches } from './branch-warnings.ts';
 
 const addressPrefix = (ip: string | undefined): string =>
@@ -23,10 +24,18 @@ const ports = (t: TaskView): string =>
     ),
   ].join(', ');
 
+function verifiedOf({ data }: TaskView): string {
+  if (data?.verifiedError || data?.comparedError) return 'FAILED';
+  if (data?.held?.some(({ cause }) => cause === 'shrunk')) return 'SHRUNK';
+  if (data?.held !== undefined) return 'HELD';
+  if (data === null || data.verifiedAt === null) return '';
+  return data.comparedAt === undefined ? `${age(data.verifiedAt)} (restore only)` : age(data.verifiedAt);
+}
+
 const DATA_COLUMNS: readonly Column<TaskView>[] = [
   { title: 'RECOVERY POINT', value: ({ data }) => (data === null ? '' : age(data.recoveryPointAt) || 'none yet') },
   { title: 'COPIES', value: ({ data }) => (data === null ? '' : `${data.copies}/${data.copiesWanted}`) },
-  { title: 'VERIFIED', value: ({ data }) => (data?.verifiedError ? 'FAILED' : age(data?.verifiedAt ?? null)) },
+  { title: 'VERIFIED', value: verifiedOf },
   {
     title: 'BACK IN',
     value: ({ data }) => (data === null || data.recoveryMs === null ? '' : `${Math.ceil(data.recoveryMs / 1000)} s`),
@@ -92,6 +101,7 @@ export function psCommand(program: Command): void {
         (t) => t.id,
         options,
       );
+      if (!options.quiet && options.format !== 'json') warnOfBackups(applyFilters(listing.items, options.filter));
       if (!options.quiet && options.format !== 'json') warnOfBranches(applyFilters(listing.items, options.filter));
     }),
   );

@@ -1,7 +1,7 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { whatIf } from '../../../core/master/what-if.ts';
-import { newestBackup, type VerifiedRestore } from '../../../model/backups.ts';
+import { newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { volumesOf } from '../../../model/image-volumes.ts';
 import { SlotNumber } from '../../../model/record-schemas.ts';
@@ -36,6 +36,8 @@ import {
 } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
+import { verifySet } from './verify.ts';
+import { releaseHolds } from '../core-checks.ts';
 
 export const VolumeParam = Type.Object({
   volume: Type.String({ description: 'TASK.SLOT, or a task with one replica (name, id, or a part of the id)' }),
@@ -44,7 +46,6 @@ export type VolumeParams = { Params: { volume: string } };
 type TaskParams = { Params: { task: string } };
 const OfTask = query({ task: Type.Optional(Type.String({ description: 'of this task, or TASK.SLOT, only' })) });
 const BackupId = Type.String({ description: 'id, or a unique start or end of it (6 characters or more)' });
-const NEVER = new AbortController().signal;
 
 export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
@@ -237,7 +238,7 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     '/volumes/:volume/verify',
     {
       schema: {
-        summary: 'Test-restore the newest backup and verify it',
+        summary: 'Test-restore the newest backup and compare it with the live volume',
         params: VolumeParam,
         response: { 200: TrialView, ...errors },
       },
@@ -246,19 +247,25 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const { id, set } = findSlot(peer, request.params.volume);
       if (set === undefined || newestBackup(set) === undefined)
         throw new TaskOrgError('not_found', `${id} has no backup yet`, { hint: 'task-org backup now TASK' });
-      return viewTrial(id, await ctx.data.tryRestore(set, NEVER));
+      return await verifySet(ctx, set);
     },
   );
-  const viewTrial = (set: string, v: VerifiedRestore): TrialView => ({
-    set,
-    backup: v.root,
-    node: nodeName(peer, v.by),
-    at: v.at,
-    sizeBytes: v.sizeBytes,
-    ms: v.ms,
-    ok: v.error === '',
-    error: v.error,
-  });
+
+  app.post<VolumeParams>(
+    '/volumes/:volume/release',
+    {
+      schema: {
+        summary: 'Let held backups expire again',
+        params: VolumeParam,
+        response: { 200: ChangeView, ...errors },
+      },
+    },
+    async (request) => {
+      const { id } = findSlot(peer, request.params.volume);
+      const meta = { by: ctx.self, at: ctx.clock.wall() };
+      return await proposeOrThrow(ctx, `release of ${id}`, { ...releaseHolds.create(meta, { set: id }) });
+    },
+  );
 
   app.delete<{ Params: { volume: string; backup: string } }>(
     '/volumes/:volume/backups/:backup',

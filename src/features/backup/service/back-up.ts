@@ -1,6 +1,8 @@
 import { DEFAULT_COPIES } from '../../../core/backup/recovery-estimate.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import { type BackupRecord, backupOf, newestBackup, partsOfDataSet, type TakenBackup } from '../../../model/backups.ts';
+import { BACKUP_CHECKS_VERSION } from '../../../model/backup-checks.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command } from '../../../model/commands.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { type Generation, sameGeneration } from '../../../model/generation.ts';
@@ -83,7 +85,7 @@ function recordOf(
   { parent, epochId }: LocalStamp,
   taken: Omit<TakenBackup, 'parent' | 'source'>,
 ): TakenBackup {
-  const { root, generation, sequence, files, sizeBytes, newBytes, holders, at } = taken;
+  const { root, generation, sequence, files, sizeBytes, newBytes, holders, at, leftOut, memory } = taken;
   return {
     root,
     generation,
@@ -96,6 +98,10 @@ function recordOf(
     files,
     sizeBytes,
     newBytes,
+    ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) && {
+      ...(leftOut !== undefined && { leftOut }),
+      ...(memory && { memory }),
+    }),
   };
 }
 

@@ -10,6 +10,7 @@ import type { MonoMs } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { backUp } from './back-up.ts';
 import { requireNotBranch, unsavedGroupData } from './final-backup.ts';
+import { instantNow } from './instant.ts';
 import { handOver } from './hand-over.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
@@ -18,6 +19,7 @@ import { withRefetch } from './refetch-damaged.ts';
 import { noteStopped } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
 import type { Writer } from './snapshots.ts';
+import type { Instant } from '../../../ports/data-trees.ts';
 import type { DataHooks } from '../../../ports/replica-hooks.ts';
 import type { LastBackup } from '../../../ports/task-backups.ts';
 import { taskAt } from '../../../model/task-update.ts';
@@ -49,8 +51,20 @@ export interface BackupScheduler extends DataHooks {
   backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord>;
   /** Of each copy that runs here with a backup: how its last one went. */
   looked(): ReadonlyMap<DataSetId, LastBackup>;
+  /** Undefined if the replica does not run here, or has had no backup since it or the agent started. */
+  lastCapture(set: DataSetId): LastCapture | undefined;
+  /** Makes the next backup due now, and makes it read everything. */
+  rescan(set: DataSetId): void;
   isBackingUp(): boolean;
   stop(): Promise<void>;
+}
+
+export interface LastCapture {
+  readonly backup: BackupRecord;
+  /** The backup has everything written before this. Later than its `at` if the data has not changed since. */
+  readonly since: Instant;
+  /** The same object for as long as the replica keeps running. */
+  readonly run: object;
 }
 
 interface RunningCopy extends Writer {
@@ -64,6 +78,8 @@ interface Entry {
   /** False: it is being stopped, and only its last backup is to come. */
   isRunning: boolean;
   look: LastBackup;
+  capture?: LastCapture;
+  needsRescan?: boolean;
   dueAt: MonoMs;
   /** A backup under way, and how to call it off. */
   work: { readonly done: Promise<BackupRecord>; readonly callOff: AbortController } | undefined;
@@ -158,12 +174,13 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
     const done = room.locks
       .run(entry.of.set, signal, async (s) => {
         const at = clock.wall();
-        const { of } = entry;
+        const since = instantNow();
+        const { of, needsRescan: rescan = false } = entry;
         let error = '';
         const lacks = (why: string): void => {
           error = `its memory is not in the backup: ${why}`;
         };
-        const writer = { ...of, generation: of.copy.generation, ...(memory ? { lacks } : {}) };
+        const writer = { ...of, rescan, generation: of.copy.generation, ...(memory ? { lacks } : {}) };
         const stamp = await stampOf(of, s);
         const backup = await backUp(room, stamp, writer, s);
         if (stamp.parts.length === 0) {
@@ -171,6 +188,8 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
           if (entry.look.error !== error) log.warn({ set: of.set }, error);
         }
         entry.look = { at, error };
+        entry.capture = { backup, since, run: entry };
+        if (rescan) entry.needsRescan = false;
         return backup;
       })
       .catch((error: unknown) => {
@@ -316,6 +335,13 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
     copiesChanged,
     backUpNow,
     looked: () => new Map([...entries].map(([set, { look }]) => [set, look])),
+    lastCapture: (set) => entries.get(set)?.capture,
+    rescan: (set) => {
+      const entry = need(set);
+      entry.needsRescan = true;
+      entry.dueAt = clock.mono();
+      arm();
+    },
     isBackingUp: () => underWay > 0 || stopping.size > 0,
     stop: async () => {
       closing.abort();

@@ -2,6 +2,7 @@ import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
 import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { prefetchData } from './restore.ts';
+import { checkLive } from './live-check.ts';
 import { tryRestore } from './trial-restore.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
@@ -12,6 +13,7 @@ import {
   newestBackup,
   type VerifiedRestore,
 } from '../../../model/backups.ts';
+import { type LiveCheck, LiveCheckSchema } from '../../../model/backup-checks.ts';
 import { decodeCbor } from '../../../model/cbor.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { type NodeId, wallMs } from '../../../model/ids.ts';
@@ -38,6 +40,7 @@ export const METHOD_CHECKPOINT = 'data.checkpoint';
 export const METHOD_KEEP_MEMORY = 'data.keep-memory';
 export const METHOD_LAY_AHEAD = 'data.lay-ahead';
 export const METHOD_TRY = 'data.try-restore';
+export const METHOD_COMPARE = 'data.compare-live';
 export const METHOD_DRILL = 'data.drill';
 const LOOKS_TIMEOUT_MS = 400;
 /** Data sets in one answer, at about 100 bytes each. */
@@ -51,11 +54,14 @@ const BackedUp = Type.Object({ root: ChunkIdSchema });
 const BackedUpAnswer = checker(BackedUp);
 const DoneAnswer = checker(Type.Object({}));
 const TrialAnswer = checker(VerifiedSchema);
+const CompareAnswer = checker(LiveCheckSchema);
 const DrillAnswer = checker(DrillSchema);
 
 export interface RemoteData extends TaskBackups {
   /** A trial restore of the newest backup, on a machine that holds it. */
   tryRestore(set: DataSetRecord, signal: AbortSignal): Promise<VerifiedRestore>;
+  /** Compares the last backup with the live volumes, on the machine that runs the replica. */
+  compareLive(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<LiveCheck>;
   /** A throw-away start from the newest backup, on that machine. */
   drill(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<Drill>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
@@ -63,7 +69,7 @@ export interface RemoteData extends TaskBackups {
 
 export function createRemoteData(deps: {
   readonly room: BackupContext;
-  readonly keeper: Pick<BackupScheduler, 'looked' | 'backUpNow' | 'keepMemory'>;
+  readonly keeper: Pick<BackupScheduler, 'looked' | 'backUpNow' | 'keepMemory' | 'lastCapture' | 'rescan'>;
   readonly drills: { run(set: DataSetId): Promise<Drill> };
   readonly transport: Transport;
   /** Resolves when the records here are those of now; false where nobody can say. */
@@ -171,6 +177,8 @@ export function createRemoteData(deps: {
       const on = holders.find((id) => id !== runner) ?? holders[0] ?? peer.self;
       return on === peer.self ? tryHere(set.id, signal) : ask(on, METHOD_TRY, set.id, TrialAnswer, signal);
     },
+    compareLive: (set, on, signal) =>
+      on === peer.self ? checkLive(room, keeper, set, signal) : ask(on, METHOD_COMPARE, set, CompareAnswer, signal),
     drill: (set, on, signal) => (on === peer.self ? drills.run(set) : ask(on, METHOD_DRILL, set, DrillAnswer, signal)),
     onRequest: (method, payload, signal) => {
       if (method === METHOD_LOOKS) return Promise.resolve(encode(ownLooks()));
@@ -179,6 +187,7 @@ export function createRemoteData(deps: {
       if (method === METHOD_KEEP_MEMORY) return keeper.keepMemory(setIn(payload)).then(() => encode({}));
       if (method === METHOD_LAY_AHEAD) return prefetchData(room, setIn(payload), signal, 'soon').then(() => encode({}));
       if (method === METHOD_TRY) return tryHere(setIn(payload), signal).then((verified) => encode({ ...verified }));
+      if (method === METHOD_COMPARE) return checkLive(room, keeper, setIn(payload), signal).then(encode);
       if (method === METHOD_DRILL) return drills.run(setIn(payload)).then((drilled) => encode({ ...drilled }));
       return undefined;
     },

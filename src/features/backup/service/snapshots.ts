@@ -21,6 +21,8 @@ export interface Writer {
   readonly copyId: ReplicaId;
   readonly runtime: Runtime;
   readonly policy: BackupPolicy;
+  /** Read everything, without the scan cache. */
+  readonly rescan?: boolean;
   /** Members of its group, which write to the same volumes. */
   readonly members?: readonly Pausable[];
   /** Given: its memory is wanted too, and this is told why it is not in the snapshot. */
@@ -35,7 +37,8 @@ export async function takeSnapshot(
   sequence: number,
   signal: AbortSignal,
 ): Promise<{ readonly taken: Capture; readonly stamp: LocalStamp }> {
-  const { set, root: previous } = stamp;
+  const { set } = stamp;
+  const previous = writer?.rescan ? null : stamp.root;
   const parts = await Promise.all(stamp.parts.map(whereItIs));
   let taken: Capture;
   if (writer === undefined) taken = await deps.trees.capture({ set, parts, previous }, signal);
@@ -61,7 +64,7 @@ export async function takeSnapshot(
     ...stamp,
     root: taken.root,
     settled: writer === undefined,
-    ...(taken.root === previous ? {} : { sequence }),
+    ...(taken.root === stamp.root ? {} : { sequence }),
     ...(taken.flushError === undefined ? {} : { unflushed: true }),
   };
   await deps.local.write(written);

@@ -15,6 +15,11 @@ import {
 export const copiesOf = (v: { readonly copies: number; readonly copiesWanted: number }): string =>
   `${v.copies}/${v.copiesWanted}${v.copies < v.copiesWanted ? ' under-replicated' : ''}`;
 
+function reasonOf({ reason, held, pinned }: BackupView): string {
+  if (held) return `held: ${held}`;
+  return reason || (pinned ? 'manual, kept until removed' : '');
+}
+
 export function backupColumns(options: ListOptions): Column<BackupView>[] {
   return [
     { title: 'ID', value: (b) => (options.trunc === false ? b.id : shortId(b.id)) },
@@ -27,7 +32,8 @@ export function backupColumns(options: ListOptions): Column<BackupView>[] {
     { title: 'FILES', value: (b) => String(b.files) },
     { title: 'SIZE', value: (b) => bytes(b.sizeBytes) },
     { title: 'NEW', value: (b) => bytes(b.newBytes) },
-    { title: 'REASON', value: (b) => b.reason || (b.pinned ? 'manual, kept until removed' : ''), width: 48 },
+    { title: 'LEFT OUT', value: (b) => String(b.leftOut ?? '') },
+    { title: 'REASON', value: reasonOf, width: 48 },
   ];
 }
 

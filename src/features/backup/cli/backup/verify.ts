@@ -7,7 +7,7 @@ import { bytes, type Listing, print } from '../../../../terminal/output.ts';
 export function verifyCommand(backup: Command): void {
   const command = backup
     .command('verify [task]')
-    .description('test-restore the newest backups and compare them file by file')
+    .description('test-restore the newest backups and compare them with the live volumes')
     .addHelpText('after', examples('task-org backup verify db', 'task-org backup verify    # all, one after another'));
   command.action(
     withClient(command, async (client, task: string | undefined) => {
@@ -19,16 +19,33 @@ export function verifyCommand(backup: Command): void {
       let failed = 0;
       for (const { id } of kept) {
         const trial = await client.json<TrialView>('POST', `/v1/volumes/${encodeURIComponent(id)}/verify`);
-        const how = trial.ok
-          ? `restored on ${trial.node} in ${(trial.ms / 1000).toFixed(1)} s, as it was saved`
-          : trial.error;
-        print(`${id} ${trial.ok ? 'ok' : 'FAILED'}: ${bytes(trial.sizeBytes)} ${how}`);
+        for (const line of describeTrial(trial)) print(line);
         if (!trial.ok) failed++;
       }
       if (failed > 0)
-        throw new TaskOrgError('refused', `${failed} of ${kept.length} cannot be restored as saved`, {
-          hint: 'restore an older one of them: task-org backup ls',
+        throw new TaskOrgError('refused', `${failed} of ${kept.length} failed verification`, {
+          hint: 'task-org backup ls shows older and held backups; after a difference, verify again once a new backup is listed',
         });
     }),
   );
+}
+
+export function describeTrial(trial: TrialView): string[] {
+  const { set, ok, live, restoreError = trial.error, notCompared = 'this peer runs an older release' } = trial;
+  const verdict = !ok ? 'FAILED' : live?.compared ? 'ok' : 'ok (restore only)';
+  const restored = restoreError || `restored on ${trial.node} in ${(trial.ms / 1000).toFixed(1)} s, as it was saved`;
+  const first = `${set} ${verdict}: ${bytes(trial.sizeBytes)} ${restored}`;
+  if (live === undefined) return [first, `  not compared with the live volume: ${notCompared}`];
+  const faults = live.missing + live.different + live.unreadable;
+  const list = (title: string, count: number, shown: readonly string[]): string[] =>
+    count === 0
+      ? []
+      : [`  ${title}: ${count}`, ...[...shown, ...(count > shown.length ? ['...'] : [])].map((one) => `    ${one}`)];
+  return [
+    first,
+    `  compared with the live volume on ${live.node}: ${live.compared} entries, ${bytes(live.comparedBytes)}`,
+    ...(live.changed > 0 ? [`  not compared, changed since the backup: ${live.changed}`] : []),
+    ...list('differences', faults, live.examples),
+    ...list('left out of backups', live.leftOut, live.leftOutExamples),
+  ];
 }

@@ -25,7 +25,7 @@ export function lsCommand(volume: Command): void {
           { title: 'RECOVERY POINT', value: (v) => age(v.recoveryPointAt) || 'none' },
           { title: 'COPIES', value: copiesOf },
           { title: 'BRANCHES', value: (v) => String(v.branches) },
-          { title: 'VERIFIED', value: (v) => trial(v.verifiedAt, v.verifiedError) },
+          { title: 'VERIFIED', value: (v) => trial(v.verifiedAt, v.verifiedError || (v.comparedError ?? '')) },
           { title: 'DRILLED', value: (v) => trial(v.drilledAt, v.drilledError) },
           { title: 'ERROR', value: (v) => v.error, width: 48 },
         ],

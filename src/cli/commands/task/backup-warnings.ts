@@ -1,0 +1,19 @@
+import type { TaskView } from '../../../services/api/schemas.ts';
+import { note, shortId } from '../../../terminal/output.ts';
+
+const MAX_WARNINGS = 10;
+
+/** Names the tasks whose newest backups may not hold their data. */
+export function warnOfBackups(tasks: readonly TaskView[]): void {
+  const warnings = tasks.flatMap(({ name, data }) => [
+    ...(data?.comparedError
+      ? [`the backup of ${name} differs from its volume: ${data.comparedError}; see task-org backup verify ${name}`]
+      : []),
+    ...(data?.held ?? []).map(
+      ({ backup, reason }) =>
+        `backup ${shortId(backup)} of ${name} is held: ${reason}; restore it, or run task-org backup release ${name}`,
+    ),
+  ]);
+  for (const warning of warnings.slice(0, MAX_WARNINGS)) note(`warning: ${warning}`);
+  if (warnings.length > MAX_WARNINGS) note(`warning: ${warnings.length - MAX_WARNINGS} more; see task-org backup ls`);
+}

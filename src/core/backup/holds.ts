@@ -1,0 +1,57 @@
+import { type Hold, MAX_HELD } from '../../model/backup-checks.ts';
+import type { BackupRecord, DataSetRecord, DataSize } from '../../model/backups.ts';
+
+// A held backup is exempt from retention and thinning until an operator releases it. Every peer evaluates these functions while it
+// applies the log, so a change of their results needs a new records version.
+
+/** "Far fewer" is less than one part in this many, and a loss of at least MIN_LOSS. */
+const FACTOR = 4;
+const MIN_LOSS: DataSize = { files: 8, sizeBytes: 1024 * 1024 };
+/** Longer than a week, so that a weekly cleanup stays expected. */
+const LOW_MARK_MS = 8 * 86_400_000;
+const MEASURES = ['files', 'sizeBytes'] as const;
+
+/** Without process memory, which only some backups of a task have. */
+const sizeOf = ({ files, sizeBytes, memory }: BackupRecord): DataSize => ({
+  files: Math.max(0, files - (memory?.files ?? 0)),
+  sizeBytes: Math.max(0, sizeBytes - (memory?.sizeBytes ?? 0)),
+});
+
+function isFarBelow(now: DataSize, before: DataSize, measure: keyof DataSize): boolean {
+  if (measure === 'files' && now.files === 0) return before.files > 0;
+  return now[measure] * FACTOR < before[measure] && before[measure] - now[measure] >= MIN_LOSS[measure];
+}
+
+/**
+ * Undefined unless `next` is far smaller than `former`. A queue or a log shrinks again and again, so `lowMark` remembers how far, and
+ * `reason` is empty while a drop goes no further than that.
+ */
+export function shrinkage(
+  { lowMark }: DataSetRecord,
+  former: BackupRecord,
+  next: BackupRecord,
+): { readonly lowMark: NonNullable<DataSetRecord['lowMark']>; readonly reason: string } | undefined {
+  const [before, now] = [sizeOf(former), sizeOf(next)];
+  const dropped = MEASURES.filter((measure) => isFarBelow(now, before, measure));
+  if (dropped.length === 0) return undefined;
+  const known = lowMark !== undefined && Math.abs(next.at - lowMark.at) < LOW_MARK_MS ? lowMark : undefined;
+  const isExpected = known !== undefined && !dropped.some((measure) => isFarBelow(now, known, measure));
+  const lowest = (measure: keyof DataSize): number => Math.min(now[measure], known?.[measure] ?? now[measure]);
+  const describe = ({ files, sizeBytes }: DataSize): string =>
+    `${files} file${files === 1 ? '' : 's'} (${sizeBytes} bytes)`;
+  return {
+    lowMark: { files: lowest('files'), sizeBytes: lowest('sizeBytes'), at: next.at },
+    reason: isExpected ? '' : `the next backup shrank from ${describe(before)} to ${describe(now)}`,
+  };
+}
+
+/** Holds a backup, unless MAX_HELD are held already: an earlier hold is never given up for a later one. */
+export function withHold(set: DataSetRecord, root: BackupRecord['root'], held: Hold): DataSetRecord {
+  if (set.backups.filter((backup) => backup.held).length >= MAX_HELD) return set;
+  return { ...set, backups: set.backups.map((b) => (b.root === root && !b.held ? { ...b, held } : b)) };
+}
+
+export function withoutHold<T extends BackupRecord>(backup: T): T {
+  const { held: _held, ...rest } = backup;
+  return rest as T;
+}

@@ -1,0 +1,44 @@
+import { Type } from 'typebox';
+import { withHold, withoutHold } from '../../core/backup/holds.ts';
+import { addEvent, putDataSet } from '../../core/state/change.ts';
+import { defineCommand } from '../../core/state/descriptors.ts';
+import { OK, refused } from '../../core/state/results.ts';
+import { BACKUP_CHECKS_VERSION, checkFailure, LiveCheckSchema, mayBeDamaged } from '../../model/backup-checks.ts';
+import { CLOSED, DataSetIdSchema } from '../../model/record-schemas.ts';
+
+/** Records a comparison with the live volume. If the volume may be the damaged side, the compared backup is held. */
+export const recordLiveCheck = defineCommand({
+  name: 'backup.compared',
+  since: BACKUP_CHECKS_VERSION,
+  schema: Type.Object({ set: DataSetIdSchema, check: LiveCheckSchema }, CLOSED),
+  apply: (change, { set, check }) => {
+    const known = change.state.dataSets.get(set);
+    if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
+    const failure = checkFailure(check);
+    const reason = `it differs from the volume: ${failure}`;
+    // Every later check would report the same damage, and hold one more backup for it.
+    const isKnown = check.different === 0 && known.backups.some(({ held }) => held?.reason === reason);
+    // If the compared backup has expired meanwhile, the newest has the same content for files that did not change.
+    const backup = known.backups.find(({ root }) => root === check.root) ?? known.backups.at(-1);
+    const isHeld = backup !== undefined && mayBeDamaged(check) && !isKnown;
+    const held = isHeld ? withHold(known, backup.root, { cause: 'mismatch', reason }) : known;
+    putDataSet(change, { ...held, compared: check });
+    if (failure !== '') addEvent(change, 'backup.mismatch', set, `${set}: backup and volume differ: ${failure}`);
+    return OK;
+  },
+});
+
+/** Held backups expire like any other from now on. */
+export const releaseHolds = defineCommand({
+  name: 'backup.release',
+  since: BACKUP_CHECKS_VERSION,
+  schema: Type.Object({ set: DataSetIdSchema }, CLOSED),
+  apply: (change, { set }) => {
+    const known = change.state.dataSets.get(set);
+    if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
+    if (!known.backups.some(({ held }) => held)) return OK;
+    putDataSet(change, { ...known, backups: known.backups.map(withoutHold) });
+    addEvent(change, 'backup.released', set, `held backups of ${set} released`);
+    return OK;
+  },
+});

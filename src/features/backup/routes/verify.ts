@@ -1,0 +1,48 @@
+import { runsOn } from '../../../core/backup/recovery-estimate.ts';
+import { checkFailure, type LiveCheck } from '../../../model/backup-checks.ts';
+import type { DataSetRecord } from '../../../model/backups.ts';
+import { toTaskOrgError } from '../../../model/errors.ts';
+import type { TrialView } from '../../../services/api/schemas-data.ts';
+import { isThere } from '../../../services/api/task-data.ts';
+import { named, nodeName } from '../../../services/api/views.ts';
+import { METHOD_COMPARE } from '../service/remote-data.ts';
+import type { BackupApiContext } from './context.ts';
+
+const NEVER = new AbortController().signal;
+
+/** A trial restore on a holder, then a comparison on the machine that runs the replica. */
+export async function verifySet(ctx: BackupApiContext, set: DataSetRecord): Promise<TrialView> {
+  const { peer } = ctx.driver;
+  const { root, by, at, sizeBytes, ms, error: restoreError } = await ctx.data.tryRestore(set, NEVER);
+  const live = await compare(ctx, set);
+  const error = restoreError || (typeof live === 'string' ? '' : checkFailure(live));
+  const view = {
+    set: set.id,
+    backup: root,
+    node: nodeName(peer, by),
+    at,
+    sizeBytes,
+    ms,
+    ok: error === '',
+    error,
+    restoreError,
+  };
+  if (typeof live === 'string') return { ...view, notCompared: live };
+  return { ...view, live: { ...live, backup: live.root, node: nodeName(peer, live.by) } };
+}
+
+/** The result, or why there is none. */
+async function compare(ctx: BackupApiContext, set: DataSetRecord): Promise<LiveCheck | string> {
+  const { peer } = ctx.driver;
+  const on = runsOn(peer.state(), set);
+  if (on === null) return 'the replica is not running';
+  const name = nodeName(peer, on);
+  if (!isThere(peer)(on)) return `${name} is unreachable`;
+  try {
+    return await ctx.data.compareLive(set.id, on, NEVER);
+  } catch (cause) {
+    const { message } = toTaskOrgError(cause);
+    const isUnknownMethod = toTaskOrgError(cause).code === 'not_found' && message.includes(METHOD_COMPARE);
+    return isUnknownMethod ? `${name} runs an older release` : `${name}: ${named(peer, message)}`;
+  }
+}

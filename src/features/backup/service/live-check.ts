@@ -1,0 +1,175 @@
+import { realpath } from 'node:fs/promises';
+import type { LocalStamp } from '../../../core/backup/start.ts';
+import { BACKUP_CHECKS_VERSION, checkFailure, type LiveCheck, mayBeDamaged } from '../../../model/backup-checks.ts';
+import { type DataSetId, newestBackup } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { MonoMs } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import type { DataPart } from '../../../ports/data-trees.ts';
+import { recordLiveCheck } from '../core-checks.ts';
+import { backUp, commit } from './back-up.ts';
+import type { BackupScheduler } from './backup-scheduler.ts';
+import type { BackupContext } from './context.ts';
+import { instantNow } from './instant.ts';
+import { isInUse } from './orphaned-data.ts';
+import { withRefetch } from './refetch-damaged.ts';
+import { fetchSnapshot } from './scratch.ts';
+
+// Compares backups with the volumes on this machine: on request, and in the background.
+
+const ROUND_MS = 60_000;
+const AGAIN_MS = 24 * 3_600_000;
+/** After a check that failed, could not be made, or found everything changed. Doubles each time, up to AGAIN_MS. */
+const RETRY_MS = 10 * 60_000;
+const BACKGROUND_BYTES_PER_SECOND = 32 * 1024 * 1024;
+/** Of a larger volume, a background check reads a random sample of this size. Names and metadata are always compared. */
+const BACKGROUND_BYTES = 8 * 1024 ** 3;
+
+type Scheduler = Pick<BackupScheduler, 'looked' | 'lastCapture' | 'rescan'>;
+
+/** Process memory is on disk only while it is captured. */
+const livePartsOf = ({ parts }: LocalStamp): Promise<DataPart[]> =>
+  Promise.all(
+    parts.filter(({ name }) => name !== 'memory').map(async ({ name, path }) => ({ name, path: await realpath(path) })),
+  );
+
+/** Compares the last backup of a replica that runs here with its volumes, and records the result. Throws if it cannot compare. */
+export async function checkLive(
+  room: BackupContext,
+  scheduler: Scheduler,
+  set: DataSetId,
+  signal: AbortSignal,
+  inBackground = false,
+): Promise<LiveCheck> {
+  const { peer, clock, log } = room;
+  const capture = scheduler.lastCapture(set);
+  const stamp = await room.local.stamp(set);
+  if (capture === undefined || stamp === undefined)
+    throw new TaskOrgError('busy', 'the replica is not running, or has had no backup since it or its peer started', {
+      retryable: true,
+    });
+  const { backup, since } = capture;
+  const request = {
+    root: backup.root,
+    parts: await livePartsOf(stamp),
+    since,
+    contentShare: inBackground ? BACKGROUND_BYTES / Math.max(BACKGROUND_BYTES, backup.sizeBytes) : 1,
+    ...(inBackground && { bytesPerSecond: BACKGROUND_BYTES_PER_SECOND }),
+  };
+  let result: LiveCheck | undefined;
+  await withRefetch(room, backup.root, signal, async () => {
+    await fetchSnapshot(room, backup, signal);
+    const found = await room.trees.compareLive(request, signal);
+    result = { ...found, root: backup.root, at: clock.wall(), by: peer.self };
+  });
+  const check = result as LiveCheck;
+  // A restore may have replaced the volume.
+  if (scheduler.lastCapture(set)?.run !== capture.run)
+    throw new TaskOrgError('busy', 'the replica stopped during the comparison', { retryable: true });
+
+  const failure = checkFailure(check);
+  if (failure !== '') log.error({ set, root: check.root, failure }, 'a backup differs from its volume');
+  if (clusterSupports(peer.state(), BACKUP_CHECKS_VERSION))
+    await commit(
+      room,
+      `the check of ${set}`,
+      recordLiveCheck.create({ by: peer.self, at: check.at }, { set, check }),
+    ).catch(
+      // The caller still gets the result. Nothing is held, so a damaged volume is not read again below.
+      (error: unknown) => log.warn({ set, error: String(error) }, 'a comparison with the volume was not recorded'),
+    );
+  if (failure !== '' && isSafeToRescan(room, set, check)) scheduler.rescan(set);
+  return check;
+}
+
+/** A backup without caches would copy a damaged file, and would fail for ever on an unreadable one. */
+function isSafeToRescan({ peer }: BackupContext, set: DataSetId, check: LiveCheck): boolean {
+  if (check.unreadable > 0) return false;
+  if (!mayBeDamaged(check)) return true;
+  const backups = peer.state().dataSets.get(set)?.backups ?? [];
+  return backups.some(({ root, held }) => held && (root === check.root || held.reason.endsWith(checkFailure(check))));
+}
+
+/**
+ * A stopped replica takes no further backups, so one that lacks files would stay the newest, and the next start elsewhere would lose
+ * them. This backs such data up again.
+ */
+export async function completeStoppedBackup(room: BackupContext, set: DataSetId, signal: AbortSignal): Promise<void> {
+  await room.locks.run(set, signal, async (s) => {
+    const stamp = await room.local.stamp(set);
+    const newest = newestBackup(room.peer.state().dataSets.get(set));
+    if (stamp === undefined || !stamp.settled || stamp.partial || isInUse(room, stamp)) return;
+    if (newest?.root !== stamp.root || stamp.parent !== stamp.root || newest.source !== room.peer.self) return;
+    // Releases that count what they leave out do not have this fault.
+    if (newest.leftOut !== undefined) return;
+    const request = { root: newest.root, parts: await livePartsOf(stamp), since: instantNow(), contentShare: 0 };
+    const found = await room.trees.compareLive(request, s);
+    if (found.missing === 0 || mayBeDamaged(found)) return;
+    room.log.warn(
+      { set, failure: checkFailure(found) },
+      'the last backup of a stopped replica is incomplete; taking another',
+    );
+    await backUp(room, { ...stamp, root: null }, undefined, s);
+  });
+}
+
+/** One comparison at a time, of each replica soon after it or the agent starts, and then once a day. */
+export function startLiveChecks(
+  room: BackupContext,
+  scheduler: Scheduler,
+  isCurrent: () => Promise<boolean>,
+): { stop(): Promise<void> } {
+  const { peer, clock, log } = room;
+  const closing = new AbortController();
+  const schedule = new Map<DataSetId, { readonly dueAt: number; readonly retries: number }>();
+  /** Data found on this disk at the start that has not been examined yet. */
+  let unexamined: Set<DataSetId> | undefined;
+  let working = Promise.resolve();
+  let cancelTimer = clock.at((clock.mono() + ROUND_MS) as MonoMs, begin);
+
+  async function attempt<T>(set: DataSetId, work: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
+    try {
+      closing.signal.throwIfAborted();
+      return await work(AbortSignal.any([closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]));
+    } catch (error) {
+      if (!closing.signal.aborted) log.debug({ set, error: String(error) }, 'comparison with the volume postponed');
+      return undefined;
+    }
+  }
+
+  async function round(): Promise<void> {
+    unexamined ??= new Set((await room.local.stamps()).map(({ set }) => set));
+    if (unexamined.size > 0 && (await isCurrent()))
+      for (const set of unexamined)
+        if (await attempt(set, (signal) => completeStoppedBackup(room, set, signal).then(() => true)))
+          unexamined.delete(set);
+    const running = scheduler.looked();
+    for (const set of schedule.keys()) if (!running.has(set)) schedule.delete(set);
+    if (!clusterSupports(peer.state(), BACKUP_CHECKS_VERSION)) return;
+    for (const set of running.keys()) {
+      const { dueAt = 0, retries = 0 } = schedule.get(set) ?? {};
+      if (scheduler.lastCapture(set) === undefined || clock.mono() < dueAt) continue;
+      const check = await attempt(set, (signal) => checkLive(room, scheduler, set, signal, true));
+      const hasPassed = check !== undefined && check.compared > 0 && checkFailure(check) === '';
+      const waitMs = hasPassed ? AGAIN_MS : Math.min(AGAIN_MS, RETRY_MS * 2 ** retries);
+      schedule.set(set, { dueAt: clock.mono() + waitMs, retries: hasPassed ? 0 : retries + 1 });
+    }
+  }
+
+  function begin(): void {
+    working = round()
+      .catch((error: unknown) => log.warn({ error: String(error) }, 'backups were not compared with their volumes'))
+      .finally(() => {
+        if (!closing.signal.aborted) cancelTimer = clock.at((clock.mono() + ROUND_MS) as MonoMs, begin);
+      });
+  }
+
+  return {
+    stop: async () => {
+      closing.abort();
+      cancelTimer();
+      await working;
+    },
+  };
+}

@@ -1,0 +1,51 @@
+import { type Static, Type } from 'typebox';
+import { ChunkIdSchema, CLOSED, NodeIdSchema, Str, WallSchema, Whole } from './record-schemas.ts';
+
+// Comparisons of a backup with its live volume, and backups that are held because a later one may be bad.
+
+/** Records version that has comparisons, holds, and a backup's `leftOut` and `memory`. */
+export const BACKUP_CHECKS_VERSION = 9;
+/** Paths in each list of a comparison. */
+export const CHECK_EXAMPLES = 10;
+/** Held backups of one data set. */
+export const MAX_HELD = 5;
+
+const Examples = Type.Array(Str(512), { maxItems: CHECK_EXAMPLES });
+
+/** Counts are of directory entries. */
+const LiveFindings = Type.Object({
+  compared: Whole(),
+  comparedBytes: Whole(),
+  /** Content that a sampling check skipped. */
+  unreadBytes: Whole(),
+  /** Not compared, because they may have changed since the backup. */
+  changed: Whole(),
+  /** In the volume since before the backup, but not in it. */
+  missing: Whole(),
+  /** Either the backup or the volume is wrong. */
+  different: Whole(),
+  unreadable: Whole(),
+  /** Sockets, devices, mount points and subvolumes. */
+  leftOut: Whole(),
+  examples: Examples,
+  leftOutExamples: Examples,
+});
+export type LiveFindings = Static<typeof LiveFindings>;
+
+export const LiveCheckSchema = Type.Object(
+  { root: ChunkIdSchema, at: WallSchema, by: NodeIdSchema, ...LiveFindings.properties },
+  CLOSED,
+);
+export type LiveCheck = Static<typeof LiveCheckSchema>;
+
+export const HoldSchema = Type.Object({ cause: Type.Enum(['shrunk', 'mismatch']), reason: Str(1024) }, CLOSED);
+export type Hold = Static<typeof HoldSchema>;
+
+/** Why a comparison failed; empty if it did not. */
+export function checkFailure(check: LiveFindings | undefined): string {
+  const count = check === undefined ? 0 : check.missing + check.different + check.unreadable;
+  return count === 0 ? '' : `${check?.examples[0]}${count > 1 ? `, and ${count - 1} more` : ''}`;
+}
+
+/** Whether the volume may be the damaged side, so that the backup may be the only good copy. */
+export const mayBeDamaged = (check: LiveFindings): boolean => check.different + check.unreadable > 0;

@@ -1,0 +1,136 @@
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { readRemembered, writeRemembered } from '../../../src/adapters/trees/scan-cache.ts';
+import { thinnable } from '../../../src/core/backup/retention.ts';
+import { describeTrial } from '../../../src/features/backup/cli/backup/verify.ts';
+import { releaseHolds } from '../../../src/features/backup/core-checks.ts';
+import { checkLive, completeStoppedBackup } from '../../../src/features/backup/service/live-check.ts';
+import { backupAlerts } from '../../../src/features/webhooks/conditions.ts';
+import { eventsOf, FIRST_ALERT_TYPES } from '../../../src/features/webhooks/model.ts';
+import type { ChunkId, DataSetRecord } from '../../../src/model/backups.ts';
+import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import { never, untilTimesAreOld } from '../../fixtures/trees.ts';
+
+vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
+
+/** A replica with one file and one backup. Its policy keeps two backups. */
+async function setUp(version = 9) {
+  const cluster = new DataCluster(['n1'], 0);
+  const { machines, records } = cluster;
+  onTestFinished(() => machines.end());
+  records.commit({ type: 'setting.set', key: VERSION_SETTING, value: String(version) });
+  const room = await cluster.room(machines.add('n1'));
+  const volume = cluster.volume('n1');
+  mkdirSync(volume);
+  writeFileSync(join(volume, 'file'), 'good');
+  records.assign(cluster.slot, nodeId('n1'));
+  const scheduler = cluster.keeper(room);
+  await untilTimesAreOld();
+  const first = await scheduler.backUpNow(SET);
+  const set = () => records.latest.dataSets.get(SET) as DataSetRecord;
+  const cacheDir = join(machines.dir, 'n1/trees/known');
+  const cachePath = join(cacheDir, readdirSync(cacheDir)[0] as string);
+  return {
+    ...{ cluster, room, volume, scheduler, first, set },
+    check: () => checkLive(room, scheduler, SET, never),
+    alerts: () => backupAlerts(set()).map(({ type }) => type),
+    editCache: (edit: (cache: { stats: Float64Array }) => object) =>
+      writeRemembered(cachePath, edit(readRemembered(cachePath) as { stats: Float64Array })),
+    async rotate(): Promise<void> {
+      for (let i = 0; i < 3; i++) {
+        writeFileSync(join(volume, 'counter'), String(Math.random()));
+        await scheduler.backUpNow(SET);
+      }
+    },
+    async fileIn(root: ChunkId): Promise<string> {
+      const path = mkdtempSync(join(machines.dir, 'restored-'));
+      await room.trees.restore(root, [{ name: 'volume/data', path }], never);
+      return readFileSync(join(path, 'file'), 'utf8');
+    },
+  };
+}
+
+type Bed = Awaited<ReturnType<typeof setUp>>;
+
+/** The cache lists the volume as empty, and the next backup believes it. */
+async function backUpNothing({ editCache, scheduler }: Bed): Promise<void> {
+  editCache((cache) => ({ ...cache, names: '' }));
+  expect((await scheduler.backUpNow(SET)).files).toBe(0);
+}
+
+/** The file's content changes, and the cache sees no change of its times. */
+async function damageFile({ volume, editCache, scheduler, first }: Bed): Promise<void> {
+  writeFileSync(join(volume, 'file'), 'evil');
+  const { mtimeNs, ctimeNs } = statSync(join(volume, 'file'), { bigint: true });
+  const times = [mtimeNs, ctimeNs].flatMap((ns) => [Number(ns / 10n ** 9n), Number(ns % 10n ** 9n)]);
+  editCache((cache) => {
+    cache.stats.set(times, cache.stats.length - times.length);
+    return cache;
+  });
+  await untilTimesAreOld();
+  expect((await scheduler.backUpNow(SET)).root).toBe(first.root);
+}
+
+it('an empty backup of a full volume fails the check, raises alerts, and is followed by a whole one', async () => {
+  const bed = await setUp();
+  expect(await bed.check()).toMatchObject({ compared: 2, comparedBytes: 4, examples: [] });
+  await backUpNothing(bed);
+  expect(await bed.check()).toMatchObject({ missing: 1, examples: ['volume/data/file is missing from the backup'] });
+  expect(bed.alerts()).toEqual(['backup.shrunk', 'backup.mismatch']);
+  expect(await bed.fileIn((await bed.scheduler.backUpNow(SET)).root)).toBe('good');
+  await bed.check();
+  expect(bed.alerts()).toEqual([]);
+});
+
+it('the only good copy of a damaged live file outlasts retention, until it is released', async () => {
+  const bed = await setUp();
+  await damageFile(bed);
+  expect((await bed.check()).different).toBe(1);
+  await bed.rotate();
+  expect(await Promise.all(bed.set().backups.map(({ root }) => bed.fileIn(root)))).toEqual(['good', 'evil', 'evil']);
+  expect(thinnable(bed.set(), { keep: 1, tiers: { minutely: 1, hourly: 0, daily: 0, weekly: 0 } })).toEqual([
+    bed.set().backups[1],
+  ]);
+  await bed.check();
+  expect(bed.alerts()).toEqual(['backup.mismatch']);
+  await bed.room.propose(releaseHolds.create({ by: nodeId('n1'), at: bed.room.clock.wall() }, { set: SET }));
+  await bed.rotate();
+  expect([bed.set().backups.length, bed.alerts()]).toEqual([2, []]);
+});
+
+it('in a cluster of version 8 nothing new is recorded, and a damaged file is not forced into the backups', async () => {
+  const bed = await setUp(8);
+  await damageFile(bed);
+  expect((await bed.check()).different).toBe(1);
+  expect(await bed.fileIn((await bed.scheduler.backUpNow(SET)).root)).toBe('good');
+  rmSync(join(bed.volume, 'file'));
+  await bed.scheduler.backUpNow(SET);
+  expect(JSON.stringify(bed.set())).not.toMatch(/held|leftOut|lowMark|compared/);
+});
+
+it('a stopped replica whose last backup an earlier release left empty is backed up again', async () => {
+  const bed = await setUp(8);
+  const { cluster, room } = bed;
+  await backUpNothing(bed);
+  cluster.records.release(cluster.slot);
+  const stamp = await room.local.stamp(SET);
+  if (stamp !== undefined) await room.local.write({ ...stamp, settled: true });
+  await completeStoppedBackup({ ...room, peer: { ...room.peer, copies: () => [] } }, SET, never);
+  expect(await bed.fileIn(cluster.newest?.root as ChunkId)).toBe('good');
+});
+
+it('verify does not say a bare "ok" without a comparison', () => {
+  const trial = { set: 'db.0', backup: 'b', node: 'n1', at: 0, sizeBytes: 0, ms: 1, ok: true, error: '' };
+  expect(describeTrial({ ...trial, notCompared: 'n2 is unreachable' }).join('\n')).toMatch(
+    /^db\.0 ok \(restore only\): .*\n {2}not compared with the live volume: n2 is unreachable$/,
+  );
+});
+
+it('a webhook for all earlier alert types gets the new ones, and a selective one does not', () => {
+  const hook = { name: 'chat', origin: '' };
+  expect(eventsOf({ ...hook, events: [...FIRST_ALERT_TYPES] })).toContain('backup.shrunk');
+  expect(eventsOf({ ...hook, events: ['machine.lost'] })).toEqual(['machine.lost']);
+});
