@@ -3,6 +3,7 @@ import { setFlagsFromString } from 'node:v8';
 import { answerInterfacesAtOnce } from './adapters/host/interfaces.ts';
 import { raisePriority } from './adapters/host/priority.ts';
 import { reasonOfStop } from './agent/departure.ts';
+import { handleFaults } from './agent/faults.ts';
 import { startAgent } from './agent.ts';
 import { EXIT_CONFIGURATION } from './model/boot-protocol.ts';
 import { TaskOrgError } from './model/errors.ts';
@@ -39,10 +40,7 @@ function report(error: unknown): number {
   return FINAL.has(error.code) ? EXIT_CONFIGURATION : 1;
 }
 
-process.on('unhandledRejection', (error) => {
-  process.stderr.write(`task-org-peer: fault in the agent: ${error instanceof Error ? error.stack : String(error)}\n`);
-  process.exit(1);
-});
+handleFaults();
 
 // What goes through here in bulk (chunks, images) is in buffers outside the heap. Left alone, V8 goes through the whole heap for each
 // 64 MB of them: that was two fifths of all processor time of a restore.

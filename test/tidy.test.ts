@@ -133,6 +133,19 @@ describe('house rules', () => {
     expect(wrong).toEqual([]);
   });
 
+  it('the source of every pipe() has an error listener, since pipe() passes no errors on', () => {
+    // These are given sockets and requests that have their listeners.
+    const handledByCaller = ['src/features/proxy/sockets.ts', 'src/features/proxy/http-proxy.ts'];
+    const wrong = sources
+      .filter((file) => !handledByCaller.includes(file))
+      .flatMap((file) =>
+        [...codeOf(read(file)).matchAll(/(\w+)\.pipe\(/g)]
+          .filter(([, source]) => !read(file).includes(`${source}.on('error'`))
+          .map(([call]) => `${file}: ${call}`),
+      );
+    expect(wrong).toEqual([]);
+  });
+
   it('tests are skipped only through test/fixtures/prerequisites.ts, and none is focused', () => {
     const exempt = ['test/tidy.test.ts', 'test/fixtures/prerequisites.ts'];
     const wrong = files('test')

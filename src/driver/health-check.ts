@@ -106,7 +106,7 @@ function httpCheck(
       const status = response.statusCode ?? 0;
       resolve({ ok: status >= 200 && status < 400, output: status >= 200 && status < 400 ? '' : `HTTP ${status}` });
     });
-    req.once('error', (error) => resolve({ ok: false, output: error.message }));
+    req.on('error', (error) => resolve({ ok: false, output: error.message }));
     req.end();
   });
 }

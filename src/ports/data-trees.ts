@@ -76,6 +76,7 @@ export interface RepairResult {
   readonly repaired: readonly string[];
   /** A difference that needs a new restore, such as a missing or an extra file; empty if there is none. */
   readonly mismatch: string;
+  /** A part whose index is lost counts as one. */
   readonly uncheckedFiles: number;
   /** Read from the files. */
   readonly bytes: number;

@@ -10,9 +10,10 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { Readable } from 'node:stream';
 import { type Header, pack } from 'tar-stream';
 import { afterAll, describe, expect, it } from 'vitest';
-import { packFiles, readFiles } from '../../src/services/archive/pack.ts';
+import { type Packable, packFiles, readFiles } from '../../src/services/archive/pack.ts';
 import { unpackFiles } from '../../src/services/archive/unpack.ts';
 import { all } from '../fixtures/trees.ts';
 
@@ -86,5 +87,51 @@ describe('an archive', () => {
     const whole = Buffer.concat(await all(tarOf({ name: 'a', text: 'x'.repeat(5000) })));
     for (const bytes of [Buffer.alloc(2048, 'no tar'), whole.subarray(0, 3000)])
       await expect(unpackFiles(some(bytes), fresh(`bad${bytes.length}`), {}, never)).rejects.toThrow('tar archive');
+  });
+});
+
+describe('an archive that breaks off', () => {
+  const MIB = 1024 * 1024;
+  const file = { kind: 'file', mode: 0o644, modifiedAt: 0, uid: 0, gid: 0, target: '' } as const;
+  async function* items(failsAfter: number, onEnd = () => {}): AsyncGenerator<Packable | Uint8Array> {
+    try {
+      yield* [
+        { ...file, path: 'whole', sizeBytes: 1 },
+        Uint8Array.of(65),
+        { ...file, path: 'cut', sizeBytes: 64 * MIB },
+      ];
+      for (let i = 0; i < failsAfter; i++) yield new Uint8Array(MIB);
+      throw new Error('damaged chunk');
+    } finally {
+      onEnd();
+    }
+  }
+
+  it.each([0, 3])('reports why, and leaves the earlier file of that name (after %i MiB)', async (mib) => {
+    const into = fresh(`broken-${mib}`);
+    writeFileSync(join(into, 'cut'), 'earlier');
+    const archive = packFiles(items(mib), (path) => path);
+    await expect(unpackFiles(archive, into, {}, never)).rejects.toThrow('damaged chunk');
+    expect(readdirSync(into).filter((name) => name !== 'whole')).toEqual(['cut']);
+    expect(readFileSync(join(into, 'cut'), 'utf8')).toBe('earlier');
+  });
+
+  it('leaves no file when its bytes simply end', async () => {
+    const into = fresh('short');
+    const bytes = Buffer.concat(await all(tarOf({ name: 'cut', text: 'x'.repeat(5000) })));
+    await expect(unpackFiles(Readable.from([bytes.subarray(0, 2048)]), into, {}, never)).rejects.toThrow(
+      'not all of one',
+    );
+    expect(readdirSync(into)).toEqual([]);
+  });
+
+  it('closes its source when the reader leaves within a file', async () => {
+    const closed = Promise.withResolvers<void>();
+    let bytes = 0;
+    for await (const piece of packFiles(items(64, closed.resolve), (path) => path)) {
+      bytes += piece.length;
+      if (bytes > MIB) break;
+    }
+    await expect(closed.promise).resolves.toBeUndefined();
   });
 });

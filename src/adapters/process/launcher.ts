@@ -89,7 +89,7 @@ async function launch(
   });
   await new Promise<void>((resolve, reject) => {
     child.once('spawn', resolve);
-    child.once('error', (cause) =>
+    child.on('error', (cause) =>
       reject(
         new TaskOrgError('runtime_failed', `the command could not be started in ${options.cwd}: ${cause.message}`, {
           cause,

@@ -132,6 +132,8 @@ function mergeOutput(stdout: Readable, stderr: Readable): AsyncIterable<LogChunk
         done(null, { stream, data } satisfies LogChunk);
       },
     });
+    // A pipe that breaks ends that output; the exit code tells the rest.
+    source.on('error', () => tag.end());
     source.pipe(tag).pipe(merged, { end: false });
     tag.once('end', () => {
       if (--left === 0) merged.end();

@@ -157,7 +157,7 @@ class DirectoryTrees implements DataTrees {
     return laidOut;
   }
 
-  repair(
+  async repair(
     root: ChunkId,
     parts: readonly DataPart[],
     options: RepairOptions,
@@ -165,8 +165,11 @@ class DirectoryTrees implements DataTrees {
   ): Promise<RepairResult> {
     const { keepEdits, background, skipLostChunks = false } = options;
     const job = { root, parts, keepEdits, fromDisk: background, skipLostChunks };
-    const [threads, shares] = background ? [this.#scrubs, 1] : [this.#restores, this.#options.restorers];
-    return flagged(signal, async (flag) => {
+    const threads = background ? this.#scrubs : this.#restores;
+    const { files, sizeBytes } = await threads.run(signal, (thread) => thread.call('sizeOf', root, signal));
+    const worthwhile = 1 + Math.floor(files / SMALL.files + sizeBytes / SMALL.bytes);
+    const shares = background ? 1 : Math.min(worthwhile, this.#options.restorers);
+    return await flagged(signal, async (flag) => {
       let failure: unknown;
       const inspections = Array.from({ length: shares }, (_, share) =>
         threads

@@ -10,9 +10,10 @@ import { type CaptureJob, captureTrees, type Stage } from './capture.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
 import { type Coming, type Flag, guardOf, pacedGuardOf } from './flag.ts';
 import { compareLive } from './live-comparison.ts';
+import { readRoot } from './index-reader.ts';
 import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
 import { withHighPriority } from './priority.ts';
-import { fill, finish, type RestoreJob, prepare } from './restore.ts';
+import { fill, finish, type RestoredTree, type RestoreJob, prepare } from './restore.ts';
 import { BlockingLoader } from './blocking-loader.ts';
 import { recordRestored } from './restore-cache.ts';
 import { chunksOf, list, partsOf, read, walk } from './reading.ts';
@@ -84,6 +85,11 @@ export class TreeWorkerMethods {
   /** Not in haste: nobody waits for a trial restore. */
   difference({ job, flag }: Pick<Share, 'job' | 'flag'>): string {
     return differenceOnDisk(job, this.#chunks, guardOf(flag));
+  }
+
+  sizeOf(root: ChunkId): RestoredTree {
+    const { files, sizeBytes } = readRoot(this.#chunks, root);
+    return { files, sizeBytes };
   }
 
   inspect({ job, share, shares, flag }: IntegrityShare): Findings {

@@ -107,7 +107,8 @@ export class SidecarLink {
     const args = ['--max-semi-space-size=2', fileURLToPath(PROGRAM), this.#socketPath];
     // No inherited output: whoever reads the peer's would wait for the sidecar to exit, too.
     const child = spawn(process.execPath, args, { detached: true, stdio: 'ignore' });
-    child.unref();
+    // A failed start is reported below, and a failed kill changes nothing.
+    child.on('error', () => {}).unref();
     await once(child, 'spawn');
     const deadline = performance.now() + TIMEOUT_MS;
     while (!this.#closed && !(await this.connect())) {

@@ -19,9 +19,18 @@ export async function streamOf<T>(
   const iterator = items[Symbol.asyncIterator]();
   const first = await iterator.next();
   async function* all() {
-    for (let item = first; item.done !== true; item = await iterator.next()) yield bytesOf(item.value);
+    for await (const item of continued(first, iterator)) yield bytesOf(item);
   }
   return Readable.from(all(), { objectMode: false });
+}
+
+/** All items of an iterator whose first has been taken. A reader that leaves early closes the iterator. */
+export async function* continued<T>(first: IteratorResult<T>, iterator: AsyncIterator<T>): AsyncGenerator<T> {
+  try {
+    for (let item = first; item.done !== true; item = await iterator.next()) yield item.value;
+  } finally {
+    await iterator.return?.();
+  }
 }
 
 /** Works with a body as it comes. `type`: what it has to be; its parser hands it over unread. */

@@ -16,26 +16,37 @@ export type Packable = Pick<
 
 const TYPES = { file: 'file', directory: 'directory', link: 'symlink', other: 'fifo' } as const;
 
+type EntrySink = ReturnType<ReturnType<typeof tarPack>['entry']>;
+
+/** Also resolves when the entry is closed, after which no other event comes. */
+function until(entry: EntrySink, event: 'drain' | 'close'): Promise<void> {
+  return new Promise((resolve) => {
+    if (entry.destroyed) return resolve();
+    const done = (): void => {
+      entry.off(event, done).off('close', done);
+      resolve();
+    };
+    entry.on(event, done).on('close', done);
+  });
+}
+
 /** `nameOf`: under which name an entry goes in; empty leaves it out. */
 export function packFiles(items: AsyncIterable<Packable | Uint8Array>, nameOf: (path: string) => string): Readable {
   const pack = tarPack({});
   const work = async (): Promise<void> => {
-    let file: ReturnType<typeof pack.entry> | undefined;
+    let file: EntrySink | undefined;
     const end = async (): Promise<void> => {
       const ending = file;
       file = undefined;
       if (ending === undefined) return;
-      await new Promise<void>((resolve, reject) => {
-        ending.once('close', () => resolve());
-        ending.once('error', reject);
-        ending.end(undefined);
-      });
+      ending.end(undefined);
+      await until(ending, 'close');
     };
     for await (const item of items) {
+      // The reader has left, or an entry failed. Leaving the loop closes the source.
+      if (pack.destroying) return;
       if (item instanceof Uint8Array) {
-        const into = file;
-        if (into !== undefined && !into.write(item))
-          await new Promise((resolve) => into.once('drain', () => resolve(undefined)));
+        if (file !== undefined && !file.write(item)) await until(file, 'drain');
         continue;
       }
       await end();
@@ -54,13 +65,17 @@ export function packFiles(items: AsyncIterable<Packable | Uint8Array>, nameOf: (
         type: TYPES[kind],
         linkname: target,
       });
+      // An entry and its archive fail together, and the archive reports it.
+      entry.on('error', () => {});
       if (kind === 'file') file = entry;
     }
     await end();
     pack.finalize();
   };
   work().catch((error: unknown) => pack.destroy(toTaskOrgError(error)));
-  return Readable.from(pack as AsyncIterable<Uint8Array>, { objectMode: false });
+  const archive = Readable.from(pack as AsyncIterable<Uint8Array>, { objectMode: false });
+  // The source may fail before anybody reads; whoever does finds the error in the stream.
+  return archive.on('error', () => {}).once('close', () => pack.destroy());
 }
 
 const READ_BYTES = 1024 * 1024;

@@ -1,6 +1,6 @@
-import { constants } from 'node:fs';
-import { chmod, chown, link, lstat, mkdir, open, rm, symlink, utimes } from 'node:fs/promises';
-import { join } from 'node:path';
+import { randomBytes } from 'node:crypto';
+import { chmod, chown, link, lstat, mkdir, open, rename, rm, symlink, utimes } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
 import { Readable } from 'node:stream';
 import { extract, type Header } from 'tar-stream';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -38,8 +38,8 @@ export async function unpackFiles(
   options: UnpackOptions,
   signal: AbortSignal,
 ): Promise<number> {
-  const tar = extract();
   const owner = await lstat(dir);
+  const tar = extract();
   const input = Readable.from(source, { objectMode: false });
   input.on('error', (error) => tar.destroy(error));
   input.pipe(tar as unknown as NodeJS.WritableStream);
@@ -56,7 +56,7 @@ export async function unpackFiles(
             'invalid_input',
             `the archive holds ${names.join('/')}, which is no part of this data`,
           );
-        const path = await place(dir, names, header.type === 'directory');
+        const path = await place(dir, names, header.type);
         await make(entry as AsyncIterable<Uint8Array>, header, dir, path, options);
         if (isRoot && header.type !== 'symlink') {
           const { uid, gid } = options.owner === 'kept' ? { uid: header.uid ?? 0, gid: header.gid ?? 0 } : owner;
@@ -83,8 +83,8 @@ function namesOf(path: string): string[] {
   return names;
 }
 
-/** Where it goes, with real directories all the way; what stands there gives way unless both are directories. */
-async function place(dir: string, names: readonly string[], isDirectory: boolean): Promise<string> {
+/** Where it goes, with real directories all the way; what stands there gives way unless both are directories, to a file once that is complete. */
+async function place(dir: string, names: readonly string[], type: Header['type']): Promise<string> {
   let at = dir;
   for (const name of names.slice(0, -1)) {
     at = join(at, name);
@@ -95,9 +95,10 @@ async function place(dir: string, names: readonly string[], isDirectory: boolean
   }
   const path = join(at, names.at(-1) as string);
   const there = await lstat(path).catch(() => undefined);
-  if (there?.isDirectory() === true && !isDirectory)
+  if (there?.isDirectory() === true && type !== 'directory')
     throw new TaskOrgError('refused', `${names.join('/')} is a directory there, and a file in the archive`);
-  if (there !== undefined && !there.isDirectory()) await rm(path);
+  const isFile = type === 'file' || type === 'contiguous-file';
+  if (there !== undefined && !there.isDirectory() && !isFile) await rm(path);
   return path;
 }
 
@@ -123,17 +124,21 @@ async function make(
     }
     case 'file':
     case 'contiguous-file': {
-      const file = await open(
-        path,
-        constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL | constants.O_NOFOLLOW,
-        0o600,
-      );
+      // An archive that breaks off leaves no truncated file under the real name.
+      const partial = join(dirname(path), `.task-org-${randomBytes(6).toString('hex')}.partial`);
+      const file = await open(partial, 'wx', 0o600);
       try {
-        for await (const piece of content) await file.writeFile(piece);
-      } finally {
-        await file.close();
+        try {
+          for await (const piece of content) await file.writeFile(piece);
+        } finally {
+          await file.close();
+        }
+        if (mtime != null) await utimes(partial, mtime, mtime);
+        await rename(partial, path);
+      } catch (error) {
+        await rm(partial, { force: true });
+        throw error;
       }
-      if (mtime != null) await utimes(path, mtime, mtime);
       return;
     }
     default:

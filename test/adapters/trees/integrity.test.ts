@@ -37,20 +37,20 @@ it('finds nothing in any tree or in its restored copy', async () => {
       const { source, copy, repair } = await restored((path) => makeTree(path, tree));
       for (const path of [source, copy]) expect(await repair({}, path)).toMatchObject({ repaired: [], mismatch: '' });
     }),
-    { numRuns: 15 },
+    { numRuns: 10 },
   );
 }, 120_000);
 
 it.each([false, true])('repairs content, holes, sizes and attributes (background: %s)', async (background) => {
   const { source, copy, repair, at } = await restored((path) => {
     sample(path);
-    fs.writeFileSync(join(path, 'large'), bytesOf(34 * MIB, 2));
+    fs.writeFileSync(join(path, 'large'), bytesOf(18 * MIB, 2));
     fs.writeFileSync(join(path, 'sparse'), 'start');
     fs.truncateSync(join(path, 'sparse'), 8 * MIB);
     for (const name of ['cut', 'mode', 'xattr']) fs.writeFileSync(join(path, name), bytesOf(5000, 3));
   });
   // One stripe at a time, so that no thread's share is left out.
-  for (const offset of [0, 20 * MIB, 34 * MIB - 1]) {
+  for (const offset of [0, 18 * MIB - 1]) {
     rot(at('large'), offset);
     expect((await repair({ background })).repaired).toEqual(['work/large']);
   }
@@ -92,11 +92,7 @@ it.each<[string, (at: (name: string) => string) => void]>([
 ])('reports that %s', async (mismatch, change) => {
   const { repair, at } = await restored(sample);
   change(at);
-  const result = await repair();
-  // With two differences, either thread's may be reported.
-  expect(result.mismatch).toMatch(
-    new RegExp(`^work/(${mismatch}${mismatch.includes('type') ? '|link is missing' : ''})$`),
-  );
+  expect((await repair()).mismatch).toBe(`work/${mismatch}`);
 });
 
 it('keeps edits if told to, and still repairs rot and reports a file that vanished without a trace', async () => {

@@ -4,7 +4,9 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { RunPage } from '../../../src/features/code/schemas.ts';
 import { TestCluster } from '../../fixtures/cluster.ts';
 import { codeClient, expectLimits, expectStatuses, PROGRAMS, script } from '../../fixtures/code-runs.ts';
+import { chunkFilesOf } from '../../fixtures/data-machines.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
+import { rot } from '../../fixtures/rot.ts';
 
 describe.skipIf(lacks('sandbox', 'program:g++', 'program:python3'))('compile-and-run under bubblewrap', () => {
   let cluster: TestCluster;
@@ -37,6 +39,15 @@ describe.skipIf(lacks('sandbox', 'program:g++', 'program:python3'))('compile-and
     const args = ['--compile', 'cp lib/main.sh app', '--execute', './app', '--stdin', '-', '--user', 'ci', '--wait'];
     expect(await cluster.cli(3, ['code', 'run', dir, ...args], 'hello')).toMatchObject({ code: 7, stdout: 'hello' });
     expect(await at(3).api.get<RunPage>('/v1/code?user=ci&status=run-failed&since=1h')).toMatchObject({ total: 1 });
+  });
+
+  it('serves an output whose chunk is damaged on the peer that is asked', async () => {
+    const chunksOn = (node: number) => chunkFilesOf({ dir: cluster.dataDir(node) }).map(({ path }) => path);
+    const before = new Set([1, 2, 3].flatMap(chunksOn));
+    const { id, node } = await at(1).run(script('echo intact'));
+    const executor = Number(node?.at(-1));
+    for (const path of chunksOn(executor)) if (!before.has(path)) rot(path, 50);
+    expect(await at(executor).text(id)).toBe('intact\n');
   });
 
   it('retries the run of a dead executor, and keeps earlier outputs', async () => {

@@ -108,6 +108,13 @@ describe('a rotten standby', () => {
     expect(rooms.b.reuse.counts).toMatchObject({ repaired_files: 1, unchecked_files: 1 });
   });
 
+  it('is still used when no machine has its index', async () => {
+    for (const name of ['a', 'b', 'c'] as const) rotChunks(name, cluster.newest?.root);
+    await startOn('b');
+    expect(treeOn('b')).toEqual(treeOn('a'));
+    expect(rooms.b.reuse.counts.unchecked_files).toBe(1);
+  });
+
   it('is checked while the lease runs out, and not again for a start that follows at once', async () => {
     rotAll('b');
     await prefetchData(idle('b'), SET, never, 'soon');

@@ -13,7 +13,7 @@ import { packFiles } from '../../../services/archive/pack.ts';
 import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
 import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
-import { streamOf, whileWaited, withBody } from '../../../services/api/streaming.ts';
+import { continued, streamOf, whileWaited, withBody } from '../../../services/api/streaming.ts';
 import { type VolumeParams, VolumeParam } from './volumes.ts';
 import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
@@ -81,11 +81,8 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const items = room.trees.walk(backup.root, path, signal)[Symbol.asyncIterator]();
       const first = await items.next();
       if (first.done === true && path !== '') throw noSuchFile(slot.id, path, backup);
-      async function* all() {
-        for (let item = first; item.done !== true; item = await items.next()) yield item.value;
-      }
       const above = path.slice(0, path.lastIndexOf('/') + 1).length;
-      return await reply.type(TAR_TYPE).send(packFiles(all(), (name) => name.slice(above)));
+      return await reply.type(TAR_TYPE).send(packFiles(continued(first, items), (name) => name.slice(above)));
     },
   );
 

@@ -49,10 +49,10 @@ export async function withRefetch<T>(
 export function refetchingTrees(deps: Deps): DataTrees {
   const { trees } = deps;
 
-  async function retrying<T>(root: ChunkId, signal: AbortSignal, work: (tries: number) => Promise<T>): Promise<T> {
+  async function retrying<T>(root: ChunkId, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
     for (let tries = 1; ; tries++)
       try {
-        return await work(tries);
+        return await work();
       } catch (error) {
         await refetch(deps, [root], error, tries, signal);
       }
@@ -80,12 +80,12 @@ export function refetchingTrees(deps: Deps): DataTrees {
     walk: (root, path, signal) => resuming([root], signal, () => trees.walk(root, path, signal)),
     changes: (older, newer, signal) => resuming([older, newer], signal, () => trees.changes(older, newer, signal)),
     difference: (root, parts, signal) => retrying(root, signal, () => trees.difference(root, parts, signal)),
+    compareLive: (request, signal) => retrying(request.root, signal, () => trees.compareLive(request, signal)),
+    // The files may be the last copy of what lost chunks held, so they stay in use: partly checked, or not at all without the index.
     repair: (root, parts, options, signal) =>
-      retrying(root, signal, () => trees.repair(root, parts, options, signal)).catch((error: unknown) => {
-        if (toTaskOrgError(error).code !== 'not_found') throw error;
-        // The files may be the last copy of what the lost chunks held, so they stay in use.
-        return trees.repair(root, parts, { ...options, skipLostChunks: true }, signal);
-      }),
+      retrying(root, signal, () => trees.repair(root, parts, options, signal))
+        .catch(ifLost(() => trees.repair(root, parts, { ...options, skipLostChunks: true }, signal)))
+        .catch(ifLost(async () => ({ repaired: [], mismatch: '', uncheckedFiles: parts.length, bytes: 0 }))),
     restore: async (root, parts, signal, options) => {
       // The restore of a replica's data is repeated by `withRefetch`.
       if (options !== undefined) return await trees.restore(root, parts, signal, options);
@@ -103,6 +103,11 @@ export function refetchingTrees(deps: Deps): DataTrees {
     get: (target, method: keyof DataTrees) => refetching[method] ?? target[method]?.bind(target),
   });
 }
+
+const ifLost =
+  <T>(instead: () => Promise<T>) =>
+  (error: unknown): Promise<T> =>
+    toTaskOrgError(error).code === 'not_found' ? instead() : Promise.reject(error);
 
 const namesIn = ({ path }: DataPart): Promise<string[]> =>
   readdir(path).catch((error: NodeJS.ErrnoException) => (error.code === 'ENOENT' ? [] : Promise.reject(error)));

@@ -2,6 +2,7 @@ import { isPinnedReference } from '../../../model/image-pin.ts';
 import { canRun, platformInConfig } from '../../../model/platform.ts';
 import { wrongPlatform } from './image-tags.ts';
 import type { ChunkId } from '../../../model/backups.ts';
+import { unreadableChunk } from '../../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
 import { GrowingList } from '../../../model/growing-list.ts';
@@ -32,6 +33,8 @@ const TRANSFER_MS = 3_600_000;
 const TELL_MS = 250;
 /** Images whose blocks are here at once. */
 const MAX_PACKED = 64;
+/** Further attempts of one transfer after a block was found damaged here. */
+const DAMAGED_BLOCK_RETRIES = 4;
 
 /** What is done about an image, in a few words for people: `fetching image 40 %`. */
 export type OnProgress = (words: string, percent: number) => void;
@@ -238,6 +241,7 @@ export function createImageFetcher(deps: {
       });
     const tried = new Set<NodeId>();
     let failure: unknown;
+    let retries = 0;
     while (travels) {
       // Looked up each time: whoever fetched it meanwhile has it, too.
       const holder = await nextHolder(image, tried, signal);
@@ -250,6 +254,8 @@ export function createImageFetcher(deps: {
         failure = error;
         log.warn({ image, from: holder, error: String(error) }, 'the image did not come from there');
         if (toTaskOrgError(error).code === 'disk_full') break;
+        // A block was damaged on this disk and has been set aside: the holder is not at fault.
+        if (unreadableChunk(error) !== undefined && ++retries <= DAMAGED_BLOCK_RETRIES) tried.delete(holder);
       }
     }
     if (deps.registry === 'fallback' && !isPinnedReference(image) && toTaskOrgError(failure).code !== 'disk_full') {

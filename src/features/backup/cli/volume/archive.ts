@@ -1,10 +1,11 @@
-import { createReadStream } from 'node:fs';
-import { pipeline } from 'node:stream/promises';
+import { once } from 'node:events';
+import { createReadStream, fstatSync, ftruncateSync } from 'node:fs';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../../model/errors.ts';
 import { examples, withClient } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { putIn } from './cp.ts';
+import { download } from './download.ts';
 
 /** All data of a task as one tar file, out and in. */
 export function archiveCommands(volume: Command): void {
@@ -20,10 +21,16 @@ export function archiveCommands(volume: Command): void {
           hint: `task-org volume export ${task} > ${task}.tar`,
         });
       const query = backup === undefined ? '' : `?backup=${encodeURIComponent(backup)}`;
-      await pipeline(
-        await client.stream('GET', `/v1/volumes/${encodeURIComponent(task)}/files${query}`),
-        process.stdout,
-      );
+      const before = fstatSync(process.stdout.fd);
+      try {
+        // Not a pipeline: that would raise the download's error on standard output, where it ends the program.
+        for await (const bytes of download(client, `/v1/volumes/${encodeURIComponent(task)}/files${query}`))
+          if (!process.stdout.write(bytes)) await once(process.stdout, 'drain');
+      } catch (error) {
+        // tar accepts an archive that ends between two files, so the beginning of one must not stay in a file.
+        if (before.isFile()) ftruncateSync(process.stdout.fd, before.size);
+        throw error;
+      }
     }),
   );
 

@@ -7,6 +7,7 @@ import { unpackFiles } from '../../../../services/archive/unpack.ts';
 import type { ApiClient } from '../../../../client/api-client.ts';
 import { examples, withClient } from '../../../../terminal/command.ts';
 import { bytes, print, shortId } from '../../../../terminal/output.ts';
+import { download } from './download.ts';
 
 const TAR_TYPE = 'application/x-tar';
 const NEVER = new AbortController().signal;
@@ -29,7 +30,7 @@ async function copyOut(
 ): Promise<void> {
   const target = resolve(to);
   const isDirectory = (await stat(target).catch(() => undefined))?.isDirectory() === true;
-  const source = await client.stream('GET', filesOf(task, query));
+  const source = download(client, filesOf(task, query));
   const dir = isDirectory ? target : dirname(target);
   const files = await unpackFiles(source, dir, isDirectory ? {} : { top: basename(target) }, NEVER);
   print(`${files} file${files === 1 ? '' : 's'} to ${to}`);
