@@ -1,10 +1,11 @@
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
+import { fleetOnHosts, peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
+import { cli } from '../fixtures/cluster.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
 // An image that one host has, without a registry and without a hand: a task takes it along.
@@ -12,7 +13,9 @@ import { lacks } from '../fixtures/prerequisites.ts';
 const WAIT_MS = 90_000;
 
 describe.skipIf(lacks('lab'))('images on real hosts', () => {
-  it('a task runs where its image was not', { timeout: 240_000 }, async () => {
+  it('a task runs where its image was not, and a copied image survives a power cut', {
+    timeout: 240_000,
+  }, async () => {
     const prefix = 'toimgt';
     const lab = createHostLab({
       hosts: 2,
@@ -38,6 +41,15 @@ describe.skipIf(lacks('lab'))('images on real hosts', () => {
       expect(await lab.run(2, ['docker', 'image', 'ls', '--quiet', BUSYBOX_IMAGE])).not.toBe('');
       const nobody = (await fleet.client(1).tasks()).items.find(({ name }) => name === 'nobody');
       expect(nobody?.error).toContain('no machine has');
+
+      // No container may use this one before the cut: starting a container flushes the engine's disk.
+      const run = `docker run --network none --name spare ${BUSYBOX_IMAGE} sh -c 'echo intact >/note'`;
+      await lab.run(1, ['sh', '-c', `${run} && docker commit spare spare:1`]);
+      const pushed = await cli(['--data-dir', peerDataDir(lab, 1), 'image', 'push', 'spare:1', 'node2']);
+      expect(pushed.code, pushed.stderr).toBe(0);
+      await lab.kill(2);
+      await lab.start(2);
+      expect(await lab.run(2, ['docker', 'run', '--network', 'none', 'spare:1', 'cat', '/note'])).toBe('intact\n');
     } finally {
       fleet.close();
       await lab.down();

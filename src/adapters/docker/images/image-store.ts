@@ -18,6 +18,7 @@ import { handedOver } from '../../chunks/transfer-buffers.ts';
 import { WorkerLink } from '../../worker/worker-link.ts';
 import { EngineApi, imageMissing } from '../engine-api.ts';
 import { type InspectedImage, inspectImage, listImages } from './engine-images.ts';
+import { flushImages } from './flush-images.ts';
 import type { ImageStoreOptions, ImageWorkerMethods } from './image-worker.ts';
 import type { ClusterLogin } from './registry-credentials.ts';
 
@@ -125,6 +126,14 @@ class DepotOnWorker implements ImageStore {
     } finally {
       over.abort();
     }
+    await this.#flush(reference, signal);
+  }
+
+  /** The image is usable even if this fails, as it does for a peer that may not open the engine's directory. */
+  async #flush(image: string, signal: AbortSignal): Promise<void> {
+    await flushImages(this.#api, signal).catch((error: unknown) =>
+      this.#log.warn({ image, error: String(error) }, 'could not flush a new image to disk'),
+    );
   }
 
   async #name(key: number, coming: ComingBlocks, signal: AbortSignal): Promise<void> {
@@ -132,8 +141,9 @@ class DepotOnWorker implements ImageStore {
     await this.#worker.call('name', { key, blocks: [] }, signal);
   }
 
-  pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void): Promise<void> {
-    return pullImage(this.#api, reference, signal, onPercent, this.#login);
+  async pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void): Promise<void> {
+    await pullImage(this.#api, reference, signal, onPercent, this.#login);
+    await this.#flush(reference, signal);
   }
 
   has(blocks: readonly ChunkId[], signal: AbortSignal): Promise<readonly boolean[]> {

@@ -1,0 +1,22 @@
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { promisify } from 'node:util';
+import { dockerClient } from '../docker-client.ts';
+import type { EngineApi } from '../engine-api.ts';
+
+/** Where an engine that leaves its images to the machine's containerd has them. */
+const CONTAINERD_DIR = '/var/lib/containerd';
+
+/**
+ * An engine records a new image durably but does not flush its files. After a power cut it would list the image with truncated
+ * files, and nothing would fetch it again. Does nothing for an engine on another machine.
+ */
+export async function flushImages(api: EngineApi, signal: AbortSignal): Promise<void> {
+  const { DockerRootDir, DriverStatus } = (await dockerClient(api, { signal }).info()) as {
+    DockerRootDir: string;
+    DriverStatus?: string[][] | null;
+  };
+  const inContainerd = DriverStatus?.some(([, value]) => value?.startsWith('io.containerd.snapshotter'));
+  const dirs = [DockerRootDir, ...(inContainerd ? [CONTAINERD_DIR] : [])].filter((dir) => existsSync(dir));
+  if (dirs.length > 0) await promisify(execFile)('sync', ['-f', ...dirs], { signal });
+}
