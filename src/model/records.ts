@@ -2,6 +2,7 @@ import type { DataBase } from './backups.ts';
 import type { Generation } from './generation.ts';
 import type { ClusterId, LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
 import type { IncidentKind } from './incidents.ts';
+import type { RestoreReport } from './restore-report.ts';
 import type { TaskSpec } from './task-spec.ts';
 
 // Replicated records: the same on every peer at the same applied index (core/state), mirrored into LevelDB.
@@ -63,6 +64,14 @@ export interface Move {
   readonly to: NodeId | null;
 }
 
+/** The replica that a slot with data was taken from. */
+export interface PreviousReplica {
+  readonly node: NodeId;
+  readonly generation: Generation;
+  /** It was handed over with all its writes. */
+  readonly released?: true;
+}
+
 /** A slot's assignment states. They move forward only, within one generation. */
 export type SlotState =
   /** No open assignment; waits for the scheduler. */
@@ -83,6 +92,8 @@ export type SlotState =
       readonly move?: Move;
       /** The newest backup at that moment. Absent: the task has no backup, or there is no data yet. */
       readonly base?: DataBase;
+      /** Since version 9. */
+      readonly previous?: PreviousReplica;
     }
   /** Closed by the master: renewed only while its replica stops; may be granted again once the lease has run out. */
   | {
@@ -125,6 +136,8 @@ export interface SlotRecord {
    * also after the assignment is over.
    */
   readonly grewFrom?: Generation;
+  /** What this generation started from, after a failover or a move. Since version 9. */
+  readonly restore?: RestoreReport;
 }
 
 /** One recorded decision with its evidence: what `task-org why` prints. */
@@ -145,12 +158,15 @@ export interface Decision {
     | 'waiting'
     | 'stopped'
     | 'updated'
-    | 'restarted';
+    | 'restarted'
+    | 'restored';
   readonly generation: Generation | null;
   readonly node: NodeId | null;
   readonly reason: string;
   /** Facts the decision rests on, already in plain words and ids: suspecters, confirmers, scores of candidates. */
   readonly evidence: readonly string[];
+  /** Of `restored`. Since version 9. */
+  readonly restore?: RestoreReport;
 }
 
 /** An earlier spec, and the slots that a rolling update has not yet taken from it. */
@@ -221,4 +237,6 @@ export interface ClusterEvent {
   readonly type: string;
   readonly subject: string;
   readonly message: string;
+  /** Of `slot.restored`. Since version 9. */
+  readonly restore?: RestoreReport;
 }

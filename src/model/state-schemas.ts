@@ -18,6 +18,7 @@ import {
   WallSchema,
   Whole,
 } from './record-schemas.ts';
+import { RestoreReportSchema } from './restore-report.ts';
 import { TaskSpec } from './task-spec.ts';
 
 // The records of the replicated state as they come from another peer in a snapshot. What does not fit must not reach the
@@ -42,6 +43,7 @@ const Base = Type.Object({
   sizeBytes: Whole(),
 });
 const move = Type.Optional(Type.Object({ to: Null(NodeIdSchema) }));
+const restore = Type.Optional(RestoreReportSchema);
 const SlotState = Type.Union([
   Type.Object({
     kind: Type.Literal('pending'),
@@ -55,6 +57,9 @@ const SlotState = Type.Union([
     adopted: Type.Optional(GenerationSchema),
     move,
     base: Type.Optional(Base),
+    previous: Type.Optional(
+      Type.Object({ node: NodeIdSchema, generation: GenerationSchema, released: Type.Optional(Type.Literal(true)) }),
+    ),
   }),
   Type.Object({
     kind: Type.Literal('closed'),
@@ -106,6 +111,7 @@ export const RECORD_SCHEMAS = {
     type: Type.String(),
     subject: Type.String(),
     message: Type.String(),
+    restore,
   }),
   task: Type.Object({
     id: TaskIdSchema,
@@ -127,6 +133,7 @@ export const RECORD_SCHEMAS = {
     state: SlotState,
     dropped: Type.Optional(GenerationSchema),
     grewFrom: Type.Optional(GenerationSchema),
+    restore,
   }),
   decision: Type.Object({
     at: WallSchema,
@@ -138,5 +145,6 @@ export const RECORD_SCHEMAS = {
     node: Null(NodeIdSchema),
     reason: Type.String(),
     evidence: Type.Array(Type.String()),
+    restore,
   }),
 };

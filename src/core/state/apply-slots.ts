@@ -1,7 +1,9 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { formatGeneration, type Generation, sameBase, sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
-import type { SlotRecord, SlotState, TaskRecord } from '../../model/records.ts';
+import type { PreviousReplica, SlotRecord, SlotState, TaskRecord } from '../../model/records.ts';
+import { RESTORE_REPORT_VERSION } from '../../model/restore-report.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { backupWithRelease, nextBase } from './apply-data.ts';
 import { addEvent, type Change, type DecisionDraft, decided, putTask, withSlot } from './change.ts';
@@ -73,7 +75,14 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
   const after: SlotRecord = {
     slot: slot.slot,
     generation: next,
-    state: { kind: 'assigned', node: command.node, at: c.at, ...adopted, ...(base === undefined ? {} : { base }) },
+    state: {
+      kind: 'assigned',
+      node: command.node,
+      at: c.at,
+      ...adopted,
+      ...(base === undefined ? {} : { base }),
+      ...previousOf(c.state, task, slot),
+    },
     ...(adopts === undefined || task.spec.backup === undefined ? {} : { grewFrom: adopts }),
   };
   change(c, task, after, {
@@ -91,6 +100,14 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
     `${label(task, after)} goes to ${nameOf(c.state, command.node)}: ${command.reason}`,
   );
   return OK;
+}
+
+/** For the report of what the next replica starts from. */
+function previousOf(state: ClusterState, task: TaskRecord, slot: SlotRecord): { readonly previous?: PreviousReplica } {
+  const { state: held, generation } = slot;
+  if (task.spec.backup === undefined || held.kind !== 'closed' || !clusterSupports(state, RESTORE_REPORT_VERSION))
+    return {};
+  return { previous: { node: held.node, generation, ...(held.released && { released: held.released }) } };
 }
 
 /** Only an available slot has provisional copies, and only those that grew from its last committed generation can be adopted. */

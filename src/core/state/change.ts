@@ -34,8 +34,14 @@ export interface Change {
 export const slotText = (taskId: TaskId, slot: number): SlotText => `${taskId}/${slot}`;
 
 /** At most one event per command, so the index names it: a command made of several changes keeps the last. */
-export function addEvent(c: Change, type: string, subject: string, message: string): void {
-  const event: ClusterEvent = { index: c.index, at: c.at, type, subject, message };
+export function addEvent(
+  c: Change,
+  type: string,
+  subject: string,
+  message: string,
+  details: Pick<ClusterEvent, 'restore'> = {},
+): void {
+  const event: ClusterEvent = { index: c.index, at: c.at, type, subject, message, ...details };
   if (c.events.pop() !== undefined) c.state.events.pop();
   c.state.events.push(event);
   c.events.push(event);
@@ -141,7 +147,7 @@ function unindexSlot(state: ClusterState, id: TaskId, slot: SlotRecord | undefin
   if (ofNode?.size === 0) state.assignments.delete(slot.state.node);
 }
 
-export type DecisionDraft = Pick<Decision, 'slot' | 'what' | 'generation' | 'node' | 'reason' | 'evidence'>;
+export type DecisionDraft = Pick<Decision, 'slot' | 'what' | 'generation' | 'node' | 'reason' | 'evidence' | 'restore'>;
 /** `slot` of a decision about the task as a whole. */
 export const WHOLE_TASK = -1;
 

@@ -7,6 +7,7 @@ import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { recordLiveCheck, releaseHolds } from './core-checks.ts';
+import { recordRestore } from '../../core/backup/record-restore.ts';
 
 // An exclusive replica whose machine died cannot start elsewhere until its lease has expired. Its data is restored on the next
 // machine meanwhile, so that only the start is left to do.
@@ -58,4 +59,7 @@ export const prefetchController: LeaderController = {
   },
 };
 
-export const backupCore: FeatureCore = { commands: [recordLiveCheck, releaseHolds], controllers: [prefetchController] };
+export const backupCore: FeatureCore = {
+  commands: [recordLiveCheck, releaseHolds, recordRestore],
+  controllers: [prefetchController],
+};

@@ -10,6 +10,8 @@ import { openDirectoryTrees } from '../../adapters/trees/directory-trees.ts';
 import { type ChunkExchange, createChunkExchange, METHOD_DIRECT } from './service/chunk-exchange.ts';
 import { createDirectChannel } from './service/direct-channel.ts';
 import { createBackupScheduler, type BackupScheduler } from './service/backup-scheduler.ts';
+import { createBackupCoverage } from './service/backup-coverage.ts';
+import { createRestoreReporter } from './service/restore-reporter.ts';
 import { InitialTransfers } from './service/initial-transfers.ts';
 import type { BackupContext, ChunkUser } from './service/context.ts';
 import { refetchingTrees } from './service/refetch-damaged.ts';
@@ -86,7 +88,9 @@ export async function createBackupService(
     clock,
     log,
   };
-  const keeper = createBackupScheduler(room);
+  const closing = new AbortController();
+  const coverage = createBackupCoverage(room, transport);
+  const keeper = createBackupScheduler(room, createRestoreReporter(room, coverage, closing.signal));
   const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
   const maintenance = startMaintenance(room, { current, isBackingUp: keeper.isBackingUp });
   const liveChecks = startLiveChecks(room, keeper, current);
@@ -120,10 +124,13 @@ export async function createBackupService(
         images: images.operations,
         foreign: createForeignStores(scratchDir, settings),
       }),
-    onRequest: (method, payload, signal) =>
-      exchange.onRequest(method, payload, signal) ?? remote.onRequest(method, payload, signal),
+    onRequest: (method, payload, signal, from) =>
+      exchange.onRequest(method, payload, signal) ??
+      remote.onRequest(method, payload, signal) ??
+      coverage.onRequest(method, payload, from),
     onStream: exchange.onStream,
     stop: async () => {
+      closing.abort();
       await Promise.all([keeper.stop(), maintenance.stop(), liveChecks.stop(), drills.stop()]);
       await trees.close();
       await store.close();

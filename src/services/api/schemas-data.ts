@@ -160,3 +160,15 @@ export const WhatIfView = Type.Object({
   ),
 });
 export type WhatIfView = Static<typeof WhatIfView>;
+
+export const RestoreReportView = Type.Object(
+  {
+    source: Type.String({ description: 'backup | local (data on its machine) | empty (there was no backup)' }),
+    backup: Nullable(Type.String({ description: 'id of the backup that was restored' })),
+    backupAt: Nullable(Type.Number({ description: 'epoch ms' })),
+    previousNode: Type.String(),
+    missingSeconds: Nullable(Type.Number({ description: 'at most this many seconds of writes; null if unknown' })),
+  },
+  { description: 'what the replica started from after a failover or a move' },
+);
+export type RestoreReportView = Static<typeof RestoreReportView>;

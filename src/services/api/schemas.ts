@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { Nullable, TaskDataView } from './schemas-data.ts';
+import { Nullable, RestoreReportView, TaskDataView } from './schemas-data.ts';
 
 // The API's words: stable field names, one schema for validation, the OpenAPI document and the client's types.
 
@@ -42,6 +42,7 @@ export const SlotView = Type.Object({
   restarts: Type.Number(),
   error: Type.String(),
   handle: Type.String(),
+  restore: Type.Optional(RestoreReportView),
   ports: Type.Array(
     Type.Object({
       container: Type.Number(),
@@ -175,6 +176,7 @@ export const DecisionView = Type.Object({
   node: Nullable(Type.String()),
   reason: Type.String(),
   evidence: Type.Array(Type.String()),
+  restore: Type.Optional(RestoreReportView),
 });
 export type DecisionView = Static<typeof DecisionView>;
 
@@ -236,6 +238,7 @@ export const EventView = Type.Object({
   type: Type.String(),
   subject: Type.String(),
   message: Type.String(),
+  restore: Type.Optional(RestoreReportView),
 });
 export type EventView = Static<typeof EventView>;
 

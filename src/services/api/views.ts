@@ -11,6 +11,7 @@ import type { Misconduct } from '../../ports/transport.ts';
 import { placedReplica, provisionalCopies } from '../placed-replica.ts';
 import { nodeCondition } from './node-condition.ts';
 import { quorumOf } from './quorum.ts';
+import { restoreField } from './restore-view.ts';
 import { type LastLooks, viewTaskData } from './task-data.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
 import { taskAt } from '../../model/task-update.ts';
@@ -179,6 +180,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     error,
     handle: copy?.handle ?? '',
     ports: (copy?.ports ?? []).map((port) => viewPort(task, port)),
+    ...restoreField(provisional ? undefined : slot.restore, (id) => nodeName(l.peer, id)),
   };
 }
 
@@ -256,6 +258,7 @@ export function viewDecisions(peer: Peer, task: TaskRecord): DecisionView[] {
     node: d.node ? nodeName(peer, d.node) : null,
     reason: named(peer, d.reason),
     evidence: d.evidence.map((e) => named(peer, e)),
+    ...restoreField(d.restore, (id) => nodeName(peer, id)),
   }));
   return [...committed, ...viewProvisional(peer, task)];
 }
@@ -275,10 +278,11 @@ export function viewWaiting(l: Look, task: TaskRecord): WaitingView | null {
   };
 }
 
-export const viewEvent = (peer: Peer, e: ClusterEvent): EventView => ({
+export const viewEvent = (peer: Peer, { restore, ...e }: ClusterEvent): EventView => ({
   ...e,
   subject: named(peer, e.subject),
   message: named(peer, e.message),
+  ...restoreField(restore, (id) => nodeName(peer, id)),
 });
 
 /** Set while no majority is in reach: since when, and who is caretaker of this side. */

@@ -38,6 +38,8 @@ describe('a task with data', () => {
       const { stdout } = await cluster.cli(1, ['logs', name]);
       return stdout.includes('\n') && Number(stdout.split('\n')[0]);
     });
+  const restoreOf = (name: string) =>
+    until(`${name} reports its restore`, WAIT_MS, async () => (await cluster.untilRunning(1, name)).slots[0]?.restore);
   const countsTo = (node: number, name: string, least: number): Promise<unknown> =>
     until(`${name} counts to ${least}`, WAIT_MS, () => stands(node, name) >= least);
 
@@ -58,6 +60,7 @@ describe('a task with data', () => {
       }
       node = next;
     }
+    expect(await restoreOf('mover')).toMatchObject({ source: 'backup', missingSeconds: 0 });
     // Most of it was there before the copy stopped.
     expect(cluster.peer(1).text).toContain('data restored ahead of a move');
   });
@@ -88,6 +91,19 @@ describe('a task with data', () => {
     expect(first).toBeGreaterThan(10);
     expect(first).toBeLessThanOrEqual(last + 1);
     await countsTo(nodeOf(after), 'keeper', last + 1);
+
+    const restore = await restoreOf('keeper');
+    expect(restore).toMatchObject({ source: 'backup', previousNode: `node${node}` });
+    // Each number takes at least 20 ms.
+    expect(restore.missingSeconds).toBeGreaterThanOrEqual((last + 1 - first) * 0.02);
+    const sentence = `restored backup ${restore.backup?.slice(-12)} of \\S+; up to ${restore.missingSeconds} s of writes are missing`;
+    for (const peer of [1, nodeOf(after)])
+      for (const args of [['why', 'keeper'], ['events']]) {
+        await until(`${args[0]} tells of it`, WAIT_MS, async () =>
+          new RegExp(sentence).test((await cluster.cli(peer, args)).stdout),
+        );
+        expect((await cluster.cli(peer, [...args, '--format', 'json'])).stdout).toContain(JSON.stringify(restore));
+      }
 
     await cluster.restart(node);
     await until('the old machine has given up what it still had', 2 * WAIT_MS, async () => {

@@ -1,12 +1,19 @@
 import { encode } from '@ipld/dag-cbor';
 import type { Peer } from '../../../src/core/peer/peer.ts';
+import { createState } from '../../../src/core/state/state.ts';
+import {
+  createBackupCoverage,
+  METHOD_COVERAGE,
+  METHOD_COVERED,
+} from '../../../src/features/backup/service/backup-coverage.ts';
+import { dataSetOf } from '../../../src/model/backups.ts';
 import type { TaskId } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
 import type { ByteStream, Transport } from '../../../src/ports/transport.ts';
 import { createPeerViews } from '../../../src/services/remote/peer-views.ts';
 import { createRemoteReplicas, METHOD_EXEC, METHOD_LOGS } from '../../../src/services/remote/remote-replicas.ts';
 import { createWaitingTasks } from '../../../src/services/remote/waiting.ts';
-import { NODES } from '../samples.ts';
+import { GENERATION, N1, NODES } from '../samples.ts';
 import { FuzzFailure, type FuzzTarget, LIMIT_MS, type Verdict } from '../target.ts';
 
 // Questions that peers ask each other, and their answers: a peer's odd answer must not spoil what the others said.
@@ -110,4 +117,25 @@ const questions: FuzzTarget = {
   },
 };
 
-export const serviceTargets = (): FuzzTarget[] => [answers, questions];
+const covered = { root: `bafkrei${'a'.repeat(52)}`, generation: GENERATION, isFinal: false, agoMs: 5 };
+
+const backupCoverage: FuzzTarget = {
+  name: 'backup-coverage',
+  grammar: 'cbor',
+  seeds: [encode({ set: 'db.0', node: N1, coverage: covered, heardAgoMs: 7 })],
+  weight: 2,
+  maxBytes: LIMITS.rpcFrameBytes,
+  limitMs: LIMIT_MS,
+  decode: async (bytes): Promise<Verdict> => {
+    const members = () => new Map([[N1, { status: 'alive' }]]);
+    const context = { peer: { ...peer, members, state: createState }, clock: { mono: () => 0 } };
+    const coverage = createBackupCoverage(context as never, answering(bytes));
+    const observations = await coverage.collect(dataSetOf('db', 0), N1, []);
+    if (observations.length === 0) throw new FuzzFailure('its own observation is lost');
+    await coverage.onRequest(METHOD_COVERED, bytes, N1);
+    await coverage.onRequest(METHOD_COVERAGE, bytes, N1);
+    return 'accepted';
+  },
+};
+
+export const serviceTargets = (): FuzzTarget[] => [answers, questions, backupCoverage];

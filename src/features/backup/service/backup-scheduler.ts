@@ -15,6 +15,7 @@ import { handOver } from './hand-over.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
 import { hasAllVolumes, restoreData } from './restore.ts';
+import type { RestoreReporter } from './restore-reporter.ts';
 import { withRefetch } from './refetch-damaged.ts';
 import { noteStopped } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
@@ -87,7 +88,7 @@ interface Entry {
 
 const isIdle = (e: Entry): boolean => e.isRunning && e.work === undefined;
 
-export function createBackupScheduler(room: BackupContext): BackupScheduler {
+export function createBackupScheduler(room: BackupContext, reporter?: RestoreReporter): BackupScheduler {
   const { peer, local, clock, log } = room;
   const entries = new Map<DataSetId, Entry>();
   /** Copies told to stop: no new backup of them begins, and the last one needs to know what they were. */
@@ -174,6 +175,7 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
     const done = room.locks
       .run(entry.of.set, signal, async (s) => {
         const at = clock.wall();
+        const begunAt = clock.mono();
         const since = instantNow();
         const { of, needsRescan: rescan = false } = entry;
         let error = '';
@@ -190,6 +192,7 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
         entry.look = { at, error };
         entry.capture = { backup, since, run: entry };
         if (rescan) entry.needsRescan = false;
+        reporter?.backedUp(of.copy, backup, begunAt, false);
         return backup;
       })
       .catch((error: unknown) => {
@@ -249,7 +252,10 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
       await room.locks.urgent(set, signal, async (s) => {
         const stamp = of && (await stampOf(of, s));
         if (owed !== undefined) await handOver(room, owed, s);
-        else if (stamp !== undefined) await backUp(room, stamp, undefined, s);
+        else if (of !== undefined && stamp !== undefined) {
+          const backup = await backUp(room, stamp, undefined, s);
+          reporter?.backedUp(of.copy, backup, clock.mono(), true);
+        }
         await noteStopped(room, set);
       });
     } catch (error) {
@@ -301,7 +307,9 @@ export function createBackupScheduler(room: BackupContext): BackupScheduler {
       const root = copy.base?.root;
       const layOut = (s: AbortSignal) =>
         withRefetch(room, root, s, () => restoreData(room, copy, runtime, s, tell), tell);
-      await room.locks.urgent(set, signal, layOut, root);
+      const report = reporter?.beforeRestore(copy);
+      const outcome = await room.locks.urgent(set, signal, layOut, root);
+      report?.(outcome).catch((error: unknown) => log.warn({ set, error: String(error) }, 'restore not reported'));
     },
     bringsAll: async (copy, signal) => {
       const { base, spec } = copy;

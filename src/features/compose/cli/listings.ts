@@ -1,10 +1,31 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
+import type { SlotView } from '../../../services/api/schemas.ts';
 import { listOptions, withClient } from '../../../terminal/command.ts';
-import { age, type Listing, type ListOptions, print, printList } from '../../../terminal/output.ts';
+import {
+  age,
+  type Column,
+  type Listing,
+  type ListOptions,
+  print,
+  printList,
+  shortId,
+} from '../../../terminal/output.ts';
 import type { StackView } from '../schemas.ts';
 import { fetchServices, projectName } from './project.ts';
 import { stateWithHealth } from './wait.ts';
+
+const RESTORED: Column<Pick<SlotView, 'restore'>> = {
+  title: 'RESTORED FROM',
+  value: ({ restore }) => {
+    if (restore === undefined) return '';
+    const { source, backup, missingSeconds } = restore;
+    if (source === 'empty') return 'nothing: no backup';
+    const from = backup === null ? 'local data' : `backup ${shortId(backup)}`;
+    if (missingSeconds === null) return backup === null ? from : `${from}, later writes missing`;
+    return `${from}, ${missingSeconds === 0 ? 'nothing' : `up to ${missingSeconds} s`} missing`;
+  },
+};
 
 export function psCommand(compose: Command): void {
   const command = listOptions(compose.command('ps [service...]'))
@@ -43,6 +64,7 @@ export function psCommand(compose: Command): void {
           { title: 'STATE', value: stateWithHealth },
           { title: 'STARTED', value: ({ startedAt }) => age(startedAt) },
           { title: 'PORTS', value: (row) => portsOf(row).join(', '), width: 40 },
+          ...(items.some(({ restore }) => restore) ? [RESTORED] : []),
           { title: 'ERROR', value: ({ error }) => error, width: 60 },
         ],
         ({ id }) => id,

@@ -1,0 +1,37 @@
+import { Type } from 'typebox';
+import { addEvent, decided, putTask, withSlot } from '../state/change.ts';
+import { defineCommand } from '../state/descriptors.ts';
+import { OK, refused } from '../state/results.ts';
+import { sameGeneration } from '../../model/generation.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { CLOSED, GenerationSchema, SlotNumber, TaskIdSchema } from '../../model/record-schemas.ts';
+import { describeRestore, RESTORE_REPORT_VERSION, RestoreReportSchema } from '../../model/restore-report.ts';
+
+/** Keeps a restore report with its slot, in the task's history and in the events. It decides nothing. */
+export const recordRestore = defineCommand({
+  name: 'backup.restored',
+  since: RESTORE_REPORT_VERSION,
+  schema: Type.Object(
+    { taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema, restore: RestoreReportSchema },
+    CLOSED,
+  ),
+  apply(change, { taskId, slot: index, generation, restore }) {
+    const task = change.state.tasks.get(taskId);
+    const slot = task?.slots[index];
+    if (task === undefined || slot === undefined) return refused('not_found', `no slot ${index} of task ${taskId}`);
+    if (![slot.generation, slot.grewFrom].some((one) => one !== undefined && sameGeneration(one, generation)))
+      return refused('stale', 'the slot has another generation');
+    const known = slot.restore;
+    if (known?.source === restore.source && known.backup?.root === restore.backup?.root)
+      return refused('stale', 'the restore is already recorded');
+
+    const nameOf = (id: NodeId): string => change.state.peers.get(id)?.name ?? id;
+    const node = change.by;
+    const reason = describeRestore(restore, nameOf(restore.previousNode), restore.previousNode === node);
+    const draft = { slot: index, what: 'restored', generation: slot.generation, node, reason, evidence: [] } as const;
+    putTask(change, task, decided(change, withSlot(task, { ...slot, restore }), { ...draft, restore }));
+    const subject = task.spec.replicas > 1 ? `${task.spec.name}.${index}` : task.spec.name;
+    addEvent(change, 'slot.restored', subject, `${subject} on ${nameOf(node)} ${reason}`, { restore });
+    return OK;
+  },
+});

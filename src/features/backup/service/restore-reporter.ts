@@ -1,0 +1,100 @@
+import { missingMs } from '../../../core/backup/missing-writes.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { type BackupRecord, backupOf, type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { sameGeneration } from '../../../model/generation.ts';
+import type { MonoMs } from '../../../model/ids.ts';
+import type { PreviousReplica, SlotRecord } from '../../../model/records.ts';
+import { RESTORE_REPORT_VERSION, type RestoreReport } from '../../../model/restore-report.ts';
+import { isExclusive } from '../../../model/task-spec.ts';
+import { recordRestore } from '../../../core/backup/record-restore.ts';
+import type { BackupCoverage } from './backup-coverage.ts';
+import type { BackupContext } from './context.ts';
+import type { RestoreOutcome } from './restore.ts';
+
+// Reports what a replica started from after a failover or a move. The start never waits for it.
+
+const RETRY_MS = 1000;
+
+export interface RestoreReporter {
+  /** All that the replica wrote before `at` is in `backup`. `hasStopped`: in good order, before that backup. */
+  backedUp(replica: DesiredReplica, backup: BackupRecord, at: MonoMs, hasStopped: boolean): void;
+  /** Call it before a restore, and its result after: the previous machine may be back by the time a long restore ends. */
+  beforeRestore(replica: DesiredReplica): (outcome: RestoreOutcome) => Promise<void>;
+}
+
+/** The replica whose place this one takes, unless that was reported already. */
+function previousOf(slot: SlotRecord | undefined, { generation }: DesiredReplica): PreviousReplica | undefined {
+  if (slot === undefined || !('node' in slot.state)) return undefined;
+  // A caretaker started it, and the records still name the machine that was lost.
+  if (generation.provisional !== undefined && slot.grewFrom === undefined)
+    return { node: slot.state.node, generation: slot.generation };
+  return slot.state.kind === 'assigned' && slot.restore === undefined ? slot.state.previous : undefined;
+}
+
+export function createRestoreReporter(
+  ctx: Pick<BackupContext, 'peer' | 'clock' | 'propose'>,
+  coverage: BackupCoverage,
+  closing: AbortSignal,
+): RestoreReporter {
+  const { peer, clock } = ctx;
+  const slotOf = ({ taskId, slot }: DesiredReplica) => peer.state().tasks.get(taskId)?.slots[slot];
+
+  /** Until the cluster has decided. A provisional replica's report waits until the replica is adopted or gone. */
+  async function record(replica: DesiredReplica, restore: RestoreReport): Promise<void> {
+    const { taskId, slot, generation } = replica;
+    const command = recordRestore.create({ by: peer.self, at: clock.wall() }, { taskId, slot, generation, restore });
+    const isUndecided = (): boolean =>
+      generation.provisional !== undefined &&
+      peer.copies().some((c) => c.taskId === taskId && c.slot === slot && sameGeneration(c.generation, generation));
+    while (!closing.aborted) {
+      if (!isUndecided() && (await ctx.propose(command)).ok) return;
+      await new Promise<void>((resolve) => clock.at((clock.mono() + RETRY_MS) as MonoMs, () => resolve()));
+    }
+  }
+
+  /** An exclusive generation that was given back never runs again. */
+  function isGivenBack(replica: DesiredReplica): boolean {
+    const { spec } = replica;
+    if (!isExclusive(spec)) return false;
+    const isShuttingDown = peer.state().peers.get(peer.self)?.maintenance === 'shutdown';
+    return slotOf(replica)?.state.kind === 'closed' || (isShuttingDown && spec.onNodeLoss !== 'wait');
+  }
+
+  const setOf = ({ spec, slot }: DesiredReplica): DataSetId => dataSetOf(spec.name, slot);
+
+  async function estimate(replica: DesiredReplica, previous: PreviousReplica): Promise<number | null> {
+    const { base } = replica;
+    if (previous.released) return 0;
+    if (base === undefined) return null;
+    const set = setOf(replica);
+    const parent = backupOf(peer.state().dataSets.get(set), base.root)?.parent ?? null;
+    const observations = await coverage.collect(set, previous.node, base.holders);
+    return missingMs({ root: base.root, parent }, previous.generation, observations, clock.mono());
+  }
+
+  return {
+    backedUp: (replica, { root, holders }, at, hasStopped) => {
+      const isFinal = hasStopped && isGivenBack(replica);
+      coverage.announce(setOf(replica), { root, generation: replica.generation, isFinal }, at, holders);
+    },
+    beforeRestore: (replica) => {
+      const { base, generation } = replica;
+      // A restart whose data may be older than its own newest backup.
+      const isRestart = base !== undefined && sameGeneration(base.generation, generation);
+      const previous = isRestart ? { node: peer.self, generation } : previousOf(slotOf(replica), replica);
+      if (previous === undefined || !clusterSupports(peer.state(), RESTORE_REPORT_VERSION)) return async () => {};
+      const early = isRestart ? undefined : estimate(replica, previous);
+      return async (source) => {
+        if (source === 'resumed' || (isRestart && source !== 'backup')) return;
+        const isOwnData = source === 'local' && previous.node === peer.self;
+        await record(replica, {
+          source,
+          backup: source === 'backup' && base !== undefined ? { root: base.root, at: base.at } : null,
+          previousNode: previous.node,
+          missingMs: isOwnData ? null : await (early ?? estimate(replica, previous)),
+        });
+      };
+    },
+  };
+}
