@@ -2,6 +2,7 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { nodeName } from '../../../src/chaos/scenario/fleet.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import type { BackupView } from '../../../src/services/api/schemas-data.ts';
+import type { SlotView } from '../../../src/services/api/schemas.ts';
 import { EXAMPLE_NEEDS } from '../../fixtures/example-app.ts';
 import { HOSTS, report, useExampleCluster } from '../../fixtures/example-cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -11,6 +12,8 @@ import { type Upload, Uploader } from '../../fixtures/uploader.ts';
 // by the client's own record, by PostgreSQL's checks and by the hosts' engines. The tests build on each other.
 
 const WAIT_MS = 90_000;
+/** How far the reported bound may exceed the time from the backup to the cut. */
+const BOUND_SLACK_MS = 10_000;
 const DB = 'uploads-db';
 const SERVICES = ['app', 'db', 'nginx', 'redis', 'worker'];
 /** Reads every table and index, which verifies their page checksums too. Prints nothing unless one is corrupt. */
@@ -96,6 +99,23 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads through a power cut',
     expect(await app.taskOrg(entry, 'compose', 'exec', 'worker', 'cat', ...paths)).toBe(
       files.map((name) => `content of ${name}`).join(''),
     );
+  });
+
+  it('names the restored backup, and a bound that covers the lost writes', async () => {
+    const { restore } = await until(
+      'the restore is reported',
+      WAIT_MS,
+      async () => (await app.list<SlotView>(entry, 'compose', 'ps', 'db')).find((slot) => slot.restore),
+      500,
+    );
+    expect(restore).toMatchObject({ source: 'backup', backup: restored.id, previousNode: nodeName(victim) });
+    const seconds = restore?.missingSeconds ?? Number.NaN;
+    expect(seconds * 1000).toBeGreaterThanOrEqual((lost.at(-1)?.sentAt ?? 0) - (lost[0]?.acknowledgedAt ?? 0));
+    expect(seconds * 1000).toBeLessThan(cutAt - restored.at + BOUND_SLACK_MS);
+
+    const words = new RegExp(`backup ${restored.id.slice(-12)}.* up to ${seconds} s`);
+    for (const command of [['why', DB], ['events'], ['compose', 'ps']])
+      expect(await app.taskOrg(entry, ...command)).toMatch(words);
   });
 
   it('keeps its newer data when the dead machine returns', async () => {
