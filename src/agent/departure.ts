@@ -5,16 +5,23 @@ import type { Maintenance } from '../model/records.ts';
 import type { Log } from '../ports/log.ts';
 
 const POLL_MS = 20;
-const SYSTEMCTL_TIMEOUT_MS = 3000;
+const SYSTEMCTL_TIMEOUT_MS = 15_000;
+/** Answers of `systemctl is-system-running` that rule a shutdown out. */
+const STAYS_UP = ['initializing', 'starting', 'running', 'degraded', 'maintenance', 'offline'];
 
-/** What SIGTERM means. systemd sends it for a restart of the service and for a shutdown of the machine alike. */
-export async function reasonOfStop(env: NodeJS.ProcessEnv): Promise<Maintenance> {
+/**
+ * What SIGTERM means. systemd sends it for a restart of the service and for a shutdown of the machine alike. Without an answer it
+ * counts as a shutdown: that moves tasks needlessly at worst, while the other mistake loses their last writes.
+ */
+export async function reasonOfStop(env: NodeJS.ProcessEnv, timeoutMs = SYSTEMCTL_TIMEOUT_MS): Promise<Maintenance> {
   // Set for every process of a unit (systemd.exec(5)).
   if (env.INVOCATION_ID === undefined) return 'restart';
+  // Unlike `timeout`, a signal does not wait for a child that is stuck on a slow disk.
+  const options = { env, signal: AbortSignal.timeout(timeoutMs) };
   return await new Promise((resolve) => {
     // Its exit code is not 0 for any state but `running`.
-    execFile('systemctl', ['is-system-running'], { env, timeout: SYSTEMCTL_TIMEOUT_MS }, (_error, state) =>
-      resolve(state.trim() === 'stopping' ? 'shutdown' : 'restart'),
+    execFile('systemctl', ['is-system-running'], options, (error, state) =>
+      resolve(error?.code === 'ENOENT' || STAYS_UP.includes(state.trim()) ? 'restart' : 'shutdown'),
     );
   });
 }

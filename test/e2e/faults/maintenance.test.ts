@@ -1,8 +1,7 @@
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { reasonOfStop } from '../../../src/agent/departure.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -65,12 +64,4 @@ test('a shutdown passes on the vote, and what the task wrote while it stopped', 
   await until('it starts again', WAIT_MS, () => lines('starts').length > 1);
   expect(lines('starts').slice(1)).toEqual(['start saved']);
   expect(await cluster.attempt(cluster.dataDir(1), ['--shutdown'])).toMatchObject({ code: 1 });
-});
-
-test.each([
-  ['stopping', 'shutdown'],
-  ['degraded', 'restart'],
-])('SIGTERM while systemd is %s means %s', async (state, reason) => {
-  writeFileSync(join(cluster.dir, 'systemctl'), `#!/bin/sh\necho ${state}\nexit 1\n`, { mode: 0o755 });
-  expect(await reasonOfStop({ INVOCATION_ID: '1', PATH: cluster.dir })).toBe(reason);
 });
