@@ -5,8 +5,6 @@ import { cgroupUsage } from './replica-cgroup.ts';
 import type { ReplicaRecord } from './replica-record.ts';
 import { listProcesses, readProcStat, TICKS_PER_SECOND } from './proc-fs.ts';
 
-const PAGE_BYTES = 4096;
-
 export interface CpuSample {
   readonly atMs: number;
   readonly cpuMs: number;
@@ -33,7 +31,7 @@ export function processStats(
   const io = { read: 0, written: 0 };
   for (const p of processes) {
     ticks += p.cpuTicks;
-    rss += p.rssPages * PAGE_BYTES;
+    rss += residentBytes(p.pid);
     const bytes = ioOf(p.pid);
     io.read += bytes.read;
     io.written += bytes.written;
@@ -54,6 +52,15 @@ export function processStats(
       pids: processes.length,
     },
   };
+}
+
+/** From `status`, which counts in KiB. `stat` counts in pages, whose size differs between kernels. */
+function residentBytes(pid: number): number {
+  try {
+    return Number(/^VmRSS:\s*(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'latin1'))?.[1] ?? 0) * 1024;
+  } catch {
+    return 0;
+  }
 }
 
 function ioOf(pid: number): { read: number; written: number } {

@@ -1,7 +1,9 @@
 import { constants, readdirSync, writeSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { endianness } from 'node:os';
 import { getSystemErrorName } from 'node:util';
 import { TaskOrgError } from '../../model/errors.ts';
+import { bindLibc } from './libc-symbols.ts';
 
 // What node:fs has no word for: calls relative to an open directory (so that a copy that swaps a directory for a link while it is
 // read leads nowhere), times to the nanosecond, holes, extended attributes, fifos, and one flush for a whole filesystem. Linux only.
@@ -62,6 +64,10 @@ function load(): { readonly calls: Readonly<Record<string, Call>>; address(b: Ui
     throw new TaskOrgError('no_runtime', `data of tasks is kept on Linux only, not on ${process.platform}`, {
       hint: 'run tasks with volumes on the Linux machines of the cluster',
     });
+  if (endianness() !== 'LE')
+    throw new TaskOrgError('no_runtime', 'volumes are not supported on big-endian machines', {
+      hint: 'run tasks with volumes on other machines',
+    });
   // Loaded where it is used, on the worker threads: the agent's own thread never pays for it.
   const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
   const libc = koffi.load(null);
@@ -83,12 +89,12 @@ function load(): { readonly calls: Readonly<Record<string, Call>>; address(b: Ui
       'int fallocate(int, int, int64_t, int64_t)',
       'int sync_file_range(int, int64_t, int64_t, uint)',
       'int syncfs(int)',
-      'int posix_fadvise(int, long, long, int)',
+      'int posix_fadvise(int, int64_t, int64_t, int)',
       'int lremovexattr(uintptr_t, uintptr_t)',
       'intptr_t llistxattr(uintptr_t, uintptr_t, size_t)',
       'intptr_t lgetxattr(uintptr_t, uintptr_t, uintptr_t, size_t)',
       'int lsetxattr(uintptr_t, uintptr_t, uintptr_t, size_t, int)',
-    ].map((prototype) => [/(\w+)\(/.exec(prototype)?.[1] ?? '', libc.func(prototype) as Call]),
+    ].map((prototype) => bindLibc(prototype, process.arch, (bound) => libc.func(bound) as Call)),
   );
   return { calls, address: (b) => Number(koffi.address(b)), errno: () => koffi.errno() };
 }
