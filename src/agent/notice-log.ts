@@ -9,6 +9,16 @@ export function logNotice(log: Log, notice: PeerNotice): void {
     log.info({ member: id, from, to, evidence }, 'member');
   } else if (notice.type === 'caretaker')
     log.warn({ caretaker: notice.caretaker }, notice.alone ? 'no majority in reach' : 'a majority is in reach again');
+  else if (notice.type === 'rolled-back' && notice.hasDiverged)
+    log.error(
+      { noticedBy: notice.by },
+      'the data directory was rolled back, and this peer has since decided alone: see "A machine restored from a snapshot" in docs/upgrades.md',
+    );
+  else if (notice.type === 'rolled-back')
+    log.warn(
+      { noticedBy: notice.by, mayVote: notice.mayVote },
+      'the data directory was rolled back; this peer catches up from the others',
+    );
   else if (notice.type === 'command-refused')
     log.error({ command: notice.command, reason: notice.reason }, 'command not proposed');
   else if (notice.type === 'epoch-conflict')

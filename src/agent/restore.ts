@@ -7,7 +7,8 @@ import { DEFAULT_PEER_TIMES, type PeerConfig } from '../core/peer/types.ts';
 import { parseReplicaId } from '../core/reconcile/replica-id.ts';
 import type { ReplicaId } from '../core/reconcile/types.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
-import { type DurationMs, incarnation, type MonoMs, type NodeId, nodeId, type WallMs } from '../model/ids.ts';
+import { nextIncarnation } from '../core/peer/rollback.ts';
+import { type DurationMs, type MonoMs, type NodeId, nodeId, type WallMs } from '../model/ids.ts';
 import { LIMITS } from '../model/limits.ts';
 import type { Store, StoreContents } from '../ports/store.ts';
 import { FEATURE_CORES } from '../features/cores.ts';
@@ -100,7 +101,7 @@ export function restoredPeer(o: {
     config: o.enforcesLeases ? config : { ...config, lease: { ...config.lease, unsafeHolderMs: UNENFORCED_MS } },
     seed: o.seed,
     // Higher than any used before: a restarted agent overrides what was said of its earlier life.
-    incarnation: incarnation(lastIncarnation + 1),
+    incarnation: nextIncarnation(lastIncarnation),
     consensus: contents.consensus,
     state: contents.state,
     pending: contents.pendingSubmissions,

@@ -116,6 +116,7 @@ const RAFT = {
     commit: IndexSchema,
     round: Whole(),
     learner: Type.Boolean(),
+    rolledBack: Type.Optional(Type.Boolean()),
   }),
   'append-reply': raft('append-reply', {
     term: TermSchema,

@@ -24,6 +24,8 @@ export const KNOWS_PATIENT_RENEWALS = 5;
 export const KNOWS_QUIET_VOTES = 6;
 /** First version in which a planned move ends with `slot.release`, and a closed slot stays closed by it. */
 export const KNOWS_HAND_OVER = 7;
+/** First version that reads `rolledBack` in an append. */
+export const KNOWS_ROLLBACKS = 9;
 
 /** Label of the key derivation for admission (HKDF-SHA256 info). */
 export const ADMISSION_LABEL = 'task-org admission v1';

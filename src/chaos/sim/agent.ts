@@ -1,4 +1,5 @@
 import { createPeer, type Peer, type PeerOptions } from '../../core/peer/peer.ts';
+import { nextIncarnation } from '../../core/peer/rollback.ts';
 import type { PeerEffect, PeerEvent } from '../../core/peer/types.ts';
 import { incarnation, wallMs } from '../../model/ids.ts';
 import { InvariantViolation } from './invariant-violation.ts';
@@ -46,13 +47,15 @@ export class SimAgent {
     world.disturbed();
     const { lived: before, seeds, epoch } = machine.epochs.options();
     const lives = Math.max(Number(machine.disk.local.get('incarnation') ?? '0'), before);
-    const lived = world.has('forgets-life') ? 1 : lives + 1;
+    const lived = world.has('forgets-life') ? 1 : nextIncarnation(lives);
     world.invariants.restarted(machine.id);
     const { hardState, entries, snapshot, mayVote } = consensus;
     const lastIndex = entries.at(-1)?.index ?? snapshot.index;
     machine.log.restored(machine.id, { hardState, lastIndex }, entries, mayVote);
     this.#writer = this.#newWriter(life);
     this.#writer.local('incarnation', String(lived));
+    // The real agent says nothing until this is durable.
+    machine.disk.local.set('incarnation', String(lived));
     this.peer = createPeer(
       {
         self: machine.id,
@@ -282,6 +285,7 @@ export class SimAgent {
     const send = (): void => {
       if (effect.channel === 'raft') {
         machine.log.sent(machine.id, effect.to, effect.message, machine.disk);
+        world.rollbacks.sent(machine, effect.message);
         world.watch.sent(machine, effect.to, effect.message);
       }
       world.network.send(machine, effect.to, effect);

@@ -40,6 +40,9 @@ const RECORDS_EVERY = 8;
 /** Joins of a further machine, at most, where the number of machines is left to the seed, and where it is given. */
 const JOINS = { mixed: 2, given: 1 };
 
+/** Share of the seeds that end with a rollback. */
+const ROLLBACK_SHARE = 0.3;
+
 export interface CampaignOptions {
   readonly seed: string;
   /** Undefined: drawn from the seed, between 1 and 9. */
@@ -55,6 +58,8 @@ export interface CampaignOptions {
   readonly learnersByTopic?: boolean;
   /** A majority is lost in every stretch. */
   readonly losses?: boolean;
+  /** The run ends with a machine restored from a snapshot. Undefined: left to the seed. */
+  readonly rollback?: boolean;
   /** Faults that come more often than they would. */
   readonly favour?: readonly FaultName[];
 }
@@ -200,6 +205,7 @@ export function runCampaign(options: CampaignOptions): CampaignResult {
     if (round % RECORDS_EVERY === 0 || world.now >= end) checkRecords(world);
     world.faultsOn = true;
   }
+  if (options.rollback ?? rng.next() < ROLLBACK_SHARE) rollBack(world, rng, options.faultEveryMs, work);
   const { invariants, tally, trace } = world;
   const { adoptions, drops, data } = invariants;
   const { commits: backups, branches, restores, resumed } = data;
@@ -224,6 +230,37 @@ const backupOf = (rng: Rng): string => (rng.next() < 0.5 ? '10s' : 'off');
 function submitOne(world: World, rng: Rng, at: Machine, n: number): void {
   const name = `task${rng.next() < OLD_NAMES ? rng.int(0, n) : n}`;
   world.submit(at, makeSpec(name, rng.next() < 0.5, 1, backupOf(rng)), taskId(`t-task${n}`));
+}
+
+/**
+ * A snapshot of one disk, a stretch of faults, and its restore. The other machines are well by then: Raft promises nothing about a
+ * rollback that meets further faults before anybody can detect it.
+ */
+function rollBack(world: World, rng: Rng, faultEveryMs: number, work: () => void): void {
+  const calm = (what: string): void => {
+    healAll(world);
+    // Faults that were scheduled ahead still arrive, and the voters take their time to change.
+    world.run(world.now + 3 * SETTLE_MS);
+    settle(world, what);
+  };
+  calm('before a snapshot');
+  if (world.machines.length < 3) return;
+  const victim = rng.pick(world.machines) as Machine;
+  const snapshot = victim.disk.copy();
+  world.faultsOn = true;
+  for (let i = rng.int(1, FAULTS_IN_A_ROW); i > 0; i--) {
+    injectFault(world, rng, { joining: 0, favour: [] });
+    if (rng.next() < 0.3) victim.killAgent(rng.int(100, 600));
+    work();
+    world.run(world.now + faultEveryMs);
+  }
+  calm('before a rollback');
+  world.rollbacks.restore(victim, snapshot);
+  world.run(world.now + rng.int(300, 15_000));
+  calm('a rollback');
+  const missing = world.rollbacks.unrecovered();
+  if (missing !== undefined) throw new InvariantViolation('progress', `after a rollback: ${missing}`);
+  checkRecords(world);
 }
 
 function settle(world: World, what: string): void {

@@ -13,6 +13,8 @@ export const NO_TALLY = {
   /** Epochs begun by force, and machines that joined one, by themselves or by order. */
   recoveries: 0,
   rejoins: 0,
+  /** Disks restored from a snapshot. */
+  rollbacks: 0,
   drains: 0,
   snapshots: 0,
   falseDeaths: 0,

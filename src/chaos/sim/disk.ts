@@ -167,6 +167,17 @@ export class Disk {
     this.#written = [...s.pairs];
   }
 
+  /** What is durable now, as a snapshot of a virtual machine's disk holds it. */
+  copy(): Disk {
+    const { hardState, snapshot, applied, mayVote } = this;
+    const copy = Object.assign(new Disk([], this.#flaws), { hardState, snapshot, applied, mayVote });
+    copy.entries = [...this.entries];
+    copy.state = new Map(this.state);
+    copy.pending = new Map(this.pending);
+    copy.local = new Map(this.local);
+    return copy;
+  }
+
   restore(): { consensus: ConsensusRestore; state: StatePut[]; pending: Submission[] } {
     this.flush();
     return {

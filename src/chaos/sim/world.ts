@@ -16,6 +16,7 @@ import { Machine } from './machine.ts';
 import { Network, type NetworkOptions } from './network.ts';
 import { NO_TALLY, type Tally } from './counters.ts';
 import { createTrace, NO_TRACE, type Trace } from './trace.ts';
+import { Rollbacks } from './rollbacks.ts';
 import { Watch } from './watch.ts';
 
 // A whole cluster of real peer cores on virtual time: one seed decides everything, so any run can be had again.
@@ -58,6 +59,7 @@ export class World {
   readonly seed: string;
   readonly config: PeerConfig;
   readonly invariants = new Invariants(this);
+  readonly rollbacks = new Rollbacks(this);
   readonly watch = new Watch(this);
   readonly backups: SimBackups;
   readonly trace: Trace;
@@ -299,6 +301,7 @@ export class World {
       machine.epochs.leads();
     }
     if (notice.type === 'role' && notice.role === 'candidate') this.watch.campaigns(machine, notice.term);
+    if (notice.type === 'rolled-back') this.rollbacks.detected(machine);
     if (notice.type === 'caretaker' && notice.caretaker === machine.id) this.tally.caretakers += 1;
     if (
       notice.type === 'member' &&

@@ -26,6 +26,7 @@ import {
 } from './read-index.ts';
 import { flushPeer, onAppendReply, onBeat, tellCommit } from './replication.ts';
 import { updatePart } from './roles.ts';
+import { giveUpVote } from './rollback.ts';
 import { expireTransfer, onStepDown, onTimeoutNow, onTransfer, retire, tellTarget } from './transfer.ts';
 import type { ConsensusEffect, ConsensusEvent, ConsensusView, LogEntry, Membership, RaftMessage } from './types.ts';
 
@@ -174,6 +175,9 @@ function handle(c: Core, event: ConsensusEvent): void {
       return;
     case 'leader-lost':
       onLeaderLost(c);
+      return;
+    case 'rolled-back':
+      giveUpVote(c);
       return;
     case 'step-down':
       onStepDown(c);

@@ -142,6 +142,7 @@ export interface Core {
   appending: LogEntry[] | null;
   hardDirty: boolean;
   readmitted: boolean;
+  forgotten: boolean;
   sends: ConsensusEffect[];
   notes: ConsensusEffect[];
   told: { role: ConsensusRole; term: number; leader: NodeId | null };
@@ -225,6 +226,7 @@ export function createCore(options: ConsensusOptions, now: MonoMs): Core {
     appending: null,
     hardDirty: false,
     readmitted: false,
+    forgotten: false,
     sends: [],
     notes: [],
     told: { role: 'learner', term: -1, leader: null },
@@ -311,7 +313,8 @@ export function takeEffects(c: Core): ConsensusEffect[] {
     if (c.hardDirty) {
       c.hardPersistId = c.persistId;
       const hardState = { term: term(c.term), votedFor: c.votedFor };
-      c.ops.unshift({ type: 'hard-state', hardState, ...(c.readmitted ? { readmitted: true as const } : {}) });
+      const vote = c.forgotten ? { forgotten: true as const } : c.readmitted ? { readmitted: true as const } : {};
+      c.ops.unshift({ type: 'hard-state', hardState, ...vote });
     }
     c.outstanding.push({ persistId: c.persistId, last: c.log.last });
     out.push({ type: 'persist', persistId: c.persistId, ops: c.ops });
@@ -319,6 +322,7 @@ export function takeEffects(c: Core): ConsensusEffect[] {
     c.appending = null;
     c.hardDirty = false;
     c.readmitted = false;
+    c.forgotten = false;
   }
   if (c.sends.length > 0) {
     for (const effect of c.sends) out.push(effect);

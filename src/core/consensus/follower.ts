@@ -4,6 +4,7 @@ import { type Core, forgetDurable, hardStatePending, note, send } from './core.t
 import { noteGap } from './log-gap.ts';
 import { appendEntries, noteCommittedMembership, resetHistory, truncateFrom } from './membership.ts';
 import { becomeFollower, heardLeader, updatePart } from './roles.ts';
+import { onToldOfRollback } from './rollback.ts';
 import type { LogEntry, Membership, RaftMessage } from './types.ts';
 
 // The receiver's side of AppendEntries and InstallSnapshot (Raft 5.3, 7; Figures 2 and 13). A reply speaks only of what
@@ -61,6 +62,7 @@ export function onAppend(c: Core, from: NodeId, m: Append): void {
   if (m.term >= c.term && (!wellFormed(m.prevIndex, m.prevTerm, m.entries) || (m.entries.at(-1)?.term ?? 0) > m.term))
     return;
   if (!follow(c, from, m.term)) return;
+  if (m.rolledBack === true) onToldOfRollback(c);
   c.asLearner = m.learner;
   const end = m.prevIndex + m.entries.length;
   // Up to its commit index a log equals every later leader's (leader completeness): nothing to compare, nothing to take.

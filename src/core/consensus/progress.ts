@@ -14,6 +14,10 @@ export interface Progress {
   readonly id: NodeId;
   /** Highest index known durable at the peer and equal to ours. */
   match: number;
+  /** The leader's round when `match` last rose. */
+  matchRound: number;
+  /** It acknowledged entries up to here and then lost them. It is told so until it has them again. */
+  lostUpTo: number;
   /** Index of the next entry to send. */
   next: number;
   state: ProgressState;
@@ -41,6 +45,8 @@ export function createProgress(id: NodeId, next: number, round: number, now: Mon
   return {
     id,
     match: 0,
+    matchRound: 0,
+    lostUpTo: 0,
     next,
     state: 'probe',
     inFlight: [],

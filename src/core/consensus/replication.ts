@@ -5,6 +5,7 @@ import { membershipAt } from './membership.ts';
 import { syncProgress } from './peers.ts';
 import { acknowledge, hasQuorum, type Progress, toProbe } from './progress.ts';
 import { becomeFollower } from './roles.ts';
+import { detectRollback } from './rollback.ts';
 import type { LogEntry, RaftMessage } from './types.ts';
 
 // Log replication, the leader's side (Raft 5.3), pipelined (thesis 10.2.1): appends leave at once, many in flight, `next`
@@ -49,6 +50,7 @@ function sendAppend(c: Core, p: Progress, prev: number, entries: readonly LogEnt
     commit: logIndex(c.commit),
     round: c.round,
     learner: !c.electors.includes(p.id),
+    ...(p.lostUpTo > 0 ? { rolledBack: true } : {}),
   };
   send(c, p.id, message, false);
 }
@@ -174,6 +176,7 @@ export function onAppendReply(c: Core, from: NodeId, m: AppendReply): Progress |
   p.lastHeard = c.now;
   p.ackedRound = Math.max(p.ackedRound, m.round);
   noteLostLog(c, p, m);
+  detectRollback(c, p, m);
   if (m.ok) onAccepted(c, l, p, m);
   else onRejected(c, l, p, m);
   return p;
@@ -197,6 +200,8 @@ function onAccepted(c: Core, l: LeaderState, p: Progress, m: AppendReply): void 
   if (m.index > c.log.last) return;
   if (m.index > p.match) {
     p.match = m.index;
+    p.matchRound = c.round;
+    if (p.match >= p.lostUpTo) p.lostUpTo = 0;
     c.match.set(p.id, m.index);
   }
   acknowledge(p, m.index);

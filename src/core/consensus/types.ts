@@ -99,6 +99,8 @@ export type RaftMessage =
       readonly commit: LogIndex;
       readonly round: number;
       readonly learner: boolean;
+      /** The receiver has lost entries that it acknowledged to this leader. */
+      readonly rolledBack?: boolean;
     }
   | {
       readonly type: 'append-reply';
@@ -164,13 +166,15 @@ export type ConsensusEvent =
     }
   /** The leader's connection is gone: start PreVote soon instead of waiting for the whole timeout. */
   | { readonly type: 'leader-lost' }
+  /** This peer's disk is known to have gone back in time: it gives up its vote until it is readmitted. */
+  | { readonly type: 'rolled-back' }
   /** A local stall or low health: hand over if leading. */
   | { readonly type: 'step-down'; readonly reason: string };
 
 export type PersistOp =
   /**
-   * `readmitted`: a peer whose log was lost votes again; from this batch on it restores with `mayVote: true`. `forgotten`, of
-   * whoever sets a log up: it may have voted here in a life that is forgotten, and restores without a vote until readmitted.
+   * `readmitted`: a peer whose log was lost votes again; from this batch on it restores with `mayVote: true`. `forgotten`, after
+   * a rollback or in a new log: it may have voted here in a life that is forgotten, and restores without a vote until readmitted.
    */
   | {
       readonly type: 'hard-state';
@@ -208,6 +212,8 @@ export type ConsensusEffect =
       readonly term: Term;
       readonly membership: Membership;
     }
+  /** The leader found this peer's log rolled back, and the vote is given up. */
+  | { readonly type: 'rolled-back' }
   /** A learner is missing entries [from, to): ask any neighbour. */
   | { readonly type: 'fetch-entries'; readonly from: LogIndex; readonly to: LogIndex }
   /** Leader only: entries newly committed, to be published on the log topic for the learners not sent to directly. */

@@ -39,6 +39,8 @@ export interface LeaseHolder {
   released(key: LeaseKey, now: MonoMs): HolderEffect[];
   /** A deadline boot kept for an earlier life of this agent. Before `desired`, in the same turn. */
   adopt(key: LeaseKey, deadline: MonoMs, now: MonoMs): HolderEffect[];
+  /** Later renewals are numbered from here at least: the master may have seen higher numbers before a rollback. */
+  skipTo(firstSeq: number): void;
   onAck(from: NodeId, message: RenewAckMessage, now: MonoMs): HolderEffect[];
   tick(now: MonoMs): HolderEffect[];
   nextWake(): MonoMs | undefined;
@@ -170,6 +172,9 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   return {
     agree: (terms) => {
       leaseMs = holderLeaseMs(asHolder(config, terms));
+    },
+    skipTo: (firstSeq) => {
+      seq = Math.max(seq, firstSeq);
     },
     desired(keys, now) {
       const effects = expire(now);

@@ -28,7 +28,7 @@ import {
 } from './probing.ts';
 import { announce, piggyback, pushPull, Spread, selfUpdate } from './dissemination.ts';
 import type { MembershipConfig, MembershipEffect, MembershipEvent, MembershipMessage, MemberView } from './types.ts';
-import { assignWatches, risen, setPeers, takeUpdates, weighAccused } from './updates.ts';
+import { assignWatches, raiseIncarnation, risen, setPeers, takeUpdates, weighAccused } from './updates.ts';
 
 // SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2017). Departures: a member is two processes,
 // agent and boot, and dead means both silent; every monitored member is probed at a fixed interval instead of one a
@@ -167,6 +167,10 @@ class SwimMembership implements Membership {
         else ctx.ignored++;
         return;
       }
+      case 'raise-incarnation':
+        raiseIncarnation(ctx, event.above);
+        announce(ctx, ctx.self, [selfUpdate(ctx, 'alive')]);
+        return;
       case 'leave':
         announce(ctx, ctx.self, [selfUpdate(ctx, 'left')]);
         this.#left = true;

@@ -107,6 +107,8 @@ export type MembershipEvent =
   | { readonly type: 'heard'; readonly peer: NodeId }
   /** A boot probe asked for by the `probe-boot` effect was answered (MAC checked). Silence is not reported: the core times it. */
   | { readonly type: 'boot-ack'; readonly peer: NodeId; readonly attempt: number }
+  /** Others remember this incarnation of this peer, from before its disk was rolled back. */
+  | { readonly type: 'raise-incarnation'; readonly above: Incarnation }
   /** Boot of a peer says, authenticated, that its agent is down though boot lives (answer flag). */
   | { readonly type: 'leave' };
 

@@ -36,10 +36,14 @@ export function takeUpdates(ctx: Context, from: NodeId, updates: readonly Member
   }
 }
 
+export function raiseIncarnation(ctx: Context, above: Incarnation): void {
+  ctx.incarnation = incarnationOf(Math.max(ctx.incarnation, above) + 1);
+  ctx.out.push({ type: 'incarnation', incarnation: ctx.incarnation });
+}
+
 function aboutSelf(ctx: Context, from: NodeId, u: MemberUpdate): void {
   if (u.incarnation < ctx.incarnation || (u.status === 'alive' && u.incarnation === ctx.incarnation)) return;
-  ctx.incarnation = incarnationOf(u.incarnation + 1);
-  ctx.out.push({ type: 'incarnation', incarnation: ctx.incarnation });
+  raiseIncarnation(ctx, u.incarnation);
   // Whoever was cut off held everybody for dead: that says nothing of how well this peer does.
   const accusers = u.accusers.length > 0 ? u.accusers : [from];
   if (accusers.some((who) => !returned(ctx, who))) setHealth(ctx, ctx.health + 1);

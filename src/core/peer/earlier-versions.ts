@@ -1,4 +1,4 @@
-import { KNOWS_PATIENT_RENEWALS, KNOWS_QUIET_VOTES } from '../../model/wire.ts';
+import { KNOWS_PATIENT_RENEWALS, KNOWS_QUIET_VOTES, KNOWS_ROLLBACKS } from '../../model/wire.ts';
 import type { RaftMessage } from '../consensus/types.ts';
 import type { RenewMessage } from '../lease/types.ts';
 
@@ -13,6 +13,10 @@ export function renewalFor(wireVersion: number | undefined, message: RenewMessag
 }
 
 export function raftMessageFor(wireVersion: number | undefined, message: RaftMessage): RaftMessage {
+  if (message.type === 'append' && message.rolledBack !== undefined && (wireVersion ?? 0) < KNOWS_ROLLBACKS) {
+    const { rolledBack: _, ...plain } = message;
+    return plain;
+  }
   if (message.type !== 'vote-reply' || message.quietMs === undefined) return message;
   if ((wireVersion ?? 0) >= KNOWS_QUIET_VOTES) return message;
   const { quietMs: _, ...plain } = message;

@@ -16,6 +16,7 @@ import type { LeaderRole } from './leader.ts';
 import type { Proposals } from './proposals.ts';
 import type { Reads } from './reads.ts';
 import { clientFailure, type Requests } from './requests.ts';
+import type { RollbackDetector } from './rollback.ts';
 import type { LeaderSearch } from './leader-search.ts';
 import type { Submissions } from './submissions.ts';
 import type { Topology } from './topology.ts';
@@ -55,6 +56,7 @@ export function createEventRouter(
     readonly caretaking: Caretaking;
     readonly controllers: Controllers;
     readonly departure: Departure;
+    readonly rollback: RollbackDetector;
     readonly memberStep: (event: MembershipEvent) => void;
     readonly onSnapshot: (event: Extract<PeerEvent, { type: 'snapshot-installed' }>) => void;
     /** Asks whether the records are current, where that is not known. */
@@ -151,6 +153,7 @@ export function createEventRouter(
       case 'tick':
         return onTick(event.lateMs);
       case 'message':
+        if (topology.allowed(event.from)) parts.rollback.inspect(event);
         return mail.message(event);
       case 'gossip':
         return mail.gossip(event.from, event);

@@ -84,12 +84,12 @@ export interface FactsStore {
   forget(keep: (id: NodeId) => boolean): void;
 }
 
-export function createFactsStore(self: NodeId, startIncarnation: Incarnation): FactsStore {
+export function createFactsStore(self: NodeId, startIncarnation: Incarnation, firstVersion = 0): FactsStore {
   const all = new Map<NodeId, NodeFacts>();
   let incarnation = startIncarnation;
-  let version = 0;
+  let version = firstVersion;
   /** Last version of which everybody was told. */
-  let told = 0;
+  let told = firstVersion;
 
   const updateOwn: FactsStore['updateOwn'] = (change) => {
     const before = all.get(self);

@@ -61,9 +61,10 @@ export function createFactsSync(
     readonly neighbours: () => readonly NodeId[];
     readonly members: () => ReadonlyMap<NodeId, MemberView>;
     readonly rng: Rng;
+    readonly firstVersion: number;
   },
 ): FactsSync {
-  const book = createFactsStore(hub.self, incarnation);
+  const book = createFactsStore(hub.self, incarnation, deps.firstVersion);
   const heard = new Map<NodeId, MonoMs>();
   let copiesAt: MonoMs | undefined;
   let everybodyAt = 0;

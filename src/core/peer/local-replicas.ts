@@ -66,6 +66,7 @@ export interface LocalReplicas {
   tick(now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   nextWake(): MonoMs | undefined;
   facts(): ReplicaFact[];
+  setIncarnation(incarnation: Incarnation): void;
 }
 
 /** Room between the renewal numbers of two lives of a peer (an answer to an earlier life must not fit this one). */
@@ -251,6 +252,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         wish(state);
       }),
     heldUntil: holder.heldUntil,
+    setIncarnation: (incarnation) => holder.skipTo(incarnation * SEQS_PER_INCARNATION),
     setLeader: (leader, at, w) =>
       turn(at, w, () => {
         if (leader === null) current = false;

@@ -3,6 +3,7 @@ import type { MemberChange, MembershipEffect } from '../membership/types.ts';
 import type { FactsSync } from './facts-sync.ts';
 import type { PeerContext } from './context.ts';
 import type { LeaderRole } from './leader.ts';
+import type { LocalReplicas } from './local-replicas.ts';
 
 /** Carries out what membership asks for. `changed`: who hears of a member's new state besides the leader. */
 export function applyMembershipEffect(
@@ -10,6 +11,7 @@ export function applyMembershipEffect(
   parts: {
     readonly facts: FactsSync;
     readonly leaderRole: LeaderRole;
+    readonly localReplicas: Pick<LocalReplicas, 'setIncarnation'>;
     readonly changed: (change: MemberChange) => void;
   },
   effect: MembershipEffect,
@@ -29,6 +31,7 @@ export function applyMembershipEffect(
       return hub.emit(effect);
     case 'incarnation':
       facts.setIncarnation(toIncarnation(effect.incarnation));
+      parts.localReplicas.setIncarnation(effect.incarnation);
       return hub.emit({ type: 'incarnation', incarnation: effect.incarnation });
     case 'local-health':
       return leaderRole.setLocalHealth(effect.score);

@@ -23,6 +23,7 @@ import { createReads } from './reads.ts';
 import { createEventRouter } from './event-router.ts';
 import { createLogApplier } from './log-applier.ts';
 import { createRequests } from './requests.ts';
+import { createRollbackDetector, firstFactsVersion } from './rollback.ts';
 import { createLeaderSearch } from './leader-search.ts';
 import { createSubmissions } from './submissions.ts';
 import { createTopology } from './topology.ts';
@@ -119,7 +120,9 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     reads,
     facts,
   }));
+  const firstVersion = firstFactsVersion(options.seed);
   const facts = createFactsSync(hub, options.incarnation, {
+    firstVersion,
     allowed: topology.allowed,
     copies: localReplicas.facts,
     epoch: epochs.own,
@@ -162,6 +165,14 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     facts: () => facts.all,
     replicas: localReplicas.facts,
     stopReplicas: () => dispatch.localReplicas(localReplicas.shutDown(state, now, wall)),
+  });
+
+  const rollback = createRollbackDetector(hub, firstVersion, {
+    membership,
+    facts,
+    memberSync,
+    localReplicas,
+    memberStep,
   });
 
   const records = createLogApplier(
@@ -212,6 +223,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
         });
         memberSync.tellAll();
         return leaderRole.mark({ all: true });
+      case 'rolled-back':
+        return rollback.toldByLeader();
       case 'read-ready':
         return reads.ready(effect.id, effect.ok, effect.index);
       case 'install-snapshot':
@@ -252,7 +265,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
 
   function memberStep(event: MembershipEvent): void {
     const watched = membership.monitored();
-    const parts = { facts, leaderRole, changed: memberChanged };
+    const parts = { facts, leaderRole, localReplicas, changed: memberChanged };
     for (const effect of membership.step(event, now)) applyMembershipEffect(hub, parts, effect);
     // Whoever has new neighbours on the ring is to stay connected to them. (Who is told of new peers tells the transport itself.)
     if (event.type !== 'peers' && membership.monitored() !== watched) memberSync.tellTransport();
@@ -316,6 +329,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     reads,
     caretaking,
     departure,
+    rollback,
     controllers,
     memberStep,
     onSnapshot,
@@ -368,6 +382,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     factsAt: (id: NodeId): MonoMs | undefined => facts.heardAt(id),
     pending: () => submissions.pending,
     leader: (): NodeId | null => leader,
+    rollbacks: rollback.count,
     isReadyToLeave: departure.isReady,
     waiting: () => leaderRole.waiting(),
     copies: () => localReplicas.facts(),

@@ -181,6 +181,16 @@ export type PeerNotice =
   | { readonly type: 'cluster-event'; readonly event: ClusterEvent }
   | { readonly type: 'tasks-changed'; readonly tasks: readonly TaskId[] }
   | { readonly type: 'removed'; readonly message: string }
+  /**
+   * This peer's data directory went back in time, as `by` showed. `hasDiverged`: as the only voter it has committed entries since,
+   * which the others may not have.
+   */
+  | {
+      readonly type: 'rolled-back';
+      readonly by: NodeId | null;
+      readonly mayVote: boolean;
+      readonly hasDiverged: boolean;
+    }
   /** This peer met a log entry of a newer release and has stopped. */
   | { readonly type: 'upgrade-required'; readonly message: string }
   /** A command that the master itself made failed the proposal check: a defect. */

@@ -148,12 +148,13 @@ export class Agent implements Station {
   /** What the data layer asks of the core, and no more. */
   #peer(view: (state: ClusterState) => ClusterState): Peer {
     const machine = this.#machine;
-    const asked: Pick<Peer, 'self' | 'state' | 'members' | 'facts' | 'copies'> = {
+    const asked: Pick<Peer, 'self' | 'state' | 'members' | 'facts' | 'copies' | 'rollbacks'> = {
       self: machine.id,
       state: () => view(machine.records()),
       members: () => this.#world.members(machine),
       facts: () => this.#world.facts(),
       copies: () => machine.copyFacts(),
+      rollbacks: () => 0,
     };
     return asked as Peer;
   }

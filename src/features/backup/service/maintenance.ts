@@ -4,6 +4,7 @@ import type { MonoMs } from '../../../model/ids.ts';
 import { backUpBetweenRuns } from './between-runs.ts';
 import { type CollectionDeps, collectChunks } from './garbage-collection.ts';
 import { handOverOwed } from './hand-over.ts';
+import { createHoldingsCheck } from './holdings-check.ts';
 import { reconcileOrphanedData } from './orphaned-data.ts';
 import { refillBackups, repairBackups } from './repair.ts';
 import type { BackupContext } from './context.ts';
@@ -76,6 +77,7 @@ export function createRounds(
 ): (due: { readonly scrub: boolean; readonly collect: boolean }) => Promise<boolean> {
   const followBackups = createStandbys(room, signal);
   const thin = createThinning(room, () => collectChunks(room, deps, signal), signal);
+  const checkHoldings = createHoldingsCheck(room, signal);
   let scrubbed: string | null = null;
   let damaged = 0;
 
@@ -102,6 +104,7 @@ export function createRounds(
     await reconcileOrphanedData(room, signal);
     await backUpBetweenRuns(room, signal);
     await followBackups();
+    await checkHoldings(due.scrub);
     await repairBackups(room, signal);
     if (due.scrub || due.collect) await scrub(due.collect);
     if (due.collect && !deps.isBackingUp()) await collectChunks(room, deps, signal);
