@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { EndpointView } from '../../../src/features/access/model.ts';
 import { TaskOrgClient } from '../../../src/index.ts';
 import { RECORDS_VERSION } from '../../../src/model/wire.ts';
+import type { BackupView } from '../../../src/services/api/schemas-data.ts';
 import { sleeper, TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { freePort } from '../../fixtures/free-port.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -17,6 +18,7 @@ import { RELEASES, releaseDist } from '../../fixtures/releases.ts';
 
 const NODES = [1, 2, 3];
 const HANDLER = [process.execPath, new URL('../../fixtures/chain-handler.mjs', import.meta.url).pathname];
+const MANY_FILES = 20;
 const SECRET = 'swordfish';
 const programs = releaseDist('0.2.0');
 const env = { TASKORG_API_LISTEN: '127.0.0.1:0' };
@@ -112,6 +114,26 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     expect(await new TaskOrgClient({ hosts, token }).whoami()).toMatchObject({ name: 'reader', role: 'viewer' });
   }
 
+  const ok = async (node: number, ...args: string[]) =>
+    expect(await cluster.cli(node, args), args.join(' ')).toMatchObject({ code: 0 });
+  const fileOn = (node: number) => join(cluster.dataDir(node), `volumes/on-${node}.0/data/file`);
+  // Never called: no alert of this type fires while it exists.
+  const newerWebhook = { name: 'mismatch', url: 'http://127.0.0.1:9/', events: ['backup.mismatch'] };
+
+  /** Backs up that peer's task with many files and then without them. Version 9 holds the first of these backups. */
+  async function shrinkBackup(node: number): Promise<BackupView[]> {
+    const task = `on-${node}`;
+    const files = Array.from({ length: MANY_FILES }, (_, i) => `${fileOn(node)}-${i}`);
+    await cluster.untilRunning(1, task);
+    for (const file of files) writeFileSync(file, `round ${rounds}`);
+    await client(1).json('POST', `/v1/tasks/${task}/backup`);
+    for (const file of files) rmSync(file);
+    await client(1).json('POST', `/v1/tasks/${task}/backup`);
+    const backups = await client(1).volumes.backups({ task });
+    expect(backups.find((one) => one.newest)?.files).toBeLessThan(MANY_FILES);
+    return backups;
+  }
+
   /** A peer halts at an entry that it cannot read, but only counts such a message. */
   async function expectNoPeerComplained(): Promise<void> {
     for (const node of NODES) {
@@ -141,7 +163,10 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     await api.architectures.add({ name: 'tagger', endpoint: { port: 80 }, tasks });
     await api.strategies.define({ name: 'web', port, main: 'tagger' });
     await releasedCli(1, 'strategy', 'start', 'web', '--serve');
-    await cluster.fleet.submit(sleeper('db', { volumes: ['data:/data'], backup: { every: '1h', copies: 2 } }));
+    const withData = { volumes: ['data:/data'], backup: { every: '1h', copies: 2 } };
+    await cluster.fleet.submit(sleeper('db', { ...withData, constraints: ['node.name!=node3'] }));
+    for (const node of [1, 3])
+      await cluster.fleet.submit(sleeper(`on-${node}`, { ...withData, constraints: [`node.name==node${node}`] }));
     writeFileSync(await rowsFile(cluster), 'written by 0.2.0');
     await releasedCli(1, 'backup', 'now', 'db');
     releasedBackup = (await api.volumes.backups({ task: 'db' })).find((one) => one.newest)?.id ?? '';
@@ -167,10 +192,49 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     await expectNoPeerComplained();
   });
 
+  test('meanwhile, what needs version 9 is left off or refused by name', async () => {
+    for (const node of [1, 3]) {
+      const backups = await shrinkBackup(node);
+      expect(backups.filter((one) => 'held' in one || 'leftOut' in one)).toEqual([]);
+      await ok(1, 'backup', 'verify', `on-${node}`);
+    }
+    await expect(client(1).json('POST', '/v1/webhooks', newerWebhook)).rejects.toThrow(
+      "'events.0' is not supported at cluster version 8",
+    );
+    await ok(1, 'cluster', 'configure', '--shrink-voters', 'on');
+    await expectNoPeerComplained();
+  });
+
+  test('a peer can be downgraded and upgraded again, and keeps writes that no backup holds', async () => {
+    writeFileSync(fileOn(1), 'only on this disk');
+    for (const extras of [{ programs, env }, { env }]) {
+      cluster.extras.set(1, extras);
+      await restart(1);
+      await cluster.untilRunning(1, 'on-1');
+      expect(readFileSync(fileOn(1), 'utf8')).toBe('only on this disk');
+      await client(1).json('POST', '/v1/tasks/on-1/backup');
+      await expectNoPeerComplained();
+    }
+    expect((await client(1).volumes.backups({ task: 'on-1' })).filter(({ kind }) => kind === 'branch')).toEqual([]);
+  });
+
   test('the version rises with the last peer, and all of it still works', async () => {
     await upgrade(3);
     for (const node of NODES) await eventually(async () => expect(await versionAt(node)).toBe(RECORDS_VERSION));
     await useEverything(3);
+    await expectNoPeerComplained();
+  });
+
+  test('what needs version 9 is then in use', async () => {
+    const backups = await shrinkBackup(3);
+    expect(backups.find((one) => one.newest)).toMatchObject({ leftOut: 0 });
+    expect(backups.filter((one) => one.held).map(({ files }) => files >= MANY_FILES)).toEqual([true]);
+    expect(await releasedCli(2, 'backup', 'ls', 'on-3')).toContain('on-3');
+    await ok(2, 'backup', 'release', 'on-3');
+    await client(1).json('POST', '/v1/webhooks', newerWebhook);
+    await client(1).json('DELETE', `/v1/webhooks/${newerWebhook.name}`);
+    // The last peer stored this setting before its upgrade.
+    expect((await cluster.cluster(3)).voting).toMatchObject({ shrink: true });
     await expectNoPeerComplained();
   });
 
