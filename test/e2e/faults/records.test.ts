@@ -195,6 +195,8 @@ describe.skipIf(lacks('soak'))('a master that is killed again and again', () => 
     const submit = async (): Promise<void> => {
       // slow enough that masters die under it, whatever the machine
       for (let name = left.shift(); name !== undefined; name = left.shift()) {
+        // On a busy machine one restart can outlast all submissions.
+        if (left.length < COUNT / 2) await until('a second master was killed', WAIT_MS, () => kills > 1);
         await cluster.fleet.submit(waiting(name));
         const due = from + (all.length - left.length) * 20;
         await until('the next is due', WAIT_MS, () => Date.now() >= due, 5);
