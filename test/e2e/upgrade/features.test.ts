@@ -134,6 +134,13 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     return backups;
   }
 
+  /** Moves `db` between the first two peers. */
+  async function moveData(): Promise<void> {
+    await ok(1, 'migrate', 'db');
+    expect(readFileSync(await rowsFile(cluster), 'utf8')).toBe('written by 0.2.0');
+  }
+  const whyDb = async () => JSON.stringify(await client(1).tasks.why('db'));
+
   /** A peer halts at an entry that it cannot read, but only counts such a message. */
   async function expectNoPeerComplained(): Promise<void> {
     for (const node of NODES) {
@@ -179,6 +186,9 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     await upgrade(1);
     await eventually(async () => expect((await cluster.cluster(1)).masterName).toMatch(/node[23]/));
     for (const node of [1, 3]) await useEverything(node);
+    // There and back, so that each release restores what the other backed up.
+    await moveData();
+    await moveData();
     expect(await versionAt(1)).toBe(RELEASES['0.2.0']);
     await expectNoPeerComplained();
   });
@@ -201,6 +211,8 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     await expect(client(1).json('POST', '/v1/webhooks', newerWebhook)).rejects.toThrow(
       "'events.0' is not supported at cluster version 8",
     );
+    await moveData();
+    expect(await whyDb()).not.toContain('missingSeconds');
     await ok(1, 'cluster', 'configure', '--shrink-voters', 'on');
     await expectNoPeerComplained();
   });
@@ -233,6 +245,9 @@ describe.skipIf(lacks('release'))('an upgrade from 0.2.0', { timeout: 180_000 },
     await ok(2, 'backup', 'release', 'on-3');
     await client(1).json('POST', '/v1/webhooks', newerWebhook);
     await client(1).json('DELETE', `/v1/webhooks/${newerWebhook.name}`);
+    await moveData();
+    await eventually(async () => expect(await whyDb()).toContain('"missingSeconds":0'));
+    expect(await releasedCli(2, 'why', 'db')).toContain('restored');
     // The last peer stored this setting before its upgrade.
     expect((await cluster.cluster(3)).voting).toMatchObject({ shrink: true });
     await expectNoPeerComplained();

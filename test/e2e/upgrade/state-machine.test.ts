@@ -17,7 +17,7 @@ import { loadStateMachine, RELEASES } from '../../fixtures/releases.ts';
 
 const VERSION = RELEASES['0.2.0'];
 
-describe.skipIf(lacks('release'))('release 0.2.0', () => {
+describe.skipIf(lacks('release'))('release 0.2.0', { timeout: 180_000 }, () => {
   let released: Awaited<ReturnType<typeof loadStateMachine>>;
   beforeAll(async () => {
     released = await loadStateMachine('0.2.0');
