@@ -11,11 +11,11 @@ import type { DataPart } from '../../ports/data-trees.ts';
 import type { AsideData, LocalData } from '../../ports/local-data.ts';
 import type { Log } from '../../ports/log.ts';
 import { readJson, syncDirectory, writeWhole } from './data-dir.ts';
-import { hasMarker, needsMarker, renewMarker } from './volume-markers.ts';
+import { hasMarker, markerOf, needsMarker, renewMarker } from './volume-markers.ts';
 
 // `data/SET.json`: what is known of a slot's data on this disk. `data/aside/ID.json`: data that was moved out of the way.
 
-/** Version 1 has no `version`, `markers`, `sequence` or `unflushed`. Its readers ignore these fields. */
+/** Version 1 has no `version`, `markers`, `markerPlaces`, `sequence` or `unflushed`. Its readers ignore these fields. */
 const STAMP_VERSION = 2;
 
 const Parts = Type.Array(Type.Object({ name: Type.String(), path: Type.String() }));
@@ -43,9 +43,12 @@ const Placed = Type.Object({
   places: Type.Optional(Type.Array(Type.String())),
   /** The id in each directory's marker (`volume-markers.ts`), by the directory's path. */
   markers: Type.Optional(Type.Record(Type.String(), Type.String())),
+  /** Which file each part's marker was. */
+  markerPlaces: Type.Optional(Type.Array(Type.String())),
 });
 type StoredStamp = LocalStamp & Static<typeof Placed>;
-const withoutPlaces = ({ version: _v, places: _p, markers: _m, ...stamp }: StoredStamp): LocalStamp => stamp;
+const withoutPlaces = ({ version: _v, places: _p, markers: _m, markerPlaces: _f, ...stamp }: StoredStamp): LocalStamp =>
+  stamp;
 const stampCheck = Compile(Type.Intersect([Stamp, Placed]));
 const asideCheck = Compile(Aside);
 
@@ -67,10 +70,15 @@ export async function openLocalData(dataDir: string, log: Log): Promise<LocalDat
   async function stamp(set: DataSetId): Promise<LocalStamp | undefined> {
     const found = await read(set);
     if (found === undefined) return undefined;
-    const { places = [], markers = {} } = found;
+    const { places = [], markers = {}, markerPlaces = [] } = found;
     for (const [i, part] of found.parts.entries())
       if (await wasTaken(part, places[i])) {
         log.warn({ set, ...part }, 'data that was on this disk was removed by hand; its backup is used');
+        return undefined;
+      }
+    for (const [i, part] of found.parts.entries())
+      if (found.partial !== true && (await wasReplaced(part, places[i], markerPlaces[i]))) {
+        log.warn({ set, ...part }, "a volume's directory was replaced by hand; the backup is used");
         return undefined;
       }
     for (const [path, id] of Object.entries(markers))
@@ -109,7 +117,9 @@ export async function openLocalData(dataDir: string, log: Log): Promise<LocalDat
     },
     write: async (s) => {
       const places = await Promise.all(s.parts.map(placeOf));
-      await writeWhole(stampFile(s.set), json({ ...s, version: STAMP_VERSION, places, markers: await markersFor(s) }));
+      const markers = await markersFor(s);
+      const markerPlaces = await Promise.all(s.parts.map(markerPlaceOf));
+      await writeWhole(stampFile(s.set), json({ ...s, version: STAMP_VERSION, places, markers, markerPlaces }));
     },
     forget: (set) => rm(stampFile(set), { force: true }),
     setAside: async (of, parts) => {
@@ -150,8 +160,11 @@ const directoryOf = ({ name, path }: DataPart): string =>
   (LAYER_PARTS as readonly string[]).includes(name) ? dirname(path) : path;
 
 /** Tells the directory that a part stands in from every other that ever had its path; empty: there is none. */
-async function placeOf(part: DataPart): Promise<string> {
-  const found = await stat(directoryOf(part), { bigint: true }).catch(() => undefined);
+const placeOf = (part: DataPart): Promise<string> => identityOf(directoryOf(part));
+const markerPlaceOf = (part: DataPart): Promise<string> => identityOf(markerOf(directoryOf(part)));
+
+async function identityOf(path: string): Promise<string> {
+  const found = await stat(path, { bigint: true }).catch(() => undefined);
   return found === undefined ? '' : `${found.ino}.${found.birthtimeNs}`;
 }
 
@@ -159,6 +172,12 @@ async function placeOf(part: DataPart): Promise<string> {
 async function wasTaken(part: DataPart, place: string | undefined): Promise<boolean> {
   if (place === undefined || place === '' || place === (await placeOf(part))) return false;
   return !(await holdsAnything(part.path));
+}
+
+/** Another directory beside the same marker file. Where both are new, the whole disk was copied. */
+async function wasReplaced(part: DataPart, place = '', markerPlace = ''): Promise<boolean> {
+  if (place === '' || markerPlace === '' || place === (await placeOf(part))) return false;
+  return markerPlace === (await markerPlaceOf(part));
 }
 
 /** What is not there holds nothing: the work directory of a removed task may be gone. */

@@ -14,7 +14,7 @@ const VERSION = '1';
 const ID_BYTES = 8;
 const NO_ID = '0'.repeat(2 * ID_BYTES);
 
-const markerOf = (dir: string): string => join(dirname(dir), `.${basename(dir)}.taskorg-marker`);
+export const markerOf = (dir: string): string => join(dirname(dir), `.${basename(dir)}.taskorg-marker`);
 
 /** Whether `dir` can be rolled back without the data directory. */
 export async function needsMarker(dir: string, dataDir: string): Promise<boolean> {

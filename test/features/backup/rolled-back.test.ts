@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import type { LocalStamp } from '../../../src/core/backup/start.ts';
@@ -91,6 +91,14 @@ it('keeps writes that are newer than the backup as a branch when only the stamps
   expect([readFileSync(file(), 'utf8'), ...(await branches())]).toEqual(['newest', 'not backed up']);
 });
 
+it("starts from the newest backup when only the volume's own directory was put back", async () => {
+  renameSync(cluster.volume('source'), join(cluster.machines.dir, 'replaced'));
+  renameSync(join(`${DISKS.volumes()}.snapshot`, '_data'), cluster.volume('source'));
+  await cluster.layOut(ctx);
+  await reconcileOrphanedData(ctx, never);
+  expect([readFileSync(file(), 'utf8'), ...(await branches())]).toEqual(['newest', 'at the snapshot']);
+});
+
 it('restores the newest backup when the volume of a restarting replica is gone', async () => {
   rmSync(DISKS.volumes(), { recursive: true });
   mkdirSync(cluster.volume('source'), { recursive: true });
@@ -144,8 +152,14 @@ describe('a replica continues with its newer local data', () => {
     await continues();
   });
 
+  it("after the engine's directory was copied to another disk", async () => {
+    renameSync(DISKS.volumes(), `${DISKS.volumes()}.old`);
+    execFileSync('cp', ['-a', `${DISKS.volumes()}.old`, DISKS.volumes()]);
+    await continues();
+  });
+
   it('with a stamp of version 1', async () => {
-    const { version, markers, sequence, ...first } = JSON.parse(readFileSync(stampFile(), 'utf8'));
+    const { version, markers, markerPlaces: _, sequence, ...first } = JSON.parse(readFileSync(stampFile(), 'utf8'));
     expect([version, Object.keys(markers).length, sequence]).toEqual([2, 1, 2]);
     writeFileSync(stampFile(), JSON.stringify(first));
     rmSync(join(DISKS.volumes(), '._data.taskorg-marker'));

@@ -11,7 +11,7 @@ export function warnOfBackups(tasks: readonly TaskView[]): void {
       : []),
     ...(data?.held ?? []).map(
       ({ backup, reason }) =>
-        `backup ${shortId(backup)} of ${name} is held: ${reason}; restore it, or run task-org backup release ${name}`,
+        `backup ${shortId(backup)} of ${name} is held: ${reason}; go back with task-org backup restore ${name} ${shortId(backup)}, or run task-org backup release ${name}`,
     ),
   ]);
   for (const warning of warnings.slice(0, MAX_WARNINGS)) note(`warning: ${warning}`);

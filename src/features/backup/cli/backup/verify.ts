@@ -24,7 +24,7 @@ export function verifyCommand(backup: Command): void {
       }
       if (failed > 0)
         throw new TaskOrgError('refused', `${failed} of ${kept.length} failed verification`, {
-          hint: 'task-org backup ls shows older and held backups; after a difference, verify again once a new backup is listed',
+          hint: 'task-org backup ls shows older and held backups; get a damaged file from the held one with task-org volume cp --backup ID, because new backups copy the damage',
         });
     }),
   );
@@ -43,7 +43,9 @@ export function describeTrial(trial: TrialView): string[] {
       : [`  ${title}: ${count}`, ...[...shown, ...(count > shown.length ? ['...'] : [])].map((one) => `    ${one}`)];
   return [
     first,
-    `  compared with the live volume on ${live.node}: ${live.compared} entries, ${bytes(live.comparedBytes)}`,
+    live.compared === 0
+      ? `  nothing could be compared with the live volume on ${live.node}`
+      : `  compared with the live volume on ${live.node}: ${live.compared} entries, ${bytes(live.comparedBytes)}`,
     ...(live.changed > 0 ? [`  not compared, changed since the backup: ${live.changed}`] : []),
     ...list('differences', faults, live.examples),
     ...list('left out of backups', live.leftOut, live.leftOutExamples),
