@@ -19,6 +19,8 @@ const sizeOf = ({ files, sizeBytes, memory }: BackupRecord): DataSize => ({
 
 function isFarBelow(now: DataSize, before: DataSize, measure: keyof DataSize): boolean {
   if (measure === 'files' && now.files === 0) return before.files > 0;
+  // A process task whose volumes are empty still has the links to them.
+  if (measure === 'files' && now.sizeBytes === 0 && before.sizeBytes > 0 && now.files < before.files) return true;
   return now[measure] * FACTOR < before[measure] && before[measure] - now[measure] >= MIN_LOSS[measure];
 }
 

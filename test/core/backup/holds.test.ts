@@ -47,6 +47,14 @@ it.each([
   ['a volume that becomes empty', files(0, 2, 0, 0, 0, 0), [1]],
   ['most files gone, and others written since', files(1000, 200, 1000, 1000, 1000), [0]],
   ['most bytes gone', megabytes(500, 40, 40, 40), [0]],
+  [
+    'an empty volume of a process, which keeps its link',
+    [
+      { files: 3, sizeBytes: 9 },
+      { files: 1, sizeBytes: 0 },
+    ],
+    [0],
+  ],
   ['a gradual decline', files(1000, 500, 250, 100, 40), []],
   ['a few temporary files', files(6, 1, 6, 1), []],
   ['a queue, once', files(900, 3, 700, 9, 800, 1, 950, 20, 600, 2), [0]],
