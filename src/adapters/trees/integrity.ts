@@ -147,8 +147,8 @@ class PartCheck {
       this.#open.pop();
       for (const name of this.#job.keepEdits ? [] : top.unseen) {
         const stat = statAt(this.#at.fd(top.path), name);
-        // No snapshot holds sockets, devices or mounts.
-        if (stat !== undefined && stat.kind !== 'special' && stat.device === top.device)
+        // No snapshot holds sockets, devices or mounted directories.
+        if (stat !== undefined && stat.kind !== 'special' && (stat.kind !== 'directory' || stat.device === top.device))
           this.#mismatch(top.path === '' ? name : `${top.path}/${name}`, 'is not in the backup');
       }
     }

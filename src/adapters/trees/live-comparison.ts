@@ -159,8 +159,8 @@ class Comparison {
     const at = Buffer.from(`/proc/self/fd/${parent.fd}/${name}`, 'latin1');
     const stat = lstatSync(at, { bigint: true });
     const excluded = this.#exclusion(parent, path, stat);
-    // A bind mount from the same file system is backed up like any directory.
-    if (excluded !== undefined && (saved === undefined || stat.dev !== parent.device)) {
+    // A mounted file, or a bind mount from the same file system, is backed up like any other entry.
+    if (excluded !== undefined && (saved === undefined || (stat.isDirectory() && stat.dev !== parent.device))) {
       this.found.leftOut++;
       this.#example(this.found.leftOutExamples, path, `(${excluded})`);
     } else if (stat.isDirectory()) {

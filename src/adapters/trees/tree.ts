@@ -254,8 +254,9 @@ function gone(node: TreeNode, into: Look): [] {
   return [];
 }
 
+/** Only a directory's device number marks a mount point: overlayfs gives files another number than their directories. */
 const foreign = (directory: TreeNode, stat: FileStat): boolean =>
-  stat.kind === 'special' || stat.device !== directory.stat.device;
+  stat.kind === 'special' || (stat.kind === 'directory' && stat.device !== directory.stat.device);
 
 function touched(node: TreeNode, stat: FileStat, fd: number, name: string, into: Look): void {
   const now = Date.now();
