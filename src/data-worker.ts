@@ -9,12 +9,12 @@ if (parentPort === null) throw new Error('data-worker runs as a worker thread on
 
 switch (role) {
   case 'chunks': {
-    const { serveChunks } = await import('./adapters/chunks/store-worker.ts');
+    const { serveChunks } = await import('./storage/chunks/store-worker.ts');
     serveChunks(parentPort, options);
     break;
   }
   case 'trees': {
-    const { serveTrees } = await import('./adapters/trees/tree-worker.ts');
+    const { serveTrees } = await import('./storage/snapshots/tree-worker.ts');
     serveTrees(parentPort, options);
     break;
   }
@@ -29,12 +29,12 @@ switch (role) {
     break;
   }
   case 'sealing': {
-    const { sealForAnother } = await import('./adapters/chunks/parallel-sealer.ts');
+    const { sealForAnother } = await import('./storage/chunks/parallel-sealer.ts');
     sealForAnother(options as Parameters<typeof sealForAnother>[0]);
     break;
   }
   case 'reading': {
-    const { readForAnother } = await import('./adapters/trees/parallel-reader.ts');
+    const { readForAnother } = await import('./storage/snapshots/parallel-reader.ts');
     readForAnother(options as Parameters<typeof readForAnother>[0]);
     break;
   }

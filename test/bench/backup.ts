@@ -3,7 +3,7 @@ import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { TICKS_PER_SECOND } from '../../src/adapters/process/proc-fs.ts';
-import { openDirectoryTrees } from '../../src/adapters/trees/directory-trees.ts';
+import { openDirectoryTrees } from '../../src/storage/snapshots/directory-trees.ts';
 import type { ChunkId } from '../../src/model/backups.ts';
 import type { DataTrees } from '../../src/ports/data-trees.ts';
 import { Restic } from './reference/restic.ts';

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { framed } from '../../src/adapters/chunks/unencrypted-format.ts';
+import { framed } from '../../src/storage/chunks/unencrypted-format.ts';
 import { EngineApi as AdapterApi } from '../../src/adapters/docker/engine-api.ts';
 import { imageInContainerd } from '../../src/adapters/docker/images/content-store.ts';
 import { type InspectedImage, inspectImage, PASSING } from '../../src/adapters/docker/images/engine-images.ts';

@@ -1,12 +1,12 @@
 import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import type { ChunkFilesOptions } from '../../adapters/chunks/chunk-files.ts';
-import { openChunkStore } from '../../adapters/chunks/chunk-store.ts';
-import { steadyTime } from '../../adapters/chunks/steady-time.ts';
-import { directListen } from '../../adapters/direct/direct-server.ts';
+import type { ChunkFilesOptions } from '../../storage/chunks/chunk-files.ts';
+import { openChunkStore } from '../../storage/chunks/chunk-store.ts';
+import { steadyTime } from '../../storage/chunks/steady-time.ts';
+import { directListen } from '../../storage/transfer/direct-server.ts';
 import { openLocalData } from '../../adapters/data-dir/local-data.ts';
-import { openDirectoryTrees } from '../../adapters/trees/directory-trees.ts';
+import { openDirectoryTrees } from '../../storage/snapshots/directory-trees.ts';
 import { type ChunkExchange, createChunkExchange, METHOD_DIRECT } from './service/chunk-exchange.ts';
 import { createDirectChannel } from './service/direct-channel.ts';
 import { createBackupScheduler, type BackupScheduler } from './service/backup-scheduler.ts';

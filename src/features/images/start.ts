@@ -3,7 +3,7 @@ import { createImageCatalog } from '../../adapters/docker/images/image-catalog.t
 import { createImageTags } from './service/image-tags.ts';
 import { createPinCleanup } from './service/pin-cleanup.ts';
 import { TaskImages } from './service/task-images.ts';
-import { directListen } from '../../adapters/direct/direct-server.ts';
+import { directListen } from '../../storage/transfer/direct-server.ts';
 import { openImageStore } from '../../adapters/docker/images/image-store.ts';
 import { createImageFetcher } from './service/image-fetcher.ts';
 import { createImageOperations } from './service/image-operations.ts';

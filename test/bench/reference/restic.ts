@@ -1,7 +1,7 @@
 import { mkdirSync } from 'node:fs';
 import { getPriority } from 'node:os';
 import { join } from 'node:path';
-import { HIGH_PRIORITY } from '../../../src/adapters/trees/priority.ts';
+import { HIGH_PRIORITY } from '../../../src/storage/snapshots/priority.ts';
 import { NICENESS } from '../../../src/adapters/worker/serve.ts';
 import { mustRun } from '../../../src/chaos/scenario/hosts/command.ts';
 import { findTool } from '../../../src/chaos/scenario/hosts/requirements.ts';

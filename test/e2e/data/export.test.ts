@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, wr
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { layoutOf, pathOf } from '../../../src/adapters/chunks/layout.ts';
+import { layoutOf, pathOf } from '../../../src/storage/chunks/layout.ts';
 import { chunksIn, readManifests } from '../../../src/features/backup/export/export-dir.ts';
 import { parseRecoveryKey } from '../../../src/features/backup/export/recovery-key.ts';
 import type { Exported } from '../../../src/features/backup/export/write-export.ts';

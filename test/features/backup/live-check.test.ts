@@ -1,7 +1,7 @@
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { readRemembered, writeRemembered } from '../../../src/adapters/trees/scan-cache.ts';
+import { readRemembered, writeRemembered } from '../../../src/storage/snapshots/scan-cache.ts';
 import { thinnable } from '../../../src/core/backup/retention.ts';
 import { describeTrial } from '../../../src/features/backup/cli/backup/verify.ts';
 import { releaseHolds } from '../../../src/features/backup/core-checks.ts';

@@ -10,7 +10,7 @@ import { describeTree, never } from '../../fixtures/trees.ts';
 // Trees of any kind are backed up to three machines, of which all but one copy is destroyed; a fourth restores them.
 // TASKORG_TEST_RESTORES=1000: as many as a release wants. FC_SEED: others.
 
-// Threads take longer to start than all of this: their part is in test/adapters/trees.
+// Threads take longer to start than all of this: their part is in test/storage/snapshots.
 vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
 
 const RESTORES = Number(process.env.TASKORG_TEST_RESTORES ?? 25);

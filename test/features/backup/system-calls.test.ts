@@ -18,7 +18,7 @@ import { describeTree, never } from '../../fixtures/trees.ts';
 // TASKORG_TEST_KILL_EVERY=1: at every single call.
 
 vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
-vi.mock('../../../src/adapters/trees/system-calls.ts', async (actual) =>
+vi.mock('../../../src/storage/snapshots/system-calls.ts', async (actual) =>
   (await import('../../fixtures/mortal.ts')).countCalls(await actual<object>(), (name) => /^[a-z]/.test(name)),
 );
 vi.mock('node:fs', async (actual) =>

@@ -8,8 +8,8 @@ import {
   readMessage,
   secretKey,
 } from '../../../src/adapters/libp2p/admission.ts';
-import { AnswerReader } from '../../../src/adapters/direct/answer-reader.ts';
-import { readIds, writeIds } from '../../../src/adapters/direct/wire.ts';
+import { AnswerReader } from '../../../src/storage/transfer/answer-reader.ts';
+import { readIds, writeIds } from '../../../src/storage/transfer/wire.ts';
 import { BulkStream } from '../../../src/adapters/libp2p/bulk.ts';
 import { Counters } from '../../../src/adapters/libp2p/counters.ts';
 import { FrameChannel } from '../../../src/adapters/libp2p/frame-channel.ts';

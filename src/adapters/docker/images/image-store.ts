@@ -14,7 +14,7 @@ import {
   type PackingWatcher,
 } from '../../../ports/images.ts';
 import { type Log, SILENT_LOG } from '../../../ports/log.ts';
-import { handedOver } from '../../chunks/transfer-buffers.ts';
+import { handedOver } from '../../../storage/chunks/transfer-buffers.ts';
 import { WorkerLink } from '../../worker/worker-link.ts';
 import { EngineApi, imageMissing } from '../engine-api.ts';
 import { type InspectedImage, inspectImage, listImages } from './engine-images.ts';

@@ -1,7 +1,7 @@
-import { openChunkFiles } from '../../../adapters/chunks/chunk-files.ts';
-import { StoreOnWorker, type StoreWorker } from '../../../adapters/chunks/chunk-store.ts';
-import { steadyTime } from '../../../adapters/chunks/steady-time.ts';
-import { StoreWorkerMethods } from '../../../adapters/chunks/store-worker.ts';
+import { openChunkFiles } from '../../../storage/chunks/chunk-files.ts';
+import { StoreOnWorker, type StoreWorker } from '../../../storage/chunks/chunk-store.ts';
+import { steadyTime } from '../../../storage/chunks/steady-time.ts';
+import { StoreWorkerMethods } from '../../../storage/chunks/store-worker.ts';
 import { Moved } from '../../../adapters/worker/serve.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { ClientResult } from '../../../core/peer/types.ts';

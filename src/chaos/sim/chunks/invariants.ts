@@ -1,4 +1,4 @@
-import { layoutOf, pathOf } from '../../../adapters/chunks/layout.ts';
+import { layoutOf, pathOf } from '../../../storage/chunks/layout.ts';
 import { liveRoots } from '../../../core/backup/repair.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { ChunkId } from '../../../model/backups.ts';

@@ -1,5 +1,5 @@
 import { dirname } from 'node:path';
-import type { StoreHost } from '../../../adapters/chunks/host.ts';
+import type { StoreHost } from '../../../storage/chunks/host.ts';
 import type { Rng } from '../../../model/random.ts';
 
 // The disk below a real chunk store: files and directories in memory, of which a power cut keeps only what was synced. As POSIX has

@@ -1,5 +1,5 @@
 import { hash } from 'node:crypto';
-import { Sealing } from '../../../adapters/chunks/sealing.ts';
+import { Sealing } from '../../../storage/chunks/sealing.ts';
 import type { ChunkId } from '../../../model/backups.ts';
 import { chunkIdOf } from '../../../model/chunk-id.ts';
 import { TaskOrgError } from '../../../model/errors.ts';

@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
-import { chunksOf } from '../../../adapters/trees/reading.ts';
-import { layoutOf } from '../../../adapters/chunks/layout.ts';
-import { openChunkFiles } from '../../../adapters/chunks/chunk-files.ts';
-import { DigestSet } from '../../../adapters/chunks/digest-set.ts';
-import { sweep } from '../../../adapters/chunks/sweep.ts';
+import { chunksOf } from '../../../storage/snapshots/reading.ts';
+import { layoutOf } from '../../../storage/chunks/layout.ts';
+import { openChunkFiles } from '../../../storage/chunks/chunk-files.ts';
+import { DigestSet } from '../../../storage/chunks/digest-set.ts';
+import { sweep } from '../../../storage/chunks/sweep.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { createChunkExchange, slices, takeChunks } from '../service/chunk-exchange.ts';
 import { describeImage, METHOD_BLOCKS, wholeImage } from '../../images/service/image-exchange.ts';

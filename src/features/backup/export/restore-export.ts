@@ -1,8 +1,8 @@
 import { hash } from 'node:crypto';
 import { readdir, readFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
-import { DigestSet } from '../../../adapters/chunks/digest-set.ts';
-import { isChunkName, layoutOf, pathOf } from '../../../adapters/chunks/layout.ts';
+import { DigestSet } from '../../../storage/chunks/digest-set.ts';
+import { isChunkName, layoutOf, pathOf } from '../../../storage/chunks/layout.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { encodeChunk } from '../../../driver/chunk-frames.ts';
 import type { ChunkId } from '../../../model/backups.ts';

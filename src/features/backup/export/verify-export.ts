@@ -1,6 +1,6 @@
 import { hash } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
-import { layoutOf, pathOf } from '../../../adapters/chunks/layout.ts';
+import { layoutOf, pathOf } from '../../../storage/chunks/layout.ts';
 import type { ChunkId } from '../../../model/backups.ts';
 import { chunkDigest } from '../../../model/chunk-id.ts';
 import { chunksIn, dirError, type FoundManifest, readList, removeList } from './export-dir.ts';

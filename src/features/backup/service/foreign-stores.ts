@@ -1,10 +1,10 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import type { ChunkFilesOptions } from '../../../adapters/chunks/chunk-files.ts';
-import { openChunkStore } from '../../../adapters/chunks/chunk-store.ts';
+import type { ChunkFilesOptions } from '../../../storage/chunks/chunk-files.ts';
+import { openChunkStore } from '../../../storage/chunks/chunk-store.ts';
 import { openImageStore } from '../../../adapters/docker/images/image-store.ts';
-import { openDirectoryTrees } from '../../../adapters/trees/directory-trees.ts';
+import { openDirectoryTrees } from '../../../storage/snapshots/directory-trees.ts';
 import type { PeerSettings } from '../../../model/config-schema.ts';
 import type { BackupApiContext } from '../routes/context.ts';
 

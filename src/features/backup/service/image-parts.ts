@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { MAX_PARTS } from '../../../adapters/trees/snapshot-format.ts';
+import { MAX_PARTS } from '../../../storage/snapshots/snapshot-format.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import type { ChunkId, DataPart } from '../../../model/backups.ts';

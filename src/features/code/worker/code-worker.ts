@@ -1,5 +1,5 @@
 import type { MessagePort } from 'node:worker_threads';
-import { type ChunkFilesOptions, openChunkFiles } from '../../../adapters/chunks/chunk-files.ts';
+import { type ChunkFilesOptions, openChunkFiles } from '../../../storage/chunks/chunk-files.ts';
 import { serve } from '../../../adapters/worker/serve.ts';
 import type { ChunkId } from '../../../model/backups.ts';
 import { LIMITS } from '../../../model/limits.ts';

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { openChunkFiles } from '../../../../src/adapters/chunks/chunk-files.ts';
+import { openChunkFiles } from '../../../../src/storage/chunks/chunk-files.ts';
 import type { ApiClient } from '../../../../src/client/api-client.ts';
 import { chunksIn, keyFor, writeList, writeManifest } from '../../../../src/features/backup/export/export-dir.ts';
 import { aboutOf, type ExportedTask, sealManifest } from '../../../../src/features/backup/export/manifest.ts';

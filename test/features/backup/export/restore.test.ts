@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { join } from 'node:path';
 import { encode } from '@ipld/dag-cbor';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { layoutOf, pathOf } from '../../../../src/adapters/chunks/layout.ts';
+import { layoutOf, pathOf } from '../../../../src/storage/chunks/layout.ts';
 import { chunksIn } from '../../../../src/features/backup/export/export-dir.ts';
 import { newRecoveryKey } from '../../../../src/features/backup/export/recovery-key.ts';
 import { restoreExport } from '../../../../src/features/backup/export/restore-export.ts';

@@ -2,7 +2,7 @@ import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { encode } from '@ipld/dag-cbor';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { layoutOf, pathOf } from '../../../../src/adapters/chunks/layout.ts';
+import { layoutOf, pathOf } from '../../../../src/storage/chunks/layout.ts';
 import type { ApiClient } from '../../../../src/client/api-client.ts';
 import { chunksIn } from '../../../../src/features/backup/export/export-dir.ts';
 import { newRecoveryKey } from '../../../../src/features/backup/export/recovery-key.ts';

@@ -1,0 +1,203 @@
+import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
+import type { MessagePort } from 'node:worker_threads';
+import type { ChunkId } from '../../model/backups.ts';
+import { chunkDigest } from '../../model/chunk-id.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { LIMITS } from '../../model/limits.ts';
+import type { ChunkUsage, Collected, Scrubbed, StoredBytes } from '../../ports/chunk-store.ts';
+import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
+import { DirectEnd } from '../transfer/direct-end.ts';
+import type { DirectListen } from '../transfer/direct-server.ts';
+import { type Moved, serve } from '../../adapters/worker/serve.ts';
+import { type ChunkFilesOptions, type OpenChunkFiles, openChunkFiles } from './chunk-files.ts';
+import { DigestSet } from './digest-set.ts';
+import { storedForms } from './transfer-buffers.ts';
+import { type StoreHost, THIS_MACHINE } from './host.ts';
+import { isChunkName, type Layout, layoutOf, pathOf, shelvesOf } from './layout.ts';
+import { Pins } from './pins.ts';
+import { measureUsage } from './quota.ts';
+import { keepTime, withSteadyTime } from './steady-time.ts';
+import { sweep } from './sweep.ts';
+
+export interface ChunkStoreOptions extends ChunkFilesOptions {
+  /** Where others may fetch chunks directly. */
+  readonly direct?: DirectListen | undefined;
+}
+
+export function serveChunks(port: MessagePort, options: unknown): void {
+  const duties = new StoreWorkerMethods(options as ChunkStoreOptions);
+  serve(port, duties, () => duties.close());
+}
+
+/** The worker's side of `ChunkStore`. */
+export class StoreWorkerMethods {
+  readonly #options: ChunkFilesOptions;
+  readonly #host: StoreHost;
+  readonly #layout: Layout;
+  readonly #files: OpenChunkFiles;
+  readonly #pins: Pins;
+  readonly #direct: DirectEnd;
+  /** Taken since the last flush: pinned with it, as a promise that costs a write to the disk is made for many at once. */
+  #accepted: Uint8Array[] = [];
+  #acceptedMs = 0;
+  /** Of the collection under way: what lives, and since when. */
+  #marks: { readonly live: DigestSet; readonly sinceMs: number } | undefined;
+
+  constructor(options: ChunkStoreOptions, host: StoreHost = THIS_MACHINE) {
+    this.#options = options;
+    this.#host = withSteadyTime(host, options.steadyMs);
+    this.#layout = layoutOf(options.dir, this.#host);
+    this.#files = openChunkFiles(options, host);
+    this.#pins = new Pins(host, join(options.dir, 'pins'), this.#host.wall());
+    this.#direct = new DirectEnd(options.direct, (id) => this.#files.unverified(id));
+  }
+
+  has({ ids, leaseMs }: { readonly ids: readonly ChunkId[]; readonly leaseMs: number }): readonly boolean[] {
+    checkCount(ids.length);
+    // Whoever is told that it is here counts on it.
+    if (ids.some((id) => this.#files.isPending(id))) this.flush();
+    // Touched first, pinned then: a collection between the two leaves them alone.
+    const here = ids.map((id) => this.#files.has(id));
+    const found = ids.filter((_, i) => here[i]);
+    this.#pins.pin(found.map(chunkDigest), leaseMs, this.#host.wall());
+    return here;
+  }
+
+  accept({ chunks, leaseMs, later }: Accepted): void {
+    checkCount(chunks.length);
+    try {
+      for (const chunk of chunks) this.#accept(chunk, leaseMs);
+    } finally {
+      if (!later) this.flush();
+    }
+  }
+
+  #accept({ id, stored }: StoredBytes, leaseMs: number): void {
+    this.#files.accept(id, stored);
+    this.#accepted.push(chunkDigest(id));
+    this.#acceptedMs = Math.max(this.#acceptedMs, leaseMs);
+    if (this.#accepted.length >= LIMITS.chunkIdsPerCall) this.#keepAccepted();
+  }
+
+  #keepAccepted(): void {
+    const [accepted, leaseMs] = [this.#accepted, this.#acceptedMs];
+    // Also where that fails: whoever gave them is told, and nobody else is held up.
+    this.#accepted = [];
+    this.#acceptedMs = 0;
+    if (accepted.length > 0) this.#pins.pin(accepted, leaseMs, this.#host.wall());
+  }
+
+  flush(): void {
+    // Pinned first: a collection between the two leaves them alone.
+    this.#keepAccepted();
+    this.#files.flush();
+  }
+
+  raw({
+    ids,
+    maxBytes,
+  }: {
+    readonly ids: readonly ChunkId[];
+    readonly maxBytes: number;
+  }): Moved<(Uint8Array<ArrayBuffer> | undefined)[]> {
+    checkCount(ids.length);
+    return storedForms(this.#files, ids, maxBytes);
+  }
+
+  offerDirect(): Promise<DirectOffer> {
+    return this.#direct.offer();
+  }
+
+  async *fetchDirect(
+    wanted: WantedChunks,
+    signal: AbortSignal,
+  ): AsyncGenerator<readonly ArrivedChunk[], void, undefined> {
+    checkCount(wanted.ids.length);
+    yield* this.#direct.fetch(wanted, (chunk) => this.#accept(chunk, wanted.leaseMs), signal);
+  }
+
+  usage(): ChunkUsage {
+    return measureUsage(this.#layout, this.#options);
+  }
+
+  scrub({ after, maxBytes }: { readonly after: string | null; readonly maxBytes: number }): Scrubbed {
+    let verifiedBytes = 0;
+    const first = after === null ? '' : after.slice(-3, -1);
+    for (const shelf of shelvesOf(this.#layout).sort()) {
+      if (shelf < first) continue;
+      for (const id of chunksOn(this.#layout, shelf)) {
+        if (shelf === first && after !== null && id <= after) continue;
+        const found = this.#files.verify(id);
+        if (typeof found === 'number') verifiedBytes += found;
+        if (verifiedBytes >= maxBytes) return { spoiled: this.#spoiled(), verifiedBytes, next: id };
+      }
+    }
+    return { spoiled: this.#spoiled(), verifiedBytes, next: null };
+  }
+
+  /** Whoever found them: this scrub, an earlier one, or somebody who wanted to read them. */
+  #spoiled(): ChunkId[] {
+    const { host, spoiled } = this.#layout;
+    return host
+      .readdirSync(spoiled)
+      .filter((id) => isChunkName(id) && !host.existsSync(pathOf(this.#layout, id))) as ChunkId[];
+  }
+
+  /** A collection is `begin`, `mark` for all that lives, `sweep`; or `giveUp`. */
+  begin(): void {
+    if (this.#marks !== undefined)
+      throw new TaskOrgError('busy', 'chunks are being collected already', { retryable: true });
+    const sinceMs = this.#host.wall();
+    this.#marks = { live: new DigestSet(), sinceMs };
+    if (this.#options.steadyMs !== undefined) keepTime(this.#options.dir, this.#host, sinceMs);
+  }
+
+  mark(ids: readonly ChunkId[]): void {
+    for (const id of ids) this.#marks?.live.add(chunkDigest(id));
+  }
+
+  giveUp(): void {
+    this.#marks = undefined;
+  }
+
+  async sweep({ graceMs }: { readonly graceMs: number }, signal: AbortSignal): Promise<Collected> {
+    const marks = this.#marks;
+    if (marks === undefined) throw new TaskOrgError('internal', 'nothing was marked');
+    try {
+      this.#pins.expire(this.#host.wall());
+      const steps = sweep(this.#layout, {
+        isKept: (digest) => marks.live.has(digest) || this.#pins.has(digest),
+        beforeMs: marks.sinceMs - graceMs,
+      });
+      for (;;) {
+        const step = steps.next();
+        if (step.done) return step.value;
+        await setImmediate();
+        signal.throwIfAborted();
+      }
+    } finally {
+      // Given up, another may have begun.
+      if (this.#marks === marks) this.#marks = undefined;
+    }
+  }
+
+  close(): void {
+    this.#direct.close();
+    this.#files.close();
+  }
+}
+
+interface Accepted {
+  readonly chunks: readonly StoredBytes[];
+  readonly leaseMs: number;
+  readonly later: boolean;
+}
+
+function checkCount(count: number): void {
+  if (count > LIMITS.chunkIdsPerCall)
+    throw new TaskOrgError('too_large', `${count} chunks in one call, at most ${LIMITS.chunkIdsPerCall} are taken`);
+}
+
+const chunksOn = (layout: Layout, shelf: string): ChunkId[] =>
+  layout.host.readdirSync(join(layout.dir, shelf)).filter(isChunkName).sort();

@@ -1,0 +1,96 @@
+import { TaskOrgError } from '../../model/errors.ts';
+import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
+import { WorkerLink } from '../../adapters/worker/worker-link.ts';
+import type { TreeWorkerMethods } from './tree-worker.ts';
+
+export type Thread = WorkerLink<TreeWorkerMethods>;
+
+export const newThread = (chunks: ChunkFilesOptions): Thread => new WorkerLink({ role: 'trees', options: chunks });
+
+/** Pieces of work that wait for a thread. */
+const WAITING = 4096;
+/** A thread without work is ended after this long: it holds some 10 MB, and takes some 50 ms to start. */
+const IDLE_MS = 60_000;
+
+interface Waiter {
+  readonly resolve: (thread: Thread) => void;
+  readonly reject: (error: Error) => void;
+}
+
+/** Threads that do one thing at a time: a pause must not wait for somebody else's work. First come, first served. */
+export class Threads {
+  readonly #chunks: ChunkFilesOptions;
+  readonly #most: number;
+  readonly #all = new Set<Thread>();
+  readonly #idle = new Map<Thread, NodeJS.Timeout>();
+  readonly #waiting = new Set<Waiter>();
+  #closed = false;
+
+  constructor(chunks: ChunkFilesOptions, most: number) {
+    this.#chunks = chunks;
+    this.#most = most;
+  }
+
+  async run<T>(signal: AbortSignal, work: (thread: Thread) => Promise<T>): Promise<T> {
+    const thread = await this.#take(signal);
+    try {
+      return await work(thread);
+    } finally {
+      this.#giveBack(thread);
+    }
+  }
+
+  async #take(signal: AbortSignal): Promise<Thread> {
+    if (signal.aborted) throw ended();
+    if (this.#closed) throw ended();
+    const [idle] = this.#idle.entries().next().value ?? [];
+    if (idle !== undefined) {
+      clearTimeout(this.#idle.get(idle));
+      this.#idle.delete(idle);
+      return idle;
+    }
+    if (this.#all.size < this.#most) return this.#start();
+    if (this.#waiting.size >= WAITING)
+      throw new TaskOrgError('busy', `${WAITING} pieces of work on data wait already`, { retryable: true });
+    const { promise, resolve, reject } = Promise.withResolvers<Thread>();
+    const waiter = { resolve, reject };
+    const abort = (): void => {
+      this.#waiting.delete(waiter);
+      reject(ended());
+    };
+    this.#waiting.add(waiter);
+    signal.addEventListener('abort', abort, { once: true });
+    return promise.finally(() => signal.removeEventListener('abort', abort));
+  }
+
+  #start(): Thread {
+    const thread = newThread(this.#chunks);
+    this.#all.add(thread);
+    return thread;
+  }
+
+  #giveBack(thread: Thread): void {
+    const [next] = this.#waiting;
+    if (next !== undefined) {
+      this.#waiting.delete(next);
+      next.resolve(thread);
+    } else if (!this.#closed) {
+      const end = (): void => {
+        this.#idle.delete(thread);
+        this.#all.delete(thread);
+        void thread.close();
+      };
+      this.#idle.set(thread, setTimeout(end, IDLE_MS).unref());
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#closed = true;
+    for (const waiter of this.#waiting) waiter.reject(ended());
+    this.#waiting.clear();
+    for (const timer of this.#idle.values()) clearTimeout(timer);
+    await Promise.all([...this.#all].map((thread) => thread.close()));
+  }
+}
+
+const ended = (): TaskOrgError => new TaskOrgError('aborted', 'the work on the data was ended', { retryable: true });

@@ -1,0 +1,138 @@
+import type { MessagePort } from 'node:worker_threads';
+import type { LiveFindings } from '../../model/backup-checks.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import type { ChunkFiles } from '../../ports/chunks.ts';
+import type { LiveRequest, TreeChange, TreeEntry, TreeFile } from '../../ports/data-trees.ts';
+import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
+import { Chunker } from '../chunks/chunker.ts';
+import { Moved, serve } from '../../adapters/worker/serve.ts';
+import { type CaptureJob, captureTrees, type Stage } from './capture.ts';
+import { changesOf, differenceOnDisk } from './comparing.ts';
+import { type Coming, type Flag, guardOf, pacedGuardOf } from './flag.ts';
+import { compareLive } from './live-comparison.ts';
+import { readRoot } from './index-reader.ts';
+import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
+import { withHighPriority } from './priority.ts';
+import { fill, finish, type RestoredTree, type RestoreJob, prepare } from './restore.ts';
+import { BlockingLoader } from './blocking-loader.ts';
+import { recordRestored } from './restore-cache.ts';
+import { chunksOf, list, partsOf, read, walk } from './reading.ts';
+
+export function serveTrees(port: MessagePort, options: unknown): void {
+  const duties = new TreeWorkerMethods(options as ChunkFilesOptions);
+  serve(port, duties, () => duties.close());
+}
+
+/** The worker's side of `DataTrees`. */
+export class TreeWorkerMethods {
+  readonly #chunks: ChunkFiles;
+  /** For a restore, that may begin before all is here. */
+  readonly #loader: BlockingLoader;
+  readonly #chunker: Chunker;
+
+  constructor(options: ChunkFilesOptions) {
+    this.#chunks = openChunkFiles(options);
+    this.#loader = new BlockingLoader(this.#chunks);
+    this.#chunker = new Chunker(options.dataKeys[0] as Uint8Array);
+  }
+
+  capture({ job, flag }: { readonly job: CaptureJob; readonly flag: Flag }): Generator<Stage, void, undefined> {
+    return captureTrees(job, this.#chunks, this.#chunker, guardOf(flag));
+  }
+
+  /** Answered as soon as this thread has begun. */
+  ready(): void {}
+
+  prepare({ job, flag, coming }: Omit<Share, 'share' | 'shares'>): ReturnType<typeof prepare> {
+    return this.#loader.during(coming, guardOf(flag), () => withHighPriority(() => prepare(job, this.#loader)));
+  }
+
+  fill({ job, share, shares, flag, coming }: Share): void {
+    const guard = guardOf(flag);
+    this.#loader.during(coming, guard, () => withHighPriority(() => fill(job, this.#loader, share, shares, guard)));
+  }
+
+  /** `memoryPath`: where its first snapshot looks for what is known of it. */
+  finish({ job, memoryPath }: { readonly job: RestoreJob; readonly memoryPath: string | undefined }): void {
+    const touchedAt = withHighPriority(() => finish(job, this.#loader));
+    if (memoryPath !== undefined) recordRestored(memoryPath, job, touchedAt);
+  }
+
+  chunksOf({ root, than }: Compared): Generator<readonly ChunkId[], void, undefined> {
+    return chunksOf(this.#chunks, root, than);
+  }
+
+  list(root: ChunkId): Generator<readonly TreeFile[], void, undefined> {
+    return list(this.#chunks, root);
+  }
+
+  *read({ root, path }: InTree): Generator<Moved<Uint8Array<ArrayBuffer>>> {
+    for (const piece of read(this.#chunks, root, path)) yield moved(piece);
+  }
+
+  partsOf(root: ChunkId): readonly string[] {
+    return partsOf(this.#chunks, root);
+  }
+
+  *walk({ root, path }: InTree): Generator<TreeEntry | Moved<Uint8Array<ArrayBuffer>>> {
+    for (const item of walk(this.#chunks, root, path)) yield item instanceof Uint8Array ? moved(item) : item;
+  }
+
+  changesOf({ older, newer }: Record<'older' | 'newer', ChunkId>): Generator<readonly TreeChange[], void, undefined> {
+    return changesOf(this.#chunks, older, newer);
+  }
+
+  /** Not in haste: nobody waits for a trial restore. */
+  difference({ job, flag }: Pick<Share, 'job' | 'flag'>): string {
+    return differenceOnDisk(job, this.#chunks, guardOf(flag));
+  }
+
+  sizeOf(root: ChunkId): RestoredTree {
+    const { files, sizeBytes } = readRoot(this.#chunks, root);
+    return { files, sizeBytes };
+  }
+
+  inspect({ job, share, shares, flag }: IntegrityShare): Findings {
+    const work = () => inspect(job, this.#chunks, share, shares, guardOf(flag));
+    return job.fromDisk ? work() : withHighPriority(work);
+  }
+
+  repair({ job, damaged, flag }: Pick<IntegrityShare, 'job' | 'flag'> & Pick<Findings, 'damaged'>): string[] {
+    return repair(job, damaged, this.#chunks, guardOf(flag));
+  }
+
+  compareLive({ request, flag }: { readonly request: LiveRequest; readonly flag: Flag }): LiveFindings {
+    return compareLive(request, this.#chunks, pacedGuardOf(flag, request.bytesPerSecond));
+  }
+
+  close(): void {
+    this.#chunks.close();
+  }
+}
+
+type IntegrityShare = Pick<Share, 'share' | 'shares' | 'flag'> & { readonly job: IntegrityJob };
+
+interface Compared {
+  readonly root: ChunkId;
+  readonly than: ChunkId | undefined;
+}
+
+interface InTree {
+  readonly root: ChunkId;
+  readonly path: string;
+}
+
+function moved(piece: Uint8Array): Moved<Uint8Array<ArrayBuffer>> {
+  // Neighbours may be in the same memory.
+  const own = new Uint8Array(piece);
+  return new Moved(own, [own]);
+}
+
+export interface Share {
+  readonly job: RestoreJob;
+  readonly share: number;
+  readonly shares: number;
+  readonly flag: Flag;
+  /** Undefined: every chunk is here. */
+  readonly coming?: Coming | undefined;
+}

@@ -1,0 +1,15 @@
+import { expect, it } from 'vitest';
+import { free } from '../../../src/storage/chunks/free.ts';
+
+it('frees what has memory of its own, once, and nothing that shares it', () => {
+  const own = Buffer.allocUnsafeSlow(100_000).subarray(0, 99_999);
+  free(own);
+  free(own);
+  expect(own.length).toBe(0);
+
+  const small = Buffer.from('small');
+  const neighbour = Buffer.from('neighbour');
+  const shared = new Uint8Array(new SharedArrayBuffer(100_000));
+  for (const bytes of [small, shared]) free(bytes);
+  expect(`${small} ${neighbour} ${shared.length}`).toBe('small neighbour 100000');
+});
