@@ -78,7 +78,7 @@ class ProcessRuntime implements Runtime {
   readonly #o: ProcessRuntimeOptions;
   readonly #copiesDir: string;
   readonly #pauses: BackupPauses;
-  readonly #room: StartContext;
+  readonly #ctx: StartContext;
   readonly #copies = new Map<ReplicaId, ProcessReplica>();
   readonly #starting = new Map<ReplicaId, { observed: Promise<ObservedReplica>; called: AbortController }>();
   readonly #listeners = new Set<(event: RuntimeEvent) => void>();
@@ -92,7 +92,7 @@ class ProcessRuntime implements Runtime {
     this.#pauses = new BackupPauses(options.arbiter);
     this.#copiesDir = join(options.dataDir, 'copies');
     const { isolated = false } = options;
-    this.#room = {
+    this.#ctx = {
       dataDir: options.dataDir,
       // What stands in it and has no record is ended: a sandbox needs one of its own.
       groupParent: `taskorg-${plain(options.clusterId).slice(0, 8)}-${plain(options.nodeId).slice(-8)}${isolated ? '-sandbox' : ''}`,
@@ -167,7 +167,7 @@ class ProcessRuntime implements Runtime {
     try {
       signal.throwIfAborted();
       const launched = await startReplica(
-        this.#room,
+        this.#ctx,
         dir,
         copyId,
         desired,
@@ -252,8 +252,8 @@ class ProcessRuntime implements Runtime {
     await copy.finish();
     if (copy.reported) return;
     copy.reported = true;
-    this.#room.pins.release(copy.copyId);
-    this.#room.ports.release(copy.copyId);
+    this.#ctx.pins.release(copy.copyId);
+    this.#ctx.ports.release(copy.copyId);
     const { copyId, exitCode, oomKilled } = copy;
     for (const listener of this.#listeners) listener({ type: 'exited', copyId, exitCode, oomKilled });
   }
@@ -286,8 +286,8 @@ class ProcessRuntime implements Runtime {
   async setLimits(copyId: ReplicaId, { cpus, cpuset, memoryBytes }: Limits): Promise<void> {
     const { record, dir, running } = await this.#find(copyId);
     if (!running) throw new TaskOrgError('not_found', `${copyId} is not running`);
-    const pins = this.#room.pins.take(copyId, cpus, cpuset);
-    const unmet = changeLimits(record.cgroupDirs, { cpus, pins, memoryBytes }, this.#room.pins.all);
+    const pins = this.#ctx.pins.take(copyId, cpus, cpuset);
+    const unmet = changeLimits(record.cgroupDirs, { cpus, pins, memoryBytes }, this.#ctx.pins.all);
     if (unmet.length > 0)
       throw new TaskOrgError('refused', `the kernel did not accept the limit on ${unmet.join(' and ')}`);
     await writeRecord(dir, Object.assign(record, { pins: pins ?? '', memoryBytes }));
@@ -321,7 +321,7 @@ class ProcessRuntime implements Runtime {
     const copy = await this.#find(copyId);
     if (!copy.running) throw new TaskOrgError('not_found', `${copyId} is not running`);
     let pid = 0;
-    const { isolated } = this.#room;
+    const { isolated } = this.#ctx;
     const started = await execInReplica(copy.record, options, signal, () => copy.beside.delete(pid), isolated);
     pid = started.pid;
     copy.beside.set(pid, { type: 'process-group', pgid: pid, startTicks: started.startTicks });
@@ -358,12 +358,12 @@ class ProcessRuntime implements Runtime {
     clearInterval(this.#timer);
     await this.#ready.catch(() => {});
     for (const copy of this.#copies.values()) copy.leave();
-    removeParentCgroup(this.#room.groupParent);
+    removeParentCgroup(this.#ctx.groupParent);
   }
 
   /** Takes up what an earlier agent left: running copies, exits it missed, remains of starts it did not finish. */
   async #adopt(): Promise<void> {
-    const { groupParent, pins, ports, log } = this.#room;
+    const { groupParent, pins, ports, log } = this.#ctx;
     const groups = copyCgroups(groupParent);
     const ending: Promise<void>[] = [];
     for (const dir of await recordDirectories(this.#copiesDir)) {

@@ -38,7 +38,7 @@ export interface StartedCopy extends Launched {
  * code has run when it resolves; the caller opens the gate. When it throws, nothing of it is left running or held.
  */
 export async function startReplica(
-  room: StartContext,
+  ctx: StartContext,
   dir: string,
   copyId: ReplicaId,
   desired: DesiredReplica,
@@ -52,20 +52,20 @@ export async function startReplica(
   try {
     mkdirSync(dir, { recursive: true, mode: 0o700 });
     const user = resolveUser(spec.user);
-    const ports = room.isolated
+    const ports = ctx.isolated
       ? spec.ports.map((p) => ({ ...p, host: p.host || p.container }))
-      : await room.ports.choose(copyId, desired, formerPorts);
-    const around = prepareEnvironment(room.dataDir, desired, ports, user);
-    if (user.uid !== null && (statSync(room.dataDir).mode & 0o001) === 0)
-      room.log.warn(
+      : await ctx.ports.choose(copyId, desired, formerPorts);
+    const around = prepareEnvironment(ctx.dataDir, desired, ports, user);
+    if (user.uid !== null && (statSync(ctx.dataDir).mode & 0o001) === 0)
+      ctx.log.warn(
         { copyId, user: spec.user },
         'user of the task may not pass through the data directory: only relative paths work',
       );
     // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
-    const pins = room.isolated ? undefined : room.pins.take(copyId, coresToPin(spec), spec.cpuset);
-    group = createReplicaCgroup(room.groupParent, copyId, { cpus: spec.cpus, pins, memoryBytes: spec.memoryBytes });
+    const pins = ctx.isolated ? undefined : ctx.pins.take(copyId, coresToPin(spec), spec.cpuset);
+    group = createReplicaCgroup(ctx.groupParent, copyId, { cpus: spec.cpus, pins, memoryBytes: spec.memoryBytes });
     signal.throwIfAborted();
-    const before = room.isolated ? { before: inNewNetwork(user) } : {};
+    const before = ctx.isolated ? { before: inNewNetwork(user) } : {};
     const launched = await launchReplica(dir, { argv: [...spec.command, ...spec.args], ...around, ...user, ...before });
     const startTicks = readProcStat(launched.pid)?.startTicks ?? 0;
     target = { type: 'process-group', pgid: launched.pid, startTicks };
@@ -86,14 +86,14 @@ export async function startReplica(
       pins: pins ?? '',
     };
     // The launcher stands in its cgroup before that is registered: a kill from then on cannot miss it.
-    const [entered] = await Promise.all([enter(room, group, copyId, launched.pid), writeRecord(dir, record)]);
+    const [entered] = await Promise.all([enter(ctx, group, copyId, launched.pid), writeRecord(dir, record)]);
     if (!entered && record.killPaths.length > 0) {
       record.killPaths = [];
       await writeRecord(dir, record);
     }
     const unmet = entered ? (group?.unmet ?? []) : limitsOf(desired);
     if (unmet.length > 0)
-      room.log.warn({ copyId, limits: unmet }, 'limits of a process replica are not enforced on this machine');
+      ctx.log.warn({ copyId, limits: unmet }, 'limits of a process replica are not enforced on this machine');
     target = targetOf(record);
     await unlessAborted(register(target), signal);
     // Given up just as it was registered.
@@ -102,15 +102,15 @@ export async function startReplica(
   } catch (error) {
     if (target) await killTarget(target);
     await removeCgroup(group?.dirs ?? []);
-    room.pins.release(copyId);
-    room.ports.release(copyId);
+    ctx.pins.release(copyId);
+    ctx.ports.release(copyId);
     throw error;
   }
 }
 
 /** False: there is no group, or the kernel refused; then the process group is all there is to kill by. */
 async function enter(
-  room: StartContext,
+  ctx: StartContext,
   group: ReplicaCgroup | undefined,
   copyId: ReplicaId,
   pid: number,
@@ -120,7 +120,7 @@ async function enter(
     await enterCgroup(group.dirs, pid);
     return true;
   } catch (error) {
-    room.log.warn({ copyId, error: String(error) }, 'process replica could not enter its cgroup');
+    ctx.log.warn({ copyId, error: String(error) }, 'process replica could not enter its cgroup');
     return false;
   }
 }

@@ -36,7 +36,7 @@ export interface WhatIf {
   readonly onlyThere: readonly DataSetId[];
 }
 
-export interface Outlook {
+export interface ClusterView {
   readonly state: ClusterState;
   readonly facts: ReadonlyMap<NodeId, NodeFacts>;
   readonly isAlive: (id: NodeId) => boolean;
@@ -50,7 +50,7 @@ interface Victim {
   readonly slot: SlotRecord;
 }
 
-export function whatIf(now: Outlook, node: NodeId): WhatIf {
+export function whatIf(now: ClusterView, node: NodeId): WhatIf {
   const { state, voters } = now;
   const isLeft = (id: NodeId): boolean => id !== node && now.isAlive(id);
   const left = voters.filter(isLeft).length;
@@ -97,7 +97,12 @@ const requestOf = (state: ClusterState, { task, slot }: Victim): PlacementReques
  * Where a slot would go on if its machine died now: where a drill proves most, and data is laid out ahead of a move. What would have to
  * wait then (no majority would be left, say) is placed where there is room for it. `on`: there, or nowhere.
  */
-export function placeElsewhere(now: Outlook, task: TaskRecord, slot: SlotRecord, on: NodeId | undefined): Placement {
+export function placeElsewhere(
+  now: ClusterView,
+  task: TaskRecord,
+  slot: SlotRecord,
+  on: NodeId | undefined,
+): Placement {
   const runsOn = slot.state.kind === 'assigned' ? slot.state.node : undefined;
   const isOther = (id: NodeId): boolean => id !== runsOn && now.isAlive(id);
   const losses = runsOn === undefined ? [] : whatIf(now, runsOn).losses;
@@ -109,7 +114,7 @@ export function placeElsewhere(now: Outlook, task: TaskRecord, slot: SlotRecord,
 
 /** Whether a slot that runs elsewhere could go on at a machine as things are there; its image can be fetched. */
 export function couldGoOn(
-  { state, facts }: Pick<Outlook, 'state' | 'facts'>,
+  { state, facts }: Pick<ClusterView, 'state' | 'facts'>,
   task: TaskRecord,
   slot: SlotRecord,
   node: NodeId,

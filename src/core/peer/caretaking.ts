@@ -41,7 +41,7 @@ export interface Caretaking {
 }
 
 export function createCaretaking(
-  hub: PeerContext,
+  ctx: PeerContext,
   rank: number,
   parts: {
     readonly members: () => ReadonlyMap<NodeId, MemberView>;
@@ -52,42 +52,42 @@ export function createCaretaking(
     readonly alone: () => void;
   },
 ): Caretaking {
-  const caretaker = createCaretaker(hub.self, rank, { agentDownMs: hub.config.membership.agentDownMs });
+  const caretaker = createCaretaker(ctx.self, rank, { agentDownMs: ctx.config.membership.agentDownMs });
   const decisions: ProvisionalDecision[] = [];
 
   /** What the caretaker decides from, as it is now. */
   const known = (): CaretakerContext => ({
-    state: hub.state(),
+    state: ctx.state(),
     members: parts.members(),
     facts: parts.facts(),
-    consensus: hub.consensus(),
+    consensus: ctx.consensus(),
     lastTerm: parts.lastTerm(),
     evidenceOf: parts.evidenceOf,
   });
 
   function evaluate(): void {
-    for (const effect of caretaker.evaluate(known(), hub.now())) {
+    for (const effect of caretaker.evaluate(known(), ctx.now())) {
       switch (effect.type) {
         case 'bid':
-          control(hub, effect.to, { type: 'caretaker-bid', ...effect.bid });
+          control(ctx, effect.to, { type: 'caretaker-bid', ...effect.bid });
           break;
         case 'orders':
-          if (effect.to === hub.self) parts.carryOut(effect.orders);
-          else control(hub, effect.to, { type: 'caretaker-orders', ...effect.orders });
+          if (effect.to === ctx.self) parts.carryOut(effect.orders);
+          else control(ctx, effect.to, { type: 'caretaker-orders', ...effect.orders });
           break;
         case 'alone':
           if (effect.alone) parts.alone();
-          hub.emit({
+          ctx.emit({
             type: 'notify',
-            notice: { type: 'caretaker', alone: effect.alone, caretaker: effect.caretaker, at: hub.wall() },
+            notice: { type: 'caretaker', alone: effect.alone, caretaker: effect.caretaker, at: ctx.wall() },
           });
           break;
         case 'decided': {
           const { order, node, evidence } = effect;
-          const decision = { at: hub.wall(), order, node, evidence };
+          const decision = { at: ctx.wall(), order, node, evidence };
           decisions.push(decision);
           if (decisions.length > DECISIONS_KEPT) decisions.shift();
-          hub.emit({ type: 'notify', notice: { type: 'provisional', decision } });
+          ctx.emit({ type: 'notify', notice: { type: 'provisional', decision } });
           break;
         }
       }
@@ -97,7 +97,7 @@ export function createCaretaking(
   return {
     evaluate,
     message: (from, message) => {
-      if (message.type === 'caretaker-bid') caretaker.onBid(from, message, hub.now());
+      if (message.type === 'caretaker-bid') caretaker.onBid(from, message, ctx.now());
       else if (caretaker.aloneSince() !== undefined && (caretaker.caretaker() ?? from) === from)
         parts.carryOut(message);
     },

@@ -19,13 +19,13 @@ export interface PeerContext {
   stepConsensus(event: ConsensusEvent): void;
 }
 
-export const control = (hub: PeerContext, to: NodeId, message: ControlMessage): void =>
-  hub.emit({ type: 'send', to, afterPersist: false, channel: 'control', message });
+export const control = (ctx: PeerContext, to: NodeId, message: ControlMessage): void =>
+  ctx.emit({ type: 'send', to, afterPersist: false, channel: 'control', message });
 
-export const factsTo = (hub: PeerContext, to: NodeId, message: FactsMessage): void =>
-  hub.emit({ type: 'send', to, afterPersist: false, channel: 'facts', message });
+export const factsTo = (ctx: PeerContext, to: NodeId, message: FactsMessage): void =>
+  ctx.emit({ type: 'send', to, afterPersist: false, channel: 'facts', message });
 
-export const later = (hub: PeerContext, ms: number): MonoMs => (hub.now() + ms) as MonoMs;
+export const later = (ctx: PeerContext, ms: number): MonoMs => (ctx.now() + ms) as MonoMs;
 
 /** The earlier of two times; undefined is never. Asked many times after every event: no lists. */
 export function earlier(a: MonoMs | undefined, b: MonoMs | undefined): MonoMs | undefined {

@@ -69,7 +69,7 @@ export interface Controllers {
 }
 
 export function createControllers(
-  hub: PeerContext,
+  ctx: PeerContext,
   controllers: readonly LeaderController[],
   deps: { context(): ControllerContext; propose(commands: readonly Command[]): void; prefetch(order: Prefetch): void },
 ): Controllers {
@@ -77,28 +77,28 @@ export function createControllers(
   let term: Term | undefined;
   let seenIndex = -1;
 
-  const isWaiting = (one: Running): boolean => one.awaits > hub.state().applied;
+  const isWaiting = (one: Running): boolean => one.awaits > ctx.state().applied;
 
   function invalidate(): void {
     for (const one of running)
-      one.dueAt = one.controller.isActive(hub.state()) ? monoMs(Math.max(hub.now(), one.notBefore)) : undefined;
+      one.dueAt = one.controller.isActive(ctx.state()) ? monoMs(Math.max(ctx.now(), one.notBefore)) : undefined;
   }
 
   function run(one: Running): void {
-    const { commands = [], prefetch = [], wakeAt } = one.step(deps.context(), hub.now());
+    const { commands = [], prefetch = [], wakeAt } = one.step(deps.context(), ctx.now());
     for (const order of prefetch) deps.prefetch(order);
-    one.notBefore = hub.now() + MIN_INTERVAL_MS;
+    one.notBefore = ctx.now() + MIN_INTERVAL_MS;
     one.dueAt = wakeAt === undefined ? undefined : monoMs(Math.max(wakeAt, one.notBefore));
     if (commands.length === 0) return;
-    const before = hub.consensus().lastIndex;
+    const before = ctx.consensus().lastIndex;
     deps.propose(commands);
-    one.awaits = hub.consensus().lastIndex;
-    if (one.awaits === before) one.notBefore = hub.now() + RETRY_MS;
+    one.awaits = ctx.consensus().lastIndex;
+    if (one.awaits === before) one.notBefore = ctx.now() + RETRY_MS;
     one.dueAt = monoMs(one.notBefore);
   }
 
   function followLeadership(): void {
-    const view = hub.leader() === hub.self ? hub.consensus() : undefined;
+    const view = ctx.leader() === ctx.self ? ctx.consensus() : undefined;
     const led = view?.role === 'leader' && view.established ? view.term : undefined;
     if (led === term) return;
     term = led;
@@ -116,9 +116,9 @@ export function createControllers(
     invalidate,
     evaluate: () => {
       followLeadership();
-      if (seenIndex !== hub.state().applied) invalidate();
-      seenIndex = hub.state().applied;
-      for (const one of running) if (one.dueAt !== undefined && one.dueAt <= hub.now() && !isWaiting(one)) run(one);
+      if (seenIndex !== ctx.state().applied) invalidate();
+      seenIndex = ctx.state().applied;
+      for (const one of running) if (one.dueAt !== undefined && one.dueAt <= ctx.now() && !isWaiting(one)) run(one);
     },
     nextWake: () => {
       let at: MonoMs | undefined;

@@ -43,23 +43,23 @@ const isActive = ({ state }: ReplicaFact): boolean =>
   state === 'starting' || state === 'running' || state === 'stopping';
 
 /** Whether the cluster can do without this peer's vote, or nobody is there to take it. */
-function isVoteSettled(hub: PeerContext, parts: Parts): boolean {
-  const { voters, outgoing } = hub.consensus().membership;
+function isVoteSettled(ctx: PeerContext, parts: Parts): boolean {
+  const { voters, outgoing } = ctx.consensus().membership;
   if (outgoing !== null) return false;
-  if (!voters.includes(hub.self)) return hub.leader() !== hub.self;
-  const peers = [...hub.state().peers.values()];
+  if (!voters.includes(ctx.self)) return ctx.leader() !== ctx.self;
+  const peers = [...ctx.state().peers.values()];
   return voters.length > 1 || !peers.some((peer) => peer.maintenance === undefined && parts.isAlive(peer.nodeId));
 }
 
 /** Machines that shut down together wait for each other: leases and last backups need a majority until the last is done. */
-function activeReplicas(hub: PeerContext, parts: Parts): ReplicaFact[] {
-  const others = [...hub.state().peers.values()]
-    .filter(({ nodeId, maintenance }) => nodeId !== hub.self && maintenance === 'shutdown' && parts.isAlive(nodeId))
+function activeReplicas(ctx: PeerContext, parts: Parts): ReplicaFact[] {
+  const others = [...ctx.state().peers.values()]
+    .filter(({ nodeId, maintenance }) => nodeId !== ctx.self && maintenance === 'shutdown' && parts.isAlive(nodeId))
     .flatMap(({ nodeId }) => parts.facts().get(nodeId)?.copies ?? []);
   return [...parts.replicas(), ...others].filter(isActive);
 }
 
-export function createDeparture(hub: PeerContext, parts: Parts): Departure {
+export function createDeparture(ctx: PeerContext, parts: Parts): Departure {
   let kind: Maintenance | undefined;
   let phase: 'staying' | 'announcing' | 'stopping' | 'ready' = 'staying';
   let since = 0;
@@ -69,36 +69,36 @@ export function createDeparture(hub: PeerContext, parts: Parts): Departure {
 
   /** Makes this peer's record say `kind`, and returns whether it does. This also clears what an earlier run announced. */
   function announce(): boolean {
-    const record = hub.state().peers.get(hub.self);
+    const record = ctx.state().peers.get(ctx.self);
     if (record === undefined || record.maintenance === kind) return true;
-    const leader = hub.leader();
-    if (leader === null || !parts.isCurrent() || hub.now() < proposedAt + RETRY_MS) return false;
-    proposedAt = hub.now();
+    const leader = ctx.leader();
+    if (leader === null || !parts.isCurrent() || ctx.now() < proposedAt + RETRY_MS) return false;
+    proposedAt = ctx.now();
     const patch = { maintenance: kind ?? null };
-    const command: Command = { type: 'peer.update', by: hub.self, at: hub.wall(), nodeId: hub.self, patch };
-    if (leader === hub.self) parts.proposals.propose([command], { kind: 'master' });
-    else control(hub, leader, { type: 'propose', requestId: 0, command });
+    const command: Command = { type: 'peer.update', by: ctx.self, at: ctx.wall(), nodeId: ctx.self, patch };
+    if (leader === ctx.self) parts.proposals.propose([command], { kind: 'master' });
+    else control(ctx, leader, { type: 'propose', requestId: 0, command });
     return false;
   }
 
   function evaluate(): void {
-    const isSupported = clusterSupports(hub.state(), 8);
+    const isSupported = clusterSupports(ctx.state(), 8);
     const isAnnounced = !isSupported || announce();
     if (phase === 'announcing') {
-      const isLate = hub.now() >= since + (hub.leader() === null ? NO_MASTER_MS : ANNOUNCE_MS);
-      if (!isSupported || isLate || (isAnnounced && isVoteSettled(hub, parts))) {
+      const isLate = ctx.now() >= since + (ctx.leader() === null ? NO_MASTER_MS : ANNOUNCE_MS);
+      if (!isSupported || isLate || (isAnnounced && isVoteSettled(ctx, parts))) {
         phase = kind === 'shutdown' ? 'stopping' : 'ready';
         if (phase === 'stopping') parts.stopReplicas();
       }
     }
     if (phase === 'stopping') {
-      const active = activeReplicas(hub, parts);
+      const active = activeReplicas(ctx, parts);
       for (const { taskId } of active)
-        longestGraceMs = Math.max(longestGraceMs, hub.state().tasks.get(taskId)?.spec.stopGraceMs ?? 0);
-      const isDone = active.length === 0 && (hub.peerCount() === 1 || hub.now() >= since + LINGER_MS);
-      if (isDone || hub.now() >= since + longestGraceMs + LAST_BACKUP_MS) phase = 'ready';
+        longestGraceMs = Math.max(longestGraceMs, ctx.state().tasks.get(taskId)?.spec.stopGraceMs ?? 0);
+      const isDone = active.length === 0 && (ctx.peerCount() === 1 || ctx.now() >= since + LINGER_MS);
+      if (isDone || ctx.now() >= since + longestGraceMs + LAST_BACKUP_MS) phase = 'ready';
     }
-    wakeAt = !isAnnounced || phase === 'announcing' || phase === 'stopping' ? later(hub, RETRY_MS) : undefined;
+    wakeAt = !isAnnounced || phase === 'announcing' || phase === 'stopping' ? later(ctx, RETRY_MS) : undefined;
   }
 
   return {
@@ -106,7 +106,7 @@ export function createDeparture(hub: PeerContext, parts: Parts): Departure {
       if (kind === wanted || kind === 'shutdown') return;
       kind = wanted;
       phase = 'announcing';
-      since = hub.now();
+      since = ctx.now();
     },
     evaluate,
     nextWake: () => wakeAt,

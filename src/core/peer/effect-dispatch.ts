@@ -19,7 +19,7 @@ export interface EffectDispatch {
 }
 
 export function createEffectDispatch(
-  hub: PeerContext,
+  ctx: PeerContext,
   epochs: Pick<Epochs, 'abstains' | 'unconfirmed'>,
   parts: () => {
     readonly leaderRole: LeaderRole;
@@ -29,8 +29,8 @@ export function createEffectDispatch(
     readonly facts: FactsSync;
   },
 ): EffectDispatch {
-  const now = (): MonoMs => hub.now();
-  const wall = (): WallMs => hub.wall();
+  const now = (): MonoMs => ctx.now();
+  const wall = (): WallMs => ctx.wall();
 
   function leaderRole(effects: readonly LeaderRoleEffect[]): void {
     const { reads, proposals } = parts();
@@ -40,13 +40,13 @@ export function createEffectDispatch(
       else if (effect.type === 'lease-message') leaseTo(effect.to, effect.message);
       else if (effect.type === 'propose') proposals.propose(effect.commands, { kind: 'master' });
       else if (effect.type === 'change-voters') proposals.changeVoters(effect.voters);
-      else hub.stepConsensus({ type: 'transfer', to: effect.to });
+      else ctx.stepConsensus({ type: 'transfer', to: effect.to });
     }
   }
 
   function leaseTo(to: NodeId, message: LeaseMessage): void {
-    if (to === hub.self) lease(hub.self, message);
-    else hub.emit({ type: 'send', to, afterPersist: false, channel: 'lease', message });
+    if (to === ctx.self) lease(ctx.self, message);
+    else ctx.emit({ type: 'send', to, afterPersist: false, channel: 'lease', message });
   }
 
   function renew(to: NodeId, message: RenewMessage): void {
@@ -54,18 +54,18 @@ export function createEffectDispatch(
   }
 
   function lease(from: NodeId, message: LeaseMessage): void {
-    if (epochs.abstains() || (from === hub.self && epochs.unconfirmed())) return;
+    if (epochs.abstains() || (from === ctx.self && epochs.unconfirmed())) return;
     if (message.type === 'lease-renew') leaderRole(parts().leaderRole.onRenew(from, message, now()));
-    else if (from === hub.leader()) localReplicas(parts().localReplicas.onAck(from, message, now(), wall()));
+    else if (from === ctx.leader()) localReplicas(parts().localReplicas.onAck(from, message, now(), wall()));
   }
 
   function localReplicas(effects: readonly LocalReplicasEffect[]): void {
     const { proposals, facts } = parts();
     for (const effect of effects) {
-      if (effect.type === 'runtime') hub.emit({ type: 'runtime', effect: effect.effect });
-      else if (effect.type === 'renew') renew(hub.leader() ?? hub.self, effect.message);
+      if (effect.type === 'runtime') ctx.emit({ type: 'runtime', effect: effect.effect });
+      else if (effect.type === 'renew') renew(ctx.leader() ?? ctx.self, effect.message);
       else if (effect.type === 'deadline')
-        hub.emit({ type: 'lease-deadline', key: effect.key, deadline: effect.deadline });
+        ctx.emit({ type: 'lease-deadline', key: effect.key, deadline: effect.deadline });
       else if (effect.type === 'facts') facts.copiesChanged();
       else if (effect.type === 'incident') proposals.report(effect.report);
       else proposals.fromLocalReplicas(effect);

@@ -47,7 +47,7 @@ export interface Epochs {
 }
 
 export function createEpochs(
-  hub: PeerContext,
+  ctx: PeerContext,
   given: string | undefined,
   deps: {
     readonly facts: () => ReadonlyMap<NodeId, NodeFacts>;
@@ -58,7 +58,7 @@ export function createEpochs(
     readonly restate: () => void;
   },
 ): Epochs {
-  const startedAt = hub.now();
+  const startedAt = ctx.now();
   let heard: string | undefined;
   let ledSince: MonoMs | undefined;
   /** Without a master since then; undefined while there is one. */
@@ -72,46 +72,46 @@ export function createEpochs(
 
   const current = (): string => {
     if (given !== undefined) return given;
-    const cluster = hub.state().cluster;
+    const cluster = ctx.state().cluster;
     if (cluster === undefined) return heard ?? '';
     return cluster.epoch > 1 ? cluster.epochId : '';
   };
 
   /** Ids by which this peer's epoch is known to those after it. */
-  const mine = (): string => given ?? hub.state().cluster?.epochId ?? '';
+  const mine = (): string => given ?? ctx.state().cluster?.epochId ?? '';
 
   /** A majority lives on here. */
   const lasting = (): boolean => {
     if (ledSince === undefined) return false;
-    return (lostAt ?? hub.now()) - ledSince >= LASTING_MS && (lostAt === undefined || hub.now() - lostAt < LASTING_MS);
+    return (lostAt ?? ctx.now()) - ledSince >= LASTING_MS && (lostAt === undefined || ctx.now() - lostAt < LASTING_MS);
   };
 
   function abstains(): boolean {
     if (gone || leaving?.ordered === false) return true;
-    return supersededAt !== undefined && hub.now() - supersededAt < ABSTAIN_MS && !lasting();
+    return supersededAt !== undefined && ctx.now() - supersededAt < ABSTAIN_MS && !lasting();
   }
 
   /** Whether this peer is to leave for `epoch` by itself. */
   function yields(epoch: EpochFact): boolean {
     if (epoch.id === mine()) return false;
-    if (hub.state().cluster !== undefined) return epoch.parents.includes(mine()) && !lasting();
+    if (ctx.state().cluster !== undefined) return epoch.parents.includes(mine()) && !lasting();
     // Sent to an epoch that nobody keeps any more: there is nothing here to lose.
     return (
-      given !== undefined && hub.now() - startedAt >= LASTING_MS && lostAt !== undefined && stayer(given) === undefined
+      given !== undefined && ctx.now() - startedAt >= LASTING_MS && lostAt !== undefined && stayer(given) === undefined
     );
   }
 
   /** Somebody of this epoch, under a master, who will still be there. An order goes before what others would do by themselves. */
   function stayer(id: string, ordered = false): NodeId | undefined {
     for (const [peer, { epoch }] of deps.facts()) {
-      if (peer === hub.self || epoch?.id !== id || !epoch.led || !deps.alive(peer)) continue;
+      if (peer === ctx.self || epoch?.id !== id || !epoch.led || !deps.alive(peer)) continue;
       if (epoch.leaving === undefined || (ordered && epoch.leaving === 'by itself')) return peer;
     }
     return undefined;
   }
 
   function leave(to: string, ordered: boolean): void {
-    leaving = { to, ordered, at: monoMs(hub.now() + LOOK_AGAIN_MS) };
+    leaving = { to, ordered, at: monoMs(ctx.now() + LOOK_AGAIN_MS) };
     deps.restate();
   }
 
@@ -120,11 +120,11 @@ export function createEpochs(
     const epoch = from === undefined ? undefined : deps.facts().get(from)?.epoch;
     if (from !== undefined && epoch !== undefined && (ordered || yields(epoch))) {
       gone = true;
-      hub.emit({ type: 'rejoin', epochId: to, from });
+      ctx.emit({ type: 'rejoin', epochId: to, from });
       return;
     }
     leaving = undefined;
-    lookAt = monoMs(hub.now() + LOOK_AGAIN_MS);
+    lookAt = monoMs(ctx.now() + LOOK_AGAIN_MS);
     deps.restate();
   }
 
@@ -132,8 +132,8 @@ export function createEpochs(
   function survey(): boolean {
     let others = false;
     for (const [peer, { epoch }] of deps.facts()) {
-      if (peer === hub.self || epoch === undefined || epoch.id === mine()) continue;
-      if (hub.state().cluster?.parents?.includes(epoch.id) === true) continue;
+      if (peer === ctx.self || epoch === undefined || epoch.id === mine()) continue;
+      if (ctx.state().cluster?.parents?.includes(epoch.id) === true) continue;
       others = true;
       if (stayer(epoch.id) === undefined || !yields(epoch)) continue;
       leave(epoch.id, false);
@@ -144,18 +144,18 @@ export function createEpochs(
 
   function tellConflict(peer: NodeId, epoch: EpochFact): void {
     const key = `${peer} ${epoch.id}`;
-    if (hub.now() < (told.get(key) ?? Number.NEGATIVE_INFINITY)) return;
-    told.set(key, hub.now() + REPEAT_MS);
-    hub.emit({ type: 'notify', notice: { type: 'epoch-conflict', peer, epoch, at: hub.wall() } });
+    if (ctx.now() < (told.get(key) ?? Number.NEGATIVE_INFINITY)) return;
+    told.set(key, ctx.now() + REPEAT_MS);
+    ctx.emit({ type: 'notify', notice: { type: 'epoch-conflict', peer, epoch, at: ctx.wall() } });
   }
 
   return {
     abstains,
     unconfirmed: () =>
-      hub.now() - startedAt < STARTUP_WAIT_MS &&
+      ctx.now() - startedAt < STARTUP_WAIT_MS &&
       !deps.resumes &&
-      hub.consensus().membership.voters.length === 1 &&
-      [...hub.state().peers.keys()].some((id) => id !== hub.self && !deps.facts().has(id)),
+      ctx.consensus().membership.voters.length === 1 &&
+      [...ctx.state().peers.keys()].some((id) => id !== ctx.self && !deps.facts().has(id)),
     stamp: () => {
       const epoch = current();
       return epoch === '' ? {} : { epoch };
@@ -164,41 +164,41 @@ export function createEpochs(
       if (abstains()) return false;
       const theirs = message.epoch ?? '';
       if (theirs === current()) return true;
-      if (given !== undefined || hub.state().cluster !== undefined || heard !== undefined || theirs === '')
+      if (given !== undefined || ctx.state().cluster !== undefined || heard !== undefined || theirs === '')
         return false;
       heard = theirs;
       return true;
     },
     shares: (facts) => current() === '' || facts?.epoch?.id === current(),
     own: () => {
-      const cluster = hub.state().cluster;
+      const cluster = ctx.state().cluster;
       if (cluster?.parents === undefined || (given !== undefined && cluster.epochId !== given)) return undefined;
       const { epoch: number, epochId: id, parents } = cluster;
-      const fact = { number, id, parents, led: hub.leader() !== null };
+      const fact = { number, id, parents, led: ctx.leader() !== null };
       return leaving === undefined ? fact : { ...fact, leaving: leaving.ordered ? 'ordered' : 'by itself' };
     },
     met: (peer, facts) => {
       const epoch = facts?.epoch;
-      const own = hub.state().cluster;
+      const own = ctx.state().cluster;
       if (gone || leaving !== undefined || epoch === undefined || epoch.id === mine()) return;
       // It is of an earlier epoch than this one, and will come.
       if (own?.parents?.includes(epoch.id) === true) return;
-      lookAt ??= monoMs(hub.now() + LOOK_AGAIN_MS);
-      if (own !== undefined && epoch.parents.includes(mine())) supersededAt ??= hub.now();
+      lookAt ??= monoMs(ctx.now() + LOOK_AGAIN_MS);
+      if (own !== undefined && epoch.parents.includes(mine())) supersededAt ??= ctx.now();
       if (stayer(epoch.id) !== undefined && yields(epoch)) leave(epoch.id, false);
       else if (own !== undefined) tellConflict(peer, epoch);
     },
     leaderChanged: (leader) => {
-      if (leader === null) lostAt ??= hub.now();
+      if (leader === null) lostAt ??= ctx.now();
       else {
-        if (lostAt !== undefined && hub.now() - lostAt >= LASTING_MS) ledSince = undefined;
-        ledSince ??= hub.now();
+        if (lostAt !== undefined && ctx.now() - lostAt >= LASTING_MS) ledSince = undefined;
+        ledSince ??= ctx.now();
         lostAt = undefined;
       }
-      if (hub.state().cluster?.parents !== undefined) deps.restate();
+      if (ctx.state().cluster?.parents !== undefined) deps.restate();
     },
     recordsChanged: () => {
-      const { cluster } = hub.state();
+      const { cluster } = ctx.state();
       if (cluster?.parents === undefined || cluster.epochId === publishedEpoch) return;
       publishedEpoch = cluster.epochId;
       deps.restate();
@@ -209,9 +209,9 @@ export function createEpochs(
     tick: () => {
       if (gone) return;
       if (leaving !== undefined) {
-        if (hub.now() >= leaving.at) lookAgain(leaving);
-      } else if (lookAt !== undefined && hub.now() >= lookAt)
-        lookAt = survey() ? monoMs(hub.now() + LOOK_AGAIN_MS) : undefined;
+        if (ctx.now() >= leaving.at) lookAgain(leaving);
+      } else if (lookAt !== undefined && ctx.now() >= lookAt)
+        lookAt = survey() ? monoMs(ctx.now() + LOOK_AGAIN_MS) : undefined;
     },
     nextWake: () => (gone ? undefined : (leaving?.at ?? lookAt)),
   };

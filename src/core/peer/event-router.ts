@@ -37,7 +37,7 @@ export interface EventRouter {
 }
 
 export function createEventRouter(
-  hub: PeerContext,
+  ctx: PeerContext,
   parts: {
     readonly membership: Membership;
     readonly consensus: Consensus;
@@ -81,11 +81,11 @@ export function createEventRouter(
     parts.controllers.invalidate();
     caretaking.mark();
     for (const id of changed) epochs.met(id, facts.all.get(id));
-    if (hub.state().cluster?.parents !== undefined) memberSync.tellHealth();
-    if (topology.refresh(hub.state(), facts.all)) memberSync.tellTransport();
+    if (ctx.state().cluster?.parents !== undefined) memberSync.tellHealth();
+    if (topology.refresh(ctx.state(), facts.all)) memberSync.tellTransport();
   }
 
-  const mail = createMessageRouter(hub, {
+  const mail = createMessageRouter(ctx, {
     allowed: topology.allowed,
     connected: (id) => membership.view(id)?.connected === true,
     voting: memberSync.voting,
@@ -93,7 +93,7 @@ export function createEventRouter(
     heard: (id) => {
       // Heartbeats, appends and renewals stand in for pings; under load one in so many is enough.
       const last = membership.view(id)?.lastHeardAt;
-      if (last === undefined || hub.now() - last > OVERHEARD_MS) memberStep({ type: 'heard', peer: id });
+      if (last === undefined || ctx.now() - last > OVERHEARD_MS) memberStep({ type: 'heard', peer: id });
     },
     onLease: dispatch.lease,
     onFacts,
@@ -104,18 +104,18 @@ export function createEventRouter(
   });
 
   function onTick(lateMs: number): void {
-    const now = hub.now();
+    const now = ctx.now();
     const due = (at: MonoMs | undefined): boolean => at !== undefined && at <= now;
     if (due(membership.nextWake())) memberStep({ type: 'tick', lateMs: lateMs as never });
-    if (due(consensus.nextWake())) hub.stepConsensus({ type: 'tick' });
-    if (due(localReplicas.nextWake())) dispatch.localReplicas(localReplicas.tick(now, hub.wall()));
+    if (due(consensus.nextWake())) ctx.stepConsensus({ type: 'tick' });
+    if (due(localReplicas.nextWake())) dispatch.localReplicas(localReplicas.tick(now, ctx.wall()));
     if (facts.tick()) {
       parts.controllers.invalidate();
-      leaderRole.mark({ facts: [hub.self] });
+      leaderRole.mark({ facts: [ctx.self] });
       caretaking.mark();
     }
     for (const requestId of requests.expired(now)) {
-      hub.emit({
+      ctx.emit({
         type: 'client-reply',
         requestId,
         result: clientFailure('timeout', 'no answer from a master in time; the change may still happen'),
@@ -164,31 +164,31 @@ export function createEventRouter(
         return memberSync.tellHealth();
       case 'disconnected':
         memberStep({ type: 'disconnected', peer: event.peer });
-        if (event.peer === hub.leader()) hub.stepConsensus({ type: 'leader-lost' });
+        if (event.peer === ctx.leader()) ctx.stepConsensus({ type: 'leader-lost' });
         return;
       case 'dial-failed':
         return memberStep({ type: 'dial-failed', peer: event.peer, refused: event.refused });
       case 'boot-ack':
         return memberStep({ type: 'boot-ack', peer: event.peer, attempt: event.attempt });
       case 'persisted':
-        return hub.stepConsensus({ type: 'persisted', persistId: event.persistId });
+        return ctx.stepConsensus({ type: 'persisted', persistId: event.persistId });
       case 'state-written':
-        return hub.stepConsensus({ type: 'applied', index: event.index });
+        return ctx.stepConsensus({ type: 'applied', index: event.index });
       case 'submission-kept':
         return submissions.kept(event.id);
       case 'host-facts':
         facts.head(event.head);
         parts.controllers.invalidate();
-        return leaderRole.mark({ facts: [hub.self] });
+        return leaderRole.mark({ facts: [ctx.self] });
       case 'runtime':
-        return dispatch.localReplicas(localReplicas.runtimeEvent(event.event, hub.now(), hub.wall()));
+        return dispatch.localReplicas(localReplicas.runtimeEvent(event.event, ctx.now(), ctx.wall()));
       case 'proven-dead':
-        return dispatch.localReplicas(localReplicas.provenDead(event.keys, hub.now(), hub.wall()));
+        return dispatch.localReplicas(localReplicas.provenDead(event.keys, ctx.now(), ctx.wall()));
       case 'prefetch-failed':
         return leaderRole.mark({ ahead: { slot: event.slot, node: null } });
       case 'range-reply':
         return epochs.accepts(event.entries)
-          ? hub.stepConsensus({ type: 'committed-entries', ...event.entries })
+          ? ctx.stepConsensus({ type: 'committed-entries', ...event.entries })
           : undefined;
       case 'snapshot-installed':
         return parts.onSnapshot(event);
@@ -206,7 +206,7 @@ export function createEventRouter(
         return parts.departure.begin(event.kind);
       case 'leave':
         memberStep({ type: 'leave' });
-        return hub.stepConsensus({ type: 'step-down', reason: 'leaving' });
+        return ctx.stepConsensus({ type: 'step-down', reason: 'leaving' });
     }
   }
 

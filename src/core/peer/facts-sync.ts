@@ -51,7 +51,7 @@ function sameMachine(before: NodeFacts | undefined, head: HostFacts): boolean {
 }
 
 export function createFactsSync(
-  hub: PeerContext,
+  ctx: PeerContext,
   incarnation: Incarnation,
   deps: {
     readonly allowed: (id: NodeId) => boolean;
@@ -64,7 +64,7 @@ export function createFactsSync(
     readonly firstVersion: number;
   },
 ): FactsSync {
-  const book = createFactsStore(hub.self, incarnation, deps.firstVersion);
+  const book = createFactsStore(ctx.self, incarnation, deps.firstVersion);
   const heard = new Map<NodeId, MonoMs>();
   let copiesAt: MonoMs | undefined;
   let everybodyAt = 0;
@@ -81,29 +81,29 @@ export function createFactsSync(
   function spread(deltas: readonly FactsDelta[], news: boolean): void {
     if (deltas.length === 0) return;
     const apart = someoneApart();
-    const leader = hub.leader();
-    const to = apart ? (leader === null || leader === hub.self ? [] : [leader]) : deps.neighbours();
+    const leader = ctx.leader();
+    const to = apart ? (leader === null || leader === ctx.self ? [] : [leader]) : deps.neighbours();
     for (const delta of deltas) {
       const message = { type: 'facts-delta', delta } as const;
-      for (const id of to) factsTo(hub, id, message);
-      if (apart && news) hub.emit({ type: 'publish', topic: 'members', message });
+      for (const id of to) factsTo(ctx, id, message);
+      if (apart && news) ctx.emit({ type: 'publish', topic: 'members', message });
     }
   }
 
   /** Anti-entropy: what was lost on the way, and load in a cluster where not everybody is connected. */
   function compare(): void {
-    if (hub.peerCount() === 1) return;
-    if (compareAt !== undefined && compareAt > hub.now()) return;
+    if (ctx.peerCount() === 1) return;
+    if (compareAt !== undefined && compareAt > ctx.now()) return;
     const first = compareAt === undefined;
-    const every = Math.max(hub.config.factsCompareMs, (hub.peerCount() * hub.config.factsPerPeerMs) / 10);
-    compareAt = later(hub, every / 2 + deps.rng.int(0, every));
+    const every = Math.max(ctx.config.factsCompareMs, (ctx.peerCount() * ctx.config.factsPerPeerMs) / 10);
+    compareAt = later(ctx, every / 2 + deps.rng.int(0, every));
     const neighbour = first ? undefined : deps.rng.pick(deps.neighbours());
-    if (neighbour !== undefined) factsTo(hub, neighbour, book.digest(false));
+    if (neighbour !== undefined) factsTo(ctx, neighbour, book.digest(false));
   }
 
   const tellLeader = (leader: NodeId): void => {
     const own = book.own();
-    if (own && leader !== hub.self) factsTo(hub, leader, { type: 'facts-full', facts: own });
+    if (own && leader !== ctx.self) factsTo(ctx, leader, { type: 'facts-full', facts: own });
   };
 
   const sayHead = (said: HostFacts): void => {
@@ -113,9 +113,9 @@ export function createFactsSync(
     // Between two spreads the book stays as it is: a version others never heard of would make each of them ask for all.
     if (!sameMachine(book.own(), head)) urgent = true;
     const news = urgent || book.own() === undefined;
-    if (!news && hub.now() < everybodyAt) return;
+    if (!news && ctx.now() < everybodyAt) return;
     urgent = false;
-    everybodyAt = hub.now() + Math.max(hub.config.factsHeadMs, hub.peerCount() * hub.config.factsPerPeerMs);
+    everybodyAt = ctx.now() + Math.max(ctx.config.factsHeadMs, ctx.peerCount() * ctx.config.factsPerPeerMs);
     spread(book.updateOwn({ head, quiet: !news }), news);
   };
 
@@ -131,20 +131,20 @@ export function createFactsSync(
       if (machine !== undefined) sayHead(machine);
     },
     copiesChanged: () => {
-      copiesAt ??= later(hub, hub.config.factsDebounceMs);
+      copiesAt ??= later(ctx, ctx.config.factsDebounceMs);
     },
     greet: (peer) => {
       tellLeader(peer);
-      factsTo(hub, peer, book.digest(false));
+      factsTo(ctx, peer, book.digest(false));
     },
     tellLeader,
     receive: (from, message, canReply) => {
       const { changed, replies } = book.receive(message, deps.allowed);
-      for (const reply of canReply ? replies : []) factsTo(hub, from, reply);
-      for (const id of changed) heard.set(id, hub.now());
+      for (const reply of canReply ? replies : []) factsTo(ctx, from, reply);
+      for (const id of changed) heard.set(id, ctx.now());
       const isHeadOnly =
         message.type === 'facts-delta' && message.delta.changedCopies.length + message.delta.removedCopies.length === 0;
-      if (changed.length > 0 && !isHeadOnly) hub.emit({ type: 'notify', notice: { type: 'remote-copies-changed' } });
+      if (changed.length > 0 && !isHeadOnly) ctx.emit({ type: 'notify', notice: { type: 'remote-copies-changed' } });
       return changed;
     },
     forget: () => {
@@ -153,11 +153,11 @@ export function createFactsSync(
     },
     tick: () => {
       compare();
-      if (copiesAt === undefined || copiesAt > hub.now()) return false;
+      if (copiesAt === undefined || copiesAt > ctx.now()) return false;
       copiesAt = undefined;
       const deltas = book.updateOwn({ copies: deps.copies() });
       spread(deltas, true);
-      if (deltas.length > 0) hub.emit({ type: 'notify', notice: { type: 'copies-changed' } });
+      if (deltas.length > 0) ctx.emit({ type: 'notify', notice: { type: 'copies-changed' } });
       return deltas.length > 0;
     },
     nextWake: () => earlier(copiesAt, compareAt),

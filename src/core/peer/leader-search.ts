@@ -23,7 +23,7 @@ export interface LeaderSearch {
   tick(): void;
 }
 
-export function createLeaderSearch(hub: PeerContext, startedAt: MonoMs): LeaderSearch {
+export function createLeaderSearch(ctx: PeerContext, startedAt: MonoMs): LeaderSearch {
   // A start is no election: the first few are asked at once.
   let nextAt: MonoMs | undefined = (startedAt + NEXT_MS) as MonoMs;
   let from: number | undefined = 0;
@@ -31,19 +31,19 @@ export function createLeaderSearch(hub: PeerContext, startedAt: MonoMs): LeaderS
   return {
     among: (ids) => {
       if (from === undefined) return [];
-      const others = ids.filter((id) => id !== hub.self);
+      const others = ids.filter((id) => id !== ctx.self);
       const start = others.length === 0 ? 0 : from % others.length;
       return [...others.slice(start), ...others.slice(0, start)].slice(0, AT_ONCE);
     },
     lost: () => from !== undefined,
     leaderChanged: (leader) => {
       from = undefined;
-      nextAt = leader === null ? later(hub, PATIENCE_MS) : undefined;
+      nextAt = leader === null ? later(ctx, PATIENCE_MS) : undefined;
     },
     nextWake: () => nextAt,
     tick: () => {
       from = from === undefined ? 0 : from + AT_ONCE;
-      nextAt = later(hub, NEXT_MS);
+      nextAt = later(ctx, NEXT_MS);
     },
   };
 }

@@ -30,7 +30,7 @@ const ofCredentials = (type: string): boolean =>
   type.startsWith('invitation.') || type === 'setting.set' || type === 'peer.admit' || type === 'cluster.init';
 
 export function createLogApplier(
-  hub: PeerContext,
+  ctx: PeerContext,
   parts: { readonly leaderRole: LeaderRole; readonly proposals: Proposals; readonly submissions: Submissions },
   listeners: RecordListeners,
   read?: ReadCommand,
@@ -41,7 +41,7 @@ export function createLogApplier(
     const nodes = new Set<NodeId>();
     for (const { command, tasks, index } of results)
       for (const id of command.type === 'feature' ? tasks : []) {
-        const last = hub.state().tasks.get(id)?.decisions.at(-1);
+        const last = ctx.state().tasks.get(id)?.decisions.at(-1);
         if (last?.what === 'assigned' && last.index === index && last.node !== null) nodes.add(last.node);
       }
     return nodes;
@@ -50,30 +50,30 @@ export function createLogApplier(
   function spread(results: readonly Applied[]): void {
     const tasks = new Set(results.flatMap((r) => r.tasks));
     for (const { command, result, events } of results) {
-      if (command.type !== 'unreadable' && command.by === hub.self) leaderRole.outcome(command, result.ok);
-      for (const event of events) hub.emit({ type: 'notify', notice: { type: 'cluster-event', event } });
+      if (command.type !== 'unreadable' && command.by === ctx.self) leaderRole.outcome(command, result.ok);
+      for (const event of events) ctx.emit({ type: 'notify', notice: { type: 'cluster-event', event } });
       if (command.type === 'slot.assign' && result.ok) listeners.assigned(command.node);
       else if (command.type === 'slot.end') listeners.ended(command);
       else if (command.type === 'slot.incident') listeners.incident(command);
       else if (command.type === 'setting.set' && command.key === SHRINK_VOTERS_SETTING) leaderRole.mark({ all: true });
     }
     for (const node of assignedByFeatures(results)) listeners.assigned(node);
-    if (results.some((r) => ofCredentials(r.command.type))) hub.emit({ type: 'credentials-changed' });
+    if (results.some((r) => ofCredentials(r.command.type))) ctx.emit({ type: 'credentials-changed' });
     submissions.settle(results);
     if (results.some((r) => r.peersChanged)) listeners.peersChanged();
     if (tasks.size === 0) return;
-    hub.emit({ type: 'notify', notice: { type: 'tasks-changed', tasks: [...tasks] } });
+    ctx.emit({ type: 'notify', notice: { type: 'tasks-changed', tasks: [...tasks] } });
     listeners.tasksChanged(tasks);
   }
 
   let halted = false;
   function applyOrHalt(index: LogEntry['index'], bytes: Uint8Array): Applied | undefined {
     try {
-      return applyEntry(hub.state(), index, bytes, read);
+      return applyEntry(ctx.state(), index, bytes, read);
     } catch (error) {
       if (!(error instanceof UpgradeRequired)) throw error;
       halted = true;
-      hub.emit({ type: 'notify', notice: { type: 'upgrade-required', message: error.message } });
+      ctx.emit({ type: 'notify', notice: { type: 'upgrade-required', message: error.message } });
       return undefined;
     }
   }
@@ -84,7 +84,7 @@ export function createLogApplier(
       if (halted) return;
       const puts: StatePut[] = [];
       const results: Applied[] = [];
-      const state = hub.state();
+      const state = ctx.state();
       for (const entry of entries) {
         if (entry.payload.kind === 'command') {
           const applied = applyOrHalt(entry.index, entry.payload.bytes);
@@ -97,9 +97,9 @@ export function createLogApplier(
           proposals.applied(entry.index, { ok: true });
         }
       }
-      hub.emit({ type: 'write-state', puts, applied: state.applied });
+      ctx.emit({ type: 'write-state', puts, applied: state.applied });
       if (puts.length > 0)
-        hub.emit({ type: 'notify', notice: { type: 'records-changed', keys: puts.map((put) => put.key) } });
+        ctx.emit({ type: 'notify', notice: { type: 'records-changed', keys: puts.map((put) => put.key) } });
       spread(results);
     },
   };

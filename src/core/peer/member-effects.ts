@@ -7,7 +7,7 @@ import type { LocalReplicas } from './local-replicas.ts';
 
 /** Carries out what membership asks for. `changed`: who hears of a member's new state besides the leader. */
 export function applyMembershipEffect(
-  hub: PeerContext,
+  ctx: PeerContext,
   parts: {
     readonly facts: FactsSync;
     readonly leaderRole: LeaderRole;
@@ -19,24 +19,24 @@ export function applyMembershipEffect(
   const { facts, leaderRole } = parts;
   switch (effect.type) {
     case 'send':
-      return hub.emit({ ...effect, afterPersist: false, channel: 'membership' });
+      return ctx.emit({ ...effect, afterPersist: false, channel: 'membership' });
     case 'gossip':
-      return hub.emit({ type: 'publish', topic: 'members', message: { type: 'updates', updates: effect.updates } });
+      return ctx.emit({ type: 'publish', topic: 'members', message: { type: 'updates', updates: effect.updates } });
     case 'probe-boot': {
       const addresses = facts.all.get(effect.peer as NodeId)?.bootProbe ?? [];
-      return hub.emit({ type: 'probe-boot', peer: effect.peer, attempt: effect.attempt, addresses });
+      return ctx.emit({ type: 'probe-boot', peer: effect.peer, attempt: effect.attempt, addresses });
     }
     case 'dial':
     case 'hang-up':
-      return hub.emit(effect);
+      return ctx.emit(effect);
     case 'incarnation':
       facts.setIncarnation(toIncarnation(effect.incarnation));
       parts.localReplicas.setIncarnation(effect.incarnation);
-      return hub.emit({ type: 'incarnation', incarnation: effect.incarnation });
+      return ctx.emit({ type: 'incarnation', incarnation: effect.incarnation });
     case 'local-health':
       return leaderRole.setLocalHealth(effect.score);
     case 'changed':
-      hub.emit({ type: 'notify', notice: { type: 'member', change: effect.change, at: hub.wall() } });
+      ctx.emit({ type: 'notify', notice: { type: 'member', change: effect.change, at: ctx.wall() } });
       leaderRole.memberChanged(effect.change);
       return parts.changed(effect.change);
   }

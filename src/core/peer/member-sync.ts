@@ -26,7 +26,7 @@ export interface MemberSync {
 }
 
 export function createMemberSync(
-  hub: PeerContext,
+  ctx: PeerContext,
   parts: {
     readonly topology: Topology;
     readonly view: (id: NodeId) => MemberView | undefined;
@@ -42,28 +42,28 @@ export function createMemberSync(
   const direct = new Map<NodeId, MonoMs>();
 
   const voting = (): NodeId[] => {
-    const m = hub.consensus().membership;
+    const m = ctx.consensus().membership;
     return [...m.voters, ...(m.outgoing ?? [])];
   };
 
   function tellLearners(): void {
-    const now = hub.now();
+    const now = ctx.now();
     const voters = new Set(voting());
     for (const [id, until] of direct) if (until <= now || voters.has(id)) direct.delete(id);
     const learners = topology.ids().filter((id) => !voters.has(id));
-    hub.stepConsensus({ type: 'learners', learners, direct: [...direct.keys()] });
+    ctx.stepConsensus({ type: 'learners', learners, direct: [...direct.keys()] });
   }
 
   const tellMembership = (): void => parts.memberStep({ type: 'peers', peers: topology.ids(), voters: voting() });
   const tellTransport = (): void => {
     const some = [...parts.monitored(), ...parts.search(topology.ids())];
-    const wanted = topology.wanted(some, voting(), hub.config.membership.fullMeshPeers);
-    hub.emit({ type: 'peers', peers: topology.peers(), wanted });
+    const wanted = topology.wanted(some, voting(), ctx.config.membership.fullMeshPeers);
+    ctx.emit({ type: 'peers', peers: topology.peers(), wanted });
   };
 
   function serveDirectly(node: NodeId): void {
-    if (hub.consensus().role !== 'leader' || node === hub.self || direct.has(node) || voting().includes(node)) return;
-    direct.set(node, later(hub, DIRECT_MS));
+    if (ctx.consensus().role !== 'leader' || node === ctx.self || direct.has(node) || voting().includes(node)) return;
+    direct.set(node, later(ctx, DIRECT_MS));
     tellLearners();
   }
 
@@ -71,8 +71,8 @@ export function createMemberSync(
     voting,
     serveDirectly,
     arrived: (node) => {
-      for (const [id, until] of direct) if (until <= hub.now()) direct.delete(id);
-      if (direct.size < ARRIVALS * hub.config.consensus.directLearners && topology.allowed(node)) serveDirectly(node);
+      for (const [id, until] of direct) if (until <= ctx.now()) direct.delete(id);
+      if (direct.size < ARRIVALS * ctx.config.consensus.directLearners && topology.allowed(node)) serveDirectly(node);
     },
     tellLearners,
     tellMembership,
@@ -84,8 +84,8 @@ export function createMemberSync(
     },
     tellHealth: () => {
       const counted = (id: NodeId): boolean => parts.view(id)?.status === 'alive' && parts.shares(id);
-      const alive = topology.ids().filter((id) => id === hub.self || counted(id));
-      hub.stepConsensus({ type: 'health', alive });
+      const alive = topology.ids().filter((id) => id === ctx.self || counted(id));
+      ctx.stepConsensus({ type: 'health', alive });
     },
   };
 }

@@ -17,7 +17,7 @@ export interface MessageRouter {
 }
 
 export function createMessageRouter(
-  hub: PeerContext,
+  ctx: PeerContext,
   to: {
     readonly allowed: (id: NodeId) => boolean;
     readonly connected: (id: NodeId) => boolean;
@@ -43,7 +43,7 @@ export function createMessageRouter(
           return to.memberStep({ type: 'message', from, message: event.message });
         case 'raft':
           return to.epochs.accepts(event.message)
-            ? hub.stepConsensus({ type: 'message', from, message: event.message })
+            ? ctx.stepConsensus({ type: 'message', from, message: event.message })
             : undefined;
         case 'lease':
           return to.onLease(from, event.message);
@@ -63,8 +63,8 @@ export function createMessageRouter(
       else if (gossip.topic === 'log') {
         // Voters are sent the log by the master itself; and nobody publishes it that is none.
         const voting = to.voting();
-        if (!voting.includes(hub.self) && voting.includes(from) && to.epochs.accepts(gossip.message))
-          hub.stepConsensus({ type: 'committed-entries', ...gossip.message });
+        if (!voting.includes(ctx.self) && voting.includes(from) && to.epochs.accepts(gossip.message))
+          ctx.stepConsensus({ type: 'committed-entries', ...gossip.message });
       } else if (gossip.message.type === 'updates') to.memberStep({ type: 'message', from, message: gossip.message });
       else to.onFacts(from, gossip.message, to.connected(from));
     },

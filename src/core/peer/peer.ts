@@ -69,7 +69,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   );
   let state: ClusterState = restoreState(options.state, options.consensus.applied, createCatalog(features));
   const topology = createTopology(self, options.seeds);
-  const hub: PeerContext = {
+  const ctx: PeerContext = {
     self,
     config,
     now: () => now,
@@ -82,15 +82,15 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     stepConsensus,
   };
   const neighbours = (): NodeId[] => topology.ids().filter((id) => membership.view(id)?.connected === true);
-  const epochs = createEpochs(hub, options.epoch, {
+  const epochs = createEpochs(ctx, options.epoch, {
     facts: () => facts.all,
     alive: (id) => membership.view(id)?.status === 'alive',
     resumes: options.adoptedLeases.some(({ deadline }) => deadline > startedAt),
     restate: () => facts.restate(),
   });
   const inOrder = createInOrder<ConsensusEffect>((effect) => onConsensus(effect));
-  const search = createLeaderSearch(hub, startedAt);
-  const memberSync = createMemberSync(hub, {
+  const search = createLeaderSearch(ctx, startedAt);
+  const memberSync = createMemberSync(ctx, {
     topology,
     search: search.among,
     view: (id) => membership.view(id),
@@ -113,7 +113,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     adopted: options.adoptedLeases,
     isOnlyVoter: () => memberSync.voting().every((id) => id === self),
   });
-  const dispatch: EffectDispatch = createEffectDispatch(hub, epochs, () => ({
+  const dispatch: EffectDispatch = createEffectDispatch(ctx, epochs, () => ({
     leaderRole,
     localReplicas,
     proposals,
@@ -121,7 +121,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     facts,
   }));
   const firstVersion = firstFactsVersion(options.seed);
-  const facts = createFactsSync(hub, options.incarnation, {
+  const facts = createFactsSync(ctx, options.incarnation, {
     firstVersion,
     allowed: topology.allowed,
     copies: localReplicas.facts,
@@ -130,9 +130,9 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     members: membership.members,
     rng,
   });
-  const proposals = createProposals(hub, requests, leaderRole);
-  const submissions = createSubmissions(hub, options.pending, requests, leaderRole);
-  const reads = createReads(hub, requests, {
+  const proposals = createProposals(ctx, requests, leaderRole);
+  const submissions = createSubmissions(ctx, options.pending, requests, leaderRole);
+  const reads = createReads(ctx, requests, {
     lease: (id, ok) => dispatch.leaderRole(leaderRole.onReadReady(id, ok, now, state)),
     current: () => {
       if (topology.forgetVouched()) peersChanged();
@@ -140,7 +140,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     },
   });
 
-  const caretaking = createCaretaking(hub, options.rank, {
+  const caretaking = createCaretaking(ctx, options.rank, {
     members: () => membership.members(),
     facts: () => facts.all,
     lastTerm: () => consensus.termAt(consensus.view().lastIndex) as Term,
@@ -149,16 +149,16 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     alone: localReplicas.setAlone,
   });
 
-  const controllers = createControllers(hub, [versionController, ...features.flatMap((one) => one.controllers ?? [])], {
+  const controllers = createControllers(ctx, [versionController, ...features.flatMap((one) => one.controllers ?? [])], {
     prefetch: ({ slot, node }) => {
       leaderRole.mark({ ahead: { slot, node } });
-      if (node !== null) hub.emit({ type: 'notify', notice: { type: 'prefetch', slot, node } });
+      if (node !== null) ctx.emit({ type: 'notify', notice: { type: 'prefetch', slot, node } });
     },
     context: () => ({ ...known(), self, isAlive: (id) => id === self || membership.view(id)?.status === 'alive' }),
     propose: (commands) => proposals.propose(commands, { kind: 'master' }),
   });
 
-  const departure = createDeparture(hub, {
+  const departure = createDeparture(ctx, {
     proposals,
     isCurrent: localReplicas.current,
     isAlive: (id) => membership.view(id)?.status === 'alive',
@@ -167,7 +167,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     stopReplicas: () => dispatch.localReplicas(localReplicas.shutDown(state, now, wall)),
   });
 
-  const rollback = createRollbackDetector(hub, firstVersion, {
+  const rollback = createRollbackDetector(ctx, firstVersion, {
     membership,
     facts,
     memberSync,
@@ -176,7 +176,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   });
 
   const records = createLogApplier(
-    hub,
+    ctx,
     { leaderRole, proposals, submissions },
     {
       assigned: memberSync.serveDirectly,
@@ -201,12 +201,12 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   function onConsensus(effect: ConsensusEffect): void {
     switch (effect.type) {
       case 'persist':
-        return hub.emit({ type: 'persist', persistId: effect.persistId, ops: effect.ops });
+        return ctx.emit({ type: 'persist', persistId: effect.persistId, ops: effect.ops });
       case 'send': {
         const { epoch } = epochs.stamp();
         const known = raftMessageFor(facts.all.get(effect.to)?.wireVersion, effect.message);
         const message = epoch === undefined ? known : { ...known, epoch };
-        return hub.emit({ type: 'send', to: effect.to, afterPersist: effect.afterPersist, channel: 'raft', message });
+        return ctx.emit({ type: 'send', to: effect.to, afterPersist: effect.afterPersist, channel: 'raft', message });
       }
       case 'committed':
         records.apply(effect.entries);
@@ -217,7 +217,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       case 'role':
         return onRole(effect);
       case 'membership':
-        hub.emit({
+        ctx.emit({
           type: 'notify',
           notice: { type: 'voters', membership: effect.membership, committed: effect.committed },
         });
@@ -228,13 +228,13 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
       case 'read-ready':
         return reads.ready(effect.id, effect.ok, effect.index);
       case 'install-snapshot':
-        return hub.emit({ ...effect, type: 'fetch-snapshot' });
+        return ctx.emit({ ...effect, type: 'fetch-snapshot' });
       case 'fetch-entries': {
         const peers = rng.shuffle(neighbours()).slice(0, FETCH_FROM);
-        return hub.emit({ type: 'fetch-entries', from: effect.from, to: effect.to, peers });
+        return ctx.emit({ type: 'fetch-entries', from: effect.from, to: effect.to, peers });
       }
       case 'publish-committed':
-        return publishCommitted(hub, { ...effect, ...epochs.stamp() });
+        return publishCommitted(ctx, { ...effect, ...epochs.stamp() });
     }
   }
 
@@ -242,7 +242,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     const was = leader;
     leader = effect.leader;
     epochs.leaderChanged(leader);
-    hub.emit({ type: 'notify', notice: { type: 'role', role: effect.role, term: effect.term, leader } });
+    ctx.emit({ type: 'notify', notice: { type: 'role', role: effect.role, term: effect.term, leader } });
     if (effect.role === 'leader') {
       memberSync.tellLearners();
       memberSync.tellHealth();
@@ -266,7 +266,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   function memberStep(event: MembershipEvent): void {
     const watched = membership.monitored();
     const parts = { facts, leaderRole, localReplicas, changed: memberChanged };
-    for (const effect of membership.step(event, now)) applyMembershipEffect(hub, parts, effect);
+    for (const effect of membership.step(event, now)) applyMembershipEffect(ctx, parts, effect);
     // Whoever has new neighbours on the ring is to stay connected to them. (Who is told of new peers tells the transport itself.)
     if (event.type !== 'peers' && membership.monitored() !== watched) memberSync.tellTransport();
   }
@@ -285,7 +285,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     if (state.peers.size > 0 && !state.peers.has(self)) {
       // A joiner applies records older than its own admission; only after it was once listed does absence mean removal.
       if (topology.listed())
-        hub.emit({ type: 'notify', notice: { type: 'removed', message: 'this peer was removed from the cluster' } });
+        ctx.emit({ type: 'notify', notice: { type: 'removed', message: 'this peer was removed from the cluster' } });
       return;
     }
     if (topology.refresh(state, facts.all)) {
@@ -302,17 +302,17 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     // Overtaken by entries that came by other ways: those give the same records, and records never go back.
     if (event.index <= consensus.view().commit) return;
     state = restoreState(event.pairs, event.index, state.catalog);
-    hub.emit({ type: 'notify', notice: { type: 'records-changed', keys: 'all' } });
+    ctx.emit({ type: 'notify', notice: { type: 'records-changed', keys: 'all' } });
     stepConsensus({ type: 'snapshot-installed', index: event.index, term: event.term, membership: event.membership });
     peersChanged();
     epochs.recordsChanged();
-    hub.emit({ type: 'credentials-changed' });
+    ctx.emit({ type: 'credentials-changed' });
     dispatch.localReplicas(localReplicas.recordsChanged(state, 'all', now, wall));
   }
 
   // ---- events ----------------------------------------------------------------------------------------------------------
 
-  const eventRouter = createEventRouter(hub, {
+  const eventRouter = createEventRouter(ctx, {
     membership,
     consensus,
     topology,

@@ -44,7 +44,7 @@ export interface Proposals {
   resultFromMaster(message: Extract<ControlMessage, { type: 'propose-result' }>): void;
 }
 
-export function createProposals(hub: PeerContext, requests: Requests, leaderRole: LeaderRole): Proposals {
+export function createProposals(ctx: PeerContext, requests: Requests, leaderRole: LeaderRole): Proposals {
   /** This term's assignments on their way: they bar lease renewals of their slots (core/lease). */
   const assigning = new Map<number, Command>();
   const assigningAt = new Map<LogIndex, Command>();
@@ -63,7 +63,7 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
     result: Parameters<typeof clientFailure> | { index: LogIndex; result: ApplyResult; copies: number },
   ): void => {
     if (!requests.done(requestId)) return;
-    hub.emit({
+    ctx.emit({
       type: 'client-reply',
       requestId,
       result: Array.isArray(result) ? clientFailure(...result) : { ok: true, ...result },
@@ -74,7 +74,7 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
     if (origin.kind === 'peer') settled(origin.peer);
     if (origin.kind === 'master') leaderRole.proposalDone(result.ok);
     else if (origin.kind === 'peer')
-      control(hub, origin.peer, {
+      control(ctx, origin.peer, {
         type: 'propose-result',
         requestId: origin.requestId,
         ok: true,
@@ -92,7 +92,7 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
     if (origin.kind === 'master') leaderRole.proposalDone(false);
     else if (origin.kind === 'client') reply(origin.requestId, [reason, `the master did not take the change (${why})`]);
     else
-      control(hub, origin.peer, {
+      control(ctx, origin.peer, {
         type: 'propose-result',
         requestId: origin.requestId,
         ok: false,
@@ -105,11 +105,11 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
   /** The encoded command, or undefined after its origin was told why it cannot be proposed. */
   function checked(command: Command, origin: Origin): Uint8Array | undefined {
     const bytes = encodeCommand(command);
-    const refusal = checkProposal(hub.state(), bytes);
+    const refusal = checkProposal(ctx.state(), bytes);
     if (refusal === undefined) return bytes;
-    if (origin.kind !== 'master') answer(origin, hub.state().applied, refusal, 0);
+    if (origin.kind !== 'master') answer(origin, ctx.state().applied, refusal, 0);
     else
-      hub.emit({ type: 'notify', notice: { type: 'command-refused', command: command.type, reason: refusal.reason } });
+      ctx.emit({ type: 'notify', notice: { type: 'command-refused', command: command.type, reason: refusal.reason } });
     return undefined;
   }
 
@@ -122,23 +122,23 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
       leaderRole.proposed([command]);
       return [{ proposalId, bytes }];
     });
-    if (proposals.length > 0) hub.stepConsensus({ type: 'propose', proposals });
+    if (proposals.length > 0) ctx.stepConsensus({ type: 'propose', proposals });
   }
 
   const propose = (commands: readonly Command[], origin: Origin): void =>
     append(commands.map((command) => ({ command, origin })));
 
   function report(command: Command): void {
-    const leader = hub.leader();
-    if (leader === hub.self) propose([command], { kind: 'master' });
-    else if (leader !== null) control(hub, leader, { type: 'propose', requestId: 0, command });
+    const leader = ctx.leader();
+    if (leader === ctx.self) propose([command], { kind: 'master' });
+    else if (leader !== null) control(ctx, leader, { type: 'propose', requestId: 0, command });
   }
 
   return {
     propose,
     report,
     changeVoters: (voters) =>
-      hub.stepConsensus({ type: 'change-voters', voters, proposalId: requests.proposed({ kind: 'master' }) }),
+      ctx.stepConsensus({ type: 'change-voters', voters, proposalId: requests.proposed({ kind: 'master' }) }),
     onProposal: (effect) => {
       const assignment = assigning.get(effect.proposalId);
       assigning.delete(effect.proposalId);
@@ -149,7 +149,7 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
         return;
       }
       const { index, copies } = effect.result;
-      if (assignment && index <= hub.state().applied) leaderRole.settled(assignment);
+      if (assignment && index <= ctx.state().applied) leaderRole.settled(assignment);
       else if (assignment) assigningAt.set(index, assignment);
       const known = requests.committed(effect.proposalId, index, copies);
       if (known) answer(known.origin, index, known.result, copies);
@@ -164,15 +164,15 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
       if (waiter) answer(waiter.origin, index, result, waiter.copies);
     },
     fromClients: (asked) => {
-      const until = later(hub, hub.config.requestTimeoutMs);
+      const until = later(ctx, ctx.config.requestTimeoutMs);
       for (const { requestId } of asked) requests.wait(requestId, until, null);
-      const leader = hub.leader();
-      if (leader === hub.self)
+      const leader = ctx.leader();
+      if (leader === ctx.self)
         return append(asked.map(({ requestId, command }) => ({ command, origin: { kind: 'client', requestId } })));
       for (const { requestId, command } of asked) {
         // An older master would drop the message without an answer.
         if (checked(command, { kind: 'client', requestId }) === undefined) continue;
-        if (leader !== null) control(hub, leader, { type: 'propose', requestId, command });
+        if (leader !== null) control(ctx, leader, { type: 'propose', requestId, command });
         else reply(requestId, ['no-master', 'no master is known here now']);
       }
     },
@@ -180,8 +180,8 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
       const command: Command = {
         type: 'slot.end',
         ...(run && { run }),
-        by: hub.self,
-        at: hub.wall(),
+        by: ctx.self,
+        at: ctx.wall(),
         taskId: key.taskId,
         slot: key.slot,
         generation: key.generation,
@@ -192,13 +192,13 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
       report(command);
     },
     fromPeer: (from, message) => {
-      const { term } = hub.consensus();
+      const { term } = ctx.consensus();
       if (term !== forwardedIn) forwarded.clear();
       forwardedIn = term;
       const waiting = forwarded.get(from) ?? 0;
-      const refusal = isMasterOnly(hub.state().catalog, message.command)
+      const refusal = isMasterOnly(ctx.state().catalog, message.command)
         ? 'refused'
-        : hub.leader() !== hub.self
+        : ctx.leader() !== ctx.self
           ? 'no-master'
           : waiting >= LIMITS.proposalsPerPeer
             ? 'busy'
@@ -207,7 +207,7 @@ export function createProposals(hub: PeerContext, requests: Requests, leaderRole
         forwarded.set(from, waiting + 1);
         propose([message.command], { kind: 'peer', peer: from, requestId: message.requestId });
       } else
-        control(hub, from, {
+        control(ctx, from, {
           type: 'propose-result',
           requestId: message.requestId,
           ok: false,

@@ -25,7 +25,7 @@ export interface Reads {
 }
 
 export function createReads(
-  hub: PeerContext,
+  ctx: PeerContext,
   requests: Requests,
   then: { readonly lease: (id: number, ok: boolean) => void; readonly current: () => void },
 ): Reads {
@@ -36,18 +36,18 @@ export function createReads(
   function ask(purpose: ReadPurpose): void {
     const id = nextId++;
     purposes.set(id, purpose);
-    hub.stepConsensus({ type: 'read-index', id, patient: purpose.kind === 'lease' && purpose.patient });
+    ctx.stepConsensus({ type: 'read-index', id, patient: purpose.kind === 'lease' && purpose.patient });
   }
 
   return {
     ask,
     askCurrent: () => {
       if (askedCurrentAt !== undefined) return;
-      askedCurrentAt = hub.now();
+      askedCurrentAt = ctx.now();
       ask({ kind: 'current' });
     },
     fromClient: (requestId) => {
-      requests.wait(requestId, later(hub, hub.config.requestTimeoutMs), null);
+      requests.wait(requestId, later(ctx, ctx.config.requestTimeoutMs), null);
       ask({ kind: 'client', requestId });
     },
     ready: (id, ok, index) => {
@@ -55,14 +55,14 @@ export function createReads(
       purposes.delete(id);
       if (purpose === undefined) return;
       // Applied may lag behind the read index; then nothing may rest on the records yet.
-      const usable = ok && hub.state().applied >= index;
+      const usable = ok && ctx.state().applied >= index;
       if (purpose.kind === 'lease') then.lease(purpose.id, usable);
       else if (purpose.kind === 'current') {
         if (!usable) return;
         askedCurrentAt = undefined;
         then.current();
       } else if (requests.done(purpose.requestId)) {
-        hub.emit({
+        ctx.emit({
           type: 'client-reply',
           requestId: purpose.requestId,
           result: usable
@@ -72,7 +72,7 @@ export function createReads(
       }
     },
     tick: () => {
-      if (askedCurrentAt === undefined || hub.now() < askedCurrentAt + RETRY_MS) return;
+      if (askedCurrentAt === undefined || ctx.now() < askedCurrentAt + RETRY_MS) return;
       askedCurrentAt = undefined;
       for (const [id, purpose] of purposes) if (purpose.kind === 'current') purposes.delete(id);
     },

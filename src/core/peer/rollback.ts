@@ -39,9 +39,9 @@ interface Parts {
   readonly memberStep: (event: MembershipEvent) => void;
 }
 
-export function createRollbackDetector(hub: PeerContext, firstVersion: number, parts: Parts): RollbackDetector {
+export function createRollbackDetector(ctx: PeerContext, firstVersion: number, parts: Parts): RollbackDetector {
   const { membership, facts, memberSync, localReplicas, memberStep } = parts;
-  const lastIndexAtStart = hub.consensus().lastIndex;
+  const lastIndexAtStart = ctx.consensus().lastIndex;
   /** Incarnations below this are of earlier runs, or were dealt with. */
   let floor = membership.incarnation();
   let count = 0;
@@ -51,26 +51,26 @@ export function createRollbackDetector(hub: PeerContext, firstVersion: number, p
   /** The incarnation that the sender remembers of this peer, if that is from a future which this peer has forgotten. */
   function evidenceIn(event: Extract<PeerEvent, { type: 'message' }>): Incarnation | undefined {
     if (event.channel === 'membership' && 'updates' in event.message)
-      return event.message.updates.find((u) => u.id === hub.self && u.incarnation > membership.incarnation())
+      return event.message.updates.find((u) => u.id === ctx.self && u.incarnation > membership.incarnation())
         ?.incarnation;
     if (event.channel !== 'facts' || event.message.type !== 'facts-digest') return undefined;
-    const entry = event.message.digest.find(([id]) => id === hub.self);
+    const entry = event.message.digest.find(([id]) => id === ctx.self);
     if (entry === undefined || entry[1] < floor) return undefined;
     const [, remembered, version] = entry;
     // The version keeps rising across the incarnations of one run.
-    const isOfThisRun = version > firstVersion && version <= (facts.all.get(hub.self)?.version ?? 0);
+    const isOfThisRun = version > firstVersion && version <= (facts.all.get(ctx.self)?.version ?? 0);
     return isOfThisRun && remembered <= membership.incarnation() ? undefined : remembered;
   }
 
   function recover(from: NodeId, remembered: Incarnation): void {
     const voting = memberSync.voting();
-    const isOnlyVoter = voting.length === 1 && voting[0] === hub.self;
+    const isOnlyVoter = voting.length === 1 && voting[0] === ctx.self;
     // A peer that a majority's master found current has every committed entry again. A faulty learner must not be able to take
     // votes away at any time, so it is believed only when it first connects.
     const isBehind = isOnlyVoter || !localReplicas.current();
     const givesUpVote = isBehind && (voting.includes(from) || !greeted.has(from));
-    const hasDiverged = givesUpVote && isOnlyVoter && hub.consensus().commit > lastIndexAtStart;
-    if (givesUpVote) hub.stepConsensus({ type: 'rolled-back' });
+    const hasDiverged = givesUpVote && isOnlyVoter && ctx.consensus().commit > lastIndexAtStart;
+    if (givesUpVote) ctx.stepConsensus({ type: 'rolled-back' });
     memberStep({ type: 'raise-incarnation', above: remembered });
     floor = membership.incarnation();
     report(from, hasDiverged);
@@ -78,8 +78,8 @@ export function createRollbackDetector(hub: PeerContext, firstVersion: number, p
 
   function report(by: NodeId | null, hasDiverged: boolean): void {
     count++;
-    const { mayVote } = hub.consensus();
-    hub.emit({ type: 'notify', notice: { type: 'rolled-back', by, mayVote, hasDiverged } });
+    const { mayVote } = ctx.consensus();
+    ctx.emit({ type: 'notify', notice: { type: 'rolled-back', by, mayVote, hasDiverged } });
   }
 
   return {
@@ -88,7 +88,7 @@ export function createRollbackDetector(hub: PeerContext, firstVersion: number, p
       if (remembered !== undefined) recover(event.from, remembered);
       if (event.message.type === 'facts-digest' && greeted.size < LIMITS.peers) greeted.add(event.from);
     },
-    toldByLeader: () => report(hub.leader(), false),
+    toldByLeader: () => report(ctx.leader(), false),
     count: () => count,
   };
 }

@@ -33,21 +33,21 @@ export interface Submissions {
 }
 
 export function createSubmissions(
-  hub: PeerContext,
+  ctx: PeerContext,
   restored: readonly Submission[],
   requests: Requests,
   leaderRole: LeaderRole,
 ): Submissions {
-  const intake = createPendingSubmissions(hub.self, restored);
+  const intake = createPendingSubmissions(ctx.self, restored);
   let retryAt: MonoMs | undefined;
 
   function takeIn(submission: Submission, from: NodeId): 'new' | 'known' | 'full' | 'settled' | 'expired' {
-    const state = hub.state();
+    const state = ctx.state();
     if (state.verdicts.has(submission.id) || state.tasks.has(submission.id)) return 'settled';
-    if (submission.expiresAt < hub.wall()) return 'expired';
+    if (submission.expiresAt < ctx.wall()) return 'expired';
     const outcome = intake.add(submission, from);
     if (outcome === 'new') {
-      hub.emit({ type: 'keep-submission', submission });
+      ctx.emit({ type: 'keep-submission', submission });
       leaderRole.mark({ submissions: true });
     }
     return outcome;
@@ -55,10 +55,10 @@ export function createSubmissions(
 
   function settledResult(submission: Submission, outcome: 'settled' | 'expired'): ApplyResult {
     if (outcome === 'expired') return { ok: false, code: 'refused', reason: 'the submission has expired' };
-    const task = hub.state().tasks.get(submission.id);
+    const task = ctx.state().tasks.get(submission.id);
     if (task && !wasChanged(task) && !sameValue(withoutPins(task.spec), withoutPins(submission.spec)))
       return idTaken(submission.id);
-    const verdict = hub.state().verdicts.get(submission.id);
+    const verdict = ctx.state().verdicts.get(submission.id);
     return verdict && verdict.verdict !== 'accepted'
       ? { ok: false, code: verdict.code ?? 'refused', reason: verdict.reason || verdict.verdict }
       : { ok: true };
@@ -71,13 +71,13 @@ export function createSubmissions(
   });
 
   function offer(): void {
-    const leader = hub.leader();
+    const leader = ctx.leader();
     if (leader === null || intake.pending.size === 0) return;
-    if (leader === hub.self) return leaderRole.mark({ submissions: true });
+    if (leader === ctx.self) return leaderRole.mark({ submissions: true });
     let n = 0;
     for (const submission of intake.pending.values()) {
       if (n++ >= MAX_RESENT) break;
-      control(hub, leader, { type: 'submission', submission });
+      control(ctx, leader, { type: 'submission', submission });
     }
   }
 
@@ -86,21 +86,21 @@ export function createSubmissions(
     pending: intake.pending,
     heard: (from, submission) => void takeIn(submission, from),
     fromClient: (requestId, submission) => {
-      requests.wait(requestId, later(hub, hub.config.requestTimeoutMs), submission.id);
+      requests.wait(requestId, later(ctx, ctx.config.requestTimeoutMs), submission.id);
       const waiting = intake.pending.get(submission.id);
       const refusal =
         waiting && !sameValue(withoutPins(waiting.spec), withoutPins(submission.spec))
           ? idTaken(submission.id)
           : checkProposal(
-              hub.state(),
-              encodeCommand({ type: 'task.submit', by: hub.self, at: hub.wall(), submission }),
+              ctx.state(),
+              encodeCommand({ type: 'task.submit', by: ctx.self, at: ctx.wall(), submission }),
             );
       if (refusal !== undefined) {
         requests.done(requestId);
-        const result = { ok: true as const, index: hub.state().applied, result: refusal, copies: 0 };
-        return hub.emit({ type: 'client-reply', requestId, result });
+        const result = { ok: true as const, index: ctx.state().applied, result: refusal, copies: 0 };
+        return ctx.emit({ type: 'client-reply', requestId, result });
       }
-      const outcome = takeIn(submission, hub.self);
+      const outcome = takeIn(submission, ctx.self);
       // 'new': spread once it is durable here (kept). 'known': the same submission waits already.
       if (outcome === 'new' || outcome === 'known') return;
       requests.done(requestId);
@@ -109,16 +109,16 @@ export function createSubmissions(
           ? clientFailure('busy', `refused: busy (${LIMITS.pendingSubmissions} submissions wait for a master)`)
           : {
               ok: true as const,
-              index: hub.state().verdicts.get(submission.id)?.index ?? hub.state().applied,
+              index: ctx.state().verdicts.get(submission.id)?.index ?? ctx.state().applied,
               result: settledResult(submission, outcome),
               copies: 0,
             };
-      hub.emit({ type: 'client-reply', requestId, result });
+      ctx.emit({ type: 'client-reply', requestId, result });
     },
     fromPeer: (from, message) => {
       if (message.type === 'submission') {
         if (takeIn(message.submission, from) === 'full')
-          control(hub, from, {
+          control(ctx, from, {
             type: 'submission-verdict',
             id: message.submission.id,
             verdict: 'busy',
@@ -130,7 +130,7 @@ export function createSubmissions(
       // Accepted and refused come with the log; only `busy` is told apart, and the client may try again.
       for (const requestId of message.verdict === 'busy' ? requests.waitingFor(message.id) : []) {
         requests.done(requestId);
-        hub.emit({
+        ctx.emit({
           type: 'client-reply',
           requestId,
           result: clientFailure('busy', `refused: busy (${message.reason})`),
@@ -140,12 +140,12 @@ export function createSubmissions(
     kept: (id) => {
       const submission = intake.pending.get(id);
       if (!submission) return;
-      const leader = hub.leader();
-      if (submission.from === hub.self) {
-        hub.emit({ type: 'publish', topic: 'tasks', message: submission });
-        if (leader !== null && leader !== hub.self) control(hub, leader, { type: 'submission', submission });
+      const leader = ctx.leader();
+      if (submission.from === ctx.self) {
+        ctx.emit({ type: 'publish', topic: 'tasks', message: submission });
+        if (leader !== null && leader !== ctx.self) control(ctx, leader, { type: 'submission', submission });
       }
-      retryAt ??= later(hub, hub.config.submissionRetryMs);
+      retryAt ??= later(ctx, ctx.config.submissionRetryMs);
     },
     offer,
     settle: (results) => {
@@ -164,24 +164,24 @@ export function createSubmissions(
         if (own && result.ok) settled.set(id, settledResult(own, 'settled'));
       }
       const ids = intake.settle(settled.keys());
-      if (ids.length > 0) hub.emit({ type: 'drop-submissions', ids });
+      if (ids.length > 0) ctx.emit({ type: 'drop-submissions', ids });
       for (const [id, result] of settled) {
         for (const requestId of requests.waitingFor(id)) {
           requests.done(requestId);
-          hub.emit({
+          ctx.emit({
             type: 'client-reply',
             requestId,
-            result: { ok: true, index: hub.state().applied, result, copies: 0 },
+            result: { ok: true, index: ctx.state().applied, result, copies: 0 },
           });
         }
       }
     },
     tick: () => {
-      if (retryAt === undefined || retryAt > hub.now()) return;
-      const gone = intake.expire(hub.wall());
-      if (gone.length > 0) hub.emit({ type: 'drop-submissions', ids: gone });
+      if (retryAt === undefined || retryAt > ctx.now()) return;
+      const gone = intake.expire(ctx.wall());
+      if (gone.length > 0) ctx.emit({ type: 'drop-submissions', ids: gone });
       offer();
-      retryAt = intake.pending.size > 0 ? later(hub, hub.config.submissionRetryMs) : undefined;
+      retryAt = intake.pending.size > 0 ? later(ctx, ctx.config.submissionRetryMs) : undefined;
     },
     nextWake: () => retryAt,
   };

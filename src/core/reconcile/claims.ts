@@ -5,20 +5,20 @@ import type { ReconcileState } from './reconcile-state.ts';
 // The leases that this machine's copies need.
 
 /** Whether a copy needs its lease: because it is wanted, or until it has stopped. */
-function needsLease(room: ReconcileState, c: Replica): boolean {
-  if (c.exclusive === false || room.released.has(c.keyText) || room.inherited.has(c.keyText)) return false;
-  if (c.exclusive === undefined) return mayRun(c) && room.leaseValid(c);
+function needsLease(ctx: ReconcileState, c: Replica): boolean {
+  if (c.exclusive === false || ctx.released.has(c.keyText) || ctx.inherited.has(c.keyText)) return false;
+  if (c.exclusive === undefined) return mayRun(c) && ctx.leaseValid(c);
   return (c.desired !== undefined && c.phase !== 'ended') || mayRun(c);
 }
 
-export function claims(room: ReconcileState): string {
+export function claims(ctx: ReconcileState): string {
   let text = '';
-  for (const c of room.copies.values()) if (needsLease(room, c)) text += `+${c.keyText}`;
+  for (const c of ctx.copies.values()) if (needsLease(ctx, c)) text += `+${c.keyText}`;
   return text;
 }
 
-export function leaseKeys(room: ReconcileState): LeaseKey[] {
+export function leaseKeys(ctx: ReconcileState): LeaseKey[] {
   const keys = new Map<string, LeaseKey>();
-  for (const c of room.copies.values()) if (needsLease(room, c)) keys.set(c.keyText, c.key);
+  for (const c of ctx.copies.values()) if (needsLease(ctx, c)) keys.set(c.keyText, c.key);
   return [...keys.values()];
 }

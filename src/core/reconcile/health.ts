@@ -18,7 +18,7 @@ export const withHealthCheck = (copy: DesiredReplica, healthCheck: HealthCheck |
 
 /** Schedules a retry and returns true when a backup's pause explains the result, which then does not count. */
 export function retryAfterPause(
-  room: ReconcileState,
+  ctx: ReconcileState,
   c: Replica,
   event: Extract<ReconcileEvent, { type: 'health' }>,
 ): boolean {
@@ -26,7 +26,7 @@ export function retryAfterPause(
   if (event.ok || event.pause === undefined || c.phase !== 'running') return false;
   if (event.pause === 'interrupted' && ++c.healthInterruptions > MAX_INTERRUPTED_CHECKS) return false;
   c.healthOut = false;
-  room.timers.set(`h${c.id}`, room.now + RETRY_AFTER_PAUSE_MS);
+  ctx.timers.set(`h${c.id}`, ctx.now + RETRY_AFTER_PAUSE_MS);
   return true;
 }
 

@@ -9,26 +9,26 @@ const ATTEMPTS_PER_MACHINE = 3;
 
 /** Retries a failed start here, or marks the replica as blocked so that the master tries another machine. */
 export function onStartFailed(
-  room: ReconcileState,
+  ctx: ReconcileState,
   c: Replica,
   event: Extract<ReconcileEvent, { type: 'start-failed' }>,
 ): void {
   if (c.phase === 'stopping') {
-    if (c.stopsOut === 0) stopDone(room, c);
+    if (c.stopsOut === 0) stopDone(ctx, c);
     return;
   }
   if (c.phase !== 'starting') return;
   c.error = event.error;
   c.exit = undefined;
   c.startTries++;
-  room.report(c, 'start-failed', event.error);
+  ctx.report(c, 'start-failed', event.error);
   const mayMove = event.machineFault === true && c.spec !== undefined && whyBoundToMachine(c.spec) === undefined;
   if (!event.retryable || (mayMove && c.startTries >= ATTEMPTS_PER_MACHINE)) {
     // The missing start time distinguishes it from a run that failed.
     c.startedAt = null;
-    waitFor(room, c, 'blocked', room.config.blockedRetryMs);
+    waitFor(ctx, c, 'blocked', ctx.config.blockedRetryMs);
   } else {
-    waitFor(room, c, 'backoff', backoffMs(room.config.startRetryMs, room.config.startRetryCapMs, c.startTries - 1));
+    waitFor(ctx, c, 'backoff', backoffMs(ctx.config.startRetryMs, ctx.config.startRetryCapMs, c.startTries - 1));
   }
-  room.touchSlot(c);
+  ctx.touchSlot(c);
 }

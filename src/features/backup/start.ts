@@ -31,7 +31,7 @@ import { enforceAllowList } from '../host-access/enforce.ts';
 import type { SecretService } from '../secrets/service.ts';
 
 export interface BackupService extends FeatureService {
-  readonly room: BackupContext;
+  readonly ctx: BackupContext;
   readonly keeper: BackupScheduler;
   readonly exchange: ChunkExchange;
   readonly drills: AgentDrills;
@@ -69,7 +69,7 @@ export async function createBackupService(
   const direct = createDirectChannel({ transport, chunks: store, clock, method: METHOD_DIRECT, log });
   const exchange = createChunkExchange({ transport, store, trees, clock, direct });
   const chunkUsers: ChunkUser[] = [];
-  const room: BackupContext = {
+  const ctx: BackupContext = {
     chunkUsers,
     peer: driver.peer,
     propose: driver.propose,
@@ -89,28 +89,28 @@ export async function createBackupService(
     log,
   };
   const closing = new AbortController();
-  const coverage = createBackupCoverage(room, transport);
-  const keeper = createBackupScheduler(room, createRestoreReporter(room, coverage, closing.signal));
+  const coverage = createBackupCoverage(ctx, transport);
+  const keeper = createBackupScheduler(ctx, createRestoreReporter(ctx, coverage, closing.signal));
   const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
-  const maintenance = startMaintenance(room, { current, isBackingUp: keeper.isBackingUp });
-  const liveChecks = startLiveChecks(room, keeper, current);
+  const maintenance = startMaintenance(ctx, { current, isBackingUp: keeper.isBackingUp });
+  const liveChecks = startLiveChecks(ctx, keeper, current);
   const drills = openDrills({
     dataDir,
     clusterId,
-    room,
+    ctx,
     current,
     boot: deps.supervisor,
     withAccess: async (replica, work) =>
       secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, deps.settings.allow) }, work),
     bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
   });
-  const remote = createRemoteData({ room, keeper, drills, transport, current });
+  const remote = createRemoteData({ ctx, keeper, drills, transport, current });
   deps.notices.subscribe(({ type }) => {
     if (type === 'copies-changed' || type === 'tasks-changed') keeper.copiesChanged();
   });
   runPrefetches(deps, remote);
   return {
-    room,
+    ctx,
     keeper,
     exchange,
     drills,
@@ -120,7 +120,7 @@ export async function createBackupService(
     routes: (app, api) =>
       backupRoutes(app, {
         ...api,
-        data: { ...remote, room },
+        data: { ...remote, ctx },
         images: images.operations,
         foreign: createForeignStores(scratchDir, settings),
       }),

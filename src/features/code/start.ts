@@ -18,7 +18,7 @@ export function createCodeService(ctx: FeatureContext, backup: BackupService, im
   const { peer } = ctx.driver;
   const closing = new AbortController();
   const { signal } = closing;
-  const files = createRunFiles(ctx, backup.room.store);
+  const files = createRunFiles(ctx, backup.ctx.store);
   const offers = createOffers(ctx, files.isAlive);
   const options = { chunks: backup.chunkOptions, owner: `task-org-code-${peer.self.slice(-12)}` };
   const parts: CodeParts = {

@@ -17,7 +17,7 @@ export interface MountService extends FeatureService {
   readonly dataHooks: DataHooks;
 }
 
-export function createMountService({ driver }: FeatureContext, { room: ctx, keeper }: BackupService): MountService {
+export function createMountService({ driver }: FeatureContext, { ctx, keeper }: BackupService): MountService {
   const writers = groupWriters(ctx);
   return {
     routes: (app) => {

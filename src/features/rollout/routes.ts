@@ -6,7 +6,7 @@ import { CLOSED, Whole } from '../../model/record-schemas.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
 import { errors, TaskParam } from '../../services/api/openapi.ts';
 import { ChangeView } from '../../services/api/schemas.ts';
-import { outlookOf } from '../../services/api/task-data.ts';
+import { clusterViewOf } from '../../services/api/task-data.ts';
 import { findTask, nodeName } from '../../services/api/views.ts';
 import { scaleTask } from './core/commands.ts';
 import { historyOf, specOf } from './core/history.ts';
@@ -105,7 +105,7 @@ export function rolloutRoutes(app: FastifyInstance, ctx: ApiContext): void {
   );
 
   app.get('/cluster/rebalance', { schema: SCHEMAS.rebalance }, () => ({
-    items: planRebalance(outlookOf(peer)).map(
+    items: planRebalance(clusterViewOf(peer)).map(
       ({ task, slot, from, to }): MoveView => ({
         task: task.spec.name,
         slot,

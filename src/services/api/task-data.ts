@@ -1,5 +1,5 @@
 import { copiesHeld, DEFAULT_COPIES, expectedRecoveryMs, runsOn } from '../../core/backup/recovery-estimate.ts';
-import type { Outlook } from '../../core/master/what-if.ts';
+import type { ClusterView } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup } from '../../model/backups.ts';
@@ -21,7 +21,7 @@ export const isThere =
     id === peer.self || peer.members().get(id)?.status === 'alive';
 
 /** What a look ahead at placements needs. */
-export const outlookOf = (peer: Peer): Outlook => ({
+export const clusterViewOf = (peer: Peer): ClusterView => ({
   state: peer.state(),
   facts: peer.facts(),
   isAlive: isThere(peer),

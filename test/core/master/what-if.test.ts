@@ -11,7 +11,11 @@ import { prefetchController } from '../../../src/features/backup/core.ts';
 const [N1, N2, N3] = ['n1', 'n2', 'n3'].map(nodeId) as [NodeId, NodeId, NodeId];
 
 /** One task on n1, with its backup on those that are named; n3 has little room. */
-function outlook(spec: Partial<TaskSpec>, holders: readonly NodeId[] = [], voters: readonly NodeId[] = [N1, N2, N3]) {
+function clusterView(
+  spec: Partial<TaskSpec>,
+  holders: readonly NodeId[] = [],
+  voters: readonly NodeId[] = [N1, N2, N3],
+) {
   const s = story(init, admit('n2'), admit('n3'), submit('db', spec));
   const g = spec.backup === undefined ? 1 : 5;
   expect(s.run(assign('db', 0, g, 'n1')).result.ok).toBe(true);
@@ -36,16 +40,16 @@ const exclusive: Partial<TaskSpec> = {
 };
 
 test('it goes where its data is, or fetches it', () => {
-  expect(outlook(exclusive, [N1, N3]).now(ALL).losses).toMatchObject([{ to: N3, data: 'held', expectedMs: 5000 }]);
-  const fetched = outlook({ ...exclusive, cpus: 2 }, [N1, N3]).now(ALL).losses;
+  expect(clusterView(exclusive, [N1, N3]).now(ALL).losses).toMatchObject([{ to: N3, data: 'held', expectedMs: 5000 }]);
+  const fetched = clusterView({ ...exclusive, cpus: 2 }, [N1, N3]).now(ALL).losses;
   expect(fetched).toMatchObject([{ to: N2, data: 'elsewhere' }]);
-  expect(outlook(exclusive, [N1, N3]).now(ALL, N2).losses).toEqual([]);
+  expect(clusterView(exclusive, [N1, N3]).now(ALL, N2).losses).toEqual([]);
 });
 
 test('it waits where nobody else has its data, and says so', () => {
   for (const alive of [ALL, [N1, N2]]) {
     const holders = alive === ALL ? [N1] : [N1, N3];
-    expect(outlook(exclusive, holders).now(alive).losses).toMatchObject([
+    expect(clusterView(exclusive, holders).now(alive).losses).toMatchObject([
       { to: null, data: 'only-there', reason: 'no other machine in reach holds its data', expectedMs: null },
     ]);
   }
@@ -53,33 +57,33 @@ test('it waits where nobody else has its data, and says so', () => {
 
 test('without backup it runs elsewhere, and what was in its volumes is gone with the machine', () => {
   const { backup: _backup, ...spec } = exclusive;
-  expect(outlook(spec).now(ALL).losses).toMatchObject([{ to: N2, data: 'only-there' }]);
-  expect(outlook({ runtime: 'process' }).now(ALL).losses).toMatchObject([{ data: 'none', expectedMs: 1000 }]);
+  expect(clusterView(spec).now(ALL).losses).toMatchObject([{ to: N2, data: 'only-there' }]);
+  expect(clusterView({ runtime: 'process' }).now(ALL).losses).toMatchObject([{ data: 'none', expectedMs: 1000 }]);
 });
 
 test('machines that will not do are named with their reasons, as placement has them', () => {
-  const [loss] = outlook({ runtime: 'process', cpus: 3 }).now([N1, N3]).losses;
+  const [loss] = clusterView({ runtime: 'process', cpus: 3 }).now([N1, N3]).losses;
   expect(loss).toMatchObject({ to: null, rejections: [{ node: N3, filter: 'cpu' }] });
 });
 
 test('without a majority exclusive tasks wait, and a caretaker revives the others', () => {
-  expect(outlook(exclusive, [N1, N2], [N1]).now(ALL)).toMatchObject({ hasMajority: false, losses: [{ to: null }] });
-  expect(outlook({ runtime: 'process' }, [], [N1]).now(ALL).losses).toMatchObject([{ to: N2, expectedMs: 3000 }]);
-  expect(outlook({ runtime: 'process', onNodeLoss: 'wait' }).now(ALL).losses).toMatchObject([{ to: null }]);
+  expect(clusterView(exclusive, [N1, N2], [N1]).now(ALL)).toMatchObject({ hasMajority: false, losses: [{ to: null }] });
+  expect(clusterView({ runtime: 'process' }, [], [N1]).now(ALL).losses).toMatchObject([{ to: N2, expectedMs: 3000 }]);
+  expect(clusterView({ runtime: 'process', onNodeLoss: 'wait' }).now(ALL).losses).toMatchObject([{ to: null }]);
 });
 
 test('data that nobody runs and nobody else holds is named too', () => {
-  const s = outlook(exclusive, [N1]);
+  const s = clusterView(exclusive, [N1]);
   s.run({ type: 'task.remove', taskId: s.task('db').id });
   expect(s.now(ALL)).toMatchObject({ losses: [], onlyThere: ['db.0'] });
   expect(s.now(ALL, N2).onlyThere).toEqual([]);
 });
 
 test('a drill goes where the task would go on, or where it is told if that will do', () => {
-  const { drill, now } = outlook(exclusive, [N1, N3]);
+  const { drill, now } = clusterView(exclusive, [N1, N3]);
   expect(drill()).toMatchObject({ ok: true, node: now(ALL).losses[0]?.to });
   expect(drill(N2)).toMatchObject({ ok: true, node: N2 });
-  expect(outlook({ ...exclusive, cpus: 2 }, [N1, N3]).drill(N3)).toMatchObject({
+  expect(clusterView({ ...exclusive, cpus: 2 }, [N1, N3]).drill(N3)).toMatchObject({
     ok: false,
     rejections: [{ node: N3, filter: 'cpu' }],
   });
@@ -87,14 +91,14 @@ test('a drill goes where the task would go on, or where it is told if that will 
 });
 
 test('a drill tries what would have to wait, and what runs nowhere, where there is room', () => {
-  expect(outlook(exclusive, [N1, N3], [N1]).drill()).toMatchObject({ ok: true, node: N3 });
-  const s = outlook(exclusive, [N1, N3]);
+  expect(clusterView(exclusive, [N1, N3], [N1]).drill()).toMatchObject({ ok: true, node: N3 });
+  const s = clusterView(exclusive, [N1, N3]);
   s.run({ type: 'task.desire', taskId: s.task('db').id, desired: 'stopped', restart: false });
   expect(s.drill()).toMatchObject({ ok: true });
 });
 
 test("a dead machine's data is prefetched once, until the machine is back", () => {
-  const { state, facts } = outlook(exclusive, [N1, N3]);
+  const { state, facts } = clusterView(exclusive, [N1, N3]);
   const step = prefetchController.create();
   const ctx = { state, facts, isAlive: (id: NodeId) => id !== N1, consensus: { membership: { voters: ALL } } };
   const targets = (status: string) =>

@@ -24,7 +24,7 @@ function fleet() {
       ? { epoch: parents.length + 1, epochId: id, parents, clusterId: 'c', name: 'c' }
       : undefined;
     let leader: NodeId | null = null;
-    const hub = {
+    const ctx = {
       self,
       now: () => monoMs(now),
       wall: () => now,
@@ -40,7 +40,7 @@ function fleet() {
       const epoch = epochs.own();
       if (epoch !== undefined) tell(self, epoch);
     };
-    const epochs = createEpochs(hub, given, { facts: () => book, alive: (other) => books.has(other), restate });
+    const epochs = createEpochs(ctx, given, { facts: () => book, alive: (other) => books.has(other), restate });
     ticks.add(() => epochs.tick());
     const led = (is: boolean): void => {
       leader = is ? nodeId('master') : null;

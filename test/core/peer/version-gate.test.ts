@@ -72,9 +72,9 @@ it.each([
 ])('a peer stops applying at %s', (_, newer) => {
   const state = stateOf(init(), raise);
   const effects: unknown[] = [];
-  const hub = { state: () => state, emit: (effect: unknown) => effects.push(effect) };
+  const ctx = { state: () => state, emit: (effect: unknown) => effects.push(effect) };
   const parts = { proposals: { applied: () => {} }, submissions: { settle: () => {} } };
-  const records = createLogApplier(hub as never, parts as never, {} as never);
+  const records = createLogApplier(ctx as never, parts as never, {} as never);
   const entry = (index: number, command: Uint8Array) =>
     ({ index, payload: { kind: 'command', bytes: command } }) as never;
   records.apply([entry(3, set('before', 1)), entry(4, newer), entry(5, set('after', 1))]);

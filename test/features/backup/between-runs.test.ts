@@ -16,18 +16,18 @@ it('a replica that keeps exiting is backed up while it waits for its restart, on
   cluster.records.assign(cluster.slot, nodeId('source'));
   cluster.machines.add('second');
   mkdirSync(cluster.volume('source'), { recursive: true });
-  const room = await cluster.room(cluster.machines.add('source'));
+  const ctx = await cluster.ctx(cluster.machines.add('source'));
   const everyMs = cluster.records.task.spec.backup?.everyMs ?? 0;
   let now = Date.now();
   /** Runs it once, leaves it in `state`, and returns whether a pass made a backup. */
   const run = async (text: string, state: ReplicaState): Promise<boolean> => {
-    await cluster.layOut(room);
-    expect(await room.local.stamp(SET)).toMatchObject({ settled: false });
+    await cluster.layOut(ctx);
+    expect(await ctx.local.stamp(SET)).toMatchObject({ settled: false });
     writeFileSync(join(cluster.volume('source'), 'n'), text);
     const before = cluster.newest?.root;
-    const copies = () => room.peer.copies().map((copy) => ({ ...copy, state, restarts: 1 }));
-    const clock = { ...room.clock, wall: () => wallMs(now) };
-    await backUpBetweenRuns({ ...room, clock, peer: { ...room.peer, copies } }, never);
+    const copies = () => ctx.peer.copies().map((copy) => ({ ...copy, state, restarts: 1 }));
+    const clock = { ...ctx.clock, wall: () => wallMs(now) };
+    await backUpBetweenRuns({ ...ctx, clock, peer: { ...ctx.peer, copies } }, never);
     return cluster.newest?.root !== before;
   };
   expect(await run('1', 'starting')).toBe(false);

@@ -22,7 +22,7 @@ function damage(path: string): void {
 
 it('a copy starts at once where its data rotted on this disk: what is damaged comes from another holder', async () => {
   const names = ['n1', 'n2', 'n3'];
-  const [first, second, third] = (await Promise.all(names.map((name) => cluster.room(machines.add(name))))) as [
+  const [first, second, third] = (await Promise.all(names.map((name) => cluster.ctx(machines.add(name))))) as [
     BackupContext,
     BackupContext,
     BackupContext,
@@ -40,11 +40,11 @@ it('a copy starts at once where its data rotted on this disk: what is damaged co
     chunkFilesOf({ dir: join(machines.dir, name) })
       .map(({ path }) => path)
       .sort((a, b) => statSync(b).size - statSync(a).size);
-  const startsOn = async (name: string, room: BackupContext): Promise<void> => {
+  const startsOn = async (name: string, ctx: BackupContext): Promise<void> => {
     records.close(cluster.slot);
     records.assign(cluster.slot, nodeId(name));
     const told: string[] = [];
-    await cluster.layOut(room, (words) => told.push(words));
+    await cluster.layOut(ctx, (words) => told.push(words));
     expect(told).toContain('checking its data, of which a part is damaged here');
     expect(describeTree(cluster.volume(name))).toEqual(written);
   };

@@ -33,7 +33,7 @@ async function drill(script: string, more: Partial<TaskSpec> = {}, holders = ['n
   s.run(commit('db', 0, taken(1, 4, 1, { holders: holders.map(nodeId) })));
   const said: Command[] = [];
   const self = nodeId('n2');
-  const room = {
+  const ctx = {
     peer: { self, state: () => s.state, members: () => new Map([[nodeId('n1'), { status: 'alive' }]]) },
     propose: async (order: Command) => {
       said.push(order);
@@ -65,7 +65,7 @@ async function drill(script: string, more: Partial<TaskSpec> = {}, holders = ['n
   const sandboxes = createSandboxes({ dir: join(dir, 'sandbox'), open, boot, clock, log: SILENT_LOG });
   const tools = { sandboxes, checkHealth: checkInside, bringImage: async () => {} };
   const set = s.state.dataSets.get(dataSetOf('db', 0)) as DataSetRecord;
-  const drilled = await runDrill(room, tools, set, new AbortController().signal);
+  const drilled = await runDrill(ctx, tools, set, new AbortController().signal);
   expect(said).toMatchObject([{ type: 'backup.drill', set: 'db.0', drilled }]);
   expect(readdirSync(join(dir, 'sandbox'))).toEqual([]);
   return drilled;

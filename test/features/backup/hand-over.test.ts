@@ -26,8 +26,8 @@ const write = (text: string): void => writeFileSync(join(cluster.volume('source'
 beforeEach(async () => {
   cluster = new DataCluster(['source', 'target'], 1);
   cluster.records.assign(cluster.slot, SOURCE);
-  target = await cluster.room(cluster.machines.add('target'));
-  running = await cluster.room(cluster.machines.add('source'));
+  target = await cluster.ctx(cluster.machines.add('target'));
+  running = await cluster.ctx(cluster.machines.add('source'));
   idle = { ...running, peer: { ...running.peer, copies: () => [] } };
   const { id: taskId, specVersion } = cluster.records.task;
   copyId = formatReplicaId({ ...cluster.slot, taskId, specVersion });
@@ -43,8 +43,8 @@ function move(): void {
   cluster.records.close(cluster.slot);
 }
 
-async function stop(room: BackupContext, inOrder: boolean): Promise<void> {
-  const keeper = cluster.keeper(room);
+async function stop(ctx: BackupContext, inOrder: boolean): Promise<void> {
+  const keeper = cluster.keeper(ctx);
   await keeper.beforeStop(copyId);
   await keeper.afterStop(copyId, inOrder);
 }
@@ -92,9 +92,9 @@ it('a hand-over that failed is tried again, but not while a copy may run there',
 it('without a runtime, an exclusive slot is handed over once its lease has run out', async () => {
   move();
   const facts = () => new Map([[SOURCE, { ...factsOf(SOURCE, 100), runtimes: [] }]]);
-  const after = (ms: number, room: BackupContext): Promise<void> => {
-    const clock = { ...room.clock, mono: () => monoMs(room.clock.mono() + ms) };
-    return handOverOwed({ ...room, clock, peer: { ...room.peer, facts } }, never);
+  const after = (ms: number, ctx: BackupContext): Promise<void> => {
+    const clock = { ...ctx.clock, mono: () => monoMs(ctx.clock.mono() + ms) };
+    return handOverOwed({ ...ctx, clock, peer: { ...ctx.peer, facts } }, never);
   };
   await after(0, idle);
   await after(60_000, running);

@@ -17,7 +17,7 @@ afterAll(() => machines.end());
 
 it('two backups at once are one after the other; then holders are lost one by one, and the last one has it all', async () => {
   const rooms = new Map(
-    await Promise.all(NAMES.map(async (name) => [name, await cluster.room(machines.add(name))] as const)),
+    await Promise.all(NAMES.map(async (name) => [name, await cluster.ctx(machines.add(name))] as const)),
   );
   const volume = cluster.volume('n1');
   const write = (round: number): void => writeFileSync(join(volume, 'file'), bytesOf(200_000, round));
@@ -35,7 +35,7 @@ it('two backups at once are one after the other; then holders are lost one by on
     const [lost] = cluster.newest?.holders.filter((id) => !machines.down.has(id)) ?? [];
     machines.down.add(lost as NonNullable<typeof lost>);
     if (lost === 'n1') records.close(cluster.slot);
-    for (const room of rooms.values()) if (!machines.down.has(room.peer.self)) await repairBackups(room, never);
+    for (const ctx of rooms.values()) if (!machines.down.has(ctx.peer.self)) await repairBackups(ctx, never);
     const living = cluster.newest?.holders.filter((id) => !machines.down.has(id)) ?? [];
     expect(living).toHaveLength(Math.min(left, COPIES));
   }

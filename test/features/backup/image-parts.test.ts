@@ -24,7 +24,7 @@ afterEach(() => cluster.machines.end());
 
 /** A machine with its image volume in `dir`, and the path of a file in that volume. */
 async function machine(name: string, { version = 8, imageHasVolume = true, dir = 'image' } = {}) {
-  const plain = await cluster.room(cluster.machines.add(name));
+  const plain = await cluster.ctx(cluster.machines.add(name));
   const path = join(cluster.machines.dir, name, dir);
   mkdirSync(path, { recursive: true });
   const runtime: Runtime = {
@@ -37,14 +37,14 @@ async function machine(name: string, { version = 8, imageHasVolume = true, dir =
     const tasks = new Map([[task.id, version < 8 ? task : { ...task, imageVolumes: [VOLUME] }]]);
     return { ...latest, tasks, cluster: { ...latest.cluster, version } };
   };
-  const room = { ...plain, runtime: () => runtime, peer: { ...plain.peer, state } } as BackupContext;
-  return { room, file: join(path, 'rows') };
+  const ctx = { ...plain, runtime: () => runtime, peer: { ...plain.peer, state } } as BackupContext;
+  return { ctx, file: join(path, 'rows') };
 }
 
 async function backUp(rows: string, version = 8): Promise<readonly string[]> {
-  const { room, file } = await machine('source', { version });
+  const { ctx, file } = await machine('source', { version });
   writeFileSync(file, rows);
-  return await room.trees.parts((await cluster.keeper(room).backUpNow(SET)).root, never);
+  return await ctx.trees.parts((await cluster.keeper(ctx).backUpNow(SET)).root, never);
 }
 
 function assignTo(name: string): void {
@@ -61,28 +61,28 @@ it('restores an image volume on a machine that has neither the backup nor an ima
   await backUp('rows');
   const name = cluster.newest?.holders.includes(nodeId('target')) ? 'second' : 'target';
   assignTo(name);
-  const { room, file } = await machine(name, { imageHasVolume: false });
-  await cluster.layOut(room);
+  const { ctx, file } = await machine(name, { imageHasVolume: false });
+  await cluster.layOut(ctx);
   expect(readFileSync(file, 'utf8')).toBe('rows');
 });
 
 it("restores into a new task's volume although the machine has the data in the old one", async () => {
   await backUp('rows');
   assignTo('source');
-  const { room, file } = await machine('source', { dir: 'new-task' });
-  await cluster.layOut(room);
+  const { ctx, file } = await machine('source', { dir: 'new-task' });
+  await cluster.layOut(ctx);
   expect(readFileSync(file, 'utf8')).toBe('rows');
 });
 
 it('sets aside an image volume that is in no backup instead of overwriting it', async () => {
   await backUp('old', 7);
-  await prefetchData((await machine('target', { version: 7 })).room, SET, never);
-  const { room, file } = await machine('target');
+  await prefetchData((await machine('target', { version: 7 })).ctx, SET, never);
+  const { ctx, file } = await machine('target');
   writeFileSync(file, 'only here');
   await backUp('new');
   assignTo('target');
-  await cluster.layOut(room);
+  await cluster.layOut(ctx);
   expect(readFileSync(file, 'utf8')).toBe('new');
-  const kept = (await room.local.aside()).flatMap(({ parts }) => parts);
+  const kept = (await ctx.local.aside()).flatMap(({ parts }) => parts);
   expect(kept.map(({ path }) => readFileSync(join(path, 'rows'), 'utf8'))).toEqual(['only here']);
 });

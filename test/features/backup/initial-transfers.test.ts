@@ -15,29 +15,29 @@ afterAll(() => cluster.machines.end());
 it('backups go on while a machine that takes the place of a lost one is brought all of the data, and it is brought once', async () => {
   const { machines, records } = cluster;
   const real = new Map(
-    await Promise.all(NAMES.map(async (name) => [nodeId(name), await cluster.room(machines.add(name))] as const)),
+    await Promise.all(NAMES.map(async (name) => [nodeId(name), await cluster.ctx(machines.add(name))] as const)),
   );
-  const room = real.get(nodeId('n1')) as BackupContext;
+  const ctx = real.get(nodeId('n1')) as BackupContext;
   const isWhole = Promise.withResolvers<void>();
   const pushes: NodeId[] = [];
   let newcomer: NodeId | undefined;
   let isWaitedFor = false;
   const slow: BackupContext = {
-    ...room,
+    ...ctx,
     exchange: {
-      ...room.exchange,
+      ...ctx.exchange,
       push: async (root, to, signal) => {
         pushes.push(to);
         if (to === newcomer) {
           isWaitedFor = true;
           await isWhole.promise;
         }
-        return await room.exchange.push(root, to, signal);
+        return await ctx.exchange.push(root, to, signal);
       },
     },
     // Whoever waits for the newcomer loses patience at once.
     clock: {
-      ...room.clock,
+      ...ctx.clock,
       at: (_, callback) => {
         if (isWaitedFor) setImmediate(callback, 0);
         isWaitedFor = false;

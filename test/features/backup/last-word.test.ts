@@ -17,7 +17,7 @@ it.each(['known', 'found a moment ago'])('a copy that was %s is backed up once m
   cluster.machines.add('second');
   mkdirSync(cluster.volume('source'), { recursive: true });
   writeFileSync(join(cluster.volume('source'), 'n'), which);
-  const room = await cluster.room(cluster.machines.add('source'));
+  const ctx = await cluster.ctx(cluster.machines.add('source'));
   const { task } = records;
   const copyId = formatReplicaId({ ...cluster.slot, taskId: task.id, specVersion: task.specVersion });
   let updated = false;
@@ -25,7 +25,7 @@ it.each(['known', 'found a moment ago'])('a copy that was %s is backed up once m
     ...records.latest,
     tasks: new Map([[task.id, { ...records.task, specVersion: task.specVersion + (updated ? 1 : 0) }]]),
   });
-  const keeper = createBackupScheduler({ ...room, peer: { ...room.peer, state } });
+  const keeper = createBackupScheduler({ ...ctx, peer: { ...ctx.peer, state } });
   if (which === 'known') {
     keeper.copiesChanged();
     // It stops because its task was changed.

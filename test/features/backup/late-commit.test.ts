@@ -14,7 +14,7 @@ it('a backup is the newest although an earlier one, whose proposal timed out, is
   cluster.records.assign(cluster.slot, nodeId('source'));
   cluster.machines.add('second');
   mkdirSync(cluster.volume('source'), { recursive: true });
-  const direct = await cluster.room(cluster.machines.add('source'));
+  const direct = await cluster.ctx(cluster.machines.add('source'));
   let delayed: Command | undefined;
   const propose: typeof direct.propose = async (command) => {
     if (delayed === undefined) {

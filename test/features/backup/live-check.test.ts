@@ -22,20 +22,20 @@ async function setUp(version = 9) {
   const { machines, records } = cluster;
   onTestFinished(() => machines.end());
   records.commit({ type: 'setting.set', key: VERSION_SETTING, value: String(version) });
-  const room = await cluster.room(machines.add('n1'));
+  const ctx = await cluster.ctx(machines.add('n1'));
   const volume = cluster.volume('n1');
   mkdirSync(volume);
   writeFileSync(join(volume, 'file'), 'good');
   records.assign(cluster.slot, nodeId('n1'));
-  const scheduler = cluster.keeper(room);
+  const scheduler = cluster.keeper(ctx);
   await untilTimesAreOld();
   const first = await scheduler.backUpNow(SET);
   const set = () => records.latest.dataSets.get(SET) as DataSetRecord;
   const cacheDir = join(machines.dir, 'n1/trees/known');
   const cachePath = join(cacheDir, readdirSync(cacheDir)[0] as string);
   return {
-    ...{ cluster, room, volume, scheduler, first, set },
-    check: () => checkLive(room, scheduler, SET, never),
+    ...{ cluster, ctx, volume, scheduler, first, set },
+    check: () => checkLive(ctx, scheduler, SET, never),
     alerts: () => backupAlerts(set()).map(({ type }) => type),
     editCache: (edit: (cache: { stats: Float64Array }) => object) =>
       writeRemembered(cachePath, edit(readRemembered(cachePath) as { stats: Float64Array })),
@@ -47,7 +47,7 @@ async function setUp(version = 9) {
     },
     async fileIn(root: ChunkId): Promise<string> {
       const path = mkdtempSync(join(machines.dir, 'restored-'));
-      await room.trees.restore(root, [{ name: 'volume/data', path }], never);
+      await ctx.trees.restore(root, [{ name: 'volume/data', path }], never);
       return readFileSync(join(path, 'file'), 'utf8');
     },
   };
@@ -96,7 +96,7 @@ it('the only good copy of a damaged live file outlasts retention, until it is re
   ]);
   await bed.check();
   expect(bed.alerts()).toEqual(['backup.mismatch']);
-  await bed.room.propose(releaseHolds.create({ by: nodeId('n1'), at: bed.room.clock.wall() }, { set: SET }));
+  await bed.ctx.propose(releaseHolds.create({ by: nodeId('n1'), at: bed.ctx.clock.wall() }, { set: SET }));
   await bed.rotate();
   expect([bed.set().backups.length, bed.alerts()]).toEqual([2, []]);
 });
@@ -113,12 +113,12 @@ it('in a cluster of version 8 nothing new is recorded, and a damaged file is not
 
 it('a stopped replica whose last backup an earlier release left empty is backed up again', async () => {
   const bed = await setUp(8);
-  const { cluster, room } = bed;
+  const { cluster, ctx } = bed;
   await backUpNothing(bed);
   cluster.records.release(cluster.slot);
-  const stamp = await room.local.stamp(SET);
-  if (stamp !== undefined) await room.local.write({ ...stamp, settled: true });
-  await completeStoppedBackup({ ...room, peer: { ...room.peer, copies: () => [] } }, SET, never);
+  const stamp = await ctx.local.stamp(SET);
+  if (stamp !== undefined) await ctx.local.write({ ...stamp, settled: true });
+  await completeStoppedBackup({ ...ctx, peer: { ...ctx.peer, copies: () => [] } }, SET, never);
   expect(await bed.fileIn(cluster.newest?.root as ChunkId)).toBe('good');
 });
 

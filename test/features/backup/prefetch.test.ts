@@ -26,60 +26,60 @@ afterEach(() => cluster.machines.end());
 
 /** No copy of the slot is on that machine. */
 async function bystander(name: string): Promise<BackupContext> {
-  const room = await cluster.room(cluster.machines.add(name));
-  return { ...room, peer: { ...room.peer, copies: () => [] } };
+  const ctx = await cluster.ctx(cluster.machines.add(name));
+  return { ...ctx, peer: { ...ctx.peer, copies: () => [] } };
 }
 async function backUp(text: string, on = 'source'): Promise<void> {
   writeFileSync(join(cluster.volume(on), 'n'), text);
-  await cluster.keeper(await cluster.room(cluster.machines.add(on))).backUpNow(SET);
+  await cluster.keeper(await cluster.ctx(cluster.machines.add(on))).backUpNow(SET);
 }
 /** Its copy has gone on to the second machine, and what is recorded since has taken the place of the source's own backups. */
 async function moveAway(): Promise<BackupContext> {
   await backUp('one');
-  const room = await bystander('source');
+  const ctx = await bystander('source');
   cluster.records.release(cluster.slot);
   cluster.records.assign(cluster.slot, nodeId('second'));
-  await reconcileOrphanedData(room, never);
-  await cluster.layOut(await cluster.room(cluster.machines.add('second')));
+  await reconcileOrphanedData(ctx, never);
+  await cluster.layOut(await cluster.ctx(cluster.machines.add('second')));
   for (const text of ['two', 'three', 'four']) await backUp(text, 'second');
-  const left = (await room.local.stamp(SET))?.root as ChunkId;
+  const left = (await ctx.local.stamp(SET))?.root as ChunkId;
   expect(backupOf(cluster.records.latest.dataSets.get(SET), left)).toBeUndefined();
-  return room;
+  return ctx;
 }
 
 it('stays for as long as it is the newest backup, and then makes room', async () => {
   await backUp('one');
-  const room = await bystander('target');
-  await prefetchData(room, SET, never);
-  await reconcileOrphanedData(room, never);
+  const ctx = await bystander('target');
+  await prefetchData(ctx, SET, never);
+  await reconcileOrphanedData(ctx, never);
   expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
   await backUp('two');
-  await reconcileOrphanedData(room, never);
-  expect(await room.local.stamp(SET)).toBeUndefined();
+  await reconcileOrphanedData(ctx, never);
+  expect(await ctx.local.stamp(SET)).toBeUndefined();
 });
 
 it('makes room when its task is gone, though the data is kept', async () => {
   await backUp('one');
-  const room = await bystander('target');
-  await prefetchData(room, SET, never);
+  const ctx = await bystander('target');
+  await prefetchData(ctx, SET, never);
   cluster.records.commit({ type: 'task.remove', taskId: cluster.records.task.id });
-  await reconcileOrphanedData(room, never);
+  await reconcileOrphanedData(ctx, never);
   expect(cluster.newest).toBeDefined();
-  expect(await room.local.stamp(SET)).toBeUndefined();
+  expect(await ctx.local.stamp(SET)).toBeUndefined();
 });
 
 it('stays where it is a standby, and follows the newest backup', async () => {
   await backUp('one');
-  const room = { ...(await bystander('second')), standbyBytes: 1000 };
+  const ctx = { ...(await bystander('second')), standbyBytes: 1000 };
   let now = 0;
-  const clock = { ...room.clock, mono: () => now as MonoMs };
-  const follow = createStandbys({ ...room, clock }, never);
+  const clock = { ...ctx.clock, mono: () => now as MonoMs };
+  const follow = createStandbys({ ...ctx, clock }, never);
   const isAsSource = (): void =>
     expect(describeTree(cluster.volume('second'))).toEqual(describeTree(cluster.volume('source')));
   await follow();
   isAsSource();
   await backUp('two');
-  await reconcileOrphanedData(room, never);
+  await reconcileOrphanedData(ctx, never);
   await follow();
   expect(readFileSync(join(cluster.volume('second'), 'n'), 'utf8')).toBe('one');
   now += 30_000;
@@ -92,58 +92,58 @@ it.each([
   ['is not to use so much room for it', 'second', 2],
 ])('is no standby where the machine %s', async (_why, name, standbyBytes) => {
   await backUp('one');
-  const room = { ...(await bystander(name)), standbyBytes };
-  await createStandbys(room, never)();
-  expect(await room.local.stamp(SET)).toBeUndefined();
+  const ctx = { ...(await bystander(name)), standbyBytes };
+  await createStandbys(ctx, never)();
+  expect(await ctx.local.stamp(SET)).toBeUndefined();
 });
 
 /** An outlived copy has written there what is nowhere else. */
-async function leaveThere(room: BackupContext): Promise<void> {
+async function leaveThere(ctx: BackupContext): Promise<void> {
   const volume = cluster.volume('target');
   mkdirSync(volume, { recursive: true });
   writeFileSync(join(volume, 'n'), 'nowhere else');
   const { generation } = cluster.slot;
   const old = { ...generation, g: generation.g - 1 };
   const stamp = { set: SET, taskId: cluster.records.task.id, parts: cluster.parts('target'), generation: old };
-  await room.local.write({ ...stamp, epochId: 'e1', root: null, parent: null, settled: false });
+  await ctx.local.write({ ...stamp, epochId: 'e1', root: null, parent: null, settled: false });
 }
 
 it('takes the place of what an outlived copy left there, which is kept', async () => {
   await backUp('one');
-  const room = await bystander('target');
-  await leaveThere(room);
-  await prefetchData(room, SET, never);
+  const ctx = await bystander('target');
+  await leaveThere(ctx);
+  await prefetchData(ctx, SET, never);
   expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
-  expect(await room.local.aside()).toHaveLength(1);
+  expect(await ctx.local.aside()).toHaveLength(1);
 });
 
 it('does not wait for the answer of a master that died while it recorded a backup of what was left there', async () => {
   await backUp('one');
-  const room = await bystander('target');
-  await leaveThere(room);
+  const ctx = await bystander('target');
+  await leaveThere(ctx);
   const asked = Promise.withResolvers<void>();
   const propose = (): Promise<never> => {
     asked.resolve();
     return new Promise(() => {});
   };
-  const tending = reconcileOrphanedData({ ...room, propose }, never);
+  const tending = reconcileOrphanedData({ ...ctx, propose }, never);
   await asked.promise;
-  await prefetchData(room, SET, never, 'soon');
+  await prefetchData(ctx, SET, never, 'soon');
   await tending;
   expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
-  expect(await room.local.aside()).toHaveLength(1);
+  expect(await ctx.local.aside()).toHaveLength(1);
 });
 
 it('takes the place of what was recorded there once, which is worth nothing any more', async () => {
-  const room = await moveAway();
-  await prefetchData(room, SET, never);
-  expect(await room.local.aside()).toEqual([]);
+  const ctx = await moveAway();
+  await prefetchData(ctx, SET, never);
+  expect(await ctx.local.aside()).toEqual([]);
 });
 
 it('makes room once what was recorded there has given way to newer backups', async () => {
-  const room = await moveAway();
-  await reconcileOrphanedData(room, never);
-  expect(await room.local.stamp(SET)).toBeUndefined();
+  const ctx = await moveAway();
+  await reconcileOrphanedData(ctx, never);
+  expect(await ctx.local.stamp(SET)).toBeUndefined();
 });
 
 it('is waited for by the start that needs it; other work gives way', async () => {
@@ -173,13 +173,13 @@ it('is waited for by the start that needs it; other work gives way', async () =>
 
 it('does not wait for what else is done to the data, where somebody waits for it; and a start does not wait for it', async () => {
   await backUp('one');
-  const room = await bystander('target');
-  const { locks } = room;
+  const ctx = await bystander('target');
+  const { locks } = ctx;
   // The last writes of an older copy, on their way to a machine that has died.
   const stuck = (signal: AbortSignal): Promise<void> =>
     new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)));
   const before = locks.run(SET, never, stuck).catch(() => 'called off');
-  await prefetchData(room, SET, never, 'soon');
+  await prefetchData(ctx, SET, never, 'soon');
   expect(await before).toBe('called off');
   expect(describeTree(cluster.volume('target'))).toEqual(describeTree(cluster.volume('source')));
   const ahead = locks.soon(SET, never, stuck).catch(() => 'called off');

@@ -19,7 +19,7 @@ beforeEach(async () => {
   writeFileSync(join(cluster.volume('source'), 'n'), 'one');
   before = describeTree(cluster.volume('source'));
   cluster.machines.add('second');
-  await cluster.keeper(await cluster.room(cluster.machines.add('source'))).backUpNow(SET);
+  await cluster.keeper(await cluster.ctx(cluster.machines.add('source'))).backUpNow(SET);
   cluster.records.release(cluster.slot);
 });
 afterEach(() => cluster.machines.end());
@@ -27,7 +27,7 @@ afterEach(() => cluster.machines.end());
 /** The slot starts on the machine that ran it last. */
 async function startAgain(): Promise<void> {
   cluster.records.assign(cluster.slot, nodeId('source'));
-  await cluster.layOut(await cluster.room(cluster.machines.add('source')));
+  await cluster.layOut(await cluster.ctx(cluster.machines.add('source')));
 }
 
 it('comes back from its backup', async () => {
@@ -44,9 +44,9 @@ it('stays as it is where the task itself had emptied it', async () => {
 });
 
 it('is forgotten where nobody starts again', async () => {
-  const room = await cluster.room(cluster.machines.add('source'));
-  const away = { ...room, peer: { ...room.peer, copies: () => [] } };
+  const ctx = await cluster.ctx(cluster.machines.add('source'));
+  const away = { ...ctx, peer: { ...ctx.peer, copies: () => [] } };
   rmSync(cluster.volume('source'), { recursive: true });
   await reconcileOrphanedData(away, never);
-  expect(await room.local.stamps()).toEqual([]);
+  expect(await ctx.local.stamps()).toEqual([]);
 });

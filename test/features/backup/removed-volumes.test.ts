@@ -31,7 +31,7 @@ async function start(machine: string, names: readonly string[], version = 8) {
   const { records } = cluster;
   if (cluster.slot.state.kind === 'assigned') records.release(cluster.slot);
   records.assign(cluster.slot, nodeId(machine));
-  const plain = await cluster.room(cluster.machines.add(machine));
+  const plain = await cluster.ctx(cluster.machines.add(machine));
   const runtime: Runtime = {
     ...(plain.runtime('docker') as Runtime),
     dataParts: async (copy) =>
@@ -48,12 +48,12 @@ async function start(machine: string, names: readonly string[], version = 8) {
     tasks: new Map([[taskId, { ...records.task, spec }]]),
     cluster: { ...records.latest.cluster, version },
   });
-  const room = { ...plain, runtime: () => runtime, peer: { ...plain.peer, state } } as BackupContext;
+  const ctx = { ...plain, runtime: () => runtime, peer: { ...plain.peer, state } } as BackupContext;
   const { slot, generation, state: held } = cluster.slot;
   const base = held.kind === 'assigned' && held.base !== undefined ? { base: held.base } : {};
-  await restoreData(room, { taskId, slot, generation, specVersion: 1, spec, exclusive: true, ...base }, runtime, never);
-  const keeper = cluster.keeper(room);
-  return { room, keeper, backUp: async () => room.trees.parts((await keeper.backUpNow(SET)).root, never) };
+  await restoreData(ctx, { taskId, slot, generation, specVersion: 1, spec, exclusive: true, ...base }, runtime, never);
+  const keeper = cluster.keeper(ctx);
+  return { ctx, keeper, backUp: async () => ctx.trees.parts((await keeper.backUpNow(SET)).root, never) };
 }
 
 async function backUpBoth(): Promise<void> {
@@ -66,10 +66,10 @@ it('fails over with a backup that holds a removed volume, and overwrites no loca
   await backUpBoth();
   const target = withoutBackup();
   writeFileSync(fileOf(target, 'old'), 'only here');
-  const { room, backUp } = await start(target, ['data']);
+  const { ctx, backUp } = await start(target, ['data']);
   for (const name of ['data', 'old']) expect(readFileSync(fileOf(target, name), 'utf8')).toBe(name);
   expect(await backUp()).toEqual(['volume/data', 'volume/old']);
-  const kept = (await room.local.aside()).flatMap(({ parts }) => parts);
+  const kept = (await ctx.local.aside()).flatMap(({ parts }) => parts);
   expect(kept.map(({ path }) => readFileSync(join(path, 'rows'), 'utf8'))).toEqual(['only here']);
 });
 
@@ -80,18 +80,18 @@ it('leaves a removed volume out of backups that older peers have to restore', as
 
 it('continues its backups when the removed volume is deleted by hand', async () => {
   await backUpBoth();
-  const { room, backUp } = await start('a', ['data']);
+  const { ctx, backUp } = await start('a', ['data']);
   writeFileSync(fileOf('a', 'data'), 'newer');
   await backUp();
   rmSync(dirOf('a', 'old'), { recursive: true });
   await backUp();
-  expect(cluster.newest && (await room.trees.parts(cluster.newest.root, never))).toEqual(['volume/data']);
+  expect(cluster.newest && (await ctx.trees.parts(cluster.newest.root, never))).toEqual(['volume/data']);
 });
 
 it('does not let another service start a removed volume empty', async () => {
   await backUpBoth();
-  const { room } = await start('a', ['data']);
-  const arrange = (task: string) => arrangeVolumes(room, 'shop', [{ task, volume: 'old', backedUp: true }], never);
+  const { ctx } = await start('a', ['data']);
+  const arrange = (task: string) => arrangeVolumes(ctx, 'shop', [{ task, volume: 'old', backedUp: true }], never);
   await expect(arrange('shop-web')).rejects.toThrow('has to move from db to shop-web');
   await expect(arrange('db')).resolves.toBeDefined();
 });

@@ -48,7 +48,7 @@ beforeEach(async () => {
   cluster.records.assign(cluster.slot, nodeId('source'));
   mkdirSync(cluster.volume('source'), { recursive: true });
   cluster.machines.add('second');
-  ctx = await cluster.room(cluster.machines.add('source'));
+  ctx = await cluster.ctx(cluster.machines.add('source'));
   await writeAndBackUp('first');
   await cluster.keeper(ctx).backUpNow(SET);
   writeFileSync(file(), 'at the snapshot');

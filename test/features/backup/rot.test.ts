@@ -41,8 +41,8 @@ beforeEach(async () => {
   cluster = new DataCluster(['a', 'b', 'c'], 2);
   now = 0;
   const open = async (name: Name): Promise<BackupContext> => {
-    const room = await cluster.room(cluster.machines.add(name));
-    return { ...room, standbyBytes: 100 * MIB, clock: { ...room.clock, mono: () => now as MonoMs } };
+    const ctx = await cluster.ctx(cluster.machines.add(name));
+    return { ...ctx, standbyBytes: 100 * MIB, clock: { ...ctx.clock, mono: () => now as MonoMs } };
   };
   rooms = { a: await open('a'), b: await open('b'), c: await open('c') };
   fs.mkdirSync(cluster.volume('a'), { recursive: true });

@@ -42,16 +42,16 @@ beforeEach(() => {
 afterEach(() => cluster.machines.end());
 
 /** An agent's life on the disk of its machine; `work` is all that it does. Resolves with whether the fault came before it was done. */
-async function live(name: string, calls: number, fault: Fault, work: (room: BackupContext) => Promise<unknown>) {
+async function live(name: string, calls: number, fault: Fault, work: (ctx: BackupContext) => Promise<unknown>) {
   const { machines } = cluster;
-  const { wasHit, error } = await liveFor(calls, fault, async () => work(await cluster.room(machines.add(name))));
+  const { wasHit, error } = await liveFor(calls, fault, async () => work(await cluster.ctx(machines.add(name))));
   await machines.close(name);
   // Said as it is, whoever met it.
   if (fault === 'disk full' && error !== undefined) expect(toTaskOrgError(error)).toMatchObject({ code: 'disk_full' });
   return wasHit;
 }
 const always = Number.POSITIVE_INFINITY;
-const backUp = (room: BackupContext): Promise<unknown> => cluster.keeper(room).backUpNow(SET);
+const backUp = (ctx: BackupContext): Promise<unknown> => cluster.keeper(ctx).backUpNow(SET);
 
 /** What a holder has of a backup, laid out on a machine that had nothing. */
 async function heldBy(holder: string, root: ChunkId): Promise<readonly string[]> {
@@ -126,11 +126,11 @@ it.each<Fault>(['killed', 'disk full'])(
       writeFileSync(join(volume, 'stale'), 'nowhere else');
       await live('target', always, 'killed', ({ local }) => local.write(old));
 
-      wasHit = await live('target', calls, fault, (room) => cluster.layOut(room));
+      wasHit = await live('target', calls, fault, (ctx) => cluster.layOut(ctx));
       let kept: string[] = [];
-      await live('target', always, 'killed', async (room) => {
-        if (wasHit) await cluster.layOut(room);
-        const aside = (await room.local.aside()).flatMap(({ parts }) => parts);
+      await live('target', always, 'killed', async (ctx) => {
+        if (wasHit) await cluster.layOut(ctx);
+        const aside = (await ctx.local.aside()).flatMap(({ parts }) => parts);
         kept = aside.map(({ path }) => readFileSync(join(path, 'stale'), 'utf8'));
       });
       expect(describeTree(volume)).toEqual(saved);
@@ -151,19 +151,19 @@ it.each<Fault>(['killed', 'disk full'])(
       await live('source', always, 'killed', backUp);
       // By turns the fault comes while it is laid out ahead, and while the rest is.
       const isAhead = round % 2 === 0;
-      const hitAhead = await live('target', isAhead ? calls : always, fault, (room) => prefetchData(room, SET, never));
+      const hitAhead = await live('target', isAhead ? calls : always, fault, (ctx) => prefetchData(ctx, SET, never));
       write(source, round++);
       await live('source', always, 'killed', backUp);
       const saved = describeTree(source);
       records.close(cluster.slot);
       records.assign(cluster.slot, nodeId('target'));
-      const hitLater = await live('target', isAhead ? always : calls, fault, (room) => cluster.layOut(room));
+      const hitLater = await live('target', isAhead ? always : calls, fault, (ctx) => cluster.layOut(ctx));
       wasHit = hitAhead || hitLater;
-      await live('target', always, 'killed', async (room) => {
-        if (hitLater) await cluster.layOut(room);
+      await live('target', always, 'killed', async (ctx) => {
+        if (hitLater) await cluster.layOut(ctx);
         expect(describeTree(target)).toEqual(saved);
-        await reconcileOrphanedData(room, never);
-        expect(await room.local.aside()).toEqual([]);
+        await reconcileOrphanedData(ctx, never);
+        expect(await ctx.local.aside()).toEqual([]);
       });
       expect(records.latest.dataSets.get(SET)?.branches).toEqual([]);
       records.close(cluster.slot);

@@ -14,17 +14,17 @@ afterAll(() => cluster.machines.end());
 
 it('whoever asks for a trial that is under way waits for that one', async () => {
   const { machines, records } = cluster;
-  const room = await cluster.room(machines.add('n1'));
+  const ctx = await cluster.ctx(machines.add('n1'));
   mkdirSync(cluster.volume('n1'));
   writeFileSync(join(cluster.volume('n1'), 'file'), 'text');
   records.assign(cluster.slot, nodeId('n1'));
-  await cluster.keeper(room).backUpNow(SET);
-  const restore = vi.spyOn(room.trees, 'restore');
+  await cluster.keeper(ctx).backUpNow(SET);
+  const restore = vi.spyOn(ctx.trees, 'restore');
   const set = records.latest.dataSets.get(SET) as DataSetRecord;
-  const [first, second] = await Promise.all([tryRestore(room, set, never), tryRestore(room, set, never)]);
+  const [first, second] = await Promise.all([tryRestore(ctx, set, never), tryRestore(ctx, set, never)]);
   expect(second).toBe(first);
   expect(first).toMatchObject({ root: cluster.newest?.root, error: '' });
   expect(restore).toHaveBeenCalledTimes(1);
-  await tryRestore(room, set, never);
+  await tryRestore(ctx, set, never);
   expect(restore).toHaveBeenCalledTimes(2);
 });

@@ -13,7 +13,7 @@ test.each([false, true])('a backup pauses the whole group and delays starts (a p
   const cluster = new DataCluster(['a'], 1);
   onTestFinished(() => cluster.machines.end());
   cluster.records.assign(cluster.slot, nodeId('a'));
-  const ctx = await cluster.room(cluster.machines.add('a'));
+  const ctx = await cluster.ctx(cluster.machines.add('a'));
   mkdirSync(cluster.volume('a'), { recursive: true });
   // The real capture skips the pause while the data is at rest.
   const capture: typeof ctx.trees.capture = async ({ freeze, ...request }, signal) => {

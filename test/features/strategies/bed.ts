@@ -11,7 +11,7 @@ import { readStrategy } from '../../../src/features/strategies/configure/strateg
 import { addArchitecture } from '../../../src/features/strategies/core/architecture-commands.ts';
 import { probedEntity, readyReplicas, startOf } from '../../../src/features/strategies/core/health.ts';
 import { reportQuality } from '../../../src/features/strategies/core/instance-commands.ts';
-import { configurationOf, instanceOf, outlookOf } from '../../../src/features/strategies/core/mapping.ts';
+import { configurationOf, instanceOf, clusterViewOf } from '../../../src/features/strategies/core/mapping.ts';
 import { controlStrategy, defineStrategy } from '../../../src/features/strategies/core/strategy-commands.ts';
 import { type Configuration, type Strategy, strategies } from '../../../src/features/strategies/model/records.ts';
 import { viewStrategyDetail } from '../../../src/features/strategies/service/views.ts';
@@ -80,10 +80,10 @@ export function simulatedCluster(seed: string, documents: readonly object[]) {
   const repository = repositoryOf(documents);
   for (const name of repository.architectures)
     propose(addArchitecture, { name, description: '', kind: 'tasks', parameters: [], sealed: new Uint8Array(1) });
-  const outlook = () => {
+  const clusterView = () => {
     const { self } = peer();
     const ctx = { self, state: peer().state(), facts: peer().facts(), members: peer().members() };
-    return outlookOf({ ...ctx, wall: wallMs(world.wallNow()) }, monoMs(0), entry().now());
+    return clusterViewOf({ ...ctx, wall: wallMs(world.wallNow()) }, monoMs(0), entry().now());
   };
   const strategy = () => strategies.get(peer().state(), 'web') as Strategy;
   const control = (call: 'start' | 'serve' | 'stop' | 'remove') =>
@@ -96,7 +96,7 @@ export function simulatedCluster(seed: string, documents: readonly object[]) {
     ...{ world, peer, until, propose, strategy, control, define, repository },
     node: (n: number) => world.machines[n - 1] as Machine,
     wait: (ms: number) => world.run(world.now + ms),
-    view: () => viewStrategyDetail(outlook(), strategy()),
+    view: () => viewStrategyDetail(clusterView(), strategy()),
     serve: (fields: object) => expect([define(fields), control('start'), control('serve')].join('')).toBe(''),
     untilActive: (instance: string, withinMs?: number) =>
       until(`${instance} is active`, () => strategy()?.active === instance && strategy().switching === null, withinMs),
@@ -109,8 +109,8 @@ export function simulatedCluster(seed: string, documents: readonly object[]) {
     /** What the machine of the instance's `api` would report. */
     report: (name: string, ok: boolean) => {
       const replicas = () => {
-        const entity = probedEntity(outlook(), name, configurationOf(peer().state(), name).probes[0]?.entity ?? '');
-        return entity && peer().state().taskNames.has(entity.spec.name) ? readyReplicas(outlook(), entity) : [];
+        const entity = probedEntity(clusterView(), name, configurationOf(peer().state(), name).probes[0]?.entity ?? '');
+        return entity && peer().state().taskNames.has(entity.spec.name) ? readyReplicas(clusterView(), entity) : [];
       };
       until(`${name} can be probed`, () => replicas().length > 0, 600_000);
       const report = { probe: 0, slot: 0, start: startOf(replicas()[0] as never), ok, text: ok ? 'fast' : 'slow' };

@@ -32,7 +32,7 @@ function context(): ApiContext {
       looks: async () => new Map(),
       backUpNow: async () => 'bafk',
       tryRestore: async () => ({ root: 'bafk', at: 1, by: machine.id, sizeBytes: 1, ms: 1, error: '' }),
-      room: {},
+      ctx: {},
     },
     dataKeys: [new Uint8Array(32)],
     openStream: async () => ({ source: new Blob(['frames']).stream(), end: async () => {} }),

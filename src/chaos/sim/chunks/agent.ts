@@ -60,7 +60,7 @@ export class Agent implements Station {
   /** Of the chunk store, and of what reads and writes snapshots: each may come between two system calls of the other. */
   readonly threads: readonly [Doer, Doer];
   readonly exchange: ChunkExchange;
-  readonly room: BackupContext;
+  readonly ctx: BackupContext;
   readonly keeper: BackupScheduler;
   readonly tend: ReturnType<typeof createRounds>;
   readonly #timers = new Set<{ readonly at: number; readonly ring: () => void }>();
@@ -92,7 +92,7 @@ export class Agent implements Station {
     const clock = this.#clock();
     const exchange = createChunkExchange({ transport, store, trees, clock });
     this.exchange = exchange;
-    this.room = {
+    this.ctx = {
       ...{
         store,
         trees,
@@ -112,7 +112,7 @@ export class Agent implements Station {
       runtime: () => RUNTIME,
       local: simLocalData(turns, this, machine.memory, machine.data),
     };
-    this.keeper = createBackupScheduler(this.room);
+    this.keeper = createBackupScheduler(this.ctx);
     const current = (): Promise<boolean> => world.current(this, machine);
     this.tend = createRounds(this.#roomOfUpkeep(), { current, isBackingUp: this.keeper.isBackingUp }, NEVER);
     this.keeper.copiesChanged();
@@ -160,14 +160,14 @@ export class Agent implements Station {
   }
 
   #roomOfUpkeep(): BackupContext {
-    const { room } = this;
-    if (this.#world.isPlanted('repair-names-early')) return { ...room, exchange: hasty(room.exchange) };
-    if (!this.#world.isPlanted('branches-forgotten')) return room;
+    const { ctx } = this;
+    if (this.#world.isPlanted('repair-names-early')) return { ...ctx, exchange: hasty(ctx.exchange) };
+    if (!this.#world.isPlanted('branches-forgotten')) return ctx;
     const without = (state: ClusterState): ClusterState => ({
       ...state,
       dataSets: new Map([...state.dataSets].map(([id, set]) => [id, { ...set, branches: [] }])),
     });
-    return { ...room, peer: this.#peer(without) };
+    return { ...ctx, peer: this.#peer(without) };
   }
 
   #count(swept: ReturnType<StoreWorkerMethods['sweep']>): void {

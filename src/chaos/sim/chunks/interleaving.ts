@@ -130,8 +130,8 @@ async function restore(world: World, living: readonly SimMachine[], backup: Back
   const path = `trial of ${backup.root}`;
   let outcome = 'it never ended';
   const tried = (): Promise<unknown> =>
-    fetchSnapshot(agent.room, backup, NEVER).then(() =>
-      agent.room.trees.restore(backup.root, [{ name: 'work', path }], NEVER),
+    fetchSnapshot(agent.ctx, backup, NEVER).then(() =>
+      agent.ctx.trees.restore(backup.root, [{ name: 'work', path }], NEVER),
     );
   void tried()
     .catch(tried)

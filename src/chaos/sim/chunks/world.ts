@@ -209,7 +209,7 @@ export class World implements Environment {
       const copy: DesiredReplica = { taskId, slot, generation, specVersion, spec, exclusive: true, ...base };
       this.busy.add(key);
       void agent.keeper
-        .beforeStart(copy, agent.room.runtime('process') as NonNullable<ReturnType<typeof agent.room.runtime>>, NEVER)
+        .beforeStart(copy, agent.ctx.runtime('process') as NonNullable<ReturnType<typeof agent.ctx.runtime>>, NEVER)
         .then(
           () => {
             const now = this.records.task.slots[slot];

@@ -11,7 +11,7 @@ import { expectAllKnow } from '../../../services/api/context.ts';
 import { errors } from '../../../services/api/openapi.ts';
 import { VolumeParam, type VolumeParams } from './volumes.ts';
 import { DrillView } from '../../../services/api/schemas-data.ts';
-import { isThere, outlookOf } from '../../../services/api/task-data.ts';
+import { isThere, clusterViewOf } from '../../../services/api/task-data.ts';
 import { findNode, named, nodeName } from '../../../services/api/views.ts';
 import { findSlot, viewDrill } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
@@ -66,7 +66,7 @@ function placeFor(peer: Peer, task: TaskRecord, slot: SlotRecord, on: NodeId | u
     );
   if (on !== undefined && !isThere(peer)(on))
     throw new TaskOrgError('unreachable', `${nodeName(peer, on)} is not in reach`, { hint: 'task-org node ls' });
-  const placement = placeElsewhere(outlookOf(peer), task, slot, on);
+  const placement = placeElsewhere(clusterViewOf(peer), task, slot, on);
   if (placement.ok) return placement.node;
   throw new TaskOrgError('refused', `no other machine can run ${name}: ${named(peer, placement.reason)}`, {
     details: placement.rejections.map((r) => ({ path: nodeName(peer, r.node), message: named(peer, r.reason) })),

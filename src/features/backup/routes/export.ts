@@ -260,7 +260,7 @@ function takingRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
         const foreign = await ctx.foreign.chunks(dataKeys);
         try {
           const to = { task, slot, root };
-          const { files, sizeBytes } = await importSnapshot(ctx.data.room, foreign, to, chunks, signal);
+          const { files, sizeBytes } = await importSnapshot(ctx.data.ctx, foreign, to, chunks, signal);
           return { files, sizeBytes };
         } finally {
           await foreign.close();
@@ -319,7 +319,7 @@ function seedImportRoute(app: FastifyInstance, ctx: BackupApiContext): void {
           const create = async (path: string): Promise<void> => {
             await foreign.trees.restore(root, [{ name: SEED_PART, path }], signal);
           };
-          await replaceParts(ctx.data.room, request.params.seed, new Map([[SEED_PART, create]]), signal);
+          await replaceParts(ctx.data.ctx, request.params.seed, new Map([[SEED_PART, create]]), signal);
           return {};
         } finally {
           await foreign.close();

@@ -32,7 +32,7 @@ const Path = Type.Optional(
 
 export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
-  const { room } = ctx.data;
+  const { ctx: data } = ctx.data;
   app.addContentTypeParser(TAR_TYPE, (_request, payload, done) => done(null, payload));
 
   app.get<VolumeParams & { Querystring: { backup: string } }>(
@@ -53,8 +53,8 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const signal = whileWaited(reply);
       const other = findBackup(slot, request.query.backup);
       const newest = findBackup(slot, undefined);
-      for (const backup of [newest, other]) await fetchSnapshot(room, backup, signal);
-      const changes = room.trees.changes(newest.root, other.root, signal);
+      for (const backup of [newest, other]) await fetchSnapshot(data, backup, signal);
+      const changes = data.trees.changes(newest.root, other.root, signal);
       return await reply
         .type('application/x-ndjson')
         .send(await streamOf(changes, (batch) => batch.map((change) => `${JSON.stringify(change)}\n`).join('')));
@@ -77,8 +77,8 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const backup = findBackup(slot, request.query.backup);
       const path = request.query.path === undefined ? '' : inBackup(slot.task, request.query.path);
       const signal = whileWaited(reply);
-      await fetchSnapshot(room, backup, signal);
-      const items = room.trees.walk(backup.root, path, signal)[Symbol.asyncIterator]();
+      await fetchSnapshot(data, backup, signal);
+      const items = data.trees.walk(backup.root, path, signal)[Symbol.asyncIterator]();
       const first = await items.next();
       if (first.done === true && path !== '') throw noSuchFile(slot.id, path, backup);
       const above = path.slice(0, path.lastIndexOf('/') + 1).length;
@@ -130,7 +130,7 @@ async function putFiles(
   const path = at === undefined ? undefined : inBackup(task, at);
   const change = (parts: readonly DataPart[], dir: string): Promise<void> =>
     path === undefined ? replaceAll(source, parts, dir, signal) : putAt(source, parts, path, signal);
-  const laid = await importFiles(ctx.data.room, task, slot, { onNewest: path !== undefined, change }, signal);
+  const laid = await importFiles(ctx.data.ctx, task, slot, { onNewest: path !== undefined, change }, signal);
   return { backup: laid.root, files: laid.files, sizeBytes: laid.sizeBytes };
 }
 

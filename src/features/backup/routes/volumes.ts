@@ -22,7 +22,7 @@ import {
   WhatIfView,
 } from '../../../services/api/schemas-data.ts';
 import { ChangeView, listOf } from '../../../services/api/schemas.ts';
-import { outlookOf } from '../../../services/api/task-data.ts';
+import { clusterViewOf } from '../../../services/api/task-data.ts';
 import { findNode, findTask, knowledge, nodeName, oldestFactMs } from '../../../services/api/views.ts';
 import {
   allSlotData,
@@ -114,7 +114,7 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
     async (request) => {
       const node = findNode(peer, request.params.node);
-      const found = whatIf(outlookOf(peer), node);
+      const found = whatIf(clusterViewOf(peer), node);
       return viewWhatIf(peer, await ctx.data.looks(), nodeName(peer, node), found);
     },
   );

@@ -18,13 +18,13 @@ import { groupWriters } from './group-writers.ts';
  * `entryOf`: what records it; not asked when nothing has changed.
  */
 export async function backUp(
-  room: BackupContext,
+  ctx: BackupContext,
   found: LocalStamp,
   writer: (Writer & { readonly generation: Generation }) | undefined,
   signal: AbortSignal,
   entryOf = (backup: TakenBackup): Command => ordinaryEntry(found, backup),
 ): Promise<BackupRecord> {
-  const { peer, clock, log } = room;
+  const { peer, clock, log } = ctx;
   const { set } = found;
   // The last snapshot may have been recorded though nobody heard the answer; its record may be on its way even now.
   const heard = (): LocalStamp =>
@@ -35,19 +35,19 @@ export async function backUp(
   const at = clock.wall();
   const begunAt = clock.mono();
   const group = partsOfDataSet(set).taskName;
-  if (writer === undefined) await groupWriters(room).untilStopped(group, signal);
+  if (writer === undefined) await groupWriters(ctx).untilStopped(group, signal);
   const generation = writer?.generation ?? found.generation;
-  const sequence = nextSequence(room, found, generation);
+  const sequence = nextSequence(ctx, found, generation);
   const { taken, stamp: written } = await (writer === undefined
-    ? takeSnapshot(room, heard(), undefined, sequence, signal)
-    : groupWriters(room).snapshot(group, signal, (members) =>
-        takeSnapshot(room, heard(), { ...writer, members }, sequence, signal),
+    ? takeSnapshot(ctx, heard(), undefined, sequence, signal)
+    : groupWriters(ctx).snapshot(group, signal, (members) =>
+        takeSnapshot(ctx, heard(), { ...writer, members }, sequence, signal),
       ));
   const takenAt = clock.mono();
   if (taken.flushError !== undefined)
     log.error({ set, error: taken.flushError }, 'the disk cannot store this data; the next start uses the backup');
   const settled = writer === undefined;
-  const remember = (): Promise<void> => room.local.write({ ...written, parent: taken.root, recorded: true });
+  const remember = (): Promise<void> => ctx.local.write({ ...written, parent: taken.root, recorded: true });
   const stamp = heard();
   const before = newestBackup(peer.state().dataSets.get(set));
   if (before?.root === taken.root) {
@@ -55,15 +55,15 @@ export async function backUp(
     return before;
   }
   const copies = writer?.policy.copies ?? peer.state().tasks.get(stamp.taskId)?.spec.backup?.copies ?? DEFAULT_COPIES;
-  const holders = await replicateSnapshot(room, set, taken.root, copies, signal);
+  const holders = await replicateSnapshot(ctx, set, taken.root, copies, signal);
   const spreadAt = clock.mono();
-  const backup = recordOf(room, heard(), { ...taken, generation, sequence, holders, at });
-  room.unconfirmed.set(set, backup);
-  const recorded = commit(room, `the backup of ${set}`, entryOf(backup));
+  const backup = recordOf(ctx, heard(), { ...taken, generation, sequence, holders, at });
+  ctx.unconfirmed.set(set, backup);
+  const recorded = commit(ctx, `the backup of ${set}`, entryOf(backup));
   // A master that dies now never answers, and somebody may wait for data that no copy uses. That of a running copy is waited for: its
   // last backup would bear the same number, and become a branch.
   await (settled ? unlessAborted(recorded, signal) : recorded);
-  if (backupOf(peer.state().dataSets.get(set), backup.root) !== undefined) room.unconfirmed.delete(set);
+  if (backupOf(peer.state().dataSets.get(set), backup.root) !== undefined) ctx.unconfirmed.delete(set);
   const took = { snapshotMs: takenAt - begunAt, spreadMs: spreadAt - takenAt, recordMs: clock.mono() - spreadAt };
   const { sizeBytes, newBytes } = backup;
   log.debug({ set, sequence, sizeBytes, newBytes, ...took }, 'backup recorded');
@@ -111,8 +111,8 @@ function ordinaryEntry({ set, taskId }: LocalStamp, backup: TakenBackup): Comman
 }
 
 /** Throws no_quorum, when it may have been recorded all the same; not_found; refused. `what`: in words, for these errors. */
-export async function commit(room: Pick<BackupContext, 'propose'>, what: string, command: Command): Promise<void> {
-  const done = await room.propose(command);
+export async function commit(ctx: Pick<BackupContext, 'propose'>, what: string, command: Command): Promise<void> {
+  const done = await ctx.propose(command);
   if (!done.ok) throw new TaskOrgError('no_quorum', `${what} was not recorded: ${done.message}`, { retryable: true });
   if (done.result.ok) return;
   const code = done.result.code === 'not_found' ? 'not_found' : 'refused';

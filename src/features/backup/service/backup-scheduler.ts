@@ -88,15 +88,15 @@ interface Entry {
 
 const isIdle = (e: Entry): boolean => e.isRunning && e.work === undefined;
 
-export function createBackupScheduler(room: BackupContext, reporter?: RestoreReporter): BackupScheduler {
-  const { peer, local, clock, log } = room;
+export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreReporter): BackupScheduler {
+  const { peer, local, clock, log } = ctx;
   const entries = new Map<DataSetId, Entry>();
   /** Copies told to stop: no new backup of them begins, and the last one needs to know what they were. */
   const stopping = new Map<ReplicaId, RunningCopy>();
   /** Copies whose memory is to come along, and until when they must be stopped for it. */
   const withMemory = new Map<ReplicaId, MonoMs>();
   const closing = new AbortController();
-  const reportImageVolumes = createImageVolumeReporter(room, closing.signal);
+  const reportImageVolumes = createImageVolumeReporter(ctx, closing.signal);
   let cancelTimer: (() => void) | undefined;
   let underWay = 0;
 
@@ -105,7 +105,7 @@ export function createBackupScheduler(room: BackupContext, reporter?: RestoreRep
     const found = new Map<DataSetId, { readonly of: RunningCopy; readonly isRunning: boolean }>();
     for (const { taskId, slot, generation, state, specVersion: reported = 1 } of peer.copies()) {
       const task = peer.state().tasks.get(taskId);
-      const runtime = task && room.runtime(task.spec.runtime);
+      const runtime = task && ctx.runtime(task.spec.runtime);
       if (state !== 'running' && state !== 'stopping') continue;
       if (task?.spec.backup === undefined || runtime === undefined) continue;
       const held = task.slots[slot]?.state;
@@ -172,7 +172,7 @@ export function createBackupScheduler(room: BackupContext, reporter?: RestoreRep
     const callOff = new AbortController();
     const signal = AbortSignal.any([callOff.signal, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
     underWay++;
-    const done = room.locks
+    const done = ctx.locks
       .run(entry.of.set, signal, async (s) => {
         const at = clock.wall();
         const begunAt = clock.mono();
@@ -184,7 +184,7 @@ export function createBackupScheduler(room: BackupContext, reporter?: RestoreRep
         };
         const writer = { ...of, rescan, generation: of.copy.generation, ...(memory ? { lacks } : {}) };
         const stamp = await stampOf(of, s);
-        const backup = await backUp(room, stamp, writer, s);
+        const backup = await backUp(ctx, stamp, writer, s);
         if (stamp.parts.length === 0) {
           error = NOTHING_TO_BACK_UP;
           if (entry.look.error !== error) log.warn({ set: of.set }, error);
@@ -212,9 +212,9 @@ export function createBackupScheduler(room: BackupContext, reporter?: RestoreRep
   /** As it was written before the start; written now where there is none. */
   async function stampOf({ set, copy, runtime }: RunningCopy, signal: AbortSignal): Promise<LocalStamp> {
     const stamp = await local.stamp(set);
-    if (stamp !== undefined) return await withImageParts(room, runtime, copy, stamp, signal);
+    if (stamp !== undefined) return await withImageParts(ctx, runtime, copy, stamp, signal);
     const { taskId, generation } = copy;
-    const parts = await partsOf(room, runtime, copy, {}, signal);
+    const parts = await partsOf(ctx, runtime, copy, {}, signal);
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
     const first = { set, taskId, parts, generation, epochId, root: null, parent: null, settled: false };
     await local.write(first);
@@ -249,14 +249,14 @@ export function createBackupScheduler(room: BackupContext, reporter?: RestoreRep
     try {
       if (set === undefined) return;
       const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(LAST_BACKUP_MS)]);
-      await room.locks.urgent(set, signal, async (s) => {
+      await ctx.locks.urgent(set, signal, async (s) => {
         const stamp = of && (await stampOf(of, s));
-        if (owed !== undefined) await handOver(room, owed, s);
+        if (owed !== undefined) await handOver(ctx, owed, s);
         else if (of !== undefined && stamp !== undefined) {
-          const backup = await backUp(room, stamp, undefined, s);
+          const backup = await backUp(ctx, stamp, undefined, s);
           reporter?.backedUp(of.copy, backup, clock.mono(), true);
         }
-        await noteStopped(room, set);
+        await noteStopped(ctx, set);
       });
     } catch (error) {
       log.warn({ set, error: String(error) }, 'the last backup of a stopped replica failed; its data stays here');
@@ -286,15 +286,15 @@ export function createBackupScheduler(room: BackupContext, reporter?: RestoreRep
     if (entry !== undefined) {
       const signal = AbortSignal.any([outer, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
       // A periodic backup gives way to this one, and this one to a stop.
-      const backup = await room.locks.soon(set, signal, async (s) => {
+      const backup = await ctx.locks.soon(set, signal, async (s) => {
         const stamp = await stampOf(entry.of, s);
-        return await backUp(room, stamp, undefined, s);
+        return await backUp(ctx, stamp, undefined, s);
       });
-      requireNotBranch(room, set, backup);
+      requireNotBranch(ctx, set, backup);
     } else if (peer.state().tasks.get(copy.taskId)?.spec.backup !== undefined)
       throw new TaskOrgError('busy', `replica ${copyId} is being stopped`, { retryable: true });
-    const shared = await unsavedGroupData(room, copy);
-    if (shared !== undefined) requireNotBranch(room, shared, await backUpNow(shared));
+    const shared = await unsavedGroupData(ctx, copy);
+    if (shared !== undefined) requireNotBranch(ctx, shared, await backUpNow(shared));
   }
 
   return {
@@ -306,9 +306,9 @@ export function createBackupScheduler(room: BackupContext, reporter?: RestoreRep
       const copy = withNewestBase(assigned, newestBackup(dataSets.get(set)), slot);
       const root = copy.base?.root;
       const layOut = (s: AbortSignal) =>
-        withRefetch(room, root, s, () => restoreData(room, copy, runtime, s, tell), tell);
+        withRefetch(ctx, root, s, () => restoreData(ctx, copy, runtime, s, tell), tell);
       const report = reporter?.beforeRestore(copy);
-      const outcome = await room.locks.urgent(set, signal, layOut, root);
+      const outcome = await ctx.locks.urgent(set, signal, layOut, root);
       report?.(outcome).catch((error: unknown) => log.warn({ set, error: String(error) }, 'restore not reported'));
     },
     bringsAll: async (copy, signal) => {
@@ -316,7 +316,7 @@ export function createBackupScheduler(room: BackupContext, reporter?: RestoreRep
       return (
         spec.backup !== undefined &&
         base !== undefined &&
-        (await hasAllVolumes(room, room.runtime(spec.runtime), base.root, copy, signal))
+        (await hasAllVolumes(ctx, ctx.runtime(spec.runtime), base.root, copy, signal))
       );
     },
     beforeStop,

@@ -9,16 +9,16 @@ import type { BackupContext } from './context.ts';
 // due. Its data is backed up while it waits to be restarted. The restart takes the data set's lock, which cancels such a backup.
 
 /** One pass over this machine's data. */
-export async function backUpBetweenRuns(room: BackupContext, signal: AbortSignal): Promise<void> {
-  const { peer, local, locks, log } = room;
+export async function backUpBetweenRuns(ctx: BackupContext, signal: AbortSignal): Promise<void> {
+  const { peer, local, locks, log } = ctx;
   if (!peer.copies().some(({ state }) => state === 'backoff')) return;
   for (const found of await local.stamps()) {
     signal.throwIfAborted();
-    if (!isDue(room, found)) continue;
+    if (!isDue(ctx, found)) continue;
     await locks
       .run(found.set, signal, async (s) => {
         const stamp = await local.stamp(found.set);
-        if (stamp !== undefined && isDue(room, stamp)) await backUp(room, stamp, undefined, s);
+        if (stamp !== undefined && isDue(ctx, stamp)) await backUp(ctx, stamp, undefined, s);
       })
       .catch((error: unknown) => log.debug({ set: found.set, error: String(error) }, 'backup between runs postponed'));
   }

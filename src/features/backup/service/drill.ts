@@ -47,12 +47,12 @@ export interface DrillTools {
 
 /** Rehearses the start of a slot's next copy on this machine, and records how it went. Throws when it could not be tried here. */
 export async function runDrill(
-  room: BackupContext,
+  ctx: BackupContext,
   tools: DrillTools,
   set: DataSetRecord,
   closing: AbortSignal,
 ): Promise<Drill> {
-  const { peer, clock, log } = room;
+  const { peer, clock, log } = ctx;
   const owner = ownerOf(peer.state(), set.id);
   const backup = newestBackup(set);
   if (owner === undefined) throw new TaskOrgError('not_found', `no task has the data ${set.id} now`);
@@ -74,9 +74,9 @@ export async function runDrill(
   try {
     await tools.sandboxes.use(task.spec.runtime, async (sandbox) => {
       if (task.spec.runtime === 'docker') await bringImage(tools, sandbox, copy, signal);
-      times.restoreMs = await layOut(room, sandbox, copy, { set, backup }, signal);
-      const isWhole = await hasAllVolumes(room, sandbox.runtime, backup.root, copy, signal);
-      const start = (replica: DesiredReplica) => startAndWait(room, tools, sandbox, { copy: replica, isWhole }, signal);
+      times.restoreMs = await layOut(ctx, sandbox, copy, { set, backup }, signal);
+      const isWhole = await hasAllVolumes(ctx, sandbox.runtime, backup.root, copy, signal);
+      const start = (replica: DesiredReplica) => startAndWait(ctx, tools, sandbox, { copy: replica, isWhole }, signal);
       times.startMs = await (tools.withAccess?.(copy, start) ?? start(copy));
     });
   } catch (cause) {
@@ -88,7 +88,7 @@ export async function runDrill(
   const { root, sizeBytes } = backup;
   const drilled: Drill = { root, at, by: peer.self, sizeBytes, ...times, error };
   log.info({ set: set.id, root, ...times, error }, error === '' ? 'a drill passed' : 'a drill failed');
-  const done = await room.propose({ type: 'backup.drill', by: peer.self, at, set: set.id, drilled });
+  const done = await ctx.propose({ type: 'backup.drill', by: peer.self, at, set: set.id, drilled });
   if (!done.ok) throw new TaskOrgError('no_quorum', `the drill was not recorded: ${done.message}`, { retryable: true });
   return drilled;
 }
@@ -105,13 +105,13 @@ async function bringImage(tools: DrillTools, { runtime }: Sandbox, copy: Desired
 
 /** From what would be left: the machine that runs the task now is not asked for anything. */
 async function layOut(
-  room: BackupContext,
+  ctx: BackupContext,
   { runtime }: Sandbox,
   copy: DesiredReplica,
   { set, backup }: { readonly set: DataSetRecord; readonly backup: BackupRecord },
   signal: AbortSignal,
 ): Promise<number> {
-  const { peer, store, clock } = room;
+  const { peer, store, clock } = ctx;
   const runner = runsOn(peer.state(), set);
   const holders = backup.holders.filter((id) => id !== runner);
   const isLeft = holders.some((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
@@ -122,8 +122,8 @@ async function layOut(
       hint: 'choose another machine with --on',
     });
   const begun = clock.mono();
-  await fetchSnapshot(room, { root: backup.root, holders }, signal);
-  await room.trees.restore(backup.root, await partsOf(room, runtime, copy, { root: backup.root }, signal), signal);
+  await fetchSnapshot(ctx, { root: backup.root, holders }, signal);
+  await ctx.trees.restore(backup.root, await partsOf(ctx, runtime, copy, { root: backup.root }, signal), signal);
   return Math.max(1, Math.round(clock.mono() - begun));
 }
 

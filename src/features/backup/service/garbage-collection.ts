@@ -16,25 +16,25 @@ export interface CollectionDeps {
  * Removes chunks that no backup, branch or data of this machine needs. Throws where nobody tells which records are `current`, and where
  * the index of a backup that is kept here is damaged: nobody knows then what is below it.
  */
-export async function collectChunks(room: BackupContext, deps: CollectionDeps, signal: AbortSignal): Promise<void> {
-  const { deleted, freedBytes } = await room.store.collect(liveChunks(room, deps, signal), GRACE_MS, signal);
-  if (deleted > 0) room.log.info({ deleted, freedBytes }, 'chunks that no backup needs any more are gone');
+export async function collectChunks(ctx: BackupContext, deps: CollectionDeps, signal: AbortSignal): Promise<void> {
+  const { deleted, freedBytes } = await ctx.store.collect(liveChunks(ctx, deps, signal), GRACE_MS, signal);
+  if (deleted > 0) ctx.log.info({ deleted, freedBytes }, 'chunks that no backup needs any more are gone');
 }
 
 /** Asked for when the store has noted the time from which the grace counts: what is recorded later was asked for within the grace. */
 async function* liveChunks(
-  room: BackupContext,
+  ctx: BackupContext,
   { current, isBackingUp }: CollectionDeps,
   signal: AbortSignal,
 ): AsyncGenerator<readonly ChunkId[]> {
-  const { trees, peer, local } = room;
+  const { trees, peer, local } = ctx;
   // One that began while the store was busy may have stored its chunks before the grace, and neither records nor stamps name them yet.
   if (isBackingUp()) throw new TaskOrgError('busy', 'no chunks are collected during a backup', { retryable: true });
   if (!(await current()))
     throw new TaskOrgError('no_quorum', 'no chunks are collected while the current list of backups is unavailable', {
       retryable: true,
     });
-  for (const user of room.chunkUsers ?? []) yield user.liveChunks();
+  for (const user of ctx.chunkUsers ?? []) yield user.liveChunks();
   const roots = liveRoots(peer.state());
   const held = new Set(backupsHeldBy(peer.state(), peer.self).map((backup) => backup.root));
   for (const { root } of await local.stamps()) if (root !== null) roots.add(root);

@@ -13,8 +13,8 @@ import { trustedStamp } from './trusted-stamp.ts';
 // The end of a planned move on the machine that is left. The rule is in `core/backup/hand-over.ts`.
 
 /** The caller holds the data set's lock, and knows that no copy of it runs here. Throws when it is not known to be recorded. */
-export async function handOver(room: BackupContext, { set, task, slot }: OwedSlot, signal: AbortSignal): Promise<void> {
-  const { peer, clock } = room;
+export async function handOver(ctx: BackupContext, { set, task, slot }: OwedSlot, signal: AbortSignal): Promise<void> {
+  const { peer, clock } = ctx;
   const { generation } = slot;
   let isReleased = false;
   const release = (backup?: TakenBackup): Command => {
@@ -23,25 +23,25 @@ export async function handOver(room: BackupContext, { set, task, slot }: OwedSlo
     const reason = 'all its writes are backed up';
     return { type: 'slot.release', by: peer.self, at: clock.wall(), ...key, reason, ...(backup && { backup }) };
   };
-  const stamp = await trustedStamp(room, set, 'save');
+  const stamp = await trustedStamp(ctx, set, 'save');
   if (stamp !== undefined && isToHandOver(peer.state(), task, slot, stamp)) {
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
-    await backUp(room, { ...stamp, taskId: task.id, generation, epochId }, undefined, signal, release);
+    await backUp(ctx, { ...stamp, taskId: task.id, generation, epochId }, undefined, signal, release);
   }
   // Nothing was written since the newest backup.
-  if (!isReleased) await commit(room, `the hand-over of ${set}`, release());
+  if (!isReleased) await commit(ctx, `the hand-over of ${set}`, release());
 }
 
 /** Those that the stop of a copy did not hand over: it failed, the agent died, or no copy had begun. */
-export async function handOverOwed(room: BackupContext, signal: AbortSignal): Promise<void> {
-  const { peer, locks, log } = room;
+export async function handOverOwed(ctx: BackupContext, signal: AbortSignal): Promise<void> {
+  const { peer, locks, log } = ctx;
   for (const key of [...peer.state().closedSlots.values()]) {
     const set = owedHere(peer, key)?.set;
     if (set === undefined) continue;
     await locks
       .run(set, signal, async (s) => {
         const owed = owedHere(peer, key);
-        if (owed !== undefined && hasNoWriter(room, owed)) await handOver(room, owed, s);
+        if (owed !== undefined && hasNoWriter(ctx, owed)) await handOver(ctx, owed, s);
       })
       .catch((error: unknown) =>
         log.warn({ set, error: String(error) }, 'a task cannot leave this machine until its last backup succeeds'),
@@ -52,10 +52,9 @@ export async function handOverOwed(room: BackupContext, signal: AbortSignal): Pr
 /** When a closed slot was first seen without any replica here that renews its lease. */
 const unleasedSince = new WeakMap<SlotRecord, number>();
 
-function hasNoWriter(room: BackupContext, { set, task, slot }: OwedSlot): boolean {
-  const { peer, clock } = room;
-  if (peer.facts().get(peer.self)?.runtimes.includes(task.spec.runtime))
-    return !isInUse(room, { set, taskId: task.id });
+function hasNoWriter(ctx: BackupContext, { set, task, slot }: OwedSlot): boolean {
+  const { peer, clock } = ctx;
+  if (peer.facts().get(peer.self)?.runtimes.includes(task.spec.runtime)) return !isInUse(ctx, { set, taskId: task.id });
   // A runtime that does not answer may run a replica that this agent never saw. An exclusive one is fenced once its lease has run out.
   const renews = peer.copies().some((c) => c.taskId === task.id && c.slot === slot.slot && c.state !== 'preparing');
   if (!isExclusive(task.spec) || renews) return false;

@@ -20,8 +20,8 @@ export const NOTHING_TO_BACK_UP =
   "it has no volume to back up; add volumes: ['data:/data'], or set backup: {what: layer}";
 
 /** Empty while the snapshot's index is not on this machine. */
-async function volumePartsIn(room: BackupContext, root: ChunkId | undefined, signal: AbortSignal): Promise<string[]> {
-  const names = root === undefined ? [] : await room.trees.parts(root, signal).catch(() => []);
+async function volumePartsIn(ctx: BackupContext, root: ChunkId | undefined, signal: AbortSignal): Promise<string[]> {
+  const names = root === undefined ? [] : await ctx.trees.parts(root, signal).catch(() => []);
   return names.filter((name) => VOLUME_PART.test(name));
 }
 
@@ -30,13 +30,13 @@ async function volumePartsIn(room: BackupContext, root: ChunkId | undefined, sig
  * retained even when the task no longer mounts them, so an update never drops data.
  */
 export async function partsOf(
-  room: BackupContext,
+  ctx: BackupContext,
   runtime: Runtime,
   copy: DesiredReplica,
   { stamp, root }: { readonly stamp?: LocalStamp | undefined; readonly root?: ChunkId | undefined },
   signal: AbortSignal,
 ): Promise<readonly DataPart[]> {
-  const stored = await volumePartsIn(room, root, signal);
+  const stored = await volumePartsIn(ctx, root, signal);
   const removed = stored
     .filter(isNamedVolumePart)
     .map((part) => ({ name: part.slice('volume/'.length), path: `/${part}`, readOnly: false }))
@@ -45,17 +45,17 @@ export async function partsOf(
   const named = await runtime.dataParts({ ...copy, spec }, signal);
   if (runtime.imageVolumeParts === undefined) return named;
   const retained = [...(stamp?.parts ?? []).map(({ name }) => name), ...stored].filter(isImageVolumePart);
-  const isSupported = retained.length > 0 || clusterSupports(room.peer.state(), KNOWS_IMAGE_VOLUMES);
+  const isSupported = retained.length > 0 || clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES);
   return [...named, ...(isSupported ? await runtime.imageVolumeParts(copy, retained, signal) : [])];
 }
 
 /** For a replica that continues with its local data: `parts`, and the removed volumes that its base backup does not have. */
 export function withRemovedVolumes(
-  room: BackupContext,
+  ctx: BackupContext,
   stamp: LocalStamp | undefined,
   parts: readonly DataPart[],
 ): readonly DataPart[] {
-  if (stamp === undefined || !clusterSupports(room.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
+  if (stamp === undefined || !clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
   const isRemoved = ({ name }: DataPart) => isNamedVolumePart(name) && !parts.some((part) => part.name === name);
   return [...parts, ...stamp.parts.filter((part) => isRemoved(part) && existsSync(part.path))];
 }
@@ -65,20 +65,20 @@ export function withRemovedVolumes(
  * snapshot would have too many parts. Their files stay on this machine.
  */
 export function partsToBackUp(
-  room: BackupContext,
+  ctx: BackupContext,
   { spec }: DesiredReplica,
   parts: readonly DataPart[],
 ): readonly DataPart[] {
-  if (parts.length <= MAX_PARTS && clusterSupports(room.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
+  if (parts.length <= MAX_PARTS && clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES)) return parts;
   const declared = spec.volumes.map(({ name }) => `volume/${name}`);
   const removed = parts.filter(({ name }) => isNamedVolumePart(name) && !declared.includes(name));
-  if (removed.length > 0) room.log.warn({ task: spec.name, removed }, 'removed volumes are no longer backed up');
+  if (removed.length > 0) ctx.log.warn({ task: spec.name, removed }, 'removed volumes are no longer backed up');
   return parts.filter((part) => !removed.includes(part));
 }
 
 /** A restore rejects a snapshot with unexpected parts. It has fetched the index by then, so a second attempt expects them. */
 export async function retryWithImageParts<T>(
-  room: BackupContext,
+  ctx: BackupContext,
   root: ChunkId | undefined,
   signal: AbortSignal,
   restore: () => Promise<T>,
@@ -86,7 +86,7 @@ export async function retryWithImageParts<T>(
   try {
     return await restore();
   } catch (error) {
-    if (toTaskOrgError(error).code !== 'invalid_input' || (await volumePartsIn(room, root, signal)).length === 0)
+    if (toTaskOrgError(error).code !== 'invalid_input' || (await volumePartsIn(ctx, root, signal)).length === 0)
       throw error;
     return await restore();
   }
@@ -113,7 +113,7 @@ export function splitByStamp(
 
 /** Adds the image volumes of a replica that started before the cluster was upgraded, without restarting it. */
 export async function withImageParts(
-  room: BackupContext,
+  ctx: BackupContext,
   runtime: Runtime,
   copy: DesiredReplica,
   stamp: LocalStamp,
@@ -121,12 +121,12 @@ export async function withImageParts(
 ): Promise<LocalStamp> {
   if (runtime.imageVolumeParts === undefined) return stamp;
   const isMissing = (name: string): boolean => !stamp.parts.some((part) => part.name === name);
-  const recorded = room.peer.state().tasks.get(copy.taskId)?.imageVolumes ?? [];
+  const recorded = ctx.peer.state().tasks.get(copy.taskId)?.imageVolumes ?? [];
   const missing = recorded.map(({ name }) => `volume/${name}`).filter(isMissing);
   if (missing.length === 0) return stamp;
   const limited = AbortSignal.any([signal, AbortSignal.timeout(ENGINE_TIMEOUT_MS)]);
   const found = await runtime.imageVolumeParts(copy, missing, limited);
   const extended = { ...stamp, parts: [...stamp.parts, ...found.filter(({ name }) => isMissing(name))] };
-  await room.local.write(extended);
+  await ctx.local.write(extended);
   return extended;
 }

@@ -12,8 +12,8 @@ const RETRY_MS = 2_000;
  * Records the image volumes of containers that run here, so that every peer can show them. No start waits for this.
  * Returns the function to call when the local replicas may have changed.
  */
-export function createImageVolumeReporter(room: BackupContext, closing: AbortSignal): () => void {
-  const { peer, clock, log } = room;
+export function createImageVolumeReporter(ctx: BackupContext, closing: AbortSignal): () => void {
+  const { peer, clock, log } = ctx;
   /** Containers that were reported, or are being reported. */
   const handled = new Set<string>();
   let cancelRetry: (() => void) | undefined;
@@ -22,7 +22,7 @@ export function createImageVolumeReporter(room: BackupContext, closing: AbortSig
   /** False: it has to be tried again. */
   async function report({ taskId, slot, generation, handle }: ReplicaFact): Promise<boolean> {
     const task = peer.state().tasks.get(taskId);
-    const runtime = task && room.runtime(task.spec.runtime);
+    const runtime = task && ctx.runtime(task.spec.runtime);
     if (task === undefined || runtime?.imageVolumes === undefined) return true;
     if (!clusterSupports(peer.state(), KNOWS_IMAGE_VOLUMES)) return false;
     if (taskAt(task, slot) !== task) return false;
@@ -34,7 +34,7 @@ export function createImageVolumeReporter(room: BackupContext, closing: AbortSig
     );
     if (volumes === undefined) return false;
     if (sameValue(volumes, task.imageVolumes ?? [])) return true;
-    const done = await room.propose({
+    const done = await ctx.propose({
       type: 'task.image-volumes',
       by: peer.self,
       at: clock.wall(),

@@ -26,13 +26,13 @@ export interface FileImport {
  * copy begins with wherever it starts.
  */
 export async function importFiles(
-  room: BackupContext,
+  ctx: BackupContext,
   task: TaskRecord,
   slot: number,
   { onNewest, names = [], change }: FileImport,
   signal: AbortSignal,
 ): Promise<Pick<BackupRecord, 'root' | 'files' | 'sizeBytes' | 'newBytes' | 'holders'>> {
-  const { peer, trees, clock } = room;
+  const { peer, trees, clock } = ctx;
   const { name, backup: policy, runtime } = task.spec;
   if (policy === undefined)
     throw new TaskOrgError('refused', `the data of ${name} is not backed up, so nothing can be imported into it`, {
@@ -40,7 +40,7 @@ export async function importFiles(
     });
   const set = dataSetOf(name, slot);
   const before = newestBackup(peer.state().dataSets.get(set));
-  if (before !== undefined) await fetchSnapshot(room, before, signal);
+  if (before !== undefined) await fetchSnapshot(ctx, before, signal);
   const held = before === undefined ? [] : await trees.parts(before.root, signal);
   const declared = [
     ...(runtime === 'process' ? ['work'] : []),
@@ -49,12 +49,12 @@ export async function importFiles(
   ];
   // What ran knew its files as they were.
   const all = [...new Set([...held, ...declared, ...names])].filter((name) => name !== 'memory');
-  return await inScratch(room, all, async (parts, dir) => {
+  return await inScratch(ctx, all, async (parts, dir) => {
     if (before !== undefined && onNewest) await trees.restore(before.root, parts, signal);
     for (const { path } of parts) await mkdir(path, { recursive: true });
     await change(parts, dir);
     const taken = await trees.capture({ set: MEMORY, parts, previous: null }, signal);
-    const holders = await replicateSnapshot(room, set, taken.root, policy.copies, signal);
+    const holders = await replicateSnapshot(ctx, set, taken.root, policy.copies, signal);
     const { root, files, sizeBytes, newBytes } = taken;
     const at = clock.wall();
     const by = peer.self;
@@ -62,7 +62,7 @@ export async function importFiles(
       ...{ root, files, sizeBytes, newBytes, holders, at, source: by },
       ...{ generation: before?.generation ?? { epoch: 0, g: 0 }, sequence: 1, parent: before?.root ?? null },
     };
-    const done = await room.propose({
+    const done = await ctx.propose({
       ...{ type: 'backup.commit', by, at, taskId: task.id, slot, set, backup },
       laidIn: true,
     });

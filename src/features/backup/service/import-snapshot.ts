@@ -20,7 +20,7 @@ export interface ForeignChunks {
  * cluster's own key. `chunks`: all that are below `root`.
  */
 export async function importSnapshot(
-  room: BackupContext,
+  ctx: BackupContext,
   { store, trees }: ForeignChunks,
   to: { readonly task: TaskRecord; readonly slot: number; readonly root: ChunkId },
   chunks: AsyncIterable<Frame>,
@@ -31,5 +31,5 @@ export async function importSnapshot(
   const change = async (parts: Parameters<typeof trees.restore>[1]): Promise<void> => {
     await trees.restore(to.root, parts, signal);
   };
-  return await importFiles(room, to.task, to.slot, { onNewest: false, names, change }, signal);
+  return await importFiles(ctx, to.task, to.slot, { onNewest: false, names, change }, signal);
 }

@@ -36,15 +36,15 @@ const livePartsOf = ({ parts }: LocalStamp): Promise<DataPart[]> =>
 
 /** Compares the last backup of a replica that runs here with its volumes, and records the result. Throws if it cannot compare. */
 export async function checkLive(
-  room: BackupContext,
+  ctx: BackupContext,
   scheduler: Scheduler,
   set: DataSetId,
   signal: AbortSignal,
   inBackground = false,
 ): Promise<LiveCheck> {
-  const { peer, clock, log } = room;
+  const { peer, clock, log } = ctx;
   const capture = scheduler.lastCapture(set);
-  const stamp = await room.local.stamp(set);
+  const stamp = await ctx.local.stamp(set);
   if (capture === undefined || stamp === undefined)
     throw new TaskOrgError('busy', 'the replica is not running, or has had no backup since it or its peer started', {
       retryable: true,
@@ -58,9 +58,9 @@ export async function checkLive(
     ...(inBackground && { bytesPerSecond: BACKGROUND_BYTES_PER_SECOND }),
   };
   let result: LiveCheck | undefined;
-  await withRefetch(room, backup.root, signal, async () => {
-    await fetchSnapshot(room, backup, signal);
-    const found = await room.trees.compareLive(request, signal);
+  await withRefetch(ctx, backup.root, signal, async () => {
+    await fetchSnapshot(ctx, backup, signal);
+    const found = await ctx.trees.compareLive(request, signal);
     result = { ...found, root: backup.root, at: clock.wall(), by: peer.self };
   });
   const check = result as LiveCheck;
@@ -72,14 +72,14 @@ export async function checkLive(
   if (failure !== '') log.error({ set, root: check.root, failure }, 'a backup differs from its volume');
   if (clusterSupports(peer.state(), BACKUP_CHECKS_VERSION))
     await commit(
-      room,
+      ctx,
       `the check of ${set}`,
       recordLiveCheck.create({ by: peer.self, at: check.at }, { set, check }),
     ).catch(
       // The caller still gets the result. Nothing is held, so a damaged volume is not read again below.
       (error: unknown) => log.warn({ set, error: String(error) }, 'a comparison with the volume was not recorded'),
     );
-  if (failure !== '' && isSafeToRescan(room, set, check)) scheduler.rescan(set);
+  if (failure !== '' && isSafeToRescan(ctx, set, check)) scheduler.rescan(set);
   return check;
 }
 
@@ -95,32 +95,32 @@ function isSafeToRescan({ peer }: BackupContext, set: DataSetId, check: LiveChec
  * A stopped replica takes no further backups, so one that lacks files would stay the newest, and the next start elsewhere would lose
  * them. This backs such data up again.
  */
-export async function completeStoppedBackup(room: BackupContext, set: DataSetId, signal: AbortSignal): Promise<void> {
-  await room.locks.run(set, signal, async (s) => {
-    const stamp = await room.local.stamp(set);
-    const newest = newestBackup(room.peer.state().dataSets.get(set));
-    if (stamp === undefined || !stamp.settled || stamp.partial || isInUse(room, stamp)) return;
-    if (newest?.root !== stamp.root || stamp.parent !== stamp.root || newest.source !== room.peer.self) return;
+export async function completeStoppedBackup(ctx: BackupContext, set: DataSetId, signal: AbortSignal): Promise<void> {
+  await ctx.locks.run(set, signal, async (s) => {
+    const stamp = await ctx.local.stamp(set);
+    const newest = newestBackup(ctx.peer.state().dataSets.get(set));
+    if (stamp === undefined || !stamp.settled || stamp.partial || isInUse(ctx, stamp)) return;
+    if (newest?.root !== stamp.root || stamp.parent !== stamp.root || newest.source !== ctx.peer.self) return;
     // Releases that count what they leave out do not have this fault.
     if (newest.leftOut !== undefined) return;
     const request = { root: newest.root, parts: await livePartsOf(stamp), since: instantNow(), contentShare: 0 };
-    const found = await room.trees.compareLive(request, s);
+    const found = await ctx.trees.compareLive(request, s);
     if (found.missing === 0 || mayBeDamaged(found)) return;
-    room.log.warn(
+    ctx.log.warn(
       { set, failure: checkFailure(found) },
       'the last backup of a stopped replica is incomplete; taking another',
     );
-    await backUp(room, { ...stamp, root: null }, undefined, s);
+    await backUp(ctx, { ...stamp, root: null }, undefined, s);
   });
 }
 
 /** One comparison at a time, of each replica soon after it or the agent starts, and then once a day. */
 export function startLiveChecks(
-  room: BackupContext,
+  ctx: BackupContext,
   scheduler: Scheduler,
   isCurrent: () => Promise<boolean>,
 ): { stop(): Promise<void> } {
-  const { peer, clock, log } = room;
+  const { peer, clock, log } = ctx;
   const closing = new AbortController();
   const schedule = new Map<DataSetId, { readonly dueAt: number; readonly retries: number }>();
   /** Data found on this disk at the start that has not been examined yet. */
@@ -139,10 +139,10 @@ export function startLiveChecks(
   }
 
   async function round(): Promise<void> {
-    unexamined ??= new Set((await room.local.stamps()).map(({ set }) => set));
+    unexamined ??= new Set((await ctx.local.stamps()).map(({ set }) => set));
     if (unexamined.size > 0 && (await isCurrent()))
       for (const set of unexamined)
-        if (await attempt(set, (signal) => completeStoppedBackup(room, set, signal).then(() => true)))
+        if (await attempt(set, (signal) => completeStoppedBackup(ctx, set, signal).then(() => true)))
           unexamined.delete(set);
     const running = scheduler.looked();
     for (const set of schedule.keys()) if (!running.has(set)) schedule.delete(set);
@@ -150,7 +150,7 @@ export function startLiveChecks(
     for (const set of running.keys()) {
       const { dueAt = 0, retries = 0 } = schedule.get(set) ?? {};
       if (scheduler.lastCapture(set) === undefined || clock.mono() < dueAt) continue;
-      const check = await attempt(set, (signal) => checkLive(room, scheduler, set, signal, true));
+      const check = await attempt(set, (signal) => checkLive(ctx, scheduler, set, signal, true));
       const hasPassed = check !== undefined && check.compared > 0 && checkFailure(check) === '';
       const waitMs = hasPassed ? AGAIN_MS : Math.min(AGAIN_MS, RETRY_MS * 2 ** retries);
       schedule.set(set, { dueAt: clock.mono() + waitMs, retries: hasPassed ? 0 : retries + 1 });

@@ -24,28 +24,28 @@ export interface Maintenance {
   stop(): Promise<void>;
 }
 
-export function startMaintenance(room: BackupContext, deps: CollectionDeps): Maintenance {
+export function startMaintenance(ctx: BackupContext, deps: CollectionDeps): Maintenance {
   const closing = new AbortController();
   const { signal } = closing;
-  const trials = createTrials(room, signal);
-  const tend = createRounds(room, deps, signal);
+  const trials = createTrials(ctx, signal);
+  const tend = createRounds(ctx, deps, signal);
   let round = 0;
-  let cancelTimer = room.clock.at((room.clock.mono() + ROUND_MS) as MonoMs, begin);
+  let cancelTimer = ctx.clock.at((ctx.clock.mono() + ROUND_MS) as MonoMs, begin);
   let working: Promise<void> = Promise.resolve();
 
   function begin(): void {
     working = work()
       .catch((error: unknown) => {
-        if (!signal.aborted) room.log.warn({ error: String(error) }, 'upkeep of data failed; it is tried again');
+        if (!signal.aborted) ctx.log.warn({ error: String(error) }, 'upkeep of data failed; it is tried again');
       })
       .finally(() => {
-        if (!signal.aborted) cancelTimer = room.clock.at((room.clock.mono() + ROUND_MS) as MonoMs, begin);
+        if (!signal.aborted) cancelTimer = ctx.clock.at((ctx.clock.mono() + ROUND_MS) as MonoMs, begin);
       });
   }
 
   async function work(): Promise<void> {
     round++;
-    if (isNext(room)) await room.trees.standBy();
+    if (isNext(ctx)) await ctx.trees.standBy();
     const due = { scrub: round % ROUNDS_PER_SCRUB === 0, collect: round % ROUNDS_PER_COLLECTION === 0 };
     if (await tend(due)) trials.begin();
   }
@@ -71,43 +71,43 @@ function isNext({ peer }: BackupContext): boolean {
 
 /** One round of upkeep each time it is called. Resolves with false where there is nothing to keep, or nobody knows what is current. */
 export function createRounds(
-  room: BackupContext,
+  ctx: BackupContext,
   deps: CollectionDeps,
   signal: AbortSignal,
 ): (due: { readonly scrub: boolean; readonly collect: boolean }) => Promise<boolean> {
-  const followBackups = createStandbys(room, signal);
-  const thin = createThinning(room, () => collectChunks(room, deps, signal), signal);
-  const checkHoldings = createHoldingsCheck(room, signal);
+  const followBackups = createStandbys(ctx, signal);
+  const thin = createThinning(ctx, () => collectChunks(ctx, deps, signal), signal);
+  const checkHoldings = createHoldingsCheck(ctx, signal);
   let scrubbed: string | null = null;
   let damaged = 0;
 
   /** `again`: also what could not be had when it was found. */
   async function scrub(again: boolean): Promise<void> {
-    const { next, spoiled } = await room.store.scrub(scrubbed, SCRUB_BYTES, signal);
+    const { next, spoiled } = await ctx.store.scrub(scrubbed, SCRUB_BYTES, signal);
     scrubbed = next;
     if (spoiled.length > damaged)
-      room.log.error({ chunks: spoiled.length }, 'damaged chunks were found on this disk; they are fetched again');
-    if (spoiled.length > damaged || (again && spoiled.length > 0)) await refillBackups(room, signal);
+      ctx.log.error({ chunks: spoiled.length }, 'damaged chunks were found on this disk; they are fetched again');
+    if (spoiled.length > damaged || (again && spoiled.length > 0)) await refillBackups(ctx, signal);
     damaged = spoiled.length;
   }
 
   return async (due) => {
-    await handOverOwed(room, signal);
+    await handOverOwed(ctx, signal);
     const keepsData =
-      (due.collect && room.chunkUsers?.some((user) => user.inUse())) ||
-      room.peer.state().dataSets.size > 0 ||
-      (await room.local.stamps()).length > 0;
+      (due.collect && ctx.chunkUsers?.some((user) => user.inUse())) ||
+      ctx.peer.state().dataSets.size > 0 ||
+      (await ctx.local.stamps()).length > 0;
     // What moves data is decided on current records only: an old holder that comes back knows nothing of its successor yet.
     if (!keepsData || !(await deps.current())) return false;
     // First, because the other steps may fail for lack of space.
-    await thin().catch((error: unknown) => room.log.debug({ error: String(error) }, 'thinning of backups postponed'));
-    await reconcileOrphanedData(room, signal);
-    await backUpBetweenRuns(room, signal);
+    await thin().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'thinning of backups postponed'));
+    await reconcileOrphanedData(ctx, signal);
+    await backUpBetweenRuns(ctx, signal);
     await followBackups();
     await checkHoldings(due.scrub);
-    await repairBackups(room, signal);
+    await repairBackups(ctx, signal);
     if (due.scrub || due.collect) await scrub(due.collect);
-    if (due.collect && !deps.isBackingUp()) await collectChunks(room, deps, signal);
+    if (due.collect && !deps.isBackingUp()) await collectChunks(ctx, deps, signal);
     return true;
   };
 }

@@ -13,16 +13,16 @@ import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 // lost, or set aside for a newer one. It is backed up, so that it becomes the newest backup or a branch, and then makes room.
 
 /** One pass over all of it, one after another. */
-export async function reconcileOrphanedData(room: BackupContext, signal: AbortSignal): Promise<void> {
-  const { local, locks, log } = room;
+export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSignal): Promise<void> {
+  const { local, locks, log } = ctx;
   for (const stamp of await local.stamps()) {
     signal.throwIfAborted();
-    if (isInUse(room, stamp)) continue;
+    if (isInUse(ctx, stamp)) continue;
     await locks
       .run(stamp.set, signal, async (s) => {
-        const now = await trustedStamp(room, stamp.set);
-        if (now === undefined) await giveUpStamp(room, stamp.set);
-        else if (!isInUse(room, now)) await tend(room, now, s);
+        const now = await trustedStamp(ctx, stamp.set);
+        if (now === undefined) await giveUpStamp(ctx, stamp.set);
+        else if (!isInUse(ctx, now)) await tend(ctx, now, s);
       })
       .catch((error: unknown) =>
         log.debug({ set: stamp.set, error: String(error) }, 'data left on this machine waits to be backed up'),
@@ -32,7 +32,7 @@ export async function reconcileOrphanedData(room: BackupContext, signal: AbortSi
     signal.throwIfAborted();
     const { set, partial } = aside.stamp;
     // Of no worth by itself; a restore may be taking from it just now.
-    const done = partial ? locks.run(set, signal, () => local.discard(aside)) : branchOff(room, aside, signal);
+    const done = partial ? locks.run(set, signal, () => local.discard(aside)) : branchOff(ctx, aside, signal);
     await done.catch((error: unknown) =>
       log.debug({ set, error: String(error) }, 'data set aside waits to be kept as a branch, or removed'),
     );
@@ -51,34 +51,34 @@ export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' |
 }
 
 /** What the directories of a stamp that cannot be trusted still hold becomes a branch, unless it is the only data there is. */
-async function giveUpStamp(room: BackupContext, set: DataSetId): Promise<void> {
-  const stamp = (await room.local.stamps()).find((one) => one.set === set);
-  if (stamp !== undefined && isInUse(room, stamp)) return;
-  if (stamp !== undefined && newestBackup(room.peer.state().dataSets.get(set)) !== undefined)
-    await room.local.setAside({ ...unknownStamp(set, stamp.taskId, stamp.parts), recorded: true }, stamp.parts);
-  await room.local.forget(set);
+async function giveUpStamp(ctx: BackupContext, set: DataSetId): Promise<void> {
+  const stamp = (await ctx.local.stamps()).find((one) => one.set === set);
+  if (stamp !== undefined && isInUse(ctx, stamp)) return;
+  if (stamp !== undefined && newestBackup(ctx.peer.state().dataSets.get(set)) !== undefined)
+    await ctx.local.setAside({ ...unknownStamp(set, stamp.taskId, stamp.parts), recorded: true }, stamp.parts);
+  await ctx.local.forget(set);
 }
 
-async function tend(room: BackupContext, stamp: LocalStamp, signal: AbortSignal): Promise<void> {
-  const set = room.peer.state().dataSets.get(stamp.set);
-  if (wasRemoved(room, stamp)) return await removeData(room, stamp);
-  if (stamp.partial !== true && (!stamp.settled || awaitsRecord(room, stamp))) {
-    await backUp(room, stamp, undefined, signal);
+async function tend(ctx: BackupContext, stamp: LocalStamp, signal: AbortSignal): Promise<void> {
+  const set = ctx.peer.state().dataSets.get(stamp.set);
+  if (wasRemoved(ctx, stamp)) return await removeData(ctx, stamp);
+  if (stamp.partial !== true && (!stamp.settled || awaitsRecord(ctx, stamp))) {
+    await backUp(ctx, stamp, undefined, signal);
     return;
   }
   // The newest stays: a copy that comes here finds it in place. A standby grows out of what is older; else that takes room for nothing, and
   // so does what was laid out ahead for a task that is gone.
   const isNewest = stamp.settled && stamp.root !== null && newestBackup(set)?.root === stamp.root;
-  const isWanted = stamp.partial !== true || ownerOf(room.peer.state(), stamp.set) !== undefined;
-  const isFollowing = stamp.settled && isStandby(room, stamp.set);
-  if ((isNewest && isWanted) || isFollowing || (stamp.partial !== true && !isSavedHere(room, stamp))) return;
-  await removeData(room, stamp);
+  const isWanted = stamp.partial !== true || ownerOf(ctx.peer.state(), stamp.set) !== undefined;
+  const isFollowing = stamp.settled && isStandby(ctx, stamp.set);
+  if ((isNewest && isWanted) || isFollowing || (stamp.partial !== true && !isSavedHere(ctx, stamp))) return;
+  await removeData(ctx, stamp);
 }
 
 /** Its last snapshot was taken, but reached no other machine or no master; and the records would still take it. */
-function awaitsRecord(room: BackupContext, stamp: LocalStamp): boolean {
-  if (stamp.parent === stamp.root || isSavedHere(room, stamp)) return false;
-  const { tasks, dataSets } = room.peer.state();
+function awaitsRecord(ctx: BackupContext, stamp: LocalStamp): boolean {
+  if (stamp.parent === stamp.root || isSavedHere(ctx, stamp)) return false;
+  const { tasks, dataSets } = ctx.peer.state();
   const task = tasks.get(stamp.taskId);
   return task === undefined ? dataSets.has(stamp.set) : task.spec.backup !== undefined;
 }
@@ -93,23 +93,23 @@ export const isSavedHere = ({ peer }: Pick<BackupContext, 'peer'>, stamp: LocalS
 export const wasRemoved = ({ peer }: Pick<BackupContext, 'peer'>, { set, taskId, recorded }: LocalStamp): boolean =>
   recorded === true && !peer.state().dataSets.has(set) && !peer.state().tasks.has(taskId);
 
-export async function removeData(room: BackupContext, stamp: LocalStamp): Promise<void> {
-  const aside = await room.local.setAside(stamp, stamp.parts);
-  await room.local.forget(stamp.set);
-  if (aside !== undefined) await room.local.discard(aside);
+export async function removeData(ctx: BackupContext, stamp: LocalStamp): Promise<void> {
+  const aside = await ctx.local.setAside(stamp, stamp.parts);
+  await ctx.local.forget(stamp.set);
+  if (aside !== undefined) await ctx.local.discard(aside);
 }
 
-async function branchOff(room: BackupContext, aside: AsideData, signal: AbortSignal): Promise<void> {
+async function branchOff(ctx: BackupContext, aside: AsideData, signal: AbortSignal): Promise<void> {
   const { stamp, parts } = aside;
   if (parts.length > 0) {
     try {
       // Under a name of its own: the stamp of the slot's present data is not touched.
-      const local = { ...room.local, write: async () => {} };
-      await backUp({ ...room, local }, { ...stamp, parts }, undefined, signal);
+      const local = { ...ctx.local, write: async () => {} };
+      await backUp({ ...ctx, local }, { ...stamp, parts }, undefined, signal);
     } catch (error) {
       // The data was removed by order, with its task: then this goes as well.
-      if (toTaskOrgError(error).code !== 'not_found' || !wasRemoved(room, stamp)) throw error;
+      if (toTaskOrgError(error).code !== 'not_found' || !wasRemoved(ctx, stamp)) throw error;
     }
   }
-  await room.local.discard(aside);
+  await ctx.local.discard(aside);
 }

@@ -22,7 +22,7 @@ type Deps = Pick<BackupContext, 'peer' | 'exchange' | 'store' | 'trees' | 'log'>
  * are verified before the next attempt.
  */
 export async function withRefetch<T>(
-  room: Pick<BackupContext, 'store' | 'trees' | 'log'>,
+  ctx: Pick<BackupContext, 'store' | 'trees' | 'log'>,
   root: ChunkId | undefined,
   signal: AbortSignal,
   work: () => Promise<T>,
@@ -35,10 +35,10 @@ export async function withRefetch<T>(
       const { code, retryable, message } = toTaskOrgError(error);
       const mayHelp = (code === 'internal' && retryable) || unreadableChunk(error) !== undefined;
       if (root === undefined || !mayHelp || tries === TRIES || signal.aborted) throw error;
-      room.log.warn({ root, error: message }, 'a backup cannot be read here: what is damaged is fetched again');
+      ctx.log.warn({ root, error: message }, 'a backup cannot be read here: what is damaged is fetched again');
       // With much data that takes minutes.
       tell('checking its data, of which a part is damaged here');
-      await verifySnapshot(room, root, signal);
+      await verifySnapshot(ctx, root, signal);
     }
 }
 

@@ -68,15 +68,15 @@ export interface RemoteData extends TaskBackups {
 }
 
 export function createRemoteData(deps: {
-  readonly room: BackupContext;
+  readonly ctx: BackupContext;
   readonly keeper: Pick<BackupScheduler, 'looked' | 'backUpNow' | 'keepMemory' | 'lastCapture' | 'rescan'>;
   readonly drills: { run(set: DataSetId): Promise<Drill> };
   readonly transport: Transport;
   /** Resolves when the records here are those of now; false where nobody can say. */
   readonly current: () => Promise<boolean>;
 }): RemoteData {
-  const { room, keeper, drills, transport } = deps;
-  const { peer, clock } = room;
+  const { ctx, keeper, drills, transport } = deps;
+  const { peer, clock } = ctx;
 
   function ownLooks(): { set: DataSetId; agoMs: number | null; error: string }[] {
     const now = clock.wall();
@@ -136,7 +136,7 @@ export function createRemoteData(deps: {
         retryable: true,
       });
     if (set === undefined) throw new TaskOrgError('not_found', `nothing is kept of ${id}`);
-    return await tryRestore(room, set, signal);
+    return await tryRestore(ctx, set, signal);
   }
 
   const setIn = (payload: Uint8Array): DataSetId => {
@@ -166,7 +166,7 @@ export function createRemoteData(deps: {
       else await ask(on, METHOD_KEEP_MEMORY, set, DoneAnswer, signal);
     },
     prefetchData: async (set, on, signal) => {
-      if (on === peer.self) await prefetchData(room, set, signal, 'soon');
+      if (on === peer.self) await prefetchData(ctx, set, signal, 'soon');
       else await ask(on, METHOD_LAY_AHEAD, set, DoneAnswer, signal);
     },
     tryRestore: async (set, signal) => {
@@ -178,16 +178,16 @@ export function createRemoteData(deps: {
       return on === peer.self ? tryHere(set.id, signal) : ask(on, METHOD_TRY, set.id, TrialAnswer, signal);
     },
     compareLive: (set, on, signal) =>
-      on === peer.self ? checkLive(room, keeper, set, signal) : ask(on, METHOD_COMPARE, set, CompareAnswer, signal),
+      on === peer.self ? checkLive(ctx, keeper, set, signal) : ask(on, METHOD_COMPARE, set, CompareAnswer, signal),
     drill: (set, on, signal) => (on === peer.self ? drills.run(set) : ask(on, METHOD_DRILL, set, DrillAnswer, signal)),
     onRequest: (method, payload, signal) => {
       if (method === METHOD_LOOKS) return Promise.resolve(encode(ownLooks()));
       if (method === METHOD_BACK_UP || method === METHOD_CHECKPOINT)
         return keeper.backUpNow(setIn(payload), method === METHOD_CHECKPOINT).then(({ root }) => encode({ root }));
       if (method === METHOD_KEEP_MEMORY) return keeper.keepMemory(setIn(payload)).then(() => encode({}));
-      if (method === METHOD_LAY_AHEAD) return prefetchData(room, setIn(payload), signal, 'soon').then(() => encode({}));
+      if (method === METHOD_LAY_AHEAD) return prefetchData(ctx, setIn(payload), signal, 'soon').then(() => encode({}));
       if (method === METHOD_TRY) return tryHere(setIn(payload), signal).then((verified) => encode({ ...verified }));
-      if (method === METHOD_COMPARE) return checkLive(room, keeper, setIn(payload), signal).then(encode);
+      if (method === METHOD_COMPARE) return checkLive(ctx, keeper, setIn(payload), signal).then(encode);
       if (method === METHOD_DRILL) return drills.run(setIn(payload)).then((drilled) => encode({ ...drilled }));
       return undefined;
     },

@@ -14,26 +14,26 @@ const REPLACE_AFTER_MS = 10_000;
  * Brings backups that have lost a holder to another machine. Each set has one peer that sees to it: the one that runs its copy, else
  * the first of those that hold the backup, by id.
  */
-export async function repairBackups(room: BackupContext, signal: AbortSignal): Promise<void> {
-  const { peer, clock, log } = room;
+export async function repairBackups(ctx: BackupContext, signal: AbortSignal): Promise<void> {
+  const { peer, clock, log } = ctx;
   const healthy = new Set<NodeId>([peer.self]);
   for (const [id, member] of peer.members())
     if (member.status === 'alive' || (member.status !== 'left' && clock.mono() - member.since < REPLACE_AFTER_MS))
       healthy.add(id);
   for (const set of peer.state().dataSets.values()) {
     signal.throwIfAborted();
-    await repairSet(room, set, healthy, signal).catch((error: unknown) =>
+    await repairSet(ctx, set, healthy, signal).catch((error: unknown) =>
       log.debug({ set: set.id, error: String(error) }, 'backup not repaired; it is tried again'),
     );
   }
 }
 
 /** Fetches what has gone missing here of the backups that this machine is to hold. */
-export async function refillBackups(room: BackupContext, signal: AbortSignal): Promise<void> {
-  for (const backup of backupsHeldBy(room.peer.state(), room.peer.self)) {
+export async function refillBackups(ctx: BackupContext, signal: AbortSignal): Promise<void> {
+  for (const backup of backupsHeldBy(ctx.peer.state(), ctx.peer.self)) {
     signal.throwIfAborted();
-    await fetchSnapshot(room, backup, signal).catch((error: unknown) =>
-      room.log.warn({ root: backup.root, error: String(error) }, 'a damaged backup is not whole again yet'),
+    await fetchSnapshot(ctx, backup, signal).catch((error: unknown) =>
+      ctx.log.warn({ root: backup.root, error: String(error) }, 'a damaged backup is not whole again yet'),
     );
   }
 }
@@ -45,16 +45,16 @@ function strandedHere({ peer }: BackupContext, set: DataSetRecord, healthy: Read
 }
 
 async function repairSet(
-  room: BackupContext,
+  ctx: BackupContext,
   set: DataSetRecord,
   healthy: ReadonlySet<NodeId>,
   signal: AbortSignal,
 ): Promise<void> {
-  const { peer, exchange, log, clock, newcomers } = room;
+  const { peer, exchange, log, clock, newcomers } = ctx;
   const task = peer.state().tasks.get(set.taskId);
   const runsOn = runnerOf(peer.state(), set);
   const needed = repairNeeded(set, healthy, task?.spec.backup?.copies ?? DEFAULT_COPIES, runsOn);
-  const stranded = needed.length === 0 ? strandedHere(room, set, healthy) : [];
+  const stranded = needed.length === 0 ? strandedHere(ctx, set, healthy) : [];
   for (const { root, missing, from } of [...needed, ...stranded]) {
     const alive = from.filter((id) => id === peer.self || peer.members().get(id)?.status === 'alive').sort();
     const sees = runsOn !== null && alive.includes(runsOn) ? runsOn : alive[0];
@@ -66,14 +66,14 @@ async function repairSet(
     for (const to of holdersFor(set.id, candidates, missing, exclude)) {
       if (newcomers.isComing(set.id, to)) continue;
       // A failed push may have set a damaged chunk aside; this replaces it for the next attempt.
-      await fetchSnapshot(room, { root, holders: from }, signal);
+      await fetchSnapshot(ctx, { root, holders: from }, signal);
       await newcomers.bring(set.id, to, () => exchange.push(root, to, signal));
       added.push(to);
     }
     await askedLately(clock, begun, () => Promise.all(added.map((to) => exchange.push(root, to, signal))));
     if (added.length === 0) continue;
     const holders = [...from, ...added];
-    const done = await room.propose({
+    const done = await ctx.propose({
       type: 'backup.holders',
       by: peer.self,
       at: clock.wall(),

@@ -16,13 +16,13 @@ const NEWCOMER_MS = 1_000;
  * it durably, this one first; rejects only when others are there and none of them took it.
  */
 export async function replicateSnapshot(
-  room: Pick<BackupContext, 'peer' | 'exchange' | 'clock' | 'log' | 'newcomers'>,
+  ctx: Pick<BackupContext, 'peer' | 'exchange' | 'clock' | 'log' | 'newcomers'>,
   set: DataSetId,
   root: ChunkId,
   copies: number,
   signal: AbortSignal,
 ): Promise<readonly NodeId[]> {
-  const { peer, exchange, clock, log, newcomers } = room;
+  const { peer, exchange, clock, log, newcomers } = ctx;
   const isHealthy = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
   const candidates = storeCandidates(peer.state(), peer.facts(), isHealthy);
   const present = new Set(newestBackup(peer.state().dataSets.get(set))?.holders);

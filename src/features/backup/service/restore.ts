@@ -45,56 +45,56 @@ export type RestoreOutcome = 'backup' | 'local' | 'empty' | 'resumed';
 
 /** Throws when a backup that the copy needs cannot be had; nothing of what was here is lost then. */
 export async function restoreData(
-  room: BackupContext,
+  ctx: BackupContext,
   copy: DesiredReplica,
   runtime: Runtime,
   signal: AbortSignal,
   tell: (words: string) => void = () => {},
 ): Promise<RestoreOutcome> {
-  return await retryWithImageParts(room, copy.base?.root, signal, () => prepareData(room, copy, runtime, signal, tell));
+  return await retryWithImageParts(ctx, copy.base?.root, signal, () => prepareData(ctx, copy, runtime, signal, tell));
 }
 
 async function prepareData(
-  room: BackupContext,
+  ctx: BackupContext,
   copy: DesiredReplica,
   runtime: Runtime,
   signal: AbortSignal,
   tell: (words: string) => void,
 ): Promise<RestoreOutcome> {
-  const { local } = room;
+  const { local } = ctx;
   const set = dataSetOf(copy.spec.name, copy.slot);
   const { taskId, generation, base } = copy;
-  const found = await trustedStamp(room, set);
-  const isRemoved = found !== undefined && wasRemoved(room, found);
-  if (isRemoved) await removeData(room, found);
+  const found = await trustedStamp(ctx, set);
+  const isRemoved = found !== undefined && wasRemoved(ctx, found);
+  if (isRemoved) await removeData(ctx, found);
   const stamp = isRemoved ? undefined : found;
-  const parts = await partsOf(room, runtime, copy, { stamp, root: base?.root }, signal);
+  const parts = await partsOf(ctx, runtime, copy, { stamp, root: base?.root }, signal);
   const recorded = base !== undefined || stamp?.recorded === true ? { recorded: true as const } : {};
-  const epochId = epochIdOf(room.peer.state().cluster, generation.epoch);
+  const epochId = epochIdOf(ctx.peer.state().cluster, generation.epoch);
   const next = { set, taskId, parts, generation, epochId, settled: false, ...recorded };
   const isResumed = stamp !== undefined && stamp.partial !== true && isSameCopy(copy, epochId, stamp);
   const history = isResumed ? { parent: stamp.parent, sequence: stamp.sequence ?? 0 } : { parent: base?.root ?? null };
   const goesOn = stamp === undefined ? base === undefined : goesOnHere(copy, epochId, stamp);
   const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
-  if (goesOn && !isElsewhere && (await confirmLocalData(room, stamp, copy, 'start', signal))) {
-    const kept = partsToBackUp(room, copy, withRemovedVolumes(room, stamp, parts));
+  if (goesOn && !isElsewhere && (await confirmLocalData(ctx, stamp, copy, 'start', signal))) {
+    const kept = partsToBackUp(ctx, copy, withRemovedVolumes(ctx, stamp, parts));
     await local.write({ ...next, parts: kept, root: stamp?.root ?? null, ...history });
     if (stamp === undefined) return 'empty';
     if (isResumed) return 'resumed';
     return stamp.settled && stamp.root === base?.root ? 'backup' : 'local';
   }
-  if (base !== undefined) room.trees.standBy().catch(() => {}); // whatever hinders them is said when they are needed
-  const former = await makeRoom(room, stamp, unknownStamp(set, taskId, parts));
+  if (base !== undefined) ctx.trees.standBy().catch(() => {}); // whatever hinders them is said when they are needed
+  const former = await makeRoom(ctx, stamp, unknownStamp(set, taskId, parts));
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
-    const restored = await restoreAndConfirm(room, { set, root: base.root, parts }, former, 'start', signal, () =>
-      restoreBase(room, set, base, parts, former, signal, tell),
+    const restored = await restoreAndConfirm(ctx, { set, root: base.root, parts }, former, 'start', signal, () =>
+      restoreBase(ctx, set, base, parts, former, signal, tell),
     );
-    room.log.info(restored, RESTORED);
+    ctx.log.info(restored, RESTORED);
   }
   await local.write({
     ...next,
-    parts: partsToBackUp(room, copy, parts),
+    parts: partsToBackUp(ctx, copy, parts),
     root: base?.root ?? null,
     parent: base?.root ?? null,
   });
@@ -122,12 +122,12 @@ export async function hasAllVolumes(
  * is done to the data here (an older copy's last writes may be on their way to a machine that has just died) is called off.
  */
 export async function prefetchData(
-  room: BackupContext,
+  ctx: BackupContext,
   set: DataSetId,
   closing: AbortSignal,
   turn: Exclude<Purpose, 'start'> = 'run',
 ): Promise<void> {
-  const { peer, local } = room;
+  const { peer, local } = ctx;
   const newest = newestBackup(peer.state().dataSets.get(set));
   const work = async (signal: AbortSignal): Promise<void> => {
     const owner = ownerOf(peer.state(), set);
@@ -135,20 +135,20 @@ export async function prefetchData(
     if (owner === undefined || backup === undefined)
       throw new TaskOrgError('not_found', `there is no backup of ${set} that a task has now`);
     const { task, slot } = owner;
-    const runtime = room.runtime(task.spec.runtime);
-    const stamp = await trustedStamp(room, set);
+    const runtime = ctx.runtime(task.spec.runtime);
+    const stamp = await trustedStamp(ctx, set);
     const { id: taskId, specVersion, spec } = task;
     const next = nextGeneration(peer.state(), slot);
     const nextEpoch = epochIdOf(peer.state().cluster, next.epoch);
     // It would go on with what is here.
     const successor = { taskId, generation: next, base: baseOf(backup) };
     const goesOn = stamp !== undefined && goesOnHere(successor, nextEpoch, stamp);
-    if (goesOn && (await confirmLocalData(room, stamp, successor, turn, signal))) return;
+    if (goesOn && (await confirmLocalData(ctx, stamp, successor, turn, signal))) return;
     const written = stamp ?? (await local.stamps()).find((one) => one.set === set);
-    if (runtime === undefined || (written !== undefined && written.partial !== true && isInUse(room, written)))
+    if (runtime === undefined || (written !== undefined && written.partial !== true && isInUse(ctx, written)))
       throw new TaskOrgError('refused', `this machine cannot take ${set} now`);
     const copy = { taskId, slot: slot.slot, generation: next, specVersion, spec, exclusive: false };
-    const parts = await partsOf(room, runtime, copy, { stamp, root: backup.root }, signal);
+    const parts = await partsOf(ctx, runtime, copy, { stamp, root: backup.root }, signal);
     const { root, generation } = backup;
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
     const ahead: LocalStamp = {
@@ -162,22 +162,22 @@ export async function prefetchData(
       settled: false,
       partial: true,
     };
-    const former = await makeRoom(room, stamp, unknownStamp(set, taskId, parts));
+    const former = await makeRoom(ctx, stamp, unknownStamp(set, taskId, parts));
     await local.write({ ...ahead, recorded: true });
-    const restored = await restoreAndConfirm(room, { set, root, parts }, former, turn, signal, () =>
-      restoreBase(room, set, backup, parts, former, signal),
+    const restored = await restoreAndConfirm(ctx, { set, root, parts }, former, turn, signal, () =>
+      restoreBase(ctx, set, backup, parts, former, signal),
     );
     // A standby follows its backup again and again, and has all of it already.
-    if (restored.fetchedBytes > 0) room.log.info(restored, RESTORED);
-    else room.log.debug(restored, RESTORED);
+    if (restored.fetchedBytes > 0) ctx.log.info(restored, RESTORED);
+    else ctx.log.debug(restored, RESTORED);
     await local.write({ ...ahead, recorded: true, settled: true });
     if (former !== undefined) await local.discard(former);
   };
   const root = newest?.root;
-  await room.locks[turn === 'soon' ? 'soon' : 'run'](
+  await ctx.locks[turn === 'soon' ? 'soon' : 'run'](
     set,
     closing,
-    (signal) => withRefetch(room, root, signal, () => retryWithImageParts(room, root, signal, () => work(signal))),
+    (signal) => withRefetch(ctx, root, signal, () => retryWithImageParts(ctx, root, signal, () => work(signal))),
     // A start does not wait for a scrub, which is slow.
     turn === 'scrub' ? undefined : root,
   );
@@ -188,18 +188,18 @@ export async function prefetchData(
  * restore to take from; to be discarded after that.
  */
 async function makeRoom(
-  room: BackupContext,
+  ctx: BackupContext,
   stamp: LocalStamp | undefined,
   unknown: LocalStamp,
 ): Promise<AsideData | undefined> {
-  const { local, log } = room;
+  const { local, log } = ctx;
   const { set, parts } = unknown;
   // Read again, because a failed comparison with the backup changes it.
   const of = (stamp && (await local.stamp(set))) ?? unknown;
   const { tracked, untracked } = splitByStamp(of, parts);
   if (untracked.length > 0 && (await local.setAside(unknown, untracked)) !== undefined)
     log.warn({ set }, 'volumes that are in no backup are set aside as a branch');
-  if (of.partial !== true && !isSavedHere(room, of)) {
+  if (of.partial !== true && !isSavedHere(ctx, of)) {
     if ((await local.setAside(of, tracked)) !== undefined)
       log.warn({ set, generation: of.generation }, 'data of this slot that another replica outlived is set aside here');
     return undefined;
@@ -214,7 +214,7 @@ async function makeRoom(
 
 /** Returns what is to be said of it. */
 async function restoreBase(
-  room: BackupContext,
+  ctx: BackupContext,
   set: DataSetId,
   base: Pick<DataBase, 'root' | 'holders' | 'sizeBytes'>,
   parts: readonly DataPart[],
@@ -222,7 +222,7 @@ async function restoreBase(
   signal: AbortSignal,
   tell: (words: string) => void = () => {},
 ): Promise<{ readonly fetchedBytes: number; readonly [what: string]: unknown }> {
-  const { peer, clock, trees } = room;
+  const { peer, clock, trees } = ctx;
   // Repaired since the slot was assigned, maybe.
   const now = backupOf(peer.state().dataSets.get(set), base.root)?.holders ?? [];
   const begun = clock.mono();
@@ -239,7 +239,7 @@ async function restoreBase(
   const over = new AbortController();
   const from = { root: base.root, holders: [...now, ...base.holders] };
   let fetchMs: number | undefined;
-  const fetching = fetchSnapshot(room, from, AbortSignal.any([signal, over.signal]), onBytes).then((bytes) => {
+  const fetching = fetchSnapshot(ctx, from, AbortSignal.any([signal, over.signal]), onBytes).then((bytes) => {
     fetchMs = Math.round(clock.mono() - begun);
     if (base.sizeBytes >= MUCH_BYTES) tell(`restoring its data, ${formatBytes(base.sizeBytes)}`);
     return bytes;
@@ -255,7 +255,7 @@ async function restoreBase(
       await fetching.catch(() => {});
       if (former === undefined || toTaskOrgError(error).code !== 'disk_full') throw error;
       // There is no room for both. Where that showed only in the middle, the next start begins anew.
-      await room.local.discard(former);
+      await ctx.local.discard(former);
       return await trees.restore(base.root, parts, signal, { set }).catch((again: unknown) => {
         throw toTaskOrgError(again).code === 'already_exists' ? error : again;
       });

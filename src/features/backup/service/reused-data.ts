@@ -40,12 +40,12 @@ function validUntil({ clock }: BackupContext, begun: number): number {
 }
 
 /** To be called after the last backup of a stopped replica. */
-export async function noteStopped(room: BackupContext, set: DataSetId): Promise<void> {
-  const stamp = await room.local.stamp(set);
+export async function noteStopped(ctx: BackupContext, set: DataSetId): Promise<void> {
+  const stamp = await ctx.local.stamp(set);
   if (stamp?.settled !== true || stamp.root === null) return;
-  const sizeBytes = backupOf(room.peer.state().dataSets.get(set), stamp.root)?.sizeBytes ?? 0;
+  const sizeBytes = backupOf(ctx.peer.state().dataSets.get(set), stamp.root)?.sizeBytes ?? 0;
   if (sizeBytes > RESTART_CHECK_BYTES)
-    room.reuse.valid.set(set, { root: stamp.root, until: room.clock.mono() + VALID_MS });
+    ctx.reuse.valid.set(set, { root: stamp.root, until: ctx.clock.mono() + VALID_MS });
 }
 
 /**
@@ -53,7 +53,7 @@ export async function noteStopped(room: BackupContext, set: DataSetId): Promise<
  * incomplete, and the backup must be restored. Data with writes that no backup holds cannot be checked and is accepted.
  */
 export async function confirmLocalData(
-  room: BackupContext,
+  ctx: BackupContext,
   stamp: LocalStamp | undefined,
   next: Pick<DesiredReplica, 'taskId' | 'generation'> & { readonly base?: { readonly root: ChunkId } | undefined },
   purpose: Purpose,
@@ -66,50 +66,45 @@ export async function confirmLocalData(
   const steps = stamp.taskId === next.taskId ? next.generation.g - stamp.generation.g : 1;
   // The same replica restarts, and the members of its group may still be writing.
   if (!isStandby && steps === 0) return true;
-  const begun = room.clock.mono();
-  let until = takeValidity(room, set, root);
+  const begun = ctx.clock.mono();
+  let until = takeValidity(ctx, set, root);
   if (until === undefined || purpose === 'scrub') {
     // Where the task ran last, an operator may have edited its files while it was stopped.
     const keepEdits = !isStandby && steps <= 1;
     // The engine moves and rewrites the layer of a container that has run.
     const parts = stamp.parts.filter(({ name }) => isStandby || !(LAYER_PARTS as readonly string[]).includes(name));
-    const { mismatch } = await check(
-      room,
-      { set, root, parts },
-      { keepEdits, background: purpose === 'scrub' },
-      signal,
-    );
+    const { mismatch } = await check(ctx, { set, root, parts }, { keepEdits, background: purpose === 'scrub' }, signal);
     if (mismatch !== '') {
-      room.reuse.counts.replaced_data_sets++;
-      room.log.error({ set, root, mismatch }, 'local data differs from its backup, which is restored again');
+      ctx.reuse.counts.replaced_data_sets++;
+      ctx.log.error({ set, root, mismatch }, 'local data differs from its backup, which is restored again');
       // What a replica left may have been changed on purpose: it becomes a branch.
-      if (!isStandby) await room.local.setAside({ ...stamp, settled: false }, stamp.parts);
-      await room.local.write({ ...stamp, partial: true, settled: false });
+      if (!isStandby) await ctx.local.setAside({ ...stamp, settled: false }, stamp.parts);
+      await ctx.local.write({ ...stamp, partial: true, settled: false });
       return false;
     }
-    until = validUntil(room, begun);
+    until = validUntil(ctx, begun);
   }
-  if (purpose === 'soon') room.reuse.valid.set(set, { root, until });
+  if (purpose === 'soon') ctx.reuse.valid.set(set, { root, until });
   return true;
 }
 
 /** Runs a restore, and then checks the files that it took from `former`. A standby is checked when it is scrubbed or needed. */
 export async function restoreAndConfirm<T>(
-  room: BackupContext,
+  ctx: BackupContext,
   restored: Restored,
   former: AsideData | undefined,
   purpose: Purpose,
   signal: AbortSignal,
   restore: () => Promise<T>,
 ): Promise<T> {
-  const begun = room.clock.mono();
-  const inherited = takeValidity(room, restored.set, former?.stamp.root ?? null);
+  const begun = ctx.clock.mono();
+  const inherited = takeValidity(ctx, restored.set, former?.stamp.root ?? null);
   const result = await restore();
   // The restore has just made every name, and takes only files whose size and time fit. So no mismatch is left to act on.
   if (former !== undefined && inherited === undefined && purpose !== 'run')
-    await check(room, restored, { keepEdits: false, background: purpose === 'scrub' }, signal);
-  const until = inherited ?? (purpose === 'soon' ? validUntil(room, begun) : undefined);
-  if (until !== undefined && purpose !== 'start') room.reuse.valid.set(restored.set, { root: restored.root, until });
+    await check(ctx, restored, { keepEdits: false, background: purpose === 'scrub' }, signal);
+  const until = inherited ?? (purpose === 'soon' ? validUntil(ctx, begun) : undefined);
+  if (until !== undefined && purpose !== 'start') ctx.reuse.valid.set(restored.set, { root: restored.root, until });
   return result;
 }
 

@@ -11,12 +11,12 @@ const PART = /^(work|layer|image|memory|volume\/[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62})
 
 /** Directories of its own for each part, under their names in `dir`, gone afterwards whatever happens. What a crash leaves is removed at the next start. */
 export async function inScratch<T>(
-  room: Pick<BackupContext, 'scratchDir'>,
+  ctx: Pick<BackupContext, 'scratchDir'>,
   names: readonly string[],
   work: (parts: readonly DataPart[], dir: string) => Promise<T>,
 ): Promise<T> {
-  await mkdir(room.scratchDir, { recursive: true, mode: 0o700 });
-  const dir = await mkdtemp(join(room.scratchDir, 'd-'));
+  await mkdir(ctx.scratchDir, { recursive: true, mode: 0o700 });
+  const dir = await mkdtemp(join(ctx.scratchDir, 'd-'));
   try {
     const odd = names.find((name) => !PART.test(name));
     if (odd !== undefined) throw new TaskOrgError('internal', `a snapshot has a part called ${odd.slice(0, 80)}`);

@@ -18,8 +18,8 @@ const FIRST_SCRUB_MS = 300_000;
 const SHARE = 0.1;
 
 /** One pass over all of them each time it is called. */
-export function createStandbys(room: BackupContext, signal: AbortSignal): () => Promise<void> {
-  const { peer, clock, store, log } = room;
+export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => Promise<void> {
+  const { peer, clock, store, log } = ctx;
   const restsUntil = new Map<DataSetId, MonoMs>();
   const scrubsAt = new Map<DataSetId, number>();
   /** Scrubs of all standbys together take a twentieth of the time at most. */
@@ -34,7 +34,7 @@ export function createStandbys(room: BackupContext, signal: AbortSignal): () => 
     const isScrub = begun >= Math.max(scrubAt, scrubsRestUntil);
     scrubsAt.set(id, scrubAt);
     try {
-      await prefetchData(room, id, signal, isScrub ? 'scrub' : 'run');
+      await prefetchData(ctx, id, signal, isScrub ? 'scrub' : 'run');
       if (isScrub) scrubsAt.set(id, clock.mono() + SCRUB_MS);
     } catch (error) {
       log.debug({ set: id, error: String(error) }, 'standby data is not available here now');
@@ -46,11 +46,11 @@ export function createStandbys(room: BackupContext, signal: AbortSignal): () => 
 
   return async () => {
     const { dataSets } = peer.state();
-    for (const bySet of [restsUntil, scrubsAt, room.reuse.valid])
+    for (const bySet of [restsUntil, scrubsAt, ctx.reuse.valid])
       for (const id of bySet.keys()) if (!dataSets.has(id)) bySet.delete(id);
     for (const set of dataSets.values()) {
       signal.throwIfAborted();
-      if (clock.mono() >= (restsUntil.get(set.id) ?? 0) && isStandby(room, set.id)) await follow(set);
+      if (clock.mono() >= (restsUntil.get(set.id) ?? 0) && isStandby(ctx, set.id)) await follow(set);
     }
   };
 }

@@ -19,22 +19,22 @@ export interface AgentDrills {
 export function openDrills(deps: {
   readonly dataDir: string;
   readonly clusterId: ClusterId;
-  readonly room: BackupContext;
+  readonly ctx: BackupContext;
   /** Resolves with whether the records here are as new as every commit before the call. */
   readonly current: () => Promise<boolean>;
   readonly boot: SupervisorLink;
   readonly withAccess: NonNullable<DrillTools['withAccess']>;
   readonly bringImage: DrillTools['bringImage'];
 }): AgentDrills {
-  const { room, boot, clusterId, bringImage } = deps;
-  const { clock, log } = room;
+  const { ctx, boot, clusterId, bringImage } = deps;
+  const { clock, log } = ctx;
   const closing = new AbortController();
   const sandboxes = createSandboxes({
     dir: join(deps.dataDir, 'sandbox'),
     open: async (kind, dataDir) => {
-      if (room.runtime(kind) === undefined)
+      if (ctx.runtime(kind) === undefined)
         throw new TaskOrgError('no_runtime', `that machine has no ${kind} runtime`, { hint: 'task-org node ls' });
-      const own = { clusterId, nodeId: room.peer.self, log };
+      const own = { clusterId, nodeId: ctx.peer.self, log };
       return kind === 'docker' ? openDockerSandbox(own) : await openProcessSandbox({ ...own, dataDir });
     },
     boot,
@@ -50,9 +50,9 @@ export function openDrills(deps: {
           retryable: true,
           hint: 'task-org cluster status shows the master and the quorum',
         });
-      const set = room.peer.state().dataSets.get(id);
+      const set = ctx.peer.state().dataSets.get(id);
       if (set === undefined) throw new TaskOrgError('not_found', `nothing is kept of ${id}`);
-      return await runDrill(room, tools, set, closing.signal);
+      return await runDrill(ctx, tools, set, closing.signal);
     },
     stop: async () => {
       closing.abort();

@@ -19,39 +19,39 @@ const REST = 20;
  * of a data set at a time: whoever asks for what is under way waits for that.
  */
 export async function tryRestore(
-  room: BackupContext,
+  ctx: BackupContext,
   set: DataSetRecord,
   signal: AbortSignal,
 ): Promise<VerifiedRestore> {
   const backup = newestBackup(set);
   if (backup === undefined) throw new TaskOrgError('not_found', `${set.id} has no backup yet`);
-  for (let underWay = room.trials.get(set.id); underWay !== undefined; underWay = room.trials.get(set.id)) {
+  for (let underWay = ctx.trials.get(set.id); underWay !== undefined; underWay = ctx.trials.get(set.id)) {
     const verified = await underWay.catch(() => undefined);
     if (verified?.root === backup.root) return verified;
     signal.throwIfAborted();
   }
-  const trial = restoreAndCompare(room, set, backup, signal);
-  room.trials.set(set.id, trial);
+  const trial = restoreAndCompare(ctx, set, backup, signal);
+  ctx.trials.set(set.id, trial);
   try {
     return await trial;
   } finally {
-    room.trials.delete(set.id);
+    ctx.trials.delete(set.id);
   }
 }
 
 async function restoreAndCompare(
-  room: BackupContext,
+  ctx: BackupContext,
   set: DataSetRecord,
   backup: BackupRecord,
   signal: AbortSignal,
 ): Promise<VerifiedRestore> {
-  const { peer, trees, clock, log } = room;
+  const { peer, trees, clock, log } = ctx;
   const { root, sizeBytes } = backup;
   let ms = 0;
   let error = '';
   try {
-    await fetchSnapshot(room, backup, signal);
-    error = await inScratch(room, await trees.parts(root, signal), async (parts) => {
+    await fetchSnapshot(ctx, backup, signal);
+    error = await inScratch(ctx, await trees.parts(root, signal), async (parts) => {
       const begun = clock.mono();
       await trees.restore(root, parts, signal);
       ms = Math.max(1, Math.round(clock.mono() - begun));
@@ -67,17 +67,17 @@ async function restoreAndCompare(
   if (error === '')
     log.info({ set: set.id, root, sizeBytes, ms }, 'a backup was restored on trial, and is as it was saved');
   else log.error({ set: set.id, root, error }, 'a backup cannot be restored as it was saved');
-  const done = await room.propose({ type: 'backup.verify', by: peer.self, at, set: set.id, verified });
+  const done = await ctx.propose({ type: 'backup.verify', by: peer.self, at, set: set.id, verified });
   if (!done.ok) throw new TaskOrgError('no_quorum', `the trial was not recorded: ${done.message}`, { retryable: true });
   return verified;
 }
 
 /** Sees to it that every data set is tried once in a while, by one of its holders, one at a time. */
 export function createTrials(
-  room: BackupContext,
+  ctx: BackupContext,
   closing: AbortSignal,
 ): { begin(): void; readonly done: Promise<void> } {
-  const { peer, clock, log } = room;
+  const { peer, clock, log } = ctx;
   let restUntil = 0;
   let under: Promise<void> | undefined;
 
@@ -88,8 +88,8 @@ export function createTrials(
     const begun = clock.mono();
     const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);
     try {
-      const { roomBytes } = await room.store.usage(signal);
-      if ((newestBackup(set)?.sizeBytes ?? 0) < roomBytes) await tryRestore(room, set, signal);
+      const { roomBytes } = await ctx.store.usage(signal);
+      if ((newestBackup(set)?.sizeBytes ?? 0) < roomBytes) await tryRestore(ctx, set, signal);
     } catch (error) {
       if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'no trial restore now');
     } finally {

@@ -9,7 +9,7 @@ const POLL_MS = 50;
 
 export function createComposeService({ driver }: FeatureContext, backup: BackupService): FeatureService {
   return {
-    routes: (app, api) => stackRoutes(app, api, backup.room),
+    routes: (app, api) => stackRoutes(app, api, backup.ctx),
     preStart: async (replica, { signal, onProgress }) => {
       const { taskId, slot, generation, spec } = replica;
       if (spec.dependsOn === undefined) return replica;

@@ -1,7 +1,7 @@
 import { slotText } from '../../../core/lease/keys.ts';
 import { withMembers } from '../../../core/master/groups.ts';
 import { fleetOf, placeOnCluster } from '../../../core/master/place-on-cluster.ts';
-import type { Outlook } from '../../../core/master/what-if.ts';
+import type { ClusterView } from '../../../core/master/what-if.ts';
 import { whyBoundToMachine } from '../../../core/scheduling/machine-bound.ts';
 import { membersOf } from '../../../core/state/groups.ts';
 import { type NodeId, taskId } from '../../../model/ids.ts';
@@ -31,7 +31,7 @@ function isMovable(task: TaskRecord): boolean {
  * Moves that first spread each task's replicas, then even out replicas per core. Each improves that order strictly, so repeated
  * runs come to rest. Tasks without data go first.
  */
-export function planRebalance(now: Outlook): PlannedMove[] {
+export function planRebalance(now: ClusterView): PlannedMove[] {
   const { state } = now;
   const fleet = fleetOf(state);
   const machines = () =>

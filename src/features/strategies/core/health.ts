@@ -7,7 +7,7 @@ import { chainStatus } from '../../chains/core/status.ts';
 import { taskNamed } from '../../compose/model.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import type { Configuration, Entity, Instance } from '../model/records.ts';
-import { configurationOf, instanceOf, nodeName, type Outlook, tasksOf, tryPlacing, whyUnfit } from './mapping.ts';
+import { configurationOf, instanceOf, nodeName, type ClusterView, tasksOf, tryPlacing, whyUnfit } from './mapping.ts';
 
 // The status check of an instance: its health from the replicas' facts, and its quality from the probes' reports.
 
@@ -21,20 +21,20 @@ export interface LiveReplica {
 export const startOf = ({ fact }: LiveReplica): string => `${fact.taskId}/${fact.generation.g}/${fact.startedAt}`;
 
 /** A machine that is only suspected keeps its last report. */
-export function replicaOf(outlook: Outlook, task: TaskRecord, record: SlotRecord): LiveReplica | undefined {
+export function replicaOf(clusterView: ClusterView, task: TaskRecord, record: SlotRecord): LiveReplica | undefined {
   const { slot, state, generation } = record;
-  if (state.kind === 'pending' || outlook.condition(state.node).kind === 'lost') return undefined;
-  const fact = outlook.facts
+  if (state.kind === 'pending' || clusterView.condition(state.node).kind === 'lost') return undefined;
+  const fact = clusterView.facts
     .get(state.node)
     ?.copies.find((one) => one.taskId === task.id && one.slot === slot && sameGeneration(one.generation, generation));
   return fact && { slot, node: state.node, fact };
 }
 
-export function readyReplicas(outlook: Outlook, { spec }: Pick<Entity, 'spec'>): LiveReplica[] {
-  const task = taskNamed(outlook.state, spec.name);
+export function readyReplicas(clusterView: ClusterView, { spec }: Pick<Entity, 'spec'>): LiveReplica[] {
+  const task = taskNamed(clusterView.state, spec.name);
   if (task?.desired !== 'running') return [];
   return task.slots
-    .flatMap((slot) => replicaOf(outlook, task, slot) ?? [])
+    .flatMap((slot) => replicaOf(clusterView, task, slot) ?? [])
     .filter(({ fact }) => fact.state === 'running' && (fact.health === 'healthy' || fact.health === 'none'));
 }
 
@@ -50,8 +50,12 @@ export interface Problem {
 }
 
 /** One ready replica is enough. An entity other than the endpoint may also have completed. */
-function entityProblem(outlook: Outlook, { name, endpoint }: Configuration, entity: Entity): Problem | undefined {
-  const task = taskNamed(outlook.state, entity.spec.name);
+function entityProblem(
+  clusterView: ClusterView,
+  { name, endpoint }: Configuration,
+  entity: Entity,
+): Problem | undefined {
+  const task = taskNamed(clusterView.state, entity.spec.name);
   const problem = (kind: Problem['kind'], text: string): Problem => ({
     kind,
     text: `${entity.name} ${text}`,
@@ -59,11 +63,11 @@ function entityProblem(outlook: Outlook, { name, endpoint }: Configuration, enti
   });
   if (task === undefined) return problem('ended', 'has no task');
   if (task.desired === 'stopped') return problem('ended', 'is stopped');
-  const { outputs, outputErrors } = instanceOf(outlook.state, name);
+  const { outputs, outputErrors } = instanceOf(clusterView.state, name);
   const unread = Object.hasOwn(outputErrors, entity.name) && !Object.hasOwn(outputs, entity.name);
   if (unread)
     return problem(entity.output === 'stdout' ? 'ended' : 'failing', `gives no output: ${outputErrors[entity.name]}`);
-  if (readyReplicas(outlook, entity).length > 0) return undefined;
+  if (readyReplicas(clusterView, entity).length > 0) return undefined;
   if (task.slots.every(({ state }) => state.kind === 'finished'))
     return endpoint?.entity === entity.name ? problem('ended', 'has exited') : undefined;
   const open = task.slots.filter(({ state }) => state.kind !== 'finished' && state.kind !== 'failed');
@@ -73,60 +77,60 @@ function entityProblem(outlook: Outlook, { name, endpoint }: Configuration, enti
     );
     return problem('ended', `has failed: ${cause}`);
   }
-  const [replica] = open.flatMap((slot) => replicaOf(outlook, task, slot) ?? []);
+  const [replica] = open.flatMap((slot) => replicaOf(clusterView, task, slot) ?? []);
   if (replica !== undefined) {
     const { fact } = replica;
-    const where = `on ${nodeName(outlook.state, replica.node)}`;
+    const where = `on ${nodeName(clusterView.state, replica.node)}`;
     const detail = fact.error && `: ${fact.error}`;
     if (fact.health === 'unhealthy') return problem('failing', `is unhealthy ${where}${detail}`);
     if (fact.state === 'backoff' || fact.restarts > 0)
       return problem('failing', `keeps exiting ${where}${detail || ` with code ${fact.exitCode ?? 'unknown'}`}`);
     return problem('starting', `is starting ${where}${detail}`);
   }
-  const [kind, text] = placementProblem(outlook, entity.name, task, open);
+  const [kind, text] = placementProblem(clusterView, entity.name, task, open);
   return problem(kind, text);
 }
 
 /** A machine in doubt may still take what fits nowhere else. */
-const knowsMachines = ({ state, condition }: Outlook): boolean =>
+const knowsMachines = ({ state, condition }: ClusterView): boolean =>
   [...state.peers.keys()].every((node) => condition(node).kind !== 'unsure');
 
 function placementProblem(
-  outlook: Outlook,
+  clusterView: ClusterView,
   entity: string,
   task: TaskRecord,
   open: readonly SlotRecord[],
 ): [Problem['kind'], string] {
-  const { state } = outlook;
+  const { state } = clusterView;
   let loss = '';
   for (const slot of open) {
     if (!('node' in slot.state)) continue;
-    const condition = outlook.condition(slot.state.node);
+    const condition = clusterView.condition(slot.state.node);
     const machine = nodeName(state, slot.state.node);
     if (condition.kind !== 'lost' && slot.state.kind === 'assigned') return ['starting', `is assigned to ${machine}`];
     if (condition.kind === 'lost') loss = `ran on ${machine}, which ${condition.why}, and `;
   }
   if (loss !== '' && task.spec.onNodeLoss === 'wait') return ['unplaceable', `${loss}waits for that machine`];
-  const [placed] = tryPlacing(outlook, [{ entity, slot: open[0]?.slot ?? 0, spec: task.spec }]);
+  const [placed] = tryPlacing(clusterView, [{ entity, slot: open[0]?.slot ?? 0, spec: task.spec }]);
   if (placed?.node !== null) return ['starting', `${loss}is being placed`];
-  return [knowsMachines(outlook) ? 'unplaceable' : 'starting', `${loss}fits nowhere: ${placed.reason}`];
+  return [knowsMachines(clusterView) ? 'unplaceable' : 'starting', `${loss}fits nowhere: ${placed.reason}`];
 }
 
-const statusOfChain = (outlook: Outlook, name: string) =>
-  chainStatus({ ...outlook, isAlive: (node) => outlook.condition(node).kind !== 'lost' }, name);
+const statusOfChain = (clusterView: ClusterView, name: string) =>
+  chainStatus({ ...clusterView, isAlive: (node) => clusterView.condition(node).kind !== 'lost' }, name);
 
-function chainProblems(outlook: Outlook, name: string): Problem[] {
-  const { state, ready, reason } = statusOfChain(outlook, name);
+function chainProblems(clusterView: ClusterView, name: string): Problem[] {
+  const { state, ready, reason } = statusOfChain(clusterView, name);
   if (ready) return [];
   const problem = (kind: Problem['kind'], text = reason): Problem[] => [{ kind, text, isFirstStart: false }];
   if (state !== 'running') return problem(state === 'starting' ? 'starting' : 'ended');
-  const unfit = knowsMachines(outlook) ? whyUnfit(outlook, name) : undefined;
+  const unfit = knowsMachines(clusterView) ? whyUnfit(clusterView, name) : undefined;
   return unfit === undefined ? problem('failing') : problem('unplaceable', `${reason}; ${unfit}`);
 }
 
 /** The task that a probe goes to, and a handler's port. Undefined while that entity is not started. */
 export function probedEntity(
-  { state }: Outlook,
+  { state }: ClusterView,
   name: string,
   entity: string,
 ): (Pick<Entity, 'spec'> & { port?: number }) | undefined {
@@ -142,11 +146,11 @@ export const startedEntities = ({ entities }: Configuration, { state }: Instance
   entities.filter(({ phase }) => phase === 'deploy' || state === 'serving');
 
 /** Empty when the instance is online. */
-export function problemsOf(outlook: Outlook, name: string): Problem[] {
-  const configuration = configurationOf(outlook.state, name);
-  if (configuration.chain !== null) return chainProblems(outlook, name);
-  return startedEntities(configuration, instanceOf(outlook.state, name)).flatMap(
-    (entity) => entityProblem(outlook, configuration, entity) ?? [],
+export function problemsOf(clusterView: ClusterView, name: string): Problem[] {
+  const configuration = configurationOf(clusterView.state, name);
+  if (configuration.chain !== null) return chainProblems(clusterView, name);
+  return startedEntities(configuration, instanceOf(clusterView.state, name)).flatMap(
+    (entity) => entityProblem(clusterView, configuration, entity) ?? [],
   );
 }
 
@@ -157,30 +161,30 @@ export interface Quality {
 }
 
 /** An instance that cannot leave a drained machine is replaced while it still works. */
-function drainProblem(outlook: Outlook, name: string): string | undefined {
-  const { state } = outlook;
+function drainProblem(clusterView: ClusterView, name: string): string | undefined {
+  const { state } = clusterView;
   const drained = [...state.peers.values()].filter(({ availability }) => availability === 'drain');
   if (drained.length === 0) return undefined;
   const used = tasksOf(state, name).flatMap(({ slots }) =>
     slots.map((slot) => slot.state.kind === 'assigned' && slot.state.node),
   );
   const machine = drained.find(({ nodeId }) => used.includes(nodeId));
-  const unfit = machine && knowsMachines(outlook) ? whyUnfit(outlook, name) : undefined;
+  const unfit = machine && knowsMachines(clusterView) ? whyUnfit(clusterView, name) : undefined;
   return unfit && `${machine?.name} is being drained, and it fits nowhere else: ${unfit}`;
 }
 
 /** A probe fails the instance when it fails on at least half of the replicas that have a verdict. A chain must also meet its bounds. */
-export function qualityOf(outlook: Outlook, name: string): Quality {
-  const configuration = configurationOf(outlook.state, name);
-  const instance = instanceOf(outlook.state, name);
-  const chain = configuration.chain && statusOfChain(outlook, name);
+export function qualityOf(clusterView: ClusterView, name: string): Quality {
+  const configuration = configurationOf(clusterView.state, name);
+  const instance = instanceOf(clusterView.state, name);
+  const chain = configuration.chain && statusOfChain(clusterView, name);
   if (chain?.ready && !chain.healthy) return { verdict: 'poor', readings: [chain.reason] };
-  const drain = drainProblem(outlook, name);
+  const drain = drainProblem(clusterView, name);
   if (drain !== undefined) return { verdict: 'poor', readings: [drain] };
   const results = configuration.probes.flatMap((probe, index) => {
-    const entity = probedEntity(outlook, name, probe.entity);
+    const entity = probedEntity(clusterView, name, probe.entity);
     if (entity === undefined) return [];
-    const replicas = readyReplicas(outlook, entity).filter(({ slot }) => slot < STRATEGY_LIMITS.probedReplicas);
+    const replicas = readyReplicas(clusterView, entity).filter(({ slot }) => slot < STRATEGY_LIMITS.probedReplicas);
     const reports = instance.reports.filter(
       (report) =>
         report.probe === index && replicas.some((one) => one.slot === report.slot && startOf(one) === report.start),

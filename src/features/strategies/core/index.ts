@@ -15,7 +15,7 @@ import {
   windDown,
 } from './instance-commands.ts';
 import { instanceStep } from './instance-controller.ts';
-import { outlookOf } from './mapping.ts';
+import { clusterViewOf } from './mapping.ts';
 import { checkTask, controlStrategy, defineStrategy, portOwner } from './strategy-commands.ts';
 import { advanceStrategy } from './switch-commands.ts';
 import { createTimers } from './timers.ts';
@@ -33,7 +33,7 @@ const controller: LeaderController = {
     const lastTried = new Map<string, Map<string, number>>();
     return (ctx, now) => {
       since ??= now;
-      const outlook = outlookOf(ctx, since, now);
+      const clusterView = clusterViewOf(ctx, since, now);
       const timers = createTimers(started, now);
       const meta = { by: ctx.self, at: ctx.wall };
       const commands: Command[] = [];
@@ -42,14 +42,16 @@ const controller: LeaderController = {
         const { name, revision, active } = strategy;
         const tried = lastTried.get(name) ?? new Map<string, number>();
         lastTried.set(name, tried);
-        const step = nextStep(outlook, strategy, timers.of(`strategy ${name} ${active}`), tried, now);
+        const step = nextStep(clusterView, strategy, timers.of(`strategy ${name} ${active}`), tried, now);
         if (step !== undefined) commands.push(advanceStrategy.create(meta, { name, revision, step }));
       }
       for (const instance of sorted(instances.all(ctx.state)).filter(hasTasks))
-        commands.push(...instanceStep(outlook, instance, timers.of(`${instance.name} ${instance.deployment}`), meta));
+        commands.push(
+          ...instanceStep(clusterView, instance, timers.of(`${instance.name} ${instance.deployment}`), meta),
+        );
       // A silent machine becomes lost by the passing of time alone.
       for (const node of ctx.state.peers.keys()) {
-        const condition = outlook.condition(node);
+        const condition = clusterView.condition(node);
         if (condition.kind === 'unsure' && condition.until !== undefined) timers.of('').wakeIn(condition.until - now);
       }
       started = timers.started;

@@ -10,7 +10,7 @@ import { configurations, type Instance, instances, isUp, type Reference } from '
 import { referenceKey } from '../model/template.ts';
 import { readyReplicas } from './health.ts';
 import { bindValues, windDown } from './instance-commands.ts';
-import { configurationOf, type Outlook } from './mapping.ts';
+import { configurationOf, type ClusterView } from './mapping.ts';
 import type { Timers } from './timers.ts';
 
 // What the master does for every instance: it resolves references while the instance is deployed, and carries out its undeployment.
@@ -18,7 +18,7 @@ import type { Timers } from './timers.ts';
 /** A last backup gets this long beyond the stop grace, as in `compose down`. */
 const LAST_BACKUP_MS = 150_000;
 
-function machineAddress({ state, facts }: Outlook, node: NodeId): string | undefined {
+function machineAddress({ state, facts }: ClusterView, node: NodeId): string | undefined {
   const all = (facts.get(node)?.addresses ?? []).flatMap((address) => /^\/ip4\/([^/]+)/.exec(address)?.[1] ?? []);
   return machines.get(state, node)?.address ?? all.find((ip) => !ip.startsWith('127.')) ?? all[0];
 }
@@ -32,46 +32,46 @@ export const machinePort = (
   spec.ports.length === 0 ? port : bound.find((one) => one.container === port && one.protocol === 'tcp')?.host;
 
 /** An address stays the same for as long as that replica is ready. */
-function resolve(outlook: Outlook, { instance, entity, port }: Reference, before: string | undefined) {
+function resolve(clusterView: ClusterView, { instance, entity, port }: Reference, before: string | undefined) {
   if (port === null) {
-    const { outputs = {} } = instances.get(outlook.state, instance) ?? {};
+    const { outputs = {} } = instances.get(clusterView.state, instance) ?? {};
     return Object.hasOwn(outputs, entity) ? outputs[entity] : undefined;
   }
-  const target = configurations.get(outlook.state, instance)?.entities.find(({ name }) => name === entity);
+  const target = configurations.get(clusterView.state, instance)?.entities.find(({ name }) => name === entity);
   if (target === undefined) return undefined;
-  const addresses = readyReplicas(outlook, target).flatMap(({ node, fact }) => {
-    const [host, bound] = [machineAddress(outlook, node), machinePort(target.spec, fact.ports, port)];
+  const addresses = readyReplicas(clusterView, target).flatMap(({ node, fact }) => {
+    const [host, bound] = [machineAddress(clusterView, node), machinePort(target.spec, fact.ports, port)];
     return host && bound ? `${host}:${bound}` : [];
   });
   return addresses.find((address) => address === before) ?? addresses[0];
 }
 
-function changedValues(outlook: Outlook, instance: Instance): Record<string, string> {
-  const references = configurationOf(outlook.state, instance.name).entities.flatMap((entity) => entity.references);
+function changedValues(clusterView: ClusterView, instance: Instance): Record<string, string> {
+  const references = configurationOf(clusterView.state, instance.name).entities.flatMap((entity) => entity.references);
   return Object.fromEntries(
     references.flatMap((reference) => {
       const key = referenceKey(reference);
-      const value = resolve(outlook, reference, instance.values[key]);
+      const value = resolve(clusterView, reference, instance.values[key]);
       return value === undefined || value === instance.values[key] ? [] : [[key, value]];
     }),
   );
 }
 
-const hasReplicas = (outlook: Outlook, { id }: TaskRecord): boolean =>
-  [...outlook.facts].some(
+const hasReplicas = (clusterView: ClusterView, { id }: TaskRecord): boolean =>
+  [...clusterView.facts].some(
     ([node, { copies }]) =>
       copies.some(({ taskId, state }) => taskId === id && state !== 'finished' && state !== 'failed') &&
-      outlook.condition(node).kind !== 'lost',
+      clusterView.condition(node).kind !== 'lost',
   );
 
 /** The tasks to stop next, dependents first; none when all can be removed; undefined while there is something to wait for. */
-function nextToStop(outlook: Outlook, instance: Instance, timers: Timers): string[] | undefined {
-  const { state } = outlook;
+function nextToStop(clusterView: ClusterView, instance: Instance, timers: Timers): string[] | undefined {
+  const { state } = clusterView;
   const { entities, chain } = configurationOf(state, instance.name);
   const tasks = chain ? [] : stackTasks(state, instance.name);
   const isStopping = (task: TaskRecord): boolean =>
     task.desired === 'stopped' &&
-    hasReplicas(outlook, task) &&
+    hasReplicas(clusterView, task) &&
     !timers.passed(`stopping ${task.id}`, task.spec.stopGraceMs + LAST_BACKUP_MS);
   if (!timers.passed('drain', instance.drainMs) || tasks.filter(isStopping).length > 0) return undefined;
   const running = tasks.filter(({ desired }) => desired === 'running').map(({ spec }) => spec);
@@ -89,19 +89,24 @@ function nextToStop(outlook: Outlook, instance: Instance, timers: Timers): strin
     isExclusive(task.spec) &&
     task.slots.some((slot) => {
       const holder = lastHolder(task, slot);
-      if (holder !== undefined) return outlook.condition(holder).kind !== 'ok';
-      return slot.generation.g > 0 && [...state.peers.keys()].some((node) => outlook.condition(node).kind !== 'ok');
+      if (holder !== undefined) return clusterView.condition(holder).kind !== 'ok';
+      return slot.generation.g > 0 && [...state.peers.keys()].some((node) => clusterView.condition(node).kind !== 'ok');
     });
   const fenceMs = tasks.filter(isUnconfirmed).map(({ spec }) => spec.stopGraceMs + 2 * termsOf(state.cluster).leaseMs);
   return timers.passed('fence', Math.max(0, ...fenceMs)) ? [] : undefined;
 }
 
-export function instanceStep(outlook: Outlook, instance: Instance, timers: Timers, meta: CommandMeta): Command[] {
+export function instanceStep(
+  clusterView: ClusterView,
+  instance: Instance,
+  timers: Timers,
+  meta: CommandMeta,
+): Command[] {
   const { name, deployment } = instance;
   if (isUp(instance)) {
-    const values = changedValues(outlook, instance);
+    const values = changedValues(clusterView, instance);
     return Object.keys(values).length === 0 ? [] : [bindValues.create(meta, { name, deployment, values })];
   }
-  const stop = instance.state === 'undeploying' ? nextToStop(outlook, instance, timers) : undefined;
+  const stop = instance.state === 'undeploying' ? nextToStop(clusterView, instance, timers) : undefined;
   return stop === undefined ? [] : [windDown.create(meta, { name, deployment, stop })];
 }

@@ -28,16 +28,16 @@ import {
 // Dry runs of the cluster's scheduler: whether an architecture fits, and where.
 
 /** The cluster as one peer sees it. */
-export interface Outlook extends Pick<ControllerContext, 'state' | 'facts' | 'wall'> {
+export interface ClusterView extends Pick<ControllerContext, 'state' | 'facts' | 'wall'> {
   condition(node: NodeId): Condition;
 }
 
 /** `since`: when this peer began to watch. A machine that it has not heard of counts as lost some time after that. */
-export const outlookOf = (
+export const clusterViewOf = (
   ctx: Pick<ControllerContext, 'self' | 'state' | 'facts' | 'members' | 'wall'>,
   since: MonoMs,
   now: MonoMs,
-): Outlook => ({
+): ClusterView => ({
   state: ctx.state,
   facts: ctx.facts,
   wall: ctx.wall,
@@ -61,7 +61,7 @@ const STORAGE_CONSTRAINTS = 7;
 /** More constraints, by entity. */
 export type StorageConstraints = Record<string, string[]>;
 
-function freeBytes({ facts }: Outlook, node: NodeId): number {
+function freeBytes({ facts }: ClusterView, node: NodeId): number {
   const machine = facts.get(node);
   return machine === undefined ? 0 : machine.resources.diskBytes - machine.load.diskUsedBytes;
 }
@@ -76,11 +76,13 @@ function storageNeeds(state: ClusterState, name: string): Map<string, number> {
 }
 
 /** The scheduler does not count disk space, so machines that lack it are excluded by name. If many do, the emptiest is chosen. */
-export function storageConstraints(outlook: Outlook, name: string): StorageConstraints {
-  const { state } = outlook;
-  const machines = [...state.peers.keys()].sort((a, b) => freeBytes(outlook, b) - freeBytes(outlook, a));
+export function storageConstraints(clusterView: ClusterView, name: string): StorageConstraints {
+  const { state } = clusterView;
+  const machines = [...state.peers.keys()].sort((a, b) => freeBytes(clusterView, b) - freeBytes(clusterView, a));
   const entries = [...storageNeeds(state, name)].flatMap(([entity, storageBytes]) => {
-    const lacking = machines.filter((node) => outlook.facts.has(node) && freeBytes(outlook, node) < storageBytes);
+    const lacking = machines.filter(
+      (node) => clusterView.facts.has(node) && freeBytes(clusterView, node) < storageBytes,
+    );
     if (storageBytes === 0 || lacking.length === 0) return [];
     const constraints =
       lacking.length <= STORAGE_CONSTRAINTS
@@ -128,8 +130,12 @@ interface Replica {
 }
 
 /** Places replicas on the machines in reach, as if the instances in `without` were gone. */
-export function tryPlacing(outlook: Outlook, replicas: readonly Replica[], without: readonly string[] = []): Placed[] {
-  const { state } = outlook;
+export function tryPlacing(
+  clusterView: ClusterView,
+  replicas: readonly Replica[],
+  without: readonly string[] = [],
+): Placed[] {
+  const { state } = clusterView;
   const fleet = createFleet();
   const gone = new Set(without.flatMap((name) => tasksOf(state, name)).map(({ id }) => id));
   for (const [node, slots] of state.assignments)
@@ -141,40 +147,42 @@ export function tryPlacing(outlook: Outlook, replicas: readonly Replica[], witho
     const taskId = state.taskNames.get(spec.name) ?? spec.name;
     return { taskId, slot, spec, avoid: new Map(), ...(group && { group: { id: group, colocate: true } }) };
   });
-  const isReachable = (node: NodeId): boolean => outlook.condition(node).kind === 'ok';
-  const placed = placeOnCluster(outlook, requests, { fleet, isReachable });
+  const isReachable = (node: NodeId): boolean => clusterView.condition(node).kind === 'ok';
+  const placed = placeOnCluster(clusterView, requests, { fleet, isReachable });
   return replicas.map(({ entity, slot }, i) => {
     const placement = placed.get(`${requests[i]?.taskId}.${slot}`);
     return { entity, slot, node: placement?.ok ? placement.node : null, reason: placement?.reason ?? '' };
   });
 }
 
-function placeChain(outlook: Outlook, spec: ChainSpec, without: readonly string[]): Placed[] {
-  const isAlive = (node: NodeId): boolean => outlook.condition(node).kind === 'ok';
-  const gone = without.flatMap((name) => tasksOf(outlook.state, name)).map(({ id }) => id);
-  const plan = canPlaceChain({ ...outlook, isAlive }, spec, gone);
+function placeChain(clusterView: ClusterView, spec: ChainSpec, without: readonly string[]): Placed[] {
+  const isAlive = (node: NodeId): boolean => clusterView.condition(node).kind === 'ok';
+  const gone = without.flatMap((name) => tasksOf(clusterView.state, name)).map(({ id }) => id);
+  const plan = canPlaceChain({ ...clusterView, isAlive }, spec, gone);
   if (!plan.ok) return [{ entity: WHOLE_CHAIN, slot: 0, node: null, reason: plan.reason }];
   return spec.handlers.map(({ name }, i) => ({ entity: name, slot: 0, node: plan.nodes[i] ?? null, reason: '' }));
 }
 
 /** Where every replica of both phases would run if the instance were deployed now. */
-export function planMapping(outlook: Outlook, name: string, without: readonly string[] = []): Placed[] {
-  const { state } = outlook;
+export function planMapping(clusterView: ClusterView, name: string, without: readonly string[] = []): Placed[] {
+  const { state } = clusterView;
   const { entities, chain } = configurationOf(state, name);
   const needs = storageNeeds(state, name);
-  const storage = storageConstraints(outlook, name);
+  const storage = storageConstraints(clusterView, name);
   const replicas = entities.flatMap((entity) => {
     const spec = placedSpec(entity, instanceOf(state, name), storage);
     return Array.from({ length: spec.replicas }, (_, slot) => ({ entity: entity.name, slot, spec }));
   });
   const most = Math.max(
     0,
-    ...[...state.peers.keys()].map((node) => (outlook.condition(node).kind === 'ok' ? freeBytes(outlook, node) : 0)),
+    ...[...state.peers.keys()].map((node) =>
+      clusterView.condition(node).kind === 'ok' ? freeBytes(clusterView, node) : 0,
+    ),
   );
   const constrained = (spec: TaskSpec) => placedSpec({ name: WHOLE_CHAIN, spec }, instanceOf(state, name), storage);
   const all = chain
-    ? placeChain(outlook, mapVariants(chain.spec, constrained), without)
-    : tryPlacing(outlook, replicas, [name, ...without]);
+    ? placeChain(clusterView, mapVariants(chain.spec, constrained), without)
+    : tryPlacing(clusterView, replicas, [name, ...without]);
   return all.map((placed) => {
     const wanted = needs.get(chain ? WHOLE_CHAIN : placed.entity) ?? 0;
     if (wanted <= most) return placed;
@@ -187,16 +195,16 @@ export function planMapping(outlook: Outlook, name: string, without: readonly st
 }
 
 /** Why the instance cannot be deployed now, or undefined. `without`: instances that would be undeployed first. */
-export function whyUnfit(outlook: Outlook, name: string, without: readonly string[] = []): string | undefined {
-  const unplaced = planMapping(outlook, name, without).find(({ node }) => node === null);
+export function whyUnfit(clusterView: ClusterView, name: string, without: readonly string[] = []): string | undefined {
+  const unplaced = planMapping(clusterView, name, without).find(({ node }) => node === null);
   if (unplaced !== undefined) return `${unplaced.entity}: ${unplaced.reason}`;
-  let { state } = outlook;
+  let { state } = clusterView;
   const { entities, chain } = configurationOf(state, name);
   if (chain !== null) return checkChain(state, chain.spec)?.reason;
   const specs = entities.map(({ spec }) => spec);
   if (without.length > 0) {
     const tasks = new Map(state.tasks);
-    for (const { id } of without.flatMap((other) => tasksOf(outlook.state, other))) tasks.delete(id);
+    for (const { id } of without.flatMap((other) => tasksOf(clusterView.state, other))) tasks.delete(id);
     state = { ...state, tasks };
   }
   const plan = planDeployment(state, { name, specs });

@@ -3,7 +3,7 @@ import { clip, STRATEGY_LIMITS } from '../model/limits.ts';
 import { hasTasks, isUp, type Member, type Phase, type Strategy, type WatcherEvent } from '../model/records.ts';
 import { type Problem, problemsOf, qualityOf } from './health.ts';
 import { missingData } from './lifecycle.ts';
-import { instanceOf, nodeName, type Outlook, planMapping, storageConstraints, whyUnfit } from './mapping.ts';
+import { instanceOf, nodeName, type ClusterView, planMapping, storageConstraints, whyUnfit } from './mapping.ts';
 import { failureMemoryMs, type Step } from './switch-commands.ts';
 import type { Timers } from './timers.ts';
 
@@ -13,7 +13,7 @@ import type { Timers } from './timers.ts';
 const RETRY_MS = 250;
 
 interface View {
-  readonly outlook: Outlook;
+  readonly clusterView: ClusterView;
   readonly strategy: Strategy;
   readonly timers: Timers;
   /** False within RETRY_MS of the last time that it was true for this key. */
@@ -37,8 +37,8 @@ const backoffKey = ({ failures }: Strategy, instance: string): string =>
   `backoff ${instance} ${failures[instance]?.at}`;
 
 /** While nothing answers, waiting longer than the first back-off helps nobody. */
-function backoffLeft({ outlook, strategy, timers }: View, instance: string, isUrgent: boolean): number {
-  const { delayMs, remainingMs } = backoffOf(strategy, instance, outlook.wall);
+function backoffLeft({ clusterView, strategy, timers }: View, instance: string, isUrgent: boolean): number {
+  const { delayMs, remainingMs } = backoffOf(strategy, instance, clusterView.wall);
   const waitMs = isUrgent ? Math.min(delayMs, strategy.watch.backoffMs) : delayMs;
   const leftMs = remainingMs - (delayMs - waitMs);
   if (leftMs <= 0 || timers.passed(backoffKey(strategy, instance), waitMs)) return 0;
@@ -48,20 +48,20 @@ function backoffLeft({ outlook, strategy, timers }: View, instance: string, isUr
 
 /** Whether an instance could be deployed now: beside the active one, only in its place, or not at all. */
 export function fitOf(
-  outlook: Outlook,
+  clusterView: ClusterView,
   strategy: Strategy,
   instance: string,
 ): { stopFirst: boolean } | { reason: string } {
-  const { state } = outlook;
+  const { state } = clusterView;
   const missing = missingData(state, instance, instanceOf(state, instance).data);
   if (missing !== undefined) return { reason: missing };
   const leaving = strategy.alternatives
     .map((one) => one.instance)
     .filter((other) => other !== instance && instanceOf(state, other).state === 'undeploying');
-  const reason = whyUnfit(outlook, instance, leaving);
+  const reason = whyUnfit(clusterView, instance, leaving);
   if (reason === undefined) return { stopFirst: false };
   const { active } = strategy;
-  const fitsInstead = active !== null && whyUnfit(outlook, instance, [active, ...leaving]) === undefined;
+  const fitsInstead = active !== null && whyUnfit(clusterView, instance, [active, ...leaving]) === undefined;
   return fitsInstead ? { stopFirst: true } : { reason };
 }
 
@@ -73,7 +73,7 @@ function choose(
   cause: readonly string[],
   isUrgent: boolean,
 ): Step | string[] {
-  const { outlook, strategy } = view;
+  const { clusterView, strategy } = view;
   const passedOver: string[] = [];
   for (const member of candidates) {
     const { instance } = member;
@@ -81,14 +81,16 @@ function choose(
     const fit =
       leftMs > 0
         ? { reason: `it failed recently; next try in ${formatDuration(Math.ceil(leftMs / 1000) * 1000)}` }
-        : fitOf(outlook, strategy, instance);
+        : fitOf(clusterView, strategy, instance);
     if ('reason' in fit) {
       passedOver.push(`${instance} cannot run: ${fit.reason}`);
       continue;
     }
-    const machines = planMapping(outlook, instance, fit.stopFirst && strategy.active ? [strategy.active] : []).flatMap(
-      ({ node }) => (node === null ? [] : nodeName(outlook.state, node)),
-    );
+    const machines = planMapping(
+      clusterView,
+      instance,
+      fit.stopFirst && strategy.active ? [strategy.active] : [],
+    ).flatMap(({ node }) => (node === null ? [] : nodeName(clusterView.state, node)));
     const order = fit.stopFirst ? `, but not beside ${strategy.active}, which stops first` : '';
     const fits = `${instance} fits on ${[...new Set(machines)].join(', ')}${order}`;
     const evidence = evidenceOf([...cause, ...passedOver, fits]);
@@ -97,31 +99,31 @@ function choose(
   return passedOver;
 }
 
-const run = ({ outlook }: View, instance: string, phase: Phase): Step => ({
+const run = ({ clusterView }: View, instance: string, phase: Phase): Step => ({
   action: 'run',
   instance,
   phase,
-  storage: storageConstraints(outlook, instance),
+  storage: storageConstraints(clusterView, instance),
 });
 
 /** An instance is served only once what it deployed is online. */
-const awaitsServe = ({ outlook, strategy }: View, instance: string): boolean =>
-  strategy.state === 'serving' && instanceOf(outlook.state, instance).state === 'deployed';
+const awaitsServe = ({ clusterView, strategy }: View, instance: string): boolean =>
+  strategy.state === 'serving' && instanceOf(clusterView.state, instance).state === 'deployed';
 
 /** Starts a phase outside a switch. A refusal of it would leave no record, so it is checked first. */
 function runIfPossible(view: View, instance: string, phase: Phase): Step | undefined {
-  const { outlook } = view;
+  const { clusterView } = view;
   if (!view.isDue(`run ${instance} ${phase}`)) return undefined;
-  const missing = missingData(outlook.state, instance, instanceOf(outlook.state, instance).data);
-  return (missing ?? whyUnfit(outlook, instance)) === undefined ? run(view, instance, phase) : undefined;
+  const missing = missingData(clusterView.state, instance, instanceOf(clusterView.state, instance).data);
+  return (missing ?? whyUnfit(clusterView, instance)) === undefined ? run(view, instance, phase) : undefined;
 }
 
 function auxiliaryStep(view: View): Step | undefined {
-  const { outlook, strategy } = view;
+  const { clusterView, strategy } = view;
   for (const { instance } of strategy.auxiliaries) {
-    const phase = !isUp(instanceOf(outlook.state, instance))
+    const phase = !isUp(instanceOf(clusterView.state, instance))
       ? 'deploy'
-      : awaitsServe(view, instance) && problemsOf(outlook, instance).length === 0 && 'serve';
+      : awaitsServe(view, instance) && problemsOf(clusterView, instance).length === 0 && 'serve';
     const step = phase && runIfPossible(view, instance, phase);
     if (step) return step;
   }
@@ -129,8 +131,8 @@ function auxiliaryStep(view: View): Step | undefined {
 }
 
 /** Every alternative but the active one: those with the fewest recent failures first, so that none is starved. */
-function replacementsFor({ outlook, strategy }: View): Member[] {
-  const failuresOf = ({ instance }: Member): number => backoffOf(strategy, instance, outlook.wall).count;
+function replacementsFor({ clusterView, strategy }: View): Member[] {
+  const failuresOf = ({ instance }: Member): number => backoffOf(strategy, instance, clusterView.wall).count;
   return strategy.alternatives
     .filter(({ instance }) => instance !== strategy.active)
     .sort((a, b) => failuresOf(a) - failuresOf(b));
@@ -144,9 +146,9 @@ function replace(view: View, event: WatcherEvent, cause: readonly string[], isUr
 }
 
 function watchActive(view: View, active: string): Step | undefined {
-  const { outlook, strategy, timers } = view;
+  const { clusterView, strategy, timers } = view;
   const { watch } = strategy;
-  const problems = problemsOf(outlook, active);
+  const problems = problemsOf(clusterView, active);
   if (problems.length > 0) {
     const hasEnded = problems.some(({ kind }) => kind === 'ended');
     // What `serve` has just started gets the time of a start.
@@ -161,7 +163,7 @@ function watchActive(view: View, active: string): Step | undefined {
   }
   const serve = awaitsServe(view, active) ? runIfPossible(view, active, 'serve') : undefined;
   if (serve !== undefined) return serve;
-  const { verdict, readings } = qualityOf(outlook, active);
+  const { verdict, readings } = qualityOf(clusterView, active);
   if (verdict === 'poor')
     return replace(
       view,
@@ -185,9 +187,9 @@ function watchActive(view: View, active: string): Step | undefined {
 }
 
 function deploySuccessor(view: View, to: string): Step | undefined {
-  const { outlook, strategy } = view;
-  if (whyUnfit(outlook, to) === undefined) return run(view, to, 'deploy');
-  const fit = fitOf(outlook, strategy, to);
+  const { clusterView, strategy } = view;
+  if (whyUnfit(clusterView, to) === undefined) return run(view, to, 'deploy');
+  const fit = fitOf(clusterView, strategy, to);
   // It waits for the room of an instance that is being undeployed.
   if ('stopFirst' in fit && !fit.stopFirst) return undefined;
   return {
@@ -197,18 +199,18 @@ function deploySuccessor(view: View, to: string): Step | undefined {
 }
 
 function watchSuccessor(view: View, { to, event }: NonNullable<Strategy['switching']>): Step | undefined {
-  const { outlook, strategy, timers } = view;
+  const { clusterView, strategy, timers } = view;
   const { active, watch } = strategy;
   const finish = (action: 'promote' | 'abandon' | 'cancel', lines: readonly string[]): Step => ({
     action,
     evidence: evidenceOf(lines),
   });
-  const isActiveOnline = active !== null && problemsOf(outlook, active).length === 0;
-  const isActiveGood = isActiveOnline && qualityOf(outlook, active).verdict === 'good';
+  const isActiveOnline = active !== null && problemsOf(clusterView, active).length === 0;
+  const isActiveGood = isActiveOnline && qualityOf(clusterView, active).verdict === 'good';
   if (event === 'needs-replacement' && isActiveGood && timers.passed('recovered', watch.settleMs))
     return finish('cancel', [`${active} is healthy again`]);
-  if (!isUp(instanceOf(outlook.state, to))) return deploySuccessor(view, to);
-  const problems = problemsOf(outlook, to);
+  if (!isUp(instanceOf(clusterView.state, to))) return deploySuccessor(view, to);
+  const problems = problemsOf(clusterView, to);
   const isLate = timers.passed(`start ${to}`, watch.startTimeoutMs);
   const late = `${to} was not ready within ${formatDuration(watch.startTimeoutMs)}`;
   if (problems.length > 0) {
@@ -220,7 +222,7 @@ function watchSuccessor(view: View, { to, event }: NonNullable<Strategy['switchi
   if (awaitsServe(view, to)) return run(view, to, 'serve');
   // Any healthy successor is better than no service.
   if (!isActiveOnline) return finish('promote', [`${to} is healthy`]);
-  const { verdict, readings } = qualityOf(outlook, to);
+  const { verdict, readings } = qualityOf(clusterView, to);
   const measured = readings.map((text) => `${to}: ${text}`);
   if (verdict === 'poor') return finish('abandon', measured);
   const isSettled = timers.passed(`healthy ${to}`, watch.settleMs);
@@ -230,7 +232,7 @@ function watchSuccessor(view: View, { to, event }: NonNullable<Strategy['switchi
     : undefined;
 }
 
-function stopStep({ outlook: { state }, strategy }: View): Step | undefined {
+function stopStep({ clusterView: { state }, strategy }: View): Step | undefined {
   const some = (members: readonly Member[], holds: typeof isUp): boolean =>
     members.some(({ instance }) => holds(instanceOf(state, instance)));
   if (some(strategy.alternatives, hasTasks)) return undefined;
@@ -240,7 +242,7 @@ function stopStep({ outlook: { state }, strategy }: View): Step | undefined {
 
 /** `lastTried`: when each dry run was last made; it is updated. */
 export function nextStep(
-  outlook: Outlook,
+  clusterView: ClusterView,
   strategy: Strategy,
   timers: Timers,
   lastTried: Map<string, number>,
@@ -252,7 +254,7 @@ export function nextStep(
     else lastTried.set(key, now);
     return leftMs <= 0;
   };
-  const view = { outlook, strategy, timers, isDue };
+  const view = { clusterView, strategy, timers, isDue };
   const { state, switching, active } = strategy;
   if (state === 'defined') return undefined;
   if (state === 'stopping') return stopStep(view);

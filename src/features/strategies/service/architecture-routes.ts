@@ -26,7 +26,7 @@ import {
   findInstance,
   listing,
   OPERATOR,
-  outlookNow,
+  currentClusterView,
   readConstraints,
   Removed,
   removeStoredValues,
@@ -121,9 +121,9 @@ async function start(api: ApiContext, name: string, phase: Phase, request: Phase
   if (refusal !== undefined)
     throw new TaskOrgError(refusal.code === 'not_found' ? 'not_found' : 'refused', refusal.reason);
   const data = request.data ?? instanceOf(state, name).data;
-  const outlook = outlookNow(api);
-  const [problem] = phase === 'serve' ? problemsOf(outlook, name) : [];
-  const obstacle = missingData(state, name, data, [phase]) ?? problem?.text ?? whyUnfit(outlook, name);
+  const clusterView = currentClusterView(api);
+  const [problem] = phase === 'serve' ? problemsOf(clusterView, name) : [];
+  const obstacle = missingData(state, name, data, [phase]) ?? problem?.text ?? whyUnfit(clusterView, name);
   if (obstacle !== undefined)
     throw new TaskOrgError('refused', `cannot ${phase} ${name}: ${obstacle}`, {
       hint: `task-org architecture ${problem ? 'status' : 'mapping'} ${name}`,
@@ -132,13 +132,13 @@ async function start(api: ApiContext, name: string, phase: Phase, request: Phase
     name,
     phase,
     data,
-    storage: storageConstraints(outlook, name),
+    storage: storageConstraints(clusterView, name),
   });
 }
 
 export function instanceRoutes(app: FastifyInstance, api: ApiContext): void {
   const view = (name: string): InstanceView =>
-    viewInstance(outlookNow(api), findInstance(api.driver.peer.state(), name).name);
+    viewInstance(currentClusterView(api), findInstance(api.driver.peer.state(), name).name);
   const params = Type.Object({ name: InstanceName });
   const response = { 200: InstanceView, ...errors };
   const route = '/architecture-instances/:name';

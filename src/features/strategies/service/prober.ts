@@ -7,13 +7,13 @@ import { taskNamed } from '../../compose/model.ts';
 import type { FeatureContext } from '../../context.ts';
 import { type LiveReplica, probedEntity, readyReplicas, replicaOf, startedEntities, startOf } from '../core/health.ts';
 import { reportOutput, reportQuality } from '../core/instance-commands.ts';
-import { configurationOf, type Outlook } from '../core/mapping.ts';
+import { configurationOf, type ClusterView } from '../core/mapping.ts';
 import { extract, judge, type Sample, sampleOf } from '../core/quality.ts';
 import { clip, STRATEGY_LIMITS } from '../model/limits.ts';
 import { type Entity, type Instance, instances, isUp, type Probe } from '../model/records.ts';
 import { ask, type LocalReplica } from './checks.ts';
 import { sealOutput } from './references.ts';
-import { outlookNow } from './requests.ts';
+import { currentClusterView } from './requests.ts';
 
 // Each machine probes its own replicas and reads their outputs. Only changes of a verdict are urgent enough for the log.
 
@@ -34,9 +34,11 @@ export class Prober {
   }
 
   sync(): void {
-    const outlook = outlookNow(this.#ctx);
+    const clusterView = currentClusterView(this.#ctx);
     const wanted = new Map(
-      [...instances.all(outlook.state).values()].filter(isUp).flatMap((instance) => this.#workOf(outlook, instance)),
+      [...instances.all(clusterView.state).values()]
+        .filter(isUp)
+        .flatMap((instance) => this.#workOf(clusterView, instance)),
     );
     for (const [key, controller] of this.#running)
       if (!wanted.has(key) && this.#running.delete(key)) controller.abort();
@@ -54,7 +56,7 @@ export class Prober {
     for (const controller of this.#running.values()) controller.abort();
   }
 
-  #local({ state }: Outlook, spec: TaskSpec, replica: LiveReplica | undefined): LocalReplica | undefined {
+  #local({ state }: ClusterView, spec: TaskSpec, replica: LiveReplica | undefined): LocalReplica | undefined {
     const runtime = this.#ctx.runtime(spec.runtime);
     if (runtime === undefined || replica?.node !== this.#ctx.driver.peer.self) return undefined;
     const { fact } = replica;
@@ -63,26 +65,26 @@ export class Prober {
     return { runtime, fact, id: formatReplicaId({ ...fact, generation, specVersion: fact.specVersion ?? 1 }) };
   }
 
-  #workOf(outlook: Outlook, instance: Instance): [string, Work][] {
-    const configuration = configurationOf(outlook.state, instance.name);
+  #workOf(clusterView: ClusterView, instance: Instance): [string, Work][] {
+    const configuration = configurationOf(clusterView.state, instance.name);
     const work: [string, Work][] = [];
     const keyOf = (what: string, replica: LiveReplica): string =>
       `${instance.name} ${instance.deployment} ${what} ${replica.slot} ${startOf(replica)}`;
     for (const [index, given] of configuration.probes.entries()) {
-      const entity = probedEntity(outlook, instance.name, given.entity);
+      const entity = probedEntity(clusterView, instance.name, given.entity);
       if (entity === undefined) continue;
       const { check } = given;
       const probe = 'port' in check ? { ...given, check: { ...check, port: check.port || (entity.port ?? 0) } } : given;
-      for (const replica of readyReplicas(outlook, entity)) {
-        const local = this.#local(outlook, entity.spec, replica);
+      for (const replica of readyReplicas(clusterView, entity)) {
+        const local = this.#local(clusterView, entity.spec, replica);
         const about = { probe: index, slot: replica.slot, start: startOf(replica) };
         if (local !== undefined && replica.slot < STRATEGY_LIMITS.probedReplicas)
           work.push([keyOf(`probe ${index}`, replica), (signal) => this.#probe(instance, probe, local, about, signal)]);
       }
     }
     for (const entity of startedEntities(configuration, instance)) {
-      const replica = outputSource(outlook, entity);
-      const local = this.#local(outlook, entity.spec, replica);
+      const replica = outputSource(clusterView, entity);
+      const local = this.#local(clusterView, entity.spec, replica);
       if (replica !== undefined && local !== undefined)
         work.push([keyOf(entity.name, replica), (signal) => this.#readOutput(instance, entity, local, signal)]);
     }
@@ -143,9 +145,9 @@ export class Prober {
 }
 
 /** The replica whose output counts: the first one, once it has completed or is ready. */
-function outputSource(outlook: Outlook, entity: Entity): LiveReplica | undefined {
-  if (entity.output !== 'stdout') return entity.output === null ? undefined : readyReplicas(outlook, entity)[0];
-  const task = taskNamed(outlook.state, entity.spec.name);
+function outputSource(clusterView: ClusterView, entity: Entity): LiveReplica | undefined {
+  if (entity.output !== 'stdout') return entity.output === null ? undefined : readyReplicas(clusterView, entity)[0];
+  const task = taskNamed(clusterView.state, entity.spec.name);
   const [slot] = task?.slots ?? [];
-  return task && slot?.state.kind === 'finished' ? replicaOf(outlook, task, slot) : undefined;
+  return task && slot?.state.kind === 'finished' ? replicaOf(clusterView, task, slot) : undefined;
 }

@@ -11,7 +11,7 @@ import { knowledge, oldestFactMs } from '../../../services/api/views.ts';
 import { removeStack } from '../../compose/core/commands.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { SECRET_TABLES } from '../../secrets/model.ts';
-import { type Outlook, outlookOf } from '../core/mapping.ts';
+import { type ClusterView, clusterViewOf } from '../core/mapping.ts';
 import { architectures, instances, strategies } from '../model/records.ts';
 
 // What the routes share.
@@ -44,7 +44,7 @@ export async function current({ driver }: ApiContext): Promise<ClusterState> {
   return driver.peer.state();
 }
 
-export function outlookNow({ driver: { peer }, clock }: Pick<ApiContext, 'driver' | 'clock'>): Outlook {
+export function currentClusterView({ driver: { peer }, clock }: Pick<ApiContext, 'driver' | 'clock'>): ClusterView {
   const ctx = {
     self: peer.self,
     state: peer.state(),
@@ -52,7 +52,7 @@ export function outlookNow({ driver: { peer }, clock }: Pick<ApiContext, 'driver
     members: peer.members(),
     wall: clock.wall(),
   };
-  return outlookOf(ctx, monoMs(Number.NEGATIVE_INFINITY), clock.mono());
+  return clusterViewOf(ctx, monoMs(Number.NEGATIVE_INFINITY), clock.mono());
 }
 
 function find<T>(all: ReadonlyMap<string, T>, kind: string, name: string, hint: string): T {

@@ -13,7 +13,7 @@ import {
   findStrategy,
   listing,
   OPERATOR,
-  outlookNow,
+  currentClusterView,
   readConstraints,
   Removed,
   removeStoredValues,
@@ -25,7 +25,8 @@ type Named = { Params: { name: string } };
 
 export function strategyRoutes(app: FastifyInstance, api: ApiContext): void {
   const { peer } = api.driver;
-  const view = (name: string): StrategyDetail => viewStrategyDetail(outlookNow(api), findStrategy(peer.state(), name));
+  const view = (name: string): StrategyDetail =>
+    viewStrategyDetail(currentClusterView(api), findStrategy(peer.state(), name));
   const control = async (name: string, call: 'start' | 'serve' | 'stop' | 'remove', body: StartRequest = {}) => {
     findStrategy(await current(api), name);
     const order = { name, call, constraints: readConstraints(body.constraints), data: body.data ?? null };
@@ -39,7 +40,7 @@ export function strategyRoutes(app: FastifyInstance, api: ApiContext): void {
     () =>
       listing(
         api,
-        sorted(strategies.all(peer.state())).map((strategy) => viewStrategy(outlookNow(api), strategy)),
+        sorted(strategies.all(peer.state())).map((strategy) => viewStrategy(currentClusterView(api), strategy)),
       ),
   );
   app.get<Named>(
