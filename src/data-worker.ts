@@ -19,7 +19,7 @@ switch (role) {
     break;
   }
   case 'images': {
-    const { serveImages } = await import('./adapters/docker/images/image-worker.ts');
+    const { serveImages } = await import('./storage/images/image-worker.ts');
     serveImages(parentPort, options);
     break;
   }

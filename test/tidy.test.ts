@@ -20,7 +20,7 @@ const ORDER: Record<string, number> = {
   driver: 3,
   adapters: 4,
   services: 4,
-  storage: 4.5,
+  storage: 5,
   client: 5,
   terminal: 6,
   features: 7,

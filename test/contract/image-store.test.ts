@@ -8,7 +8,7 @@ import { framed } from '../../src/storage/chunks/unencrypted-format.ts';
 import { EngineApi as AdapterApi } from '../../src/adapters/docker/engine-api.ts';
 import { imageInContainerd } from '../../src/adapters/docker/images/content-store.ts';
 import { type InspectedImage, inspectImage, PASSING } from '../../src/adapters/docker/images/engine-images.ts';
-import { openImageStore } from '../../src/adapters/docker/images/image-store.ts';
+import { openImageStore } from '../../src/storage/images/image-store.ts';
 import { imageInOverlay, type StoredImage, packKept } from '../../src/adapters/docker/images/stored-image.ts';
 import { importLayer, removeLeftovers } from '../../src/adapters/docker/images/lowest-layer.ts';
 import { readSavedImage } from '../../src/adapters/docker/images/saved-image.ts';

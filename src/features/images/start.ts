@@ -4,7 +4,7 @@ import { createImageTags } from './service/image-tags.ts';
 import { createPinCleanup } from './service/pin-cleanup.ts';
 import { TaskImages } from './service/task-images.ts';
 import { directListen } from '../../storage/transfer/direct-server.ts';
-import { openImageStore } from '../../adapters/docker/images/image-store.ts';
+import { openImageStore } from '../../storage/images/image-store.ts';
 import { createImageFetcher } from './service/image-fetcher.ts';
 import { createImageOperations } from './service/image-operations.ts';
 import { startImageReplication } from './service/image-replication.ts';

@@ -3,7 +3,7 @@ import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import type { ChunkFilesOptions } from '../../../storage/chunks/chunk-files.ts';
 import { openChunkStore } from '../../../storage/chunks/chunk-store.ts';
-import { openImageStore } from '../../../adapters/docker/images/image-store.ts';
+import { openImageStore } from '../../../storage/images/image-store.ts';
 import { openDirectoryTrees } from '../../../storage/snapshots/directory-trees.ts';
 import type { PeerSettings } from '../../../model/config-schema.ts';
 import type { BackupApiContext } from '../routes/context.ts';

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { openImageStore } from '../../../src/adapters/docker/images/image-store.ts';
+import { openImageStore } from '../../../src/storage/images/image-store.ts';
 import type { ImageStore } from '../../../src/ports/images.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
 import { buildLayeredImage, buildTar, type TarEntry } from '../../../src/chaos/scenario/hosts/image.ts';

@@ -1,8 +1,8 @@
-import { pullImage } from './registry.ts';
-import type { ChunkId } from '../../../model/backups.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import type { StoredBytes } from '../../../ports/chunk-store.ts';
-import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../../ports/direct-chunks.ts';
+import { pullImage } from '../../adapters/docker/images/registry.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import type { StoredBytes } from '../../ports/chunk-store.ts';
+import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
 import {
   blocksIn,
   blocksOf,
@@ -12,15 +12,15 @@ import {
   type LocalImage,
   type PackedImage,
   type PackingWatcher,
-} from '../../../ports/images.ts';
-import { type Log, SILENT_LOG } from '../../../ports/log.ts';
-import { handedOver } from '../../../storage/chunks/transfer-buffers.ts';
-import { WorkerLink } from '../../worker/worker-link.ts';
-import { EngineApi, imageMissing } from '../engine-api.ts';
-import { type InspectedImage, inspectImage, listImages } from './engine-images.ts';
-import { flushImages } from './flush-images.ts';
+} from '../../ports/images.ts';
+import { type Log, SILENT_LOG } from '../../ports/log.ts';
+import { handedOver } from '../chunks/transfer-buffers.ts';
+import { WorkerLink } from '../../adapters/worker/worker-link.ts';
+import { EngineApi, imageMissing } from '../../adapters/docker/engine-api.ts';
+import { type InspectedImage, inspectImage, listImages } from '../../adapters/docker/images/engine-images.ts';
+import { flushImages } from '../../adapters/docker/images/flush-images.ts';
 import type { ImageStoreOptions, ImageWorkerMethods } from './image-worker.ts';
-import type { ClusterLogin } from './registry-credentials.ts';
+import type { ClusterLogin } from '../../adapters/docker/images/registry-credentials.ts';
 
 /** The images of this machine's engine. Its thread starts with the first image that travels. */
 export const openImageStore = (options: ImageStoreOptions, log: Log = SILENT_LOG, login?: ClusterLogin): ImageStore =>

@@ -1,28 +1,38 @@
 import type { Readable } from 'node:stream';
 import { rmSync, statfsSync } from 'node:fs';
 import type { MessagePort } from 'node:worker_threads';
-import type { ChunkId } from '../../../model/backups.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
-import { GrowingList } from '../../../model/growing-list.ts';
-import type { StoredBytes } from '../../../ports/chunk-store.ts';
-import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../../ports/direct-chunks.ts';
-import type { ImageOutline, PackedImage } from '../../../ports/images.ts';
-import { free } from '../../../storage/chunks/free.ts';
-import { type ChunkFilesOptions, type OpenChunkFiles, openChunkFiles } from '../../../storage/chunks/chunk-files.ts';
-import { storedForms } from '../../../storage/chunks/transfer-buffers.ts';
-import { framed } from '../../../storage/chunks/unencrypted-format.ts';
-import { DirectEnd } from '../../../storage/transfer/direct-end.ts';
-import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
-import { serve } from '../../worker/serve.ts';
-import { dockerClient } from '../docker-client.ts';
-import { EngineApi, runtimeFailed } from '../engine-api.ts';
-import { escapedReference, type InspectedImage, inspectImage, listImages } from './engine-images.ts';
-import { imageInContainerd } from './content-store.ts';
-import { imageArchive, layerBytes, oneByOne } from './image-archive.ts';
-import { digestOf, manifestOf } from './image-manifest.ts';
-import { imageInOverlay, type StoredImage, packKept } from './stored-image.ts';
-import { findsImportedLayers, importLayer, removeImported, removeLeftovers } from './lowest-layer.ts';
-import { type BlockSink, readSavedImage } from './saved-image.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { GrowingList } from '../../model/growing-list.ts';
+import type { StoredBytes } from '../../ports/chunk-store.ts';
+import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
+import type { ImageOutline, PackedImage } from '../../ports/images.ts';
+import { free } from '../chunks/free.ts';
+import { type ChunkFilesOptions, type OpenChunkFiles, openChunkFiles } from '../chunks/chunk-files.ts';
+import { storedForms } from '../chunks/transfer-buffers.ts';
+import { framed } from '../chunks/unencrypted-format.ts';
+import { DirectEnd } from '../transfer/direct-end.ts';
+import type { DirectListen } from '../transfer/direct-server.ts';
+import { serve } from '../../adapters/worker/serve.ts';
+import { dockerClient } from '../../adapters/docker/docker-client.ts';
+import { EngineApi, runtimeFailed } from '../../adapters/docker/engine-api.ts';
+import {
+  escapedReference,
+  type InspectedImage,
+  inspectImage,
+  listImages,
+} from '../../adapters/docker/images/engine-images.ts';
+import { imageInContainerd } from '../../adapters/docker/images/content-store.ts';
+import { imageArchive, layerBytes, oneByOne } from '../../adapters/docker/images/image-archive.ts';
+import { digestOf, manifestOf } from '../../adapters/docker/images/image-manifest.ts';
+import { imageInOverlay, type StoredImage, packKept } from '../../adapters/docker/images/stored-image.ts';
+import {
+  findsImportedLayers,
+  importLayer,
+  removeImported,
+  removeLeftovers,
+} from '../../adapters/docker/images/lowest-layer.ts';
+import { type BlockSink, readSavedImage } from '../../adapters/docker/images/saved-image.ts';
 
 /** An engine writes all of an image to its disk before it gives the first byte, and takes all before it answers. */
 const TRANSFER_MS = 3_600_000;
