@@ -12,7 +12,7 @@ import { Null } from '../../model/record-schemas.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import type { Runtime } from '../../ports/runtime.ts';
 import type { BackupContext } from '../backup/service/context.ts';
-import { fetchSnapshot } from '../backup/service/scratch.ts';
+import { fetchSnapshot } from '../../storage/blobs/scratch.ts';
 import { CONFLICTS_NAMED, conflictRecords, reportConflicts } from './core.ts';
 import { type Conflict, contentAt, mergeFiles } from './merge.ts';
 

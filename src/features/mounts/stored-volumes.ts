@@ -6,8 +6,8 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import { commit } from '../backup/service/back-up.ts';
 import type { BackupContext } from '../backup/service/context.ts';
-import { replicateSnapshot } from '../backup/service/replicate.ts';
-import { fetchSnapshot, inScratch } from '../backup/service/scratch.ts';
+import { replicateSnapshot } from '../../storage/blobs/replicate.ts';
+import { fetchSnapshot, inScratch } from '../../storage/blobs/scratch.ts';
 import { storeSnapshot } from './core.ts';
 
 // Edits the data that is kept under a name while no task has it.

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import { createBackupScheduler } from '../../../src/features/backup/service/backup-scheduler.ts';
-import { InitialTransfers } from '../../../src/features/backup/service/initial-transfers.ts';
+import { InitialTransfers } from '../../../src/storage/blobs/initial-transfers.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { createSetLocks } from '../../../src/features/backup/service/set-locks.ts';
 import { createRuntimeDriver } from '../../../src/driver/runtime-driver.ts';

@@ -4,7 +4,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
 import { prefetchData } from '../../../src/features/backup/service/restore.ts';
-import { fetchSnapshot } from '../../../src/features/backup/service/scratch.ts';
+import { fetchSnapshot } from '../../../src/storage/blobs/scratch.ts';
 import { createStandbys } from '../../../src/features/backup/service/standbys.ts';
 import type { BackupRecord, ChunkId } from '../../../src/model/backups.ts';
 import { type MonoMs, nodeId } from '../../../src/model/ids.ts';

@@ -1,6 +1,6 @@
 import { repairNeeded } from '../../../core/backup/repair.ts';
 import type { BackupRecord } from '../../../model/backups.ts';
-import { fetchSnapshot } from '../../../features/backup/service/scratch.ts';
+import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { NEVER } from './agent.ts';
 import type { Counts } from './counts.ts';
 import type { ChunkDefect } from './defects.ts';

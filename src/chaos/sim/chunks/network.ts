@@ -1,5 +1,5 @@
 import { bytePipe } from '../../../driver/byte-pipe.ts';
-import type { ChunkExchange } from '../../../features/backup/service/chunk-exchange.ts';
+import type { ChunkExchange } from '../../../storage/transfer/chunk-exchange.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';

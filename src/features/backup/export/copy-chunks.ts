@@ -5,7 +5,7 @@ import { openChunkFiles } from '../../../storage/chunks/chunk-files.ts';
 import { DigestSet } from '../../../storage/chunks/digest-set.ts';
 import { sweep } from '../../../storage/chunks/sweep.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { createChunkExchange, slices, takeChunks } from '../service/chunk-exchange.ts';
+import { createChunkExchange, slices, takeChunks } from '../../../storage/transfer/chunk-exchange.ts';
 import { describeImage, METHOD_BLOCKS, wholeImage } from '../../images/service/image-exchange.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
 import type { ChunkId } from '../../../model/backups.ts';

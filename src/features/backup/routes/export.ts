@@ -1,6 +1,6 @@
 import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
-import { METHOD_GET, takeChunks } from '../service/chunk-exchange.ts';
+import { METHOD_GET, takeChunks } from '../../../storage/transfer/chunk-exchange.ts';
 import { importSnapshot } from '../service/import-snapshot.ts';
 import { METHOD_BLOCKS, METHOD_DESCRIBE, readMessage } from '../../images/service/image-exchange.ts';
 import { dataSetOf, newestBackup, partsOfDataSet } from '../../../model/backups.ts';

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
-import { fetchSnapshot } from '../service/scratch.ts';
+import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { importFiles } from '../service/import-files.ts';
 import type { BackupRecord } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';

@@ -9,7 +9,7 @@ import { type Generation, sameGeneration } from '../../../model/generation.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { BackupContext } from './context.ts';
 import { takeSnapshot, type Writer } from './snapshots.ts';
-import { replicateSnapshot } from './replicate.ts';
+import { replicateSnapshot } from '../../../storage/blobs/replicate.ts';
 import { groupWriters } from './group-writers.ts';
 
 /**

@@ -16,7 +16,7 @@ import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
 import { hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
-import { withRefetch } from './refetch-damaged.ts';
+import { withRefetch } from '../../../storage/blobs/refetch-damaged.ts';
 import { noteStopped } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
 import type { Writer } from './snapshots.ts';

@@ -8,8 +8,8 @@ import type { DataTrees } from '../../../ports/data-trees.ts';
 import type { LocalData } from '../../../ports/local-data.ts';
 import type { Log } from '../../../ports/log.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
-import type { ChunkExchange } from './chunk-exchange.ts';
-import type { InitialTransfers } from './initial-transfers.ts';
+import type { ChunkExchange } from '../../../storage/transfer/chunk-exchange.ts';
+import type { InitialTransfers } from '../../../storage/blobs/initial-transfers.ts';
 import type { ReuseChecks } from './reused-data.ts';
 import type { SetLocks } from './set-locks.ts';
 

@@ -14,7 +14,7 @@ import type { Sandboxes } from '../../../driver/sandboxes.ts';
 import { partsOf } from './image-parts.ts';
 import { hasAllVolumes } from './restore.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot } from './scratch.ts';
+import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { OWN_TROUBLE } from './trial-restore.ts';
 import { withHealthCheck } from '../../../core/reconcile/health.ts';
 import { checkDrillable } from '../../host-access/enforce.ts';

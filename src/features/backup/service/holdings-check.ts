@@ -1,7 +1,7 @@
 import { backupsHeldBy } from '../../../core/backup/repair.ts';
 import type { ChunkId } from '../../../model/backups.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot } from './scratch.ts';
+import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 
 // A disk that was restored from a snapshot lacks the chunks of newer backups, while the records still name this machine as their
 // holder. Not every rollback is detected, so the holdings are also checked once after each start.

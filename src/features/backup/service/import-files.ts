@@ -6,8 +6,8 @@ import type { TaskRecord } from '../../../model/records.ts';
 import { keepsLayer } from '../../../model/task-spec.ts';
 import type { DataPart } from '../../../ports/data-trees.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot, inScratch } from './scratch.ts';
-import { replicateSnapshot } from './replicate.ts';
+import { fetchSnapshot, inScratch } from '../../../storage/blobs/scratch.ts';
+import { replicateSnapshot } from '../../../storage/blobs/replicate.ts';
 
 /** Names the memory of what was read last; nothing is read by it. */
 const MEMORY = 'laid-in';

@@ -3,7 +3,7 @@ import type { Frame } from '../../../model/framing.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { ChunkStore } from '../../../ports/chunk-store.ts';
 import type { DataTrees } from '../../../ports/data-trees.ts';
-import { takeChunks } from './chunk-exchange.ts';
+import { takeChunks } from '../../../storage/transfer/chunk-exchange.ts';
 import { importFiles } from './import-files.ts';
 import type { BackupContext } from './context.ts';
 

@@ -13,8 +13,8 @@ import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
 import { instantNow } from './instant.ts';
 import { isInUse } from './orphaned-data.ts';
-import { withRefetch } from './refetch-damaged.ts';
-import { fetchSnapshot } from './scratch.ts';
+import { withRefetch } from '../../../storage/blobs/refetch-damaged.ts';
+import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 
 // Compares backups with the volumes on this machine: on request, and in the background.
 

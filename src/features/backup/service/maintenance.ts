@@ -2,7 +2,7 @@ import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { newestBackup } from '../../../model/backups.ts';
 import type { MonoMs } from '../../../model/ids.ts';
 import { backUpBetweenRuns } from './between-runs.ts';
-import { type CollectionDeps, collectChunks } from './garbage-collection.ts';
+import { type CollectionDeps, collectChunks } from '../../../storage/blobs/garbage-collection.ts';
 import { handOverOwed } from './hand-over.ts';
 import { createHoldingsCheck } from './holdings-check.ts';
 import { reconcileOrphanedData } from './orphaned-data.ts';

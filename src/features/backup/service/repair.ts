@@ -3,9 +3,9 @@ import { DEFAULT_COPIES, runsOn as runnerOf } from '../../../core/backup/recover
 import { backupsHeldBy, type Repair, repairNeeded } from '../../../core/backup/repair.ts';
 import type { DataSetRecord } from '../../../model/backups.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { askedLately } from './chunk-exchange.ts';
+import { askedLately } from '../../../storage/transfer/chunk-exchange.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot } from './scratch.ts';
+import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 
 /** A machine that is away for less is not replaced: it has its chunks when it is back. */
 const REPLACE_AFTER_MS = 10_000;

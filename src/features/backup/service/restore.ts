@@ -25,10 +25,10 @@ import {
   withRemovedVolumes,
 } from './image-parts.ts';
 import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts';
-import { withRefetch } from './refetch-damaged.ts';
+import { withRefetch } from '../../../storage/blobs/refetch-damaged.ts';
 import { confirmLocalData, type Purpose, restoreAndConfirm } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot } from './scratch.ts';
+import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 
 // A copy's data, laid out as it should be before the copy starts.

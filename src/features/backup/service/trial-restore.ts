@@ -3,7 +3,7 @@ import { type BackupRecord, type DataSetRecord, newestBackup, type VerifiedResto
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot, inScratch } from './scratch.ts';
+import { fetchSnapshot, inScratch } from '../../../storage/blobs/scratch.ts';
 
 // A backup is worth what a restore of it is worth: tried on a machine that holds it, beside everything else.
 

@@ -20,10 +20,10 @@ import {
 } from '../../../ports/images.ts';
 import { type Log, SILENT_LOG } from '../../../ports/log.ts';
 import type { ByteStream, StreamServer, Transport } from '../../../ports/transport.ts';
-import { slices } from '../../backup/service/chunk-exchange.ts';
+import { slices } from '../../../storage/transfer/chunk-exchange.ts';
 import { decodeChunk, writeChunk } from '../../../driver/chunk-frames.ts';
-import { idsIn } from '../../backup/service/chunk-messages.ts';
-import { createDirectChannel } from '../../backup/service/direct-channel.ts';
+import { idsIn } from '../../../storage/transfer/chunk-messages.ts';
+import { createDirectChannel } from '../../../storage/transfer/direct-channel.ts';
 
 // Images between peers: one describes an image (it takes it out of its engine for that), then its blocks come from whoever has them.
 

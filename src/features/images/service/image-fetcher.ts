@@ -14,7 +14,7 @@ import type { Clock } from '../../../ports/clock.ts';
 import { blocksOf, type ImageStore, type ImageOutline } from '../../../ports/images.ts';
 import type { Log } from '../../../ports/log.ts';
 import type { Transport } from '../../../ports/transport.ts';
-import { slices } from '../../backup/service/chunk-exchange.ts';
+import { slices } from '../../../storage/transfer/chunk-exchange.ts';
 import { fetchBlocks } from './fetch-blocks.ts';
 import {
   type ComingImage,

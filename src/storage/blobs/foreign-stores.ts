@@ -1,12 +1,12 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import type { ChunkFilesOptions } from '../../../storage/chunks/chunk-files.ts';
-import { openChunkStore } from '../../../storage/chunks/chunk-store.ts';
-import { openImageStore } from '../../../storage/images/image-store.ts';
-import { openDirectoryTrees } from '../../../storage/snapshots/directory-trees.ts';
-import type { PeerSettings } from '../../../model/config-schema.ts';
-import type { BackupApiContext } from '../routes/context.ts';
+import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
+import { openChunkStore } from '../chunks/chunk-store.ts';
+import { openImageStore } from '../images/image-store.ts';
+import { openDirectoryTrees } from '../snapshots/directory-trees.ts';
+import type { PeerSettings } from '../../model/config-schema.ts';
+import type { BackupApiContext } from '../../features/backup/routes/context.ts';
 
 /** Stores for what comes out of an export, below `scratchDir`, which is emptied at every start of the agent. */
 export function createForeignStores(scratchDir: string, settings: PeerSettings['data']): BackupApiContext['foreign'] {

@@ -1,7 +1,7 @@
-import { backupsHeldBy, liveRoots } from '../../../core/backup/repair.ts';
-import type { ChunkId } from '../../../model/backups.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import type { BackupContext } from './context.ts';
+import { backupsHeldBy, liveRoots } from '../../core/backup/repair.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import type { BackupContext } from '../../features/backup/service/context.ts';
 
 /** Longer than what is stored waits for its record, where no backup is under way here (then nothing is collected). */
 const GRACE_MS = 15 * 60_000;

@@ -1,9 +1,9 @@
 import { Type } from 'typebox';
-import { type ChunkId, chunkId } from '../../../model/backups.ts';
-import { decodeCbor } from '../../../model/cbor.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
-import { LIMITS } from '../../../model/limits.ts';
-import { checker } from '../../../model/record-schemas.ts';
+import { type ChunkId, chunkId } from '../../model/backups.ts';
+import { decodeCbor } from '../../model/cbor.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { LIMITS } from '../../model/limits.ts';
+import { checker } from '../../model/record-schemas.ts';
 
 // What peers say about chunks: lists of ids, and what a peer has fetched of one.
 

@@ -1,9 +1,9 @@
-import { holdersFor, storeCandidates } from '../../../core/backup/holders.ts';
-import { type ChunkId, type DataSetId, newestBackup } from '../../../model/backups.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import type { MonoMs, NodeId } from '../../../model/ids.ts';
-import { askedLately } from './chunk-exchange.ts';
-import type { BackupContext } from './context.ts';
+import { holdersFor, storeCandidates } from '../../core/backup/holders.ts';
+import { type ChunkId, type DataSetId, newestBackup } from '../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import { askedLately } from '../transfer/chunk-exchange.ts';
+import type { BackupContext } from '../../features/backup/service/context.ts';
 
 /**
  * Where a machine that held the last backup has this one, others are not waited for any longer: they may need all of the data, and until

@@ -1,13 +1,13 @@
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { backupOf, type ChunkId, type DataPart } from '../../../model/backups.ts';
-import { unreadableChunk } from '../../../model/chunk-id.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import { LIMITS } from '../../../model/limits.ts';
-import type { ChunkStore } from '../../../ports/chunk-store.ts';
-import type { DataTrees } from '../../../ports/data-trees.ts';
-import { slices } from './chunk-exchange.ts';
-import type { BackupContext } from './context.ts';
+import { backupOf, type ChunkId, type DataPart } from '../../model/backups.ts';
+import { unreadableChunk } from '../../model/chunk-id.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { LIMITS } from '../../model/limits.ts';
+import type { ChunkStore } from '../../ports/chunk-store.ts';
+import type { DataTrees } from '../../ports/data-trees.ts';
+import { slices } from '../transfer/chunk-exchange.ts';
+import type { BackupContext } from '../../features/backup/service/context.ts';
 import { fetchSnapshot } from './scratch.ts';
 
 // A chunk that rotted on this disk is found when it is read, and set aside. The reader fetches it from another machine and continues.

@@ -1,19 +1,14 @@
 import { encode } from '@ipld/dag-cbor';
 import { Type } from 'typebox';
-import type { ChunkId } from '../../../model/backups.ts';
-import { decodeCbor } from '../../../model/cbor.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import type { MonoMs, NodeId } from '../../../model/ids.ts';
-import { checker } from '../../../model/record-schemas.ts';
-import type { Clock } from '../../../ports/clock.ts';
-import {
-  type ArrivedChunk,
-  DIRECT_OFFER_MS,
-  type DirectChunks,
-  type DirectOffer,
-} from '../../../ports/direct-chunks.ts';
-import { type Log, SILENT_LOG } from '../../../ports/log.ts';
-import type { Transport } from '../../../ports/transport.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { decodeCbor } from '../../model/cbor.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import { checker } from '../../model/record-schemas.ts';
+import type { Clock } from '../../ports/clock.ts';
+import { type ArrivedChunk, DIRECT_OFFER_MS, type DirectChunks, type DirectOffer } from '../../ports/direct-chunks.ts';
+import { type Log, SILENT_LOG } from '../../ports/log.ts';
+import type { Transport } from '../../ports/transport.ts';
 
 // Whether chunks of a peer can be fetched directly (`ports/direct-chunks.ts`): it is asked for an offer, which is used for a while. A
 // firewall between the two, a forwarded port or an older version costs one try in a while, and nothing else.

@@ -1,6 +1,6 @@
 import { encode } from '@ipld/dag-cbor';
 import { beforeEach, expect, it } from 'vitest';
-import { createDirectChannel, type DirectChannel } from '../../../src/features/backup/service/direct-channel.ts';
+import { createDirectChannel, type DirectChannel } from '../../../src/storage/transfer/direct-channel.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
 import { monoMs, nodeId } from '../../../src/model/ids.ts';

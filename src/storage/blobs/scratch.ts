@@ -1,10 +1,10 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { ChunkId } from '../../../model/backups.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import type { NodeId } from '../../../model/ids.ts';
-import type { DataPart } from '../../../ports/data-trees.ts';
-import type { BackupContext } from './context.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { DataPart } from '../../ports/data-trees.ts';
+import type { BackupContext } from '../../features/backup/service/context.ts';
 
 /** As the runtimes name them. A snapshot's index could say anything else. */
 const PART = /^(work|layer|image|memory|volume\/[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62})$/;

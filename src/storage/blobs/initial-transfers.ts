@@ -1,5 +1,5 @@
-import type { DataSetId } from '../../../model/backups.ts';
-import type { NodeId } from '../../../model/ids.ts';
+import type { DataSetId } from '../../model/backups.ts';
+import type { NodeId } from '../../model/ids.ts';
 
 /** Machines that are being brought data of which they have nothing yet: it may take long, and nobody is to begin it a second time. */
 export class InitialTransfers {
