@@ -2,19 +2,19 @@ import type { Hold, LiveCheck } from './backup-checks.ts';
 import { compareGeneration, type Generation } from './generation.ts';
 import type { Brand, LogIndex, NodeId, TaskId, WallMs } from './ids.ts';
 
-// The data of a task's slot as the cluster keeps it: backups in order, and branches beside them. The bytes live in the peers'
-// chunk stores; the records name them.
+// The cluster's records of a slot's data: an ordered list of backups, and the branches that diverged from them. The
+// records only refer to the bytes, which are in the peers' chunk stores.
 
 /**
- * Content address of a stored chunk: CIDv1 (raw, sha2-256, base32) of its bytes as they are stored and travel (compressed and
- * encrypted), so that whoever holds or relays a chunk can verify it without a key.
+ * Content address of a chunk: the CIDv1 (raw, sha2-256, base32) of its compressed and encrypted bytes, as they are
+ * stored and sent. A machine that holds or relays a chunk can therefore verify it without a key.
  */
 export type ChunkId = Brand<string, 'ChunkId'>;
 export const chunkId = (s: string): ChunkId => s as ChunkId;
 
 /**
- * Names a slot's data: `NAME.SLOT`, of the task's name and the number of the slot. It outlives the task: a later task of that
- * name finds it (as Docker's named volumes outlive their container).
+ * Identifies a slot's data as `NAME.SLOT`: the task's name and the slot number. The data outlives the task, as Docker's
+ * named volumes outlive their container, and a later task of the same name uses it.
  */
 export type DataSetId = Brand<string, 'DataSetId'>;
 export const dataSetOf = (taskName: string, slot: number): DataSetId => `${taskName}.${slot}` as DataSetId;
@@ -24,106 +24,108 @@ export interface DataSize {
   readonly sizeBytes: number;
 }
 
-/** One snapshot of a slot's data, committed once its chunks stand on `holders`. */
+/** One snapshot of a slot's data, committed once its chunks are durable on `holders`. */
 export interface BackupRecord {
-  /** Of the snapshot's tree; everything else is reached from it. */
+  /** The root of the snapshot's tree. All other chunks are reachable from it. */
   readonly root: ChunkId;
-  /** Under which the copy ran whose data this is, and the number of the snapshot under it, from 1. Newest = highest (generation, sequence). */
+  /** The replica's generation, and the snapshot's number in it, from 1. The highest pair is the newest backup. */
   readonly generation: Generation;
   readonly sequence: number;
-  /** Of the generation, where recoveries may have given the same number twice. */
+  /** The id of the generation's epoch. Separate recoveries may have issued the same generation number. */
   readonly epochId?: string;
-  /** The committed backup that the data grew from: the copy's last one, or the `base` it began with. Null: it began with nothing. */
+  /**
+   * The committed backup that the data descends from: the replica's previous one or its `base`. Null if it started
+   * empty.
+   */
   readonly parent: ChunkId | null;
   readonly at: WallMs;
-  /** The machine that ran the copy. */
+  /** The machine that ran the replica. */
   readonly source: NodeId;
-  /** Machines on which every chunk is durable, the source included where that holds. */
+  /** Machines on which every chunk is durable. May include the source. */
   readonly holders: readonly NodeId[];
   readonly files: number;
-  /** Size of the data, and of the chunks that were new with this snapshot as stored. */
+  /** The size of the data, and the stored size of the chunks that this snapshot added. */
   readonly sizeBytes: number;
   readonly newBytes: number;
-  /** Sockets, devices, mount points and subvolumes that it does not have. Absent: not counted. */
+  /** The number of sockets, devices, mount points and subvolumes that were skipped. Absent if they were not counted. */
   readonly leftOut?: number;
   /** The part of `files` and `sizeBytes` that is process memory. */
   readonly memory?: DataSize;
   /** Kept until it is released, because later backups may be bad. */
   readonly held?: Hold;
-  /** An operator put this one in place (`backup restore`, `volume promote`): data found on a machine does not outrank it. */
+  /** Chosen by an operator (`backup restore`, `volume promote`). Data found on a machine does not outrank it. */
   readonly chosen?: true;
   /** A manual backup: kept until it is removed. */
   readonly pinned?: true;
 }
 
-/** A backup as the machine that took it proposes it: only an operator chooses one. */
+/** A backup as its source proposes it, without the marks that the cluster adds later. */
 export type TakenBackup = Omit<BackupRecord, 'chosen' | 'pinned' | 'held'>;
 
-/** Data that lost: written by a copy that another outranked, or newer than the last backup on a machine that came back late. */
+/** Diverged data: written by a replica that another outranked, or left unsaved on a machine that returned too late. */
 export interface BranchRecord extends BackupRecord {
   readonly index: LogIndex;
   readonly reason: string;
 }
 
-/** A backup restored on trial, and what stood there compared with what was saved, file by file. */
+/** The result of a trial restore, which restores a backup and compares every file with the snapshot. */
 export interface VerifiedRestore {
   readonly root: ChunkId;
   readonly at: WallMs;
-  /** The machine that did it. */
+  /** The machine that ran the trial. */
   readonly by: NodeId;
   readonly sizeBytes: number;
-  /** Time to lay the data out, the comparison left out. */
+  /** Duration of the restore, excluding the comparison. */
   readonly ms: number;
-  /** Empty: it is as it was saved. */
+  /** Empty if the restored files match the snapshot. */
   readonly error: string;
 }
 
-/** A throw-away copy of a slot's task, started elsewhere from its newest backup (`task-org drill`). */
+/** The result of `task-org drill`, which starts a temporary replica on another machine from the newest backup. */
 export interface Drill {
   readonly root: ChunkId;
   readonly at: WallMs;
-  /** The machine that did it. */
+  /** The machine that ran the drill. */
   readonly by: NodeId;
   readonly sizeBytes: number;
-  /** Time to bring the data there and lay it out. */
+  /** Time to fetch and restore the data. */
   readonly restoreMs: number;
-  /** From the order to start until it was healthy, or had ended well. */
+  /** Time from the start request until the replica was healthy or had exited successfully. */
   readonly startMs: number;
-  /** Empty: it passed. */
+  /** Empty if the drill passed. */
   readonly error: string;
 }
 
 export interface DataSetRecord {
   readonly id: DataSetId;
-  /** The task that has it now, or had it last. */
+  /** The task that owns the data, or owned it last. */
   readonly taskId: TaskId;
-  /** Oldest first; those that the task's `backup.keep` retains, and pinned ones. */
+  /** Oldest first: the backups that the task's policy retains, plus pinned and held ones. */
   readonly backups: readonly BackupRecord[];
   /** Oldest first; at most LIMITS.branchesPerSet. */
   readonly branches: readonly BranchRecord[];
-  /** The last one. Absent: never yet. */
+  /** The last trial restore, if any. */
   readonly verified?: VerifiedRestore;
-  /** The last one. Absent: never yet. */
+  /** The last drill, if any. */
   readonly drilled?: Drill;
   /** The last comparison with the live volume. */
   readonly compared?: LiveCheck;
-  /** How small the data has lately become in sudden drops, and when it last dropped. */
+  /** The smallest size that recent sudden drops reached, and the time of the last drop. */
   readonly lowMark?: DataSize & { readonly at: WallMs };
 }
 
-/** What a copy begins with: the newest backup when its slot was assigned. */
+/** The backup that a replica starts from: the newest one when its slot was assigned. */
 export type DataBase = Pick<
   BackupRecord,
   'root' | 'generation' | 'sequence' | 'chosen' | 'holders' | 'at' | 'sizeBytes'
 >;
 
-/** Negative: `a` is older. */
+/** Negative if `a` is older. */
 export const compareBackup = (
   a: Pick<BackupRecord, 'generation' | 'sequence'>,
   b: Pick<BackupRecord, 'generation' | 'sequence'>,
 ): number => compareGeneration(a.generation, b.generation) || a.sequence - b.sequence;
 
-/** What a copy that starts now begins with. */
 export const newestBackup = (set: DataSetRecord | undefined): BackupRecord | undefined => set?.backups.at(-1);
 
 export const baseOf = (backup: BackupRecord): DataBase => ({
@@ -136,15 +138,14 @@ export const baseOf = (backup: BackupRecord): DataBase => ({
   sizeBytes: backup.sizeBytes,
 });
 
-/** The name and the slot's number that a data set is named by. */
 export function partsOfDataSet(id: DataSetId): { readonly taskName: string; readonly slot: number } {
   const at = id.lastIndexOf('.');
   return { taskName: id.slice(0, at), slot: Number(id.slice(at + 1)) };
 }
 
 /**
- * What a container changed in its own file system, as the upper directory of its overlay has it; which image that belongs to; and what ran
- * in it, where it was moved with its memory.
+ * The parts that capture a container: its changes to its own file system (the overlay's upper directory), the identity
+ * of the image that they apply to, and its process memory if that was checkpointed.
  */
 export const LAYER_PARTS = ['layer', 'image', 'memory'] as const;
 
@@ -152,10 +153,10 @@ export const LAYER_PARTS = ['layer', 'image', 'memory'] as const;
 export interface DataPart {
   /** `volume/NAME`, `work` or one of LAYER_PARTS. The same on every machine. */
   readonly name: string;
-  /** Absolute path of the directory there; a link to it while it is in use elsewhere. */
+  /** The directory's absolute path on that machine, or a link to it while the directory is in use elsewhere. */
   readonly path: string;
 }
 
-/** Of a data set's backups and branches, the one of that root. */
+/** Finds the backup or branch with this root. */
 export const backupOf = (set: DataSetRecord | undefined, root: ChunkId): BackupRecord | undefined =>
   set?.backups.find((b) => b.root === root) ?? set?.branches.find((b) => b.root === root);

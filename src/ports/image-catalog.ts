@@ -4,11 +4,11 @@ import type { ImageVersion } from '../model/image-pin.ts';
 export interface ImageCatalog {
   /** Undefined when the engine has no image by this name or id. */
   identify(reference: string, signal: AbortSignal): Promise<ImageVersion | undefined>;
-  /** The image of a running container of this version of the task, whatever has become of its tag since. */
+  /** The image of a running container of this spec version, even if its tag has since been moved or removed. */
   runningImage(taskId: string, specVersion: number, signal: AbortSignal): Promise<ImageVersion | undefined>;
   tag(image: string, as: string, signal: AbortSignal): Promise<void>;
   /** Removing the last tag removes the image, unless a container uses it. */
   untag(reference: string, signal: AbortSignal): Promise<void>;
-  /** Asks the registry for which platforms it has the image. */
+  /** Asks the registry which platforms the image is available for. */
   registryPlatforms(reference: string, signal: AbortSignal): Promise<readonly string[]>;
 }

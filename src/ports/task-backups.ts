@@ -2,20 +2,20 @@ import type { ChunkId, DataSetId } from '../model/backups.ts';
 import type { NodeId, WallMs } from '../model/ids.ts';
 
 export interface LastBackup {
-  /** All that was written before is in the newest backup; null: nothing was looked at yet. */
+  /** Everything written before this time is in the newest backup. Null until the first backup run. */
   readonly at: WallMs | null;
-  /** Why there is none since, or what it lacks; empty when all is well. */
+  /** Why there has been no backup since, or what the backup lacks. Empty if there is no problem. */
   readonly error: string;
 }
 
 /** What task listings and moves need from the backup service of any machine. */
 export interface TaskBackups {
-  /** How the last backup of running copies went, from their machines; those that do not answer in time are left out. */
+  /** Asks the machines for the backup status of their running replicas. Machines that time out are omitted. */
   looks(): Promise<ReadonlyMap<DataSetId, LastBackup>>;
-  /** Resolves with the newest backup once all that was written until now is in it. Throws not_found when no copy runs. */
+  /** Resolves with the newest backup once it contains all writes so far. Throws not_found if no replica is running. */
   backUpNow(set: DataSetId, on: NodeId, signal: AbortSignal, memory?: boolean): Promise<ChunkId>;
-  /** A copy that is stopped right after this takes its memory along. */
+  /** Asks that the replica's memory be saved when it is stopped, which must follow shortly. */
   keepMemory(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
-  /** The newest backup is laid out on that machine, for a copy that is to come. Throws when that cannot be done. */
+  /** Restores the newest backup on that machine in advance of a replica's start. Throws if the restore fails. */
   prefetchData(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
 }

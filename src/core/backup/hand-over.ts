@@ -12,10 +12,11 @@ import { epochIdOf } from '../state/epoch-id.ts';
 import type { ClusterState } from '../state/types.ts';
 import { type DataStamp, goesOnHere } from './start.ts';
 
-// A slot with data leaves a living machine by plan (an operator's move, a drain) only once that machine has handed it over: its last
-// backup and `slot.release` in one entry. That a copy is gone says nothing of its data: its last backup may have failed.
+// In a planned move (`migrate`, a drain), a slot with data leaves a live machine only after a hand-over: one log entry
+// that holds both the final backup and `slot.release`. A stopped replica is not enough, because its final backup may
+// have failed.
 
-/** The machine that has yet to hand a slot over. Nobody has while a peer is of a version that does not know of it. */
+/** The machine that must still hand the slot over. Undefined while any peer's version lacks hand-overs. */
 export function owesHandOver(
   state: ClusterState,
   facts: ReadonlyMap<NodeId, NodeFacts>,
@@ -29,8 +30,8 @@ export function owesHandOver(
   return held.node;
 }
 
-/** What one machine knows. */
-interface Here {
+/** One machine's view of the cluster. */
+interface LocalView {
   readonly self: NodeId;
   state(): ClusterState;
   facts(): ReadonlyMap<NodeId, NodeFacts>;
@@ -42,29 +43,29 @@ export interface OwedSlot {
   readonly slot: SlotRecord;
 }
 
-/** The slot, if this machine has yet to hand it over. */
-export function owedHere(here: Here, key: SlotKey): OwedSlot | undefined {
-  const task = here.state().tasks.get(key.taskId);
+/** The slot, if this machine must still hand it over. */
+export function owedHere(view: LocalView, key: SlotKey): OwedSlot | undefined {
+  const task = view.state().tasks.get(key.taskId);
   const slot = task?.slots[key.slot];
   if (task === undefined || slot === undefined) return undefined;
-  const isOwed = owesHandOver(here.state(), here.facts(), task, slot) === here.self;
+  const isOwed = owesHandOver(view.state(), view.facts(), task, slot) === view.self;
   return isOwed ? { set: dataSetOf(task.spec.name, key.slot), task, slot } : undefined;
 }
 
-/** The slot that is to be handed over now that this copy has ended: the end of an older one says nothing of its successor. */
-export function owedAfter(here: Here, copyId: ReplicaId): OwedSlot | undefined {
-  const copy = parseReplicaId(copyId);
-  const owed = copy && owedHere(here, copy);
-  if (copy === undefined || owed === undefined) return undefined;
-  return sameGeneration(copy.generation, owed.slot.grewFrom ?? owed.slot.generation) ? owed : undefined;
+/** The slot to hand over now that this replica has ended. The end of an older generation's replica does not count. */
+export function owedAfter(view: LocalView, copyId: ReplicaId): OwedSlot | undefined {
+  const replica = parseReplicaId(copyId);
+  const owed = replica && owedHere(view, replica);
+  if (replica === undefined || owed === undefined) return undefined;
+  return sameGeneration(replica.generation, owed.slot.grewFrom ?? owed.slot.generation) ? owed : undefined;
 }
 
-/** Whether data on the slot's machine is what its copy wrote, or would have gone on with had it begun. */
+/** Whether the local data is what the slot's replica wrote, or what it would have reused had it started. */
 export function isToHandOver(state: ClusterState, task: TaskRecord, slot: SlotRecord, stamp: DataStamp): boolean {
   const { generation, grewFrom } = slot;
   if (stamp.partial === true) return false;
   if (grewFrom !== undefined && stamp.taskId === task.id && sameGeneration(stamp.generation, grewFrom)) return true;
   const base = nextBase(state, task, slot.slot);
-  const copy = { taskId: task.id, generation, ...(base === undefined ? {} : { base }) };
-  return goesOnHere(copy, epochIdOf(state.cluster, generation.epoch), stamp);
+  const replica = { taskId: task.id, generation, ...(base === undefined ? {} : { base }) };
+  return goesOnHere(replica, epochIdOf(state.cluster, generation.epoch), stamp);
 }

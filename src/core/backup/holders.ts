@@ -5,24 +5,28 @@ import { hashText, rendezvousScore } from '../../model/rendezvous.ts';
 import { KNOWS_BACKUPS } from '../../model/wire.ts';
 import type { ClusterState } from '../state/types.ts';
 
-// Which machines keep a data set: weighted rendezvous hashing (Thaler & Ravishankar 1996; weights after Schindelhauer &
-// Schomaker 2005, the logarithmic method). Departures: zones apart come before the order, and a machine that holds the set
-// already counts for more, because free space changes all the time and a new holder needs every chunk.
+// Chooses the holders of a data set by weighted rendezvous hashing (Thaler & Ravishankar 1996; weights by the
+// logarithmic method of Schindelhauer & Schomaker 2005). It departs from the papers twice: spreading over zones takes
+// priority over the score, and current holders get extra weight, because free space changes all the time and a new
+// holder has to receive every chunk.
 
 export interface StoreCandidate {
   readonly id: NodeId;
-  /** Its weight: twice the space, twice the data. */
+  /** The weight: a machine with twice the free space gets twice the data. */
   readonly freeBytes: number;
-  /** Label `zone`. Undefined: a zone of its own. */
+  /** The `zone` label. A machine without one counts as a zone of its own. */
   readonly zone: string | undefined;
 }
 
-/** How much more a present holder counts: another machine needs a quarter more space in its place to take over. */
+/**
+ * Weight factor of a current holder: a machine that outranks it otherwise needs a quarter more free space to replace
+ * it.
+ */
 const HOLDER_BONUS = 1.25;
 
 /**
- * Machines for `copies` copies of a set, best first; fewer when there are not so many. `exclude` (the machine that runs the copy)
- * gets none, and its zone is taken when it is among the candidates. `present`: who holds the set now.
+ * Up to `copies` holders for a data set, best first. Machines in `exclude` (the one that runs the replica) are never
+ * chosen, but their zones count as used if they are among the candidates. `present` lists the current holders.
  */
 export function holdersFor(
   set: DataSetId,
@@ -49,8 +53,8 @@ export function holdersFor(
   ranked.sort((a, b) => b.score - a.score || (a.candidate.id < b.candidate.id ? -1 : 1));
   const chosen: NodeId[] = [];
   while (chosen.length < copies && ranked.length > 0) {
-    const crowd = ranked.map(({ candidate: c }) => inZone.get(zoneOf(c.id, c.zone)) ?? 0);
-    const [next] = ranked.splice(crowd.indexOf(Math.min(...crowd)), 1);
+    const zoneCounts = ranked.map(({ candidate: c }) => inZone.get(zoneOf(c.id, c.zone)) ?? 0);
+    const [next] = ranked.splice(zoneCounts.indexOf(Math.min(...zoneCounts)), 1);
     if (next === undefined) break;
     take(next.candidate);
     chosen.push(next.candidate.id);
@@ -60,7 +64,7 @@ export function holdersFor(
 
 const zoneOf = (id: NodeId, zone: string | undefined): string => (zone === undefined ? `node ${id}` : `zone ${zone}`);
 
-/** Machines that may keep data: of the cluster, there, not drained, and of a version that knows backups. Witnesses may. */
+/** Machines that may hold backups: healthy members, including witnesses, that are not drained and support backups. */
 export function storeCandidates(
   state: Pick<ClusterState, 'peers'>,
   facts: ReadonlyMap<NodeId, NodeFacts>,

@@ -4,14 +4,14 @@ import type { BackupRecord, DataSetRecord, DataSize } from '../../model/backups.
 // A held backup is exempt from retention and thinning until an operator releases it. Every peer evaluates these functions while it
 // applies the log, so a change of their results needs a new records version.
 
-/** "Far fewer" is less than one part in this many, and a loss of at least MIN_LOSS. */
+/** A measure is "far below" another if it is less than 1/FACTOR of it and at least MIN_LOSS smaller. */
 const FACTOR = 4;
 const MIN_LOSS: DataSize = { files: 8, sizeBytes: 1024 * 1024 };
 /** Longer than a week, so that a weekly cleanup stays expected. */
 const LOW_MARK_MS = 8 * 86_400_000;
 const MEASURES = ['files', 'sizeBytes'] as const;
 
-/** Without process memory, which only some backups of a task have. */
+/** Excludes process memory, which only some backups of a task contain. */
 const sizeOf = ({ files, sizeBytes, memory }: BackupRecord): DataSize => ({
   files: Math.max(0, files - (memory?.files ?? 0)),
   sizeBytes: Math.max(0, sizeBytes - (memory?.sizeBytes ?? 0)),
@@ -19,14 +19,14 @@ const sizeOf = ({ files, sizeBytes, memory }: BackupRecord): DataSize => ({
 
 function isFarBelow(now: DataSize, before: DataSize, measure: keyof DataSize): boolean {
   if (measure === 'files' && now.files === 0) return before.files > 0;
-  // A process task whose volumes are empty still has the links to them.
+  // The backup of a process task with empty volumes still contains the links to them, so it has files but no bytes.
   if (measure === 'files' && now.sizeBytes === 0 && before.sizeBytes > 0 && now.files < before.files) return true;
   return now[measure] * FACTOR < before[measure] && before[measure] - now[measure] >= MIN_LOSS[measure];
 }
 
 /**
- * Undefined unless `next` is far smaller than `former`. A queue or a log shrinks again and again, so `lowMark` remembers how far, and
- * `reason` is empty while a drop goes no further than that.
+ * Undefined unless `next` is far smaller than `former`. A queue or a log shrinks regularly, so `lowMark` records how
+ * small the data has recently been. `reason` is empty for a drop that does not end far below that mark.
  */
 export function shrinkage(
   { lowMark }: DataSetRecord,

@@ -1,36 +1,39 @@
 import type { BackupRecord, ChunkId } from '../../model/backups.ts';
 import { type Generation, sameGeneration } from '../../model/generation.ts';
 
-// How much a failover lost. Backup records cannot tell: an idle volume gets none, and their times are by another machine's clock.
-// So the holders are told of every backup run, changed or not, and all times travel as ages. No two wall clocks are compared.
+// Bounds the writes that a failover lost. Backup records cannot tell: an idle volume gets no new ones, and their times
+// come from another machine's clock. So the holders are notified of every backup run, whether or not the data changed,
+// and all times are sent as ages. No two wall clocks are compared.
 
 /** A machine can write for a probe interval after it was last heard, and a notice takes time to arrive. */
 const MARGIN_MS = 1000;
 
-/** All that a replica had written at some instant is in the backup `root`. */
+/** States that the backup `root` contains everything that a replica had written at some instant. */
 export interface Coverage {
   readonly root: ChunkId;
   readonly generation: Generation;
-  /** No replica of this generation writes again. */
+  /** No replica of this generation will write again. */
   readonly isFinal: boolean;
 }
 
-/** What one machine knows, with times on the monotonic clock of the machine that asked. */
+/** One machine's report, with times converted to the monotonic clock of the machine that asked. */
 export interface Observation {
   readonly coverage: (Coverage & { readonly at: number }) | undefined;
-  /** Last sign of life of the previous machine. */
+  /** When the slot's previous machine was last heard from. */
   readonly heardAt: number | undefined;
   readonly isMaster: boolean;
 }
 
-/** Upper bound of the time whose writes `backup` lacks; null if nobody knows. `generation`: of the previous replica. */
+/**
+ * Upper bound on the period whose writes `backup` lacks, or null if unknown. `generation` is the previous replica's.
+ */
 export function missingMs(
   backup: Pick<BackupRecord, 'root' | 'parent'>,
   generation: Generation,
   observations: readonly Observation[],
   now: number,
 ): number | null {
-  // The machine may have died between recording a backup and telling of it.
+  // The parent counts too: the machine may have died between recording a backup and notifying the holders.
   const known = observations
     .flatMap(({ coverage }) => coverage ?? [])
     .filter(({ root }) => root === backup.root || root === backup.parent);

@@ -7,7 +7,7 @@ import type { NodeId } from '../../model/ids.ts';
 import { CLOSED, GenerationSchema, SlotNumber, TaskIdSchema } from '../../model/record-schemas.ts';
 import { describeRestore, RESTORE_REPORT_VERSION, RestoreReportSchema } from '../../model/restore-report.ts';
 
-/** Keeps a restore report with its slot, in the task's history and in the events. It decides nothing. */
+/** Records a restore report on the slot, in the task's history and as an event. No decision depends on it. */
 export const recordRestore = defineCommand({
   name: 'backup.restored',
   since: RESTORE_REPORT_VERSION,

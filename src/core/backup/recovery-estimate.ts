@@ -2,68 +2,74 @@ import { type BackupRecord, type DataSetRecord, newestBackup, partsOfDataSet } f
 import type { DurationMs, NodeId } from '../../model/ids.ts';
 import type { ClusterState } from '../state/types.ts';
 
-// What a slot's data is worth when its machine dies now: how many others have it, and how long it takes to be back.
+// Estimates what the loss of a slot's machine would mean: how many copies remain, and how long recovery takes.
 
-/** Of data whose task is gone, or asks for no backup any more. */
+/** Copies to keep of data whose task was removed or no longer has a backup policy. */
 export const DEFAULT_COPIES = 2;
 
-/** The machine that runs the slot of a data set now. */
+/** The machine that the data set's slot is assigned to. */
 export function runsOn(state: Pick<ClusterState, 'tasks'>, { id, taskId }: DataSetRecord): NodeId | null {
   const held = state.tasks.get(taskId)?.slots[partsOfDataSet(id).slot]?.state;
   return held?.kind === 'assigned' ? held.node : null;
 }
 
-/** Machines in reach that hold a backup, apart from the one that runs the copy: it is what the others are for. */
+/**
+ * Counts the live holders of a backup, except the machine that runs the replica: the copies insure against its loss.
+ */
 export const copiesHeld = (
   backup: Pick<BackupRecord, 'holders'>,
   isAlive: (id: NodeId) => boolean,
   runsOn: NodeId | null,
 ): number => backup.holders.filter((id) => id !== runsOn && isAlive(id)).length;
 
-/** From the death of a machine to the start elsewhere: noticed and decided; for an exclusive copy its lease has to run out first. */
+/**
+ * Time from a machine's death to the start elsewhere: detection and decision, plus lease expiry for an exclusive task.
+ */
 const AVAILABLE_MS = 1_000;
 const EXCLUSIVE_MS = 5_000;
-/** Of which its data is being laid out already: from when the machine is known dead until the lease has run out. */
-const AHEAD_MS = 3_000;
-/** Where nothing has been measured yet; what most disks and networks reach. */
-const LAY_OUT_BYTES_PER_MS = 100_000;
+/** The part of EXCLUSIVE_MS that overlaps with the restore: from detecting the death until the lease expires. */
+const PREFETCH_MS = 3_000;
+/** Defaults for when nothing has been measured. Most disks and networks reach these rates. */
+const RESTORE_BYTES_PER_MS = 100_000;
 const NETWORK_BYTES_PER_MS = 50_000;
-/** Less says nothing of the pace: its time is that of a few looks at the disk. */
+/** A smaller restore is dominated by fixed costs and says nothing about throughput. */
 const MEASURABLE_BYTES = 16 * 1024 * 1024;
 
-/** Where the data is, as seen from the machine that is to run the copy: in place, to be laid out, or to be fetched first. */
+/**
+ * The data as seen from the target machine: there is none, it is restored, its chunks are local, or they are remote.
+ */
 export type DataDistance = 'none' | 'ready' | 'held' | 'elsewhere';
 
-/** What was measured of a slot's data and copy. */
+/** The last trial restore and the last drill of a data set. */
 export type Measured = Pick<DataSetRecord, 'verified' | 'drilled'>;
 
-/** Bytes laid out in a millisecond: of the last trial restore or drill that tells. */
-function layOutPace({ verified, drilled }: Measured): number {
+/** Restore throughput in bytes per millisecond, from the latest successful trial or drill that was large enough. */
+function restoreRate({ verified, drilled }: Measured): number {
   const trials = [verified, drilled && { ...drilled, ms: drilled.restoreMs }]
     .filter((t) => t !== undefined)
     .filter((t) => t.error === '' && t.sizeBytes >= MEASURABLE_BYTES)
     .sort((a, b) => b.at - a.at);
-  return trials[0] === undefined ? LAY_OUT_BYTES_PER_MS : trials[0].sizeBytes / Math.max(1, trials[0].ms);
+  return trials[0] === undefined ? RESTORE_BYTES_PER_MS : trials[0].sizeBytes / Math.max(1, trials[0].ms);
 }
 
-/** Until the copy runs elsewhere. Its own start, until it is healthy, is known from a drill; without one it comes on top. */
+/** Time until the replica runs elsewhere. Includes the task's own start-up time only if a drill has measured it. */
 export function recoveryMs(
   exclusive: boolean,
   distance: DataDistance,
   sizeBytes: number,
   measured: Measured = {},
 ): DurationMs {
-  const layOut = sizeBytes / layOutPace(measured);
+  const restoreMs = sizeBytes / restoreRate(measured);
   const start = measured.drilled?.error === '' ? measured.drilled.startMs : 0;
   const data =
     distance === 'none' || distance === 'ready'
       ? 0
-      : layOut + (distance === 'elsewhere' ? sizeBytes / NETWORK_BYTES_PER_MS : 0);
-  const decided = exclusive ? EXCLUSIVE_MS + Math.max(0, data - AHEAD_MS) : AVAILABLE_MS + data;
+      : restoreMs + (distance === 'elsewhere' ? sizeBytes / NETWORK_BYTES_PER_MS : 0);
+  const decided = exclusive ? EXCLUSIVE_MS + Math.max(0, data - PREFETCH_MS) : AVAILABLE_MS + data;
   return Math.round(decided + start) as DurationMs;
 }
 
-/** A holder takes over as a rule, since placement prefers them. */
+/** Assumes that a holder takes over, since placement prefers holders. */
 export function expectedRecoveryMs(set: DataSetRecord | undefined, exclusive: boolean): DurationMs | null {
   const newest = newestBackup(set);
   return newest === undefined ? null : recoveryMs(exclusive, 'held', newest.sizeBytes, set);

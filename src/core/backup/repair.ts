@@ -4,15 +4,16 @@ import type { ClusterState } from '../state/types.ts';
 
 export interface Repair {
   readonly root: ChunkId;
-  /** Copies to be made. */
+  /** The number of copies to make. */
   readonly missing: number;
-  /** Healthy machines that have every chunk. Empty: it comes back only with one of its holders. */
+  /** Healthy machines that have every chunk. If empty, the backup is unavailable until one of its holders returns. */
   readonly from: readonly NodeId[];
 }
 
 /**
- * Backups and branches of a set with fewer healthy copies than wanted, newest first, then branches. `runsOn`, the machine that
- * runs the slot, is no copy: it is what the others are for. No more are wanted than there are other machines.
+ * The backups, then the branches, that have too few healthy copies, each newest first. `runsOn`, the machine that runs
+ * the slot, does not count as a copy, because the copies insure against its loss. The wanted number is capped at the
+ * number of other healthy machines.
  */
 export function repairNeeded(
   set: DataSetRecord,
@@ -29,7 +30,7 @@ export function repairNeeded(
   });
 }
 
-/** Backups and branches that name a machine as their holder. */
+/** Backups and branches that list the machine as a holder. */
 export const backupsHeldBy = (state: Pick<ClusterState, 'dataSets' | 'heldData'>, node: NodeId): BackupRecord[] =>
   [...(state.heldData.get(node) ?? [])].flatMap((id) => {
     const set = state.dataSets.get(id);
@@ -37,8 +38,9 @@ export const backupsHeldBy = (state: Pick<ClusterState, 'dataSets' | 'heldData'>
   });
 
 /**
- * What no machine may collect: roots of all backups and branches, and what open assignments begin with. Chunks below them live
- * too. Only from records known to be current; what this machine itself restores or is about to propose is its own to add.
+ * The roots that garbage collection must keep, with all chunks below them: every backup and branch, and the base of
+ * every open assignment. `state` must be known to be current. The caller adds the roots that it is itself restoring or
+ * about to propose.
  */
 export function liveRoots(state: Pick<ClusterState, 'dataSets' | 'openSlots' | 'tasks'>): Set<ChunkId> {
   const roots = new Set<ChunkId>();

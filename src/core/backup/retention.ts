@@ -44,6 +44,6 @@ export function thinnable(set: DataSetRecord, policy: Retention | undefined): Ba
     .filter((backup) => !backup.held);
 }
 
-/** Every second one of `candidates`, so that the history gets coarser before it gets shorter. The oldest goes last. */
+/** Every second candidate, so that the history gets coarser before it gets shorter. The oldest is removed last. */
 export const everySecond = (candidates: readonly BackupRecord[]): BackupRecord[] =>
   candidates.filter((_, i) => i % 2 === 1 || candidates.length === 1);

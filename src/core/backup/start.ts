@@ -13,31 +13,31 @@ import type { TaskId } from '../../model/ids.ts';
 import type { SlotRecord } from '../../model/records.ts';
 import type { DesiredReplica } from '../reconcile/types.ts';
 
-/** What a machine remembers of a data set that lies on its disk, and where it came from. */
+/** Describes the origin and state of a data set's local files. */
 export interface DataStamp {
   readonly taskId: TaskId;
-  /** Under which a copy ran on it last, by the name it bore here. */
+  /** The generation that the last replica ran under, as this machine knew it (it may be provisional). */
   readonly generation: Generation;
-  /** Id of the epoch of that generation. */
+  /** The id of that generation's epoch. */
   readonly epochId: string;
-  /** The snapshot last taken of it, or restored into it, here; null: none yet. */
+  /** The last snapshot taken of these files or restored into them. Null if there is none. */
   readonly root: ChunkId | null;
-  /** The newest recorded backup that it grew from; null: none. */
+  /** The newest recorded backup that the files descend from. Null if there is none. */
   readonly parent: ChunkId | null;
-  /** Nothing has written since `root`: the data is exactly that. */
+  /** Nothing has been written since `root`, so the files equal that snapshot. */
   readonly settled: boolean;
   /**
-   * No copy has run on it, so it is of no worth by itself: a restore that began and is not known to have ended, or, when `settled`, a
-   * backup laid out ahead of a copy that may come.
+   * No replica has run on the files, so they contain nothing unique. They are a restore that may be incomplete or, if
+   * `settled`, a complete restore made in advance for a replica that may start here.
    */
   readonly partial?: true;
 }
 
-/** As it is kept on disk, written before a copy may change the data. */
+/** The stamp as stored on disk. It is written before a replica may change the data. */
 export interface LocalStamp extends DataStamp {
   readonly set: DataSetId;
   readonly parts: readonly DataPart[];
-  /** The cluster has had a record of this data: when that is gone, it was removed by order. */
+  /** The cluster has had a record of this data. If that record is now missing, an operator removed it. */
   readonly recorded?: true;
   /** The highest sequence number that a snapshot of this data can have been recorded under in this generation. Absent: 0. */
   readonly sequence?: number;
@@ -47,7 +47,9 @@ export interface LocalStamp extends DataStamp {
 
 type SlotGenerations = Pick<SlotRecord, 'generation' | 'grewFrom'>;
 
-/** Whether the replica of that generation took the backup. An adopted replica records its backups under the slot's generation. */
+/**
+ * Whether the replica of `generation` took the backup. An adopted replica records backups under the slot's generation.
+ */
 const wasTakenBy = (backup: BackupRecord, generation: Generation, slot: SlotGenerations | undefined): boolean =>
   backup.chosen === undefined &&
   (sameGeneration(backup.generation, generation) ||
@@ -77,31 +79,33 @@ export function withNewestBase(
 }
 
 /**
- * Whether a copy that starts goes on with the data that lies on its machine. Otherwise that data is set aside (it becomes a
- * branch) and the copy begins with its `base`, or with nothing. `epochId`: of the copy's generation (`epochIdOf`).
+ * Whether a starting replica may reuse the data on its machine. If not, that data is set aside to become a branch, and
+ * the replica starts from its `base`, or empty. `epochId` belongs to the replica's generation (`epochIdOf`).
  *
- * True only if this data grew from the newest backup that was recorded when the copy was assigned; so nothing recorded is ever
- * passed over, whoever ran in between and in whatever epoch.
+ * True only if the data descends from the backup that was newest when the replica was assigned. So no recorded backup
+ * is ever skipped, whichever machines ran the slot in between and in whichever epoch.
  */
 export function goesOnHere(
-  copy: Pick<DesiredReplica, 'taskId' | 'generation' | 'base'>,
+  replica: Pick<DesiredReplica, 'taskId' | 'generation' | 'base'>,
   epochId: string,
   stamp: DataStamp,
 ): boolean {
-  const { base } = copy;
+  const { base } = replica;
   if (stamp.partial === true) return stamp.settled && base !== undefined && stamp.root === base.root;
-  if (isSameCopy(copy, epochId, stamp)) return true;
-  // Never backed up: there is nothing better, unless it is of a task that was removed with its data.
-  if (base === undefined) return stamp.taskId === copy.taskId;
+  if (isSameCopy(replica, epochId, stamp)) return true;
+  // With no backup, the local data is the best there is, unless it belongs to a task that was removed with its data.
+  if (base === undefined) return stamp.taskId === replica.taskId;
   if (stamp.settled && stamp.root === base.root) return true;
-  // An operator chose after this was written: just that, and nothing that was written after it.
+  // An operator chose the base after this data was written. The replica must get exactly that backup, with no later
+  // writes.
   if (base.chosen && compareGeneration(stamp.generation, base.generation) <= 0) return false;
   return stamp.root === base.root || stamp.parent === base.root;
 }
 
 /**
- * Whether all of this data stands in a recorded backup, or stood in one that has given way to newer ones since: then it is worth nothing by
- * itself. In a doubt it is not: of an epoch that ended, records may have been lost with it. `epochId`: of the stamp's generation.
+ * Whether all of the local data is in a recorded backup, or was in one that newer backups have since replaced. Such
+ * data can be deleted. False when in doubt: the records of an epoch that ended may have been lost with it. `epochId`
+ * belongs to the stamp's generation.
  */
 export function isSaved(stamp: LocalStamp, epochId: string, set: DataSetRecord | undefined): boolean {
   const { root, parent, generation } = stamp;
@@ -112,10 +116,12 @@ export function isSaved(stamp: LocalStamp, epochId: string, set: DataSetRecord |
   return wasRecorded && newest?.epoch === generation.epoch && compareGeneration(newest, generation) > 0;
 }
 
-/** The same copy once more, or what it was before it was restarted: whatever was recorded since is its own. */
+/**
+ * Whether this same replica wrote the stamp, for example before a restart. Any backup recorded since is then its own.
+ */
 export const isSameCopy = (
-  copy: Pick<DesiredReplica, 'taskId' | 'generation'>,
+  replica: Pick<DesiredReplica, 'taskId' | 'generation'>,
   epochId: string,
   stamp: DataStamp,
 ): boolean =>
-  stamp.taskId === copy.taskId && stamp.epochId === epochId && sameGeneration(stamp.generation, copy.generation);
+  stamp.taskId === replica.taskId && stamp.epochId === epochId && sameGeneration(stamp.generation, replica.generation);

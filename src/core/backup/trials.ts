@@ -3,13 +3,13 @@ import type { NodeId, WallMs } from '../../model/ids.ts';
 import type { ClusterState } from '../state/types.ts';
 import { runsOn } from './recovery-estimate.ts';
 
-/** A set whose backup has changed since is tried again after this; one whose trial failed sooner. */
+/** Time between trial restores of a data set that has a newer backup, and the shorter time after a failed trial. */
 const AGAIN_MS = 24 * 3_600_000;
 const AFTER_FAILURE_MS = 3_600_000;
 
 /**
- * Which data set this machine is to restore on trial now, the one that has waited longest first. One holder sees to each: not the
- * machine that runs the copy, where another is there.
+ * The data set that this machine should restore on trial next: the one that has waited longest. One live holder is
+ * responsible for each set, preferably not the machine that runs the replica.
  */
 export function nextTrial(
   state: Pick<ClusterState, 'dataSets' | 'heldData' | 'tasks'>,

@@ -28,17 +28,17 @@ import { isOpenProvisional } from './provisional.ts';
 import { OK, type Refusal, refused } from './results.ts';
 import type { ClusterState } from './types.ts';
 
-// Backups and branches of the slots' data. One rule carries the rest: a living slot's generation is never below that of its
-// newest backup, so what a copy of the current generation writes can always follow.
+// Applies the commands that change backups and branches. The central invariant: an existing slot's generation is never
+// below that of its newest backup, so a backup by the current replica can always become the newest.
 
 /** First records version that explains a branch of data with no known generation. */
 const KNOWS_UNKNOWN_DATA = 9;
 
 type Of<T extends Command['type']> = Extract<Command, { type: T }>;
-/** What becomes of a backup: the newest, a branch with its reason, or nothing. */
-type Standing = { readonly newest: BackupRecord } | { readonly branch: string } | { readonly refusal: Refusal };
+/** Whether a proposed backup becomes the newest, becomes a branch (with the reason), or is refused. */
+type Verdict = { readonly newest: BackupRecord } | { readonly branch: string } | { readonly refusal: Refusal };
 
-/** The slot that has the data now. Undefined: its task is gone, or has fewer slots now. */
+/** The slot that owns the data set. Undefined if the task was removed or scaled below that slot. */
 export function ownerOf(
   state: ClusterState,
   set: DataSetId,
@@ -53,7 +53,7 @@ export function ownerOf(
 export function backupCommit(c: Change, { taskId, slot, set, backup, laidIn }: Of<'backup.commit'>): ApplyResult {
   const known = c.state.dataSets.get(set);
   const owner = ownerOf(c.state, set);
-  if (laidIn) return layIn(c, set, taskId, backup);
+  if (laidIn) return recordImport(c, set, taskId, backup);
   const task = c.state.tasks.get(taskId);
   if (task !== undefined && known !== undefined && continuesDroppedSlot(c.state, task, slot, known, backup))
     return addNewest(c, keepOf(task), known, backup);
@@ -61,7 +61,7 @@ export function backupCommit(c: Change, { taskId, slot, set, backup, laidIn }: O
   if (task !== undefined && dataSetOf(task.spec.name, slot) !== set)
     return refused('refused', `the data of slot ${slot} of task ${task.spec.name} is not called ${set}`);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}: its task and its data were removed`);
-  if (task === undefined && isLastWord(known, taskId, backup)) {
+  if (task === undefined && isFinalOfRemovedTask(known, taskId, backup)) {
     const keep = clusterSupports(c.state, RETENTION_VERSION) ? LIMITS.backupsPerSet + 1 : known.backups.length;
     return addNewest(c, { keep }, known, backup);
   }
@@ -69,14 +69,17 @@ export function backupCommit(c: Change, { taskId, slot, set, backup, laidIn }: O
   return addBranch(c, known, backup, reason);
 }
 
-/** Written by a removed task's copy as it stopped, and newer than all: a later task of that name goes on from there. */
-function isLastWord(known: DataSetRecord, taskId: TaskRecord['id'], backup: TakenBackup): boolean {
+/**
+ * Whether a removed task's replica took this as it stopped, and it is the newest. A later task of that name starts from
+ * it.
+ */
+function isFinalOfRemovedTask(known: DataSetRecord, taskId: TaskRecord['id'], backup: TakenBackup): boolean {
   const newest = newestBackup(known);
   if (known.taskId !== taskId || backup.generation.provisional !== undefined || newest === undefined) return false;
   return newest.chosen === undefined && compareBackup(backup, newest) > 0;
 }
 
-/** A slot that scaling up added, and that no machine has had since. It may have existed before, with data. */
+/** Whether scaling up added the slot and it has not been assigned since. It may have existed before, with data. */
 export const isAddedSlot = ({ state }: SlotRecord): boolean =>
   state.kind === 'pending' && state.reason === 'new' && state.neverHeld !== true;
 
@@ -104,38 +107,38 @@ function record(c: Change, task: TaskRecord, slot: SlotRecord, backup: TakenBack
   const id = dataSetOf(task.spec.name, slot.slot);
   const known = c.state.dataSets.get(id) ?? { id, taskId: task.id, backups: [], branches: [] };
   if (newestBackup(known)?.root === backup.root) return OK;
-  const standing = standingOf(c.state, task, slot, known, backup);
-  if ('refusal' in standing) return standing.refusal;
-  if ('branch' in standing) return addBranch(c, known, backup, standing.branch);
-  return addNewest(c, keepOf(task), { ...known, taskId: task.id }, standing.newest);
+  const verdict = verdictOn(c.state, task, slot, known, backup);
+  if ('refusal' in verdict) return verdict.refusal;
+  if ('branch' in verdict) return addBranch(c, known, backup, verdict.branch);
+  return addNewest(c, keepOf(task), { ...known, taskId: task.id }, verdict.newest);
 }
 
 /**
- * The last backup of a copy that gives its slot back: the newest afterwards, or nothing changes. A branch would not do, since
- * the next copy is to go on from it.
+ * Records the final backup of a replica that releases its slot. The backup becomes the newest or is refused. A branch
+ * would not be enough, because the successor must start from it.
  */
 export function backupWithRelease(c: Change, task: TaskRecord, slot: SlotRecord, backup: TakenBackup): ApplyResult {
   const known = c.state.dataSets.get(dataSetOf(task.spec.name, slot.slot));
   if (newestBackup(known)?.root !== backup.root) {
-    const standing = standingOf(c.state, task, slot, known, backup);
-    if ('refusal' in standing) return standing.refusal;
-    if ('branch' in standing) return refused('stale', `the last backup would be a branch: ${standing.branch}`);
+    const verdict = verdictOn(c.state, task, slot, known, backup);
+    if ('refusal' in verdict) return verdict.refusal;
+    if ('branch' in verdict) return refused('stale', `the last backup would be a branch: ${verdict.branch}`);
   }
   return record(c, task, slot, backup);
 }
 
-function standingOf(
+function verdictOn(
   state: ClusterState,
   task: TaskRecord,
   slot: SlotRecord,
   known: DataSetRecord | undefined,
   backup: TakenBackup,
-): Standing {
+): Verdict {
   const { name, backup: policy } = task.spec;
   if (policy === undefined) return { refusal: refused('refused', `task ${name} has no backup (any more)`) };
   if (backup.generation.epoch === 0 && clusterSupports(state, KNOWS_UNKNOWN_DATA))
     return { branch: 'found on a disk that was rolled back, replaced or failing, or in a volume that no backup had' };
-  // Where recoveries met, the same generation was given in an epoch that was left, too.
+  // After two separate recoveries merge, the abandoned epoch may have issued the same generation number.
   const { epochId } = backup;
   if (epochId !== undefined && epochId !== epochIdOf(state.cluster, backup.generation.epoch))
     return { branch: 'written in an epoch of the cluster that was left' };
@@ -155,12 +158,13 @@ function standingOf(
   }
   const newest = newestBackup(known);
   const candidate = { ...backup, generation };
-  // Its own log may have given it to another, too, after a survivor went on with entries that were never committed.
+  // The source's own log may have assigned it this generation while ours assigned it to another machine: a survivor can
+  // recover the cluster from entries that were never committed.
   const writer = writerOf(task, slot, newest);
   if (writer !== undefined && writer !== backup.source)
     return { branch: 'written by a machine that another epoch had given the slot to' };
   if (newest === undefined) return { newest: candidate };
-  // Nothing is assigned while an operator chooses: whatever this generation wrote was written before.
+  // The slot is not running while an operator chooses, so everything that this generation wrote predates the choice.
   if (newest.chosen && sameGeneration(newest.generation, generation))
     return { branch: 'an operator chose another backup after it was written' };
   if (compareBackup(candidate, newest) <= 0)
@@ -168,7 +172,7 @@ function standingOf(
   return { newest: candidate };
 }
 
-/** The machine that has the slot's generation, or had it; undefined when nothing tells any more. */
+/** The machine that the slot's generation is or was assigned to. Undefined if no record shows that any more. */
 function writerOf(task: TaskRecord, slot: SlotRecord, newest: BackupRecord | undefined): NodeId | undefined {
   if ('node' in slot.state) return slot.state.node;
   const given = task.decisions.findLast((d) => d.slot === slot.slot && d.what === 'assigned');
@@ -176,24 +180,26 @@ function writerOf(task: TaskRecord, slot: SlotRecord, newest: BackupRecord | und
   return newest && !newest.chosen && sameGeneration(newest.generation, slot.generation) ? newest.source : undefined;
 }
 
-/** A provisional generation that was adopted is the committed one it became. */
+/** Maps an adopted provisional generation to the committed generation that it became. */
 const asCommitted = (slot: SlotRecord, generation: Generation): Generation =>
   slot.grewFrom !== undefined && sameGeneration(slot.grewFrom, generation) ? slot.generation : generation;
 
-/** The last backup of a task that stops pushes none out: it may have been stopped to go on from the oldest. */
+/**
+ * The final backup of a stopping task evicts no other: the task may have been stopped in order to restore the oldest.
+ */
 function keepOf({ spec: { backup }, desired }: TaskRecord): Retention | undefined {
   if (backup === undefined || desired === 'running') return backup;
   return { keep: (backup.tiers === undefined ? backup.keep : LIMITS.backupsPerSet) + 1 };
 }
 
-/** `keep` undefined: the task asks for no backup any more, and nothing gives way. */
+/** `keep` is undefined if the task no longer has a backup policy. No backup expires then. */
 function addNewest(c: Change, keep: Retention | undefined, known: DataSetRecord, backup: BackupRecord): ApplyResult {
-  if (!c.state.dataSets.has(known.id) && c.state.dataSets.size >= LIMITS.dataSets) return noRoom();
+  if (!c.state.dataSets.has(known.id) && c.state.dataSets.size >= LIMITS.dataSets) return tooManySets();
   const former = newestBackup(known);
-  // Data can come back to what it was: a root stands once, at its newest place.
+  // Data can return to an earlier state. Each root is listed only once, at its latest position.
   let others = without(known, backup.root);
-  // A caretaker may have begun with an older one; and where recoveries met, or a log was read again from its beginning, one machine may
-  // have written two histories under one generation.
+  // The backup may not descend from the newest one. A caretaker's replica may have started from an older backup, and
+  // one machine may have written two histories under one generation after recoveries merged or the log was replayed.
   if (former !== undefined && backup.parent !== former.root) {
     const aside = setAside(c, others, former, 'the newest until a replica that had not started from it took over');
     if ('code' in aside) return aside;
@@ -201,7 +207,7 @@ function addNewest(c: Change, keep: Retention | undefined, known: DataSetRecord,
   } else if (former !== undefined && !backup.chosen && clusterSupports(c.state, BACKUP_CHECKS_VERSION))
     others = holdIfShrunk(c, others, former, backup);
   const { pinned, held } = find(known, backup.root) ?? {};
-  // The data is back to what was held, so nothing has shrunk any more.
+  // A `shrunk` hold is dropped: the data has returned to the held state, so it is no longer smaller.
   const kept = { ...(pinned && { pinned }), ...(held?.cause === 'mismatch' && { held }) };
   const all = [...others.backups, { ...backup, ...kept }];
   putDataSet(c, { ...others, backups: keep === undefined ? all : retained(all, keep) });
@@ -219,7 +225,7 @@ function holdIfShrunk(c: Change, set: DataSetRecord, former: BackupRecord, next:
   return { ...held, lowMark };
 }
 
-/** The newest backup gives way to one that is not its successor: it is kept as a branch. */
+/** Turns the newest backup into a branch, because a backup that does not descend from it replaces it. */
 function setAside(c: Change, set: DataSetRecord, newest: BackupRecord, reason: string): DataSetRecord | Refusal {
   const others = without(set, newest.root);
   const full = branchesFull(others);
@@ -230,7 +236,7 @@ function setAside(c: Change, set: DataSetRecord, newest: BackupRecord, reason: s
 
 function addBranch(c: Change, known: DataSetRecord, backup: TakenBackup, reason: string): ApplyResult {
   if (find(known, backup.root) !== undefined) return OK;
-  if (!c.state.dataSets.has(known.id) && c.state.dataSets.size >= LIMITS.dataSets) return noRoom();
+  if (!c.state.dataSets.has(known.id) && c.state.dataSets.size >= LIMITS.dataSets) return tooManySets();
   const full = branchesFull(known);
   if (full !== undefined) return full;
   putDataSet(c, { ...known, branches: [...known.branches, { ...backup, index: c.index, reason }] });
@@ -246,7 +252,7 @@ function addBranch(c: Change, known: DataSetRecord, backup: TakenBackup, reason:
 const nameOf = (state: ClusterState, id: NodeId): string => state.peers.get(id)?.name ?? id;
 const find = (set: DataSetRecord, root: string): BackupRecord | undefined =>
   set.backups.find((b) => b.root === root) ?? set.branches.find((b) => b.root === root);
-/** The set itself where it has none of that root. */
+/** Returns the same object if the set does not contain `root`. */
 const without = (set: DataSetRecord, root: string): DataSetRecord =>
   find(set, root) === undefined
     ? set
@@ -255,14 +261,14 @@ const without = (set: DataSetRecord, root: string): DataSetRecord =>
         backups: set.backups.filter((b) => b.root !== root),
         branches: set.branches.filter((b) => b.root !== root),
       };
-const noRoom = (): Refusal =>
+const tooManySets = (): Refusal =>
   refused('limit', `data of ${LIMITS.dataSets} slots is kept already; discard what removed tasks have left first`);
 const branchesFull = (set: DataSetRecord): Refusal | undefined =>
   set.branches.length < LIMITS.branchesPerSet
     ? undefined
     : refused('limit', `${set.id} has ${LIMITS.branchesPerSet} branches already; discard some of them first`);
 
-/** After repair: where every chunk of it is durable now. */
+/** Records which machines hold every chunk of a backup, after a repair. */
 export function backupHolders(c: Change, { set, root, holders }: Of<'backup.holders'>): ApplyResult {
   const known = c.state.dataSets.get(set);
   if (known === undefined || find(known, root) === undefined) return noSuch(set, root);
@@ -301,12 +307,12 @@ export function backupChoose(c: Change, { set, root }: Of<'backup.choose'>): App
   const picked = known === undefined ? undefined : find(known, root);
   if (known === undefined || picked === undefined) return noSuch(set, root);
   const owner = ownerOf(c.state, set);
-  const busy = owner === undefined ? undefined : isToRun(owner.task, owner.slot);
+  const busy = owner === undefined ? undefined : refuseIfRunning(owner.task, owner.slot);
   if (busy !== undefined) return busy;
   const newest = newestBackup(known);
   if (newest?.root === root && newest.chosen) return OK;
   const { index: _index, reason: _reason, ...backup } = withoutHold(picked as BranchRecord);
-  const place = placeOfChosen(newest, owner?.slot.generation ?? newest?.generation ?? backup.generation);
+  const place = rankOfChosen(newest, owner?.slot.generation ?? newest?.generation ?? backup.generation);
   let others = without(known, root);
   if (newest !== undefined && newest.root !== root) {
     const aside = setAside(c, others, newest, `the newest until an operator chose ${root}`);
@@ -320,8 +326,8 @@ export function backupChoose(c: Change, { set, root }: Of<'backup.choose'>): App
   return OK;
 }
 
-/** What an operator puts in place outranks all that the slot's last generation wrote. */
-function placeOfChosen(
+/** Ranks a backup that an operator chose or imported above everything that the slot's last generation wrote. */
+function rankOfChosen(
   newest: BackupRecord | undefined,
   { epoch, g }: Generation,
 ): Pick<BackupRecord, 'generation' | 'sequence' | 'chosen'> {
@@ -330,28 +336,28 @@ function placeOfChosen(
   return { generation, sequence, chosen: true };
 }
 
-function isToRun({ desired, spec: { name } }: TaskRecord, slot: SlotRecord): Refusal | undefined {
+function refuseIfRunning({ desired, spec: { name } }: TaskRecord, slot: SlotRecord): Refusal | undefined {
   if (desired !== 'running' || hasEnded(slot)) return undefined;
   return refused('refused', `task ${name} is running; stop it first: task-org stop ${name}`);
 }
 
-function layIn(c: Change, set: DataSetId, taskId: TaskRecord['id'], backup: TakenBackup): ApplyResult {
+function recordImport(c: Change, set: DataSetId, taskId: TaskRecord['id'], backup: TakenBackup): ApplyResult {
   const owner = ownerOf(c.state, set);
   if (owner?.task.id !== taskId) return refused('not_found', `no task has the data ${set} now`);
   const { task, slot } = owner;
   if (task.spec.backup === undefined) return refused('refused', `task ${task.spec.name} has no backup`);
-  const busy = isToRun(task, slot);
+  const busy = refuseIfRunning(task, slot);
   if (busy !== undefined) return busy;
   const known = c.state.dataSets.get(set) ?? { id: set, taskId, backups: [], branches: [] };
   const newest = newestBackup(known);
   if (newest?.root === backup.root) return OK;
-  const laid = { ...backup, ...placeOfChosen(newest, slot.generation) };
-  const done = addNewest(c, keepOf(task), { ...known, taskId }, laid);
+  const imported = { ...backup, ...rankOfChosen(newest, slot.generation) };
+  const done = addNewest(c, keepOf(task), { ...known, taskId }, imported);
   if (done.ok) addEvent(c, 'backup.chosen', set, `${set} continues from data that an operator imported`);
   return done;
 }
 
-/** After a trial restore. */
+/** Records the result of a trial restore. */
 export function backupVerify(c: Change, { set, verified }: Of<'backup.verify'>): ApplyResult {
   const known = c.state.dataSets.get(set);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
@@ -360,7 +366,7 @@ export function backupVerify(c: Change, { set, verified }: Of<'backup.verify'>):
   return OK;
 }
 
-/** After a drill. */
+/** Records the result of a drill. */
 export function backupDrill(c: Change, { set, drilled }: Of<'backup.drill'>): ApplyResult {
   const known = c.state.dataSets.get(set);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
@@ -372,14 +378,14 @@ export function backupDrill(c: Change, { set, drilled }: Of<'backup.drill'>): Ap
 
 const hasEnded = ({ state }: SlotRecord): boolean => state.kind === 'finished' || state.kind === 'failed';
 
-/** What the next copy of a slot begins with. */
+/** The backup that the slot's next replica starts from. */
 export function nextBase(state: ClusterState, task: TaskRecord, slot: number): DataBase | undefined {
   if (task.spec.backup === undefined) return undefined;
   const newest = newestBackup(state.dataSets.get(dataSetOf(task.spec.name, slot)));
   return newest === undefined ? undefined : baseOf(newest);
 }
 
-/** All data sets that bear a task's name, also of slots it no longer has. */
+/** All data sets under a task's name, including those of slots that it no longer has. */
 export function dataSetsOf(state: ClusterState, taskName: string): DataSetRecord[] {
   const sets: DataSetRecord[] = [];
   for (let slot = 0; slot < LIMITS.replicasPerTask; slot++) {
@@ -389,9 +395,12 @@ export function dataSetsOf(state: ClusterState, taskName: string): DataSetRecord
   return sets;
 }
 
-/** Refusal when there is no room for the data of a task's slots. Sets of removed tasks are never dropped by themselves. */
+/**
+ * Refuses a task whose slots would exceed the limit on data sets. Sets of removed tasks are never dropped
+ * automatically.
+ */
 export function dataRoom(state: ClusterState, spec: TaskSpec): Refusal | undefined {
   if (spec.backup === undefined || state.dataSets.size + spec.replicas <= LIMITS.dataSets) return undefined;
   const known = dataSetsOf(state, spec.name).filter((s) => partsOfDataSet(s.id).slot < spec.replicas).length;
-  return state.dataSets.size + spec.replicas - known <= LIMITS.dataSets ? undefined : noRoom();
+  return state.dataSets.size + spec.replicas - known <= LIMITS.dataSets ? undefined : tooManySets();
 }
