@@ -59,7 +59,7 @@ export interface ChunkUsage {
   /** Free on the disk, to whoever comes. */
   readonly freeBytes: number;
   /** What can still be stored before the quota or the ballast is reached. */
-  readonly roomBytes: number;
+  readonly availableBytes: number;
 }
 
 export interface Scrubbed {

@@ -40,7 +40,7 @@ export interface DataTrees {
    * The threads of a restore run for a minute from now on, so that one begins at once: starting them takes longer than a small one.
    * Cheap when they do.
    */
-  standBy(): Promise<void>;
+  prewarm(): Promise<void>;
   /** Names of a snapshot's parts. */
   parts(root: ChunkId, signal: AbortSignal): Promise<readonly string[]>;
   /**
@@ -107,7 +107,7 @@ export interface RestoreOptions {
    */
   readonly former?: { readonly root: ChunkId; readonly parts: readonly DataPart[] } | undefined;
   /** All chunks are here when it resolves. What is here before may be laid out before; the restore fails as it does. */
-  readonly coming?: Promise<unknown>;
+  readonly download?: Promise<unknown>;
 }
 
 export interface TreeEntry extends TreeFile {

@@ -28,7 +28,7 @@ export interface PackedImage extends ImageOutline {
 }
 
 /** The blocks of layers in their order, as they become known. */
-export type ComingBlocks = AsyncIterable<readonly ChunkId[]> | Iterable<readonly ChunkId[]>;
+export type BlockStream = AsyncIterable<readonly ChunkId[]> | Iterable<readonly ChunkId[]>;
 
 /** Told while an image is taken out of its engine. */
 export interface PackingWatcher {
@@ -72,7 +72,7 @@ export interface ImageStore extends DirectChunks {
     reference: string,
     image: ImageOutline,
     present: number,
-    blocks: ComingBlocks,
+    blocks: BlockStream,
     signal: AbortSignal,
   ): Promise<void>;
   /** From the registry that the reference names, with the credentials of `docker login`. Throws image_missing. */

@@ -46,7 +46,7 @@ export function measureUsage(layout: Layout, options: QuotaOptions): ChunkUsage 
     quotaBytes,
     ballastBytes,
     freeBytes,
-    roomBytes: Math.max(0, Math.min(quotaBytes - usedBytes, freeBytes - ballastBytes)),
+    availableBytes: Math.max(0, Math.min(quotaBytes - usedBytes, freeBytes - ballastBytes)),
   };
 }
 

@@ -6,7 +6,7 @@ import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct
 import {
   blocksIn,
   blocksOf,
-  type ComingBlocks,
+  type BlockStream,
   type ImageStore,
   type ImageOutline,
   type LocalImage,
@@ -110,7 +110,7 @@ class DepotOnWorker implements ImageStore {
     reference: string,
     image: ImageOutline,
     present: number,
-    blocks: ComingBlocks,
+    blocks: BlockStream,
     signal: AbortSignal,
   ): Promise<void> {
     const key = ++this.#loads;
@@ -136,7 +136,7 @@ class DepotOnWorker implements ImageStore {
     );
   }
 
-  async #name(key: number, coming: ComingBlocks, signal: AbortSignal): Promise<void> {
+  async #name(key: number, coming: BlockStream, signal: AbortSignal): Promise<void> {
     for await (const blocks of coming) if (blocks.length > 0) await this.#worker.call('name', { key, blocks }, signal);
     await this.#worker.call('name', { key, blocks: [] }, signal);
   }

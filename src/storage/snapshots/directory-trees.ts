@@ -105,17 +105,17 @@ class DirectoryTrees implements DataTrees {
     root: ChunkId,
     parts: readonly DataPart[],
     signal: AbortSignal,
-    { set, former, coming }: RestoreOptions = {},
+    { set, former, download }: RestoreOptions = {},
   ): Promise<RestoredTree> {
-    if (coming === undefined) return await this.#restore(this.#restores, { root, parts, former }, set, signal);
+    if (download === undefined) return await this.#restore(this.#restores, { root, parts, former }, set, signal);
     if (this.#isComing) {
-      await coming;
+      await download;
       return await this.#restore(this.#restores, { root, parts, former }, set, signal);
     }
     this.#isComing = true;
     const arriving = newComing();
     const failed = new AbortController();
-    coming.catch((error: unknown) => failed.abort(error)).finally(() => allHere(arriving));
+    download.catch((error: unknown) => failed.abort(error)).finally(() => allHere(arriving));
     try {
       const until = AbortSignal.any([signal, failed.signal]);
       return await this.#restore(this.#patient, { root, parts, former }, set, until, arriving);
@@ -200,7 +200,7 @@ class DirectoryTrees implements DataTrees {
     return join(this.#options.dir, 'known', hash('sha256', set, 'hex').slice(0, 32));
   }
 
-  async standBy(): Promise<void> {
+  async prewarm(): Promise<void> {
     const all = Array.from({ length: Math.min(this.#options.restorers, STANDING_BY) }, () =>
       this.#restores.run(NEVER, (thread) => thread.call('ready', undefined, NEVER)),
     );

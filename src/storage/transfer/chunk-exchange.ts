@@ -70,7 +70,7 @@ export interface ChunkExchange {
 export function createChunkExchange(deps: {
   readonly transport: Pick<Transport, 'request' | 'openStream'>;
   readonly store: Pick<ChunkStore, 'has' | 'accept' | 'flush' | 'raw'>;
-  readonly trees: Pick<DataTrees, 'chunksOf' | 'standBy'>;
+  readonly trees: Pick<DataTrees, 'chunksOf' | 'prewarm'>;
   readonly clock: Pick<Clock, 'mono'>;
   readonly direct?: DirectChannel;
 }): ChunkExchange {
@@ -269,7 +269,7 @@ export function createChunkExchange(deps: {
       await store.flush(signal);
       await stream.write(frame(encode({ bytes, left: [...missing] })));
       await stream.end();
-      trees.standBy().catch(() => {}); // as below
+      trees.prewarm().catch(() => {}); // as below
     } catch (error) {
       stream.abort(toTaskOrgError(error));
     }
@@ -284,7 +284,7 @@ export function createChunkExchange(deps: {
       await stream.write(frame(new Uint8Array(0)));
       await stream.end();
       // Whoever has the data is the first choice for the copy, should its machine die.
-      trees.standBy().catch(() => {}); // whatever hinders them is said when they are needed
+      trees.prewarm().catch(() => {}); // whatever hinders them is said when they are needed
     } catch (error) {
       stream.abort(toTaskOrgError(error));
     }

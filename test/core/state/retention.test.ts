@@ -145,12 +145,12 @@ describe('thinning', () => {
     const ballastBytes = 500;
     let usedBytes = liveBytes() + garbageBytes;
     let now = 0;
-    const roomBytes = (): number => Math.max(0, Math.min(quotaBytes - usedBytes, freeBytes - ballastBytes));
+    const availableBytes = (): number => Math.max(0, Math.min(quotaBytes - usedBytes, freeBytes - ballastBytes));
     const deps = {
       peer: { self: 'n1', state: () => s.state },
       clock: { mono: () => now, wall: () => now },
       propose: async (command: Draft) => ({ ok: true, result: s.run(command).result }),
-      store: { usage: async () => ({ usedBytes, freeBytes, ballastBytes, roomBytes: roomBytes() }) },
+      store: { usage: async () => ({ usedBytes, freeBytes, ballastBytes, availableBytes: availableBytes() }) },
     } as unknown as Parameters<typeof createThinning>[0];
     const collect = async (): Promise<void> => {
       usedBytes = liveBytes();

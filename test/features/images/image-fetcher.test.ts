@@ -11,7 +11,7 @@ import { TaskOrgError } from '../../../src/model/errors.ts';
 import { type NodeId, nodeId } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
-import type { ComingBlocks, ImageStore, ImageOutline, PackedImage, PackingWatcher } from '../../../src/ports/images.ts';
+import type { BlockStream, ImageStore, ImageOutline, PackedImage, PackingWatcher } from '../../../src/ports/images.ts';
 import type { Transport } from '../../../src/ports/transport.ts';
 
 const BLOCKS = 100;
@@ -56,7 +56,7 @@ class FakeDepot implements ImageStore {
     reference: string,
     { config, layers }: ImageOutline,
     _present: number,
-    coming: ComingBlocks,
+    coming: BlockStream,
     signal: AbortSignal,
   ): Promise<void> {
     this.hereAtLoad = this.blocks.size;

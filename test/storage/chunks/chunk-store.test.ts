@@ -272,6 +272,6 @@ describe('chunk store', () => {
     put(50);
     const usage = await store.usage(signal);
     expect(usage).toMatchObject({ usedBytes: 50 * 4096, chunks: 50, ballastBytes: 0 });
-    expect(usage.roomBytes).toBeGreaterThan(0);
+    expect(usage.availableBytes).toBeGreaterThan(0);
   });
 });

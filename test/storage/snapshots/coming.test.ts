@@ -46,10 +46,10 @@ async function send(ids: readonly ChunkId[]): Promise<void> {
 it('waits for each chunk, and ends with the last', async () => {
   const { root, ids } = await snapshot('whole');
   let arrived = false;
-  const coming = send(ids).then(() => {
+  const download = send(ids).then(() => {
     arrived = true;
   });
-  await there.trees.restore(root, part('whole'), never, { coming });
+  await there.trees.restore(root, part('whole'), never, { download });
   expect(arrived).toBe(true);
   expect(describeTree(join(there.dir, 'whole'))).toEqual(describeTree(join(here.dir, 'whole')));
 });
@@ -57,18 +57,18 @@ it('waits for each chunk, and ends with the last', async () => {
 it('fails as what brings them fails, and at once when nobody waits; others are not held up', async () => {
   const { root, ids } = await snapshot('half');
   const lost = Promise.withResolvers<void>();
-  const coming = send(ids.slice(0, ids.length / 2)).then(() => lost.promise);
-  const failing = there.trees.restore(root, part('half'), never, { coming });
+  const download = send(ids.slice(0, ids.length / 2)).then(() => lost.promise);
+  const failing = there.trees.restore(root, part('half'), never, { download });
   const stillFailing = expect(failing).rejects.toThrow('the holders are gone');
   // Begins when the first has ended, or its own chunks are here, which they are; meanwhile any other restore goes its way.
   const other = await snapshot('other');
   await send(other.ids);
-  await there.trees.restore(other.root, part('other'), never, { coming: Promise.resolve() });
+  await there.trees.restore(other.root, part('other'), never, { download: Promise.resolve() });
   lost.reject(new Error('the holders are gone'));
   await stillFailing;
 
   const leaving = new AbortController();
-  const left = there.trees.restore(root, part('left'), leaving.signal, { coming: new Promise(() => {}) });
+  const left = there.trees.restore(root, part('left'), leaving.signal, { download: new Promise(() => {}) });
   const ended = expect(left).rejects.toMatchObject({ code: 'aborted' });
   leaving.abort();
   await ended;

@@ -39,7 +39,7 @@ it('a transfer that takes longer than its target keeps chunks without a record s
       chunksOf: async function* () {
         for (let at = 0; at < ids.length; at += 1000) yield ids.slice(at, at + 1000);
       },
-      standBy: async () => {},
+      prewarm: async () => {},
     },
     clock: { mono: (): MonoMs => monoMs(now) },
   });

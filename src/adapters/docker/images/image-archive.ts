@@ -1,6 +1,6 @@
 import type { ChunkId } from '../../../model/backups.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
-import type { ComingBlocks, ImageOutline, LayerOutline } from '../../../ports/images.ts';
+import type { BlockStream, ImageOutline, LayerOutline } from '../../../ports/images.ts';
 import { damaged, digestOf, jsonBytes, manifestOf } from './image-manifest.ts';
 import { layersOf } from './saved-image.ts';
 
@@ -75,7 +75,7 @@ export async function* layerBytes(
   return count;
 }
 
-export async function* oneByOne(blocks: ComingBlocks): AsyncGenerator<ChunkId, void, undefined> {
+export async function* oneByOne(blocks: BlockStream): AsyncGenerator<ChunkId, void, undefined> {
   for await (const some of blocks) yield* some;
 }
 

@@ -62,7 +62,7 @@ export interface DataOfMachine {
   readonly remembered: Map<string, ChunkId>;
 }
 
-type Needed = Pick<DataTrees, 'capture' | 'restore' | 'repair' | 'parts' | 'chunksOf' | 'standBy'>;
+type Needed = Pick<DataTrees, 'capture' | 'restore' | 'repair' | 'parts' | 'chunksOf' | 'prewarm'>;
 
 export class SimTrees implements Needed {
   readonly #turns: Turns;
@@ -126,7 +126,7 @@ export class SimTrees implements Needed {
     });
   }
 
-  async standBy(): Promise<void> {}
+  async prewarm(): Promise<void> {}
 
   async *chunksOf(root: ChunkId): AsyncGenerator<readonly ChunkId[], void, undefined> {
     yield [root];

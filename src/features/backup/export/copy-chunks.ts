@@ -104,7 +104,7 @@ export function openCopier(
     chunksOf: async function* (root: ChunkId) {
       yield* chunksOf(files, root);
     },
-    standBy: async () => {},
+    prewarm: async () => {},
   };
   const exchange = createChunkExchange({ transport, store, trees, clock: { mono: () => monoMs(performance.now()) } });
 

@@ -116,8 +116,8 @@ async function layOut(
   const holders = backup.holders.filter((id) => id !== runner);
   const isLeft = holders.some((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
   if (!isLeft) throw new TaskOrgError('not_found', 'no other machine in reach holds its data');
-  const { roomBytes } = await store.usage(signal);
-  if (backup.sizeBytes > roomBytes)
+  const { availableBytes } = await store.usage(signal);
+  if (backup.sizeBytes > availableBytes)
     throw new TaskOrgError('disk_full', `that machine lacks the resources for a second replica of ${set.id}`, {
       hint: 'choose another machine with --on',
     });

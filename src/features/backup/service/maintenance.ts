@@ -45,7 +45,7 @@ export function startMaintenance(ctx: BackupContext, deps: CollectionDeps): Main
 
   async function work(): Promise<void> {
     round++;
-    if (isNext(ctx)) await ctx.trees.standBy();
+    if (isNext(ctx)) await ctx.trees.prewarm();
     const due = { scrub: round % ROUNDS_PER_SCRUB === 0, collect: round % ROUNDS_PER_COLLECTION === 0 };
     if (await tend(due)) trials.begin();
   }

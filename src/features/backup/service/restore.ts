@@ -83,7 +83,7 @@ async function prepareData(
     if (isResumed) return 'resumed';
     return stamp.settled && stamp.root === base?.root ? 'backup' : 'local';
   }
-  if (base !== undefined) ctx.trees.standBy().catch(() => {}); // whatever hinders them is said when they are needed
+  if (base !== undefined) ctx.trees.prewarm().catch(() => {}); // whatever hinders them is said when they are needed
   const former = await makeRoom(ctx, stamp, unknownStamp(set, taskId, parts));
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
@@ -249,7 +249,7 @@ async function restoreBase(
   const isAlongside = fetchMs === undefined;
   const beside = former?.stamp.root ? { root: former.stamp.root, parts: former.parts } : undefined;
   const { files, sizeBytes } = await trees
-    .restore(base.root, parts, signal, { set, former: beside, ...(isAlongside ? { coming: fetching } : {}) })
+    .restore(base.root, parts, signal, { set, former: beside, ...(isAlongside ? { download: fetching } : {}) })
     .catch(async (error: unknown) => {
       over.abort(error);
       await fetching.catch(() => {});

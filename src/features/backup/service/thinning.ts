@@ -29,10 +29,10 @@ interface History {
 const total = ({ backups }: History, field: 'sizeBytes' | 'newBytes'): number =>
   backups.reduce((sum, backup) => sum + backup[field], 0);
 
-function needsThinning({ usedBytes, roomBytes, freeBytes, ballastBytes }: ChunkUsage): boolean {
+function needsThinning({ usedBytes, availableBytes, freeBytes, ballastBytes }: ChunkUsage): boolean {
   // Other files have filled the disk: even an empty store could not take a backup.
   if (usedBytes + freeBytes <= ballastBytes) return false;
-  return roomBytes < RESERVE_SHARE * (usedBytes + roomBytes);
+  return availableBytes < RESERVE_SHARE * (usedBytes + availableBytes);
 }
 
 /** What may be thinned of the backups held here, the history that added most bytes first. */

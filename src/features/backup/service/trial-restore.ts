@@ -88,8 +88,8 @@ export function createTrials(
     const begun = clock.mono();
     const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);
     try {
-      const { roomBytes } = await ctx.store.usage(signal);
-      if ((newestBackup(set)?.sizeBytes ?? 0) < roomBytes) await tryRestore(ctx, set, signal);
+      const { availableBytes } = await ctx.store.usage(signal);
+      if ((newestBackup(set)?.sizeBytes ?? 0) < availableBytes) await tryRestore(ctx, set, signal);
     } catch (error) {
       if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'no trial restore now');
     } finally {

@@ -26,7 +26,7 @@ export function createRunFiles({ driver, transport, clock }: FeatureContext, sto
       store,
       clock,
       trees: {
-        standBy: async () => {},
+        prewarm: async () => {},
         async *chunksOf() {
           yield ids;
         },
