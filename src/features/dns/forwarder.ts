@@ -2,8 +2,9 @@ import { createSocket } from 'node:dgram';
 import { on, once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { connect, isIP } from 'node:net';
+import { type Endpoint, formatEndpoint } from '../../model/endpoint.ts';
 import { frame, HEADER_BYTES, isResponse, type Protocol, type Query, RCODE, readFrames } from './message.ts';
-import { DNS_PORT, type Endpoint, formatEndpoint } from './model.ts';
+import { DNS_PORT } from './model.ts';
 
 const TIMEOUT_MS = 2000;
 const MAX_IN_FLIGHT = 512;

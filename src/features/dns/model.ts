@@ -1,7 +1,4 @@
-export interface Endpoint {
-  readonly host: string;
-  readonly port: number;
-}
+import type { Endpoint } from '../../model/endpoint.ts';
 
 /** Names are in lower case and relative to the domain, except for the owner of a PTR record. */
 export type ZoneRecord =
@@ -37,11 +34,6 @@ export interface DnsConfig {
 }
 
 export const DNS_PORT = 53;
-
-export const formatEndpoint = ({ host, port }: Endpoint): string =>
-  host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
-
-export const isLoopback = (address: string): boolean => address.startsWith('127.') || address === '::1';
 
 export const isInDomain = (name: string, domain: string): boolean => name === domain || name.endsWith(`.${domain}`);
 

@@ -1,9 +1,10 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import dnsPacket, { type Answer } from 'dns-packet';
+import { isLoopback } from '../../model/endpoint.ts';
 import { ZoneIndex } from './core-lookup.ts';
 import { Forwarder } from './forwarder.ts';
-import { encodeReply, parseQuery, type Protocol, type Query, RCODE, type Reply } from './message.ts';
-import { cidrMatcher, type DnsConfig, isInDomain, isLoopback, type ZoneRecord } from './model.ts';
+import { encodeReply, type Protocol, parseQuery, type Query, RCODE, type Reply } from './message.ts';
+import { cidrMatcher, type DnsConfig, isInDomain, type ZoneRecord } from './model.ts';
 
 /** Also the time for which a negative answer may be cached. */
 const TTL_SECONDS = 1;

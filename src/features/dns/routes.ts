@@ -3,11 +3,12 @@ import { isIP } from 'node:net';
 import dnsPacket, { type Answer } from 'dns-packet';
 import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
+import { type Endpoint, formatEndpoint } from '../../model/endpoint.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { errors } from '../../services/api/openapi.ts';
 import { exchange } from './forwarder.ts';
 import { RCODE } from './message.ts';
-import { type Endpoint, formatEndpoint, reverseName } from './model.ts';
+import { reverseName } from './model.ts';
 
 const TYPES = ['A', 'AAAA', 'SRV', 'PTR'] as const;
 const NAME = /^([\w-]{1,63}\.)*[\w-]{1,63}\.?$/;

@@ -1,9 +1,9 @@
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
-import type { Listener } from '../sidecar/listeners.ts';
+import type { Endpoint } from '../../model/endpoint.ts';
+import type { Listener } from '../../services/listeners.ts';
 import { frame, headerOnly, type Protocol, RCODE, readFrames } from './message.ts';
-import type { Endpoint } from './model.ts';
 import type { Resolver } from './resolver.ts';
 
 const MAX_CONNECTIONS = 256;

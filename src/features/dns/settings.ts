@@ -1,7 +1,8 @@
 import { isIP } from 'node:net';
 import type { PeerSettings } from '../../model/config-schema.ts';
+import type { Endpoint } from '../../model/endpoint.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { DNS_PORT, type DnsConfig, type Endpoint } from './model.ts';
+import { DNS_PORT, type DnsConfig } from './model.ts';
 
 /** Throws invalid_input, naming the setting. */
 export function parseDnsSettings(dns: PeerSettings['dns']): Pick<DnsConfig, 'listen' | 'upstreams' | 'clusters'> {

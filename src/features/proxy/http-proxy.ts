@@ -2,8 +2,8 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import { pipeline } from 'node:stream';
-import { formatEndpoint } from '../dns/model.ts';
-import type { Listener } from '../sidecar/listeners.ts';
+import { formatEndpoint } from '../../model/endpoint.ts';
+import type { Listener } from '../../services/listeners.ts';
 import type { ProxyRoute } from './model.ts';
 import { BACKEND_WAIT_MS, connectToBackend, MAX_CONNECTIONS, relay, reset } from './sockets.ts';
 

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
-import { formatEndpoint } from '../dns/model.ts';
-import type { Listener } from '../sidecar/listeners.ts';
+import { formatEndpoint } from '../../model/endpoint.ts';
+import type { Listener } from '../../services/listeners.ts';
 import type { ProxyRoute } from './model.ts';
 import { connectToBackend, MAX_CONNECTIONS, relay, reset, SOCKET_OPTIONS } from './sockets.ts';
 

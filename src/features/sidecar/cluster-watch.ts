@@ -1,11 +1,12 @@
 import { isIP, isIPv4, isIPv6 } from 'node:net';
 import type { Peer } from '../../core/peer/peer.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import { type Endpoint, isLoopback } from '../../model/endpoint.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import { isIngress, networkMode } from '../../model/task-network.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Directory, MachineEntry, TaskEntry } from '../dns/core-zone.ts';
-import { DNS_PORT, type DnsConfig, type Endpoint, isLoopback } from '../dns/model.ts';
+import { DNS_PORT, type DnsConfig } from '../dns/model.ts';
 import { type Service, serviceDirectory } from '../network/core/directory.ts';
 import { configOf, domainOf, machines, subnetOf } from '../network/core/records.ts';
 import type { ProxyRoute } from '../proxy/model.ts';

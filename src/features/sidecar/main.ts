@@ -3,11 +3,11 @@ import { createServer, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { readProcStat } from '../../adapters/process/proc-fs.ts';
 import { VERSION } from '../../model/version.ts';
+import { createListenerSet } from '../../services/listeners.ts';
 import { Resolver } from '../dns/resolver.ts';
 import { listenDns } from '../dns/server.ts';
 import type { ProxyRoute } from '../proxy/model.ts';
 import { listenProxy } from '../proxy/tcp-proxy.ts';
-import { createListenerSet } from './listeners.ts';
 import type { SidecarRequest, SidecarStatus } from './model.ts';
 
 // The sidecar's program: `sidecar.js SOCKET`. See README.md.

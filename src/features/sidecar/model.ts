@@ -1,4 +1,5 @@
-import type { DnsConfig, Endpoint } from '../dns/model.ts';
+import type { ListenerStatus } from '../../model/endpoint.ts';
+import type { DnsConfig } from '../dns/model.ts';
 import type { ProxyRoute } from '../proxy/model.ts';
 
 // The agent and its sidecar exchange lines of JSON over a Unix socket.
@@ -14,11 +15,6 @@ export interface SidecarRequest {
   readonly id: number;
   readonly supervisorPid: number;
   readonly config: SidecarConfig;
-}
-
-export interface ListenerStatus extends Endpoint {
-  /** Why it is not listening. */
-  readonly error?: string;
 }
 
 /** Sent after each request, and when a listener's state changes. The lists follow the order of the configuration. */

@@ -1,16 +1,17 @@
 import { join } from 'node:path';
+import { type Endpoint, formatEndpoint, isLoopback, type ListenerStatus } from '../../model/endpoint.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { buildZone } from '../dns/core-zone.ts';
-import { DNS_PORT, type Endpoint, formatEndpoint, isLoopback } from '../dns/model.ts';
+import { DNS_PORT } from '../dns/model.ts';
 import { dnsRoutes } from '../dns/routes.ts';
 import { parseDnsSettings } from '../dns/settings.ts';
 import { vipOf } from '../network/core/records.ts';
 import { proxyRoutes, withFreePorts } from '../proxy/core.ts';
 import { type ChainEntry, ClusterWatch } from './cluster-watch.ts';
 import { SidecarLink } from './link.ts';
-import type { ListenerStatus, SidecarConfig, SidecarStatus } from './model.ts';
+import type { SidecarConfig, SidecarStatus } from './model.ts';
 
 const POLL_MS = 50;
 /** How long an adopted sidecar keeps its old configuration while a restarted agent learns the cluster again. */

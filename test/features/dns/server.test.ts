@@ -5,10 +5,11 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { buildZone, type Directory, type TaskEntry } from '../../../src/features/dns/core-zone.ts';
 import { exchange, parseResolvConf } from '../../../src/features/dns/forwarder.ts';
 import { frame, type Protocol, RCODE, readFrames } from '../../../src/features/dns/message.ts';
-import { type DnsConfig, type Endpoint, reverseName } from '../../../src/features/dns/model.ts';
+import { type DnsConfig, reverseName } from '../../../src/features/dns/model.ts';
 import { Resolver } from '../../../src/features/dns/resolver.ts';
 import { listenDns } from '../../../src/features/dns/server.ts';
 import { parseDnsSettings } from '../../../src/features/dns/settings.ts';
+import type { Endpoint } from '../../../src/model/endpoint.ts';
 
 const node1 = { name: 'Node1', addresses: ['192.0.2.1', '2001:db8::1'] };
 const node2 = { name: 'node2', addresses: ['192.0.2.2'] };

@@ -3,8 +3,8 @@ import { Agent, createServer, type IncomingMessage, type RequestListener, reques
 import { type AddressInfo, connect } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { expect, it, onTestFinished } from 'vitest';
-import type { Endpoint } from '../../../src/features/dns/model.ts';
 import { listenHttpProxy } from '../../../src/features/proxy/http-proxy.ts';
+import type { Endpoint } from '../../../src/model/endpoint.ts';
 
 const host = '127.0.0.1';
 const route = (backends: Endpoint[], draining: Endpoint[] = []) => ({

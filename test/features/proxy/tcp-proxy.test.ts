@@ -2,9 +2,9 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import type { Endpoint } from '../../../src/features/dns/model.ts';
 import { listenProxy } from '../../../src/features/proxy/tcp-proxy.ts';
-import { createListenerSet } from '../../../src/features/sidecar/listeners.ts';
+import type { Endpoint } from '../../../src/model/endpoint.ts';
+import { createListenerSet } from '../../../src/services/listeners.ts';
 
 const host = '127.0.0.1';
 const route = (backends: Endpoint[], draining: Endpoint[] = []) => ({

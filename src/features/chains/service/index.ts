@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { Endpoint } from '../../../model/endpoint.ts';
 import type { FeatureService } from '../../../services/feature-service.ts';
 import type { FeatureContext } from '../../context.ts';
-import type { Endpoint } from '../../dns/model.ts';
 import type { ImageService } from '../../images/start.ts';
 import type { TelemetryService } from '../../telemetry/service.ts';
 import { chains } from '../core/records.ts';

@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { type Endpoint, isLoopback } from '../../../model/endpoint.ts';
 import type { FeatureContext } from '../../context.ts';
-import { type Endpoint, isLoopback } from '../../dns/model.ts';
 import { chains } from '../core/records.ts';
 
 const MAX_CONNECTIONS = 256;

@@ -1,5 +1,4 @@
-import { type Endpoint, formatEndpoint } from '../dns/model.ts';
-import type { ListenerStatus } from './model.ts';
+import { type Endpoint, formatEndpoint, type ListenerStatus } from '../model/endpoint.ts';
 
 export interface Listener<Spec = unknown> {
   /** As bound. */
