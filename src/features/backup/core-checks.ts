@@ -28,7 +28,7 @@ export const recordLiveCheck = defineCommand({
   },
 });
 
-/** Held backups expire like any other from now on. */
+/** Releases a data set's holds, so that those backups expire like any other. */
 export const releaseHolds = defineCommand({
   name: 'backup.release',
   since: BACKUP_CHECKS_VERSION,

@@ -41,7 +41,7 @@ export interface BackupService extends FeatureService {
   readonly chunkUsers: ChunkUser[];
 }
 
-/** The data layer of this machine. Its threads start when there is data. */
+/** Starts this machine's backup service. The worker threads start when there is data. */
 export async function createBackupService(
   deps: FeatureContext,
   images: ImageService,

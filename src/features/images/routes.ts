@@ -17,7 +17,7 @@ const MAX_NODES = 64;
 
 export type { ImageView };
 
-/** One line of the answer to `POST /images/bring`. The last one of each machine says `there` or `failed`. */
+/** One line of the response to `POST /images/bring`. Each machine's last line has the state `there` or `failed`. */
 export interface BringLine {
   readonly node: string;
   readonly state: 'working' | 'there' | 'failed';

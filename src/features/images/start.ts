@@ -22,7 +22,7 @@ export interface ImageService extends FeatureService {
   readonly fetch: (image: string, signal: AbortSignal) => Promise<void>;
 }
 
-/** Images of this machine's engine, from and to the others. Its thread starts when an image is wanted. */
+/** Exchanges Docker images with other machines. The worker thread starts when the first image is needed. */
 export function createImageService(deps: FeatureContext, login: ClusterLogin): ImageService {
   const { settings, transport, clock, log } = deps;
   const { peer } = deps.driver;
@@ -34,7 +34,7 @@ export function createImageService(deps: FeatureContext, login: ClusterLogin): I
   };
   const imageStore = openImageStore({ blocks, direct: directListen(settings.listen, 2) }, log, login);
   const { registry } = settings.images;
-  const keeper = createImageFetcher({
+  const fetcher = createImageFetcher({
     peer,
     transport,
     imageStore,
@@ -43,15 +43,15 @@ export function createImageService(deps: FeatureContext, login: ClusterLogin): I
     registry,
     onArrived: deps.onHostChanged,
   });
-  const orders = createImageOperations({ peer, transport, imageStore, keeper });
+  const remote = createImageOperations({ peer, transport, imageStore, fetcher });
   const catalog = createImageCatalog(undefined, login);
-  const tags = createImageTags({ peer, transport, catalog, orders, onChanged: deps.onHostChanged });
+  const tags = createImageTags({ peer, transport, catalog, operations: remote, onChanged: deps.onHostChanged });
   const mayPull = registry === 'fallback';
   const tasks = new TaskImages({
     driver: deps.driver,
     catalog,
     tags,
-    keeper,
+    fetcher,
     arch: process.arch,
     emulates: emulatedPlatforms,
     mayPull,
@@ -62,29 +62,29 @@ export function createImageService(deps: FeatureContext, login: ClusterLogin): I
     (signal: AbortSignal) => tasks.pinRunning(signal),
     createPinCleanup({ peer, imageStore, catalog, clock, log }),
   ];
-  const maintenance = startImageReplication({ peer, imageStore, catalog, jobs, orders, clock, log });
+  const maintenance = startImageReplication({ peer, imageStore, catalog, jobs, operations: remote, clock, log });
   const operations: ImageApiContext['images'] = {
-    ...orders,
+    ...remote,
     push: tags.push,
     resolve: (spec, before) => tasks.resolve(spec, before),
   };
   return {
     tasks,
     operations,
-    fetch: (image, signal) => keeper.bring(image, signal),
+    fetch: (image, signal) => fetcher.bring(image, signal),
     routes: (app, api) => imageRoutes(app, { ...api, images: operations }),
     preStart: async (replica, { runtime, signal, onProgress }) =>
       runtime.kind === 'docker' ? await prepareImage(tasks, runtime, replica, signal, onProgress) : replica,
     onRequest: (method, payload, signal) =>
-      keeper.exchange.onRequest(method, payload, signal) ??
-      orders.onRequest(method, signal) ??
+      fetcher.exchange.onRequest(method, payload, signal) ??
+      remote.onRequest(method, signal) ??
       tags.onRequest(method, payload, signal),
     onStream: (from, method, payload, stream, signal) =>
-      keeper.exchange.onStream(from, method, payload, stream, signal) ??
-      orders.onStream(method, payload, stream, signal),
+      fetcher.exchange.onStream(from, method, payload, stream, signal) ??
+      remote.onStream(method, payload, stream, signal),
     stop: async () => {
       await maintenance.stop();
-      await keeper.stop();
+      await fetcher.stop();
     },
   };
 }

@@ -18,7 +18,7 @@ it('a machine that falls silent holds nobody up: what it was asked for comes fro
       return () => timers.delete(timer);
     },
   };
-  const [self, whole, silent] = ['self', 'whole', 'silent'].map(nodeId) as [ReturnType<typeof nodeId>, never, never];
+  const [self, holder, silent] = ['self', 'whole', 'silent'].map(nodeId) as [ReturnType<typeof nodeId>, never, never];
   const wanted = Array.from({ length: 40 }, (_, i) => chunkId(`block${i}`));
   async function* blocks(): AsyncGenerator<readonly ChunkId[]> {
     yield wanted;
@@ -36,8 +36,8 @@ it('a machine that falls silent holds nobody up: what it was asked for comes fro
     await new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)));
   };
   let isDone = false;
-  const gathering = { self, blocks: blocks(), whole, others: [silent], onBlock: (id: ChunkId) => came.add(id) };
-  const done = fetchBlocks({ exchange: { take }, clock }, gathering, never).then(() => {
+  const request = { self, blocks: blocks(), holder, others: [silent], onBlock: (id: ChunkId) => came.add(id) };
+  const done = fetchBlocks({ exchange: { take }, clock }, request, never).then(() => {
     isDone = true;
   });
   for (; !isDone && now < 10_000; now += 250) {

@@ -95,15 +95,15 @@ class FakeDepot implements ImageStore {
 interface Machine {
   readonly id: NodeId;
   readonly imageStore: FakeDepot;
-  readonly keeper: ImageFetcher;
+  readonly fetcher: ImageFetcher;
   readonly transport: Transport;
 }
 
 describe('an image that is not here', () => {
   const machines: Machine[] = [];
   afterEach(async () => {
-    for (const { keeper, transport } of machines.splice(0)) {
-      await keeper.stop();
+    for (const { fetcher, transport } of machines.splice(0)) {
+      await fetcher.stop();
       await transport.stop();
     }
   });
@@ -115,10 +115,10 @@ describe('an image that is not here', () => {
       const transport = createMemoryTransport({ self: id, network });
       const peer = { self: id, facts: () => new Map() } as unknown as Peer;
       const common = { clock: createSystemClock(), log: SILENT_LOG, onArrived: () => {} };
-      const keeper = createImageFetcher({ peer, transport, imageStore, registry, ...common });
-      machines.push({ id, imageStore, keeper, transport });
+      const fetcher = createImageFetcher({ peer, transport, imageStore, registry, ...common });
+      machines.push({ id, imageStore, fetcher, transport });
     }
-    for (const { transport, keeper } of machines) {
+    for (const { transport, fetcher } of machines) {
       const quiet = () => {};
       await transport.start(
         {
@@ -128,9 +128,9 @@ describe('an image that is not here', () => {
           onMessage: quiet,
           onGossip: quiet,
           onRequest: async (_from, method, payload, signal) =>
-            (await keeper.exchange.onRequest(method, payload, signal)) ?? new Uint8Array(0),
+            (await fetcher.exchange.onRequest(method, payload, signal)) ?? new Uint8Array(0),
           onStream: async (from, method, payload, stream, signal) =>
-            keeper.exchange.onStream(from, method, payload, stream, signal),
+            fetcher.exchange.onStream(from, method, payload, stream, signal),
           onJoinRequest: () => Promise.reject(new Error('nobody joins')),
         },
         SIGNAL,
@@ -148,7 +148,7 @@ describe('an image that is not here', () => {
     const [, ...others] = await start([source, new FakeDepot(), new FakeDepot(), new FakeDepot()]);
     const words: string[] = [];
     await Promise.all(
-      others.flatMap(({ keeper }) => [1, 2].map(() => keeper.bring('app:1', SIGNAL, (w) => words.push(w)))),
+      others.flatMap(({ fetcher }) => [1, 2].map(() => fetcher.bring('app:1', SIGNAL, (w) => words.push(w)))),
     );
     expect(others.map(({ imageStore }) => imageStore.engine.has('app:1'))).toEqual([true, true, true]);
     expect(source.packs).toBe(1);
@@ -174,7 +174,7 @@ describe('an image that is not here', () => {
       }
       return image;
     };
-    await all[1]?.keeper.bring('app:1', SIGNAL);
+    await all[1]?.fetcher.bring('app:1', SIGNAL);
     expect(to.engine.get('app:1')).toEqual(from.engine.get('app:1'));
   });
 
@@ -189,8 +189,8 @@ describe('an image that is not here', () => {
       if (source.packs === 1) throw new TaskOrgError('runtime_failed', 'the engine has died');
       return image;
     };
-    await expect(all[1]?.keeper.bring('app:1', SIGNAL)).rejects.toThrow('the engine has died');
-    await all[1]?.keeper.bring('app:1', SIGNAL);
+    await expect(all[1]?.fetcher.bring('app:1', SIGNAL)).rejects.toThrow('the engine has died');
+    await all[1]?.fetcher.bring('app:1', SIGNAL);
     expect(all[1]?.imageStore.engine.has('app:1')).toBe(true);
   });
 
@@ -205,7 +205,7 @@ describe('an image that is not here', () => {
         broken ??= imageStore;
         if (imageStore === broken && ++reads > 3) throw new TaskOrgError('internal', 'its disk is gone');
       };
-    await all[2]?.keeper.bring('app:1', SIGNAL);
+    await all[2]?.fetcher.bring('app:1', SIGNAL);
     expect(all[2]?.imageStore.engine.has('app:1')).toBe(true);
     const [first, second] = sources.map(({ given }) => given);
     expect(Math.min(first ?? 0, second ?? 0)).toBeGreaterThan(0);
@@ -218,7 +218,7 @@ describe('an image that is not here', () => {
     bad.onRaw = () => {
       for (const id of bad.blocks.keys()) bad.blocks.set(id, Uint8Array.of(0));
     };
-    await expect(all[1]?.keeper.bring('app:1', SIGNAL)).rejects.toThrow();
+    await expect(all[1]?.fetcher.bring('app:1', SIGNAL)).rejects.toThrow();
     expect(all[1]?.imageStore.engine.size).toBe(0);
   });
 
@@ -232,8 +232,8 @@ describe('an image that is not here', () => {
       asked.resolve();
       return released.promise;
     };
-    const keeper = all[1]?.keeper as ImageFetcher;
-    const waits = [keeper.bring('app:1', one.signal), keeper.bring('app:1', two.signal)];
+    const fetcher = all[1]?.fetcher as ImageFetcher;
+    const waits = [fetcher.bring('app:1', one.signal), fetcher.bring('app:1', two.signal)];
     await asked.promise;
     one.abort(new Error('first left'));
     await expect(waits[0]).rejects.toThrow('first left');
@@ -252,8 +252,8 @@ describe('an image that is not here', () => {
     };
     const left = new AbortController();
     const said = Promise.withResolvers<void>();
-    const other = all[2]?.keeper.bring('app:1', left.signal);
-    const wait = all[1]?.keeper.bring('app:1', left.signal, () => said.resolve());
+    const other = all[2]?.fetcher.bring('app:1', left.signal);
+    const wait = all[1]?.fetcher.bring('app:1', left.signal, () => said.resolve());
     await said.promise;
     // Both look for blocks by then.
     for (let i = 0; i < 50; i++) await setImmediate();
@@ -268,20 +268,20 @@ describe('an image that is not here', () => {
     const config = new TextEncoder().encode('{"os":"linux","architecture":"vax"}');
     source.engine.set('app:1', { ...(source.engine.get('app:1') as PackedImage), config });
     const [, target] = await start([source, new FakeDepot()]);
-    await expect(target?.keeper.bring('app:1', SIGNAL)).rejects.toThrow('built for linux/vax');
+    await expect(target?.fetcher.bring('app:1', SIGNAL)).rejects.toThrow('built for linux/vax');
     expect(source.given).toBe(0);
   });
 
   it('is asked of a registry only where that is allowed', async () => {
     const never = await start([new FakeDepot(), new FakeDepot()]);
-    await expect(never[0]?.keeper.bring('app:1', SIGNAL)).rejects.toMatchObject({ code: 'image_missing' });
-    for (const { keeper, transport } of machines.splice(0)) {
-      await keeper.stop();
+    await expect(never[0]?.fetcher.bring('app:1', SIGNAL)).rejects.toMatchObject({ code: 'image_missing' });
+    for (const { fetcher, transport } of machines.splice(0)) {
+      await fetcher.stop();
       await transport.stop();
     }
     const allowed = await start([new FakeDepot(), new FakeDepot()], 'fallback');
-    await allowed[0]?.keeper.bring('app', SIGNAL);
-    await expect(allowed[0]?.keeper.bring('task-org.invalid/app:1', SIGNAL)).rejects.toThrow('no machine');
+    await allowed[0]?.fetcher.bring('app', SIGNAL);
+    await expect(allowed[0]?.fetcher.bring('task-org.invalid/app:1', SIGNAL)).rejects.toThrow('no machine');
     expect(allowed[0]?.imageStore.pulled).toEqual(['app:latest']);
   });
 });

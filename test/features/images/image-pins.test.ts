@@ -78,7 +78,7 @@ function machine(spec: Partial<TaskSpec> = {}, { arch = 'x64', version = 8, quor
       registryPlatforms: async () => ['linux/amd64', 'linux/arm64'],
     },
     tags: { resolveHere: identify, survey: async (name) => [engine.get(name) ?? []].flat() },
-    keeper: {
+    fetcher: {
       bring: async (name) => {
         const image = remote.get(name);
         if (image === undefined) throw new TaskOrgError('image_missing', name);

@@ -13,9 +13,11 @@ import { replicateSnapshot } from '../../../storage/blobs/replicate.ts';
 import { groupWriters } from './group-writers.ts';
 
 /**
- * Snapshot, spread, record: in this order, so that a record never names chunks that nobody has. Resolves with the newest backup,
- * which is the one before when nothing has changed. `generation`: as it is recorded now, where the copy bears another name.
- * `entryOf`: what records it; not asked when nothing has changed.
+ * Takes a snapshot, replicates it to the holders, then records it. In this order, a record never refers to chunks that
+ * no machine has. Resolves with the newest backup, which is the previous one if nothing has changed.
+ *
+ * `writer` is the running replica, if any. Its `generation` is the recorded one, which differs from the one in its id
+ * after an adoption. `entryOf` builds the command that records the backup, and is not called if nothing has changed.
  */
 export async function backUp(
   ctx: BackupContext,
@@ -26,12 +28,13 @@ export async function backUp(
 ): Promise<BackupRecord> {
   const { peer, clock, log } = ctx;
   const { set } = found;
-  // The last snapshot may have been recorded though nobody heard the answer; its record may be on its way even now.
+  // The last snapshot may have been recorded although the reply was lost. Its record can arrive at any time, so this is
+  // evaluated again at each step.
   const heard = (): LocalStamp =>
     found.root !== null && backupOf(peer.state().dataSets.get(set), found.root) !== undefined
       ? { ...found, parent: found.root }
       : found;
-  // What is written from now on may not be in it.
+  // Later writes may be missing from the snapshot.
   const at = clock.wall();
   const begunAt = clock.mono();
   const group = partsOfDataSet(set).taskName;
@@ -60,8 +63,9 @@ export async function backUp(
   const backup = recordOf(ctx, heard(), { ...taken, generation, sequence, holders, at });
   ctx.unconfirmed.set(set, backup);
   const recorded = commit(ctx, `the backup of ${set}`, entryOf(backup));
-  // A master that dies now never answers, and somebody may wait for data that no copy uses. That of a running copy is waited for: its
-  // last backup would bear the same number, and become a branch.
+  // A master that dies now never replies, and a start may be waiting for this data, so the wait can be aborted if no
+  // replica is running. With a running replica it cannot: the final backup would get the same sequence number and
+  // become a branch.
   await (settled ? unlessAborted(recorded, signal) : recorded);
   if (backupOf(peer.state().dataSets.get(set), backup.root) !== undefined) ctx.unconfirmed.delete(set);
   const took = { snapshotMs: takenAt - begunAt, spreadMs: spreadAt - takenAt, recordMs: clock.mono() - spreadAt };
@@ -73,7 +77,8 @@ export async function backUp(
 
 function nextSequence({ peer, unconfirmed }: BackupContext, stamp: LocalStamp, generation: Generation): number {
   const newest = newestBackup(peer.state().dataSets.get(stamp.set));
-  // With the number of a proposal that is committed late, this backup would become a branch and the older data the newest.
+  // Skip the number of an unconfirmed proposal. If that were committed late under the same number, its older data would
+  // be the newest backup and this one a branch.
   const earlier = [newest, unconfirmed.get(stamp.set)].map((one) =>
     one !== undefined && sameGeneration(one.generation, generation) ? one.sequence : 0,
   );
@@ -110,7 +115,9 @@ function ordinaryEntry({ set, taskId }: LocalStamp, backup: TakenBackup): Comman
   return { type: 'backup.commit', by: backup.source, at: backup.at, taskId, slot, set, backup };
 }
 
-/** Throws no_quorum, when it may have been recorded all the same; not_found; refused. `what`: in words, for these errors. */
+/**
+ * Throws not_found, refused, or no_quorum (the command may still have been committed). `what` names it in those errors.
+ */
 export async function commit(ctx: Pick<BackupContext, 'propose'>, what: string, command: Command): Promise<void> {
   const done = await ctx.propose(command);
   if (!done.ok) throw new TaskOrgError('no_quorum', `${what} was not recorded: ${done.message}`, { retryable: true });

@@ -22,7 +22,8 @@ import { RESTORE_REPORT_VERSION } from '../../../model/restore-report.ts';
 import type { Transport } from '../../../ports/transport.ts';
 import type { BackupContext } from './context.ts';
 
-// Until when a backup was current, kept in the memory of its holders for the report after a failover (core/backup/missing-writes.ts).
+// Tracks until when each backup was up to date. The holders keep this in memory for the report after a failover
+// (core/backup/missing-writes.ts).
 
 export const METHOD_COVERED = 'data.covered';
 export const METHOD_COVERAGE = 'data.coverage';
@@ -50,7 +51,10 @@ function decode<T>(bytes: Uint8Array, check: (value: unknown) => Checked<T>): T 
 export interface BackupCoverage {
   /** Tells the holders that all writes before `at` are in a backup. A lost notice only makes a report less exact. */
   announce(set: DataSetId, coverage: Coverage, at: MonoMs, holders: readonly NodeId[]): void;
-  /** Asks the holders and the master about the data, and about the machine `node`. Those that do not answer are left out. */
+  /**
+   * Asks the holders and the master for the data's coverage and when they last heard from `node`. Omits those that
+   * fail.
+   */
   collect(set: DataSetId, node: NodeId, holders: readonly NodeId[]): Promise<Observation[]>;
   onRequest(method: string, payload: Uint8Array, from: NodeId): Promise<Uint8Array> | undefined;
 }
@@ -109,7 +113,7 @@ export function createBackupCoverage(
       const askedAt = clock.mono();
       const ask = async (to: NodeId): Promise<Observation> => {
         const { coverage, heardAgoMs } = decode(await request(to, METHOD_COVERAGE, encode({ set, node })), checkAnswer);
-        // The time that the request took widens the window at both ends.
+        // Both conversions err towards a longer window, by up to the request's round trip.
         return {
           coverage: coverage === null ? undefined : { ...coverage, at: askedAt - coverage.agoMs },
           heardAt: heardAgoMs === null ? undefined : clock.mono() - heardAgoMs,

@@ -26,31 +26,36 @@ import type { LastBackup } from '../../../ports/task-backups.ts';
 import { taskAt } from '../../../model/task-update.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 
-// The data of this machine's copies: laid out before they start, backed up while they run, and once more when they have stopped,
-// before their slot is given back. README.md beside this file has the order of things.
+// Schedules the work on the data of this machine's replicas: a restore before each starts, periodic backups while it
+// runs, and a final backup after it stops and before its slot is released. README.md describes the steps.
 
-/** A copy that just started has nothing elsewhere yet: its first backup comes soon. */
+/** Delay of a data set's first backup. Short, because the data exists on no other machine yet. */
 const FIRST_BACKUP_MS = 500;
-/** A copy that began with a backup may be busy with reading its data, and people wait for it. */
+/**
+ * Delay of the first backup if the data set has one already. The replica may be busy loading its data while users wait.
+ */
 const BACKUP_AFTER_START_MS = 2_000;
-/** Snapshots at once on one machine: each reads its disk as fast as it can. */
+/** Limit on concurrent backups on one machine, because each reads the disk at full speed. */
 const AT_ONCE = 2;
-/** A stopped copy's last backup takes no longer: a slot that was to move then goes on here. */
+/** Timeout of a stopped replica's final backup. If it expires during a move, the slot resumes on this machine. */
 const LAST_BACKUP_MS = 120_000;
-/** A move that was asked for begins sooner, or is given up. */
+/** How long a `keepMemory` request stays valid. The move has started or been abandoned by then. */
 const MEMORY_WANTED_MS = 300_000;
 
 export interface BackupScheduler extends DataHooks {
-  /** When an operator moves the copy soon, its memory comes along. Throws not_found when it does not run here, refused when it cannot. */
+  /**
+   * Saves the replica's memory if it is moved soon. Throws not_found if it does not run here, refused if it cannot be
+   * saved.
+   */
   keepMemory(set: DataSetId): Promise<void>;
-  /** Copies that run here may have changed. */
+  /** Call when the replicas on this machine may have changed. */
   copiesChanged(): void;
   /**
-   * A backup now, of all that the copy has written until now. Throws not_found when it does not run here; with `memory` also refused,
-   * when that could not be saved: its data is backed up all the same.
+   * Backs up everything that the replica has written so far. Throws not_found if it does not run here. With `memory`,
+   * throws refused if the memory could not be saved; the data is still backed up.
    */
   backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord>;
-  /** Of each copy that runs here with a backup: how its last one went. */
+  /** The status of the last backup run of each local replica that has a backup policy. */
   looked(): ReadonlyMap<DataSetId, LastBackup>;
   /** Undefined if the replica does not run here, or has had no backup since it or the agent started. */
   lastCapture(set: DataSetId): LastCapture | undefined;
@@ -70,19 +75,19 @@ export interface LastCapture {
 
 interface RunningCopy extends Writer {
   readonly set: DataSetId;
-  /** As the records have it now: an adopted copy's generation is the committed one. */
+  /** Carries the generation in the current records, which for an adopted replica is the committed one. */
   readonly copy: DesiredReplica;
 }
 
 interface Entry {
   of: RunningCopy;
-  /** False: it is being stopped, and only its last backup is to come. */
+  /** False while the replica is stopping and only its final backup remains. */
   isRunning: boolean;
   look: LastBackup;
   capture?: LastCapture;
   needsRescan?: boolean;
   dueAt: MonoMs;
-  /** A backup under way, and how to call it off. */
+  /** The backup in progress. */
   work: { readonly done: Promise<BackupRecord>; readonly callOff: AbortController } | undefined;
 }
 
@@ -91,16 +96,16 @@ const isIdle = (e: Entry): boolean => e.isRunning && e.work === undefined;
 export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreReporter): BackupScheduler {
   const { peer, local, clock, log } = ctx;
   const entries = new Map<DataSetId, Entry>();
-  /** Copies told to stop: no new backup of them begins, and the last one needs to know what they were. */
+  /** Replicas that were told to stop. They get no more periodic backups, but the final backup needs their details. */
   const stopping = new Map<ReplicaId, RunningCopy>();
-  /** Copies whose memory is to come along, and until when they must be stopped for it. */
+  /** Replicas whose memory is to be saved, and the deadline by which they must be stopped for that. */
   const withMemory = new Map<ReplicaId, MonoMs>();
   const closing = new AbortController();
   const reportImageVolumes = createImageVolumeReporter(ctx, closing.signal);
   let cancelTimer: (() => void) | undefined;
   let underWay = 0;
 
-  /** Copies of this machine that run now, or are being stopped, and have a backup policy. */
+  /** The running or stopping replicas on this machine that have a backup policy. */
   function presentCopies(): Map<DataSetId, { readonly of: RunningCopy; readonly isRunning: boolean }> {
     const found = new Map<DataSetId, { readonly of: RunningCopy; readonly isRunning: boolean }>();
     for (const { taskId, slot, generation, state, specVersion: reported = 1 } of peer.copies()) {
@@ -110,7 +115,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       if (task?.spec.backup === undefined || runtime === undefined) continue;
       const held = task.slots[slot]?.state;
       const { spec, specVersion: wanted } = taskAt(task, slot);
-      // After an update the old replica is still here, and needs its last backup under its own name.
+      // After an update the old replica is still here, and needs its final backup under its own id.
       const specVersion = clusterSupports(peer.state(), 8) ? reported : wanted;
       const copy = { taskId, slot, generation, specVersion, spec, exclusive: false };
       const named = (held?.kind === 'assigned' ? held.adopted : undefined) ?? generation;
@@ -133,7 +138,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     for (const [set, { of, isRunning }] of now) {
       const known = entries.get(set);
       if (known?.of.copyId === of.copyId && sameGeneration(known.of.copy.generation, of.copy.generation)) {
-        // Another policy holds from the next backup on.
+        // A changed policy applies from the next backup. A shorter interval brings that backup forward.
         if (known.of.policy.everyMs !== of.policy.everyMs)
           known.dueAt = Math.min(known.dueAt, clock.mono() + of.policy.everyMs) as MonoMs;
         known.of = of;
@@ -162,7 +167,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       if (underWay >= AT_ONCE) break;
       begin(entry).catch((error: unknown) => {
         if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
-          log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; it is tried again at its next time');
+          log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; retrying at the next interval');
       });
     }
     arm();
@@ -209,7 +214,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     return done;
   }
 
-  /** As it was written before the start; written now where there is none. */
+  /** The stamp that was written before the replica started. Writes one if there is none. */
   async function stampOf({ set, copy, runtime }: RunningCopy, signal: AbortSignal): Promise<LocalStamp> {
     const stamp = await local.stamp(set);
     if (stamp !== undefined) return await withImageParts(ctx, runtime, copy, stamp, signal);
@@ -229,7 +234,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   }
 
   async function beforeStop(copyId: ReplicaId): Promise<boolean> {
-    // One that was found running a moment ago. Those that are known stay what they were: the task may have another version by now.
+    // Refresh only for an unknown replica, which may have just been found running. A known one keeps its entry, because
+    // the task may have a new spec version by now.
     if (![...entries.values()].some(({ of }) => of.copyId === copyId)) copiesChanged();
     for (const [set, entry] of entries) {
       if (entry.of.copyId !== copyId) continue;
@@ -244,7 +250,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   async function afterStop(copyId: ReplicaId, inOrder: boolean): Promise<void> {
     const of = stopping.get(copyId);
     const owed = owedAfter(peer, copyId);
-    // The slot of a killed copy goes on without its last writes, unless it is moved.
+    // A killed replica gets no final backup, and its slot continues without the last writes, unless the slot is being
+    // moved.
     const set = owed?.set ?? (inOrder ? of?.set : undefined);
     try {
       if (set === undefined) return;
@@ -267,7 +274,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
 
   async function backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord> {
     const entry = need(set);
-    // One under way may have looked before the caller's last write.
+    // A backup in progress may have read the files before the caller's last write.
     while (entry.work !== undefined) await entry.work.done.catch(() => {});
     log.debug({ set, generation: formatGeneration(entry.of.copy.generation) }, 'a backup was asked for');
     const backup = await begin(entry, memory || undefined).catch((cause: unknown) => {
@@ -285,7 +292,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const entry = entries.get(set);
     if (entry !== undefined) {
       const signal = AbortSignal.any([outer, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
-      // A periodic backup gives way to this one, and this one to a stop.
+      // This backup cancels a periodic one, and is itself cancelled by a stop.
       const backup = await ctx.locks.soon(set, signal, async (s) => {
         const stamp = await stampOf(entry.of, s);
         return await backUp(ctx, stamp, undefined, s);
@@ -334,7 +341,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       withMemory.delete(copyId);
       const copy = stopping.get(copyId)?.copy;
       const slot = copy && peer.state().tasks.get(copy.taskId)?.slots[copy.slot];
-      // Whoever restarts it, or stops it, wants it to begin anew.
+      // Only a move keeps memory. After a restart or a stop, the replica should start fresh.
       const isMoved = slot?.state.kind === 'closed' && slot.state.move !== undefined;
       return isMoved && until !== undefined && clock.mono() < until;
     },

@@ -20,7 +20,7 @@ export interface ChunkUser {
   liveChunks(): readonly ChunkId[];
 }
 
-/** What the parts of the data layer work with. */
+/** The dependencies and shared state of the backup service. */
 export interface BackupContext {
   readonly peer: Peer;
   readonly propose: (command: Command) => Promise<ClientResult>;
@@ -35,11 +35,11 @@ export interface BackupContext {
   readonly newcomers: InitialTransfers;
   /** The last backup of each data set that was proposed here and is not known to be recorded. It may still be committed. */
   readonly unconfirmed: Map<DataSetId, TakenBackup>;
-  /** Trial restores under way here. */
+  /** Trial restores in progress on this machine. */
   readonly trials: Map<DataSetId, Promise<VerifiedRestore>>;
-  /** For data that is laid out for a moment. */
+  /** Parent directory of temporary restores. */
   readonly scratchDir: string;
-  /** Largest data set that lies laid out here while its copy runs elsewhere. */
+  /** The largest data set that is kept restored here as a standby. */
   readonly standbyBytes: number;
   readonly clock: Clock;
   readonly log: Log;

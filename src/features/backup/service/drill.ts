@@ -19,18 +19,18 @@ import { OWN_TROUBLE } from './trial-restore.ts';
 import { withHealthCheck } from '../../../core/reconcile/health.ts';
 import { checkDrillable } from '../../host-access/enforce.ts';
 
-// The death of a machine, rehearsed: the newest backup is laid out here, and the task started on it as a throw-away copy that
-// reaches nobody. README.md beside this file says what that proves, and what not.
+// Rehearses a failover: restores the newest backup on this machine and starts an isolated, temporary replica on it.
+// README.md says what a drill does and does not prove.
 
-/** For the copy alone, and what its health check asks for at the start. */
+/** Timeout for the replica to become healthy. The health check's start period is added to it. */
 const START_MS = 300_000;
-/** A task without a health check, that is to go on running, has to do so for this long. */
+/** A long-running task without a health check passes if it stays up this long. */
 const STAY_MS = 3_000;
-/** A health check is asked this often, or as often as it says if that is more: its own interval would be most of the time measured. */
+/** The longest interval between health checks. The check's own interval could dominate the measured start time. */
 const CHECK_EVERY_MS = 200;
-/** Boot ends the copy so long after this agent should have. */
+/** If this agent dies, the supervisor kills the replica this long after the drill's timeout. */
 const BOOT_SLACK_MS = 30_000;
-/** Of the copy's last words, where it failed. */
+/** Limits on the output that is quoted when the replica fails. */
 const LAST_LINES = 3;
 const LAST_CHARACTERS = 400;
 
@@ -45,7 +45,7 @@ export interface DrillTools {
   readonly bringImage: (spec: DesiredReplica['spec'], signal: AbortSignal) => Promise<void>;
 }
 
-/** Rehearses the start of a slot's next copy on this machine, and records how it went. Throws when it could not be tried here. */
+/** Runs a drill on this machine and records the result. Throws if the drill could not be attempted here. */
 export async function runDrill(
   ctx: BackupContext,
   tools: DrillTools,
@@ -60,7 +60,7 @@ export async function runDrill(
   const { task, slot } = owner;
   checkDrillable(task.spec);
   const copy: DesiredReplica = {
-    // Of no task: whatever reads its name elsewhere finds nothing that it could mean.
+    // An id that no task has, so that nothing can mistake the drill replica for a real one.
     taskId: taskId(`drill-${clock.wall()}`),
     slot: slot.slot,
     generation: nextGeneration(peer.state(), slot),
@@ -93,7 +93,7 @@ export async function runDrill(
   return drilled;
 }
 
-/** Before anything is measured: it stays, so the next copy that starts here needs no time for it. */
+/** Runs before anything is measured, because the image stays and a real failover would not have to fetch it. */
 async function bringImage(tools: DrillTools, { runtime }: Sandbox, copy: DesiredReplica, signal: AbortSignal) {
   try {
     await runtime.prepare(copy, signal);
@@ -103,7 +103,10 @@ async function bringImage(tools: DrillTools, { runtime }: Sandbox, copy: Desired
   }
 }
 
-/** From what would be left: the machine that runs the task now is not asked for anything. */
+/**
+ * Returns the restore's duration. Nothing is fetched from the machine that runs the task, since the drill simulates its
+ * loss.
+ */
 async function layOut(
   ctx: BackupContext,
   { runtime }: Sandbox,
@@ -127,7 +130,7 @@ async function layOut(
   return Math.max(1, Math.round(clock.mono() - begun));
 }
 
-/** Resolves with the time until the copy was well; throws runtime_failed with its last words when it was not. */
+/** Resolves with the time until the replica was healthy. On failure the error quotes its last output. */
 async function startAndWait(
   { clock }: BackupContext,
   { sandboxes, checkHealth }: DrillTools,
@@ -177,11 +180,11 @@ function endOf(runtime: Runtime, copyId: ReplicaId, signal: AbortSignal): Promis
     };
     runtime.events(told, signal).catch(reject);
   });
-  end.catch(() => {}); // for whoever still waits
+  end.catch(() => {}); // Avoids an unhandled rejection. A caller that awaits `end` still gets the error.
   return end;
 }
 
-/** Throws runtime_failed, with what its health check said last, when `within` is over. */
+/** Throws runtime_failed with the last output of the health check when `within` aborts. */
 async function untilWell(
   check: HealthChecker,
   runtime: Runtime,
@@ -191,7 +194,7 @@ async function untilWell(
   const { healthCheck, restart } = copy.spec;
   let said = 'it has not ended';
   try {
-    // One run, and then it is over: only its end tells.
+    // Without a health check, a run-once task is judged only by its exit, which the caller races against this delay.
     if (healthCheck === undefined)
       return await delay(restart.policy === 'no' ? LIMITS.dataWorkMs : STAY_MS, 'well', { signal: within });
     for (;;) {
@@ -215,7 +218,7 @@ async function lastWords(runtime: Runtime, copyId: ReplicaId, signal: AbortSigna
     for await (const { data } of runtime.logs(copyId, { follow: false, tail: LAST_LINES, timestamps: false }, signal))
       words += new TextDecoder().decode(data);
   } catch {
-    // It never began, or is gone with its engine: the reason stands without them.
+    // The replica never started or its engine is gone. The failure is reported without output.
   }
   return words.trim() === '' ? '' : `; its last output: ${words.trim().slice(-LAST_CHARACTERS)}`;
 }

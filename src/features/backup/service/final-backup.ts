@@ -7,14 +7,17 @@ import { isSavedHere } from './orphaned-data.ts';
 
 // Checks for the backup that a run needs before it counts as finished.
 
-/** A backup that was recorded as a branch is not what the next replica, or a reader of the result, gets. */
+/** Throws if the backup became a branch, because neither the next replica nor a reader of the result would get it. */
 export function requireNotBranch({ peer }: BackupContext, set: DataSetId, { root }: BackupRecord): void {
   const branches = peer.state().dataSets.get(set)?.branches;
   const branch = branches?.find((one) => one.root === root);
   if (branch !== undefined) throw new TaskOrgError('refused', `it was recorded as a branch: ${branch.reason}`);
 }
 
-/** The data set of the group whose volumes a replica writes to. Undefined if it has no backups, or all of it is in one. */
+/**
+ * The data set of the group whose volumes the replica writes to. Undefined if it has no backup policy or is fully
+ * saved.
+ */
 export async function unsavedGroupData(ctx: BackupContext, { spec }: DesiredReplica): Promise<DataSetId | undefined> {
   const owner = groupOwner(ctx.peer.state(), spec);
   if (owner?.spec.backup === undefined) return undefined;

@@ -34,7 +34,7 @@ const mayWrite = ({ state, exitCode }: ReplicaFact): boolean =>
 class GroupWriters {
   readonly #ctx: Context;
   readonly #turns = new Set<Turn>();
-  /** Members that this agent started: one that is being removed has no record any more. */
+  /** Members that this agent started. Kept here because a member that is being removed no longer has a record. */
   readonly #started = new Map<TaskId, { readonly group: string; readonly kind: Runtime['kind'] }>();
 
   constructor(ctx: Context) {
@@ -47,7 +47,7 @@ class GroupWriters {
     return this.#inTurn(group, 'start', signal, work);
   }
 
-  /** Runs `work` with the members that run here. No other starts meanwhile. */
+  /** Runs `work` with the members that are running here. No member starts until it ends. */
   snapshot<T>(group: string, signal: AbortSignal, work: (members: Pausable[]) => Promise<T>): Promise<T> {
     return this.#inTurn(group, 'snapshot', signal, async () => {
       const members = this.#members(group);
@@ -59,7 +59,10 @@ class GroupWriters {
     });
   }
 
-  /** Waits until no member runs here. A runtime that does not answer may hide one, until its lease has expired. */
+  /**
+   * Waits until no member runs here. An unresponsive runtime may hide a member, so it waits for the lease to expire
+   * then.
+   */
   async untilStopped(group: string, signal: AbortSignal): Promise<void> {
     const { peer, clock } = this.#ctx;
     const members = this.#members(group);
@@ -73,7 +76,9 @@ class GroupWriters {
       await delay(POLL_MS, undefined, { signal });
   }
 
-  /** Those with a replica here, or whose runtime may hide one. */
+  /**
+   * The members that may have a replica here: all that were ever assigned, and removed ones that are still stopping.
+   */
   #members(group: string): Map<TaskId, Runtime['kind']> {
     const { peer } = this.#ctx;
     const recorded = membersOf(peer.state(), group).filter(({ slots }) => slots.some((s) => s.generation.g > 0));
@@ -90,7 +95,7 @@ class GroupWriters {
     return [...new Set(members.values())].flatMap((kind) => this.#ctx.runtime(kind) ?? []);
   }
 
-  /** First come, first served; turns of one kind overlap. */
+  /** Waits for earlier turns of the other kind in this group. Turns of the same kind run concurrently. */
   async #inTurn<T>(group: string, kind: Turn['kind'], signal: AbortSignal, work: () => Promise<T>): Promise<T> {
     const earlier = [...this.#turns].filter((turn) => turn.group === group && turn.kind !== kind);
     const { promise: done, resolve } = Promise.withResolvers<void>();

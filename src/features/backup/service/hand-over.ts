@@ -10,9 +10,12 @@ import { isInUse } from './orphaned-data.ts';
 import type { BackupContext } from './context.ts';
 import { trustedStamp } from './trusted-stamp.ts';
 
-// The end of a planned move on the machine that is left. The rule is in `core/backup/hand-over.ts`.
+// The last step of a planned move, on the machine that the slot leaves. `core/backup/hand-over.ts` has the rule.
 
-/** The caller holds the data set's lock, and knows that no copy of it runs here. Throws when it is not known to be recorded. */
+/**
+ * The caller holds the data set's lock and knows that its replica is not running. Throws unless the commit is
+ * confirmed.
+ */
 export async function handOver(ctx: BackupContext, { set, task, slot }: OwedSlot, signal: AbortSignal): Promise<void> {
   const { peer, clock } = ctx;
   const { generation } = slot;
@@ -32,7 +35,10 @@ export async function handOver(ctx: BackupContext, { set, task, slot }: OwedSlot
   if (!isReleased) await commit(ctx, `the hand-over of ${set}`, release());
 }
 
-/** Those that the stop of a copy did not hand over: it failed, the agent died, or no copy had begun. */
+/**
+ * Performs hand-overs that were not done when the replica stopped: the attempt failed, the agent died, or no replica
+ * had started.
+ */
 export async function handOverOwed(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   const { peer, locks, log } = ctx;
   for (const key of [...peer.state().closedSlots.values()]) {
@@ -55,7 +61,8 @@ const unleasedSince = new WeakMap<SlotRecord, number>();
 function hasNoWriter(ctx: BackupContext, { set, task, slot }: OwedSlot): boolean {
   const { peer, clock } = ctx;
   if (peer.facts().get(peer.self)?.runtimes.includes(task.spec.runtime)) return !isInUse(ctx, { set, taskId: task.id });
-  // A runtime that does not answer may run a replica that this agent never saw. An exclusive one is fenced once its lease has run out.
+  // An unresponsive runtime may run a replica that this agent never saw. An exclusive one is fenced when its lease
+  // expires.
   const renews = peer.copies().some((c) => c.taskId === task.id && c.slot === slot.slot && c.state !== 'preparing');
   if (!isExclusive(task.spec) || renews) return false;
   const since = unleasedSince.get(slot) ?? clock.mono();

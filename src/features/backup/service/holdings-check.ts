@@ -30,7 +30,7 @@ export function createHoldingsCheck(ctx: Context, signal: AbortSignal): (retry: 
     }
     if (unchecked.size === 0) return;
     const until = clock.mono() + ROUND_BUDGET_MS;
-    // A set lists its oldest backup first.
+    // Newest first. A data set lists its oldest backup first.
     for (const backup of held().toReversed()) {
       const { root } = backup;
       if (clock.mono() > until) return;

@@ -49,7 +49,7 @@ export async function partsOf(
   return [...named, ...(isSupported ? await runtime.imageVolumeParts(copy, retained, signal) : [])];
 }
 
-/** For a replica that continues with its local data: `parts`, and the removed volumes that its base backup does not have. */
+/** For a replica that reuses its local data: `parts`, plus the removed volumes that its base backup lacks. */
 export function withRemovedVolumes(
   ctx: BackupContext,
   stamp: LocalStamp | undefined,
@@ -61,8 +61,8 @@ export function withRemovedVolumes(
 }
 
 /**
- * What the backups of a started replica hold. Removed volumes are left out while older peers could not restore them, or if the
- * snapshot would have too many parts. Their files stay on this machine.
+ * The parts that a started replica's backups contain. Removed volumes are omitted while older peers could not restore
+ * them, or if the snapshot would have too many parts. Their files stay on this machine.
  */
 export function partsToBackUp(
   ctx: BackupContext,
@@ -92,7 +92,9 @@ export async function retryWithImageParts<T>(
   }
 }
 
-/** Whether the stamp's image volumes are other directories than `parts`: those of an earlier task with the same name. */
+/**
+ * Whether the stamp's image volumes have paths outside `parts`, and so belong to an earlier task with the same name.
+ */
 export const hasOtherImageVolumes = (stamp: LocalStamp, parts: readonly DataPart[]): boolean =>
   stamp.parts.some(({ name, path }) => isImageVolumePart(name) && !parts.some((part) => part.path === path));
 

@@ -19,7 +19,7 @@ export function createImageVolumeReporter(ctx: BackupContext, closing: AbortSign
   let cancelRetry: (() => void) | undefined;
   closing.addEventListener('abort', () => cancelRetry?.());
 
-  /** False: it has to be tried again. */
+  /** Resolves with false if the report must be retried. */
   async function report({ taskId, slot, generation, handle }: ReplicaFact): Promise<boolean> {
     const task = peer.state().tasks.get(taskId);
     const runtime = task && ctx.runtime(task.spec.runtime);

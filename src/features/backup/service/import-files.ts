@@ -9,21 +9,21 @@ import type { BackupContext } from './context.ts';
 import { fetchSnapshot, inScratch } from '../../../storage/blobs/scratch.ts';
 import { replicateSnapshot } from '../../../storage/blobs/replicate.ts';
 
-/** Names the memory of what was read last; nothing is read by it. */
-const MEMORY = 'laid-in';
+/** The key of the scan cache that imports share. It is never read, because an import has no previous snapshot. */
+const SCAN_CACHE = 'laid-in';
 
 export interface FileImport {
-  /** False: it begins with empty parts. */
+  /** Whether to start from the newest backup instead of empty parts. */
   readonly onNewest: boolean;
-  /** Parts besides those that the task declares and its newest backup has. */
+  /** Parts to create in addition to those that the task declares and those in its newest backup. */
   readonly names?: readonly string[];
-  /** May write anything below the parts, which stand in `dir` under their names. */
+  /** May write anything inside the parts. Each is a directory in `dir`, under the part's name. */
   change(parts: readonly DataPart[], dir: string): Promise<void>;
 }
 
 /**
- * Changes the data of a stopped slot: its newest backup is laid out beside, changed there, and becomes the next backup, which the
- * copy begins with wherever it starts.
+ * Changes the data of a stopped slot. Restores its newest backup into a scratch directory, applies `change` and records
+ * the result as the newest backup, which the next replica starts from on any machine.
  */
 export async function importFiles(
   ctx: BackupContext,
@@ -47,13 +47,13 @@ export async function importFiles(
     ...volumesOf(task).map((v) => `volume/${v.name}`),
     ...(keepsLayer(task.spec) ? LAYER_PARTS : []),
   ];
-  // What ran knew its files as they were.
+  // Saved process memory is dropped, because it would not match the changed files.
   const all = [...new Set([...held, ...declared, ...names])].filter((name) => name !== 'memory');
   return await inScratch(ctx, all, async (parts, dir) => {
     if (before !== undefined && onNewest) await trees.restore(before.root, parts, signal);
     for (const { path } of parts) await mkdir(path, { recursive: true });
     await change(parts, dir);
-    const taken = await trees.capture({ set: MEMORY, parts, previous: null }, signal);
+    const taken = await trees.capture({ set: SCAN_CACHE, parts, previous: null }, signal);
     const holders = await replicateSnapshot(ctx, set, taken.root, policy.copies, signal);
     const { root, files, sizeBytes, newBytes } = taken;
     const at = clock.wall();

@@ -7,17 +7,17 @@ import { takeChunks } from '../../../storage/transfer/chunk-exchange.ts';
 import { importFiles } from './import-files.ts';
 import type { BackupContext } from './context.ts';
 
-/** Chunks that another cluster's data keys open, for as long as somebody works with them. */
+/** A temporary chunk store that uses another cluster's data keys. */
 export interface ForeignChunks {
   readonly store: Pick<ChunkStore, 'accept' | 'flush'>;
   readonly trees: Pick<DataTrees, 'parts' | 'restore'>;
-  /** They are gone afterwards. */
+  /** Also deletes the chunks. */
   close(): Promise<void>;
 }
 
 /**
- * A snapshot of another cluster becomes the data of a stopped slot: laid out as it was there, and captured anew under this
- * cluster's own key. `chunks`: all that are below `root`.
+ * Imports another cluster's snapshot as the data of a stopped slot: restores it, then captures it again under this
+ * cluster's key. `chunks` must contain every chunk below `root`.
  */
 export async function importSnapshot(
   ctx: BackupContext,

@@ -20,10 +20,10 @@ import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 
 const ROUND_MS = 60_000;
 const AGAIN_MS = 24 * 3_600_000;
-/** After a check that failed, could not be made, or found everything changed. Doubles each time, up to AGAIN_MS. */
+/** Delay after a check that failed, could not run, or found every file changed. Doubles each time, up to AGAIN_MS. */
 const RETRY_MS = 10 * 60_000;
 const BACKGROUND_BYTES_PER_SECOND = 32 * 1024 * 1024;
-/** Of a larger volume, a background check reads a random sample of this size. Names and metadata are always compared. */
+/** A background check of a larger volume reads a random sample of this size. Names and metadata are always compared. */
 const BACKGROUND_BYTES = 8 * 1024 ** 3;
 
 type Scheduler = Pick<BackupScheduler, 'looked' | 'lastCapture' | 'rescan'>;
@@ -83,7 +83,10 @@ export async function checkLive(
   return check;
 }
 
-/** A backup without caches would copy a damaged file, and would fail for ever on an unreadable one. */
+/**
+ * A rescan reads every file, so it would back up a damaged one and would keep failing on an unreadable one. With
+ * possible damage it is safe only once the good backup is held.
+ */
 function isSafeToRescan({ peer }: BackupContext, set: DataSetId, check: LiveCheck): boolean {
   if (check.unreadable > 0) return false;
   if (!mayBeDamaged(check)) return true;
@@ -101,7 +104,7 @@ export async function completeStoppedBackup(ctx: BackupContext, set: DataSetId, 
     const newest = newestBackup(ctx.peer.state().dataSets.get(set));
     if (stamp === undefined || !stamp.settled || stamp.partial || isInUse(ctx, stamp)) return;
     if (newest?.root !== stamp.root || stamp.parent !== stamp.root || newest.source !== ctx.peer.self) return;
-    // Releases that count what they leave out do not have this fault.
+    // Only releases that do not record `leftOut` could omit files from a backup unnoticed.
     if (newest.leftOut !== undefined) return;
     const request = { root: newest.root, parts: await livePartsOf(stamp), since: instantNow(), contentShare: 0 };
     const found = await ctx.trees.compareLive(request, s);
@@ -114,7 +117,7 @@ export async function completeStoppedBackup(ctx: BackupContext, set: DataSetId, 
   });
 }
 
-/** One comparison at a time, of each replica soon after it or the agent starts, and then once a day. */
+/** Compares each replica's data soon after the replica or the agent starts and then daily, one at a time. */
 export function startLiveChecks(
   ctx: BackupContext,
   scheduler: Scheduler,

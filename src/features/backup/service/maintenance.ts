@@ -12,12 +12,12 @@ import { createStandbys } from './standbys.ts';
 import { createThinning } from './thinning.ts';
 import { createTrials } from './trial-restore.ts';
 
-// What the data of a machine needs that nobody waits for, one thing after another.
+// Periodic background work on this machine's data, one step at a time.
 
 const ROUND_MS = 10_000;
 const ROUNDS_PER_COLLECTION = 60;
 const ROUNDS_PER_SCRUB = 6;
-/** Verified in one go: at this pace a terabyte takes ten weeks, and costs no disk its rest. */
+/** Bytes verified per scrub. At this rate a terabyte takes about six weeks, and the disk stays mostly idle. */
 const SCRUB_BYTES = 16 * 1024 * 1024;
 
 export interface Maintenance {
@@ -36,7 +36,7 @@ export function startMaintenance(ctx: BackupContext, deps: CollectionDeps): Main
   function begin(): void {
     working = work()
       .catch((error: unknown) => {
-        if (!signal.aborted) ctx.log.warn({ error: String(error) }, 'upkeep of data failed; it is tried again');
+        if (!signal.aborted) ctx.log.warn({ error: String(error) }, 'data maintenance failed; retrying later');
       })
       .finally(() => {
         if (!signal.aborted) cancelTimer = ctx.clock.at((ctx.clock.mono() + ROUND_MS) as MonoMs, begin);
@@ -60,7 +60,7 @@ export function startMaintenance(ctx: BackupContext, deps: CollectionDeps): Main
   };
 }
 
-/** This machine has the newest data of something that runs elsewhere: should that machine die, it is likely to go on here. */
+/** Whether this machine holds the newest backup of a slot that runs elsewhere, and so is a likely failover target. */
 function isNext({ peer }: BackupContext): boolean {
   for (const set of peer.state().dataSets.values()) {
     const on = runsOn(peer.state(), set);
@@ -69,7 +69,9 @@ function isNext({ peer }: BackupContext): boolean {
   return false;
 }
 
-/** One round of upkeep each time it is called. Resolves with false where there is nothing to keep, or nobody knows what is current. */
+/**
+ * Returns a function that runs one round. It resolves with false if there is no data or the records may be out of date.
+ */
 export function createRounds(
   ctx: BackupContext,
   deps: CollectionDeps,
@@ -81,7 +83,7 @@ export function createRounds(
   let scrubbed: string | null = null;
   let damaged = 0;
 
-  /** `again`: also what could not be had when it was found. */
+  /** With `again`, also retries damaged chunks that could not be refetched earlier. */
   async function scrub(again: boolean): Promise<void> {
     const { next, spoiled } = await ctx.store.scrub(scrubbed, SCRUB_BYTES, signal);
     scrubbed = next;
@@ -97,7 +99,8 @@ export function createRounds(
       (due.collect && ctx.chunkUsers?.some((user) => user.inUse())) ||
       ctx.peer.state().dataSets.size > 0 ||
       (await ctx.local.stamps()).length > 0;
-    // What moves data is decided on current records only: an old holder that comes back knows nothing of its successor yet.
+    // Move or delete data only on current records: a holder that has just returned does not know about its successor
+    // yet.
     if (!keepsData || !(await deps.current())) return false;
     // First, because the other steps may fail for lack of space.
     await thin().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'thinning of backups postponed'));

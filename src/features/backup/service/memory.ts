@@ -5,20 +5,20 @@ import type { Capture, CaptureRequest, DataTrees } from '../../../ports/data-tre
 import type { Runtime } from '../../../ports/runtime.ts';
 import { pausesOf } from '../../../driver/pause-watch.ts';
 
-/** A copy stands still no longer for its memory: then it goes on, and its data is backed up alone. */
+/** The longest pause for saving memory. After that the replica resumes and only its data is backed up. */
 const MAX_STILL_MS = 20_000;
 
-/** A copy whose memory is wanted too. */
+/** A replica whose memory is to be captured. */
 export interface Remembering {
   readonly copyId: ReplicaId;
   readonly runtime: Runtime;
-  /** Told why its memory is not in the snapshot. */
+  /** Called with the reason if the memory is not in the snapshot. */
   readonly lacks: (why: string) => void;
 }
 
 /**
- * A snapshot of a running copy's memory and data at one instant; of its data alone where that cannot be had. The copy stands still while
- * its memory is written down and read.
+ * Captures a running replica's memory and data at one instant, or only its data if the memory cannot be saved. The
+ * replica is paused while its memory is dumped and read.
  */
 export async function captureWithMemory(
   trees: DataTrees,
@@ -26,7 +26,7 @@ export async function captureWithMemory(
   { copyId, runtime, lacks }: Remembering,
   signal: AbortSignal,
 ): Promise<Capture> {
-  // Its data first, while it runs: little of that is left for the pause.
+  // Capture the data first, so that few changes are left to read during the long pause.
   const data = await trees.capture(request, signal);
   const inTime = AbortSignal.any([signal, AbortSignal.timeout(MAX_STILL_MS)]);
   let memory: string | undefined;

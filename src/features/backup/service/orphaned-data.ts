@@ -9,10 +9,11 @@ import type { BackupContext } from './context.ts';
 import { isStandby } from './standby-policy.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 
-// Data that stands on this machine though no copy of its slot does: written after the last backup by a copy that was killed or
-// lost, or set aside for a newer one. It is backed up, so that it becomes the newest backup or a branch, and then makes room.
+// Handles local data whose slot has no replica on this machine: writes that a killed or lost replica made after its
+// last backup, and data that was set aside for a restore. It is backed up, as the newest backup or a branch, and is
+// deleted once it is no longer useful.
 
-/** One pass over all of it, one after another. */
+/** One sequential pass over all orphaned data. */
 export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   const { local, locks, log } = ctx;
   for (const stamp of await local.stamps()) {
@@ -25,21 +26,23 @@ export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSig
         else if (!isInUse(ctx, now)) await tend(ctx, now, s);
       })
       .catch((error: unknown) =>
-        log.debug({ set: stamp.set, error: String(error) }, 'data left on this machine waits to be backed up'),
+        log.debug({ set: stamp.set, error: String(error) }, 'backup of orphaned data postponed'),
       );
   }
   for (const aside of await local.aside()) {
     signal.throwIfAborted();
     const { set, partial } = aside.stamp;
-    // Of no worth by itself; a restore may be taking from it just now.
+    // Partial data contains nothing unique. Take the lock to delete it, because a restore may be reusing its files.
     const done = partial ? locks.run(set, signal, () => local.discard(aside)) : branchOff(ctx, aside, signal);
     await done.catch((error: unknown) =>
-      log.debug({ set, error: String(error) }, 'data set aside waits to be kept as a branch, or removed'),
+      log.debug({ set, error: String(error) }, 'cleanup of data that was set aside postponed'),
     );
   }
 }
 
-/** A copy of the slot is here in some phase, or is to come: assigned, or moved by an operator. */
+/**
+ * Whether a replica of the slot is on this machine or is expected: the slot is assigned here or is being moved here.
+ */
 export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' | 'taskId'>): boolean {
   const { slot } = partsOfDataSet(stamp.set);
   const held = peer.state().tasks.get(stamp.taskId)?.slots[slot]?.state;
@@ -50,7 +53,9 @@ export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' |
     .some((c) => c.taskId === stamp.taskId && c.slot === slot && c.state !== 'finished' && c.state !== 'failed');
 }
 
-/** What the directories of a stamp that cannot be trusted still hold becomes a branch, unless it is the only data there is. */
+/**
+ * Forgets an untrusted stamp. Its files are set aside to become a branch, unless there is no backup: then they stay.
+ */
 async function giveUpStamp(ctx: BackupContext, set: DataSetId): Promise<void> {
   const stamp = (await ctx.local.stamps()).find((one) => one.set === set);
   if (stamp !== undefined && isInUse(ctx, stamp)) return;
@@ -66,8 +71,9 @@ async function tend(ctx: BackupContext, stamp: LocalStamp, signal: AbortSignal):
     await backUp(ctx, stamp, undefined, signal);
     return;
   }
-  // The newest stays: a copy that comes here finds it in place. A standby grows out of what is older; else that takes room for nothing, and
-  // so does what was laid out ahead for a task that is gone.
+  // Keep data that equals the newest backup, so that a replica that starts here can reuse it, unless it was prefetched
+  // for a task that is gone. Keep older data only as the starting point of a standby, or if it is not known to be
+  // saved.
   const isNewest = stamp.settled && stamp.root !== null && newestBackup(set)?.root === stamp.root;
   const isWanted = stamp.partial !== true || ownerOf(ctx.peer.state(), stamp.set) !== undefined;
   const isFollowing = stamp.settled && isStandby(ctx, stamp.set);
@@ -75,7 +81,7 @@ async function tend(ctx: BackupContext, stamp: LocalStamp, signal: AbortSignal):
   await removeData(ctx, stamp);
 }
 
-/** Its last snapshot was taken, but reached no other machine or no master; and the records would still take it. */
+/** Whether the last snapshot reached no holder or no master, and the cluster would still accept it. */
 function awaitsRecord(ctx: BackupContext, stamp: LocalStamp): boolean {
   if (stamp.parent === stamp.root || isSavedHere(ctx, stamp)) return false;
   const { tasks, dataSets } = ctx.peer.state();
@@ -87,8 +93,8 @@ export const isSavedHere = ({ peer }: Pick<BackupContext, 'peer'>, stamp: LocalS
   isSaved(stamp, epochIdOf(peer.state().cluster, stamp.generation.epoch), peer.state().dataSets.get(stamp.set));
 
 /**
- * By order, with its task or after it, whether or not another task bears the name now. What was never recorded is not removed for
- * want of a record.
+ * Whether an operator removed the data, with its task or later, even if a new task has the same name. A missing record
+ * is no evidence for data that was never recorded.
  */
 export const wasRemoved = ({ peer }: Pick<BackupContext, 'peer'>, { set, taskId, recorded }: LocalStamp): boolean =>
   recorded === true && !peer.state().dataSets.has(set) && !peer.state().tasks.has(taskId);
@@ -103,11 +109,11 @@ async function branchOff(ctx: BackupContext, aside: AsideData, signal: AbortSign
   const { stamp, parts } = aside;
   if (parts.length > 0) {
     try {
-      // Under a name of its own: the stamp of the slot's present data is not touched.
+      // Suppress stamp writes: the data set's stamp describes the current data, not this.
       const local = { ...ctx.local, write: async () => {} };
       await backUp({ ...ctx, local }, { ...stamp, parts }, undefined, signal);
     } catch (error) {
-      // The data was removed by order, with its task: then this goes as well.
+      // If an operator removed the task and its data, this data is discarded too.
       if (toTaskOrgError(error).code !== 'not_found' || !wasRemoved(ctx, stamp)) throw error;
     }
   }

@@ -31,8 +31,7 @@ import {
 import type { Transport } from '../../../ports/transport.ts';
 import type { TaskBackups } from '../../../ports/task-backups.ts';
 
-// What only the machine that runs a copy, or one that holds its backups, can do or know about a slot's data; asked of it from
-// any other.
+// Peer requests for operations that must run on a particular machine: the one that runs the replica, or a holder.
 
 export const METHOD_LOOKS = 'data.looks';
 export const METHOD_BACK_UP = 'data.back-up';
@@ -43,7 +42,7 @@ export const METHOD_TRY = 'data.try-restore';
 export const METHOD_COMPARE = 'data.compare-live';
 export const METHOD_DRILL = 'data.drill';
 const LOOKS_TIMEOUT_MS = 400;
-/** Data sets in one answer, at about 100 bytes each. */
+/** Limit on the data sets in one response, at about 100 bytes each. */
 const MAX_LOOKS = 5000;
 
 const SetQuestion = checker(Type.Object({ set: DataSetIdSchema }));
@@ -62,7 +61,7 @@ export interface RemoteData extends TaskBackups {
   tryRestore(set: DataSetRecord, signal: AbortSignal): Promise<VerifiedRestore>;
   /** Compares the last backup with the live volumes, on the machine that runs the replica. */
   compareLive(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<LiveCheck>;
-  /** A throw-away start from the newest backup, on that machine. */
+  /** Runs a drill on the machine `on`. */
   drill(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<Drill>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
 }
@@ -72,7 +71,7 @@ export function createRemoteData(deps: {
   readonly keeper: Pick<BackupScheduler, 'looked' | 'backUpNow' | 'keepMemory' | 'lastCapture' | 'rescan'>;
   readonly drills: { run(set: DataSetId): Promise<Drill> };
   readonly transport: Transport;
-  /** Resolves when the records here are those of now; false where nobody can say. */
+  /** Waits until the local records are current. Resolves with false if that cannot be confirmed. */
   readonly current: () => Promise<boolean>;
 }): RemoteData {
   const { ctx, keeper, drills, transport } = deps;
@@ -96,7 +95,7 @@ export function createRemoteData(deps: {
     return checked?.ok ? checked.value : [];
   }
 
-  /** Machines that run copies with a backup. */
+  /** Live machines that are assigned a task with a backup policy. */
   function keepers(): Set<NodeId> {
     const found = new Set<NodeId>();
     for (const [node, slots] of peer.state().assignments)
@@ -118,7 +117,7 @@ export function createRemoteData(deps: {
     ) => { readonly ok: true; readonly value: T } | { readonly ok: false; readonly error: string },
     signal: AbortSignal,
   ): Promise<T> {
-    // Much data takes its time; when its machine goes, the connection tells.
+    // Large data takes long. A dead machine is detected sooner, when its connection closes.
     const options = { timeoutMs: LIMITS.dataWorkMs, signal };
     const bytes = await transport.request(to, method, encode({ set }), options);
     const decoded = decodeCbor(bytes, LIMITS.rpcFrameBytes);
@@ -128,7 +127,8 @@ export function createRemoteData(deps: {
   }
 
   async function tryHere(id: DataSetId, signal: AbortSignal): Promise<VerifiedRestore> {
-    // Whoever asks may know of a backup that is not in the records here yet. Without a majority, what is here is tried.
+    // The requester may know a backup that the local records lack. Without a quorum, the newest one known here is
+    // tried.
     const isCurrent = await deps.current();
     const set = peer.state().dataSets.get(id);
     if (!isCurrent && newestBackup(set) === undefined)

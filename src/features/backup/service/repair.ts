@@ -7,12 +7,12 @@ import { askedLately } from '../../../storage/transfer/chunk-exchange.ts';
 import type { BackupContext } from './context.ts';
 import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 
-/** A machine that is away for less is not replaced: it has its chunks when it is back. */
+/** A holder that has been down for less than this is not replaced, because it still has its chunks when it returns. */
 const REPLACE_AFTER_MS = 10_000;
 
 /**
- * Brings backups that have lost a holder to another machine. Each set has one peer that sees to it: the one that runs its copy, else
- * the first of those that hold the backup, by id.
+ * Copies backups that have lost a holder to another machine. One live holder is responsible for each backup: the one
+ * that runs the replica, or else the one with the lowest id.
  */
 export async function repairBackups(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   const { peer, clock, log } = ctx;
@@ -23,17 +23,17 @@ export async function repairBackups(ctx: BackupContext, signal: AbortSignal): Pr
   for (const set of peer.state().dataSets.values()) {
     signal.throwIfAborted();
     await repairSet(ctx, set, healthy, signal).catch((error: unknown) =>
-      log.debug({ set: set.id, error: String(error) }, 'backup not repaired; it is tried again'),
+      log.debug({ set: set.id, error: String(error) }, 'backup repair failed; retrying later'),
     );
   }
 }
 
-/** Fetches what has gone missing here of the backups that this machine is to hold. */
+/** Fetches the chunks that are missing locally from the backups that this machine holds. */
 export async function refillBackups(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   for (const backup of backupsHeldBy(ctx.peer.state(), ctx.peer.self)) {
     signal.throwIfAborted();
     await fetchSnapshot(ctx, backup, signal).catch((error: unknown) =>
-      ctx.log.warn({ root: backup.root, error: String(error) }, 'a damaged backup is not whole again yet'),
+      ctx.log.warn({ root: backup.root, error: String(error) }, 'a damaged backup could not be refetched yet'),
     );
   }
 }

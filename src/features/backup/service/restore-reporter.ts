@@ -17,16 +17,21 @@ import type { RestoreOutcome } from './restore.ts';
 const RETRY_MS = 1000;
 
 export interface RestoreReporter {
-  /** All that the replica wrote before `at` is in `backup`. `hasStopped`: in good order, before that backup. */
+  /**
+   * `backup` has everything that the replica wrote before `at`. `hasStopped`: it stopped cleanly before that backup.
+   */
   backedUp(replica: DesiredReplica, backup: BackupRecord, at: MonoMs, hasStopped: boolean): void;
-  /** Call it before a restore, and its result after: the previous machine may be back by the time a long restore ends. */
+  /**
+   * Call this before a restore and the returned function after it. The estimate is made first, because the previous
+   * machine may be back by the time a long restore ends.
+   */
   beforeRestore(replica: DesiredReplica): (outcome: RestoreOutcome) => Promise<void>;
 }
 
-/** The replica whose place this one takes, unless that was reported already. */
+/** The replica that this one replaces, unless that has been reported already. */
 function previousOf(slot: SlotRecord | undefined, { generation }: DesiredReplica): PreviousReplica | undefined {
   if (slot === undefined || !('node' in slot.state)) return undefined;
-  // A caretaker started it, and the records still name the machine that was lost.
+  // A caretaker started this replica, and the records still name the machine that was lost.
   if (generation.provisional !== undefined && slot.grewFrom === undefined)
     return { node: slot.state.node, generation: slot.generation };
   return slot.state.kind === 'assigned' && slot.restore === undefined ? slot.state.previous : undefined;
@@ -40,7 +45,9 @@ export function createRestoreReporter(
   const { peer, clock } = ctx;
   const slotOf = ({ taskId, slot }: DesiredReplica) => peer.state().tasks.get(taskId)?.slots[slot];
 
-  /** Until the cluster has decided. A provisional replica's report waits until the replica is adopted or gone. */
+  /**
+   * Retries until the report is committed or refused. A provisional replica's report waits until it is adopted or gone.
+   */
   async function record(replica: DesiredReplica, restore: RestoreReport): Promise<void> {
     const { taskId, slot, generation } = replica;
     const command = recordRestore.create({ by: peer.self, at: clock.wall() }, { taskId, slot, generation, restore });
@@ -53,7 +60,7 @@ export function createRestoreReporter(
     }
   }
 
-  /** An exclusive generation that was given back never runs again. */
+  /** An exclusive generation that was released never runs again. */
   function isGivenBack(replica: DesiredReplica): boolean {
     const { spec } = replica;
     if (!isExclusive(spec)) return false;

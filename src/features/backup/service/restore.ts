@@ -31,19 +31,25 @@ import type { BackupContext } from './context.ts';
 import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 
-// A copy's data, laid out as it should be before the copy starts.
+// Puts a replica's data in place before the replica starts, by reusing local data or restoring a backup.
 
 const RESTORED = 'data restored from its backup';
-/** Each word of a restore travels to all machines: only of one that takes longer, or brings more, and not too often. */
+/** Progress is gossiped to all machines, so it is reported only for slow or large restores, and at most this often. */
 const TELL_MS = 5_000;
 const MUCH_BYTES = 1024 ** 3;
-/** Fetched, before what comes is laid out while the rest is on its way: that takes threads of its own. */
+/**
+ * Once this much has been fetched, files are restored in parallel with the rest of the download. That needs extra
+ * threads.
+ */
 const ALONGSIDE_BYTES = 64 * 1024 * 1024;
 
-/** What a replica starts from. `resumed`: the data that it had itself before a restart; `local`: other data of this machine that is in no backup. */
+/**
+ * What a replica starts from. `resumed`: its own data from before a restart. `local`: other local data that is in no
+ * backup.
+ */
 export type RestoreOutcome = 'backup' | 'local' | 'empty' | 'resumed';
 
-/** Throws when a backup that the copy needs cannot be had; nothing of what was here is lost then. */
+/** Throws if the replica needs a backup that is unavailable. No local data is lost in that case. */
 export async function restoreData(
   ctx: BackupContext,
   copy: DesiredReplica,
@@ -83,7 +89,7 @@ async function prepareData(
     if (isResumed) return 'resumed';
     return stamp.settled && stamp.root === base?.root ? 'backup' : 'local';
   }
-  if (base !== undefined) ctx.trees.prewarm().catch(() => {}); // whatever hinders them is said when they are needed
+  if (base !== undefined) ctx.trees.prewarm().catch(() => {}); // A failure is reported when the workers are needed.
   const former = await makeRoom(ctx, stamp, unknownStamp(set, taskId, parts));
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
@@ -102,7 +108,10 @@ async function prepareData(
   return base === undefined ? 'empty' : 'backup';
 }
 
-/** Whether a backup has all volumes that a task or its image declares: no engine has to fill a new one from its image. False while its index is not here. */
+/**
+ * Whether a backup contains every volume that the task or its image declares, so that the engine need not fill a new
+ * volume from the image. False if the backup's index is not stored locally.
+ */
 export async function hasAllVolumes(
   { trees }: Pick<BackupContext, 'trees'>,
   runtime: Runtime | undefined,
@@ -117,9 +126,11 @@ export async function hasAllVolumes(
 }
 
 /**
- * Lays the newest backup of a slot out on this machine while its copy runs elsewhere: should it come here, only what changed until then
- * has to be brought. Throws when nothing can be done ahead; nothing is lost or in the way then. `soon`: somebody waits for it, and what else
- * is done to the data here (an older copy's last writes may be on their way to a machine that has just died) is called off.
+ * Restores a slot's newest backup here while its replica runs elsewhere. If the replica moves here, only later changes
+ * remain to be fetched. Throws if that is not possible; no data is lost then, and a later start is not blocked.
+ *
+ * With `soon`, a move or failover is waiting, so other work on the data set is cancelled. That work could be stuck
+ * sending an older replica's last writes to a machine that has just died.
  */
 export async function prefetchData(
   ctx: BackupContext,
@@ -140,7 +151,7 @@ export async function prefetchData(
     const { id: taskId, specVersion, spec } = task;
     const next = nextGeneration(peer.state(), slot);
     const nextEpoch = epochIdOf(peer.state().cluster, next.epoch);
-    // It would go on with what is here.
+    // Nothing needs restoring if the next replica would reuse the local data.
     const successor = { taskId, generation: next, base: baseOf(backup) };
     const goesOn = stamp !== undefined && goesOnHere(successor, nextEpoch, stamp);
     if (goesOn && (await confirmLocalData(ctx, stamp, successor, turn, signal))) return;
@@ -167,7 +178,7 @@ export async function prefetchData(
     const restored = await restoreAndConfirm(ctx, { set, root, parts }, former, turn, signal, () =>
       restoreBase(ctx, set, backup, parts, former, signal),
     );
-    // A standby follows its backup again and again, and has all of it already.
+    // A standby is refreshed often and already holds the chunks, so that is logged at debug level only.
     if (restored.fetchedBytes > 0) ctx.log.info(restored, RESTORED);
     else ctx.log.debug(restored, RESTORED);
     await local.write({ ...ahead, recorded: true, settled: true });
@@ -178,14 +189,15 @@ export async function prefetchData(
     set,
     closing,
     (signal) => withRefetch(ctx, root, signal, () => retryWithImageParts(ctx, root, signal, () => work(signal))),
-    // A start does not wait for a scrub, which is slow.
+    // A scrub is slow, so it gets no aim: a start cancels it instead of waiting.
     turn === 'scrub' ? undefined : root,
   );
 }
 
 /**
- * What stands in the way is set aside, unless it is worth nothing or stands in a backup as it is. Returns what is a whole backup, for a
- * restore to take from; to be discarded after that.
+ * Empties the directories for a restore. Data that is in no backup is set aside to become a branch, and an incomplete
+ * restore is deleted. Data that equals a backup is returned, so that the restore can reuse its files; the caller then
+ * discards it.
  */
 async function makeRoom(
   ctx: BackupContext,
@@ -201,10 +213,10 @@ async function makeRoom(
     log.warn({ set }, 'volumes that are in no backup are set aside as a branch');
   if (of.partial !== true && !isSavedHere(ctx, of)) {
     if ((await local.setAside(of, tracked)) !== undefined)
-      log.warn({ set, generation: of.generation }, 'data of this slot that another replica outlived is set aside here');
+      log.warn({ set, generation: of.generation }, 'local data was superseded by another replica and is set aside');
     return undefined;
   }
-  // Else a crash could leave an empty directory that is said to be that backup.
+  // Written first, or a crash could leave an empty directory with a stamp that claims that it equals the backup.
   await local.write({ ...of, partial: true, settled: false });
   const aside = await local.setAside({ ...of, partial: true }, tracked);
   if (aside === undefined || of.settled) return aside;
@@ -212,7 +224,7 @@ async function makeRoom(
   return undefined;
 }
 
-/** Returns what is to be said of it. */
+/** Returns fields for the log. */
 async function restoreBase(
   ctx: BackupContext,
   set: DataSetId,
@@ -223,7 +235,7 @@ async function restoreBase(
   tell: (words: string) => void = () => {},
 ): Promise<{ readonly fetchedBytes: number; readonly [what: string]: unknown }> {
   const { peer, clock, trees } = ctx;
-  // Repaired since the slot was assigned, maybe.
+  // A repair may have added holders since the slot was assigned.
   const now = backupOf(peer.state().dataSets.get(set), base.root)?.holders ?? [];
   const begun = clock.mono();
   let toldAt = begun;
@@ -244,7 +256,7 @@ async function restoreBase(
     if (base.sizeBytes >= MUCH_BYTES) tell(`restoring its data, ${formatBytes(base.sizeBytes)}`);
     return bytes;
   });
-  // What is there already is used up only when all that it lacks is here.
+  // The restore consumes `former`, so in that case it starts only after every missing chunk has arrived.
   await (former === undefined ? Promise.race([fetching, isLong.promise]) : fetching);
   const isAlongside = fetchMs === undefined;
   const beside = former?.stamp.root ? { root: former.stamp.root, parts: former.parts } : undefined;
@@ -254,7 +266,8 @@ async function restoreBase(
       over.abort(error);
       await fetching.catch(() => {});
       if (former === undefined || toTaskOrgError(error).code !== 'disk_full') throw error;
-      // There is no room for both. Where that showed only in the middle, the next start begins anew.
+      // The disk cannot hold both versions: discard the old one and retry. If files were already written, the retry
+      // fails and the next start begins from scratch.
       await ctx.local.discard(former);
       return await trees.restore(base.root, parts, signal, { set }).catch((again: unknown) => {
         throw toTaskOrgError(again).code === 'already_exists' ? error : again;

@@ -5,14 +5,20 @@ import type { RepairOptions, RepairResult } from '../../../ports/data-trees.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
 import type { BackupContext } from './context.ts';
 
-// Data that has been lying on this disk and is taken as equal to a backup is compared with that backup before a replica uses it.
+// Local data whose stamp says that it equals a backup is compared with that backup before a replica uses it.
 
-/** A check stays valid for this long, or for twice its duration: from a prefetch to the start that follows it. */
+/**
+ * A check stays valid this long, or twice its duration if that is longer, to cover the time from a prefetch to the
+ * start.
+ */
 const VALID_MS = 60_000;
 /** Larger data is not checked when its replica restarts within VALID_MS: that would lengthen every update. */
 const RESTART_CHECK_BYTES = 256 * 1024 * 1024;
 
-/** Why the data is wanted: for a starting replica, for one that is about to come, for a standby, or to scrub a standby. */
+/**
+ * Why the data is needed: a replica starts (`start`) or is about to (`soon`), or a standby is refreshed (`run`) or
+ * scrubbed.
+ */
 export type Purpose = 'start' | 'soon' | 'run' | 'scrub';
 
 export class ReuseChecks {
@@ -28,7 +34,7 @@ interface Restored {
   readonly parts: readonly DataPart[];
 }
 
-/** Removes the note of a recent check, and returns its end if it covers `root` now. */
+/** Removes the record of a recent check. Returns its expiry time if it is for `root` and still valid. */
 function takeValidity({ reuse, clock }: BackupContext, set: DataSetId, root: ChunkId | null): number | undefined {
   const note = reuse.valid.get(set);
   reuse.valid.delete(set);
@@ -49,8 +55,8 @@ export async function noteStopped(ctx: BackupContext, set: DataSetId): Promise<v
 }
 
 /**
- * Whether the `next` replica may use the local data, after damaged files have been repaired. If not, the stamp says that the data is
- * incomplete, and the backup must be restored. Data with writes that no backup holds cannot be checked and is accepted.
+ * Repairs damaged files and returns whether the `next` replica may use the local data. If not, the stamp is marked
+ * incomplete and the backup must be restored. Data with writes that are in no backup cannot be checked and is accepted.
  */
 export async function confirmLocalData(
   ctx: BackupContext,
@@ -69,7 +75,7 @@ export async function confirmLocalData(
   const begun = ctx.clock.mono();
   let until = takeValidity(ctx, set, root);
   if (until === undefined || purpose === 'scrub') {
-    // Where the task ran last, an operator may have edited its files while it was stopped.
+    // On the machine that ran the task last, an operator may have edited the files while it was stopped.
     const keepEdits = !isStandby && steps <= 1;
     // The engine moves and rewrites the layer of a container that has run.
     const parts = stamp.parts.filter(({ name }) => isStandby || !(LAYER_PARTS as readonly string[]).includes(name));
@@ -77,7 +83,7 @@ export async function confirmLocalData(
     if (mismatch !== '') {
       ctx.reuse.counts.replaced_data_sets++;
       ctx.log.error({ set, root, mismatch }, 'local data differs from its backup, which is restored again');
-      // What a replica left may have been changed on purpose: it becomes a branch.
+      // Data that a replica left behind may have been changed on purpose, so it is kept as a branch.
       if (!isStandby) await ctx.local.setAside({ ...stamp, settled: false }, stamp.parts);
       await ctx.local.write({ ...stamp, partial: true, settled: false });
       return false;
@@ -100,7 +106,8 @@ export async function restoreAndConfirm<T>(
   const begun = ctx.clock.mono();
   const inherited = takeValidity(ctx, restored.set, former?.stamp.root ?? null);
   const result = await restore();
-  // The restore has just made every name, and takes only files whose size and time fit. So no mismatch is left to act on.
+  // The restore has just created every path, and reuses only files whose size and time match. So the check can repair
+  // contents but cannot find a mismatch to act on.
   if (former !== undefined && inherited === undefined && purpose !== 'run')
     await check(ctx, restored, { keepEdits: false, background: purpose === 'scrub' }, signal);
   const until = inherited ?? (purpose === 'soon' ? validUntil(ctx, begun) : undefined);

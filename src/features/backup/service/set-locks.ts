@@ -2,13 +2,13 @@ import type { DataSetId } from '../../../model/backups.ts';
 
 type Work<T> = (signal: AbortSignal) => Promise<T>;
 
-/** One piece of work at a time on each data set. */
+/** One lock per data set, with three priorities. Work is never cancelled for a waiter that has the same `aim`. */
 export interface SetLocks {
-  /** Waits for its turn. `work` is called off when somebody urgent comes, unless it does what that one needs: it has the same `aim`. */
+  /** Waits for the lock. `work` is cancelled when `soon` or `urgent` work arrives. */
   run<T>(set: DataSetId, signal: AbortSignal, work: Work<T>, aim?: string): Promise<T>;
-  /** Calls off what is under way and goes next, and is called off by the next one in turn. */
+  /** Cancels the current work and takes the lock. Later `soon` or `urgent` work cancels this in turn. */
   soon<T>(set: DataSetId, signal: AbortSignal, work: Work<T>, aim?: string): Promise<T>;
-  /** Calls off what is under way and goes next; is not called off itself but by its own signal. */
+  /** Cancels the current work and takes the lock. Only its own signal cancels this. */
   urgent<T>(set: DataSetId, signal: AbortSignal, work: Work<T>, aim?: string): Promise<T>;
 }
 

@@ -9,14 +9,15 @@ import type { Runtime } from '../../../ports/runtime.ts';
 import { captureWithMemory, type Remembering } from './memory.ts';
 import { type Pausable, pauseTogether } from './group-writers.ts';
 
-// One snapshot of a slot's data on this machine, with its hooks around the pause of the copy that writes it.
+// Takes one snapshot of a slot's local data. A running replica is paused for it, between its `before` and `after`
+// hooks.
 
-/** A copy holds still no longer than this: then it goes on, and the snapshot is tried again. */
+/** The longest pause of a replica. After that it resumes and the snapshot is retried. */
 export const MAX_PAUSE_MS = 2_000;
 const HOOK_TIMEOUT_MS = 60_000;
 const HOOK_OUTPUT_CHARACTERS = 1_000;
 
-/** A copy that writes while its data is read. */
+/** A running replica that may write during the snapshot. */
 export interface Writer {
   readonly copyId: ReplicaId;
   readonly runtime: Runtime;
@@ -25,11 +26,14 @@ export interface Writer {
   readonly rescan?: boolean;
   /** Members of its group, which write to the same volumes. */
   readonly members?: readonly Pausable[];
-  /** Given: its memory is wanted too, and this is told why it is not in the snapshot. */
+  /** If set, the replica's memory is captured too. Called with the reason if that fails. */
   readonly lacks?: Remembering['lacks'];
 }
 
-/** Remembers the snapshot in the stamp. Without a writer the data is settled by it. `sequence`: its number, should it be recorded. */
+/**
+ * Records the snapshot in the stamp, with the `sequence` that it will be proposed under. With no writer, the data is
+ * settled.
+ */
 export async function takeSnapshot(
   deps: { readonly trees: DataTrees; readonly local: LocalData },
   stamp: LocalStamp,
@@ -71,7 +75,7 @@ export async function takeSnapshot(
   return { taken, stamp: written };
 }
 
-/** A container has its layer itself while it is there: a link leads to it. */
+/** While a container exists, the engine owns its layer and the part's path is a link to it. */
 const whereItIs = async ({ name, path }: DataPart): Promise<DataPart> => ({
   name,
   path: name === 'layer' ? await realpath(path).catch(() => path) : path,

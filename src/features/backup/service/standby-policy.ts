@@ -3,7 +3,7 @@ import { ownerOf } from '../../../core/state/state.ts';
 import { type DataSetId, newestBackup } from '../../../model/backups.ts';
 import type { BackupContext } from './context.ts';
 
-/** Whether the data of a set is to lie laid out here though its copy runs elsewhere. */
+/** Whether this machine should keep the data set restored while its replica runs elsewhere. */
 export function isStandby({ peer, standbyBytes }: BackupContext, set: DataSetId): boolean {
   const state = peer.state();
   const newest = newestBackup(state.dataSets.get(set));

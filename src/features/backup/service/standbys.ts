@@ -4,20 +4,23 @@ import { prefetchData } from './restore.ts';
 import type { BackupContext } from './context.ts';
 import { isStandby } from './standby-policy.ts';
 
-// Warm standbys: what runs elsewhere lies laid out on the machines that hold its newest backup and could run it. When its machine dies,
-// all that has to be laid out is what changed since.
+// Warm standbys. A machine that holds a slot's newest backup and could run the slot keeps that backup restored. After a
+// failover, only the changes since then remain to be restored.
 
-/** Until newer backups are followed. */
+/** Minimum time between refreshes of a standby. */
 const FOLLOWS_MS = 30_000;
-/** After that this machine rests so many times as long. */
+/** After a refresh, wait this many times its duration. */
 const REST = 20;
-/** A standby is compared with its backup this often; first after FIRST_SCRUB_MS, so that frequent restarts do not prevent it. */
+/**
+ * How often a standby is compared with its backup. The first time is sooner, so that frequent restarts do not prevent
+ * it.
+ */
 const SCRUB_MS = 3_600_000;
 const FIRST_SCRUB_MS = 300_000;
-/** Of the free disk that one may take. */
+/** The share of the free disk space that one standby may use. */
 const SHARE = 0.1;
 
-/** One pass over all of them each time it is called. */
+/** Returns a function that makes one pass over all standbys. */
 export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => Promise<void> {
   const { peer, clock, store, log } = ctx;
   const restsUntil = new Map<DataSetId, MonoMs>();

@@ -15,12 +15,12 @@ export interface AgentDrills {
   stop(): Promise<void>;
 }
 
-/** Drills on this machine. Nothing of them is there between two. */
+/** Runs drills on this machine. No sandbox exists between drills. */
 export function openDrills(deps: {
   readonly dataDir: string;
   readonly clusterId: ClusterId;
   readonly ctx: BackupContext;
-  /** Resolves with whether the records here are as new as every commit before the call. */
+  /** Resolves with whether the local records include every commit made before the call. */
   readonly current: () => Promise<boolean>;
   readonly boot: SupervisorLink;
   readonly withAccess: NonNullable<DrillTools['withAccess']>;
@@ -44,7 +44,8 @@ export function openDrills(deps: {
   const tools: DrillTools = { sandboxes, checkHealth: checkInside, bringImage, withAccess: deps.withAccess };
   return {
     run: async (id) => {
-      // Whoever asks may just have backed up. And where nothing can be committed, nobody would hear of it.
+      // The requester may have just taken a backup, so catch up first. Without a quorum the result could not be
+      // recorded.
       if (!(await deps.current()))
         throw new TaskOrgError('no_quorum', 'no majority is in reach: a drill could not be recorded', {
           retryable: true,

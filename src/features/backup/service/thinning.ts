@@ -35,7 +35,7 @@ function needsThinning({ usedBytes, availableBytes, freeBytes, ballastBytes }: C
   return availableBytes < RESERVE_SHARE * (usedBytes + availableBytes);
 }
 
-/** What may be thinned of the backups held here, the history that added most bytes first. */
+/** The thinnable backups held here, by data set. The set whose backups added the most bytes comes first. */
 function historiesHere({ peer }: Deps): History[] {
   const state = peer.state();
   const histories = [...(state.heldData.get(peer.self) ?? [])].flatMap((id) => {
@@ -47,7 +47,9 @@ function historiesHere({ peer }: Deps): History[] {
   return histories.sort((a, b) => total(b, 'newBytes') - total(a, 'newBytes'));
 }
 
-/** Returns a function to call in every upkeep round. `collect` deletes unreferenced chunks; what it throws is passed on. */
+/**
+ * Returns a function to call in every maintenance round. `collect` deletes unreferenced chunks; its errors propagate.
+ */
 export function createThinning(deps: Deps, collect: () => Promise<void>, signal: AbortSignal): () => Promise<void> {
   const { peer, store, clock } = deps;
   let dueAt = Number.NEGATIVE_INFINITY;
@@ -58,7 +60,7 @@ export function createThinning(deps: Deps, collect: () => Promise<void>, signal:
       dueAt = clock.mono() + CHECK_EVERY_MS;
       return;
     }
-    // Garbage goes before any history does.
+    // Collect garbage before giving up any history.
     await collect();
     dueAt = clock.mono() + PAUSE_AFTER_PASS_MS;
     const thinned = new Set<DataSetId>();

@@ -5,18 +5,18 @@ import { LIMITS } from '../../../model/limits.ts';
 import type { BackupContext } from './context.ts';
 import { fetchSnapshot, inScratch } from '../../../storage/blobs/scratch.ts';
 
-// A backup is worth what a restore of it is worth: tried on a machine that holds it, beside everything else.
+// Verifies a backup by restoring it into a scratch directory on one of its holders.
 
-/** The disk or the order of things here, not the backup: nothing is said about it then. */
+/** Errors caused by this machine or by timing, not by the backup. They are not recorded as a result. */
 export const OWN_TROUBLE = new Set(['disk_full', 'aborted', 'busy', 'unreachable', 'timeout']);
-/** Restored by itself; larger ones when somebody asks. */
+/** Larger backups are tried only on request. */
 const LARGEST_UNASKED_BYTES = 8 * 1024 ** 3;
-/** After a trial this machine rests so many times as long. */
+/** After a trial, wait this many times its duration. */
 const REST = 20;
 
 /**
- * Lays the newest backup out, compares it with what was saved, and records how it went. Throws when it could not be tried here. One trial
- * of a data set at a time: whoever asks for what is under way waits for that.
+ * Restores the newest backup, compares the files with the snapshot and records the result. Throws if the trial could
+ * not be attempted here. A data set has one trial at a time, and concurrent requests for the same backup share it.
  */
 export async function tryRestore(
   ctx: BackupContext,
@@ -64,15 +64,14 @@ async function restoreAndCompare(
   }
   const at = clock.wall();
   const verified: VerifiedRestore = { root, at, by: peer.self, sizeBytes, ms, error };
-  if (error === '')
-    log.info({ set: set.id, root, sizeBytes, ms }, 'a backup was restored on trial, and is as it was saved');
-  else log.error({ set: set.id, root, error }, 'a backup cannot be restored as it was saved');
+  if (error === '') log.info({ set: set.id, root, sizeBytes, ms }, 'trial restore passed');
+  else log.error({ set: set.id, root, error }, 'trial restore failed');
   const done = await ctx.propose({ type: 'backup.verify', by: peer.self, at, set: set.id, verified });
   if (!done.ok) throw new TaskOrgError('no_quorum', `the trial was not recorded: ${done.message}`, { retryable: true });
   return verified;
 }
 
-/** Sees to it that every data set is tried once in a while, by one of its holders, one at a time. */
+/** Starts the periodic trials that this machine is responsible for, one at a time. */
 export function createTrials(
   ctx: BackupContext,
   closing: AbortSignal,
@@ -91,7 +90,7 @@ export function createTrials(
       const { availableBytes } = await ctx.store.usage(signal);
       if ((newestBackup(set)?.sizeBytes ?? 0) < availableBytes) await tryRestore(ctx, set, signal);
     } catch (error) {
-      if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'no trial restore now');
+      if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'trial restore postponed');
     } finally {
       restUntil = clock.mono() + REST * (clock.mono() - begun);
     }

@@ -17,8 +17,9 @@ export const unknownStamp = (set: DataSetId, taskId: TaskId, parts: readonly Dat
 });
 
 /**
- * The stamp of data that no replica is using, unless that data may be older than the newest backup although the stamp does not say so.
- * Such data must neither be started from nor become the newest backup. `purpose: 'save'` accepts data that could not be flushed.
+ * The stamp of data that no replica is using. Undefined if the data may be older than the newest backup although the
+ * stamp does not say so: no replica may start from such data, and it must not become the newest backup.
+ * `purpose: 'save'` accepts data that could not be flushed.
  */
 export async function trustedStamp(
   { peer, local, log }: Pick<BackupContext, 'peer' | 'local' | 'log'>,

@@ -32,7 +32,7 @@ export function bringCommands(image: Command): void {
   );
 }
 
-/** Exit code 1 when a machine did not get it. */
+/** Sets exit code 1 if any machine failed to get the image. */
 async function bring(client: ApiClient, body: { image: string; nodes?: string[] }, options: Options): Promise<void> {
   const headers = { 'content-type': 'application/json' };
   const text = async function* (): AsyncGenerator<Uint8Array> {
@@ -41,10 +41,10 @@ async function bring(client: ApiClient, body: { image: string; nodes?: string[] 
   const response = await client.stream('POST', '/v1/images/bring', headers, text());
   for await (const line of createInterface({ input: response })) {
     if (line === '') continue;
-    const told = JSON.parse(line) as BringLine;
-    if (told.state === 'failed') process.exitCode = 1;
+    const progress = JSON.parse(line) as BringLine;
+    if (progress.state === 'failed') process.exitCode = 1;
     if (options.format === 'json') print(line);
-    else if (told.state === 'there') print(`${told.node}: ${told.words}`);
-    else note(`${told.node}: ${told.words}`);
+    else if (progress.state === 'there') print(`${progress.node}: ${progress.words}`);
+    else note(`${progress.node}: ${progress.words}`);
   }
 }

@@ -1,9 +1,9 @@
 import type { NodeId } from '../../../model/ids.ts';
 import { type ImagePin, type ImageVersion, MAX_PLATFORMS } from '../../../model/image-pin.ts';
 
-// Decides what a tag means when machines disagree. Pure.
+// Decides which image a tag refers to when machines disagree. Pure.
 
-/** What the tag names on one machine. */
+/** The image that the tag refers to on one machine. */
 export interface TaggedImage extends ImageVersion {
   readonly node: NodeId;
 }

@@ -5,46 +5,47 @@ import { hashText, rendezvousScore } from '../../../model/rendezvous.ts';
 import type { Clock } from '../../../ports/clock.ts';
 import type { ImageExchange } from './image-exchange.ts';
 
-// Blocks from many sources at once. One has them all; others fetch the same image at the same time. Each takes its own part of the image
-// from the first one, and the other parts from each other: what one machine has to give hardly grows with the number of those who want it.
+// Fetches an image's blocks from several sources in parallel. The holder has all blocks, and other peers are fetching
+// the same image. Each peer takes its own share from the holder and the rest from the other peers, so the holder's
+// upload hardly grows with the number of peers.
 
-/** In one stream: small enough that a source that dies sets nobody back. */
-const BLOCKS_AT_ONCE = 8;
-const STREAMS_FROM_WHOLE = 2;
-/** Before somebody who had nothing new is asked again. */
-const ASK_AGAIN_MS = 250;
-/** When one of the others has given nothing for so long, its part is taken from the one that has all. */
-const PATIENCE_MS = 5_000;
+/** Blocks per stream. Small, so that little is lost when a source dies. */
+const BLOCKS_PER_STREAM = 8;
+const STREAMS_FROM_HOLDER = 2;
+/** Delay before asking a source again that had no new blocks. */
+const RETRY_MS = 250;
+/** If another peer delivers nothing for this long, its share is fetched from the holder. */
+const STALL_MS = 5_000;
 
 export interface BlockFetch {
   readonly self: NodeId;
-  /** As they become known, in the order in which they are wanted. */
+  /** The block ids as they become known, in the order in which they are needed. */
   readonly blocks: AsyncIterable<readonly ChunkId[]>;
-  /** Has all of them. */
-  readonly whole: NodeId;
-  /** May have some. */
+  /** Has all blocks. */
+  readonly holder: NodeId;
+  /** Peers that may have some blocks. */
   readonly others: readonly NodeId[];
   readonly onBlock: (id: ChunkId) => void;
 }
 
-/** Resolves when all are here. Rejects when the one that has them all fails; what came by then stays. */
+/** Resolves when all blocks are stored. Rejects if the holder fails; blocks that have arrived are kept. */
 export async function fetchBlocks(
   deps: { readonly exchange: Pick<ImageExchange, 'take'>; readonly clock: Clock },
-  { self, blocks, whole, others, onBlock }: BlockFetch,
+  { self, blocks, holder, others, onBlock }: BlockFetch,
   signal: AbortSignal,
 ): Promise<void> {
   const { exchange, clock } = deps;
-  const partOf = partsOf([self, ...others]);
-  /** Nobody is bringing these. Each with whose part it is. */
+  const shareOf = sharesOf([self, ...others]);
+  /** Missing blocks that are not being requested, each with the peer whose share it is. */
   const open = new Map<ChunkId, NodeId>();
   let isListed = false;
-  let underWay = 0;
+  let inFlight = 0;
   const begunAt = clock.mono();
-  const gaveAt = new Map<NodeId, number>();
-  /** Whether a block is to be taken from the one that has all. */
-  const isForUs = (id: ChunkId): boolean => {
+  const deliveredAt = new Map<NodeId, number>();
+  /** Whether to fetch a block from the holder: it is in our share, or the peer whose share it is has stalled. */
+  const isFromHolder = (id: ChunkId): boolean => {
     const node = open.get(id) ?? self;
-    return node === self || clock.mono() - (gaveAt.get(node) ?? begunAt) >= PATIENCE_MS;
+    return node === self || clock.mono() - (deliveredAt.get(node) ?? begunAt) >= STALL_MS;
   };
   const over = new AbortController();
   const until = AbortSignal.any([signal, over.signal]);
@@ -53,72 +54,75 @@ export async function fetchBlocks(
     wake.resolve();
     wake = Promise.withResolvers<void>();
   };
-  const isDone = (): boolean => isListed && open.size === 0 && underWay === 0;
+  const isDone = (): boolean => isListed && open.size === 0 && inFlight === 0;
 
   async function list(): Promise<void> {
     for await (const some of blocks) {
-      for (const id of some) open.set(id, partOf(id));
+      for (const id of some) open.set(id, shareOf(id));
       changed();
     }
     isListed = true;
     changed();
   }
 
-  /** Aborted when nothing is heard for too long: what a machine was asked for that has lost power is asked of nobody else meanwhile. */
-  function patience(): { readonly signal: AbortSignal; readonly heard: () => void; readonly end: () => void } {
+  /**
+   * Aborts a request that stalls. Otherwise blocks requested from a machine that lost power would not be requested
+   * elsewhere.
+   */
+  function stallTimeout(): { readonly signal: AbortSignal; readonly heard: () => void; readonly end: () => void } {
     const lost = new AbortController();
     const giveUp = (): void =>
-      lost.abort(new TaskOrgError('unreachable', 'a source has fallen silent', { retryable: true }));
+      lost.abort(new TaskOrgError('unreachable', 'a source stopped sending blocks', { retryable: true }));
     let end = (): void => {};
     const heard = (): void => {
       end();
-      end = clock.at((clock.mono() + PATIENCE_MS) as MonoMs, giveUp);
+      end = clock.at((clock.mono() + STALL_MS) as MonoMs, giveUp);
     };
     heard();
     return { signal: lost.signal, heard, end: () => end() };
   }
 
-  /** Takes them off the list; those that did not come are put back. How many came. */
+  /** Requests the blocks from `source` and returns how many arrived. The rest go back to `open`. */
   async function bring(ids: readonly ChunkId[], source: NodeId): Promise<number> {
     const missing = new Set(ids);
     for (const id of ids) open.delete(id);
-    underWay++;
-    const waiting = source === whole ? undefined : patience();
-    const came = (id: ChunkId): void => {
+    inFlight++;
+    const waiting = source === holder ? undefined : stallTimeout();
+    const arrived = (id: ChunkId): void => {
       waiting?.heard();
       if (missing.delete(id)) onBlock(id);
     };
     try {
-      await exchange.take(ids, source, came, waiting ? AbortSignal.any([until, waiting.signal]) : until);
+      await exchange.take(ids, source, arrived, waiting ? AbortSignal.any([until, waiting.signal]) : until);
     } finally {
       waiting?.end();
-      underWay--;
-      for (const id of missing) open.set(id, partOf(id));
+      inFlight--;
+      for (const id of missing) open.set(id, shareOf(id));
       changed();
     }
     return ids.length - missing.size;
   }
 
-  async function fromWhole(): Promise<void> {
+  async function fromHolder(): Promise<void> {
     while (!isDone()) {
       until.throwIfAborted();
-      const ids = first(open.keys(), BLOCKS_AT_ONCE, isForUs);
+      const ids = first(open.keys(), BLOCKS_PER_STREAM, isFromHolder);
       if (ids.length > 0) {
-        if ((await bring(ids, whole)) < ids.length)
+        if ((await bring(ids, holder)) < ids.length)
           throw new TaskOrgError('not_found', 'a source lacks blocks that it advertised');
-      } else await Promise.race([wake.promise, pause(clock, ASK_AGAIN_MS, until)]);
+      } else await Promise.race([wake.promise, pause(clock, RETRY_MS, until)]);
     }
   }
 
-  /** Ends without a word when it fails: the others go on. */
+  /** The caller ignores a failure here, because the other sources continue. */
   async function fromOther(source: NodeId): Promise<void> {
     while (!isDone()) {
       until.throwIfAborted();
-      // Its own part it has first. Of the others it gives what it has by then.
-      const part = first(open.keys(), BLOCKS_AT_ONCE, (id) => open.get(id) === source);
-      const ids = part.length > 0 ? part : first(open.keys(), BLOCKS_AT_ONCE);
-      if (ids.length > 0 && (await bring(ids, source)) > 0) gaveAt.set(source, clock.mono());
-      else await pause(clock, ASK_AGAIN_MS, until);
+      // A peer gets its own share first, so ask for that first. Then ask for any other blocks that it has by now.
+      const part = first(open.keys(), BLOCKS_PER_STREAM, (id) => open.get(id) === source);
+      const ids = part.length > 0 ? part : first(open.keys(), BLOCKS_PER_STREAM);
+      if (ids.length > 0 && (await bring(ids, source)) > 0) deliveredAt.set(source, clock.mono());
+      else await pause(clock, RETRY_MS, until);
     }
   }
 
@@ -126,13 +130,13 @@ export async function fetchBlocks(
   const onAbort = (): void => abandoned.reject(signal.reason);
   signal.addEventListener('abort', onAbort, { once: true });
   const helping = others
-    .filter((id) => id !== self && id !== whole)
-    .map((id) => fromOther(id).catch(() => gaveAt.set(id, Number.NEGATIVE_INFINITY)));
+    .filter((id) => id !== self && id !== holder)
+    .map((id) => fromOther(id).catch(() => deliveredAt.set(id, Number.NEGATIVE_INFINITY)));
   try {
     signal.throwIfAborted();
     await Promise.race([
       abandoned.promise,
-      Promise.all([list(), ...Array.from({ length: STREAMS_FROM_WHOLE }, fromWhole)]),
+      Promise.all([list(), ...Array.from({ length: STREAMS_FROM_HOLDER }, fromHolder)]),
     ]);
   } finally {
     signal.removeEventListener('abort', onAbort);
@@ -142,8 +146,8 @@ export async function fetchBlocks(
   }
 }
 
-/** Who takes a block from the one that has all: everybody finds the same, and each has about as many. */
-function partsOf(nodes: readonly NodeId[]): (id: ChunkId) => NodeId {
+/** Assigns each block to the peer that fetches it from the holder. All peers compute the same, roughly equal shares. */
+function sharesOf(nodes: readonly NodeId[]): (id: ChunkId) => NodeId {
   const hashes = [...new Set(nodes)].map((node) => [node, hashText(node)] as const);
   return (id) => {
     const key = hashText(id);

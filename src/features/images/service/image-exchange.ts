@@ -25,22 +25,23 @@ import { decodeChunk, writeChunk } from '../../../driver/chunk-frames.ts';
 import { idsIn } from '../../../storage/transfer/chunk-messages.ts';
 import { createDirectChannel } from '../../../storage/transfer/direct-channel.ts';
 
-// Images between peers: one describes an image (it takes it out of its engine for that), then its blocks come from whoever has them.
+// The peer protocol for images. One holder exports the image from its engine and describes it. The blocks are then
+// fetched from any peer that has them.
 
 export const METHOD_DESCRIBE = 'image.describe';
 export const METHOD_FIND = 'image.find';
 export const METHOD_BLOCKS = 'image.blocks';
 export const METHOD_DIRECT = 'image.direct';
 
-/** Blocks of an image are kept so long after somebody wanted them: whoever needs it at the same time finds them. */
+/** How long blocks stay cached after their last use, so that other machines that need the same image find them. */
 export const KEEP_BLOCKS_MS = 10 * 60_000;
-/** Peers that fetch the same image, told to the next one who asks. */
+/** Limits the peers remembered per image as extra sources, and the number of images they are remembered for. */
 const MAX_SOURCES = 16;
 const FIND_TIMEOUT_MS = 2_000;
-/** A stream of blocks that takes longer is given up, and the blocks are asked for elsewhere. */
+/** After this time a stream of blocks is aborted, and the blocks are requested elsewhere. */
 const BLOCKS_TIMEOUT_MS = 60_000;
 const READ_BYTES = 4 * 1024 * 1024;
-/** 1 MiB each: an image of 1 TiB. */
+/** A block is 1 MiB, so this allows an image of 1 TiB. */
 const MAX_BLOCKS = 1024 * 1024;
 
 const Digest = Type.String({ pattern: '^sha256:[0-9a-f]{64}$' });
@@ -60,8 +61,8 @@ const HeadMessage = Type.Object({
 const Head = checker(HeadMessage);
 export const Wanted = checker(Type.Object({ image: Type.String({ minLength: 1, maxLength: 512 }) }));
 
-/** An image whose blocks become known one after the other, lowest layer first. */
-export interface ComingImage {
+/** An image whose block ids arrive incrementally, lowest layer first. */
+export interface StreamingImage {
   readonly image: ImageOutline;
   readonly blocks: GrowingList<ChunkId>;
 }
@@ -74,18 +75,20 @@ export interface CountedImage extends ImageOutline {
   readonly layers: readonly CountedLayer[];
 }
 
-export interface DescribedImage extends ComingImage {
+export interface DescribedImage extends StreamingImage {
   readonly image: CountedImage;
-  /** Who fetched it lately or is about to: they have some of its blocks. */
+  /** Peers that recently requested the image, and so may have some of its blocks. */
   readonly others: readonly NodeId[];
 }
 
 export interface ImageExchange {
-  /** Whether the peer has the image now, which its facts tell some seconds later. Not in time, or not understood: false. */
-  isThere(reference: string, at: NodeId, signal: AbortSignal): Promise<boolean>;
-  /** Resolves once the peer knows what layers the image has. It goes on telling their blocks, as long as the signal allows. */
+  /** Asks whether the peer has the image; its gossiped facts lag by seconds. False on a timeout or any other error. */
+  hasImage(reference: string, at: NodeId, signal: AbortSignal): Promise<boolean>;
+  /** Resolves once the layers are known. Block ids continue to arrive until the list is complete or `signal` aborts. */
   describe(reference: string, by: NodeId, signal: AbortSignal): Promise<DescribedImage>;
-  /** Brings those of the blocks here that the peer has, and says which came, as they do. At most LIMITS.chunkIdsPerCall. */
+  /**
+   * Fetches those of `blocks` (at most LIMITS.chunkIdsPerCall) that the peer has, calling `onBlock` as each is stored.
+   */
   take(blocks: readonly ChunkId[], from: NodeId, onBlock: (id: ChunkId) => void, signal: AbortSignal): Promise<void>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
   readonly onStream: StreamServer;
@@ -96,21 +99,21 @@ export function createImageExchange(deps: {
   readonly imageStore: ImageStore;
   readonly clock: Clock;
   readonly log?: Log;
-  /** The image; the blocks that are known are here. Throws image_missing. */
-  readonly packed: (reference: string, signal: AbortSignal) => Promise<ComingImage>;
-  /** Blocks stay here as long as the work goes on. */
+  /** Exports a local image. Every block listed so far is in the store. Throws image_missing. */
+  readonly packed: (reference: string, signal: AbortSignal) => Promise<StreamingImage>;
+  /** Keeps the block cache from being cleared while `work` runs. */
   readonly using: <T>(work: () => Promise<T>) => Promise<T>;
 }): ImageExchange {
   const { transport, imageStore, clock, log = SILENT_LOG } = deps;
   const direct = createDirectChannel({ transport, chunks: imageStore, clock, method: METHOD_DIRECT, log });
-  /** By the image's name: who asked for it and when, newest last. */
-  const askers = new Map<string, Map<NodeId, number>>();
+  /** For each image reference, the peers that requested it and when, newest last. */
+  const requesters = new Map<string, Map<NodeId, number>>();
 
-  function noteAsker(from: NodeId, reference: string): void {
-    const known = askers.get(reference) ?? new Map();
-    askers.delete(reference);
-    askers.set(reference, known);
-    for (const [oldest] of askers) if (askers.size > MAX_SOURCES) askers.delete(oldest);
+  function noteRequester(from: NodeId, reference: string): void {
+    const known = requesters.get(reference) ?? new Map();
+    requesters.delete(reference);
+    requesters.set(reference, known);
+    for (const [oldest] of requesters) if (requesters.size > MAX_SOURCES) requesters.delete(oldest);
     known.delete(from);
     known.set(from, clock.mono());
     for (const oldest of known.keys()) if (known.size > MAX_SOURCES) known.delete(oldest);
@@ -118,11 +121,13 @@ export function createImageExchange(deps: {
 
   async function serveDescription(from: NodeId, payload: Uint8Array, stream: ByteStream, signal: AbortSignal) {
     const { image: reference } = readMessage(payload, Wanted, 'an image wanted');
-    // Before it is taken out of the engine: who asks meanwhile is told of all the others.
-    noteAsker(from, reference);
+    // Recorded before the export, so that peers that ask during the export all learn of each other.
+    noteRequester(from, reference);
     const { image, blocks } = await deps.packed(reference, signal);
     const since = clock.mono() - KEEP_BLOCKS_MS;
-    const others = [...(askers.get(reference) ?? [])].flatMap(([id, at]) => (id !== from && at > since ? [id] : []));
+    const others = [...(requesters.get(reference) ?? [])].flatMap(([id, at]) =>
+      id !== from && at > since ? [id] : [],
+    );
     const layers = image.layers.map(({ diffId, sizeBytes }) => ({ diffId, sizeBytes, blocks: blocksIn(sizeBytes) }));
     const { config, manifest } = image;
     const head = { config, layers, others, ...(manifest && { manifest }) };
@@ -135,7 +140,7 @@ export function createImageExchange(deps: {
     const ids = idsIn(payload);
     for (let at = 0; at < ids.length; ) {
       const some = await imageStore.raw(ids.slice(at), READ_BYTES, signal);
-      if (some.length === 0) throw new TaskOrgError('internal', 'the image depot answered with nothing');
+      if (some.length === 0) throw new TaskOrgError('internal', 'the image store returned no blocks');
       for (const [i, stored] of some.entries())
         if (stored !== undefined) await writeChunk(stream, { id: ids[at + i] as ChunkId, stored });
       at += some.length;
@@ -152,7 +157,7 @@ export function createImageExchange(deps: {
   }
 
   return {
-    isThere: async (reference, at, signal) => {
+    hasImage: async (reference, at, signal) => {
       const options = { timeoutMs: FIND_TIMEOUT_MS, signal };
       const answer = await transport
         .request(at, METHOD_FIND, encode({ image: reference }), options)
@@ -207,7 +212,7 @@ export function createImageExchange(deps: {
   };
 }
 
-/** As `ImageExchange.describe`. */
+/** See `ImageExchange.describe`. */
 export async function describeImage(
   transport: Pick<Transport, 'openStream'>,
   reference: string,
@@ -250,7 +255,7 @@ export async function describeImage(
   return { image: { config, manifest, layers: counted }, blocks, others: others.map(nodeId) };
 }
 
-/** All of it, when its last block is known. */
+/** Waits for the last block id and returns the complete description. */
 export async function wholeImage({ image, blocks }: DescribedImage, signal: AbortSignal): Promise<PackedImage> {
   for await (const _ of blocks.from(0, signal));
   let at = 0;

@@ -17,7 +17,7 @@ import type { Transport } from '../../../ports/transport.ts';
 import { slices } from '../../../storage/transfer/chunk-exchange.ts';
 import { fetchBlocks } from './fetch-blocks.ts';
 import {
-  type ComingImage,
+  type StreamingImage,
   type CountedLayer,
   createImageExchange,
   type ImageExchange,
@@ -25,30 +25,33 @@ import {
 } from './image-exchange.ts';
 import { emulatedPlatforms } from '../../../adapters/host/emulation.ts';
 
-// Brings images here from the machines that have them. README.md beside this file has the order of things.
+// Fetches images from the machines that have them. README.md describes the steps.
 
-/** Nobody waits longer for an image, whatever its size. */
+/** Timeout of a transfer, whatever the image's size. */
 const TRANSFER_MS = 3_600_000;
-/** A percentage travels to whoever asked for the image, on another machine maybe: no oftener than people can read. */
-const TELL_MS = 250;
-/** Images whose blocks are here at once. */
+/** Minimum time between progress reports, which may be forwarded to another machine. */
+const PROGRESS_MS = 250;
+/** The most exported images whose block lists are remembered. */
 const MAX_PACKED = 64;
-/** Further attempts of one transfer after a block was found damaged here. */
+/** How often one transfer is retried after a block was found damaged on the local disk. */
 const DAMAGED_BLOCK_RETRIES = 4;
 
-/** What is done about an image, in a few words for people: `fetching image 40 %`. */
+/** Receives a short status for people, such as `fetching image 40 %`. */
 export type OnProgress = (words: string, percent: number) => void;
 
 export interface ImageFetcher {
   readonly exchange: ImageExchange;
-  /** Resolves when the image is here. Many who want one image share its transfer; it is called off when the last has left. Throws image_missing. */
+  /**
+   * Resolves when the image is in the local engine. Concurrent callers share one transfer, which is cancelled when the
+   * last of them aborts. Throws image_missing.
+   */
   bring(reference: string, signal: AbortSignal, onProgress?: OnProgress): Promise<void>;
   stop(): Promise<void>;
 }
 
 interface Transfer {
   readonly done: Promise<void>;
-  readonly callOff: AbortController;
+  readonly cancel: AbortController;
   readonly watchers: Set<OnProgress>;
   waiting: number;
   last: readonly [string, number] | undefined;
@@ -68,20 +71,20 @@ export function createImageFetcher(deps: {
   readonly imageStore: ImageStore;
   readonly clock: Clock;
   readonly log: Log;
-  /** Asked where no machine of the cluster has an image. */
+  /** Whether to pull from the registry when no machine of the cluster can supply an image. */
   readonly registry: 'never' | 'fallback';
-  /** An image has come: others should hear of it. */
+  /** Called when an image has arrived, so that other machines can be told. */
   readonly onArrived: () => void;
 }): ImageFetcher {
   const { peer, transport, imageStore, clock, log } = deps;
   const closing = new AbortController();
   const transfers = new Map<string, Transfer>();
-  /** By the engine's id. */
+  /** Keyed by the engine's image id. */
   const packs = new Map<string, Pack>();
   let inUse = 0;
   let cancelClear: (() => void) | undefined;
 
-  /** Keeps the blocks while `work` goes on, and for a while after it. */
+  /** Keeps the cached blocks while `work` runs and for KEEP_BLOCKS_MS afterwards. */
   async function using<T>(work: () => Promise<T>): Promise<T> {
     inUse++;
     cancelClear?.();
@@ -94,7 +97,7 @@ export function createImageFetcher(deps: {
           packs.clear();
           imageStore
             .clear(closing.signal)
-            .catch((error: unknown) => log.warn({ error: String(error) }, 'image blocks stay'));
+            .catch((error: unknown) => log.warn({ error: String(error) }, 'cached image blocks could not be removed'));
         });
     }
   }
@@ -108,13 +111,13 @@ export function createImageFetcher(deps: {
     return missing;
   }
 
-  /** Taken out of the engine once, for all who ask; its blocks are given away as soon as they are here. */
+  /** Exports the image from the engine once for all requesters. Each block can be served as soon as it is stored. */
   function pack(reference: string, id: string): Pack {
     const image = Promise.withResolvers<ImageOutline>();
     const blocks = new GrowingList<ChunkId>();
     const started: Pack = { image: image.promise, blocks };
     const watcher = { onOutline: image.resolve, onBlocks: (some: readonly ChunkId[]) => blocks.add(some) };
-    // Not the caller's signal: the next one may wait for it as well.
+    // Not the caller's signal, because later callers share this export.
     const limited = AbortSignal.any([closing.signal, AbortSignal.timeout(TRANSFER_MS)]);
     using(() => imageStore.pack(reference, limited, watcher)).then(
       (packed) => {
@@ -132,15 +135,15 @@ export function createImageFetcher(deps: {
     return started;
   }
 
-  const opened = async ({ image, blocks }: Pack): Promise<ComingImage> => ({ image: await image, blocks });
+  const opened = async ({ image, blocks }: Pack): Promise<StreamingImage> => ({ image: await image, blocks });
 
-  const packed = (reference: string, signal: AbortSignal): Promise<ComingImage> =>
+  const packed = (reference: string, signal: AbortSignal): Promise<StreamingImage> =>
     using(async () => {
       const id = await imageStore.find(reference, signal);
       if (id === undefined) throw new TaskOrgError('image_missing', `the image ${reference} is not on this machine`);
       const known = packs.get(id);
       if (known !== undefined && (await missingOf(known.blocks.items, signal)).length === 0) return opened(known);
-      // One whose blocks were damaged on disk, and set aside, is taken out of the engine once more.
+      // Export again if blocks were damaged and set aside, unless a concurrent call has already started to.
       const newer = packs.get(id);
       if (newer !== undefined && newer !== known) return opened(newer);
       if (packs.size >= MAX_PACKED) packs.clear();
@@ -150,7 +153,9 @@ export function createImageFetcher(deps: {
     });
   const exchange = createImageExchange({ transport, imageStore, clock, log, packed, using });
 
-  /** Who has the image and can be asked; everybody finds the same one first, so that it is taken out of one engine only. */
+  /**
+   * A connected peer that has the image. All machines try peers in the same order, so only one engine has to export it.
+   */
   async function nextHolder(
     image: string,
     tried: ReadonlySet<NodeId>,
@@ -161,19 +166,21 @@ export function createImageFetcher(deps: {
       .connected()
       .filter((id) => !tried.has(id))
       .sort((a, b) => rendezvousScore(hashText(b), key) - rendezvousScore(hashText(a), key));
-    const told = untried.find((id) =>
+    const advertised = untried.find((id) =>
       peer
         .facts()
         .get(id)
         ?.images.some((one) => normalizeImage(one) === image),
     );
-    if (told !== undefined) return told;
-    const answers = await Promise.all(untried.map((id) => exchange.isThere(image, id, signal)));
+    if (advertised !== undefined) return advertised;
+    const answers = await Promise.all(untried.map((id) => exchange.hasImage(image, id, signal)));
     return untried.find((_, i) => answers[i]);
   }
 
-  /** Those that are not here, as they become known; `onHere` is told how many others there were. */
-  async function* lacking(
+  /**
+   * Yields the blocks that are not stored locally, as their ids arrive. Reports the number of the others to `onHere`.
+   */
+  async function* missingBlocks(
     blocks: AsyncIterable<readonly ChunkId[]>,
     onHere: (count: number) => void,
     signal: AbortSignal,
@@ -188,8 +195,8 @@ export function createImageFetcher(deps: {
     }
   }
 
-  async function fetchFrom(holder: NodeId, image: string, tell: OnProgress, signal: AbortSignal): Promise<void> {
-    tell('waiting for the image', 0);
+  async function fetchFrom(holder: NodeId, image: string, report: OnProgress, signal: AbortSignal): Promise<void> {
+    report('waiting for the image', 0);
     const begun = clock.mono();
     const { image: wanted, blocks, others } = await exchange.describe(image, holder, signal);
     const describedAt = clock.mono();
@@ -199,29 +206,29 @@ export function createImageFetcher(deps: {
     const present = await imageStore.prepare(wanted, signal);
     const skipped = countBlocks(wanted.layers.slice(0, present));
     const total = countBlocks(wanted.layers) - skipped;
-    let came = 0;
-    let toldAt = Number.NEGATIVE_INFINITY;
+    let arrived = 0;
+    let reportedAt = Number.NEGATIVE_INFINITY;
     const onHere = (count: number): void => {
-      came += count;
-      if (count === 0 || (clock.mono() - toldAt < TELL_MS && came < total)) return;
-      toldAt = clock.mono();
-      const percent = Math.floor((came / total) * 100);
-      tell(`fetching image ${percent} %`, percent);
+      arrived += count;
+      if (count === 0 || (clock.mono() - reportedAt < PROGRESS_MS && arrived < total)) return;
+      reportedAt = clock.mono();
+      const percent = Math.floor((arrived / total) * 100);
+      report(`fetching image ${percent} %`, percent);
     };
     let fetchedAt = clock.mono();
-    // The engine takes what is there while the rest is on its way.
+    // The engine loads the blocks that have arrived while the rest are being fetched.
     await together(signal, [
       async (both) => {
-        const missing = lacking(blocks.from(skipped, both), onHere, both);
-        const gathering = { self: peer.self, blocks: missing, whole: holder, others, onBlock: () => onHere(1) };
-        await fetchBlocks({ exchange, clock }, gathering, both);
+        const missing = missingBlocks(blocks.from(skipped, both), onHere, both);
+        const request = { self: peer.self, blocks: missing, holder, others, onBlock: () => onHere(1) };
+        await fetchBlocks({ exchange, clock }, request, both);
         fetchedAt = clock.mono();
-        tell('loading image', 100);
+        report('loading image', 100);
       },
       (both) => imageStore.load(image, wanted, present, blocks.from(skipped, both), both),
     ]);
     const id = await imageStore.find(image, signal);
-    // Without the lowest layers it is no source: then the engine is asked for it.
+    // The cached blocks can serve other peers only if no layer was skipped. Otherwise a request needs an export.
     if (id !== undefined && present === 0) packs.set(id, { image: Promise.resolve(wanted), blocks });
     const took = {
       describeMs: describedAt - begun,
@@ -231,36 +238,36 @@ export function createImageFetcher(deps: {
     log.info({ image, from: holder, blocks: total, layersHere: present, ...took }, 'image fetched');
   }
 
-  async function transfer(image: string, tell: OnProgress, signal: AbortSignal): Promise<void> {
+  async function transfer(image: string, report: OnProgress, signal: AbortSignal): Promise<void> {
     if ((await imageStore.find(image, signal)) !== undefined) return;
-    // An engine knows such a name from registries only.
-    const travels = !image.includes('@');
-    if (!travels && deps.registry === 'never')
+    // An engine resolves a digest reference only for images that it pulled from a registry.
+    const isTransferable = !image.includes('@');
+    if (!isTransferable && deps.registry === 'never')
       throw new TaskOrgError('image_missing', `the image ${image} is not on this machine`, {
         hint: 'images named by a digest do not travel between machines: name it by a tag, or set images.registry: fallback',
       });
     const tried = new Set<NodeId>();
     let failure: unknown;
     let retries = 0;
-    while (travels) {
-      // Looked up each time: whoever fetched it meanwhile has it, too.
+    while (isTransferable) {
+      // Looked up on every attempt, because more machines may have fetched the image since.
       const holder = await nextHolder(image, tried, signal);
       if (holder === undefined) break;
       tried.add(holder);
       try {
-        return await fetchFrom(holder, image, tell, signal);
+        return await fetchFrom(holder, image, report, signal);
       } catch (error) {
         signal.throwIfAborted();
         failure = error;
-        log.warn({ image, from: holder, error: String(error) }, 'the image did not come from there');
+        log.warn({ image, from: holder, error: String(error) }, 'fetching an image from a peer failed');
         if (toTaskOrgError(error).code === 'disk_full') break;
         // A block was damaged on this disk and has been set aside: the holder is not at fault.
         if (unreadableChunk(error) !== undefined && ++retries <= DAMAGED_BLOCK_RETRIES) tried.delete(holder);
       }
     }
     if (deps.registry === 'fallback' && !isPinnedReference(image) && toTaskOrgError(failure).code !== 'disk_full') {
-      tell('pulling image from its registry', 0);
-      return await imageStore.pull(image, signal, (percent) => tell(`pulling image ${percent} %`, percent));
+      report('pulling image from its registry', 0);
+      return await imageStore.pull(image, signal, (percent) => report(`pulling image ${percent} %`, percent));
     }
     if (failure !== undefined) throw failure;
     throw new TaskOrgError('image_missing', `no machine in reach has the image ${image}`, {
@@ -269,19 +276,19 @@ export function createImageFetcher(deps: {
   }
 
   function begin(image: string): Transfer {
-    const callOff = new AbortController();
-    const signal = AbortSignal.any([callOff.signal, closing.signal, AbortSignal.timeout(TRANSFER_MS)]);
+    const cancel = new AbortController();
+    const signal = AbortSignal.any([cancel.signal, closing.signal, AbortSignal.timeout(TRANSFER_MS)]);
     const watchers = new Set<OnProgress>();
-    const tell: OnProgress = (words, percent) => {
+    const report: OnProgress = (words, percent) => {
       started.last = [words, percent];
       for (const watcher of watchers) watcher(words, percent);
     };
     const done = Promise.resolve()
-      .then(() => using(() => transfer(image, tell, signal)))
+      .then(() => using(() => transfer(image, report, signal)))
       .then(deps.onArrived)
       .finally(() => transfers.get(image) === started && transfers.delete(image));
     done.catch(() => {});
-    const started: Transfer = { done, callOff, watchers, waiting: 0, last: undefined };
+    const started: Transfer = { done, cancel, watchers, waiting: 0, last: undefined };
     transfers.set(image, started);
     return started;
   }
@@ -291,7 +298,7 @@ export function createImageFetcher(deps: {
     signal.throwIfAborted();
     const shared = transfers.get(image) ?? begin(image);
     shared.waiting++;
-    // One for each who waits, though two may pass the same function.
+    // A distinct function per caller, because two callers may pass the same one.
     const watcher: OnProgress = (words, percent) => onProgress(words, percent);
     shared.watchers.add(watcher);
     if (shared.last !== undefined) watcher(...shared.last);
@@ -304,7 +311,7 @@ export function createImageFetcher(deps: {
       signal.removeEventListener('abort', onAbort);
       shared.watchers.delete(watcher);
       if (--shared.waiting === 0) {
-        shared.callOff.abort(new TaskOrgError('aborted', 'the image transfer was cancelled', { retryable: true }));
+        shared.cancel.abort(new TaskOrgError('aborted', 'the image transfer was cancelled', { retryable: true }));
         if (transfers.get(image) === shared) transfers.delete(image);
       }
     }
@@ -322,7 +329,7 @@ export function createImageFetcher(deps: {
   };
 }
 
-/** The first that fails ends the others; resolves or rejects when all have ended. */
+/** Runs all of `works` concurrently. The first failure aborts the others. Settles when all have ended. */
 async function together(
   signal: AbortSignal,
   works: readonly ((signal: AbortSignal) => Promise<void>)[],
@@ -331,7 +338,7 @@ async function together(
   const both = AbortSignal.any([signal, failed.signal]);
   await Promise.allSettled(
     works.map((work) =>
-      // What comes after the first says only that it was ended.
+      // Only the first error is kept. Later ones are caused by the abort.
       work(both).catch((error: unknown) => failed.abort(error)),
     ),
   );

@@ -11,7 +11,7 @@ import type { ByteStream, Transport } from '../../../ports/transport.ts';
 import { readMessage, Wanted } from './image-exchange.ts';
 import type { ImageFetcher, OnProgress } from './image-fetcher.ts';
 
-// What one machine asks of another about images: to fetch one, and which it has.
+// Peer requests that make another machine fetch an image or list its images.
 
 export const METHOD_BRING = 'image.bring';
 export const METHOD_LIST = 'image.list';
@@ -33,9 +33,9 @@ const checkList = checker(
 );
 
 export interface ImageOperations {
-  /** Resolves when the image is on that machine, this one or another. */
+  /** Resolves when the image is on `to`, which may be this machine. */
   bring(reference: string, to: NodeId, onProgress: OnProgress, signal: AbortSignal): Promise<void>;
-  /** Of every machine that answers in time. */
+  /** The images of each connected machine. A machine that fails or times out has an empty list. */
   list(signal: AbortSignal): Promise<ReadonlyMap<NodeId, readonly LocalImage[]>>;
   onRequest(method: string, signal: AbortSignal): Promise<Uint8Array> | undefined;
   onStream(method: string, payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> | undefined;
@@ -45,15 +45,15 @@ export function createImageOperations(deps: {
   readonly peer: Peer;
   readonly transport: Transport;
   readonly imageStore: ImageStore;
-  readonly keeper: ImageFetcher;
+  readonly fetcher: ImageFetcher;
 }): ImageOperations {
-  const { peer, transport, imageStore, keeper } = deps;
+  const { peer, transport, imageStore, fetcher } = deps;
 
   async function serveBring(payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
-    // One word after the other; those that come while one is being written are left out but for the last.
+    // Writes one report at a time. Of the reports that arrive during a write, only the latest is sent.
     let next: Progress | undefined;
     let writing: Promise<void> | undefined;
-    const tell = (progress: Progress): void => {
+    const report = (progress: Progress): void => {
       next = progress;
       writing ??= (async () => {
         for (let now: Progress | undefined = next; now !== undefined; now = next) {
@@ -67,7 +67,7 @@ export function createImageOperations(deps: {
     };
     try {
       const { image } = readMessage(payload, Wanted, 'an image to fetch');
-      await keeper.bring(image, signal, (words, percent) => tell({ words, percent, done: false }));
+      await fetcher.bring(image, signal, (words, percent) => report({ words, percent, done: false }));
       await writing;
       await stream.write(frame(encode({ words: 'there', percent: 100, done: true })));
       await stream.end();
@@ -81,7 +81,7 @@ export function createImageOperations(deps: {
 
   return {
     bring: async (reference, to, onProgress, signal) => {
-      if (to === peer.self) return keeper.bring(reference, signal, onProgress);
+      if (to === peer.self) return fetcher.bring(reference, signal, onProgress);
       const stream = await transport.openStream(to, METHOD_BRING, encode({ image: reference }), signal);
       await stream.end();
       let isThere = false;

@@ -11,79 +11,81 @@ import type { ImageStore } from '../../../ports/images.ts';
 import type { Log } from '../../../ports/log.ts';
 import type { ImageOperations } from './image-operations.ts';
 
-// An image that one machine alone has dies with it, and its task with it. So whoever is the only one to have an image of a running
-// task gives it to another: that makes one machine responsible for each image, and nobody needs to agree on it.
+// A task cannot fail over if its image exists only on the machine that died. So the sole holder of a running task's
+// image copies it to a second machine. Exactly one machine is responsible for each image, with no need for agreement.
 
 /** Short, because a task cannot fail over while its pinned image is on its own machine only. */
 const ROUND_MS = 5_000;
 const RETRY_MS = 30_000;
-/** Part of a disk that is left free of images that are there for safety only. */
+/** The share of a disk that must remain free after it receives a spare copy of an image. */
 const FREE_SHARE = 0.2;
-/** An engine unpacks an image beside the archive it was given. */
+/** Loading needs a multiple of the image's size, because the engine unpacks it while it still has the archive. */
 const DISK_FACTOR = 3;
 const BRING_MS = 1_800_000;
 
 type View = Pick<Peer, 'self' | 'state' | 'facts' | 'members'>;
 
-const healthy = (of: View): readonly NodeFacts[] =>
-  [...of.facts().values()].filter(
+const healthy = (view: View): readonly NodeFacts[] =>
+  [...view.facts().values()].filter(
     ({ nodeId }) =>
-      of.state().peers.has(nodeId) && (nodeId === of.self || of.members().get(nodeId)?.status === 'alive'),
+      view.state().peers.has(nodeId) && (nodeId === view.self || view.members().get(nodeId)?.status === 'alive'),
   );
 
-/** Images of tasks that run, of which no other healthy machine tells. */
-export function imagesOnlyHere(of: View): readonly string[] {
+/** Images of assigned tasks that this machine reports and no other healthy machine does. */
+export function imagesOnlyHere(view: View): readonly string[] {
   const wanted = new Set<string>();
-  for (const { spec, slots } of of.state().tasks.values())
+  for (const { spec, slots } of view.state().tasks.values())
     if (spec.runtime === 'docker' && slots.some(({ state }) => state.kind === 'assigned')) {
       if (spec.imagePins === undefined) wanted.add(normalizeImage(spec.image));
       for (const pin of currentPins(spec)) wanted.add(pinnedReference(spec.image, pin));
     }
   if (wanted.size === 0) return [];
   const holders = new Map<string, NodeId[]>();
-  for (const { nodeId, images } of healthy(of))
+  for (const { nodeId, images } of healthy(view))
     for (const image of new Set(images.map(normalizeImage)))
       if (wanted.has(image)) holders.set(image, [...(holders.get(image) ?? []), nodeId]);
-  return [...holders].filter(([, [first, ...others]]) => first === of.self && others.length === 0).map(([i]) => i);
+  return [...holders].filter(([, [first, ...others]]) => first === view.self && others.length === 0).map(([i]) => i);
 }
 
-/** Who is to have it as well: the same machine however often it is asked. Undefined where nobody that can run it has room. */
-export function secondHolder(of: View, image: string, sizeBytes: number, platform: string): NodeId | undefined {
+/**
+ * Chooses the second holder deterministically. Undefined if no machine that can run the image has enough disk space.
+ */
+export function secondHolder(view: View, image: string, sizeBytes: number, platform: string): NodeId | undefined {
   const key = hashText(image);
-  const [best] = healthy(of)
+  const [best] = healthy(view)
     .filter(
       (facts) =>
-        facts.nodeId !== of.self &&
+        facts.nodeId !== view.self &&
         (canRun(facts.arch, platform) || facts.emulates?.includes(platform)) &&
-        mayTake(of, facts, sizeBytes),
+        mayTake(view, facts, sizeBytes),
     )
     .sort((a, b) => rendezvousScore(hashText(b.nodeId), key) - rendezvousScore(hashText(a.nodeId), key));
   return best?.nodeId;
 }
 
-function mayTake(of: Pick<Peer, 'state'>, facts: NodeFacts, sizeBytes: number): boolean {
+function mayTake(view: Pick<Peer, 'state'>, facts: NodeFacts, sizeBytes: number): boolean {
   const { diskBytes } = facts.resources;
   const freeBytes = diskBytes - facts.load.diskUsedBytes;
   return (
     facts.runtimes.includes('docker') &&
     !facts.witness &&
-    of.state().peers.get(facts.nodeId)?.availability === 'active' &&
+    view.state().peers.get(facts.nodeId)?.availability === 'active' &&
     freeBytes - sizeBytes * DISK_FACTOR > diskBytes * FREE_SHARE
   );
 }
 
-/** One image at a time. Returns how to end it. */
+/** Starts the periodic replication, which copies one image at a time. */
 export function startImageReplication(deps: {
   readonly peer: Peer;
   readonly imageStore: ImageStore;
   readonly catalog: Pick<ImageCatalog, 'identify'>;
   /** Other periodic work on this engine's images, run before each round. */
   readonly jobs: readonly ((signal: AbortSignal) => Promise<void>)[];
-  readonly orders: Pick<ImageOperations, 'bring'>;
+  readonly operations: Pick<ImageOperations, 'bring'>;
   readonly clock: Clock;
   readonly log: Log;
 }): { stop(): Promise<void> } {
-  const { peer, imageStore, orders, clock, log } = deps;
+  const { peer, imageStore, operations, clock, log } = deps;
   const closing = new AbortController();
   let working: Promise<void> = Promise.resolve();
   let cancelTimer = clock.at((clock.mono() + ROUND_MS) as MonoMs, begin);
@@ -93,7 +95,7 @@ export function startImageReplication(deps: {
     working = round()
       .catch((error: unknown) => {
         pauseMs = RETRY_MS;
-        if (!closing.signal.aborted) log.warn({ error: String(error) }, 'an image is on one machine only for now');
+        if (!closing.signal.aborted) log.warn({ error: String(error) }, 'copying an image to a second machine failed');
       })
       .finally(() => {
         if (!closing.signal.aborted) cancelTimer = clock.at((clock.mono() + pauseMs) as MonoMs, begin);
@@ -103,18 +105,23 @@ export function startImageReplication(deps: {
   async function round(): Promise<void> {
     if (!peer.facts().get(peer.self)?.runtimes.includes('docker')) return;
     for (const job of deps.jobs)
-      await job(closing.signal).catch((error: unknown) => log.warn({ error: String(error) }, 'image upkeep failed'));
-    const lonely = imagesOnlyHere(peer);
-    if (lonely.length === 0 || !healthy(peer).some((facts) => facts.nodeId !== peer.self && mayTake(peer, facts, 0)))
+      await job(closing.signal).catch((error: unknown) =>
+        log.warn({ error: String(error) }, 'image maintenance failed'),
+      );
+    const unreplicated = imagesOnlyHere(peer);
+    if (
+      unreplicated.length === 0 ||
+      !healthy(peer).some((facts) => facts.nodeId !== peer.self && mayTake(peer, facts, 0))
+    )
       return;
     const here = await imageStore.list(closing.signal);
-    for (const image of lonely) {
+    for (const image of unreplicated) {
       const found = here.find(({ references }) => references.some((one) => normalizeImage(one) === image));
       const version = await deps.catalog.identify(image, closing.signal);
       const to = found && version && secondHolder(peer, image, found.sizeBytes, version.platform);
       if (to === undefined) continue;
-      await orders.bring(image, to, () => {}, AbortSignal.any([closing.signal, AbortSignal.timeout(BRING_MS)]));
-      log.info({ image, to }, 'an image that only this machine had is on another one, too');
+      await operations.bring(image, to, () => {}, AbortSignal.any([closing.signal, AbortSignal.timeout(BRING_MS)]));
+      log.info({ image, to }, 'image copied to a second machine');
     }
   }
 

@@ -15,7 +15,7 @@ import { readMessage, Wanted } from './image-exchange.ts';
 import type { OnProgress } from './image-fetcher.ts';
 import type { ImageOperations } from './image-operations.ts';
 
-// What a tag names on each machine, and making it name the same image on another one.
+// Finds out which image a tag refers to on each machine, and copies a tag's image to another machine.
 
 const METHOD_RESOLVE = 'image.resolve';
 const METHOD_RETAG = 'image.retag';
@@ -32,11 +32,13 @@ const checkRetag = checker(
 );
 
 export interface ImageTags {
-  /** What `image` names here. That version also gets its pinned reference, so that a rebuild of the tag cannot lose it. */
+  /**
+   * The local image that `image` refers to. Also tags it with its pinned reference, so that a rebuild cannot lose it.
+   */
   resolveHere(image: string, signal: AbortSignal): Promise<ImageVersion | undefined>;
   /** `resolveHere` on every live machine, this one first. Concurrent callers share one survey. */
   survey(image: string): Promise<readonly TaggedImage[]>;
-  /** Makes `image` name on `to` the newest build that it can run. Resolves with a remark on what changed, or ''. */
+  /** Points `image` on `to` at the newest build that it can run. Resolves with a note on what was replaced, or ''. */
   push(image: string, to: NodeId, onProgress: OnProgress, signal: AbortSignal): Promise<string>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
 }
@@ -45,8 +47,8 @@ interface Dependencies {
   readonly peer: Peer;
   readonly transport: Pick<Transport, 'connected' | 'request'>;
   readonly catalog: ImageCatalog;
-  readonly orders: Pick<ImageOperations, 'bring'>;
-  /** This machine's list of images has changed. */
+  readonly operations: Pick<ImageOperations, 'bring'>;
+  /** Called when this machine's list of images has changed. */
   readonly onChanged: () => void;
 }
 
@@ -125,7 +127,7 @@ async function push(
   onProgress: OnProgress,
   signal: AbortSignal,
 ): Promise<string> {
-  const { peer, transport, orders } = deps;
+  const { peer, transport, operations } = deps;
   const { arch, emulates } = peer.facts().get(to) ?? {};
   if (arch === undefined) throw new TaskOrgError('unreachable', 'the machine has not reported its architecture yet');
   const wanted =
@@ -136,11 +138,11 @@ async function push(
     // A registry may have it for this architecture too.
     if (found.length > 0 && (there !== undefined || !found.some(({ repoDigest }) => repoDigest)))
       throw wrongPlatform(image, found, arch);
-    await orders.bring(image, to, onProgress, signal);
+    await operations.bring(image, to, onProgress, signal);
     return '';
   }
   if (there?.fingerprint === wanted.fingerprint) return '';
-  await orders.bring(pinnedReference(image, wanted), to, onProgress, signal);
+  await operations.bring(pinnedReference(image, wanted), to, onProgress, signal);
   const tag = { image, fingerprint: wanted.fingerprint };
   if (to === peer.self) await retag(deps, tag, signal);
   else await transport.request(to, METHOD_RETAG, encode(tag), { timeoutMs: RETAG_TIMEOUT_MS, signal });

@@ -9,7 +9,10 @@ const ENGINE_TIMEOUT_MS = 300_000;
 /** Every progress report is gossiped to all machines. */
 const PROGRESS_STEP_PERCENT = 10;
 
-/** The first step of a container's start. Resolves, however long the transfer takes, with the copy pinned to an image that is here. */
+/**
+ * The first step of a container's start. Resolves with the replica pinned to a local image. Transfers are not timed out
+ * here.
+ */
 export async function prepareImage(
   images: ImageSource | undefined,
   runtime: Runtime,
@@ -35,7 +38,7 @@ export async function prepareImage(
     return pinned;
   } catch (cause) {
     const { code, message, hint } = toTaskOrgError(cause);
-    // Retrying here will not help, but another machine may have room.
+    // Retrying here will not help, but another machine may have disk space.
     if (code !== 'disk_full') throw cause;
     throw new TaskOrgError('image_missing', message, { cause, ...(hint === undefined ? {} : { hint }) });
   }

@@ -30,8 +30,8 @@ interface Dependencies {
   readonly driver: Pick<PeerDriver, 'peer' | 'propose'>;
   readonly catalog: ImageCatalog;
   readonly tags: Pick<ImageTags, 'resolveHere' | 'survey'>;
-  readonly keeper: Pick<ImageFetcher, 'bring'>;
-  /** Of this machine. */
+  readonly fetcher: Pick<ImageFetcher, 'bring'>;
+  /** This machine's architecture. */
   readonly arch: string;
   readonly emulates: () => readonly string[];
   readonly mayPull: boolean;
@@ -56,11 +56,14 @@ export class TaskImages {
     return spec.runtime === 'docker' && clusterSupports(this.#deps.driver.peer.state(), IMAGE_PINS_SINCE);
   }
 
-  /** `spec` with the pins that its tag resolves to now; without any if no machine has it. `before`: the spec that it replaces. */
+  /**
+   * `spec` with the pins that its tag resolves to now, or none if no machine has the image. It replaces the spec
+   * `before`.
+   */
   async resolve(spec: TaskSpec, before?: TaskSpec): Promise<TaskSpec> {
     if (!this.#canPin(spec)) return spec;
     const old = before?.image === spec.image ? before.imagePins : [];
-    // Its containers may run any version of the tag: the machines that run them pin it.
+    // An unpinned task's containers may run any version of the tag, so the machines that run them choose the pin.
     if (old === undefined) return spec;
     // A saved writable layer fits only the image that it was written on.
     if (old.length > 0 && keepsLayer(spec)) return { ...spec, imagePins: old };
@@ -91,7 +94,7 @@ export class TaskImages {
     }
   }
 
-  /** The copy with a committed pin for this machine, pulling the image first if need be. */
+  /** Returns the replica with a committed pin for this machine, pulling the image first if necessary. */
   async pin(copy: DesiredReplica, signal: AbortSignal, onProgress: OnProgress): Promise<DesiredReplica> {
     const { driver, arch } = this.#deps;
     const { spec } = copy;
@@ -113,13 +116,13 @@ export class TaskImages {
   }
 
   async #missingPins(spec: TaskSpec, signal: AbortSignal, onProgress: OnProgress): Promise<ImagePin[]> {
-    const { driver, tags, keeper, arch } = this.#deps;
+    const { driver, tags, fetcher, arch } = this.#deps;
     const isFirst = spec.imagePins === undefined;
     const known = isFirst ? currentPins(await this.resolve(spec)) : [];
     if (known.length > 0) return known;
     const reference = isFirst ? spec.image : registrySourceFor(spec, arch);
     if (reference === undefined) throw wrongPlatform(spec.image, currentPins(spec), arch);
-    await keeper.bring(reference, signal, onProgress);
+    await fetcher.bring(reference, signal, onProgress);
     const version = await tags.resolveHere(reference, signal);
     if (version === undefined)
       throw new TaskOrgError('image_missing', `${reference} was removed as soon as it arrived`);
@@ -127,7 +130,7 @@ export class TaskImages {
     return isFirst ? this.#withRegistryPlatforms([pinOf(version, driver.peer.self)], []) : [pinOf(version, '')];
   }
 
-  /** The outcome is read from the state. */
+  /** Ignores a failed proposal. Callers read the outcome from the replicated state. */
   async #commit(
     { taskId, specVersion }: Pick<DesiredReplica, 'taskId' | 'specVersion'>,
     pins: ImagePin[],
@@ -173,9 +176,9 @@ export class TaskImages {
 
   /** Gets the task's image: from this engine, another machine or its registry, in this order. Never another version of the tag. */
   async fetch(spec: TaskSpec, signal: AbortSignal, onProgress?: OnProgress): Promise<void> {
-    const { catalog, tags, keeper, arch, mayPull } = this.#deps;
+    const { catalog, tags, fetcher, arch, mayPull } = this.#deps;
     const { image } = spec;
-    if (spec.imagePins === undefined) return keeper.bring(image, signal, onProgress);
+    if (spec.imagePins === undefined) return fetcher.bring(image, signal, onProgress);
     const pin = this.#pinHere(spec);
     if (pin === undefined) throw wrongPlatform(image, currentPins(spec), arch);
     const reference = pinnedReference(image, pin);
@@ -187,16 +190,16 @@ export class TaskImages {
     };
     if ((await adopt(image)) || (await adopt(pin.id))) return;
     try {
-      await keeper.bring(reference, signal, onProgress).catch(async (error: unknown) => {
+      await fetcher.bring(reference, signal, onProgress).catch(async (error: unknown) => {
         if (toTaskOrgError(error).code !== 'image_missing') throw error;
         // A machine may have it under the plain tag only.
         if (!(await tags.survey(image)).some(({ fingerprint }) => fingerprint === pin.fingerprint))
           throw lost(spec, pin);
-        await keeper.bring(reference, signal, onProgress);
+        await fetcher.bring(reference, signal, onProgress);
       });
     } catch (error) {
       if (!mayPull || pin.repoDigest === undefined || toTaskOrgError(error).code === 'disk_full') throw error;
-      await keeper.bring(pin.repoDigest, signal, onProgress);
+      await fetcher.bring(pin.repoDigest, signal, onProgress);
       if (!(await adopt(pin.repoDigest))) throw error;
     }
     if (isTag(image) && (await catalog.identify(image, signal)) === undefined)
