@@ -73,7 +73,7 @@ export function createExitHandlers(deps: {
       const signal = AbortSignal.timeout(REMOVED_STOP_MS);
       for (const runtime of runtimes) {
         const copies = await runtime.list(signal).catch(() => []);
-        await Promise.allSettled(copies.map((copy) => runtime.kill(copy.copyId, signal)));
+        await Promise.allSettled(copies.map((copy) => runtime.kill(copy.replicaId, signal)));
       }
       await deps.drills()?.stop();
       for (const feature of deps.features().toReversed())

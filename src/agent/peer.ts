@@ -93,8 +93,8 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
 }
 
 function listenToBoot({ adapters, exits }: AgentPeerDeps, driver: PeerDriver): void {
-  adapters.supervisors.link.onKilled((copyId) => {
-    const copy = parseReplicaId(copyId);
+  adapters.supervisors.link.onKilled((replicaId) => {
+    const copy = parseReplicaId(replicaId);
     if (copy)
       driver.post({
         type: 'proven-dead',

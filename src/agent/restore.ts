@@ -90,8 +90,8 @@ export function restoredPeer(o: {
   const lived = Number(text(contents.local.get('incarnation')) ?? '0');
   const lastIncarnation = Math.max(Number.isSafeInteger(lived) ? lived : 0, member?.incarnation ?? 0);
   const adoptedLeases: { key: PeerOptions['adoptedLeases'][number]['key']; deadline: MonoMs }[] = [];
-  for (const [copyId, deadline] of o.registered) {
-    const copy = parseReplicaId(copyId);
+  for (const [replicaId, deadline] of o.registered) {
+    const copy = parseReplicaId(replicaId);
     if (copy && deadline !== undefined)
       adoptedLeases.push({ key: { taskId: copy.taskId, slot: copy.slot, generation: copy.generation }, deadline });
   }

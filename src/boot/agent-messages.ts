@@ -1,4 +1,4 @@
-import { type AgentToBoot, BOOT_LIMITS, type KillTarget, type RegisteredCopy } from '../model/boot-protocol.ts';
+import { type AgentToBoot, BOOT_LIMITS, type KillTarget, type RegisteredReplica } from '../model/boot-protocol.ts';
 
 // The agent is ours, but boot must outlive its faults: what comes over the channel is checked like anything from outside.
 
@@ -21,7 +21,7 @@ const isPath = (v: unknown): v is string =>
 
 function isTarget(v: unknown): v is KillTarget {
   if (!isObject(v)) return false;
-  if (v.type === 'cgroup') return isList(v.paths, BOOT_LIMITS.targetsPerCopy, isPath);
+  if (v.type === 'cgroup') return isList(v.paths, BOOT_LIMITS.targetsPerReplica, isPath);
   return v.type === 'process-group' && isWhole(v.pgid, 2) && isWhole(v.startTicks, 0);
 }
 
@@ -33,11 +33,11 @@ export const isStopAllowance = (v: unknown): v is number => isNumber(v) && v >= 
 /** A copy as it is registered, by an agent or in the file of an earlier boot. */
 export const isRegistration = (
   v: unknown,
-): v is Pick<RegisteredCopy, 'copyId' | 'exclusive' | 'targets' | 'deadlineMs'> =>
+): v is Pick<RegisteredReplica, 'copyId' | 'exclusive' | 'targets' | 'deadlineMs'> =>
   isObject(v) &&
   isId(v.copyId) &&
   typeof v.exclusive === 'boolean' &&
-  isList(v.targets, BOOT_LIMITS.targetsPerCopy, isTarget) &&
+  isList(v.targets, BOOT_LIMITS.targetsPerReplica, isTarget) &&
   isDeadline(v.deadlineMs);
 
 /** undefined when it is none of the words of the protocol. */

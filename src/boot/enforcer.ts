@@ -21,7 +21,7 @@ export interface EnforcerDependencies {
   readonly freeze: (target: KillTarget) => boolean;
   readonly thaw: (target: KillTarget) => void;
   /** Every process of the copy is reaped. */
-  readonly onKilled: (copyId: string, atMs: number) => void;
+  readonly onKilled: (replicaId: string, atMs: number) => void;
   readonly log: Log;
 }
 
@@ -51,7 +51,7 @@ export class Enforcer {
     this.#timer = undefined;
     const { registry } = this.#deps;
     for (const ids of [this.#frozen, this.#thawing])
-      for (const copyId of ids.keys()) if (registry.get(copyId)?.condemned !== false) ids.delete(copyId);
+      for (const replicaId of ids.keys()) if (registry.get(replicaId)?.condemned !== false) ids.delete(replicaId);
     const now = this.#now();
     let waitMs = Number.POSITIVE_INFINITY;
     for (const copy of registry.all()) {
@@ -70,8 +70,8 @@ export class Enforcer {
   }
 
   /** The only place that thaws a live replica: not while it is fenced, and not while a backup has it paused. */
-  thawIfAllowed(copyId: string): void {
-    const copy = this.#deps.registry.get(copyId);
+  thawIfAllowed(replicaId: string): void {
+    const copy = this.#deps.registry.get(replicaId);
     if (copy === undefined || copy.pausedBy || this.isFenced(copy)) return;
     for (const target of copy.targets) this.#deps.thaw(target);
     // This process may have stalled between the check and the thaw.
@@ -91,57 +91,58 @@ export class Enforcer {
 
   /** Repeated at every look, in case another program has thawed the cgroup. */
   #freeze(copy: Copy): boolean {
-    const { copyId, deadlineMs } = copy;
+    const { copyId: replicaId, deadlineMs } = copy;
     if (!mayFreeze(copy) || !copy.targets.every(this.#deps.freeze)) return false;
-    if (!this.#frozen.has(copyId)) this.#deps.log.warn({ copyId, deadlineMs }, 'lease expired: replica frozen');
-    this.#frozen.add(copyId);
+    if (!this.#frozen.has(replicaId))
+      this.#deps.log.warn({ copyId: replicaId, deadlineMs }, 'lease expired: replica frozen');
+    this.#frozen.add(replicaId);
     return true;
   }
 
-  #lift({ copyId, deadlineMs }: Copy, now: number): void {
-    if (deadlineMs !== null && this.#frozen.delete(copyId)) {
-      this.#deps.log.info({ copyId, deadlineMs }, 'lease renewed: replica thawed');
-      this.#thawing.set(copyId, now + THAW_AGAIN_MS);
+  #lift({ copyId: replicaId, deadlineMs }: Copy, now: number): void {
+    if (deadlineMs !== null && this.#frozen.delete(replicaId)) {
+      this.#deps.log.info({ copyId: replicaId, deadlineMs }, 'lease renewed: replica thawed');
+      this.#thawing.set(replicaId, now + THAW_AGAIN_MS);
     }
-    const until = this.#thawing.get(copyId);
+    const until = this.#thawing.get(replicaId);
     if (until === undefined) return;
-    if (until <= now) this.#thawing.delete(copyId);
-    this.thawIfAllowed(copyId);
+    if (until <= now) this.#thawing.delete(replicaId);
+    this.thawIfAllowed(replicaId);
   }
 
   async #sweep(due: Copy): Promise<void> {
     const { registry, kill, log, nowMs } = this.#deps;
-    const { copyId } = due;
-    this.#sweeping.set(copyId, Promise.resolve());
-    registry.update(copyId, { condemned: true });
-    log.info({ copyId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
+    const { copyId: replicaId } = due;
+    this.#sweeping.set(replicaId, Promise.resolve());
+    registry.update(replicaId, { condemned: true });
+    log.info({ copyId: replicaId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
     try {
       for (;;) {
-        const copy = registry.get(copyId);
+        const copy = registry.get(replicaId);
         // Forgotten, or registered anew under the same name: then this sweep is over.
         if (this.#stopped || copy === undefined || !copy.condemned) return;
         const kills = Promise.all(copy.targets.map((target) => kill(target).catch(() => false)));
-        this.#sweeping.set(copyId, kills);
+        this.#sweeping.set(replicaId, kills);
         const gone = await kills;
-        const now = registry.get(copyId);
+        const now = registry.get(replicaId);
         if (now?.condemned === true && gone.every(Boolean) && now.killedAtMs === null) {
           const atMs = nowMs() + BOOT_TIME_ERROR_MS;
-          registry.update(copyId, { killedAtMs: atMs });
-          log.info({ copyId, atMs }, 'a replica is dead');
-          this.#deps.onKilled(copyId, atMs);
+          registry.update(replicaId, { killedAtMs: atMs });
+          log.info({ copyId: replicaId, atMs }, 'a replica is dead');
+          this.#deps.onKilled(replicaId, atMs);
         }
         await new Promise((resolve) => setTimeout(resolve, gone.every(Boolean) ? SWEEP_AGAIN_MS : RETRY_MS).unref());
       }
     } finally {
-      this.#sweeping.delete(copyId);
+      this.#sweeping.delete(replicaId);
       // Registered anew meanwhile: its new deadline counts from here.
       this.look();
     }
   }
 
   /** Resolves when no kill under this name is on its way. */
-  async killing(copyId: string): Promise<void> {
-    await this.#sweeping.get(copyId);
+  async killing(replicaId: string): Promise<void> {
+    await this.#sweeping.get(replicaId);
   }
 
   stop(): void {

@@ -8,12 +8,12 @@ import {
   DEFAULT_STOP_ALLOWANCE_MS,
   type KillTarget,
   type PausedBy,
-  type RegisteredCopy,
+  type RegisteredReplica,
 } from '../model/boot-protocol.ts';
 import { isRegistration, isStopAllowance, isTime } from './agent-messages.ts';
 import { guardFile } from './guard.ts';
 
-export interface Copy extends RegisteredCopy {
+export interface Copy extends RegisteredReplica {
   readonly registeredAtMs: number;
   /** Killing has begun; no later deadline takes that back. */
   readonly condemned: boolean;
@@ -55,11 +55,11 @@ export function parseRegistry(text: string): StoredRegistry | undefined {
   if (typeof stored !== 'object' || stored === null) return undefined;
   const { bootId, stopAllowanceMs, copies } = stored as Partial<StoredRegistry>;
   if (typeof bootId !== 'string' || !isStopAllowance(stopAllowanceMs)) return undefined;
-  if (!Array.isArray(copies) || copies.length > BOOT_LIMITS.copies || !copies.every(isCopy)) return undefined;
+  if (!Array.isArray(copies) || copies.length > BOOT_LIMITS.copies || !copies.every(isReplica)) return undefined;
   return { bootId, stopAllowanceMs, copies };
 }
 
-function isCopy(v: unknown): v is Copy {
+function isReplica(v: unknown): v is Copy {
   if (!isRegistration(v)) return false;
   const { registeredAtMs, killedAtMs, condemned } = v as Partial<Copy>;
   return isTime(registeredAtMs) && (killedAtMs === null || isTime(killedAtMs)) && typeof condemned === 'boolean';
@@ -100,8 +100,8 @@ export class Registry {
     this.#stopAllowanceMs = value;
   }
 
-  get(copyId: string): Copy | undefined {
-    return this.#copies.get(copyId);
+  get(replicaId: string): Copy | undefined {
+    return this.#copies.get(replicaId);
   }
   all(): IterableIterator<Copy> {
     return this.#copies.values();
@@ -124,18 +124,18 @@ export class Registry {
     return undefined;
   }
 
-  update(copyId: string, change: Partial<Pick<Copy, 'deadlineMs' | 'killedAtMs' | 'condemned' | 'pausedBy'>>): void {
-    const copy = this.#copies.get(copyId);
-    if (copy !== undefined) this.#copies.set(copyId, { ...copy, ...change });
+  update(replicaId: string, change: Partial<Pick<Copy, 'deadlineMs' | 'killedAtMs' | 'condemned' | 'pausedBy'>>): void {
+    const copy = this.#copies.get(replicaId);
+    if (copy !== undefined) this.#copies.set(replicaId, { ...copy, ...change });
   }
 
-  forget(copyId: string): void {
-    this.#copies.delete(copyId);
+  forget(replicaId: string): void {
+    this.#copies.delete(replicaId);
   }
 
   /** The fence time that the guard goes by. It lags behind a renewal until that is written. */
-  publishedFenceAtMs(copyId: string): number | undefined {
-    return this.#published.get(copyId);
+  publishedFenceAtMs(replicaId: string): number | undefined {
+    return this.#published.get(replicaId);
   }
 
   /** When this copy has to be frozen or killed; undefined = never by time. */

@@ -9,7 +9,7 @@ import {
   type AgentToBoot,
   BOOT_PROTOCOL_VERSION,
   type BootToAgent,
-  type RegisteredCopy,
+  type RegisteredReplica,
   type SelfTestResult,
 } from '../model/boot-protocol.ts';
 import { TaskOrgError } from '../model/errors.ts';
@@ -27,8 +27,8 @@ import { killNamed, lockDataDir, readProcessFile } from '../adapters/process/pro
 import { type Copy, Registry } from './registry.ts';
 import { selfTest } from './self-test.ts';
 
-const toWire = ({ copyId, exclusive, targets, deadlineMs, killedAtMs }: Copy): RegisteredCopy => ({
-  copyId,
+const toWire = ({ copyId: replicaId, exclusive, targets, deadlineMs, killedAtMs }: Copy): RegisteredReplica => ({
+  copyId: replicaId,
   exclusive,
   targets,
   deadlineMs,
@@ -121,7 +121,7 @@ export class Supervisor {
       kill: (target) => killTarget(target),
       freeze: fenceTarget,
       thaw,
-      onKilled: (copyId, atMs) => this.#onKilled(copyId, atMs),
+      onKilled: (replicaId, atMs) => this.#onKilled(replicaId, atMs),
       log,
     });
     this.#probes = new ProbeResponder(() => this.#agent.up, log);
@@ -172,9 +172,9 @@ export class Supervisor {
     this.#agent.send(message);
   }
 
-  #onKilled(copyId: string, atMs: number): void {
+  #onKilled(replicaId: string, atMs: number): void {
     void this.#save();
-    this.#send({ type: 'killed', copyId, atMs });
+    this.#send({ type: 'killed', copyId: replicaId, atMs });
   }
 
   /** Writes the registry down. Says why it could not. */
@@ -205,7 +205,8 @@ export class Supervisor {
       case 'attach':
         registry.stopAllowanceMs = message.stopAllowanceMs;
         // A backup's pause ends with the agent that took it.
-        for (const { copyId, pausedBy } of registry.all()) if (pausedBy === 'freezer') this.#endPause(copyId);
+        for (const { copyId: replicaId, pausedBy } of registry.all())
+          if (pausedBy === 'freezer') this.#endPause(replicaId);
         void this.#save();
         void this.#hello();
         return;
@@ -223,13 +224,13 @@ export class Supervisor {
         void this.#pause(message);
         return;
       case 'deadline':
-        for (const [copyId, deadlineMs] of message.deadlines) {
-          registry.update(copyId, deadlineMs === null ? { condemned: true } : { deadlineMs });
+        for (const [replicaId, deadlineMs] of message.deadlines) {
+          registry.update(replicaId, deadlineMs === null ? { condemned: true } : { deadlineMs });
         }
         void this.#save();
         return;
       case 'forget':
-        for (const copyId of message.copyIds) registry.forget(copyId);
+        for (const replicaId of message.copyIds) registry.forget(replicaId);
         void this.#save();
         return;
       case 'pong':
@@ -253,19 +254,19 @@ export class Supervisor {
     });
   }
 
-  #endPause(copyId: string): void {
-    this.#registry.update(copyId, { pausedBy: null });
-    this.#enforcer.thawIfAllowed(copyId);
+  #endPause(replicaId: string): void {
+    this.#registry.update(replicaId, { pausedBy: null });
+    this.#enforcer.thawIfAllowed(replicaId);
   }
 
-  async #pause({ seq, copyId, by }: Extract<AgentToBoot, { type: 'pause' }>): Promise<void> {
-    const copy = this.#registry.get(copyId);
+  async #pause({ seq, copyId: replicaId, by }: Extract<AgentToBoot, { type: 'pause' }>): Promise<void> {
+    const copy = this.#registry.get(replicaId);
     let error: string | undefined;
-    if (by === null) this.#endPause(copyId);
+    if (by === null) this.#endPause(replicaId);
     else if (by === 'engine' && copy !== undefined && this.#enforcer.isFenced(copy))
       error = 'it is frozen until its lease is renewed';
     else {
-      this.#registry.update(copyId, { pausedBy: by });
+      this.#registry.update(replicaId, { pausedBy: by });
       // The guard must also know that freezing is no fence for now.
       if (by === 'engine') error = await this.#save();
     }
@@ -273,16 +274,16 @@ export class Supervisor {
   }
 
   async #register(message: Extract<AgentToBoot, { type: 'register' }>): Promise<void> {
-    const { seq, copyId, exclusive, targets, deadlineMs } = message;
+    const { seq, copyId: replicaId, exclusive, targets, deadlineMs } = message;
     let error = exclusive && !this.#guard.running ? 'the guard does not run' : undefined;
     error ??= this.#registry.register(
-      { copyId, exclusive, targets, deadlineMs, disposable: message.disposable === true },
+      { copyId: replicaId, exclusive, targets, deadlineMs, disposable: message.disposable === true },
       this.#time.nowMs(),
     );
     // Killing that had begun under the same name ends before the new copy may come.
-    await this.#enforcer.killing(copyId);
+    await this.#enforcer.killing(replicaId);
     error ??= await this.#save();
-    if (error !== undefined) this.#registry.forget(copyId);
+    if (error !== undefined) this.#registry.forget(replicaId);
     this.#enforcer.look();
     this.#send({ type: 'registered', seq, error: error ?? null });
   }

@@ -6,7 +6,7 @@ export interface GpuSources {
   /** Ids of this machine's GPUs, in order of preference. */
   readonly installed: () => Promise<readonly string[]>;
   /** The replicas of all runtimes. */
-  readonly replicas: () => Promise<readonly Pick<ObservedReplica, 'copyId' | 'running' | 'gpuIds'>[]>;
+  readonly replicas: () => Promise<readonly Pick<ObservedReplica, 'replicaId' | 'running' | 'gpuIds'>[]>;
 }
 
 /**
@@ -29,16 +29,16 @@ export class GpuAllocator {
     return assigned;
   }
 
-  startEnded(copyId: ReplicaId): void {
-    this.#starting.delete(copyId);
+  startEnded(replicaId: ReplicaId): void {
+    this.#starting.delete(replicaId);
   }
 
   async #choose(copy: DesiredReplica): Promise<DesiredReplica> {
-    const copyId = formatReplicaId(copy);
+    const replicaId = formatReplicaId(copy);
     // Read before the listing: a start that ends during it may be missing from it.
     const taken = [...this.#starting.values()].flat();
     for (const other of await this.#sources.replicas())
-      if (other.running && other.copyId !== copyId) taken.push(...(other.gpuIds ?? []));
+      if (other.running && other.replicaId !== replicaId) taken.push(...(other.gpuIds ?? []));
     const installed = await this.#sources.installed();
     const free = installed.filter((id) => !taken.includes(id));
     const wanted = Math.max(copy.spec.gpus, copy.spec.allGpus ? installed.length : 0);
@@ -47,7 +47,7 @@ export class GpuAllocator {
         retryable: true,
       });
     const gpuIds = free.slice(0, wanted);
-    this.#starting.set(copyId, gpuIds);
+    this.#starting.set(replicaId, gpuIds);
     return { ...copy, gpuIds };
   }
 }

@@ -15,30 +15,30 @@ const LOOPBACK = '127.0.0.1';
 export async function healthEvent(
   check: HealthChecker,
   runtime: Runtime,
-  { copy, copyId }: { readonly copy: DesiredReplica; readonly copyId: ReplicaId },
+  { copy, replicaId }: { readonly copy: DesiredReplica; readonly replicaId: ReplicaId },
   timeoutMs: number,
   closing: AbortSignal,
 ): Promise<ReconcileEvent> {
   const pauses = pausesOf(runtime);
-  if (pauses.isPaused(copyId)) return { type: 'health', copyId, ok: false, output: '', pause: 'skipped' };
+  if (pauses.isPaused(replicaId)) return { type: 'health', replicaId, ok: false, output: '', pause: 'skipped' };
   const timeout = AbortSignal.timeout(timeoutMs);
   const signal = AbortSignal.any([closing, timeout]);
-  const { result, interrupted } = await pauses.during(copyId, () =>
-    unlessAborted(check(copy, runtime, copyId, signal), signal).catch((error: unknown) => ({
+  const { result, interrupted } = await pauses.during(replicaId, () =>
+    unlessAborted(check(copy, runtime, replicaId, signal), signal).catch((error: unknown) => ({
       ok: false,
       output: timeout.aborted ? `no answer in ${timeoutMs} ms` : toTaskOrgError(error).message,
     })),
   );
-  return { type: 'health', copyId, ...result, ...(interrupted ? { pause: 'interrupted' } : {}) };
+  return { type: 'health', replicaId, ...result, ...(interrupted ? { pause: 'interrupted' } : {}) };
 }
 
 /** Runs a task's health check once: a command inside the copy, an HTTP GET (2xx or 3xx), or a TCP connect. */
-export const runHealthCheck: HealthChecker = async (copy, runtime, copyId, signal) => {
+export const runHealthCheck: HealthChecker = async (copy, runtime, replicaId, signal) => {
   const check = copy.spec.healthCheck?.check;
   if (!check) return { ok: true, output: '' };
   if (check.type === 'command') {
     const session = await runtime.exec(
-      copyId,
+      replicaId,
       { command: check.command, env: {}, tty: false, interactive: false, user: '', workdir: '', size: null },
       signal,
     );
@@ -54,9 +54,9 @@ export const runHealthCheck: HealthChecker = async (copy, runtime, copyId, signa
           : [`exit code ${exitCode}`, output.slice(0, OUTPUT_LIMIT).trim()].filter(Boolean).join(': '),
     };
   }
-  const { host, port } = (await runtime.endpoint?.(copyId, check.port, signal)) ?? {
+  const { host, port } = (await runtime.endpoint?.(replicaId, check.port, signal)) ?? {
     host: LOOPBACK,
-    port: hostPort(copy, check.port, (await runtime.list(signal)).find((c) => c.copyId === copyId)?.ports ?? []),
+    port: hostPort(copy, check.port, (await runtime.list(signal)).find((c) => c.replicaId === replicaId)?.ports ?? []),
   };
   return await checkPort(port, check.type === 'tcp' ? undefined : check.path, signal, host);
 };

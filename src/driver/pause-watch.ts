@@ -5,35 +5,35 @@ import type { Runtime } from '../ports/runtime.ts';
 class PauseWatch {
   readonly #runtime: Runtime;
   readonly #paused = new Set<ReplicaId>();
-  readonly #watchers = new Set<{ readonly copyId: ReplicaId; interrupted: boolean }>();
+  readonly #watchers = new Set<{ readonly replicaId: ReplicaId; interrupted: boolean }>();
 
   constructor(runtime: Runtime) {
     this.#runtime = runtime;
   }
 
   /** `resume` must follow, even when this throws. */
-  pause(copyId: ReplicaId, signal: AbortSignal, forMemory?: boolean): Promise<void> {
-    this.#paused.add(copyId);
-    for (const watcher of this.#watchers) if (watcher.copyId === copyId) watcher.interrupted = true;
-    return this.#runtime.pause(copyId, signal, forMemory);
+  pause(replicaId: ReplicaId, signal: AbortSignal, forMemory?: boolean): Promise<void> {
+    this.#paused.add(replicaId);
+    for (const watcher of this.#watchers) if (watcher.replicaId === replicaId) watcher.interrupted = true;
+    return this.#runtime.pause(replicaId, signal, forMemory);
   }
 
   /** A replica that cannot be resumed is checked again too: it really is unhealthy. */
-  async resume(copyId: ReplicaId): Promise<void> {
+  async resume(replicaId: ReplicaId): Promise<void> {
     try {
-      await this.#runtime.resume(copyId);
+      await this.#runtime.resume(replicaId);
     } finally {
-      this.#paused.delete(copyId);
+      this.#paused.delete(replicaId);
     }
   }
 
-  isPaused(copyId: ReplicaId): boolean {
-    return this.#paused.has(copyId);
+  isPaused(replicaId: ReplicaId): boolean {
+    return this.#paused.has(replicaId);
   }
 
   /** Runs `work`, and tells whether a pause began meanwhile. */
-  async during<T>(copyId: ReplicaId, work: () => Promise<T>): Promise<{ result: T; interrupted: boolean }> {
-    const watcher = { copyId, interrupted: false };
+  async during<T>(replicaId: ReplicaId, work: () => Promise<T>): Promise<{ result: T; interrupted: boolean }> {
+    const watcher = { replicaId, interrupted: false };
     this.#watchers.add(watcher);
     try {
       const result = await work();

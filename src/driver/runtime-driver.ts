@@ -16,7 +16,7 @@ import type { DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
 export type HealthChecker = (
   copy: DesiredReplica,
   runtime: Runtime,
-  copyId: ReplicaId,
+  replicaId: ReplicaId,
   signal: AbortSignal,
 ) => Promise<{ ok: boolean; output: string }>;
 
@@ -90,34 +90,34 @@ export function createRuntimeDriver(deps: {
     running.add(p);
   };
 
-  const prefixOf = (copyId: ReplicaId): string => copyId.slice(0, copyId.lastIndexOf('.') + 1);
+  const prefixOf = (replicaId: ReplicaId): string => replicaId.slice(0, replicaId.lastIndexOf('.') + 1);
 
   async function start(effect: Extract<RuntimeEffect, { type: 'start' }>): Promise<void> {
-    const { copyId } = effect;
+    const { replicaId } = effect;
     let { copy } = effect;
-    log.debug({ copyId }, 'starting replica');
+    log.debug({ copyId: replicaId }, 'starting replica');
     const runtime = byKind.get(copy.spec.runtime);
     if (!runtime)
       return post({
         type: 'start-failed',
-        copyId,
+        replicaId,
         error: `this machine has no ${copy.spec.runtime} runtime`,
         retryable: false,
       });
     const controller = new AbortController();
-    starting.set(copyId, controller);
+    starting.set(replicaId, controller);
     const calledOff = AbortSignal.any([controller.signal, aborted.signal]);
     let ready: Promise<void> | undefined;
     let timer: NodeJS.Timeout | undefined;
     try {
-      const onProgress = (words: string): void => post({ type: 'start-progress', copyId, words });
+      const onProgress = (words: string): void => post({ type: 'start-progress', replicaId, words });
       if (deps.preStart) copy = await deps.preStart(copy, { runtime, signal: calledOff, onProgress });
       const late = new AbortController();
       const signal = AbortSignal.any([calledOff, late.signal]);
       const restore = async (): Promise<void> => {
         // As long as it takes: there may be much of it.
         await deps.data?.()?.beforeStart(copy, runtime, calledOff, onProgress);
-        log.debug({ copyId }, 'data of the replica is in place');
+        log.debug({ copyId: replicaId }, 'data of the replica is in place');
         timer = setTimeout(
           () => late.abort(new Error(`no start within ${START_TIMEOUT_MS / 1000} s`)),
           START_TIMEOUT_MS,
@@ -143,10 +143,10 @@ export function createRuntimeDriver(deps: {
         runtime.start(
           copy.spec.gpus > 0 ? await gpus.assign(copy) : copy,
           async (target) => {
-            copies.add(copyId);
-            ofThisBoot.add(copyId);
-            await boot.register(copyId, isExclusive(copy.spec), [target]);
-            if (isExclusive(copy.spec)) boot.deadline(copyId, deadlines.get(prefixOf(copyId)));
+            copies.add(replicaId);
+            ofThisBoot.add(replicaId);
+            await boot.register(replicaId, isExclusive(copy.spec), [target]);
+            if (isExclusive(copy.spec)) boot.deadline(replicaId, deadlines.get(prefixOf(replicaId)));
           },
           signal,
           isWhole ? ready : undefined,
@@ -154,76 +154,79 @@ export function createRuntimeDriver(deps: {
       const observed = await (deps.data?.()?.aroundStart?.(copy, runtime, signal, launch) ?? launch());
       // Of a copy that ran already.
       await ready;
-      log.debug({ copyId }, 'replica started');
+      log.debug({ copyId: replicaId }, 'replica started');
       post({ type: 'started', copy: observed });
     } catch (cause) {
       controller.abort(cause);
       await ready?.catch(() => {});
       const error = toTaskOrgError(cause);
-      log.warn({ copyId, code: error.code, error: error.message }, 'replica did not start');
+      log.warn({ copyId: replicaId, code: error.code, error: error.message }, 'replica did not start');
       const retryable =
         error.retryable ||
         (error.code !== 'image_missing' && error.code !== 'no_runtime' && error.code !== 'invalid_input');
       post({
         type: 'start-failed',
-        copyId,
+        replicaId,
         error: error.hint ? `${error.message} (${error.hint})` : error.message,
         retryable,
         machineFault: isMachineFault(error),
       });
     } finally {
       clearTimeout(timer);
-      starting.delete(copyId);
-      gpus.startEnded(copyId);
+      starting.delete(replicaId);
+      gpus.startEnded(replicaId);
     }
   }
 
   async function stop(effect: StopEffect): Promise<void> {
-    const { copyId, graceful } = effect;
-    const work = end(effect, stopping.get(copyId));
-    if (graceful) stopping.set(copyId, work);
+    const { replicaId, graceful } = effect;
+    const work = end(effect, stopping.get(replicaId));
+    if (graceful) stopping.set(replicaId, work);
     await work;
-    if (stopping.get(copyId) === work) stopping.delete(copyId);
+    if (stopping.get(replicaId) === work) stopping.delete(replicaId);
   }
 
   /** `inOrder`: the stop that this one cuts short, as a lease has run out. The copy counts as stopped only after that one's last backup. */
   async function end(effect: StopEffect, inOrder: Promise<boolean> | undefined): Promise<boolean> {
-    const { copyId } = effect;
-    log.debug({ copyId, inOrder: effect.graceful, reason: effect.reason }, 'stopping replica');
-    starting.get(copyId)?.abort();
+    const { replicaId } = effect;
+    log.debug({ copyId: replicaId, inOrder: effect.graceful, reason: effect.reason }, 'stopping replica');
+    starting.get(replicaId)?.abort();
     const runtime = byKind.get(effect.runtime);
     try {
       if (runtime) {
         const data = deps.data?.();
         // A kill waits for nothing: a paused copy dies as well.
-        const called = data?.beforeStop(copyId) ?? Promise.resolve(false);
+        const called = data?.beforeStop(replicaId) ?? Promise.resolve(false);
         const kept = effect.graceful ? await called : false;
-        const memory = kept && data?.takesMemory(copyId) === true;
+        const memory = kept && data?.takesMemory(replicaId) === true;
         const signal = AbortSignal.timeout(effect.graceMs + STOP_SLACK_MS + (memory ? MEMORY_SAVED_MS : 0));
         const { stopSignal } = effect;
         const keep = effect.keep && !kept;
         const graceMs = effect.graceful ? effect.graceMs : 0;
         const reason = `it did not exit within its stop grace of ${graceMs / 1000} s (${effect.reason})`;
-        const onGraceExpired = (): void => post({ type: 'incident', copyId, kind: 'killed', reason });
+        const onGraceExpired = (): void => post({ type: 'incident', replicaId, kind: 'killed', reason });
         if (effect.graceful || keep)
-          await runtime.stop(copyId, { stopSignal, graceMs, keep, memory, onGraceExpired }, signal);
-        else await runtime.kill(copyId, signal);
-        log.debug({ copyId, inOrder: effect.graceful }, 'replica ended');
+          await runtime.stop(replicaId, { stopSignal, graceMs, keep, memory, onGraceExpired }, signal);
+        else await runtime.kill(replicaId, signal);
+        log.debug({ copyId: replicaId, inOrder: effect.graceful }, 'replica ended');
         // Before the slot is given back: whoever takes it goes on from there.
         const isBackedUp = (await called) && (await inOrder);
-        if (!isBackedUp) await data?.afterStop(copyId, effect.graceful || inOrder !== undefined);
+        if (!isBackedUp) await data?.afterStop(replicaId, effect.graceful || inOrder !== undefined);
         if (keep)
-          log.warn({ copyId }, 'another replica of this slot was chosen; the data of this one is set aside here');
+          log.warn(
+            { copyId: replicaId },
+            'another replica of this slot was chosen; the data of this one is set aside here',
+          );
       }
-      copies.delete(copyId);
-      ofThisBoot.delete(copyId);
-      boot.forget(copyId);
-      log.debug({ copyId }, 'replica stopped, and its last backup recorded');
-      post({ type: 'stopped', copyId });
+      copies.delete(replicaId);
+      ofThisBoot.delete(replicaId);
+      boot.forget(replicaId);
+      log.debug({ copyId: replicaId }, 'replica stopped, and its last backup recorded');
+      post({ type: 'stopped', replicaId });
       return true;
     } catch (cause) {
-      log.warn({ copyId, error: String(cause) }, 'replica did not stop');
-      post({ type: 'stop-failed', copyId, error: toTaskOrgError(cause).message });
+      log.warn({ copyId: replicaId, error: String(cause) }, 'replica did not stop');
+      post({ type: 'stop-failed', replicaId, error: toTaskOrgError(cause).message });
       return false;
     }
   }
@@ -235,23 +238,23 @@ export function createRuntimeDriver(deps: {
     post(await healthEvent(deps.checkHealth, runtime, effect, check.timeoutMs, aborted.signal));
   }
 
-  async function backUp({ copyId, copy }: Extract<RuntimeEffect, { type: 'back-up' }>): Promise<void> {
+  async function backUp({ replicaId, copy }: Extract<RuntimeEffect, { type: 'back-up' }>): Promise<void> {
     // An engine can remember an exit code of 0 whose output a power cut took from the page cache.
-    if (!ofThisBoot.has(copyId)) return post({ type: 'backed-up', copyId, result: 'data-lost', error: '' });
+    if (!ofThisBoot.has(replicaId)) return post({ type: 'backed-up', replicaId, result: 'data-lost', error: '' });
     try {
-      await deps.data?.()?.afterCompletion(copyId, copy, aborted.signal);
-      post({ type: 'backed-up', copyId, result: 'recorded', error: '' });
+      await deps.data?.()?.afterCompletion(replicaId, copy, aborted.signal);
+      post({ type: 'backed-up', replicaId, result: 'recorded', error: '' });
     } catch (cause) {
       if (aborted.signal.aborted) return;
       const error = toTaskOrgError(cause).message;
-      log.warn({ copyId, error }, 'the last backup of a completed replica failed');
-      post({ type: 'backed-up', copyId, result: 'failed', error });
+      log.warn({ copyId: replicaId, error }, 'the last backup of a completed replica failed');
+      post({ type: 'backed-up', replicaId, result: 'failed', error });
     }
   }
 
   async function listAndPost(runtime: Runtime): Promise<void> {
     const observed = await runtime.list(aborted.signal);
-    for (const c of observed) copies.add(c.copyId);
+    for (const c of observed) copies.add(c.replicaId);
     setAnswering(runtime.kind, true);
     post({ type: 'listing', runtime: runtime.kind, copies: observed });
   }
@@ -273,7 +276,7 @@ export function createRuntimeDriver(deps: {
       if (event.type === 'exited') {
         post({
           type: 'exited',
-          copyId: event.copyId,
+          replicaId: event.replicaId,
           exitCode: event.exitCode,
           error: event.oomKilled ? 'out of memory' : '',
         });
@@ -310,14 +313,15 @@ export function createRuntimeDriver(deps: {
       // The supervisor fences at the deadline that it already has.
       if (deadline === undefined) return void deadlines.delete(prefix);
       deadlines.set(prefix, deadline);
-      for (const copyId of copies) if (copyId.startsWith(prefix)) boot.deadline(copyId, deadline);
+      for (const replicaId of copies) if (replicaId.startsWith(prefix)) boot.deadline(replicaId, deadline);
     },
     runtime: (kind) => byKind.get(kind),
     available: () => [...answering].sort(),
     stop: async () => {
       aborted.abort();
       const late = Promise.withResolvers<void>();
-      const isFenced = (copyId: ReplicaId): boolean => (deadlines.get(prefixOf(copyId)) ?? NO_DEADLINE) < NO_DEADLINE;
+      const isFenced = (replicaId: ReplicaId): boolean =>
+        (deadlines.get(prefixOf(replicaId)) ?? NO_DEADLINE) < NO_DEADLINE;
       const timer = setTimeout(() => [...stopping.keys()].some(isFenced) && late.resolve(), FENCED_STOP_MS);
       await Promise.race([Promise.allSettled([...running]), late.promise]);
       clearTimeout(timer);

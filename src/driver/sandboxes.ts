@@ -23,7 +23,7 @@ export interface Sandboxes {
   /** Everything in it is gone afterwards, however `work` ends. Throws busy while another one is in use. */
   use<T>(kind: Kind, work: (sandbox: Sandbox) => Promise<T>): Promise<T>;
   /** For `Runtime.start`: boot ends the copy at `deadline`, whether or not this agent lives. */
-  registrar(copyId: ReplicaId, deadline: MonoMs): (how: KillTarget) => Promise<void>;
+  registrar(replicaId: ReplicaId, deadline: MonoMs): (how: KillTarget) => Promise<void>;
   stop(): Promise<void>;
 }
 
@@ -108,8 +108,8 @@ export function createSandboxes(deps: {
         });
       return await alone(() => inside(kind, work));
     },
-    registrar: (copyId, deadline) => async (how) => {
-      const id = BOOT_PREFIX + copyId;
+    registrar: (replicaId, deadline) => async (how) => {
+      const id = BOOT_PREFIX + replicaId;
       await boot.register(id, true, [how], true);
       boot.deadline(id, deadline);
     },

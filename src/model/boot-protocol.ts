@@ -6,7 +6,7 @@ export const BOOT_PROTOCOL_VERSION = 2;
 export const BOOT_LIMITS = {
   /** Copies registered at a time. */
   copies: 4096,
-  targetsPerCopy: 16,
+  targetsPerReplica: 16,
   /** One path of a cgroup, characters. */
   pathLength: 4096,
   /** Keys that probes are checked against: the present one and those of peers that missed a rotation. */
@@ -28,7 +28,7 @@ export type KillTarget =
     };
 
 /** A copy as boot keeps it. Times are milliseconds since the machine started (suspend counted). */
-export interface RegisteredCopy {
+export interface RegisteredReplica {
   readonly copyId: string;
   /** Fenced at its deadline; others are only kept in mind. */
   readonly exclusive: boolean;
@@ -74,7 +74,10 @@ export type AgentToBoot =
   /** Begins or ends a backup's pause; answered by `registered`. The end thaws the replica unless it is fenced. */
   | { readonly type: 'pause'; readonly seq: number; readonly copyId: string; readonly by: PausedBy }
   /** A valid deadline thaws a fenced replica. null: kill now. */
-  | { readonly type: 'deadline'; readonly deadlines: readonly (readonly [copyId: string, deadlineMs: number | null])[] }
+  | {
+      readonly type: 'deadline';
+      readonly deadlines: readonly (readonly [replicaId: string, deadlineMs: number | null])[];
+    }
   | { readonly type: 'forget'; readonly copyIds: readonly string[] }
   /** Answers `ping`. */
   | { readonly type: 'pong' };
@@ -91,7 +94,7 @@ export type BootToAgent =
       /** UDP port that answers probes; 0 when it could not be bound. */
       readonly probePort: number;
       readonly selfTest: SelfTestResult;
-      readonly registry: readonly RegisteredCopy[];
+      readonly registry: readonly RegisteredReplica[];
     }
   | { readonly type: 'registered'; readonly seq: number; readonly error: string | null }
   | { readonly type: 'killed'; readonly copyId: string; readonly atMs: number }

@@ -6,19 +6,24 @@ import type { KillTarget } from './runtime.ts';
 /** The agent's line to its supervisor, which fences exclusive copies at their deadline whatever happens to the agent. */
 export interface SupervisorLink {
   /** Resolves when boot holds the copy durably enough to kill it: only then may the copy be created. `disposable`: killed at its deadline, not frozen. */
-  register(copyId: ReplicaId, exclusive: boolean, targets: readonly KillTarget[], disposable?: boolean): Promise<void>;
+  register(
+    replicaId: ReplicaId,
+    exclusive: boolean,
+    targets: readonly KillTarget[],
+    disposable?: boolean,
+  ): Promise<void>;
   /** `undefined`: kill now. */
-  deadline(copyId: ReplicaId, deadline: MonoMs | undefined): void;
-  forget(copyId: ReplicaId): void;
+  deadline(replicaId: ReplicaId, deadline: MonoMs | undefined): void;
+  forget(replicaId: ReplicaId): void;
   /** Copies whose every process boot has reaped, also those reported while the agent was away. */
-  onKilled(callback: (copyId: ReplicaId) => void): void;
+  onKilled(callback: (replicaId: ReplicaId) => void): void;
   /** Copies registered now with their deadlines (kept over restarts of the agent). */
   registered(): ReadonlyMap<ReplicaId, MonoMs | undefined>;
 }
 
 /** The supervisor as the only one who thaws: neither a pause nor a fence may lift the other. */
 export interface PauseArbiter extends Pick<SupervisorLink, 'registered'> {
-  pause(copyId: ReplicaId, by: PausedBy): Promise<void>;
+  pause(replicaId: ReplicaId, by: PausedBy): Promise<void>;
 }
 
 /** Probes other machines' boot over authenticated UDP. */

@@ -27,14 +27,14 @@ export interface DataHooks {
    * Before a copy is stopped: a snapshot under way is called off, so that nothing is paused when it resolves. True: its data is
    * kept here, so nobody else needs to set it aside.
    */
-  beforeStop(copyId: ReplicaId): Promise<boolean>;
+  beforeStop(replicaId: ReplicaId): Promise<boolean>;
   /** After a replica has exited with 0 for good: records a backup of all that it wrote, or throws. */
-  afterCompletion(copyId: ReplicaId, copy: DesiredReplica, signal: AbortSignal): Promise<void>;
+  afterCompletion(replicaId: ReplicaId, copy: DesiredReplica, signal: AbortSignal): Promise<void>;
   /** Whether a copy that is being stopped is to be stopped with its memory. */
-  takesMemory(copyId: ReplicaId): boolean;
+  takesMemory(replicaId: ReplicaId): boolean;
   /**
    * After the copy is gone. `inOrder`: it ended by itself or by its signal; what it wrote last is backed up. A slot that is
    * moved is handed over, however its copy ended. Never throws.
    */
-  afterStop(copyId: ReplicaId, inOrder: boolean): Promise<void>;
+  afterStop(replicaId: ReplicaId, inOrder: boolean): Promise<void>;
 }

@@ -25,25 +25,25 @@ export interface Runtime {
     ready?: Promise<void>,
   ): Promise<ObservedReplica>;
   /** Stop signal, grace, SIGKILL, then removal. Resolves when no process of the copy is left. Idempotent. */
-  stop(copyId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void>;
+  stop(replicaId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void>;
   /** SIGKILL to all processes at once and removal. Idempotent. */
-  kill(copyId: ReplicaId, signal: AbortSignal): Promise<void>;
+  kill(replicaId: ReplicaId, signal: AbortSignal): Promise<void>;
   /** Every copy of this cluster on this machine, running or exited. */
   list(signal: AbortSignal): Promise<readonly ObservedReplica[]>;
   /** Events until `signal` aborts: exits as they happen (engine event stream, not polling); `down`/`up` when the engine goes and returns. */
   events(onEvent: (event: RuntimeEvent) => void, signal: AbortSignal): Promise<void>;
   /** Where this machine reaches a TCP port of the replica. Absent where replicas share the machine's network. */
-  endpoint?(copyId: ReplicaId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }>;
+  endpoint?(replicaId: ReplicaId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }>;
   /** Changes the limits of a running replica. Throws if they cannot be enforced. */
-  setLimits?(copyId: ReplicaId, limits: Limits, signal: AbortSignal): Promise<void>;
-  stats(copyId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats>;
+  setLimits?(replicaId: ReplicaId, limits: Limits, signal: AbortSignal): Promise<void>;
+  stats(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats>;
   /** Chunks of the copy's output; ends when the copy ends unless it is `follow` and the copy goes on. */
   logs(
-    copyId: ReplicaId,
+    replicaId: ReplicaId,
     options: { readonly follow: boolean; readonly tail: number; readonly timestamps: boolean },
     signal: AbortSignal,
   ): AsyncIterable<LogChunk>;
-  exec(copyId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession>;
+  exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession>;
   /**
    * Directories of this machine that hold the copy's data, made where they are missing: its volumes, and of a process its work
    * directory. Throws runtime_failed where this process may not reach them.
@@ -61,14 +61,14 @@ export interface Runtime {
    * Halts every process of a running copy until `resume`, so that its data stands still. An agent that starts resumes what it finds
    * paused. `forMemory`: `saveMemory` follows.
    */
-  pause(copyId: ReplicaId, signal: AbortSignal, forMemory?: boolean): Promise<void>;
+  pause(replicaId: ReplicaId, signal: AbortSignal, forMemory?: boolean): Promise<void>;
   /**
    * Writes down what runs in a paused copy, and leaves it paused. Resolves with the directory that holds it, for whoever asked to remove.
    * Throws refused with the reason. Absent where there is no such thing.
    */
-  saveMemory?(copyId: ReplicaId, signal: AbortSignal): Promise<string>;
+  saveMemory?(replicaId: ReplicaId, signal: AbortSignal): Promise<string>;
   /** Idempotent; no error when the copy is gone. */
-  resume(copyId: ReplicaId): Promise<void>;
+  resume(replicaId: ReplicaId): Promise<void>;
   /** Images present, as references `name:tag`. Empty for runtimes without images. */
   images(signal: AbortSignal): Promise<readonly string[]>;
   close(): Promise<void>;
@@ -100,7 +100,7 @@ export interface RuntimeInfo {
 export type RuntimeEvent =
   | {
       readonly type: 'exited';
-      readonly copyId: ReplicaId;
+      readonly replicaId: ReplicaId;
       readonly exitCode: number | null;
       readonly oomKilled: boolean;
     }

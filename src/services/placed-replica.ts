@@ -1,6 +1,6 @@
 import { longestRunning } from '../core/master/provisional.ts';
 import { slotText } from '../core/lease/keys.ts';
-import { copyKey } from '../core/peer/facts-store.ts';
+import { replicaKey } from '../core/peer/facts-store.ts';
 import type { Peer } from '../core/peer/peer.ts';
 import { hasLost } from '../core/state/state.ts';
 import type { ReplicaFact } from '../model/facts.ts';
@@ -21,7 +21,7 @@ export interface PlacedReplica {
 type Sight = Pick<Peer, 'self' | 'facts' | 'members'>;
 
 /** Provisional copies on machines in reach, by `TASKID.SLOT`. */
-export function provisionalCopies(peer: Sight): ReadonlyMap<string, readonly PlacedReplica[]> {
+export function provisionalReplicas(peer: Sight): ReadonlyMap<string, readonly PlacedReplica[]> {
   const found = new Map<string, PlacedReplica[]>();
   for (const [node, facts] of peer.facts()) {
     if (node !== peer.self && peer.members().get(node)?.status !== 'alive') continue;
@@ -39,12 +39,12 @@ export function placedReplica(
   peer: Sight,
   task: TaskRecord,
   slot: SlotRecord,
-  copyOf: (node: NodeId, key: string) => ReplicaFact | undefined,
+  replicaOf: (node: NodeId, key: string) => ReplicaFact | undefined,
   provisional: ReadonlyMap<string, readonly PlacedReplica[]>,
 ): PlacedReplica | undefined {
   const { state, generation } = slot;
   const key = { taskId: task.id, slot: slot.slot, generation };
-  const fact = state.kind === 'pending' ? undefined : copyOf(state.node, copyKey(key));
+  const fact = state.kind === 'pending' ? undefined : replicaOf(state.node, replicaKey(key));
   const named = (state.kind === 'assigned' ? state.adopted : undefined) ?? generation;
   const committed = state.kind === 'pending' || fact === undefined ? undefined : { node: state.node, fact, named };
   const there = committed?.node === peer.self || peer.members().get(committed?.node as NodeId)?.status === 'alive';

@@ -23,15 +23,15 @@ export interface MoveOptions {
   readonly timeout: number;
 }
 
-export type RunningCopy = SlotView & { readonly task: TaskView };
+export type RunningReplica = SlotView & { readonly task: TaskView };
 
-export const runningCopies = (tasks: readonly TaskView[]): readonly RunningCopy[] =>
+export const runningReplicas = (tasks: readonly TaskView[]): readonly RunningReplica[] =>
   tasks.flatMap((task) => task.slots.filter((s) => s.state === 'running').map((s) => ({ ...s, task })));
 
 /** One after the other, and on where one does not move. Resolves with how many did not. */
 export async function moveAll(
   client: ApiClient,
-  copies: readonly RunningCopy[],
+  copies: readonly RunningReplica[],
   options: MoveOptions,
 ): Promise<number> {
   let failed = 0;

@@ -61,7 +61,7 @@ function timePlacement(replicas: number): number {
       images: ['nginx:1.27'],
       canFence: true,
       used: { cpus: 0, memoryBytes: 0, gpus: 0, copies: 0, hostPorts: new Set() },
-      copiesOf: new Map(),
+      replicasOf: new Map(),
       load: 0,
     }),
   );

@@ -8,7 +8,7 @@ import type { PeerEvent } from '../../src/chaos/scenario/peer-client.ts';
 import { isPeerCommand } from '../../src/chaos/scenario/peer-command.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
-import { copyOfContainer, witnessDocument } from '../../src/chaos/scenario/witness.ts';
+import { replicaOfContainer, witnessDocument } from '../../src/chaos/scenario/witness.ts';
 import { type StartWatch, watchStarts } from './start-watch.ts';
 
 const TIMEOUT_MS = 120_000;
@@ -196,7 +196,7 @@ export class OurCluster {
     return watchStarts({
       what: `task-org: ${task}`,
       engines,
-      matches: (labels) => copyOfContainer(labels)?.taskId === task,
+      matches: (labels) => replicaOfContainer(labels)?.taskId === task,
       count,
       timeoutMs: TIMEOUT_MS,
     });

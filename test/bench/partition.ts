@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { type CopyLife, endOf, overlapsOf, startOf, totalMs } from '../campaign/overlap.ts';
+import { type ReplicaLife, endOf, overlapsOf, startOf, totalMs } from '../campaign/overlap.ts';
 import { TickFiles, tickCommand, uptimeMs } from '../campaign/witness.ts';
 import { BUSYBOX_IMAGE } from '../../src/chaos/scenario/hosts/image.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
@@ -133,7 +133,7 @@ async function trials(context: BenchContext, hosts: number, subject: string, tri
 }
 
 async function cutAndWatch(lab: HostLab, all: readonly number[], ticks: TickFiles, task: string): Promise<Watched> {
-  const copies = (): readonly CopyLife[] => ticks.lives({ everything: true }).filter((life) => life.task === task);
+  const copies = (): readonly ReplicaLife[] => ticks.lives({ everything: true }).filter((life) => life.task === task);
   const at = uptimeMs();
   if (!copies().some((life) => endOf(life) > at - 1_000))
     throw new Error(`${task} runs, it is said, but does not tick`);
@@ -148,7 +148,7 @@ async function cutAndWatch(lab: HostLab, all: readonly number[], ticks: TickFile
   };
 }
 
-function longestAbsence(lives: readonly CopyLife[], fromMs: number, toMs: number): number {
+function longestAbsence(lives: readonly ReplicaLife[], fromMs: number, toMs: number): number {
   let seen = fromMs;
   let longest = 0;
   for (const life of [...lives].sort((a, b) => startOf(a) - startOf(b))) {

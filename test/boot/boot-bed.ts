@@ -145,11 +145,11 @@ export class BootBed {
   }
 
   /** Registers an exclusive copy and gives it a deadline, milliseconds from now. Resolves to the deadline. */
-  async lease(copyId: string, target: KillTarget, inMs: number): Promise<number> {
-    this.tell({ do: 'register', copyId, exclusive: true, targets: [target] });
+  async lease(replicaId: string, target: KillTarget, inMs: number): Promise<number> {
+    this.tell({ do: 'register', copyId: replicaId, exclusive: true, targets: [target] });
     await this.event('registered');
     const deadlineMs = this.time.nowMs() + inMs;
-    this.tell({ do: 'deadline', copyId, deadlineMs });
+    this.tell({ do: 'deadline', copyId: replicaId, deadlineMs });
     return deadlineMs;
   }
 

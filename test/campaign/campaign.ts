@@ -8,7 +8,7 @@ import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { Accepted } from './accepted.ts';
-import { type CopyLife, closestHandover, endOf, overlapsOf, recoveriesOf, type Strike } from './overlap.ts';
+import { type ReplicaLife, closestHandover, endOf, overlapsOf, recoveriesOf, type Strike } from './overlap.ts';
 import { type CampaignReport, campaignHeld } from './report.ts';
 import { type CampaignSize, KILL_KINDS, PARTITION_KINDS, type Round, scheduleOf } from './schedule.ts';
 import { FaultInjector } from './fault-injector.ts';
@@ -223,7 +223,7 @@ class Campaign {
     return silent === undefined ? undefined : `${silent} runs, it is said, but does not tick`;
   }
 
-  #overlaps(lives: readonly CopyLife[]) {
+  #overlaps(lives: readonly ReplicaLife[]) {
     return overlapsOf(
       lives.filter((life) => this.#exclusive.has(life.task)),
       this.#striker.freezes,
@@ -240,7 +240,7 @@ class Campaign {
     const partitions = done.flatMap((round) => (round.type === 'partition' ? [round.kind] : []));
     const count = <K extends string>(kinds: readonly K[], seen: readonly K[]): Record<K, number> =>
       Object.fromEntries(kinds.map((kind) => [kind, seen.filter((one) => one === kind).length])) as Record<K, number>;
-    const times = (of: readonly CopyLife[]): readonly number[] =>
+    const times = (of: readonly ReplicaLife[]): readonly number[] =>
       recoveriesOf(of, this.#strikes).map((one) => one.elapsedMs);
     return {
       seed,

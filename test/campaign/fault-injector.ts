@@ -76,13 +76,13 @@ export class FaultInjector {
     const { host } = kill;
     const text = `host ${host}: ${kind} killed`;
     if (kind === 'host') return await this.#powerCut(host, downMs, text);
-    const copiesLiveOn = true;
+    const replicasLiveOn = true;
     const atMs = uptimeMs();
     if (kind === 'engine') {
       await this.#lab.dockerd(host, 'kill');
       await delay(downMs);
       await this.#lab.dockerd(host, 'start');
-      return { text, strikes: [{ hosts: [host], atMs, copiesLiveOn }] };
+      return { text, strikes: [{ hosts: [host], atMs, replicasLiveOn }] };
     }
     signalPeer(this.#lab, host, kind);
     if (kind !== 'agent') {
@@ -90,7 +90,7 @@ export class FaultInjector {
       await delay(downMs);
       await this.#fleet.restart(host);
     }
-    return { text, strikes: [{ hosts: [host], atMs, copiesLiveOn }] };
+    return { text, strikes: [{ hosts: [host], atMs, replicasLiveOn }] };
   }
 
   async #powerCut(host: number, downMs: number, text: string): Promise<Struck> {
@@ -100,7 +100,7 @@ export class FaultInjector {
     await delay(downMs);
     await this.#lab.start(host);
     await this.#fleet.restart(host);
-    return { text, strikes: [{ hosts: [host], atMs, copiesLiveOn: false }] };
+    return { text, strikes: [{ hosts: [host], atMs, replicasLiveOn: false }] };
   }
 
   /** Its power is cut, or its processes are killed, in the middle of many writes. */
@@ -166,7 +166,7 @@ export class FaultInjector {
     await delay(forMs);
     await this.#lab.heal();
     this.#fleet.setReachable(hosts, true);
-    return { text: '', strikes: [{ hosts, atMs, copiesLiveOn: false }] };
+    return { text: '', strikes: [{ hosts, atMs, replicasLiveOn: false }] };
   }
 
   /** Pairs [who, from whom it hears nothing]. */
@@ -187,7 +187,7 @@ export class FaultInjector {
     this.#fleet.setReachable([host], true);
     return {
       text: `host ${host} frozen for ${forMs} ms`,
-      strikes: [{ hosts: [host], atMs: fromMs, copiesLiveOn: false }],
+      strikes: [{ hosts: [host], atMs: fromMs, replicasLiveOn: false }],
     };
   }
 }

@@ -7,7 +7,7 @@ import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
-import { type CopyLife, endOf, overlapsOf, startOf } from './overlap.ts';
+import { type ReplicaLife, endOf, overlapsOf, startOf } from './overlap.ts';
 import { signalPeer } from './fault-injector.ts';
 import { TickFiles, tickCommand, uptimeMs } from './witness.ts';
 
@@ -260,16 +260,16 @@ class SmallCluster {
     });
   }
 
-  #lives(): readonly CopyLife[] {
+  #lives(): readonly ReplicaLife[] {
     return this.#ticks.lives();
   }
 
-  #living(task: string): readonly CopyLife[] {
+  #living(task: string): readonly ReplicaLife[] {
     return this.#lives().filter((life) => life.task === task && uptimeMs() - endOf(life) < FRESH_MS);
   }
 }
 
-function fateOf(old: CopyLife | undefined, next: CopyLife | undefined, nowMs: number): Fate {
+function fateOf(old: ReplicaLife | undefined, next: ReplicaLife | undefined, nowMs: number): Fate {
   const goesOn = old !== undefined && nowMs - endOf(old) < FRESH_MS;
   if (goesOn) return next === undefined ? 'stays' : 'doubles';
   return next === undefined ? 'waits' : 'moves';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import {
-  type CopyLife,
+  type ReplicaLife,
   closestHandover,
   livingSpans,
   overlapsOf,
@@ -10,7 +10,7 @@ import {
 } from './overlap.ts';
 
 const span = (fromMs: number, toMs: number): Span => ({ fromMs, toMs });
-const copy = (generation: string, host: number, ...spans: readonly Span[]): CopyLife => ({
+const copy = (generation: string, host: number, ...spans: readonly Span[]): ReplicaLife => ({
   task: 'one',
   slot: 0,
   generation,
@@ -84,15 +84,15 @@ describe('recoveries', () => {
 
   it('count from the strike where the machine is lost', () => {
     const lives = [copy('1.1', 1, span(0, 990)), copy('1.2', 2, span(6_000, 9_000))];
-    expect(recoveriesOf(lives, [{ ...strike, copiesLiveOn: false }])).toEqual([{ slot: 'one[0]', elapsedMs: 5_000 }]);
+    expect(recoveriesOf(lives, [{ ...strike, replicasLiveOn: false }])).toEqual([{ slot: 'one[0]', elapsedMs: 5_000 }]);
   });
 
   it("count from the copy's own end where it outlives the strike", () => {
     const lives = [copy('1.1', 1, span(0, 4_000)), copy('1.2', 2, span(6_000, 9_000))];
-    expect(recoveriesOf(lives, [{ ...strike, copiesLiveOn: true }])).toEqual([{ slot: 'one[0]', elapsedMs: 2_000 }]);
+    expect(recoveriesOf(lives, [{ ...strike, replicasLiveOn: true }])).toEqual([{ slot: 'one[0]', elapsedMs: 2_000 }]);
   });
 
   it('are none where nothing had to be replaced', () => {
-    expect(recoveriesOf([copy('1.1', 1, span(0, 9_000))], [{ ...strike, copiesLiveOn: true }])).toEqual([]);
+    expect(recoveriesOf([copy('1.1', 1, span(0, 9_000))], [{ ...strike, replicasLiveOn: true }])).toEqual([]);
   });
 });

@@ -6,7 +6,7 @@ export interface Span {
 }
 
 /** One copy by its own ticks. Between two spans it was silent for long: stopped with its host, or starved of CPU. */
-export interface CopyLife {
+export interface ReplicaLife {
   readonly task: string;
   readonly slot: number;
   readonly generation: string;
@@ -35,15 +35,15 @@ export interface Overlap {
 /** Boot's first tick after a thaw, and its fence, with room to spare. */
 const THAW_GRACE_MS = 2_000;
 
-export const startOf = (life: CopyLife): number => life.spans[0]?.fromMs ?? 0;
-export const endOf = (life: CopyLife): number => life.spans.at(-1)?.toMs ?? 0;
-export const slotOf = (life: Pick<CopyLife, 'task' | 'slot'>): string => `${life.task}[${life.slot}]`;
+export const startOf = (life: ReplicaLife): number => life.spans[0]?.fromMs ?? 0;
+export const endOf = (life: ReplicaLife): number => life.spans.at(-1)?.toMs ?? 0;
+export const slotOf = (life: Pick<ReplicaLife, 'task' | 'slot'>): string => `${life.task}[${life.slot}]`;
 
 /**
  * A copy lives from its first tick to its last: a silent one may only have been waiting for the CPU. Only while its host was
  * frozen it did not run. (It also lives a moment before its first tick and up to 30 ms after its last one.)
  */
-export function livingSpans(life: CopyLife, freezes: readonly Freeze[]): readonly Span[] {
+export function livingSpans(life: ReplicaLife, freezes: readonly Freeze[]): readonly Span[] {
   const merged: { fromMs: number; toMs: number }[] = [];
   for (const span of life.spans) {
     const last = merged.at(-1);
@@ -62,8 +62,8 @@ const explains = (freeze: Span, silentFromMs: number, silentToMs: number): boole
   freeze.fromMs - silentFromMs <= THAW_GRACE_MS &&
   silentToMs - freeze.toMs <= THAW_GRACE_MS;
 
-function bySlot(lives: readonly CopyLife[]): ReadonlyMap<string, readonly CopyLife[]> {
-  const map = new Map<string, CopyLife[]>();
+function bySlot(lives: readonly ReplicaLife[]): ReadonlyMap<string, readonly ReplicaLife[]> {
+  const map = new Map<string, ReplicaLife[]>();
   for (const life of lives) {
     const list = map.get(slotOf(life)) ?? [];
     list.push(life);
@@ -74,7 +74,7 @@ function bySlot(lives: readonly CopyLife[]): ReadonlyMap<string, readonly CopyLi
 }
 
 /** Every time in which two copies of one slot were alive. Give it the copies of exclusive tasks. */
-export function overlapsOf(lives: readonly CopyLife[], freezes: readonly Freeze[]): readonly Overlap[] {
+export function overlapsOf(lives: readonly ReplicaLife[], freezes: readonly Freeze[]): readonly Overlap[] {
   const found: Overlap[] = [];
   for (const copies of bySlot(lives).values()) {
     copies.forEach((a, index) => {
@@ -84,7 +84,7 @@ export function overlapsOf(lives: readonly CopyLife[], freezes: readonly Freeze[
   return found;
 }
 
-function overlapsOfTwo(a: CopyLife, b: CopyLife, freezes: readonly Freeze[]): readonly Overlap[] {
+function overlapsOfTwo(a: ReplicaLife, b: ReplicaLife, freezes: readonly Freeze[]): readonly Overlap[] {
   if (startOf(b) > endOf(a) || startOf(a) > endOf(b)) return [];
   const found: Overlap[] = [];
   livingSpans(a, freezes).forEach((one, i) => {
@@ -116,7 +116,7 @@ export const totalMs = (overlaps: readonly Overlap[]): number =>
  * Shortest time from a copy's last tick to the first tick of the next one of its slot on another host. What a thawed copy
  * still ticks is left out.
  */
-export function closestHandover(lives: readonly CopyLife[], freezes: readonly Freeze[]): number | undefined {
+export function closestHandover(lives: readonly ReplicaLife[], freezes: readonly Freeze[]): number | undefined {
   const gaps: number[] = [];
   for (const copies of bySlot(lives).values()) {
     for (let i = 1; i < copies.length; i += 1) {
@@ -136,7 +136,7 @@ export interface Strike {
   /** What happens later is another strike's. */
   readonly untilMs: number;
   /** True: the copies go on at first (agent, boot or engine killed), and are missed from their own end on. */
-  readonly copiesLiveOn: boolean;
+  readonly replicasLiveOn: boolean;
 }
 
 export interface Recovery {
@@ -145,7 +145,7 @@ export interface Recovery {
 }
 
 /** From a strike to the first tick of the copy that replaces one of a struck host. */
-export function recoveriesOf(lives: readonly CopyLife[], strikes: readonly Strike[]): readonly Recovery[] {
+export function recoveriesOf(lives: readonly ReplicaLife[], strikes: readonly Strike[]): readonly Recovery[] {
   const slots = bySlot(lives);
   return strikes.flatMap((strike) =>
     [...slots].flatMap(([slot, copies]) => {
@@ -154,7 +154,7 @@ export function recoveriesOf(lives: readonly CopyLife[], strikes: readonly Strik
         .find((life) => startOf(life) <= strike.atMs && endOf(life) >= strike.atMs - THAW_GRACE_MS);
       const next = copies.find((life) => startOf(life) > strike.atMs && startOf(life) < strike.untilMs);
       if (!old || !next) return [];
-      const gone = strike.copiesLiveOn ? Math.max(strike.atMs, Math.min(endOf(old), startOf(next))) : strike.atMs;
+      const gone = strike.replicasLiveOn ? Math.max(strike.atMs, Math.min(endOf(old), startOf(next))) : strike.atMs;
       return [{ slot, elapsedMs: startOf(next) - gone }];
     }),
   );

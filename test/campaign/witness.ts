@@ -10,7 +10,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import type { CopyLife, Span } from './overlap.ts';
+import type { ReplicaLife, Span } from './overlap.ts';
 
 // Copies that witness themselves. Each appends the machine's boot-time clock to a file of its own, every 20 ms, from its
 // first moment until SIGKILL. The files lie outside the hosts' network and disks; what was written outlives host, engine
@@ -91,7 +91,7 @@ exec runc "$@"
    * Every copy so far, with what it has written until now. Files that were found quiet for minutes are read again only for
    * `everything`, which a verdict has to rest on.
    */
-  lives(options: { readonly everything?: boolean } = {}): readonly CopyLife[] {
+  lives(options: { readonly everything?: boolean } = {}): readonly ReplicaLife[] {
     const now = this.#now();
     for (const [hostname, host] of this.#hostnames) {
       for (const name of readdirSync(join(this.root, hostname))) {
@@ -147,7 +147,7 @@ class Growing {
     }
   }
 
-  life(): CopyLife | undefined {
+  life(): ReplicaLife | undefined {
     const [task = '', slot = '', generation = ''] = this.#name.split(',');
     const spans: readonly Span[] = this.#spans.map((span) => ({ ...span }));
     if (spans.length === 0) return undefined;

@@ -7,7 +7,7 @@ import { runHealthCheck } from '../../src/driver/health-check.ts';
 import type { TaskSpec } from '../../src/model/task-spec.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';
 import { BUSYBOX } from '../fixtures/images.ts';
-import { copyFrom, LOOP, run, text } from './runtime-contract.ts';
+import { replicaFrom, LOOP, run, text } from './runtime-contract.ts';
 
 const image = 'taskorg-test/settings:1';
 const inTime = (): AbortSignal => AbortSignal.timeout(50_000);
@@ -45,7 +45,7 @@ export function imageSettingsContract({ socketPath, owner, spec }: Bed): void {
       await api.call({ method: 'DELETE', path: `/containers/${Id}` });
     });
     afterAll(async () => {
-      for (const { copyId } of await runtime.list(inTime())) await runtime.kill(copyId, inTime());
+      for (const { replicaId } of await runtime.list(inTime())) await runtime.kill(replicaId, inTime());
       await runtime.close();
     });
 
@@ -54,10 +54,10 @@ export function imageSettingsContract({ socketPath, owner, spec }: Bed): void {
       ['TERM', { stopSignalExplicit: true }],
     ])('stops with %s given %j', async (name, over) => {
       const script = 'for s in USR1 TERM; do trap "echo got $s; sleep 0.3; exit" $s; done; echo ready; sleep 99 & wait';
-      const { copyId } = (await run(runtime, copyFrom(spec(script, { image, ...over })))).observed;
+      const { replicaId } = (await run(runtime, replicaFrom(spec(script, { image, ...over })))).observed;
       let stopped: Promise<void> | undefined;
-      const output = await text(runtime.logs(copyId, FOLLOW, inTime()), (all) => {
-        stopped ??= runtime.stop(copyId, { stopSignal: 'SIGTERM', graceMs: 20_000 }, inTime());
+      const output = await text(runtime.logs(replicaId, FOLLOW, inTime()), (all) => {
+        stopped ??= runtime.stop(replicaId, { stopSignal: 'SIGTERM', graceMs: 20_000 }, inTime());
         return all.includes('got');
       });
       await stopped;
@@ -65,7 +65,7 @@ export function imageSettingsContract({ socketPath, owner, spec }: Bed): void {
     });
 
     test("reports the image's check at the start and in listings, unless it is off; shows warnings", async () => {
-      const { observed } = await run(runtime, copyFrom(spec(LOOP, { image, imageHealthCheck: { retries: 7 } })));
+      const { observed } = await run(runtime, replicaFrom(spec(LOOP, { image, imageHealthCheck: { retries: 7 } })));
       const imageHealthCheck = {
         check: { type: 'command', command: ['/bin/sh', '-c', 'exit 0'] },
         ...TIMING,
@@ -73,16 +73,21 @@ export function imageSettingsContract({ socketPath, owner, spec }: Bed): void {
       };
       expect(observed).toMatchObject({ imageHealthCheck, note: 'engine warning: Memory limit dropped.' });
       expect(await runtime.list(inTime())).toContainEqual(expect.objectContaining({ imageHealthCheck }));
-      const off = await run(runtime, copyFrom(spec(LOOP, { image, imageHealthCheck: 'off' })));
+      const off = await run(runtime, replicaFrom(spec(LOOP, { image, imageHealthCheck: 'off' })));
       expect(off.observed.imageHealthCheck).toBeUndefined();
     });
 
     test('an unpublished port that listens passes, and a published one that does not fails', async () => {
-      const copy = copyFrom(spec(`httpd -p 81; ${LOOP}`, { ports: [{ container: 80, host: 0, protocol: 'tcp' }] }));
-      const { copyId } = (await run(runtime, copy)).observed;
-      await text(runtime.logs(copyId, FOLLOW, inTime()), (all) => all.includes('ready'));
+      const copy = replicaFrom(spec(`httpd -p 81; ${LOOP}`, { ports: [{ container: 80, host: 0, protocol: 'tcp' }] }));
+      const { replicaId } = (await run(runtime, copy)).observed;
+      await text(runtime.logs(replicaId, FOLLOW, inTime()), (all) => all.includes('ready'));
       const check = (port: number) =>
-        runHealthCheck(withHealthCheck(copy, { check: { type: 'tcp', port }, ...TIMING }), runtime, copyId, inTime());
+        runHealthCheck(
+          withHealthCheck(copy, { check: { type: 'tcp', port }, ...TIMING }),
+          runtime,
+          replicaId,
+          inTime(),
+        );
       expect(await check(81)).toEqual({ ok: true, output: '' });
       expect(await check(80)).toEqual({ ok: false, output: expect.stringContaining('ECONNREFUSED') });
     });

@@ -45,7 +45,7 @@ const DEAF = 'trap "" TERM; echo deaf; while :; do sleep 0.05; done';
 const SIGNAL = (): AbortSignal => AbortSignal.timeout(50_000);
 
 let copies = 0;
-export function copyFrom(spec: TaskSpec): DesiredReplica {
+export function replicaFrom(spec: TaskSpec): DesiredReplica {
   copies += 1;
   return {
     taskId: taskId(`t${process.pid}x${copies}`),
@@ -104,19 +104,19 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
     };
     afterEach(async () => {
       const [runtime] = open;
-      for (const copy of (await runtime?.list(SIGNAL())) ?? []) await runtime?.kill(copy.copyId, SIGNAL());
+      for (const copy of (await runtime?.list(SIGNAL())) ?? []) await runtime?.kill(copy.replicaId, SIGNAL());
       for (const each of open.splice(0)) await each.close();
     });
     const listed = async (runtime: Runtime, copy: DesiredReplica): Promise<ObservedReplica | undefined> =>
-      (await runtime.list(SIGNAL())).find((c) => c.copyId === formatReplicaId(copy));
+      (await runtime.list(SIGNAL())).find((c) => c.replicaId === formatReplicaId(copy));
 
     test('a copy starts, registered before, is listed, stops by its signal and is gone', async () => {
       const runtime = make();
-      const copy = copyFrom(bed().spec(LOOP));
+      const copy = replicaFrom(bed().spec(LOOP));
       const { observed, targets } = await run(runtime, copy);
       expect(targets.length).toBeGreaterThan(0);
       expect(observed).toMatchObject({
-        copyId: formatReplicaId(copy),
+        replicaId: formatReplicaId(copy),
         taskId: copy.taskId,
         generation: copy.generation,
         running: true,
@@ -125,18 +125,18 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       expect(Math.abs((observed.startedAt ?? 0) - Date.now())).toBeLessThan(30_000);
       expect(await listed(runtime, copy)).toEqual(observed);
       // The first process of a container ignores a signal that it has no handler for yet.
-      const output = runtime.logs(observed.copyId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
+      const output = runtime.logs(observed.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
       expect(await text(output, (all) => all.includes('ready'))).toContain('ready');
       // The grace period outlasts the test: only the signal can have ended it.
-      await runtime.stop(observed.copyId, { stopSignal: 'SIGTERM', graceMs: 600_000 }, SIGNAL());
+      await runtime.stop(observed.replicaId, { stopSignal: 'SIGTERM', graceMs: 600_000 }, SIGNAL());
       expect(await listed(runtime, copy)).toBeUndefined();
-      await runtime.stop(observed.copyId, { stopSignal: 'SIGTERM', graceMs: 1000 }, SIGNAL());
-      await runtime.kill(observed.copyId, SIGNAL());
+      await runtime.stop(observed.replicaId, { stopSignal: 'SIGTERM', graceMs: 1000 }, SIGNAL());
+      await runtime.kill(observed.replicaId, SIGNAL());
     });
 
     test('starting twice, in a row and at once, gives the one copy', async () => {
       const runtime = make();
-      const copy = copyFrom(bed().spec(LOOP));
+      const copy = replicaFrom(bed().spec(LOOP));
       const [a, b] = await Promise.all([run(runtime, copy), run(runtime, copy)]);
       const c = await run(runtime, copy);
       expect([b.observed.handle, c.observed.handle]).toEqual([a.observed.handle, a.observed.handle]);
@@ -145,8 +145,8 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
 
     test('an end is told with its exit code, the copy stays listed as ended, and starts anew', async () => {
       const runtime = make();
-      const copy = copyFrom(bed().spec('exit 7'));
-      const end = nextEvent(runtime, (e) => e.type === 'exited' && e.copyId === formatReplicaId(copy));
+      const copy = replicaFrom(bed().spec('exit 7'));
+      const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(copy));
       await run(runtime, copy);
       expect(await end.event).toMatchObject({ exitCode: 7, oomKilled: false });
       end.close();
@@ -158,34 +158,34 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
 
     test('what ignores its stop signal is killed after the grace', async () => {
       const runtime = make();
-      const copy = copyFrom(bed().spec(DEAF));
+      const copy = replicaFrom(bed().spec(DEAF));
       const { observed } = await run(runtime, copy);
       expect(
-        await text(runtime.logs(observed.copyId, { follow: true, tail: -1, timestamps: false }, SIGNAL()), (all) =>
+        await text(runtime.logs(observed.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL()), (all) =>
           all.includes('deaf'),
         ),
       ).toContain('deaf');
       const before = performance.now();
-      await runtime.stop(observed.copyId, { stopSignal: 'SIGTERM', graceMs: 300 }, SIGNAL());
+      await runtime.stop(observed.replicaId, { stopSignal: 'SIGTERM', graceMs: 300 }, SIGNAL());
       expect(performance.now() - before).toBeGreaterThanOrEqual(295);
       expect(await listed(runtime, copy)).toBeUndefined();
     });
 
     test('the next Runtime adopts what runs, and can stop it', async () => {
       const first = make();
-      const copy = copyFrom(bed().spec(LOOP));
+      const copy = replicaFrom(bed().spec(LOOP));
       const { observed } = await run(first, copy);
       const second = make();
       expect(await listed(second, copy)).toEqual(observed);
       expect((await run(second, copy)).observed.handle).toBe(observed.handle);
       const third = make();
-      await third.kill(observed.copyId, SIGNAL());
+      await third.kill(observed.replicaId, SIGNAL());
       expect(await listed(second, copy)).toBeUndefined();
     });
 
     test('a start that is given up leaves nothing', async () => {
       const runtime = make();
-      const copy = copyFrom(bed().spec(LOOP));
+      const copy = replicaFrom(bed().spec(LOOP));
       const giveUp = new AbortController();
       await expect(runtime.start(copy, async () => giveUp.abort(), giveUp.signal)).rejects.toMatchObject({
         code: 'aborted',
@@ -195,7 +195,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
 
     test('a copy runs when its data is in place, and leaves nothing where that fails', async () => {
       const runtime = make();
-      const copy = copyFrom(bed().spec(LOOP));
+      const copy = replicaFrom(bed().spec(LOOP));
       let registered = 0;
       const register = async (): Promise<void> => void registered++;
       const failed = Promise.reject(new TaskOrgError('not_found', 'nobody has the backup'));
@@ -217,39 +217,43 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
 
     test('output: the last lines, both streams, and followed to the end', async () => {
       const runtime = make();
-      const copy = copyFrom(
+      const copy = replicaFrom(
         bed().spec(
           'for i in 1 2 3 4 5; do echo line$i; done; echo bad >&2; read -t 1 x < /dev/null; sleep 0.3; echo late; exit 0',
         ),
       );
       const { observed } = await run(runtime, copy);
       const followed = await text(
-        runtime.logs(observed.copyId, { follow: true, tail: -1, timestamps: false }, SIGNAL()),
+        runtime.logs(observed.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL()),
       );
       expect(followed.match(/line\d/g)).toEqual(['line1', 'line2', 'line3', 'line4', 'line5']);
       expect(followed).toContain('late');
       expect(followed).toContain('bad');
-      expect(await text(runtime.logs(observed.copyId, { follow: false, tail: 1, timestamps: false }, SIGNAL()))).toBe(
-        'late\n',
-      );
+      expect(
+        await text(runtime.logs(observed.replicaId, { follow: false, tail: 1, timestamps: false }, SIGNAL())),
+      ).toBe('late\n');
       const streams = new Set<string>();
-      for await (const chunk of runtime.logs(observed.copyId, { follow: false, tail: -1, timestamps: false }, SIGNAL()))
+      for await (const chunk of runtime.logs(
+        observed.replicaId,
+        { follow: false, tail: -1, timestamps: false },
+        SIGNAL(),
+      ))
         streams.add(chunk.stream);
       expect([...streams].sort()).toEqual(['stderr', 'stdout']);
     });
 
     test('a command runs inside, with input, output and exit code', async () => {
       const runtime = make();
-      const { observed } = await run(runtime, copyFrom(bed().spec(LOOP)));
+      const { observed } = await run(runtime, replicaFrom(bed().spec(LOOP)));
       const options = { env: { A: 'b c' }, tty: false, interactive: false, user: '', workdir: '', size: null };
       const plain = await runtime.exec(
-        observed.copyId,
+        observed.replicaId,
         { ...options, command: ['sh', '-c', 'echo "$A"; echo no >&2; exit 3'] },
         SIGNAL(),
       );
       expect((await text(plain.output)).split('\n').sort()).toEqual(['', 'b c', 'no']);
       expect(await plain.exitCode).toBe(3);
-      const cat = await runtime.exec(observed.copyId, { ...options, interactive: true, command: ['cat'] }, SIGNAL());
+      const cat = await runtime.exec(observed.replicaId, { ...options, interactive: true, command: ['cat'] }, SIGNAL());
       await cat.write(Buffer.from('through'));
       cat.closeInput();
       expect(await text(cat.output)).toBe('through');
@@ -261,8 +265,8 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
 
     test('what it uses is measured', async () => {
       const runtime = make();
-      const { observed } = await run(runtime, copyFrom(bed().spec('while :; do :; done')));
-      const stats = await runtime.stats(observed.copyId, SIGNAL());
+      const { observed } = await run(runtime, replicaFrom(bed().spec('while :; do :; done')));
+      const stats = await runtime.stats(observed.replicaId, SIGNAL());
       expect(stats.cpuCores).toBeGreaterThan(0.05);
       expect(stats.cpuCores).toBeLessThan(4);
       expect(stats.pids).toBeGreaterThanOrEqual(1);
@@ -272,20 +276,20 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
     test('commands run in a copy while it is paused again and again: they end, and it goes on', async () => {
       const runtime = make();
       const volumes = [{ name: 'log', path: '/data', readOnly: false }];
-      const copy = copyFrom({ ...bed().spec('while :; do echo x >>data/log; sleep 0.01; done'), volumes });
+      const copy = replicaFrom({ ...bed().spec('while :; do echo x >>data/log; sleep 0.01; done'), volumes });
       const { observed } = await run(runtime, copy);
       const command = ['true'];
       const options = { command, env: {}, tty: false, interactive: false, user: '', workdir: '', size: null };
       const exec = async (): Promise<void> => {
-        const session = await runtime.exec(observed.copyId, options, SIGNAL());
+        const session = await runtime.exec(observed.replicaId, options, SIGNAL());
         for await (const _ of session.output);
         await session.exitCode;
       };
       for (let round = 0; round < 8; round++) {
         // Some may be refused while it is paused; none may hang, nor leave it paused.
         const commands = Promise.allSettled([exec(), exec(), exec(), exec()]);
-        await runtime.pause(observed.copyId, SIGNAL());
-        await runtime.resume(observed.copyId);
+        await runtime.pause(observed.replicaId, SIGNAL());
+        await runtime.resume(observed.replicaId);
         await commands;
       }
       const parts = await runtime.dataParts(copy, SIGNAL());
@@ -297,7 +301,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
     test('a paused copy writes nothing to its volume until it is resumed, also by the next agent', async () => {
       const runtime = make();
       const volumes = [{ name: 'log', path: '/data', readOnly: false }];
-      const copy = copyFrom({ ...bed().spec('while :; do echo x >>data/log; done'), volumes });
+      const copy = replicaFrom({ ...bed().spec('while :; do echo x >>data/log; done'), volumes });
       const { observed } = await run(runtime, copy);
       const parts = await runtime.dataParts(copy, SIGNAL());
       const file = join(parts.find((p) => p.name === 'volume/log')?.path ?? '', 'log');
@@ -307,13 +311,13 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
         await expect.poll(size, { interval: 5, timeout: 20_000 }).toBeGreaterThan(before);
       };
       await grows();
-      await runtime.pause(observed.copyId, SIGNAL());
+      await runtime.pause(observed.replicaId, SIGNAL());
       const paused = size();
       // As long as dozens of its writes take.
       for (let i = 0; i < 2000; i++) expect(size()).toBe(paused);
-      await runtime.resume(observed.copyId);
+      await runtime.resume(observed.replicaId);
       await grows();
-      await runtime.pause(observed.copyId, SIGNAL());
+      await runtime.pause(observed.replicaId, SIGNAL());
       const next = make();
       await next.list(SIGNAL());
       await grows();

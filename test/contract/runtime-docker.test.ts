@@ -11,7 +11,7 @@ import type { Runtime } from '../../src/ports/runtime.ts';
 import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
 import { socketProxy, testEngine } from '../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../fixtures/images.ts';
-import { BASE_SPEC, copyFrom, LOOP, nextEvent, run, runtimeContract, text } from './runtime-contract.ts';
+import { BASE_SPEC, replicaFrom, LOOP, nextEvent, run, runtimeContract, text } from './runtime-contract.ts';
 import { sandboxContract } from './sandbox-contract.ts';
 import { imageSettingsContract } from './image-settings-contract.ts';
 import { lacks, skipWithoutEngine } from '../fixtures/prerequisites.ts';
@@ -62,7 +62,7 @@ else {
       try {
         await work(runtime);
       } finally {
-        for (const copy of await runtime.list(SIGNAL())) await runtime.kill(copy.copyId, SIGNAL());
+        for (const copy of await runtime.list(SIGNAL())) await runtime.kill(copy.replicaId, SIGNAL());
         await runtime.close();
       }
     };
@@ -71,7 +71,7 @@ else {
 
     test('an image that is not there is named, with what to do', () =>
       using(async (runtime) => {
-        const copy = copyFrom(spec('true', { image: 'taskorg-test/none:9' }));
+        const copy = replicaFrom(spec('true', { image: 'taskorg-test/none:9' }));
         await expect(runtime.prepare(copy, SIGNAL())).rejects.toMatchObject({
           code: 'image_missing',
           hint: expect.stringContaining('taskorg-test/none:9'),
@@ -92,7 +92,7 @@ else {
           ['new', undefined],
           ['restored', Promise.resolve()],
         ] as const) {
-          const copy = copyFrom(spec(LOOP, { volumes: [{ name, path: '/etc', readOnly: false }] }));
+          const copy = replicaFrom(spec(LOOP, { volumes: [{ name, path: '/etc', readOnly: false }] }));
           await runtime.start(copy, async () => {}, SIGNAL(), ready);
           const [volume] = await runtime.dataParts(copy, SIGNAL());
           expect(readdirSync(volume?.path ?? '').includes('passwd')).toBe(name === 'new');
@@ -103,7 +103,7 @@ else {
 
     test('every field of the specification reaches the engine, and nothing of the host does', () =>
       using(async (runtime) => {
-        const copy = copyFrom(
+        const copy = replicaFrom(
           spec(LOOP, {
             args: ['a0'],
             env: { X: 'y=z' },
@@ -155,14 +155,14 @@ else {
         expect(HostConfig.Binds ?? []).toEqual([]);
         expect(observed.ports).toEqual([{ container: 80, host: expect.any(Number), protocol: 'tcp' }]);
         expect(observed.ports[0]?.host).toBeGreaterThan(0);
-        await runtime.kill(observed.copyId, SIGNAL());
+        await runtime.kill(observed.replicaId, SIGNAL());
         await api.call('DELETE', `/volumes/taskorg-${owner.clusterId.slice(0, 8)}-contract.0-vol`);
       }));
 
     test('a whole number of cores is pinned, to the least used ones', () =>
       using(async (runtime) => {
         const ids = [];
-        for (const _ of [1, 2]) ids.push((await run(runtime, copyFrom(spec(LOOP, { cpus: 1 })))).observed.handle);
+        for (const _ of [1, 2]) ids.push((await run(runtime, replicaFrom(spec(LOOP, { cpus: 1 })))).observed.handle);
         const sets = await Promise.all(
           ids.map(
             async (id) =>
@@ -176,19 +176,19 @@ else {
     test('containers of another node on the same engine are not ours', () =>
       using(async (runtime) => {
         const other = open({ nodeId: nodeId('nodeB') });
-        const copy = copyFrom(spec(LOOP));
+        const copy = replicaFrom(spec(LOOP));
         const [a, b] = [await run(runtime, copy), await run(other, copy)];
         expect(a.observed.handle).not.toBe(b.observed.handle);
         expect((await runtime.list(SIGNAL())).map((c) => c.handle)).toEqual([a.observed.handle]);
-        await other.kill(b.observed.copyId, SIGNAL());
+        await other.kill(b.observed.replicaId, SIGNAL());
         expect((await runtime.list(SIGNAL()))[0]?.running).toBe(true);
         await other.close();
       }));
 
     test('what was registered before the start kills without the engine, the first copy too', () =>
       using(async (runtime) => {
-        const copy = copyFrom(spec(LOOP));
-        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.copyId === formatReplicaId(copy));
+        const copy = replicaFrom(spec(LOOP));
+        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(copy));
         const { targets } = await run(runtime, copy);
         const [first] = targets;
         expect(first?.type).toBe('cgroup');
@@ -199,11 +199,11 @@ else {
 
     test('what a copy that lost has written is set aside: stopped, out of the listing, and whole', () =>
       using(async (runtime) => {
-        const copy = copyFrom(spec('echo written > /file; echo ready; sleep 60'));
+        const copy = replicaFrom(spec('echo written > /file; echo ready; sleep 60'));
         const started = (await run(runtime, copy)).observed;
-        const logs = runtime.logs(started.copyId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
+        const logs = runtime.logs(started.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
         for await (const chunk of logs) if (Buffer.from(chunk.data).toString().includes('ready')) break;
-        await runtime.stop(started.copyId, { stopSignal: 'SIGTERM', graceMs: 100, keep: true }, SIGNAL());
+        await runtime.stop(started.replicaId, { stopSignal: 'SIGTERM', graceMs: 100, keep: true }, SIGNAL());
         expect(await runtime.list(SIGNAL())).toEqual([]);
         const kept = (await inspect(started.handle)) as unknown as { Name: string; State: { Running: boolean } };
         expect(kept).toMatchObject({ Name: expect.stringMatching(/^\/taskorg-branch-/), State: { Running: false } });
@@ -213,7 +213,7 @@ else {
         const again = (await run(runtime, copy)).observed;
         expect(again.handle).not.toBe(started.handle);
         // And may lose again: copies are counted anew after each partition.
-        await runtime.stop(again.copyId, { stopSignal: 'SIGTERM', graceMs: 100, keep: true }, SIGNAL());
+        await runtime.stop(again.replicaId, { stopSignal: 'SIGTERM', graceMs: 100, keep: true }, SIGNAL());
         expect(await runtime.list(SIGNAL())).toEqual([]);
         for (const { handle } of [started, again]) {
           expect(await inspect(handle)).toMatchObject({ State: { Running: false } });
@@ -223,8 +223,8 @@ else {
 
     test('a copy over its memory limit is told as such', () =>
       using(async (runtime) => {
-        const copy = copyFrom(spec('x=a; while :; do x=$x$x; done', { memoryBytes: 8 * 2 ** 20 }));
-        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.copyId === formatReplicaId(copy));
+        const copy = replicaFrom(spec('x=a; while :; do x=$x$x; done', { memoryBytes: 8 * 2 ** 20 }));
+        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(copy));
         await run(runtime, copy);
         expect(await end.event).toMatchObject({ exitCode: 137, oomKilled: true });
         end.close();
@@ -232,9 +232,9 @@ else {
 
     test('a terminal: its size, and one stream', () =>
       using(async (runtime) => {
-        const { observed } = await run(runtime, copyFrom(spec(LOOP)));
+        const { observed } = await run(runtime, replicaFrom(spec(LOOP)));
         const session = await runtime.exec(
-          observed.copyId,
+          observed.replicaId,
           {
             command: ['sh'],
             env: {},
@@ -257,12 +257,13 @@ else {
       try {
         await runtime.list(SIGNAL());
         const script = 'trap "exit 7" USR1; echo ready; while :; do sleep 1 & wait; done';
-        const { observed } = await run(runtime, copyFrom(spec(script, { stopSignal: 'SIGUSR1' })));
-        const logs = () => text(runtime.logs(observed.copyId, { follow: false, tail: 1, timestamps: false }, SIGNAL()));
+        const { observed } = await run(runtime, replicaFrom(spec(script, { stopSignal: 'SIGUSR1' })));
+        const logs = () =>
+          text(runtime.logs(observed.replicaId, { follow: false, tail: 1, timestamps: false }, SIGNAL()));
         await expect.poll(logs, { timeout: 20_000 }).toContain('ready');
         proxy.close();
-        await runtime.stop(observed.copyId, { stopSignal: 'SIGTERM', graceMs: 10_000 }, SIGNAL());
-        await runtime.kill(observed.copyId, SIGNAL());
+        await runtime.stop(observed.replicaId, { stopSignal: 'SIGTERM', graceMs: 10_000 }, SIGNAL());
+        await runtime.kill(observed.replicaId, SIGNAL());
         expect(await api.call('POST', `/containers/${observed.handle}/wait`)).toMatchObject({ StatusCode: 7 });
         await proxy.open();
         await expect.poll(() => inspect(observed.handle).catch(() => 'gone'), { timeout: 20_000 }).toBe('gone');
@@ -276,7 +277,7 @@ else {
       const proxy = await socketProxy(socketPath);
       const runtime = open({}, proxy.path);
       const away = open();
-      const copy = copyFrom(spec(LOOP));
+      const copy = replicaFrom(spec(LOOP));
       const [down, up, exited] = (['down', 'up', 'exited'] as const).map((type) =>
         nextEvent(runtime, (event) => event.type === type),
       );
@@ -288,7 +289,7 @@ else {
         await api.call('POST', `/containers/${observed.handle}/kill`);
         await proxy.open();
         await up?.event;
-        expect(await exited?.event).toMatchObject({ copyId: observed.copyId, exitCode: 137, oomKilled: false });
+        expect(await exited?.event).toMatchObject({ replicaId: observed.replicaId, exitCode: 137, oomKilled: false });
       } finally {
         for (const each of [down, up, exited]) each?.close();
         await away.kill(formatReplicaId(copy), SIGNAL());
@@ -302,7 +303,7 @@ else {
       'a start that a hanging engine still owes is not called dead, and leaves nothing',
       () =>
         using(async (runtime) => {
-          const copy = copyFrom(spec(LOOP));
+          const copy = replicaFrom(spec(LOOP));
           const registered = Promise.withResolvers<void>();
           const starting = runtime.start(
             copy,
@@ -328,11 +329,11 @@ else {
 
     test.skipIf(lacks('own-engine'))('an engine that hangs: stop ends by the cgroup', () =>
       using(async (runtime) => {
-        const { observed } = await run(runtime, copyFrom(spec(LOOP)));
+        const { observed } = await run(runtime, replicaFrom(spec(LOOP)));
         daemon?.kill('SIGSTOP');
         try {
           const options = { stopSignal: 'SIGTERM', graceMs: 500 };
-          await runtime.stop(observed.copyId, options, AbortSignal.timeout(15_000));
+          await runtime.stop(observed.replicaId, options, AbortSignal.timeout(15_000));
         } finally {
           daemon?.kill('SIGCONT');
         }
@@ -343,16 +344,16 @@ else {
       'an engine that hangs: kill leaves no process, and the container goes when it answers',
       () =>
         using(async (runtime) => {
-          const { observed } = await run(runtime, copyFrom(spec(LOOP)));
+          const { observed } = await run(runtime, replicaFrom(spec(LOOP)));
           const pid = ((await inspect(observed.handle)) as unknown as { State: { Pid: number } }).State.Pid;
           daemon?.kill('SIGSTOP');
           try {
-            await runtime.kill(observed.copyId, SIGNAL());
+            await runtime.kill(observed.replicaId, SIGNAL());
             expect(() => process.kill(pid, 0)).toThrow();
           } finally {
             daemon?.kill('SIGCONT');
           }
-          await runtime.kill(observed.copyId, SIGNAL());
+          await runtime.kill(observed.replicaId, SIGNAL());
           expect(await runtime.list(SIGNAL())).toEqual([]);
         }),
     );

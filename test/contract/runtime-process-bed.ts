@@ -107,14 +107,14 @@ export class Machine {
 
   async exit(id: ReplicaId): Promise<Exited> {
     for (;;) {
-      const found = this.#exits.find((e) => e.copyId === id);
+      const found = this.#exits.find((e) => e.replicaId === id);
       if (found) return found;
       await new Promise<void>((resolve) => this.#waiting.push(resolve));
     }
   }
 
   exits(id: ReplicaId): number {
-    return this.#exits.filter((e) => e.copyId === id).length;
+    return this.#exits.filter((e) => e.replicaId === id).length;
   }
 
   /** The first line of output that matches, waited for. */
@@ -149,7 +149,7 @@ export class Machine {
   }
 
   async dispose(): Promise<void> {
-    for (const copy of await this.runtime.list(never)) await this.runtime.kill(copy.copyId, never);
+    for (const copy of await this.runtime.list(never)) await this.runtime.kill(copy.replicaId, never);
     this.#watching.abort();
     await this.runtime.close();
     rmSync(this.dataDir, { recursive: true, force: true });

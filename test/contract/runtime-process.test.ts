@@ -23,12 +23,17 @@ describe('start', () => {
         env: { GREETING: 'hi' },
       }),
     );
-    expect(copy).toMatchObject({ copyId: 't1.0.1.1.1', runtime: 'process', running: true, exitCode: null, slot: 0 });
-    expect(await m.exit(copy.copyId)).toEqual({ type: 'exited', copyId: copy.copyId, exitCode: 3, oomKilled: false });
+    expect(copy).toMatchObject({ replicaId: 't1.0.1.1.1', runtime: 'process', running: true, exitCode: null, slot: 0 });
+    expect(await m.exit(copy.replicaId)).toEqual({
+      type: 'exited',
+      replicaId: copy.replicaId,
+      exitCode: 3,
+      oomKilled: false,
+    });
     const work = join(m.dataDir, 'work', 't1.0');
-    expect((await m.output(copy.copyId)).stdout).toBe(`web 0 1.1 hi\n${work}\n${work}\n`);
-    expect(await m.runtime.list(never)).toMatchObject([{ copyId: copy.copyId, running: false, exitCode: 3 }]);
-    expect(m.exits(copy.copyId)).toBe(1);
+    expect((await m.output(copy.replicaId)).stdout).toBe(`web 0 1.1 hi\n${work}\n${work}\n`);
+    expect(await m.runtime.list(never)).toMatchObject([{ replicaId: copy.replicaId, running: false, exitCode: 3 }]);
+    expect(m.exits(copy.replicaId)).toBe(1);
   });
 
   it('registers before any of the command runs', async () => {
@@ -46,7 +51,7 @@ describe('start', () => {
     );
     expect(m.targets).toHaveLength(1);
     expect(seen).toBe('');
-    expect(await m.line(copy.copyId, /ran/)).toBe('ran');
+    expect(await m.line(copy.replicaId, /ran/)).toBe('ran');
   });
 
   it.each(['refused', 'called off'])('leaves nothing when registration is %s', async (how) => {
@@ -93,15 +98,15 @@ describe('start', () => {
   it('returns a running copy of the same id as it is, and runs an ended one again with its logs kept', async () => {
     const spec = sh('echo run; read x <fifo; exit 4');
     const first = await m.start(sh(`rm -f fifo; mkfifo fifo; ${spec.command[2]}`));
-    await m.line(first.copyId, /run/);
+    await m.line(first.replicaId, /run/);
     expect(await m.start(spec)).toEqual(first);
     expect(m.targets).toHaveLength(1);
     writeFileSync(join(m.dataDir, 'work', 't1.0', 'fifo'), 'go\n');
-    expect((await m.exit(first.copyId)).exitCode).toBe(4);
+    expect((await m.exit(first.replicaId)).exitCode).toBe(4);
     const second = await m.start(sh('echo again; exec sleep 100'));
     expect(second.handle).not.toBe(first.handle);
-    await m.line(second.copyId, /again/);
-    expect((await m.output(second.copyId)).stdout).toBe('run\nagain\n');
+    await m.line(second.replicaId, /again/);
+    expect((await m.output(second.replicaId)).stdout).toBe('run\nagain\n');
   });
 
   it('says plainly that a command is not there', async () => {
@@ -127,7 +132,7 @@ describe('start', () => {
       [53, 'udp'],
     ]);
     const [tcp, udp] = copy.ports.map((p) => p.host);
-    expect(await m.line(copy.copyId, /port/)).toBe(`port ${tcp} ${tcp} ${udp}`);
+    expect(await m.line(copy.replicaId, /port/)).toBe(`port ${tcp} ${tcp} ${udp}`);
     const held = m.copy(sh('exec sleep 100', { ports: [{ ...web, host: tcp ?? 0 }] }), { epoch: 1, g: 2 }).desired;
     const refusal = {
       code: 'port_in_use',
@@ -150,15 +155,15 @@ describe('start', () => {
   it('keeps the work directory and the volumes over generations', async () => {
     const volumes = [{ name: 'my-data', path: '/var/data', readOnly: false }];
     const one = await m.start(sh('echo work >f; echo kept >"$TASKORG_VOLUME_MY_DATA/v"', { volumes }));
-    await m.exit(one.copyId);
-    await m.runtime.kill(one.copyId, never);
+    await m.exit(one.replicaId);
+    await m.runtime.kill(one.replicaId, never);
     const two = await m.start(sh('cat f var/data/v', { volumes }), { epoch: 1, g: 2 });
-    await m.exit(two.copyId);
-    expect((await m.output(two.copyId)).stdout).toBe('work\nkept\n');
+    await m.exit(two.replicaId);
+    expect((await m.output(two.replicaId)).stdout).toBe('work\nkept\n');
     expect(readFileSync(join(m.dataDir, 'volumes', 'web.0', 'my-data', 'v'), 'utf8')).toBe('kept\n');
     // It is in the backups, so it is the same on every machine.
     expect(readlinkSync(join(m.dataDir, 'work/t1.0/var/data'))).toBe('../../../volumes/web.0/my-data');
-    expect(readdirSync(join(m.dataDir, 'copies'))).toEqual([two.copyId]);
+    expect(readdirSync(join(m.dataDir, 'copies'))).toEqual([two.replicaId]);
   });
 
   it('runs as another user where it may', async () => {
@@ -168,8 +173,8 @@ describe('start', () => {
       return;
     }
     const copy = await m.start(desired.spec);
-    expect((await m.exit(copy.copyId)).exitCode).toBe(0);
-    expect((await m.output(copy.copyId)).stdout).toBe('4321\n4322\n4322\n');
+    expect((await m.exit(copy.replicaId)).exitCode).toBe(0);
+    expect((await m.output(copy.replicaId)).stdout).toBe('4321\n4322\n4322\n');
     expect(m.warnings).toEqual([expect.stringContaining('only relative paths work')]);
     await expect(m.runtime.prepare(m.copy(sh('', { user: 'nobody-here' })).desired, never)).rejects.toMatchObject({
       code: 'invalid_input',
@@ -185,42 +190,42 @@ describe('stop and kill', () => {
         `(trap 'echo child; exit 0' TERM; echo ready; while :; do sleep 100 & wait; done) & trap 'wait; echo bye; exit 7' TERM; wait`,
       ),
     );
-    await m.line(copy.copyId, /ready/);
-    const logs = m.line(copy.copyId, /bye/);
-    await m.runtime.stop(copy.copyId, stopOf(5000), never);
-    expect((await m.exit(copy.copyId)).exitCode).toBe(7);
+    await m.line(copy.replicaId, /ready/);
+    const logs = m.line(copy.replicaId, /bye/);
+    await m.runtime.stop(copy.replicaId, stopOf(5000), never);
+    expect((await m.exit(copy.replicaId)).exitCode).toBe(7);
     expect(await logs).toBe('bye');
     expect(lives(pidOf(copy.handle))).toBe(false);
     expect(await m.runtime.list(never)).toEqual([]);
     expect(readdirSync(join(m.dataDir, 'copies'))).toEqual([]);
     for (const path of groupsOf(m.targets[0])) expect(existsSync(path)).toBe(false);
-    await m.runtime.stop(copy.copyId, stopOf(5000), never);
-    await m.runtime.kill(copy.copyId, never);
+    await m.runtime.stop(copy.replicaId, stopOf(5000), never);
+    await m.runtime.kill(copy.replicaId, never);
   });
 
   it('tells the default effect of the stop signal as a shell does, real-time ones too', async () => {
     const one = await m.start(sh('exec sleep 100'));
-    await m.runtime.stop(one.copyId, stopOf(5000), never);
-    expect((await m.exit(one.copyId)).exitCode).toBe(143);
+    await m.runtime.stop(one.replicaId, stopOf(5000), never);
+    expect((await m.exit(one.replicaId)).exitCode).toBe(143);
     const two = await m.start(sh('exec sleep 100'), { epoch: 1, g: 2 });
-    await m.runtime.stop(two.copyId, stopOf(5000, 'SIGRTMIN+3'), never);
-    expect((await m.exit(two.copyId)).exitCode).toBe(128 + 37);
+    await m.runtime.stop(two.replicaId, stopOf(5000, 'SIGRTMIN+3'), never);
+    expect((await m.exit(two.replicaId)).exitCode).toBe(128 + 37);
   });
 
   it('kills after the grace what ignores the signal', async () => {
     const copy = await m.start(sh(`trap '' TERM; echo ready; while :; do sleep 0.1; done`));
-    await m.line(copy.copyId, /ready/);
-    await m.runtime.stop(copy.copyId, stopOf(50), never);
-    expect((await m.exit(copy.copyId)).exitCode).toBe(137);
+    await m.line(copy.replicaId, /ready/);
+    await m.runtime.stop(copy.replicaId, stopOf(50), never);
+    expect((await m.exit(copy.replicaId)).exitCode).toBe(137);
     expect(lives(pidOf(copy.handle))).toBe(false);
   });
 
   it('kills a daemon that left the group, where there are cgroups', async () => {
     const copy = await m.start(sh(`setsid sh -c 'echo "daemon $$"; exec sleep 100' & exec sleep 100`));
-    const daemon = Number((await m.line(copy.copyId, /daemon/)).split(' ')[1]);
+    const daemon = Number((await m.line(copy.replicaId, /daemon/)).split(' ')[1]);
     expect(lives(daemon)).toBe(true);
-    await m.runtime.kill(copy.copyId, never);
-    expect((await m.exit(copy.copyId)).exitCode).toBe(137);
+    await m.runtime.kill(copy.replicaId, never);
+    expect((await m.exit(copy.replicaId)).exitCode).toBe(137);
     expect(lives(daemon)).toBe(m.targets[0]?.type === 'process-group');
     if (lives(daemon)) process.kill(daemon, 'SIGKILL');
     for (const path of groupsOf(m.targets[0])) expect(existsSync(path)).toBe(false);
@@ -230,30 +235,30 @@ describe('stop and kill', () => {
     const copy = await m.start(
       sh(`rm -f f; mkfifo f; sh -c 'echo "left $$"; echo >f; exec sleep 100' & read x <f; exit 5`),
     );
-    const left = Number((await m.line(copy.copyId, /left/)).split(' ')[1]);
-    expect((await m.exit(copy.copyId)).exitCode).toBe(5);
+    const left = Number((await m.line(copy.replicaId, /left/)).split(' ')[1]);
+    expect((await m.exit(copy.replicaId)).exitCode).toBe(5);
     expect(lives(left)).toBe(false);
   });
 
   it('tells SIGKILL to the group, launcher included, as 137', async () => {
     const copy = await m.start(sh('echo ready; exec sleep 100'));
-    await m.line(copy.copyId, /ready/);
+    await m.line(copy.replicaId, /ready/);
     process.kill(-pidOf(copy.handle), 'SIGKILL');
-    expect((await m.exit(copy.copyId)).exitCode).toBe(137);
+    expect((await m.exit(copy.replicaId)).exitCode).toBe(137);
   });
 });
 
 describe('limits', () => {
   it.skipIf(lacks('cgroups'))('tells a death for want of memory apart', async () => {
     const copy = await m.start(sh('exec tail /dev/zero', { memoryBytes: 32 << 20 }));
-    expect(await m.exit(copy.copyId)).toMatchObject({ exitCode: 137, oomKilled: true });
+    expect(await m.exit(copy.replicaId)).toMatchObject({ exitCode: 137, oomKilled: true });
   });
 
   it('pins whole cores and bounds the number of processes', async () => {
     const copy = await m.start(
       sh('grep Cpus_allowed_list /proc/self/status; grep -h . /proc/self/cgroup; exec sleep 100', { cpus: 1 }),
     );
-    const line = await m.line(copy.copyId, /Cpus_allowed_list/);
+    const line = await m.line(copy.replicaId, /Cpus_allowed_list/);
     if (lacks('cgroups')) expect(line).toMatch(/:/);
     else expect(line).toMatch(/:\s*\d+$/);
     const pids =
@@ -262,6 +267,6 @@ describe('limits', () => {
             .split('\n')
             .filter((l) => l.includes('- cgroup ') && l.endsWith('pids'))
         : [];
-    if (pids.length > 0) expect(await m.line(copy.copyId, /:pids:/)).toContain(copy.copyId);
+    if (pids.length > 0) expect(await m.line(copy.replicaId, /:pids:/)).toContain(copy.replicaId);
   });
 });

@@ -7,7 +7,7 @@ import type { TaskSpec } from '../../src/model/task-spec.ts';
 import type { Runtime } from '../../src/ports/runtime.ts';
 import type { Sandbox } from '../../src/ports/sandbox.ts';
 import { freePort } from '../fixtures/free-port.ts';
-import { copyFrom, LOOP, run, text } from './runtime-contract.ts';
+import { replicaFrom, LOOP, run, text } from './runtime-contract.ts';
 
 export interface SandboxBed {
   open(): Promise<Sandbox>;
@@ -46,12 +46,12 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
         return await checkInside(sandbox)(
           { ...copy, spec: { ...spec, healthCheck } },
           sandbox.runtime,
-          copyId,
+          replicaId,
           SIGNAL(),
         );
       };
-      const copy = copyFrom(spec);
-      const copyId = formatReplicaId(copy);
+      const copy = replicaFrom(spec);
+      const replicaId = formatReplicaId(copy);
       await run(sandbox.runtime, copy);
       await expect.poll(() => check({ type: 'tcp', port }), { timeout: 20_000 }).toEqual({ ok: true, output: '' });
       expect(await check({ type: 'http', port, path: '/' })).toEqual({ ok: true, output: '' });
@@ -61,14 +61,14 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
       expect(await freePort(port)).toBe(port);
       const options = { env: {}, tty: false, interactive: false, user: '', workdir: '', size: null };
       const command = ['sh', '-c', 'cut -d: -f1 /proc/net/dev | tail -n +3'];
-      const inside = await sandbox.runtime.exec(copyId, { ...options, command }, SIGNAL());
+      const inside = await sandbox.runtime.exec(replicaId, { ...options, command }, SIGNAL());
       expect((await text(inside.output)).trim()).toBe('lo');
     });
 
     test('its data is its own, and it and the copies of the machine do not see each other', async () => {
       const sandbox = await open();
       const machine = bed().machine();
-      const copy = copyFrom({ ...bed().spec(LOOP), volumes: VOLUMES });
+      const copy = replicaFrom({ ...bed().spec(LOOP), volumes: VOLUMES });
       ends.push(async () => {
         await machine.kill(formatReplicaId(copy), SIGNAL());
         await machine.close();
@@ -94,7 +94,7 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
 
     test('the next agent removes what one that died has left', async () => {
       const first = await bed().open();
-      const copy = copyFrom({ ...bed().spec(LOOP), volumes: VOLUMES });
+      const copy = replicaFrom({ ...bed().spec(LOOP), volumes: VOLUMES });
       const [part] = await first.runtime.dataParts(copy, SIGNAL());
       await run(first.runtime, copy);
       await first.close();

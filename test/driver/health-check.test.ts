@@ -19,31 +19,31 @@ const fails: HealthChecker = async () => ({ ok: false, output: 'refused' });
 /** A restarted agent that finds a container whose image has a check. */
 function running(copy = wanted(1)) {
   const b = bench();
-  const { copyId } = observed(copy);
+  const { replicaId } = observed(copy);
   const runtime = { pause: async () => {}, resume: async () => {} } as unknown as Runtime;
   b.listing([observed(copy, { imageHealthCheck })]);
   b.desired([copy]);
   const check = async (checker: HealthChecker): Promise<string | undefined> => {
-    expect(b.until(b.now + 100)).toEqual([`check-health ${copyId}`]);
-    b.run(await healthEvent(checker, runtime, { copy, copyId }, 50, signal));
+    expect(b.until(b.now + 100)).toEqual([`check-health ${replicaId}`]);
+    b.run(await healthEvent(checker, runtime, { copy, replicaId }, 50, signal));
     return b.fact()?.health;
   };
-  return { b, copyId, check, pauses: pausesOf(runtime) };
+  return { b, replicaId, check, pauses: pausesOf(runtime) };
 }
 
 test('a pause of any length is no failure', async () => {
-  const { copyId, check, pauses } = running();
-  await pauses.pause(copyId, signal);
+  const { replicaId, check, pauses } = running();
+  await pauses.pause(replicaId, signal);
   for (let i = 0; i < 20; i++) expect(await check(fails)).toBe('starting');
-  await pauses.resume(copyId);
+  await pauses.resume(replicaId);
   expect(await check(fails)).toBe('unhealthy');
 });
 
 test('an interrupted check is retried, but constant backups do not hide a hung replica', async () => {
-  const { copyId, check, pauses } = running();
+  const { replicaId, check, pauses } = running();
   const hangs: HealthChecker = async () => {
-    await pauses.pause(copyId, signal);
-    await pauses.resume(copyId);
+    await pauses.pause(replicaId, signal);
+    await pauses.resume(replicaId);
     return new Promise(() => {});
   };
   for (const health of ['starting', 'starting', 'starting', 'unhealthy']) expect(await check(hangs)).toBe(health);

@@ -49,7 +49,7 @@ describe('a runtime that is down', () => {
 });
 
 describe('a start', () => {
-  const copy = { copyId: 'db.0.1.1.1', copy: { spec: { runtime: 'process', onPartition: 'keep' } } };
+  const copy = { replicaId: 'db.0.1.1.1', copy: { spec: { runtime: 'process', onPartition: 'keep' } } };
   const begin = (data: object, start: Runtime['start']) => {
     const posted: object[] = [];
     const runtime = { kind: 'process', prepare: async () => {}, list: async () => [], events: async () => {}, start };
@@ -86,7 +86,7 @@ describe('a start', () => {
       // What the runtime may do before the data is there, it is asked for at once.
       expect(calls).toBe(isAhead ? 1 : 0);
       await vi.advanceTimersByTimeAsync(23 * 3_600_000);
-      expect(posted).toContainEqual({ type: 'start-progress', copyId: copy.copyId, words: 'fetching its data' });
+      expect(posted).toContainEqual({ type: 'start-progress', replicaId: copy.replicaId, words: 'fetching its data' });
       expect(posted.at(-1)).toEqual({ type: 'started', copy: {} });
       await driver.stop();
     }
@@ -106,7 +106,7 @@ describe('a start', () => {
 it('a copy whose lease ends during its last backup counts as stopped only after that', async () => {
   const posted: string[] = [];
   const [killed, backedUp] = [vi.fn(async () => {}), Promise.withResolvers<void>()];
-  const afterStop = vi.fn(async (_copyId: string, inOrder: boolean) => (inOrder ? backedUp.promise : undefined));
+  const afterStop = vi.fn(async (_replicaId: string, inOrder: boolean) => (inOrder ? backedUp.promise : undefined));
   const runtime = { kind: 'process', list: async () => [], events: async () => {}, stop: async () => {}, kill: killed };
   const driver = createRuntimeDriver({
     runtimes: [runtime as unknown as Runtime],
@@ -125,7 +125,7 @@ it('a copy whose lease ends during its last backup counts as stopped only after 
   });
   const stop = {
     type: 'stop',
-    copyId: 'db.0.1.1.1',
+    replicaId: 'db.0.1.1.1',
     runtime: 'process',
     stopSignal: 'SIGTERM',
     graceMs: 10_000,
@@ -155,7 +155,13 @@ it.each([
     checkHealth: async () => ({ ok: true, output: '' }),
     log: SILENT_LOG,
   });
-  const stop = { type: 'stop', copyId: 'db.0.1.1.1', runtime: 'process', stopSignal: 'SIGTERM', reason: '' } as const;
+  const stop = {
+    type: 'stop',
+    replicaId: 'db.0.1.1.1',
+    runtime: 'process',
+    stopSignal: 'SIGTERM',
+    reason: '',
+  } as const;
   driver.deadline('db.0.1.1.', deadline);
   driver.run({ ...stop, graceMs: 60_000, graceful: true, keep: false });
   const stopped = vi.fn();
@@ -175,11 +181,11 @@ it('backs up a completed run only if it was started since the machine booted', a
     log: SILENT_LOG,
     data: () => ({ afterCompletion }) as never,
   });
-  for (const copyId of ['old.0.1.1.1', 'new.0.1.1.1']) driver.run({ type: 'back-up', copyId } as RuntimeEffect);
+  for (const replicaId of ['old.0.1.1.1', 'new.0.1.1.1']) driver.run({ type: 'back-up', replicaId } as RuntimeEffect);
   await driver.stop();
   expect(posted).toMatchObject([
-    { copyId: 'old.0.1.1.1', result: 'data-lost' },
-    { copyId: 'new.0.1.1.1', result: 'recorded' },
+    { replicaId: 'old.0.1.1.1', result: 'data-lost' },
+    { replicaId: 'new.0.1.1.1', result: 'recorded' },
   ]);
   expect(afterCompletion).toHaveBeenCalledTimes(1);
 });

@@ -12,7 +12,7 @@ import { AT, commands, GENERATION, N0, N1, N2, PROVISIONAL, specs, submission, T
 
 // One sound message of every kind that peers send to each other.
 
-export const copyFact: ReplicaFact = {
+export const replicaFact: ReplicaFact = {
   taskId: TASK,
   slot: 0,
   generation: GENERATION,
@@ -65,7 +65,7 @@ export const nodeFacts: NodeFacts = {
   incarnation: incarnation(3),
   version: 12,
   ...hostFacts,
-  copies: [copyFact, { ...copyFact, slot: 1, generation: PROVISIONAL, state: 'backoff', exitCode: 1 }],
+  copies: [replicaFact, { ...replicaFact, slot: 1, generation: PROVISIONAL, state: 'backoff', exitCode: 1 }],
 };
 
 const { copies: _copies, ...factsHead } = nodeFacts;
@@ -198,7 +198,10 @@ export function factsMessages(): FactsMessage[] {
   return [
     { type: 'facts-full', facts: nodeFacts },
     { type: 'facts-delta', delta: { ...delta, head: factsHead, changedCopies: [], removedCopies: [] } },
-    { type: 'facts-delta', delta: { ...delta, head: null, changedCopies: [copyFact], removedCopies: ['t-web.1.1.7'] } },
+    {
+      type: 'facts-delta',
+      delta: { ...delta, head: null, changedCopies: [replicaFact], removedCopies: ['t-web.1.1.7'] },
+    },
     {
       type: 'facts-digest',
       digest: [

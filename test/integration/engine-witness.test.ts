@@ -6,7 +6,7 @@ import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
 import { BUSYBOX_IMAGE, busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
 import { RunBook } from '../../src/chaos/scenario/run-book.ts';
-import type { CopyRun } from '../../src/chaos/scenario/types.ts';
+import type { ReplicaRun } from '../../src/chaos/scenario/types.ts';
 import { EngineWitness } from '../../src/chaos/scenario/witness.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
@@ -47,7 +47,7 @@ describe.skipIf(lacks('soak', 'lab'))('a host with its own engine', () => {
     await engine.call('POST', `/containers/${Id}/start`);
     return Id;
   };
-  const until = async (holds: (runs: readonly CopyRun[]) => boolean): Promise<readonly CopyRun[]> => {
+  const until = async (holds: (runs: readonly ReplicaRun[]) => boolean): Promise<readonly ReplicaRun[]> => {
     for (;;) {
       const changed = new Promise<void>((resolve) => {
         wake = resolve;

@@ -8,7 +8,7 @@ import {
   type BootToAgent,
   type KillTarget,
   type PausedBy,
-  type RegisteredCopy,
+  type RegisteredReplica,
   type SelfTestResult,
 } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -75,7 +75,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   readonly #channel: IpcChannel;
   readonly #registered = new Map<ReplicaId, MonoMs | undefined>();
   readonly #killed = new Set<ReplicaId>();
-  readonly #killedCallbacks: ((copyId: ReplicaId) => void)[] = [];
+  readonly #killedCallbacks: ((replicaId: ReplicaId) => void)[] = [];
   readonly #waiting = new Map<number, Waiting>();
   readonly #deadlines = new Map<ReplicaId, number | null>();
   #sequence = 0;
@@ -122,7 +122,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
     });
   }
 
-  #restore(copy: RegisteredCopy): void {
+  #restore(copy: RegisteredReplica): void {
     this.#registered.set(copy.copyId, copy.deadlineMs === null ? undefined : (copy.deadlineMs as MonoMs));
     if (copy.killedAtMs !== null) this.#killed.add(copy.copyId);
   }
@@ -132,13 +132,18 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
     this.#send({ type: 'identity', clusterId, nodeId, keys: keys.map((key) => Buffer.from(key).toString('base64')) });
   }
 
-  register(copyId: ReplicaId, exclusive: boolean, targets: readonly KillTarget[], disposable = false): Promise<void> {
-    this.#killed.delete(copyId);
-    this.#registered.set(copyId, this.#registered.get(copyId));
-    return this.#request(copyId, (seq) => ({
+  register(
+    replicaId: ReplicaId,
+    exclusive: boolean,
+    targets: readonly KillTarget[],
+    disposable = false,
+  ): Promise<void> {
+    this.#killed.delete(replicaId);
+    this.#registered.set(replicaId, this.#registered.get(replicaId));
+    return this.#request(replicaId, (seq) => ({
       type: 'register',
       seq,
-      copyId,
+      copyId: replicaId,
       exclusive,
       targets,
       deadlineMs: null,
@@ -146,17 +151,17 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
     }));
   }
 
-  pause(copyId: ReplicaId, by: PausedBy): Promise<void> {
-    return this.#request(copyId, (seq) => ({ type: 'pause', seq, copyId, by }));
+  pause(replicaId: ReplicaId, by: PausedBy): Promise<void> {
+    return this.#request(replicaId, (seq) => ({ type: 'pause', seq, copyId: replicaId, by }));
   }
 
-  #request(copyId: ReplicaId, message: (seq: number) => AgentToBoot): Promise<void> {
+  #request(replicaId: ReplicaId, message: (seq: number) => AgentToBoot): Promise<void> {
     const seq = ++this.#sequence;
     return new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
         this.#waiting.delete(seq);
         reject(
-          new TaskOrgError('timeout', `the supervisor did not take ${copyId} within ${REGISTER_TIMEOUT_MS} ms`, {
+          new TaskOrgError('timeout', `the supervisor did not take ${replicaId} within ${REGISTER_TIMEOUT_MS} ms`, {
             retryable: true,
           }),
         );
@@ -167,11 +172,11 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   }
 
   /** Deadlines of one turn of the event loop go out together. */
-  deadline(copyId: ReplicaId, deadline: MonoMs | undefined): void {
-    if (!this.#registered.has(copyId)) return;
-    this.#registered.set(copyId, deadline);
+  deadline(replicaId: ReplicaId, deadline: MonoMs | undefined): void {
+    if (!this.#registered.has(replicaId)) return;
+    this.#registered.set(replicaId, deadline);
     if (this.#deadlines.size === 0) queueMicrotask(() => this.#flush());
-    this.#deadlines.set(copyId, deadline ?? null);
+    this.#deadlines.set(replicaId, deadline ?? null);
   }
 
   #flush(): void {
@@ -181,16 +186,16 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
     this.#send({ type: 'deadline', deadlines });
   }
 
-  forget(copyId: ReplicaId): void {
+  forget(replicaId: ReplicaId): void {
     this.#flush();
-    this.#registered.delete(copyId);
-    this.#killed.delete(copyId);
-    this.#send({ type: 'forget', copyIds: [copyId] });
+    this.#registered.delete(replicaId);
+    this.#killed.delete(replicaId);
+    this.#send({ type: 'forget', copyIds: [replicaId] });
   }
 
-  onKilled(callback: (copyId: ReplicaId) => void): void {
+  onKilled(callback: (replicaId: ReplicaId) => void): void {
     this.#killedCallbacks.push(callback);
-    for (const copyId of this.#killed) callback(copyId);
+    for (const replicaId of this.#killed) callback(replicaId);
   }
 
   registered(): ReadonlyMap<ReplicaId, MonoMs | undefined> {

@@ -25,34 +25,34 @@ export class ContainerPauses {
     this.#api = api;
   }
 
-  async pause(copyId: ReplicaId, { id, target }: Paused, signal: AbortSignal, forMemory: boolean): Promise<void> {
-    if (forMemory) await this.allowEnginePause(copyId);
-    this.#by.set(copyId, forMemory ? 'engine' : 'freezer');
+  async pause(replicaId: ReplicaId, { id, target }: Paused, signal: AbortSignal, forMemory: boolean): Promise<void> {
+    if (forMemory) await this.allowEnginePause(replicaId);
+    this.#by.set(replicaId, forMemory ? 'engine' : 'freezer');
     if (forMemory) await dockerClient(this.#api, { signal }).getContainer(id).pause();
-    else await this.#pauses.pause(copyId, target);
+    else await this.#pauses.pause(replicaId, target);
   }
 
   /** Rejects while the container is fenced. */
-  allowEnginePause(copyId: ReplicaId): Promise<void> {
-    return this.#pauses.allowEnginePause(copyId);
+  allowEnginePause(replicaId: ReplicaId): Promise<void> {
+    return this.#pauses.allowEnginePause(replicaId);
   }
 
-  async resume(copyId: ReplicaId, { id, target }: Paused): Promise<void> {
-    if (this.#by.get(copyId) === 'engine') await this.#unpause(id);
-    this.#by.delete(copyId);
-    await this.#pauses.resume(copyId, target);
+  async resume(replicaId: ReplicaId, { id, target }: Paused): Promise<void> {
+    if (this.#by.get(replicaId) === 'engine') await this.#unpause(id);
+    this.#by.delete(replicaId);
+    await this.#pauses.resume(replicaId, target);
   }
 
   /** An agent that died while it took a snapshot left its copy paused, one way or the other. */
-  async resumeLeft(copyId: ReplicaId, { id, target }: Paused, state: string): Promise<void> {
-    if (this.#by.has(copyId)) return;
+  async resumeLeft(replicaId: ReplicaId, { id, target }: Paused, state: string): Promise<void> {
+    if (this.#by.has(replicaId)) return;
     // The engine's unpause would lift a fence, so it needs the supervisor's consent.
     if (state === 'paused')
-      await this.allowEnginePause(copyId).then(
+      await this.allowEnginePause(replicaId).then(
         () => this.#unpause(id),
         () => {},
       );
-    await this.#pauses.resume(copyId, target);
+    await this.#pauses.resume(replicaId, target);
   }
 
   /** No error when it is not paused, or gone. */

@@ -64,18 +64,18 @@ export class ContainerRemovals {
   }
 
   /** Of a copy without a process: resolves when its layer, if it has one, is home, and removes the rest later. */
-  async later(copyId: ReplicaId, id: string, ownLayer: boolean): Promise<void> {
+  async later(replicaId: ReplicaId, id: string, ownLayer: boolean): Promise<void> {
     if (ownLayer) await takeLayerBack(this.#api, id);
     this.#underWay.add(id);
     const removal = this.surely(id).finally(() => {
       this.#underWay.delete(id);
-      this.#ended.delete(copyId);
+      this.#ended.delete(replicaId);
     });
-    this.#ended.set(copyId, removal);
+    this.#ended.set(replicaId, removal);
   }
 
   /** Until then the engine may hold the name that the next container bears, or a port that it needs. */
-  async makeRoom(copyId: ReplicaId, { spec }: DesiredReplica): Promise<void> {
-    await (spec.ports.length > 0 ? Promise.all(this.#ended.values()) : this.#ended.get(copyId));
+  async makeRoom(replicaId: ReplicaId, { spec }: DesiredReplica): Promise<void> {
+    await (spec.ports.length > 0 ? Promise.all(this.#ended.values()) : this.#ended.get(replicaId));
   }
 }

@@ -62,8 +62,8 @@ const BRANCH = 'taskorg-branch-';
  * Of the container of a copy that lost against another of its slot: kept, stopped, for what it wrote. Its id tells it from earlier ones: after
  * each partition a machine may count provisional copies from the start.
  */
-export const branchName = (copyId: ReplicaId, containerId: string): string =>
-  `${BRANCH}${copyId.replaceAll(/[^A-Za-z0-9_.-]/g, '-')}-${containerId.slice(0, 12)}`;
+export const branchName = (replicaId: ReplicaId, containerId: string): string =>
+  `${BRANCH}${replicaId.replaceAll(/[^A-Za-z0-9_.-]/g, '-')}-${containerId.slice(0, 12)}`;
 export const isBranch = (summary: ContainerSummary): boolean =>
   summary.Names?.some((name) => name.startsWith(`/${BRANCH}`)) === true;
 
@@ -97,7 +97,7 @@ export function containerBody(
     Image: imageFor(spec, process.arch),
     ...(spec.command.length > 0 ? { Entrypoint: spec.command } : {}),
     ...(spec.args.length > 0 ? { Cmd: spec.args } : {}),
-    Env: Object.entries({ ...spec.env, ...copyEnv(copy) }).map(([name, value]) => `${name}=${value}`),
+    Env: Object.entries({ ...spec.env, ...replicaEnv(copy) }).map(([name, value]) => `${name}=${value}`),
     ...(spec.workdir ? { WorkingDir: spec.workdir } : {}),
     ...(spec.user ? { User: spec.user } : {}),
     ...(usesImageStopSignal(spec) ? {} : { StopSignal: spec.stopSignal }),
@@ -125,7 +125,7 @@ export function containerBody(
 }
 
 /** What a copy is told of itself. */
-const copyEnv = (copy: DesiredReplica): Record<string, string> => ({
+const replicaEnv = (copy: DesiredReplica): Record<string, string> => ({
   TASKORG_TASK: copy.spec.name,
   TASKORG_SLOT: String(copy.slot),
   TASKORG_GENERATION: formatGeneration(copy.generation),
@@ -206,7 +206,7 @@ export function readSummary(summary: ContainerSummary, startedAt: WallMs | null)
 export const isRunning = (state: string): boolean =>
   state === 'running' || state === 'paused' || state === 'restarting';
 
-type ReplicaName = Pick<ObservedReplica, 'copyId' | 'taskId' | 'slot' | 'generation' | 'specVersion'>;
+type ReplicaName = Pick<ObservedReplica, 'replicaId' | 'taskId' | 'slot' | 'generation' | 'specVersion'>;
 
 export function readLabels(labels: Readonly<Record<string, string>>): ReplicaName | undefined {
   const generation = parseGeneration(labels[LABEL.generation] ?? '');
@@ -216,8 +216,8 @@ export function readLabels(labels: Readonly<Record<string, string>>): ReplicaNam
   if (generation === undefined || task === undefined || !Number.isInteger(slot) || !Number.isInteger(specVersion))
     return undefined;
   const name = { taskId: taskId(task), slot, generation, specVersion };
-  const copyId: ReplicaId = formatReplicaId(name);
-  return labels[LABEL.copy] === copyId ? { copyId, ...name } : undefined;
+  const replicaId: ReplicaId = formatReplicaId(name);
+  return labels[LABEL.copy] === replicaId ? { replicaId, ...name } : undefined;
 }
 
 /** Bound ports, each once (engines list IPv4 and IPv6 apart). */

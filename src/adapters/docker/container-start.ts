@@ -75,7 +75,7 @@ export async function startContainer(
   signal: AbortSignal,
 ): Promise<ObservedReplica> {
   const { api, engine, state } = deps;
-  const copyId = formatReplicaId(copy);
+  const replicaId = formatReplicaId(copy);
   signal.throwIfAborted();
   const made = await createContainer(deps, copy);
   if (made.running) {
@@ -89,7 +89,7 @@ export async function startContainer(
     signal.throwIfAborted();
     const beginning = keepsLayer(copy.spec) ? await giveLayer(api, copy, id) : {};
     const target = engine.cgroups.target(id);
-    state.containers.set(copyId, { id, target });
+    state.containers.set(replicaId, { id, target });
     await register(target);
     signal.throwIfAborted();
     const { note } = await begin(api, id, beginning);
@@ -100,11 +100,11 @@ export async function startContainer(
     return notes === '' ? observed : { ...observed, note: notes };
   } catch (error) {
     // The call that was answered with an error may have run something, and the abort came while a start was under way.
-    state.containers.delete(copyId);
+    state.containers.delete(replicaId);
     state.startedAt.delete(id);
     state.stopSignals.delete(id);
     state.ended.delete(id);
-    engine.pins.release(copyId);
+    engine.pins.release(replicaId);
     await deps.remove(id);
     throw error;
   }
@@ -113,10 +113,10 @@ export async function startContainer(
 /** The abort signal is not passed on: an engine finishes what it was asked, and then we must know the container's id. */
 async function createContainer(deps: StartDependencies, copy: DesiredReplica): Promise<Created> {
   const { api, engine, owner } = deps;
-  const copyId = formatReplicaId(copy);
+  const replicaId = formatReplicaId(copy);
   const name = containerName(owner, copy);
   // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
-  const pins = owner.isolated ? undefined : engine.pins.take(copyId, coresToPin(copy.spec), copy.spec.cpuset);
+  const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(copy.spec), copy.spec.cpuset);
   const body = containerBody(owner, copy, pins, deps.untilReady === undefined, deps.imageMounts);
   const create = async (): Promise<Created> => {
     const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({
@@ -126,7 +126,7 @@ async function createContainer(deps: StartDependencies, copy: DesiredReplica): P
       body: await withImageHealth(api, withContainerOptions(body, copy.spec), copy.spec),
     });
     if (!Warnings?.length) return { id: Id };
-    deps.log.warn({ copyId, warnings: Warnings }, 'the engine created the container with warnings');
+    deps.log.warn({ copyId: replicaId, warnings: Warnings }, 'the engine created the container with warnings');
     return { id: Id, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
   };
   try {
@@ -135,29 +135,29 @@ async function createContainer(deps: StartDependencies, copy: DesiredReplica): P
   } catch (error) {
     if (error instanceof EngineError && error.status === 409) {
       const old = await inspect(api, name);
-      if (old && isOf(owner, copyId, old) && old.State.Status !== 'removing' && old.State.Status !== 'dead') {
+      if (old && isOf(owner, replicaId, old) && old.State.Status !== 'removing' && old.State.Status !== 'dead') {
         const pinned = old.Config.Labels?.[LABEL.cpuset];
-        if (pinned !== undefined) engine.pins.restore(copyId, pinned);
+        if (pinned !== undefined) engine.pins.restore(replicaId, pinned);
         if (isRunning(old.State.Status)) {
           if (!engine.cgroups.learnt) engine.cgroups.learn(old.Id, old.State.Pid);
-          deps.state.containers.set(copyId, { id: old.Id, target: engine.cgroups.target(old.Id) });
+          deps.state.containers.set(replicaId, { id: old.Id, target: engine.cgroups.target(old.Id) });
           return { id: old.Id, running: asInspected(copy, old) };
         }
       }
       // Only what is ours may be removed: the name may have been taken by a person.
-      if (old && !isOf(owner, copyId, old)) throw error;
+      if (old && !isOf(owner, replicaId, old)) throw error;
       if (old) await deps.remove(old.Id);
       return await create();
     }
-    engine.pins.release(copyId);
+    engine.pins.release(replicaId);
     throw error;
   }
 }
 
-function isOf(owner: Owner, copyId: string, container: Inspection): boolean {
+function isOf(owner: Owner, replicaId: string, container: Inspection): boolean {
   const words = container.Config.Labels ?? {};
   return (
-    words[LABEL.copy] === copyId && Object.entries(ownLabels(owner)).every(([name, value]) => words[name] === value)
+    words[LABEL.copy] === replicaId && Object.entries(ownLabels(owner)).every(([name, value]) => words[name] === value)
   );
 }
 
@@ -181,10 +181,10 @@ async function learn(
   register: (how: KillTarget) => Promise<void>,
 ): Promise<ObservedReplica> {
   const { api, engine, state, log } = deps;
-  const copyId = formatReplicaId(copy);
+  const replicaId = formatReplicaId(copy);
   const now = await inspect(api, id);
   if (!now)
-    throw new TaskOrgError('runtime_failed', `the container of ${copyId} was removed by another program`, {
+    throw new TaskOrgError('runtime_failed', `the container of ${replicaId} was removed by another program`, {
       retryable: true,
     });
   const startedAt = Date.parse(now.State.StartedAt);
@@ -194,8 +194,8 @@ async function learn(
   // Compared with what was registered, not with what was known just before: another container, started meanwhile, may have
   // taught the engine's parent group first.
   const target = engine.cgroups.target(id);
-  if (JSON.stringify(target) !== JSON.stringify(state.containers.get(copyId)?.target)) {
-    state.containers.set(copyId, { id, target });
+  if (JSON.stringify(target) !== JSON.stringify(state.containers.get(replicaId)?.target)) {
+    state.containers.set(replicaId, { id, target });
     await register(target);
   }
   const seen = targetStands(target);
@@ -204,10 +204,14 @@ async function learn(
     if (still && isRunning(still.State.Status)) {
       // An engine in a virtual machine or another cgroup namespace: only it could end the copy.
       if (copy.exclusive)
-        throw new TaskOrgError('runtime_failed', `the cgroup of ${copyId} cannot be seen, so it could not be fenced`, {
-          hint: 'run the peer on the machine of the engine, as root, or set onPartition: keep',
-        });
-      log.warn({ copyId }, 'the cgroup of a container cannot be seen: only the engine can end it');
+        throw new TaskOrgError(
+          'runtime_failed',
+          `the cgroup of ${replicaId} cannot be seen, so it could not be fenced`,
+          {
+            hint: 'run the peer on the machine of the engine, as root, or set onPartition: keep',
+          },
+        );
+      log.warn({ copyId: replicaId }, 'the cgroup of a container cannot be seen: only the engine can end it');
     }
   }
   return asInspected(copy, now);
@@ -235,8 +239,8 @@ function asInspected(copy: DesiredReplica, of: Inspection): ObservedReplica {
 
 const nameOf = (
   copy: DesiredReplica,
-): Pick<ObservedReplica, 'copyId' | 'taskId' | 'slot' | 'generation' | 'specVersion'> => ({
-  copyId: formatReplicaId(copy),
+): Pick<ObservedReplica, 'replicaId' | 'taskId' | 'slot' | 'generation' | 'specVersion'> => ({
+  replicaId: formatReplicaId(copy),
   taskId: copy.taskId,
   slot: copy.slot,
   generation: copy.generation,

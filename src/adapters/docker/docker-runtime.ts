@@ -142,21 +142,21 @@ class DockerRuntime implements Runtime {
     return this.#starting.start(copy, register, signal, ready);
   }
 
-  async stop(copyId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
-    await this.#starting.get(copyId)?.done.catch(() => {});
-    const id = await this.#findToStop(copyId, signal);
+  async stop(replicaId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
+    await this.#starting.get(replicaId)?.done.catch(() => {});
+    const id = await this.#findToStop(replicaId, signal);
     if (id === undefined) return;
     this.#ending.add(id);
     // Asked before the signal: of a container that it tidies up after, an engine says nothing until it is done.
     const ownLayer = hasOwnLayer(this.#api, id).catch(() => true);
-    const target = this.#state.containers.get(copyId)?.target;
+    const target = this.#state.containers.get(replicaId)?.target;
     const graceEnd = performance.now() + options.graceMs;
     let ended = false;
     try {
       if (options.memory) {
-        await this.#pauses.allowEnginePause(copyId);
-        if (await stopWithMemory(this.#api, id, signal)) return await this.kill(copyId, signal);
-        await this.resume(copyId);
+        await this.#pauses.allowEnginePause(replicaId);
+        if (await stopWithMemory(this.#api, id, signal)) return await this.kill(replicaId, signal);
+        await this.resume(replicaId);
       }
       const name = options.graceMs > 0 ? await stopSignalOf(this.#api, id, options.stopSignal, signal) : undefined;
       if (name !== undefined && (await passSignal(this.#api, id, name, signal)))
@@ -167,93 +167,100 @@ class DockerRuntime implements Runtime {
       if (target) await stopWithoutEngine(target, own ?? options.stopSignal, graceEnd - performance.now(), signal);
     }
     if (!ended && options.graceMs > 0 && target && isAlive(target)) options.onGraceExpired?.();
-    if (!ended) await this.#killIfFrozen(copyId, id);
+    if (!ended) await this.#killIfFrozen(replicaId, id);
     // A layer that is kept goes home, and needs no container.
-    if (options.keep && !(await takeLayerBack(this.#api, id))) await this.#setAside(id, copyId, signal);
-    else if (!ended) await this.kill(copyId, signal);
+    if (options.keep && !(await takeLayerBack(this.#api, id))) await this.#setAside(id, replicaId, signal);
+    else if (!ended) await this.kill(replicaId, signal);
     else {
       // Whoever waits for its end need not wait for the engine to tidy up.
-      await this.#removals.later(copyId, id, await ownLayer);
-      this.#forget(copyId);
+      await this.#removals.later(replicaId, id, await ownLayer);
+      this.#forget(replicaId);
     }
   }
 
   /** Killed, and given a name by which it counts as a copy no more. */
-  async #setAside(id: string, copyId: ReplicaId, signal: AbortSignal): Promise<void> {
+  async #setAside(id: string, replicaId: ReplicaId, signal: AbortSignal): Promise<void> {
     await passSignal(this.#api, id, 'SIGKILL', signal);
     await untilStopped(this.#api, id, CALL_TIMEOUT_MS, signal);
-    const name = branchName(copyId, id);
-    await this.#do(`setting aside of ${copyId}`, dockerClient(this.#api, { signal }).getContainer(id).rename({ name }));
-    this.#forget(copyId);
+    const name = branchName(replicaId, id);
+    await this.#do(
+      `setting aside of ${replicaId}`,
+      dockerClient(this.#api, { signal }).getContainer(id).rename({ name }),
+    );
+    this.#forget(replicaId);
   }
 
-  async kill(copyId: ReplicaId, signal: AbortSignal): Promise<void> {
-    const pending = this.#starting.get(copyId);
+  async kill(replicaId: ReplicaId, signal: AbortSignal): Promise<void> {
+    const pending = this.#starting.get(replicaId);
     pending?.callOff.abort();
-    const target = this.#state.containers.get(copyId)?.target;
-    const byEngine = this.#killByEngine(copyId, signal, pending?.done);
+    const target = this.#state.containers.get(replicaId)?.target;
+    const byEngine = this.#killByEngine(replicaId, signal, pending?.done);
     const isOutage = byEngine.then(() => false, isEngineOutage);
     if ((await within(byEngine, ENGINE_PATIENCE_MS)) && !(await isOutage)) return byEngine;
-    const known = target ?? this.#state.containers.get(copyId)?.target;
+    const known = target ?? this.#state.containers.get(replicaId)?.target;
     // While a start is out at the engine, no process now does not mean none to come.
-    if (known && (await killTarget(known)) && !this.#starting.has(copyId)) {
-      const id = this.#state.containers.get(copyId)?.id;
-      this.#o.log.warn({ copyId }, 'the engine does not answer: the replica was killed by its cgroup');
+    if (known && (await killTarget(known)) && !this.#starting.has(replicaId)) {
+      const id = this.#state.containers.get(replicaId)?.id;
+      this.#o.log.warn({ copyId: replicaId }, 'the engine does not answer: the replica was killed by its cgroup');
       if (id !== undefined) void this.#removals.instead(id, byEngine);
       // The engine may only be slow: then the copy is gone from it, too, when this resolves.
       await within(
         byEngine.catch(() => {}),
         REMOVAL_PATIENCE_MS,
       );
-      this.#forget(copyId);
+      this.#forget(replicaId);
       return;
     }
     return unlessAborted(byEngine, signal);
   }
 
-  async #killByEngine(copyId: ReplicaId, signal: AbortSignal, starting: Promise<unknown> | undefined): Promise<void> {
+  async #killByEngine(
+    replicaId: ReplicaId,
+    signal: AbortSignal,
+    starting: Promise<unknown> | undefined,
+  ): Promise<void> {
     await starting?.catch(() => {});
-    const id = await this.#findToStop(copyId, signal);
+    const id = await this.#findToStop(replicaId, signal);
     if (id === undefined) return;
     this.#ending.add(id);
-    await this.#killIfFrozen(copyId, id);
-    await this.#do(`kill of ${copyId}`, this.#removals.remove(id, signal));
-    this.#forget(copyId);
+    await this.#killIfFrozen(replicaId, id);
+    await this.#do(`kill of ${replicaId}`, this.#removals.remove(id, signal));
+    this.#forget(replicaId);
   }
 
   /** The engine would signal only the first process and then thaw, which lets the others run for a moment. */
-  async #killIfFrozen(copyId: ReplicaId, id: string): Promise<void> {
-    const target = this.#state.containers.get(copyId)?.target;
+  async #killIfFrozen(replicaId: ReplicaId, id: string): Promise<void> {
+    const target = this.#state.containers.get(replicaId)?.target;
     if (target !== undefined && isFrozen(target) && !(await killTarget(target)))
       throw new TaskOrgError('runtime_failed', `the frozen container ${id} could not be killed`, { retryable: true });
   }
 
-  #forget(copyId: ReplicaId): void {
-    const id = this.#state.containers.get(copyId)?.id;
+  #forget(replicaId: ReplicaId): void {
+    const id = this.#state.containers.get(replicaId)?.id;
     if (id !== undefined) {
       this.#state.startedAt.delete(id);
       this.#state.ended.delete(id);
       this.#state.stopSignals.delete(id);
     }
-    this.#state.containers.delete(copyId);
-    this.#cpu.delete(copyId);
-    void this.#engine?.then(({ pins }) => pins.release(copyId)).catch(() => {});
+    this.#state.containers.delete(replicaId);
+    this.#cpu.delete(replicaId);
+    void this.#engine?.then(({ pins }) => pins.release(replicaId)).catch(() => {});
   }
 
   /** After one listing, every container that may run is known here, whether or not the engine still answers. */
-  #findToStop(copyId: ReplicaId, signal: AbortSignal): Promise<string | undefined> {
-    return this.#find(copyId, signal).catch((error: unknown) => {
+  #findToStop(replicaId: ReplicaId, signal: AbortSignal): Promise<string | undefined> {
+    return this.#find(replicaId, signal).catch((error: unknown) => {
       if (this.#wasListed && isEngineOutage(error)) return undefined;
       throw error;
     });
   }
 
   /** The container of a copy, from memory or by label. */
-  async #find(copyId: ReplicaId, signal: AbortSignal): Promise<string | undefined> {
-    const known = this.#state.containers.get(copyId);
+  async #find(replicaId: ReplicaId, signal: AbortSignal): Promise<string | undefined> {
+    const known = this.#state.containers.get(replicaId);
     if (known) return known.id;
-    const found = await this.#summaries(signal, { [LABEL.copy]: copyId });
-    return found.find((c) => c.Labels[LABEL.copy] === copyId)?.Id;
+    const found = await this.#summaries(signal, { [LABEL.copy]: replicaId });
+    return found.find((c) => c.Labels[LABEL.copy] === replicaId)?.Id;
   }
 
   #summaries(signal: AbortSignal, more?: Readonly<Record<string, string>>): Promise<readonly ContainerSummary[]> {
@@ -273,19 +280,19 @@ class DockerRuntime implements Runtime {
       if (!shown) continue;
       const copy = asTold(this.#state, shown);
       copies.push(copy);
-      seen.add(copy.copyId);
-      const isNew = !this.#state.containers.has(copy.copyId);
-      const container = this.#state.containers.get(copy.copyId) ?? {
+      seen.add(copy.replicaId);
+      const isNew = !this.#state.containers.has(copy.replicaId);
+      const container = this.#state.containers.get(copy.replicaId) ?? {
         id: summary.Id,
         target: cgroups.target(summary.Id),
       };
-      this.#state.containers.set(copy.copyId, container);
-      if (copy.running && isNew) await this.#pauses.resumeLeft(copy.copyId, container, summary.State);
+      this.#state.containers.set(copy.replicaId, container);
+      if (copy.running && isNew) await this.#pauses.resumeLeft(copy.replicaId, container, summary.State);
       const pinned = summary.Labels[LABEL.cpuset];
-      if (copy.running && pinned !== undefined) pins.restore(copy.copyId, pinned);
+      if (copy.running && pinned !== undefined) pins.restore(copy.replicaId, pinned);
     }
-    for (const copyId of this.#state.containers.keys())
-      if (!seen.has(copyId) && !this.#starting.has(copyId)) this.#forget(copyId);
+    for (const replicaId of this.#state.containers.keys())
+      if (!seen.has(replicaId) && !this.#starting.has(replicaId)) this.#forget(replicaId);
     this.#wasListed = true;
     return copies;
   }
@@ -293,57 +300,57 @@ class DockerRuntime implements Runtime {
   events(onEvent: (event: RuntimeEvent) => void, signal: AbortSignal): Promise<void> {
     const told = (event: RuntimeEvent): void => {
       if (event.type === 'exited') {
-        const id = this.#state.containers.get(event.copyId)?.id;
+        const id = this.#state.containers.get(event.replicaId)?.id;
         if (id !== undefined) this.#state.ended.set(id, event.exitCode);
-        void this.#engine?.then(({ pins }) => pins.release(event.copyId)).catch(() => {});
+        void this.#engine?.then(({ pins }) => pins.release(event.replicaId)).catch(() => {});
       }
       // Another engine may answer next time: other version, other cgroups.
       if (event.type === 'down') this.#engine = undefined;
       onEvent(event);
     };
     // A late word of an earlier container must not end the copy that was started anew.
-    const isPresent = (copyId: ReplicaId, id: string): boolean =>
-      !this.#ending.has(id) && (this.#state.containers.get(copyId)?.id ?? id) === id;
+    const isPresent = (replicaId: ReplicaId, id: string): boolean =>
+      !this.#ending.has(id) && (this.#state.containers.get(replicaId)?.id ?? id) === id;
     return followEvents(this.#api, this.#o, told, isPresent, AbortSignal.any([signal, this.#closing.signal]));
   }
 
-  async endpoint(copyId: ReplicaId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }> {
-    return containerEndpoint(this.#api, await this.#need(copyId, signal), port, signal);
+  async endpoint(replicaId: ReplicaId, port: number, signal: AbortSignal): Promise<{ host: string; port: number }> {
+    return containerEndpoint(this.#api, await this.#need(replicaId, signal), port, signal);
   }
 
-  async setLimits(copyId: ReplicaId, limits: Limits, signal: AbortSignal): Promise<void> {
-    const id = await this.#need(copyId, signal);
+  async setLimits(replicaId: ReplicaId, limits: Limits, signal: AbortSignal): Promise<void> {
+    const id = await this.#need(replicaId, signal);
     const { pins } = await this.#opened(signal);
-    const cores = pins.take(copyId, limits.cpus, limits.cpuset) ?? pins.all;
-    await this.#do(`update of ${copyId}`, updateLimits(this.#api, id, limits, cores, signal));
+    const cores = pins.take(replicaId, limits.cpus, limits.cpuset) ?? pins.all;
+    await this.#do(`update of ${replicaId}`, updateLimits(this.#api, id, limits, cores, signal));
   }
 
-  async stats(copyId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {
-    const id = await this.#need(copyId, signal);
+  async stats(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {
+    const id = await this.#need(replicaId, signal);
     const { memoryBytes } = await this.#opened(signal);
-    const kept = this.#cpu.get(copyId);
+    const kept = this.#cpu.get(replicaId);
     // The counters are refreshed in steps: over a few milliseconds they tell nothing.
     const last = kept && Date.now() - kept.atMs >= CPU_SAMPLE_MS ? kept : undefined;
     const { stats, sample } = await this.#do(
-      `stats of ${copyId}`,
+      `stats of ${replicaId}`,
       containerStats(this.#api, id, last, memoryBytes, signal),
     );
-    this.#cpu.set(copyId, sample);
+    this.#cpu.set(replicaId, sample);
     return stats;
   }
 
-  async *logs(copyId: ReplicaId, options: LogOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
-    yield* containerLogs(this.#api, await this.#need(copyId, signal), options, signal);
+  async *logs(replicaId: ReplicaId, options: LogOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
+    yield* containerLogs(this.#api, await this.#need(replicaId, signal), options, signal);
   }
 
-  async exec(copyId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
-    const id = await this.#need(copyId, signal);
-    return this.#do(`exec in ${copyId}`, execInContainer(this.#api, id, options, signal));
+  async exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
+    const id = await this.#need(replicaId, signal);
+    return this.#do(`exec in ${replicaId}`, execInContainer(this.#api, id, options, signal));
   }
 
-  async #need(copyId: ReplicaId, signal: AbortSignal): Promise<string> {
-    const id = await this.#find(copyId, signal);
-    if (id === undefined) throw new TaskOrgError('not_found', `there is no replica ${copyId} on this machine`);
+  async #need(replicaId: ReplicaId, signal: AbortSignal): Promise<string> {
+    const id = await this.#find(replicaId, signal);
+    if (id === undefined) throw new TaskOrgError('not_found', `there is no replica ${replicaId} on this machine`);
     return id;
   }
 
@@ -364,22 +371,22 @@ class DockerRuntime implements Runtime {
     return this.#do('image volumes', this.#imageVolumes.parts(copy, retained, signal));
   }
 
-  async pause(copyId: ReplicaId, signal: AbortSignal, forMemory = false): Promise<void> {
-    const id = await this.#need(copyId, signal);
-    const container = this.#state.containers.get(copyId) ?? {
+  async pause(replicaId: ReplicaId, signal: AbortSignal, forMemory = false): Promise<void> {
+    const id = await this.#need(replicaId, signal);
+    const container = this.#state.containers.get(replicaId) ?? {
       id,
       target: (await this.#opened(signal)).cgroups.target(id),
     };
-    await this.#do(`pause of ${copyId}`, this.#pauses.pause(copyId, container, signal, forMemory));
+    await this.#do(`pause of ${replicaId}`, this.#pauses.pause(replicaId, container, signal, forMemory));
   }
 
-  async saveMemory(copyId: ReplicaId, signal: AbortSignal): Promise<string> {
-    return this.#do(`memory of ${copyId}`, saveMemoryOf(this.#api, await this.#need(copyId, signal), signal));
+  async saveMemory(replicaId: ReplicaId, signal: AbortSignal): Promise<string> {
+    return this.#do(`memory of ${replicaId}`, saveMemoryOf(this.#api, await this.#need(replicaId, signal), signal));
   }
 
-  async resume(copyId: ReplicaId): Promise<void> {
-    const container = this.#state.containers.get(copyId);
-    if (container !== undefined) await this.#do(`resume of ${copyId}`, this.#pauses.resume(copyId, container));
+  async resume(replicaId: ReplicaId): Promise<void> {
+    const container = this.#state.containers.get(replicaId);
+    if (container !== undefined) await this.#do(`resume of ${replicaId}`, this.#pauses.resume(replicaId, container));
   }
 
   async images(signal: AbortSignal): Promise<readonly string[]> {

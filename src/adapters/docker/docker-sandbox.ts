@@ -14,13 +14,13 @@ export function openDockerSandbox(options: Omit<DockerRuntimeOptions, 'isolated'
   const runtime = createDockerRuntime(own, { api });
   return {
     runtime,
-    inNetworkOf: async ({ handle, copyId }, signal) => {
+    inNetworkOf: async ({ handle, replicaId }, signal) => {
       const { State } = await dockerClient(api, { signal }).getContainer(handle).inspect();
       if (State.Pid > 0) return inNetworkOf(State.Pid);
-      throw new TaskOrgError('not_found', `${copyId} is not running`);
+      throw new TaskOrgError('not_found', `${replicaId} is not running`);
     },
     clear: async (signal) => {
-      for (const { copyId } of await runtime.list(signal)) await runtime.kill(copyId, signal);
+      for (const { replicaId } of await runtime.list(signal)) await runtime.kill(replicaId, signal);
       await removeVolumes(api, own, signal).catch((error: unknown) => {
         throw runtimeFailed(error, 'removal of throw-away volumes');
       });

@@ -38,7 +38,7 @@ export async function followEvents(
   api: EngineApi,
   owner: Owner,
   onEvent: (event: RuntimeEvent) => void,
-  isPresent: (copyId: ReplicaId, containerId: string) => boolean,
+  isPresent: (replicaId: ReplicaId, containerId: string) => boolean,
   signal: AbortSignal,
 ): Promise<void> {
   const oom = new RecentIds(BOOT_LIMITS.copies);
@@ -53,19 +53,19 @@ export async function followEvents(
   const take = (line: string): void => {
     const event = parse(line);
     const nano = BigInt(Math.round(event?.timeNano ?? 0));
-    const copyId = readLabels(event?.Actor?.Attributes ?? {})?.copyId;
+    const replicaId = readLabels(event?.Actor?.Attributes ?? {})?.replicaId;
     const id = event?.Actor?.ID ?? '';
-    if (!event || copyId === undefined) return;
+    if (!event || replicaId === undefined) return;
     if (nano > lastNano) lastNano = nano;
     if (event.Action === 'oom') oom.add(id);
     if (event.Action !== 'die' || told.has(id)) return;
     told.add(id);
     const limitMet = oom.delete(id);
-    if (!isPresent(copyId, id)) return;
+    if (!isPresent(replicaId, id)) return;
     const code = Number(event.Actor?.Attributes?.exitCode ?? Number.NaN);
     onEvent({
       type: 'exited',
-      copyId,
+      replicaId,
       exitCode: Number.isInteger(code) ? code : null,
       oomKilled: limitMet && code === KILLED,
     });

@@ -46,12 +46,12 @@ export class PendingStarts {
     this.#deps = deps;
   }
 
-  has(copyId: ReplicaId): boolean {
-    return this.#starts.has(copyId);
+  has(replicaId: ReplicaId): boolean {
+    return this.#starts.has(replicaId);
   }
 
-  get(copyId: ReplicaId): Start | undefined {
-    return this.#starts.get(copyId);
+  get(replicaId: ReplicaId): Start | undefined {
+    return this.#starts.get(replicaId);
   }
 
   /** Of a copy whose start is under way: that one. */
@@ -61,19 +61,19 @@ export class PendingStarts {
     signal: AbortSignal,
     ready?: Promise<void>,
   ): Promise<ObservedReplica> {
-    const copyId = formatReplicaId(copy);
-    const pending = this.#starts.get(copyId);
+    const replicaId = formatReplicaId(copy);
+    const pending = this.#starts.get(replicaId);
     if (pending) return pending.done;
     const callOff = new AbortController();
-    const done = this.#start(copyId, copy, register, AbortSignal.any([signal, callOff.signal]), ready).finally(() =>
-      this.#starts.delete(copyId),
+    const done = this.#start(replicaId, copy, register, AbortSignal.any([signal, callOff.signal]), ready).finally(() =>
+      this.#starts.delete(replicaId),
     );
-    this.#starts.set(copyId, { done, callOff });
+    this.#starts.set(replicaId, { done, callOff });
     return done;
   }
 
   async #start(
-    copyId: ReplicaId,
+    replicaId: ReplicaId,
     copy: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
@@ -95,7 +95,7 @@ export class PendingStarts {
           retryable: true,
         });
       leave = await this.#slots.acquire(signal);
-      await unlessAborted(removals.makeRoom(copyId, copy), signal);
+      await unlessAborted(removals.makeRoom(replicaId, copy), signal);
       const imageMounts = await this.#deps.imageVolumes.mounts(copy, signal);
       const remove = (id: string): Promise<void> => {
         ending.add(id);
@@ -110,7 +110,7 @@ export class PendingStarts {
     } catch (error) {
       images.forget(imageFor(copy.spec, process.arch));
       if (signal.aborted)
-        throw new TaskOrgError('aborted', `start of ${copyId} was called off`, { cause: error, retryable: true });
+        throw new TaskOrgError('aborted', `start of ${replicaId} was called off`, { cause: error, retryable: true });
       throw runtimeFailed(error, `start of ${copy.spec.name}`);
     } finally {
       leave?.();

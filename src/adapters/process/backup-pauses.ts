@@ -18,21 +18,21 @@ export class BackupPauses {
     this.#arbiter = arbiter;
   }
 
-  async pause(copyId: ReplicaId, target: KillTarget): Promise<void> {
-    if (this.#arbiter?.registered().has(copyId)) await this.#arbiter.pause(copyId, 'freezer');
-    else if (!isFrozen(target)) this.#unsupervised.add(copyId);
-    await freeze(target, () => this.resume(copyId, target));
+  async pause(replicaId: ReplicaId, target: KillTarget): Promise<void> {
+    if (this.#arbiter?.registered().has(replicaId)) await this.#arbiter.pause(replicaId, 'freezer');
+    else if (!isFrozen(target)) this.#unsupervised.add(replicaId);
+    await freeze(target, () => this.resume(replicaId, target));
   }
 
   /** Call before the engine may pause or unpause the replica. Until `resume`, an expired lease kills it. Rejects if it is fenced. */
-  async allowEnginePause(copyId: ReplicaId): Promise<void> {
-    if (this.#arbiter?.registered().has(copyId)) await this.#arbiter.pause(copyId, 'engine');
+  async allowEnginePause(replicaId: ReplicaId): Promise<void> {
+    if (this.#arbiter?.registered().has(replicaId)) await this.#arbiter.pause(replicaId, 'engine');
   }
 
   /** Also ends a pause that an earlier agent left behind. */
-  async resume(copyId: ReplicaId, target: KillTarget): Promise<void> {
-    const pausedHere = this.#unsupervised.delete(copyId);
-    if (this.#arbiter?.registered().has(copyId)) await this.#arbiter.pause(copyId, null);
+  async resume(replicaId: ReplicaId, target: KillTarget): Promise<void> {
+    const pausedHere = this.#unsupervised.delete(replicaId);
+    if (this.#arbiter?.registered().has(replicaId)) await this.#arbiter.pause(replicaId, null);
     else if (pausedHere || this.#arbiter === undefined) thaw(target);
   }
 }

@@ -19,7 +19,7 @@ export class HostPorts {
    * restarted.
    */
   async choose(
-    copyId: ReplicaId,
+    replicaId: ReplicaId,
     copy: DesiredReplica,
     former: ObservedReplica['ports'],
   ): Promise<ObservedReplica['ports']> {
@@ -28,42 +28,42 @@ export class HostPorts {
       for (const { container, host, protocol } of copy.spec.ports) {
         const old = former.find((p) => p.container === container && p.protocol === protocol)?.host ?? 0;
         const port =
-          (await this.#claim(copyId, protocol, host === 0 ? old : host)) ??
-          (host === 0 ? await this.#any(copyId, protocol) : undefined);
+          (await this.#claim(replicaId, protocol, host === 0 ? old : host)) ??
+          (host === 0 ? await this.#any(replicaId, protocol) : undefined);
         if (port === undefined) throw this.#inUse(protocol, host);
         chosen.push({ container, host: port, protocol });
       }
       return chosen;
     } catch (error) {
-      this.release(copyId);
+      this.release(replicaId);
       throw error;
     }
   }
 
   /** Ports of a copy that an earlier agent started. */
-  restore(copyId: ReplicaId, ports: ObservedReplica['ports']): void {
-    for (const { protocol, host } of ports) this.#holders.set(`${protocol} ${host}`, copyId);
+  restore(replicaId: ReplicaId, ports: ObservedReplica['ports']): void {
+    for (const { protocol, host } of ports) this.#holders.set(`${protocol} ${host}`, replicaId);
   }
 
-  release(copyId: ReplicaId): void {
-    for (const [key, holder] of this.#holders) if (holder === copyId) this.#holders.delete(key);
+  release(replicaId: ReplicaId): void {
+    for (const [key, holder] of this.#holders) if (holder === replicaId) this.#holders.delete(key);
   }
 
-  async #any(copyId: ReplicaId, protocol: Protocol): Promise<number | undefined> {
+  async #any(replicaId: ReplicaId, protocol: Protocol): Promise<number | undefined> {
     for (let i = 0; i < FREE_PORT_TRIES; i++) {
       const free = await bindable(protocol, 0);
       if (free === undefined) return undefined;
-      const port = await this.#claim(copyId, protocol, free);
+      const port = await this.#claim(replicaId, protocol, free);
       if (port !== undefined) return port;
     }
     return undefined;
   }
 
-  async #claim(copyId: ReplicaId, protocol: Protocol, port: number): Promise<number | undefined> {
+  async #claim(replicaId: ReplicaId, protocol: Protocol, port: number): Promise<number | undefined> {
     const key = `${protocol} ${port}`;
     const holder = this.#holders.get(key);
-    if (port === 0 || (holder !== undefined && holder !== copyId)) return undefined;
-    this.#holders.set(key, copyId);
+    if (port === 0 || (holder !== undefined && holder !== replicaId)) return undefined;
+    this.#holders.set(key, replicaId);
     if ((await bindable(protocol, port)) !== undefined) return port;
     this.#holders.delete(key);
     return undefined;

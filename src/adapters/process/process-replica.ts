@@ -48,7 +48,7 @@ export class ProcessReplica {
     this.#resolveEnded = resolve;
   }
 
-  get copyId(): string {
+  get replicaId(): string {
     return this.record.copyId;
   }
 
@@ -107,11 +107,11 @@ export class ProcessReplica {
   }
 
   observe(): ObservedReplica | undefined {
-    const name = parseReplicaId(this.copyId);
+    const name = parseReplicaId(this.replicaId);
     if (!name) return undefined;
     const { pid, startedAt, ports, env } = this.record;
     return {
-      copyId: formatReplicaId(name),
+      replicaId: formatReplicaId(name),
       ...name,
       runtime: 'process',
       handle: `pid:${pid}`,

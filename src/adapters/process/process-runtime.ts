@@ -26,7 +26,7 @@ import type {
 import { BackupPauses } from './backup-pauses.ts';
 import { cgroupMounts } from './cgroup-fs.ts';
 import { findCommand } from './command-path.ts';
-import { changeLimits, copyCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
+import { changeLimits, replicaCgroups, removeCgroup, removeParentCgroup } from './replica-cgroup.ts';
 import { type ReadLogsOptions, readReplicaLogs } from './replica-logs.ts';
 import { readRecord, recordDirectories, writeRecord } from './replica-record.ts';
 import { CpuPins, usableCores } from './cpu-pins.ts';
@@ -76,7 +76,7 @@ export function createProcessRuntime(options: ProcessRuntimeOptions): Runtime {
 class ProcessRuntime implements Runtime {
   readonly kind = 'process';
   readonly #o: ProcessRuntimeOptions;
-  readonly #copiesDir: string;
+  readonly #replicasDir: string;
   readonly #pauses: BackupPauses;
   readonly #ctx: StartContext;
   readonly #copies = new Map<ReplicaId, ProcessReplica>();
@@ -90,7 +90,7 @@ class ProcessRuntime implements Runtime {
   constructor(options: ProcessRuntimeOptions) {
     this.#o = options;
     this.#pauses = new BackupPauses(options.arbiter);
-    this.#copiesDir = join(options.dataDir, 'copies');
+    this.#replicasDir = join(options.dataDir, 'copies');
     const { isolated = false } = options;
     this.#ctx = {
       dataDir: options.dataDir,
@@ -101,7 +101,7 @@ class ProcessRuntime implements Runtime {
       ports: new HostPorts(),
       log: options.log,
     };
-    mkdirSync(this.#copiesDir, { recursive: true, mode: 0o700 });
+    mkdirSync(this.#replicasDir, { recursive: true, mode: 0o700 });
     this.#ready = this.#adopt();
     this.#ready.catch((error: unknown) =>
       options.log.error({ error: String(error) }, 'process replicas could not be read back'),
@@ -114,7 +114,7 @@ class ProcessRuntime implements Runtime {
     await this.#ready;
     const mounts = cgroupMounts();
     const cgroup = mounts.some((m) => !m.v2) ? 'v1' : mounts.length > 0 ? 'v2' : 'none';
-    return { version: `node ${process.versions.node}`, details: { cgroup, copies: this.#copiesDir } };
+    return { version: `node ${process.versions.node}`, details: { cgroup, copies: this.#replicasDir } };
   }
 
   async prepare(copy: DesiredReplica, signal: AbortSignal): Promise<void> {
@@ -137,46 +137,46 @@ class ProcessRuntime implements Runtime {
     signal: AbortSignal,
     ready = Promise.resolve(),
   ): Promise<ObservedReplica> {
-    const copyId = formatReplicaId(copy);
-    const pending = this.#starting.get(copyId);
+    const replicaId = formatReplicaId(copy);
+    const pending = this.#starting.get(replicaId);
     if (pending) return pending.observed;
     const called = new AbortController();
     const until = AbortSignal.any([signal, called.signal]);
     const observed = unlessAborted(ready, until)
-      .then(() => this.#start(copyId, copy, register, until))
-      .finally(() => this.#starting.delete(copyId));
-    this.#starting.set(copyId, { observed, called });
+      .then(() => this.#start(replicaId, copy, register, until))
+      .finally(() => this.#starting.delete(replicaId));
+    this.#starting.set(replicaId, { observed, called });
     return observed;
   }
 
   async #start(
-    copyId: ReplicaId,
+    replicaId: ReplicaId,
     desired: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
   ): Promise<ObservedReplica> {
     await this.#ready;
-    const before = this.#copies.get(copyId);
+    const before = this.#copies.get(replicaId);
     if (before?.running && before.isAlive()) return before.observe() as ObservedReplica;
     if (before) await this.#over(before);
     if (this.#copies.size >= BOOT_LIMITS.copies)
       throw new TaskOrgError('busy', `${BOOT_LIMITS.copies} replicas exist on this machine already`, {
         retryable: true,
       });
-    const dir = join(this.#copiesDir, copyId);
+    const dir = join(this.#replicasDir, replicaId);
     try {
       signal.throwIfAborted();
       const launched = await startReplica(
         this.#ctx,
         dir,
-        copyId,
+        replicaId,
         desired,
         before?.record.ports ?? [],
         register,
         signal,
       );
       const copy = new ProcessReplica(dir, launched.record);
-      this.#copies.set(copyId, copy);
+      this.#copies.set(replicaId, copy);
       const { child } = launched;
       child.unref();
       const over = (): void => void (this.#closed || this.#over(copy));
@@ -190,14 +190,14 @@ class ProcessRuntime implements Runtime {
       if (!before) await rm(dir, { recursive: true, force: true });
       else noteExit(dir, before.exitCode ?? KILLED);
       if (signal.aborted)
-        throw new TaskOrgError('aborted', `start of ${copyId} was called off`, { cause: error, retryable: true });
+        throw new TaskOrgError('aborted', `start of ${replicaId} was called off`, { cause: error, retryable: true });
       throw error;
     }
   }
 
-  async stop(copyId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
-    this.#starting.get(copyId)?.called.abort();
-    const copy = await this.#settled(copyId);
+  async stop(replicaId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
+    this.#starting.get(replicaId)?.called.abort();
+    const copy = await this.#settled(replicaId);
     if (!copy) return;
     if (copy.running && options.graceMs > 0) {
       const grace = new AbortController();
@@ -215,9 +215,9 @@ class ProcessRuntime implements Runtime {
     await this.#destroy(copy, options.keep);
   }
 
-  async kill(copyId: ReplicaId): Promise<void> {
-    this.#starting.get(copyId)?.called.abort();
-    const copy = await this.#settled(copyId);
+  async kill(replicaId: ReplicaId): Promise<void> {
+    this.#starting.get(replicaId)?.called.abort();
+    const copy = await this.#settled(replicaId);
     if (copy) await this.#destroy(copy);
   }
 
@@ -238,12 +238,12 @@ class ProcessRuntime implements Runtime {
 
   async #destroy(copy: ProcessReplica, keep = false): Promise<void> {
     if (copy.running && !(await killTarget(copy.target)))
-      throw new TaskOrgError('runtime_failed', `processes of ${copy.copyId} outlive SIGKILL`, { retryable: true });
+      throw new TaskOrgError('runtime_failed', `processes of ${copy.replicaId} outlive SIGKILL`, { retryable: true });
     await this.#over(copy);
     if (copy.readers.size > 0)
       await Promise.race([Promise.all(copy.readers), delay(LAST_READ_MS, undefined, { ref: false })]);
-    if (this.#copies.get(copy.copyId) === copy) this.#copies.delete(copy.copyId);
-    if (keep) await setAside(this.#o.dataDir, copy.copyId, copy.dir);
+    if (this.#copies.get(copy.replicaId) === copy) this.#copies.delete(copy.replicaId);
+    if (keep) await setAside(this.#o.dataDir, copy.replicaId, copy.dir);
     else await rm(copy.dir, { recursive: true, force: true });
   }
 
@@ -252,17 +252,17 @@ class ProcessRuntime implements Runtime {
     await copy.finish();
     if (copy.reported) return;
     copy.reported = true;
-    this.#ctx.pins.release(copy.copyId);
-    this.#ctx.ports.release(copy.copyId);
-    const { copyId, exitCode, oomKilled } = copy;
-    for (const listener of this.#listeners) listener({ type: 'exited', copyId, exitCode, oomKilled });
+    this.#ctx.pins.release(copy.replicaId);
+    this.#ctx.ports.release(copy.replicaId);
+    const { replicaId, exitCode, oomKilled } = copy;
+    for (const listener of this.#listeners) listener({ type: 'exited', replicaId, exitCode, oomKilled });
   }
 
   /** The copy once no start of it is under way. */
-  async #settled(copyId: ReplicaId): Promise<ProcessReplica | undefined> {
+  async #settled(replicaId: ReplicaId): Promise<ProcessReplica | undefined> {
     await this.#ready;
-    await this.#starting.get(copyId)?.observed.catch(() => {});
-    return this.#copies.get(copyId);
+    await this.#starting.get(replicaId)?.observed.catch(() => {});
+    return this.#copies.get(replicaId);
   }
 
   async list(signal: AbortSignal): Promise<readonly ObservedReplica[]> {
@@ -271,7 +271,7 @@ class ProcessRuntime implements Runtime {
     // Removed by another hand, such as the next agent's, once it was dead.
     for (const copy of this.#copies.values()) {
       if (copy.isAlive() || existsSync(copy.dir)) continue;
-      this.#copies.delete(copy.copyId);
+      this.#copies.delete(copy.replicaId);
       void this.#over(copy);
     }
     return [...this.#copies.values()].map((copy) => copy.observe()).filter((copy) => copy !== undefined);
@@ -283,19 +283,19 @@ class ProcessRuntime implements Runtime {
     this.#listeners.delete(onEvent);
   }
 
-  async setLimits(copyId: ReplicaId, { cpus, cpuset, memoryBytes }: Limits): Promise<void> {
-    const { record, dir, running } = await this.#find(copyId);
-    if (!running) throw new TaskOrgError('not_found', `${copyId} is not running`);
-    const pins = this.#ctx.pins.take(copyId, cpus, cpuset);
+  async setLimits(replicaId: ReplicaId, { cpus, cpuset, memoryBytes }: Limits): Promise<void> {
+    const { record, dir, running } = await this.#find(replicaId);
+    if (!running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
+    const pins = this.#ctx.pins.take(replicaId, cpus, cpuset);
     const unmet = changeLimits(record.cgroupDirs, { cpus, pins, memoryBytes }, this.#ctx.pins.all);
     if (unmet.length > 0)
       throw new TaskOrgError('refused', `the kernel did not accept the limit on ${unmet.join(' and ')}`);
     await writeRecord(dir, Object.assign(record, { pins: pins ?? '', memoryBytes }));
   }
 
-  async stats(copyId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {
-    const copy = await this.#find(copyId);
-    if (!copy.running) throw new TaskOrgError('not_found', `${copyId} is not running`);
+  async stats(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {
+    const copy = await this.#find(replicaId);
+    if (!copy.running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
     if (!copy.cpuSample || Date.now() - copy.cpuSample.atMs < CPU_SAMPLE_MS) {
       copy.cpuSample ??= processStats(copy.record, undefined).sample;
       await delay(CPU_SAMPLE_MS, undefined, { signal });
@@ -305,8 +305,8 @@ class ProcessRuntime implements Runtime {
     return stats;
   }
 
-  async *logs(copyId: ReplicaId, options: ReadLogsOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
-    const copy = await this.#find(copyId);
+  async *logs(replicaId: ReplicaId, options: ReadLogsOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
+    const copy = await this.#find(replicaId);
     const { promise, resolve } = Promise.withResolvers<void>();
     copy.readers.add(promise);
     try {
@@ -317,9 +317,9 @@ class ProcessRuntime implements Runtime {
     }
   }
 
-  async exec(copyId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
-    const copy = await this.#find(copyId);
-    if (!copy.running) throw new TaskOrgError('not_found', `${copyId} is not running`);
+  async exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
+    const copy = await this.#find(replicaId);
+    if (!copy.running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
     let pid = 0;
     const { isolated } = this.#ctx;
     const started = await execInReplica(copy.record, options, signal, () => copy.beside.delete(pid), isolated);
@@ -328,9 +328,9 @@ class ProcessRuntime implements Runtime {
     return started.session;
   }
 
-  async #find(copyId: ReplicaId): Promise<ProcessReplica> {
-    const copy = await this.#settled(copyId);
-    if (!copy) throw new TaskOrgError('not_found', `there is no replica ${copyId} on this machine`);
+  async #find(replicaId: ReplicaId): Promise<ProcessReplica> {
+    const copy = await this.#settled(replicaId);
+    if (!copy) throw new TaskOrgError('not_found', `there is no replica ${replicaId} on this machine`);
     return copy;
   }
 
@@ -338,15 +338,15 @@ class ProcessRuntime implements Runtime {
     return dataParts(this.#o.dataDir, copy);
   }
 
-  async pause(copyId: ReplicaId): Promise<void> {
-    const copy = await this.#find(copyId);
-    if (!copy.running) throw new TaskOrgError('not_found', `${copyId} is not running`);
-    await this.#pauses.pause(copyId, copy.target);
+  async pause(replicaId: ReplicaId): Promise<void> {
+    const copy = await this.#find(replicaId);
+    if (!copy.running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
+    await this.#pauses.pause(replicaId, copy.target);
   }
 
-  async resume(copyId: ReplicaId): Promise<void> {
-    const copy = this.#copies.get(copyId);
-    if (copy?.running) await this.#pauses.resume(copyId, copy.target);
+  async resume(replicaId: ReplicaId): Promise<void> {
+    const copy = this.#copies.get(replicaId);
+    if (copy?.running) await this.#pauses.resume(replicaId, copy.target);
   }
 
   async images(): Promise<readonly string[]> {
@@ -364,31 +364,34 @@ class ProcessRuntime implements Runtime {
   /** Takes up what an earlier agent left: running copies, exits it missed, remains of starts it did not finish. */
   async #adopt(): Promise<void> {
     const { groupParent, pins, ports, log } = this.#ctx;
-    const groups = copyCgroups(groupParent);
+    const groups = replicaCgroups(groupParent);
     const ending: Promise<void>[] = [];
-    for (const dir of await recordDirectories(this.#copiesDir)) {
-      const copyId = basename(dir);
+    for (const dir of await recordDirectories(this.#replicasDir)) {
+      const replicaId = basename(dir);
       const record = await readRecord(dir);
-      const copy = record?.copyId === copyId ? new ProcessReplica(dir, record) : undefined;
+      const copy = record?.copyId === replicaId ? new ProcessReplica(dir, record) : undefined;
       const alive = copy?.isAlive() ?? false;
       if (!copy || (!alive && !readExit(dir).begun)) {
         // Never begun: the agent died before it let the command run.
         if (!copy)
-          log.warn({ copyId }, 'record of a process replica cannot be read: what is left of it is ended and removed');
-        await endUnrecorded(dir, groups.get(copyId) ?? []);
-        groups.delete(copyId);
+          log.warn(
+            { copyId: replicaId },
+            'record of a process replica cannot be read: what is left of it is ended and removed',
+          );
+        await endUnrecorded(dir, groups.get(replicaId) ?? []);
+        groups.delete(replicaId);
         await rm(dir, { recursive: true, force: true });
         continue;
       }
-      groups.delete(copyId);
-      this.#copies.set(copyId, copy);
-      if (alive && copy.record.pins !== '') pins.restore(copyId, copy.record.pins);
-      if (alive) ports.restore(copyId, copy.record.ports);
+      groups.delete(replicaId);
+      this.#copies.set(replicaId, copy);
+      if (alive && copy.record.pins !== '') pins.restore(replicaId, copy.record.pins);
+      if (alive) ports.restore(replicaId, copy.record.ports);
       // An agent that died while it took a snapshot left the copy paused.
       if (alive)
         await this.#pauses
-          .resume(copyId, copy.target)
-          .catch((error: unknown) => log.warn({ copyId, error: String(error) }, 'resume was not confirmed'));
+          .resume(replicaId, copy.target)
+          .catch((error: unknown) => log.warn({ copyId: replicaId, error: String(error) }, 'resume was not confirmed'));
       if (alive) copy.watchExit(() => void this.#over(copy));
       else ending.push(this.#over(copy));
     }
@@ -411,7 +414,10 @@ class ProcessRuntime implements Runtime {
       copy.logs.sample(Date.now());
       await copy.logs.rotate();
     } catch (error) {
-      this.#o.log.warn({ copyId: copy.copyId, error: String(error) }, 'log of a process replica could not be rotated');
+      this.#o.log.warn(
+        { copyId: copy.replicaId, error: String(error) },
+        'log of a process replica could not be rotated',
+      );
     }
   }
 }

@@ -11,7 +11,7 @@ export async function openProcessSandbox(options: Omit<ProcessRuntimeOptions, 'i
     runtime,
     inNetworkOf: async ({ handle }) => inNetworkOf(Number(handle.replace('pid:', ''))),
     clear: async (signal) => {
-      for (const { copyId } of await runtime.list(signal)) await runtime.kill(copyId, signal);
+      for (const { replicaId } of await runtime.list(signal)) await runtime.kill(replicaId, signal);
       await rm(options.dataDir, { recursive: true, force: true });
     },
     close: () => runtime.close(),

@@ -213,7 +213,7 @@ const parentOf = (
 };
 
 /** Groups of copies below our parent group, by name: for those that no record knows any more. */
-export function copyCgroups(parent: string): Map<string, string[]> {
+export function replicaCgroups(parent: string): Map<string, string[]> {
   const found = new Map<string, string[]>();
   const own = cgroupsOf('self');
   for (const mount of own ? cgroupMounts() : []) {

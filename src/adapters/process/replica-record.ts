@@ -73,7 +73,7 @@ export function parseRecord(text: string): ReplicaRecord | undefined {
   return validator.Check(value) ? value : undefined;
 }
 
-export async function recordDirectories(copiesDir: string): Promise<string[]> {
-  const entries = await readdir(copiesDir, { withFileTypes: true }).catch(() => []);
-  return entries.filter((e) => e.isDirectory()).map((e) => join(copiesDir, e.name));
+export async function recordDirectories(replicasDir: string): Promise<string[]> {
+  const entries = await readdir(replicasDir, { withFileTypes: true }).catch(() => []);
+  return entries.filter((e) => e.isDirectory()).map((e) => join(replicasDir, e.name));
 }

@@ -27,7 +27,7 @@ export interface StartContext {
   readonly log: Log;
 }
 
-export interface StartedCopy extends Launched {
+export interface StartedReplica extends Launched {
   readonly record: ReplicaRecord;
   /** Limits that this machine cannot enforce. */
   readonly unmet: readonly string[];
@@ -40,12 +40,12 @@ export interface StartedCopy extends Launched {
 export async function startReplica(
   ctx: StartContext,
   dir: string,
-  copyId: ReplicaId,
+  replicaId: ReplicaId,
   desired: DesiredReplica,
   formerPorts: ObservedReplica['ports'],
   register: (how: KillTarget) => Promise<void>,
   signal: AbortSignal,
-): Promise<StartedCopy> {
+): Promise<StartedReplica> {
   const { spec } = desired;
   let group: ReplicaCgroup | undefined;
   let target: KillTarget | undefined;
@@ -54,16 +54,16 @@ export async function startReplica(
     const user = resolveUser(spec.user);
     const ports = ctx.isolated
       ? spec.ports.map((p) => ({ ...p, host: p.host || p.container }))
-      : await ctx.ports.choose(copyId, desired, formerPorts);
+      : await ctx.ports.choose(replicaId, desired, formerPorts);
     const around = prepareEnvironment(ctx.dataDir, desired, ports, user);
     if (user.uid !== null && (statSync(ctx.dataDir).mode & 0o001) === 0)
       ctx.log.warn(
-        { copyId, user: spec.user },
+        { copyId: replicaId, user: spec.user },
         'user of the task may not pass through the data directory: only relative paths work',
       );
     // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
-    const pins = ctx.isolated ? undefined : ctx.pins.take(copyId, coresToPin(spec), spec.cpuset);
-    group = createReplicaCgroup(ctx.groupParent, copyId, { cpus: spec.cpus, pins, memoryBytes: spec.memoryBytes });
+    const pins = ctx.isolated ? undefined : ctx.pins.take(replicaId, coresToPin(spec), spec.cpuset);
+    group = createReplicaCgroup(ctx.groupParent, replicaId, { cpus: spec.cpus, pins, memoryBytes: spec.memoryBytes });
     signal.throwIfAborted();
     const before = ctx.isolated ? { before: inNewNetwork(user) } : {};
     const launched = await launchReplica(dir, { argv: [...spec.command, ...spec.args], ...around, ...user, ...before });
@@ -71,7 +71,7 @@ export async function startReplica(
     target = { type: 'process-group', pgid: launched.pid, startTicks };
     const record: ReplicaRecord = {
       version: 1,
-      copyId,
+      copyId: replicaId,
       memoryBytes: spec.memoryBytes,
       pid: launched.pid,
       startTicks,
@@ -86,14 +86,17 @@ export async function startReplica(
       pins: pins ?? '',
     };
     // The launcher stands in its cgroup before that is registered: a kill from then on cannot miss it.
-    const [entered] = await Promise.all([enter(ctx, group, copyId, launched.pid), writeRecord(dir, record)]);
+    const [entered] = await Promise.all([enter(ctx, group, replicaId, launched.pid), writeRecord(dir, record)]);
     if (!entered && record.killPaths.length > 0) {
       record.killPaths = [];
       await writeRecord(dir, record);
     }
     const unmet = entered ? (group?.unmet ?? []) : limitsOf(desired);
     if (unmet.length > 0)
-      ctx.log.warn({ copyId, limits: unmet }, 'limits of a process replica are not enforced on this machine');
+      ctx.log.warn(
+        { copyId: replicaId, limits: unmet },
+        'limits of a process replica are not enforced on this machine',
+      );
     target = targetOf(record);
     await unlessAborted(register(target), signal);
     // Given up just as it was registered.
@@ -102,8 +105,8 @@ export async function startReplica(
   } catch (error) {
     if (target) await killTarget(target);
     await removeCgroup(group?.dirs ?? []);
-    ctx.pins.release(copyId);
-    ctx.ports.release(copyId);
+    ctx.pins.release(replicaId);
+    ctx.ports.release(replicaId);
     throw error;
   }
 }
@@ -112,7 +115,7 @@ export async function startReplica(
 async function enter(
   ctx: StartContext,
   group: ReplicaCgroup | undefined,
-  copyId: ReplicaId,
+  replicaId: ReplicaId,
   pid: number,
 ): Promise<boolean> {
   if (group === undefined) return false;
@@ -120,7 +123,7 @@ async function enter(
     await enterCgroup(group.dirs, pid);
     return true;
   } catch (error) {
-    ctx.log.warn({ copyId, error: String(error) }, 'process replica could not enter its cgroup');
+    ctx.log.warn({ copyId: replicaId, error: String(error) }, 'process replica could not enter its cgroup');
     return false;
   }
 }

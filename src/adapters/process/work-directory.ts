@@ -63,11 +63,11 @@ export function prepareEnvironment(
  * A copy that lost against another of its slot: its logs and its slot's work directory become a branch, so that a later copy
  * of the slot here starts with a directory of its own. Volumes stay where they are, under their names.
  */
-export async function setAside(dataDir: string, copyId: string, copyDir: string): Promise<void> {
-  const branch = join(dataDir, 'branches', copyId);
+export async function setAside(dataDir: string, replicaId: string, replicaDir: string): Promise<void> {
+  const branch = join(dataDir, 'branches', replicaId);
   await mkdir(branch, { recursive: true, mode: 0o700 });
-  const name = parseReplicaId(copyId);
-  const moves: [string, string][] = [[copyDir, join(branch, 'logs')]];
+  const name = parseReplicaId(replicaId);
+  const moves: [string, string][] = [[replicaDir, join(branch, 'logs')]];
   if (name) moves.push([workDirectory(dataDir, name), join(branch, 'work')]);
   for (const [from, to] of moves) await moveBeside(from, to);
 }

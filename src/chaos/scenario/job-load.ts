@@ -6,7 +6,7 @@ import type { JobView } from '../../features/jobs/model/views.ts';
 import type { Fleet } from './fleet.ts';
 import { BUSYBOX_IMAGE } from './hosts/image.ts';
 import { durationMs, type ScenarioDocument } from './schema.ts';
-import type { CopyRun, ScenarioStage, StageJobs } from './types.ts';
+import type { ReplicaRun, ScenarioStage, StageJobs } from './types.ts';
 import type { Finding } from './verdict.ts';
 
 // The `stress` part of a scenario: batch jobs, submitted through any live peer.
@@ -17,7 +17,7 @@ const POLL_MS = 500;
 const STALL_MS = 60_000;
 
 /** Job tasks end by themselves, so they are not judged as services. Witnesses know a task by its name or by its id. */
-export const isJobRun = ({ task }: CopyRun): boolean => /^(batch(-\d+){4}|stress-\d+_task\d+)$/.test(task);
+export const isJobRun = ({ task }: ReplicaRun): boolean => /^(batch(-\d+){4}|stress-\d+_task\d+)$/.test(task);
 
 function rangeOf<T>(value: T | T[], read: (one: T) => number): Range {
   const ends = (Array.isArray(value) ? value : [value]).map(read);

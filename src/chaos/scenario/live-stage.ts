@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { Fleet, nodeName } from './fleet.ts';
 import { RunBook } from './run-book.ts';
 import type {
-  CopyRun,
+  ReplicaRun,
   FaultAction,
   NodeStatus,
   ScenarioStage,
@@ -111,7 +111,7 @@ export class LiveStage implements ScenarioStage {
     return atMs;
   }
 
-  runs(): readonly CopyRun[] {
+  runs(): readonly ReplicaRun[] {
     return this.#book.list(Date.now());
   }
 

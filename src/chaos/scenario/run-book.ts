@@ -1,4 +1,4 @@
-import type { CopyRun } from './types.ts';
+import type { ReplicaRun } from './types.ts';
 
 /** A copy that shows no sign of life for this long is taken for dead from its last sign on, until it shows another. */
 export const SILENCE_MS = 1_000;
@@ -18,7 +18,7 @@ interface OpenRun {
   readonly lasting: boolean;
 }
 
-export type RunIdentity = Pick<CopyRun, 'task' | 'slot' | 'generation' | 'node' | 'copy'>;
+export type RunIdentity = Pick<ReplicaRun, 'task' | 'slot' | 'generation' | 'node' | 'copy'>;
 
 /** The witnesses' notes, put together. */
 export class RunBook {
@@ -71,7 +71,7 @@ export class RunBook {
     return [...this.#runs.values()].filter((run) => run.node === node && run.endedAtMs === null).map((run) => run.copy);
   }
 
-  list(nowMs: number): readonly CopyRun[] {
+  list(nowMs: number): readonly ReplicaRun[] {
     return [...this.#runs.values()].map((run) => {
       const heard = run.spans.at(-1)?.toMs ?? nowMs;
       const silent = !run.lasting && run.endedAtMs === null && nowMs - heard > SILENCE_MS;

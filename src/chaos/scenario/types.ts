@@ -77,7 +77,7 @@ export interface NodeStatus {
  * One copy's life as witnessed from outside, never as the system tells it. Times in the stage's milliseconds. A copy that
  * was silent for long (a frozen machine) has several spans.
  */
-export interface CopyRun {
+export interface ReplicaRun {
   readonly task: string;
   readonly slot: number;
   readonly generation: string;
@@ -125,7 +125,7 @@ export interface ScenarioStage {
   /** Returns the stage's milliseconds of the fault itself. */
   inject(fault: StageFault): Promise<number>;
   /** Every copy witnessed so far, in no order. */
-  runs(): readonly CopyRun[];
+  runs(): readonly ReplicaRun[];
   events(): readonly StageEvent[];
   /** Asks whenever something may have changed. The milliseconds at which it first held; undefined after `timeoutMs`. */
   settle(holds: () => boolean | Promise<boolean>, timeoutMs: number): Promise<number | undefined>;

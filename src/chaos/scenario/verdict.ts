@@ -1,6 +1,6 @@
 import { durationMs, type ExpectationDocument } from './schema.ts';
 import { percentile } from './statistics.ts';
-import type { CopyRun, FaultAction, TaskStatus } from './types.ts';
+import type { ReplicaRun, FaultAction, TaskStatus } from './types.ts';
 
 /** A fault as it was carried out. */
 export interface DoneFault {
@@ -14,7 +14,7 @@ export interface Evidence {
   /** Slots that must run: accepted tasks with their replicas. */
   readonly accepted: ReadonlyMap<string, number>;
   readonly refused: readonly string[];
-  readonly runs: readonly CopyRun[];
+  readonly runs: readonly ReplicaRun[];
   readonly faults: readonly DoneFault[];
   /** From the last fault; null = not within the time allowed. */
   readonly settledMs: number | null;
@@ -53,8 +53,8 @@ export interface Verdict {
 }
 
 const slotKey = (task: string, slot: number): string => `${task}[${slot}]`;
-const startOf = (run: CopyRun): number => run.spans[0]?.fromMs ?? 0;
-const lastOf = (run: CopyRun): number => run.spans.at(-1)?.toMs ?? 0;
+const startOf = (run: ReplicaRun): number => run.spans[0]?.fromMs ?? 0;
+const lastOf = (run: ReplicaRun): number => run.spans.at(-1)?.toMs ?? 0;
 
 /** Faults that may end a copy or take it out of reach. */
 const DISRUPTIVE: ReadonlySet<FaultAction> = new Set([
@@ -70,7 +70,7 @@ const DISRUPTIVE: ReadonlySet<FaultAction> = new Set([
  * Time without a witnessed copy, for every copy that a fault ended or that was replaced after it. From the fault itself
  * for machines lost or out of reach; from the copy's own end where the fault hit only the agent or the engine.
  */
-export function recoveriesOf(runs: readonly CopyRun[], faults: readonly DoneFault[]): readonly Recovery[] {
+export function recoveriesOf(runs: readonly ReplicaRun[], faults: readonly DoneFault[]): readonly Recovery[] {
   const found = new Map<string, Recovery>();
   for (const fault of faults.filter((one) => DISRUPTIVE.has(one.do) && one.do !== 'engine-start')) {
     const hit = runs.filter(
@@ -104,7 +104,7 @@ export function recoveriesOf(runs: readonly CopyRun[], faults: readonly DoneFaul
 const GRACE_MS = 1_000;
 
 /** Slots of accepted tasks without a living copy. */
-export function lostSlots(accepted: ReadonlyMap<string, number>, runs: readonly CopyRun[]): readonly string[] {
+export function lostSlots(accepted: ReadonlyMap<string, number>, runs: readonly ReplicaRun[]): readonly string[] {
   const living = new Set(runs.filter((run) => run.endedAtMs === null).map((run) => slotKey(run.task, run.slot)));
   return [...accepted].flatMap(([task, replicas]) =>
     Array.from({ length: replicas }, (_, slot) => slotKey(task, slot)).filter((key) => !living.has(key)),
@@ -112,13 +112,13 @@ export function lostSlots(accepted: ReadonlyMap<string, number>, runs: readonly 
 }
 
 /** Slots of which two copies were witnessed alive at the same instant. */
-export function doubledSlots(runs: readonly CopyRun[]): readonly string[] {
-  const bySlot = new Map<string, CopyRun[]>();
+export function doubledSlots(runs: readonly ReplicaRun[]): readonly string[] {
+  const bySlot = new Map<string, ReplicaRun[]>();
   for (const run of runs) {
     const key = slotKey(run.task, run.slot);
     bySlot.set(key, [...(bySlot.get(key) ?? []), run]);
   }
-  const overlaps = (a: CopyRun, b: CopyRun): boolean =>
+  const overlaps = (a: ReplicaRun, b: ReplicaRun): boolean =>
     a.spans.some((one) => b.spans.some((other) => Math.max(one.fromMs, other.fromMs) < Math.min(one.toMs, other.toMs)));
   return [...bySlot]
     .filter(([, copies]) => copies.some((a, index) => copies.slice(index + 1).some((b) => overlaps(a, b))))
@@ -126,14 +126,14 @@ export function doubledSlots(runs: readonly CopyRun[]): readonly string[] {
 }
 
 /** Everything accepted runs, each slot once. A fenced replica on a machine that is cut off stays frozen until the cut heals. */
-export function isSettled(accepted: ReadonlyMap<string, number>, runs: readonly CopyRun[]): boolean {
+export function isSettled(accepted: ReadonlyMap<string, number>, runs: readonly ReplicaRun[]): boolean {
   const running = runs.filter((run) => run.endedAtMs === null && run.isFrozen !== true);
   const slots = running.map((run) => slotKey(run.task, run.slot));
   return lostSlots(accepted, running).length === 0 && new Set(slots).size === slots.length;
 }
 
 /** Copies that ended though nothing had been done to their machine since they started. */
-export function movedHealthy(runs: readonly CopyRun[], faults: readonly DoneFault[]): readonly string[] {
+export function movedHealthy(runs: readonly ReplicaRun[], faults: readonly DoneFault[]): readonly string[] {
   return runs
     .filter((run) => run.endedAtMs !== null)
     .filter(

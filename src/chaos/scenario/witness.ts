@@ -18,7 +18,7 @@ const BEAT_SECONDS = 0.1;
 const ENV = { generation: 'TASKORG_GENERATION', slot: 'TASKORG_SLOT' } as const;
 
 /** Which copy a container is: one of its labels holds the copy's whole name. Scenario tasks have their name for an id. */
-export function copyOfContainer(labels: Readonly<Record<string, string>>): ReplicaName | undefined {
+export function replicaOfContainer(labels: Readonly<Record<string, string>>): ReplicaName | undefined {
   for (const value of Object.values(labels)) {
     const copy = parseReplicaId(value);
     if (copy) return copy;
@@ -194,7 +194,7 @@ export class EngineWitness {
   }
 
   #identity(container: string, labels: Readonly<Record<string, string>>): RunIdentity | undefined {
-    const copy = copyOfContainer(labels);
+    const copy = replicaOfContainer(labels);
     if (!copy) return undefined;
     return {
       task: copy.taskId,

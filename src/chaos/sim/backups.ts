@@ -1,5 +1,5 @@
 import { isToHandOver, owedAfter } from '../../core/backup/hand-over.ts';
-import { type DataStamp, goesOnHere, isSameCopy } from '../../core/backup/start.ts';
+import { type DataStamp, goesOnHere, isSameReplica } from '../../core/backup/start.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import { epochIdOf } from '../../core/state/epoch-id.ts';
 import type { ReplicaId, DesiredReplica } from '../../core/reconcile/types.ts';
@@ -48,7 +48,7 @@ export class SimBackups {
     const old = this.#held.get(key);
     const epochId = epochIdOf(machine.peer?.state().cluster, generation.epoch);
     const stays = old !== undefined && (goesOnHere(copy, epochId, old) || this.#world.has('clings-to-data'));
-    const isSame = stays && isSameCopy(copy, epochId, old);
+    const isSame = stays && isSameReplica(copy, epochId, old);
     if (old !== undefined && !stays) this.#commit(machine, old);
     const root = stays ? old.root : (base?.root ?? null);
     // The same copy once more goes on with what it wrote, whatever was committed beside it.
@@ -78,9 +78,9 @@ export class SimBackups {
   }
 
   /** After a copy has ended. `then`: at once, unless its slot is moved. */
-  handOver(machine: Machine, copyId: ReplicaId, then: () => void): void {
+  handOver(machine: Machine, replicaId: ReplicaId, then: () => void): void {
     const { peer } = machine;
-    const owed = peer && owedAfter(peer, copyId);
+    const owed = peer && owedAfter(peer, replicaId);
     if (peer === undefined || owed === undefined) return then();
     if (this.#world.faultsOn && this.#rng.next() < FAILED_HAND_OVERS) return then();
     const { set, task, slot } = owed;

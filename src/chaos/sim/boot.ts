@@ -9,7 +9,7 @@ import type { Machine } from './machine.ts';
 // Boot as far as leases go: it knows every exclusive copy's deadline and freezes the copy by then, agent alive or not;
 // a renewal thaws it. Some copies cannot be frozen and are killed. Either takes up to the stop allowance here, so that nothing rests on its being quick.
 
-export interface RunningCopy {
+export interface RunningReplica {
   readonly desired: DesiredReplica;
   readonly interval: RunInterval | undefined;
   readonly startedAt: number;
@@ -99,7 +99,7 @@ export class SimBoot {
   }
 
   /** The runtime is about to kill a copy. */
-  beforeKill(copy: RunningCopy): void {
+  beforeKill(copy: RunningReplica): void {
     if (this.#machine.world.has('thaw-before-kill')) this.#thaw(copy.leaseName);
   }
 
@@ -182,8 +182,8 @@ export class SimBoot {
     machine.at(killAt(), tick);
   }
 
-  #copies(name: string): RunningCopy[] {
-    const out: RunningCopy[] = [];
+  #copies(name: string): RunningReplica[] {
+    const out: RunningReplica[] = [];
     for (const copy of this.#machine.copies.values()) if (copy.leaseName === name && copy.registered) out.push(copy);
     return out;
   }
@@ -200,7 +200,7 @@ export class SimBoot {
     const takes = slow ? machine.rng.next() * allowance : 2 + machine.rng.next() * 40;
     machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
       if (machine.supervisors !== supervisors) return;
-      for (const copy of copies) machine.copyGone(copy);
+      for (const copy of copies) machine.replicaGone(copy);
       if (copies.length > 0) machine.post({ type: 'proven-dead', keys: [key] });
     });
   }

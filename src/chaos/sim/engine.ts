@@ -3,7 +3,7 @@ import type { PeerEffect } from '../../core/peer/types.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { wallMs } from '../../model/ids.ts';
-import type { RunningCopy } from './boot.ts';
+import type { RunningReplica } from './boot.ts';
 import { EngineFlaws } from './flawed-engine.ts';
 import type { RunInterval } from './invariants.ts';
 import type { Machine } from './machine.ts';
@@ -20,7 +20,7 @@ export class SimEngine {
   /** How long a graceful stop takes; undefined: a random part of a second. */
   stopMs: number | undefined;
   /** Survive the agent, not the machine. */
-  readonly copies = new Map<ReplicaId, RunningCopy>();
+  readonly copies = new Map<ReplicaId, RunningReplica>();
   readonly flaws: EngineFlaws;
 
   constructor(machine: Machine) {
@@ -28,10 +28,10 @@ export class SimEngine {
     this.flaws = new EngineFlaws(machine, this);
   }
 
-  #observed(c: Pick<RunningCopy, 'desired' | 'startedAt'>): ObservedReplica {
+  #observed(c: Pick<RunningReplica, 'desired' | 'startedAt'>): ObservedReplica {
     const { taskId, slot, generation, specVersion } = c.desired;
     return {
-      copyId: formatReplicaId(c.desired),
+      replicaId: formatReplicaId(c.desired),
       taskId,
       slot,
       generation,
@@ -62,28 +62,31 @@ export class SimEngine {
       const happens = this.#machine.atNextStart;
       this.#machine.atNextStart = undefined;
       if (happens !== undefined) world.after(10, happens);
-      soon(world.startMs(this.#machine), () => this.#started(effect.copyId, effect.copy, life));
+      soon(world.startMs(this.#machine), () => this.#started(effect.replicaId, effect.copy, life));
     } else if (effect.type === 'stop') {
       soon(
         effect.graceful
           ? (this.stopMs ?? 20 + this.#machine.rng.next() * Math.min(effect.graceMs, 500))
           : this.#killMs(),
         () => {
-          const copy = this.copies.get(effect.copyId);
+          const copy = this.copies.get(effect.replicaId);
           if (copy) this.#machine.boot.beforeKill(copy);
           const stays = copy !== undefined && this.flaws.ignoresStop(copy.desired);
-          if (copy && !stays) this.copyGone(copy);
-          world.backups.handOver(this.#machine, effect.copyId, () =>
-            this.#machine.post({ type: 'runtime', event: { type: 'stopped', copyId: effect.copyId } }),
+          if (copy && !stays) this.replicaGone(copy);
+          world.backups.handOver(this.#machine, effect.replicaId, () =>
+            this.#machine.post({ type: 'runtime', event: { type: 'stopped', replicaId: effect.replicaId } }),
           );
         },
       );
     } else if (effect.type === 'back-up') {
-      const event = { type: 'backed-up', copyId: effect.copyId, result: 'recorded', error: '' } as const;
+      const event = { type: 'backed-up', replicaId: effect.replicaId, result: 'recorded', error: '' } as const;
       soon(5, () => this.#machine.post({ type: 'runtime', event }));
     } else
       soon(5, () =>
-        this.#machine.post({ type: 'runtime', event: { type: 'health', copyId: effect.copyId, ok: true, output: '' } }),
+        this.#machine.post({
+          type: 'runtime',
+          event: { type: 'health', replicaId: effect.replicaId, ok: true, output: '' },
+        }),
       );
   }
 
@@ -93,34 +96,34 @@ export class SimEngine {
     return rng.next() < SLOW_KILLS ? rng.next() * SLOW_KILL_MS : 5 + rng.next() * 50;
   }
 
-  #started(copyId: ReplicaId, desired: DesiredReplica, life: number): void {
-    const old = this.copies.get(copyId);
+  #started(replicaId: ReplicaId, desired: DesiredReplica, life: number): void {
+    const old = this.copies.get(replicaId);
     if (old?.condemned) {
       // Boot is killing its namesake: registering waits for that.
       this.#machine.after(50, () => {
-        if (this.#machine.life === life) this.#started(copyId, desired, life);
+        if (this.#machine.life === life) this.#started(replicaId, desired, life);
       });
       return;
     }
     const fail = (error: string): void =>
-      this.#machine.post({ type: 'runtime', event: { type: 'start-failed', copyId, error, retryable: true } });
+      this.#machine.post({ type: 'runtime', event: { type: 'start-failed', replicaId, error, retryable: true } });
     if (!this.up) return fail('the engine does not answer');
     const key: LeaseKey = { taskId: desired.taskId, slot: desired.slot, generation: desired.generation };
     const unregistered = this.#machine.life !== life;
     if (!this.#machine.powered) return;
     if (!old && !unregistered && desired.exclusive && this.#machine.boot.until(key) === undefined)
       return fail('its lease ran out');
-    if (this.#machine.world.has('starts-twice')) this.launch(copyId, desired, key);
+    if (this.#machine.world.has('starts-twice')) this.launch(replicaId, desired, key);
     if (!old && this.flaws.phantom())
       return this.#machine.post({
         type: 'runtime',
         event: { type: 'started', copy: this.#observed({ desired, startedAt: this.#machine.world.wallNow() }) },
       });
-    const copy = old ?? this.launch(copyId, desired, key, !unregistered);
+    const copy = old ?? this.launch(replicaId, desired, key, !unregistered);
     this.#machine.post({ type: 'runtime', event: { type: 'started', copy: this.#observed(copy) } });
   }
 
-  launch(copyId: ReplicaId, desired: DesiredReplica, key: LeaseKey, registered = true): RunningCopy {
+  launch(replicaId: ReplicaId, desired: DesiredReplica, key: LeaseKey, registered = true): RunningReplica {
     const { world } = this.#machine;
     const until = this.#machine.boot.until(key);
     const interval: RunInterval | undefined = desired.exclusive
@@ -135,17 +138,17 @@ export class SimEngine {
           thawedAt: until === undefined ? undefined : this.#machine.thawedAt,
         }
       : undefined;
-    const copy: RunningCopy = {
+    const copy: RunningReplica = {
       desired,
       interval,
       startedAt: world.wallNow(),
       condemned: false,
-      leaseName: copyId.slice(0, copyId.lastIndexOf('.')),
+      leaseName: replicaId.slice(0, replicaId.lastIndexOf('.')),
       registered,
     };
-    this.copies.set(copyId, copy);
-    if (interval) world.invariants.copyStarted(interval);
-    world.copyRuns(this.#machine, desired);
+    this.copies.set(replicaId, copy);
+    if (interval) world.invariants.replicaStarted(interval);
+    world.replicaRuns(this.#machine, desired);
     return copy;
   }
 
@@ -161,16 +164,16 @@ export class SimEngine {
   start(): void {
     if (!this.#machine.powered || this.up) return;
     this.up = true;
-    for (const copy of [...this.copies.values()]) this.copyGone(copy);
+    for (const copy of [...this.copies.values()]) this.replicaGone(copy);
     this.list();
   }
 
   /** Its processes are gone. Idempotent. */
-  copyGone(copy: RunningCopy): void {
-    const copyId = formatReplicaId(copy.desired);
-    if (this.copies.get(copyId) !== copy) return;
-    this.copies.delete(copyId);
-    if (copy.interval) this.#machine.world.invariants.copyEnded(copy.interval, this.#machine.world.now);
-    this.#machine.world.copyGone(this.#machine, copy.desired);
+  replicaGone(copy: RunningReplica): void {
+    const replicaId = formatReplicaId(copy.desired);
+    if (this.copies.get(replicaId) !== copy) return;
+    this.copies.delete(replicaId);
+    if (copy.interval) this.#machine.world.invariants.replicaEnded(copy.interval, this.#machine.world.now);
+    this.#machine.world.replicaGone(this.#machine, copy.desired);
   }
 }

@@ -51,7 +51,7 @@ export class EngineFlaws {
     for (const { task, slot } of this.#mine(puts)) {
       if (slot.state.kind !== 'assigned' || slot.state.adopted === undefined) continue;
       for (const copy of [...this.#engine.copies.values()])
-        if (copy.desired.taskId === task.id && copy.desired.slot === slot.slot) this.#engine.copyGone(copy);
+        if (copy.desired.taskId === task.id && copy.desired.slot === slot.slot) this.#engine.replicaGone(copy);
     }
   }
 

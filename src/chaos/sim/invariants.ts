@@ -177,7 +177,7 @@ export class Invariants implements Bystander {
   }
 
   /** At most one live copy of an exclusive slot, anywhere, and only under a lease. */
-  copyStarted(run: RunInterval): void {
+  replicaStarted(run: RunInterval): void {
     const late = !(run.until > run.from);
     if (late && !this.excused(run, run.from))
       throw new InvariantViolation(
@@ -197,7 +197,7 @@ export class Invariants implements Bystander {
     this.#live.set(run.slot, live);
     this.exclusiveRuns += 1;
   }
-  copyEnded(run: RunInterval, at: number): void {
+  replicaEnded(run: RunInterval, at: number): void {
     run.to = at;
     const live = this.#live.get(run.slot);
     live?.delete(run);

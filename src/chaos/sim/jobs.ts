@@ -29,7 +29,7 @@ export class SimJobs implements StageJobs {
     this.#world = world;
     this.#rng = world.rngFor('jobs');
     world.observers.add({
-      onCopyRuns: (machine, replica) => this.#run(machine, replica),
+      onReplicaRuns: (machine, replica) => this.#run(machine, replica),
       onNotice: (machine, notice) => {
         if (notice.type !== 'records-changed' || notice.keys === 'all') return;
         for (const key of notice.keys) if (key.startsWith('job/')) this.#checkResult(machine, key.slice(4));
@@ -76,13 +76,13 @@ export class SimJobs implements StageJobs {
     const lack = others.length < assigned.length && shortage(this.#world.hostFacts(machine).resources, others, spec);
     if (lack)
       throw new InvariantViolation('nothing is promised twice', `${machine.id} starts ${spec.name} but ${lack}`);
-    const copyId = formatReplicaId(replica);
-    const running = machine.engine.copies.get(copyId);
+    const replicaId = formatReplicaId(replica);
+    const running = machine.engine.copies.get(replicaId);
     this.#world.after(Number(spec.command[1]) * 1000, () => {
-      if (running === undefined || machine.engine.copies.get(copyId) !== running) return;
-      machine.engine.copyGone(running);
+      if (running === undefined || machine.engine.copies.get(replicaId) !== running) return;
+      machine.engine.replicaGone(running);
       this.#completed.add(taskId);
-      machine.post({ type: 'runtime', event: { type: 'exited', copyId, exitCode: 0, error: '' } });
+      machine.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 0, error: '' } });
     });
   }
 

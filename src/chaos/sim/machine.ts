@@ -6,7 +6,7 @@ import { dumpState } from '../../core/state/state.ts';
 import { logIndex, type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { Rng } from '../../model/random.ts';
 import { SimAgent } from './agent.ts';
-import { type RunningCopy, SimBoot } from './boot.ts';
+import { type RunningReplica, SimBoot } from './boot.ts';
 import { Disk, type Snapshot } from './disk.ts';
 import { SimEngine } from './engine.ts';
 import { flawedPairs, flawedSnapshot } from './flawed-disk.ts';
@@ -135,7 +135,7 @@ export class Machine {
     const last = this.agent.stop();
     this.disk.cut(this.rng, last, { half: this.world.has('half-a-batch'), tears: this.world.has('torn-entry') });
     this.supervisors += 1;
-    for (const copy of [...this.copies.values()]) this.copyGone(copy);
+    for (const copy of [...this.copies.values()]) this.replicaGone(copy);
     if (!this.world.has('leases-outlive-power')) this.boot.powerOff();
     this.world.network.closeAll(this, true);
   }
@@ -187,8 +187,8 @@ export class Machine {
   engineStart(): void {
     this.engine.start();
   }
-  copyGone(copy: RunningCopy): void {
-    this.engine.copyGone(copy);
+  replicaGone(copy: RunningReplica): void {
+    this.engine.replicaGone(copy);
   }
 
   // ---- serving neighbours ------------------------------------------------------------------------------------------------

@@ -3,7 +3,7 @@ import { formatGeneration } from '../../model/generation.ts';
 import { taskId } from '../../model/ids.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
 import type {
-  CopyRun,
+  ReplicaRun,
   NodeStatus,
   ScenarioStage,
   StageEvent,
@@ -26,7 +26,7 @@ const LOOK_MS = 10;
 const MIN_DELAY_MS = 0.2;
 const AGENT_RESTART_MS = 400;
 
-type OpenRun = { -readonly [K in Exclude<keyof CopyRun, 'spans' | 'isFrozen'>]: CopyRun[K] } & {
+type OpenRun = { -readonly [K in Exclude<keyof ReplicaRun, 'spans' | 'isFrozen'>]: ReplicaRun[K] } & {
   readonly spans: { fromMs: number; toMs: number }[];
   /** Its span ends here unless it is thawed. */
   frozenAtMs?: number | undefined;
@@ -71,8 +71,8 @@ class SimulatedStage implements ScenarioStage {
     this.#world = world;
     world.faultsOn = false;
     world.observers.add({
-      onCopyRuns: (machine, copy, at) => this.#began(machine, copy, at),
-      onCopyGone: (machine, copy, at) => this.#ended(machine, copy, at),
+      onReplicaRuns: (machine, copy, at) => this.#began(machine, copy, at),
+      onReplicaGone: (machine, copy, at) => this.#ended(machine, copy, at),
       onFence: (machine, copy, frozen, at) => {
         const run = this.#runs.find(this.#key(machine, copy));
         if (run) run.frozenAtMs = frozen ? at : undefined;
@@ -247,7 +247,7 @@ class SimulatedStage implements ScenarioStage {
     }
   }
 
-  runs(): readonly CopyRun[] {
+  runs(): readonly ReplicaRun[] {
     const now = this.world.now;
     return this.#runs.map((r) =>
       r.endedAtMs === null

@@ -45,9 +45,9 @@ export interface WorldOptions {
 
 /** What a bystander notes, for timelines and recovery times. */
 export interface WorldObserver {
-  onCopyRuns?(machine: Machine, copy: DesiredReplica, at: number): void;
+  onReplicaRuns?(machine: Machine, copy: DesiredReplica, at: number): void;
   onFence?(machine: Machine, copy: DesiredReplica, frozen: boolean, at: number): void;
-  onCopyGone?(machine: Machine, copy: DesiredReplica, at: number): void;
+  onReplicaGone?(machine: Machine, copy: DesiredReplica, at: number): void;
   onNotice?(machine: Machine, notice: PeerNotice, at: number): void;
 }
 
@@ -276,7 +276,7 @@ export class World {
     this.#replies.get(requestId)?.(result);
     this.#replies.delete(requestId);
   }
-  copyRuns(machine: Machine, copy: DesiredReplica): void {
+  replicaRuns(machine: Machine, copy: DesiredReplica): void {
     if (machine.witness) throw new InvariantViolation('a witness runs nothing', `${machine.id} runs ${copy.taskId}`);
     this.backups.starts(machine, copy);
     // With data, generations begin at the index of the submission.
@@ -286,11 +286,11 @@ export class World {
       this.tally.provisionalStarts += 1;
       this.invariants.provisionalStarted(machine.id, copy);
     }
-    for (const o of this.observers) o.onCopyRuns?.(machine, copy, this.now);
+    for (const o of this.observers) o.onReplicaRuns?.(machine, copy, this.now);
   }
-  copyGone(machine: Machine, copy: DesiredReplica): void {
+  replicaGone(machine: Machine, copy: DesiredReplica): void {
     this.backups.ends(machine, copy);
-    for (const o of this.observers) o.onCopyGone?.(machine, copy, this.now);
+    for (const o of this.observers) o.onReplicaGone?.(machine, copy, this.now);
   }
   noticed(machine: Machine, notice: PeerNotice): void {
     if (notice.type === 'role' && notice.role === 'leader') {

@@ -53,8 +53,8 @@ export function owedHere(view: LocalView, key: SlotKey): OwedSlot | undefined {
 }
 
 /** The slot to hand over now that this replica has ended. The end of an older generation's replica does not count. */
-export function owedAfter(view: LocalView, copyId: ReplicaId): OwedSlot | undefined {
-  const replica = parseReplicaId(copyId);
+export function owedAfter(view: LocalView, replicaId: ReplicaId): OwedSlot | undefined {
+  const replica = parseReplicaId(replicaId);
   const owed = replica && owedHere(view, replica);
   if (replica === undefined || owed === undefined) return undefined;
   return sameGeneration(replica.generation, owed.slot.grewFrom ?? owed.slot.generation) ? owed : undefined;

@@ -92,7 +92,7 @@ export function goesOnHere(
 ): boolean {
   const { base } = replica;
   if (stamp.partial === true) return stamp.settled && base !== undefined && stamp.root === base.root;
-  if (isSameCopy(replica, epochId, stamp)) return true;
+  if (isSameReplica(replica, epochId, stamp)) return true;
   // With no backup, the local data is the best there is, unless it belongs to a task that was removed with its data.
   if (base === undefined) return stamp.taskId === replica.taskId;
   if (stamp.settled && stamp.root === base.root) return true;
@@ -119,7 +119,7 @@ export function isSaved(stamp: LocalStamp, epochId: string, set: DataSetRecord |
 /**
  * Whether this same replica wrote the stamp, for example before a restart. Any backup recorded since is then its own.
  */
-export const isSameCopy = (
+export const isSameReplica = (
   replica: Pick<DesiredReplica, 'taskId' | 'generation'>,
   epochId: string,
   stamp: DataStamp,

@@ -43,7 +43,7 @@ interface Lacking {
 }
 
 /** A copy of a slot on a machine in reach. */
-export interface SideCopy {
+export interface SideReplica {
   readonly node: NodeId;
   readonly fact: ReplicaFact;
 }
@@ -80,7 +80,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
 
   /** Copies of available slots by slot, on machines in reach; and, of any machine, the highest number given so far. */
   function survey(ctx: CaretakerContext, condition: (id: NodeId) => Condition) {
-    const copies = new Map<string, SideCopy[]>();
+    const copies = new Map<string, SideReplica[]>();
     const numbers = new Map<string, number>();
     for (const [node, facts] of ctx.facts) {
       const inReach = condition(node).kind === 'ok';
@@ -98,7 +98,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
 
   const nameOf = (ctx: CaretakerContext, id: NodeId): string => ctx.state.peers.get(id)?.name ?? id;
 
-  const drop = (copy: SideCopy): void => {
+  const drop = (copy: SideReplica): void => {
     const { taskId, slot, generation } = copy.fact;
     const list = drops.get(copy.node) ?? [];
     if (list.length < ORDERS_PER_MACHINE) list.push({ taskId, slot, generation });
@@ -106,9 +106,9 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
   };
 
   /** Keeps one copy of the slot; the others that are provisional stop. */
-  function keepOne(slot: SlotRecord, text: string, live: readonly SideCopy[]): SideCopy {
+  function keepOne(slot: SlotRecord, text: string, live: readonly SideReplica[]): SideReplica {
     const committed = live.find((c) => c.fact.generation.provisional === undefined);
-    const best = longestRunning(live) as SideCopy;
+    const best = longestRunning(live) as SideReplica;
     const kept = committed !== undefined && committed.fact.state === 'running' ? committed : best;
     const serves = kept.fact.state === 'running';
     for (const copy of live) {

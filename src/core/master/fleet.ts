@@ -69,7 +69,7 @@ interface Reservation {
 interface Usage {
   readonly reservations: Set<string>;
   used: Candidate['used'];
-  copiesOf: Map<string, number>;
+  replicasOf: Map<string, number>;
   /** Something was taken away: recomputed from `reservations` when next needed. */
   stale: boolean;
 }
@@ -89,7 +89,7 @@ function reserve(usage: Usage, task: TaskRecord): void {
   usage.used.gpus += reservedGpus(spec);
   usage.used.copies += 1;
   for (const p of spec.ports) if (takesHostPort(p)) usage.used.hostPorts.add(hostPortKey(p));
-  usage.copiesOf.set(task.id, (usage.copiesOf.get(task.id) ?? 0) + 1);
+  usage.replicasOf.set(task.id, (usage.replicasOf.get(task.id) ?? 0) + 1);
 }
 
 export interface Fleet {
@@ -115,7 +115,7 @@ export function createFleet(): Fleet {
   const usageOf = (node: NodeId): Usage => {
     let usage = usages.get(node);
     if (usage === undefined) {
-      usage = { reservations: new Set(), used: emptyUsed(), copiesOf: new Map(), stale: false };
+      usage = { reservations: new Set(), used: emptyUsed(), replicasOf: new Map(), stale: false };
       usages.set(node, usage);
     }
     return usage;
@@ -125,7 +125,7 @@ export function createFleet(): Fleet {
     if (!usage.stale) return usage;
     usage.stale = false;
     usage.used = emptyUsed();
-    usage.copiesOf = new Map();
+    usage.replicasOf = new Map();
     for (const slot of usage.reservations) {
       const reservation = reservations.get(slot);
       if (reservation !== undefined) reserve(usage, reservation.task);
@@ -190,7 +190,7 @@ export function createFleet(): Fleet {
       if (facts === undefined || peer === undefined) return undefined;
       if (peer.availability !== 'active' || peer.witness || facts.witness) return undefined;
       if (peer.maintenance !== undefined || !isOfEpoch(ctx, node)) return undefined;
-      const { used, copiesOf } = fresh(node);
+      const { used, replicasOf } = fresh(node);
       return {
         id: node,
         name: peer.name,
@@ -208,7 +208,7 @@ export function createFleet(): Fleet {
         canFence: facts.canFence,
         canFenceProcesses: facts.resources.canFenceProcesses,
         used,
-        copiesOf,
+        replicasOf,
         load: facts.load.cpuUsage,
       };
     },

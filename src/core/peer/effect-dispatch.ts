@@ -66,7 +66,7 @@ export function createEffectDispatch(
       else if (effect.type === 'renew') renew(ctx.leader() ?? ctx.self, effect.message);
       else if (effect.type === 'deadline')
         ctx.emit({ type: 'lease-deadline', key: effect.key, deadline: effect.deadline });
-      else if (effect.type === 'facts') facts.copiesChanged();
+      else if (effect.type === 'facts') facts.replicasChanged();
       else if (effect.type === 'incident') proposals.report(effect.report);
       else proposals.fromLocalReplicas(effect);
     }

@@ -8,16 +8,16 @@ import type { HostFacts } from './types.ts';
 // deltas; whoever misses one asks for the whole document; a digest exchange when two peers meet heals the rest
 // (Demers et al. 1987, anti-entropy by push-pull).
 
-export const copyKey = (c: Pick<ReplicaFact, 'taskId' | 'slot' | 'generation'>): string =>
+export const replicaKey = (c: Pick<ReplicaFact, 'taskId' | 'slot' | 'generation'>): string =>
   `${c.taskId}.${c.slot}.${formatGeneration(c.generation)}`;
 
 /** Copies in one delta: a copy fact is at most about 600 bytes, a gossip frame 64 KiB. */
-const COPIES_PER_DELTA = 64;
+const REPLICAS_PER_DELTA = 64;
 
 const newer = (incarnation: number, version: number, than: NodeFacts | undefined): boolean =>
   than === undefined || incarnation > than.incarnation || (incarnation === than.incarnation && version > than.version);
 
-const sameCopy = (a: ReplicaFact, b: ReplicaFact): boolean =>
+const sameReplica = (a: ReplicaFact, b: ReplicaFact): boolean =>
   a.state === b.state &&
   a.specVersion === b.specVersion &&
   a.health === b.health &&
@@ -34,12 +34,12 @@ function differences(
   now: readonly ReplicaFact[],
 ): { readonly changed: readonly ReplicaFact[]; readonly removed: readonly string[] } {
   if (before === now) return { changed: [], removed: [] };
-  const old = new Map(before.map((c) => [copyKey(c), c]));
+  const old = new Map(before.map((c) => [replicaKey(c), c]));
   const changed = now.filter((c) => {
-    const key = copyKey(c);
+    const key = replicaKey(c);
     const o = old.get(key);
     old.delete(key);
-    return o === undefined || !sameCopy(o, c);
+    return o === undefined || !sameReplica(o, c);
   });
   return { changed, removed: [...old.keys()] };
 }
@@ -50,10 +50,10 @@ function changedBy(
 ): readonly ReplicaFact[] {
   if (changedCopies.length === 0 && removedCopies.length === 0) return copies;
   const removed = new Set(removedCopies);
-  const changed = new Map(changedCopies.map((c) => [copyKey(c), c]));
+  const changed = new Map(changedCopies.map((c) => [replicaKey(c), c]));
   const after: ReplicaFact[] = [];
   for (const c of copies) {
-    const key = copyKey(c);
+    const key = replicaKey(c);
     if (removed.has(key)) continue;
     after.push(changed.get(key) ?? c);
     changed.delete(key);
@@ -98,7 +98,7 @@ export function createFactsStore(self: NodeId, startIncarnation: Incarnation, fi
     const copies = change.copies ?? before?.copies ?? [];
     const { changed, removed } = differences(before?.copies ?? [], copies);
     if (!change.head && changed.length === 0 && removed.length === 0) return [];
-    const parts = Math.max(1, Math.ceil(Math.max(changed.length, removed.length) / COPIES_PER_DELTA));
+    const parts = Math.max(1, Math.ceil(Math.max(changed.length, removed.length) / REPLICAS_PER_DELTA));
     const first = version;
     const base = told;
     version += parts;
@@ -112,8 +112,8 @@ export function createFactsStore(self: NodeId, startIncarnation: Incarnation, fi
       base: i === 0 ? base : first + i,
       version: first + i + 1,
       head: i === 0 && (change.head || base !== first) ? rest : null,
-      changedCopies: changed.slice(i * COPIES_PER_DELTA, (i + 1) * COPIES_PER_DELTA),
-      removedCopies: removed.slice(i * COPIES_PER_DELTA, (i + 1) * COPIES_PER_DELTA),
+      changedCopies: changed.slice(i * REPLICAS_PER_DELTA, (i + 1) * REPLICAS_PER_DELTA),
+      removedCopies: removed.slice(i * REPLICAS_PER_DELTA, (i + 1) * REPLICAS_PER_DELTA),
     }));
   };
 

@@ -19,7 +19,7 @@ export interface FactsSync {
   head(head: HostFacts): void;
   /** What this machine was last told to be, with an epoch that has changed. */
   restate(): void;
-  copiesChanged(): void;
+  replicasChanged(): void;
   /** Everything of this peer, and what it knows of the others by version. */
   greet(peer: NodeId): void;
   tellLeader(leader: NodeId): void;
@@ -66,7 +66,7 @@ export function createFactsSync(
 ): FactsSync {
   const book = createFactsStore(ctx.self, incarnation, deps.firstVersion);
   const heard = new Map<NodeId, MonoMs>();
-  let copiesAt: MonoMs | undefined;
+  let replicasAt: MonoMs | undefined;
   let everybodyAt = 0;
   let urgent = false;
   let compareAt: MonoMs | undefined;
@@ -130,8 +130,8 @@ export function createFactsSync(
     restate: () => {
       if (machine !== undefined) sayHead(machine);
     },
-    copiesChanged: () => {
-      copiesAt ??= later(ctx, ctx.config.factsDebounceMs);
+    replicasChanged: () => {
+      replicasAt ??= later(ctx, ctx.config.factsDebounceMs);
     },
     greet: (peer) => {
       tellLeader(peer);
@@ -153,13 +153,13 @@ export function createFactsSync(
     },
     tick: () => {
       compare();
-      if (copiesAt === undefined || copiesAt > ctx.now()) return false;
-      copiesAt = undefined;
+      if (replicasAt === undefined || replicasAt > ctx.now()) return false;
+      replicasAt = undefined;
       const deltas = book.updateOwn({ copies: deps.copies() });
       spread(deltas, true);
       if (deltas.length > 0) ctx.emit({ type: 'notify', notice: { type: 'copies-changed' } });
       return deltas.length > 0;
     },
-    nextWake: () => earlier(copiesAt, compareAt),
+    nextWake: () => earlier(replicasAt, compareAt),
   };
 }

@@ -207,7 +207,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     mine = new Set([...(state.assignments.get(self)?.values() ?? []), ...copies].map((c) => c.taskId));
     if (ranAlone && current) {
       const kept = new Set([...committed, ...copies].map(leaseText));
-      lost.push(...present.filter((c) => !kept.has(leaseText(c)) && isSuperseded(state, c)).map((c) => c.copyId));
+      lost.push(...present.filter((c) => !kept.has(leaseText(c)) && isSuperseded(state, c)).map((c) => c.replicaId));
       ranAlone = false;
     }
     if (isShuttingDown) {
@@ -268,8 +268,9 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     provenDead: (keys, at, w) =>
       turn(at, w, () => {
         for (const key of keys) {
-          const ids = reconcile.copyIds(key);
-          for (const copyId of ids) run({ type: 'exited', copyId, exitCode: 137, error: 'killed: its lease ran out' });
+          const ids = reconcile.replicaIds(key);
+          for (const replicaId of ids)
+            run({ type: 'exited', replicaId, exitCode: 137, error: 'killed: its lease ran out' });
           if (ids.length === 0) hold(holder.released(key, now));
         }
       }),
@@ -282,7 +283,8 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     },
     endCommitted: (taskId, slot, generation, at, w) =>
       turn(at, w, () => {
-        for (const copyId of reconcile.copyIds({ taskId, slot, generation })) run({ type: 'end-committed', copyId });
+        for (const replicaId of reconcile.replicaIds({ taskId, slot, generation }))
+          run({ type: 'end-committed', replicaId });
       }),
     tick: (at, w) =>
       turn(at, w, () => {

@@ -136,7 +136,7 @@ export function createProvisional(self: NodeId): Provisional {
         .filter((c) => state.tasks.get(c.taskId)?.desired === 'running')
         .filter((c) => !copies.some((d) => slotText(d) === slotText(c) && sameGeneration(d.generation, c.generation)))
         .filter((c) => !adoptedBy(self, slotRecord(state, c), c.generation))
-        .map((c) => c.copyId);
+        .map((c) => c.replicaId);
       return { copies, lost };
     },
   };

@@ -131,7 +131,7 @@ export function sendStop(ctx: ReconcileState, c: Replica, graceful: boolean, rea
   const graceMs = c.spec?.stopGraceMs ?? UNKNOWN_STOP.graceMs;
   ctx.effects.push({
     type: 'stop',
-    copyId: c.id,
+    replicaId: c.id,
     runtime: c.runtime,
     graceful,
     stopSignal,
@@ -210,7 +210,15 @@ export function reportEnd(ctx: ReconcileState, c: Replica): void {
   const exitCode = c.exit?.exitCode ?? null;
   const interrupted = c.exit?.unobserved === true && KILLED_EXIT_CODES.includes(exitCode);
   const report = c.spec?.job === undefined ? {} : { run: { startedAt: c.startedAt ?? ctx.wall, interrupted } };
-  ctx.effects.push({ type: 'end', ...report, copyId: c.id, key: c.key, outcome: c.outcome, exitCode, error: c.error });
+  ctx.effects.push({
+    type: 'end',
+    ...report,
+    replicaId: c.id,
+    key: c.key,
+    outcome: c.outcome,
+    exitCode,
+    error: c.error,
+  });
   ctx.timers.set(`e${c.id}`, ctx.now + backoffMs(ctx.config.endRetryMs, ctx.config.endRetryCapMs, c.endTries));
   c.endTries++;
 }
@@ -249,7 +257,7 @@ function startWaiting(ctx: ReconcileState): void {
     ctx.startsOut++;
     if (c.desired.spec.dependsOn) limit++;
     ctx.factsDirty = true;
-    ctx.effects.push({ type: 'start', copyId: c.id, copy: asNamed(c.desired) });
+    ctx.effects.push({ type: 'start', replicaId: c.id, copy: asNamed(c.desired) });
   }
 }
 
@@ -311,7 +319,7 @@ export function healthTimer(ctx: ReconcileState, c: Replica): void {
   }
   c.healthOut = true;
   ctx.timers.set(`h${c.id}`, ctx.now + health.timeoutMs + 1000);
-  ctx.effects.push({ type: 'check-health', copyId: c.id, copy: withHealthCheck(c.desired, health) });
+  ctx.effects.push({ type: 'check-health', replicaId: c.id, copy: withHealthCheck(c.desired, health) });
 }
 
 /** A listing or a late answer shows the copy running. */

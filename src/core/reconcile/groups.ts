@@ -33,7 +33,7 @@ export function orderStops(ctx: ReconcileState): void {
   if (ctx.members.size === 0 && ctx.heldStops.length === 0) return;
   const effects = [...ctx.heldStops.splice(0), ...ctx.effects.splice(0)];
   for (const effect of effects) {
-    const owner = effect.type === 'stop' && effect.graceful ? ctx.copies.get(effect.copyId) : undefined;
+    const owner = effect.type === 'stop' && effect.graceful ? ctx.copies.get(effect.replicaId) : undefined;
     (owner?.graceful && hasLiveMembers(ctx, owner) ? ctx.heldStops : ctx.effects).push(effect);
   }
 }

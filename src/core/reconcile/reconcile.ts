@@ -49,7 +49,7 @@ export interface Reconcile {
   claims(): string;
   /** What the lease holder is to renew: exclusive copies wanted or still there, and not given up. */
   leaseKeys(): LeaseKey[];
-  copyIds(key: LeaseKey): ReplicaId[];
+  replicaIds(key: LeaseKey): ReplicaId[];
   present(): PresentReplica[];
 }
 
@@ -83,12 +83,12 @@ export function createReconcile(config: Partial<ReconcileConfig>, seed: string):
     facts: () => facts(ctx),
     claims: () => claims(ctx),
     leaseKeys: () => leaseKeys(ctx),
-    copyIds: (key) =>
+    replicaIds: (key) =>
       [...(ctx.bySlot.get(slotText(key)) ?? [])].filter((c) => c.keyText === leaseText(key)).map((c) => c.id),
     present: () =>
       [...ctx.copies.values()]
         .filter((c) => c.present)
-        .map((c) => ({ copyId: c.id, ...c.key, wanted: c.desired !== undefined, lost: c.lost })),
+        .map((c) => ({ replicaId: c.id, ...c.key, wanted: c.desired !== undefined, lost: c.lost })),
   };
 }
 
@@ -117,8 +117,8 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
     case 'health':
     case 'backed-up':
     case 'end-committed': {
-      const c = ctx.copies.get(event.copyId);
-      if (c !== undefined) onCopyEvent(ctx, c, event);
+      const c = ctx.copies.get(event.replicaId);
+      if (c !== undefined) onReplicaEvent(ctx, c, event);
       return;
     }
     default:
@@ -126,9 +126,9 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
   }
 }
 
-type CopyEvent = Extract<ReconcileEvent, { copyId: ReplicaId }>;
+type ReplicaEvent = Extract<ReconcileEvent, { replicaId: ReplicaId }>;
 
-function onCopyEvent(ctx: ReconcileState, c: Replica, event: CopyEvent): void {
+function onReplicaEvent(ctx: ReconcileState, c: Replica, event: ReplicaEvent): void {
   switch (event.type) {
     case 'incident':
       ctx.report(c, event.kind, event.reason);

@@ -40,7 +40,7 @@ export type ReplicaId = string;
 
 /** A copy of which something is on this machine, wanted or not. */
 export interface PresentReplica {
-  readonly copyId: ReplicaId;
+  readonly replicaId: ReplicaId;
   readonly taskId: TaskId;
   readonly slot: number;
   /** Under which it counts now; the name it bears may still hold the provisional one it was started under. */
@@ -52,7 +52,7 @@ export interface PresentReplica {
 
 /** What a runtime found on the machine (its own labels read back). */
 export interface ObservedReplica {
-  readonly copyId: ReplicaId;
+  readonly replicaId: ReplicaId;
   readonly taskId: TaskId;
   readonly slot: number;
   readonly generation: Generation;
@@ -87,23 +87,23 @@ export type ReconcileEvent =
   | { readonly type: 'runtime-down'; readonly runtime: 'docker' | 'process'; readonly reason: string }
   | { readonly type: 'started'; readonly copy: ObservedReplica }
   /** What a start that takes long is doing, for people; told again as it goes on. */
-  | { readonly type: 'start-progress'; readonly copyId: ReplicaId; readonly words: string }
+  | { readonly type: 'start-progress'; readonly replicaId: ReplicaId; readonly words: string }
   | {
       readonly type: 'start-failed';
-      readonly copyId: ReplicaId;
+      readonly replicaId: ReplicaId;
       readonly error: string;
       readonly retryable: boolean;
       /** The cause lies with this machine, so another one may succeed. */
       readonly machineFault?: boolean;
     }
   /** Something that the driver or the supervisor did to a replica, for `why` and `events`. */
-  | { readonly type: 'incident'; readonly copyId: ReplicaId; readonly kind: IncidentKind; readonly reason: string }
-  | { readonly type: 'exited'; readonly copyId: ReplicaId; readonly exitCode: number | null; readonly error: string }
-  | { readonly type: 'stopped'; readonly copyId: ReplicaId }
-  | { readonly type: 'stop-failed'; readonly copyId: ReplicaId; readonly error: string }
+  | { readonly type: 'incident'; readonly replicaId: ReplicaId; readonly kind: IncidentKind; readonly reason: string }
+  | { readonly type: 'exited'; readonly replicaId: ReplicaId; readonly exitCode: number | null; readonly error: string }
+  | { readonly type: 'stopped'; readonly replicaId: ReplicaId }
+  | { readonly type: 'stop-failed'; readonly replicaId: ReplicaId; readonly error: string }
   | {
       readonly type: 'health';
-      readonly copyId: ReplicaId;
+      readonly replicaId: ReplicaId;
       readonly ok: boolean;
       readonly output: string;
       /** A backup had paused the replica, so the check was not run; or paused it during the check. */
@@ -114,20 +114,20 @@ export type ReconcileEvent =
   /** `data-lost`: the machine restarted since the run, so its last writes may never have reached the disk. */
   | {
       readonly type: 'backed-up';
-      readonly copyId: ReplicaId;
+      readonly replicaId: ReplicaId;
       readonly result: 'recorded' | 'failed' | 'data-lost';
       readonly error: string;
     }
   /** The master has committed the end of this copy's run: it may be forgotten. */
-  | { readonly type: 'end-committed'; readonly copyId: ReplicaId };
+  | { readonly type: 'end-committed'; readonly replicaId: ReplicaId };
 
 export type ReconcileEffect =
   /** Prepare and start (pull/verify image, create volumes, register with boot, create, start). Answered by started | start-failed. */
-  | { readonly type: 'start'; readonly copyId: ReplicaId; readonly copy: DesiredReplica }
+  | { readonly type: 'start'; readonly replicaId: ReplicaId; readonly copy: DesiredReplica }
   /** graceful: stop signal, grace, kill, remove. Not graceful: kill at once, remove. Answered by stopped | stop-failed. */
   | {
       readonly type: 'stop';
-      readonly copyId: ReplicaId;
+      readonly replicaId: ReplicaId;
       readonly runtime: 'docker' | 'process';
       readonly graceful: boolean;
       readonly stopSignal: string;
@@ -136,9 +136,9 @@ export type ReconcileEffect =
       /** What it wrote is kept on this machine, as a branch. */
       readonly keep: boolean;
     }
-  | { readonly type: 'check-health'; readonly copyId: ReplicaId; readonly copy: DesiredReplica }
+  | { readonly type: 'check-health'; readonly replicaId: ReplicaId; readonly copy: DesiredReplica }
   /** Record a backup of what a completed run wrote. Answered by backed-up. */
-  | { readonly type: 'back-up'; readonly copyId: ReplicaId; readonly copy: DesiredReplica }
+  | { readonly type: 'back-up'; readonly replicaId: ReplicaId; readonly copy: DesiredReplica }
   | { readonly type: 'incident'; readonly incident: Incident }
   /** The facts of this machine's copies changed (whole list). */
   | { readonly type: 'facts'; readonly copies: readonly ReplicaFact[] }
@@ -146,7 +146,7 @@ export type ReconcileEffect =
   | {
       readonly type: 'end';
       readonly run?: RunReport;
-      readonly copyId: ReplicaId;
+      readonly replicaId: ReplicaId;
       readonly key: LeaseKey;
       readonly outcome: 'finished' | 'failed';
       readonly exitCode: number | null;

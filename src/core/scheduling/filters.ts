@@ -187,7 +187,7 @@ const hostPort: Filter = {
 
 const replicaLimit: Filter = {
   name: 'replicas per machine',
-  passes: (r, { candidate }) => (candidate.copiesOf.get(r.request.taskId) ?? 0) < replicaLimitPerNode(r.spec),
+  passes: (r, { candidate }) => (candidate.replicasOf.get(r.request.taskId) ?? 0) < replicaLimitPerNode(r.spec),
   reason: (r) => `has its ${plural(replicaLimitPerNode(r.spec), 'replica')} already`,
   summary: (r, one) => `${verb(one, 'has', 'have')} ${plural(replicaLimitPerNode(r.spec), 'replica')} already`,
 };

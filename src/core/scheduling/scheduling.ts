@@ -48,7 +48,7 @@ const scratchCopy = ({ candidate, ...rest }: Machine): Machine => ({
   candidate: {
     ...candidate,
     used: { ...candidate.used, hostPorts: new Set(candidate.used.hostPorts) },
-    copiesOf: new Map(candidate.copiesOf),
+    replicasOf: new Map(candidate.replicasOf),
   },
 });
 
@@ -95,7 +95,7 @@ function reserve(candidate: Candidate, { spec, taskId }: PlacementRequest): void
   used.gpus += reservedGpus(spec);
   used.copies += 1;
   for (const port of spec.ports) if (takesHostPort(port)) used.hostPorts.add(hostPortKey(port));
-  candidate.copiesOf.set(taskId, (candidate.copiesOf.get(taskId) ?? 0) + 1);
+  candidate.replicasOf.set(taskId, (candidate.replicasOf.get(taskId) ?? 0) + 1);
 }
 
 // ---- scores ----------------------------------------------------------------------------------------------------------
@@ -145,7 +145,7 @@ function scoreOf({ request, spec, image }: Prepared, { candidate: c, images }: M
   return {
     offTarget: isTarget(request, c.id) ? 0 : 1,
     emulated: needsEmulation(spec, c) ? 1 : 0,
-    ofTask: c.copiesOf.get(request.taskId) ?? 0,
+    ofTask: c.replicasOf.get(request.taskId) ?? 0,
     data: dataScore(request, c.id),
     imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, c)) ? 1 : 0,
     share: Math.floor(share / SHARE_STEP + 1e-9),

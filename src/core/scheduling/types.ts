@@ -22,7 +22,7 @@ export interface Candidate {
   /** Reserved by assignments that stand (this batch's included as it goes on). */
   readonly used: { cpus: number; memoryBytes: number; gpus: number; copies: number; hostPorts: Set<string> };
   /** Copies of each task already here. */
-  readonly copiesOf: Map<string, number>;
+  readonly replicasOf: Map<string, number>;
   /** 0..1, from its newest load fact; 0 when unknown. */
   readonly load: number;
 }

@@ -106,7 +106,7 @@ export async function createBackupService(
   });
   const remote = createRemoteData({ ctx, keeper, drills, transport, current });
   deps.notices.subscribe(({ type }) => {
-    if (type === 'copies-changed' || type === 'tasks-changed') keeper.copiesChanged();
+    if (type === 'copies-changed' || type === 'tasks-changed') keeper.replicasChanged();
   });
   runPrefetches(deps, remote);
   return {

@@ -56,7 +56,7 @@ export function createSecretService({
       lists
         .flatMap((list) => list ?? [])
         .filter((one) => one.running)
-        .map(({ copyId }) => copyId),
+        .map(({ replicaId }) => replicaId),
     );
     await files.sweep((id) => {
       const name = parseReplicaId(id);

@@ -52,7 +52,7 @@ export function terminalRoutes(app: FastifyInstance, api: ApiContext): void {
     { config: { role: 'operator' }, schema: SCHEMAS.open },
     ({ params, body: { slot, command, size } }, reply) => {
       const task = findTask(api.driver.peer, params.task);
-      api.remote.expectCopy(task, slot);
+      api.remote.expectReplica(task, slot);
       if (inputs.size >= MAX_TERMINALS)
         throw new TaskOrgError('busy', `${MAX_TERMINALS} terminals are open on this peer`, { hint: 'close one' });
       const id = randomUUID();

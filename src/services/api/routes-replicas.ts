@@ -47,7 +47,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
     async (request, reply) => {
       const task = findTask(peer, request.params.task);
       const q = request.query;
-      ctx.remote.expectCopy(task, q.slot ?? 0);
+      ctx.remote.expectReplica(task, q.slot ?? 0);
       const gone = new AbortController();
       const chunks = ctx.remote
         .logs(
@@ -95,7 +95,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const options = execOptions(request.headers[EXEC_HEADER]);
       if (request.headers['content-type'] !== FRAMES_TYPE)
         throw new TaskOrgError('invalid_input', `exec takes a body of ${FRAMES_TYPE}`);
-      ctx.remote.expectCopy(task, request.query.slot ?? 0);
+      ctx.remote.expectReplica(task, request.query.slot ?? 0);
       const gone = new AbortController();
       reply.hijack();
       reply.raw.on('close', () => gone.abort());
@@ -125,12 +125,12 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
     async () => {
       const nodes = await ctx.remote.stats(AbortSignal.timeout(5000));
       const items = nodes.flatMap(({ node, rows }) =>
-        rows.map(({ copyId, ...stats }) => {
+        rows.map(({ copyId: replicaId, ...stats }) => {
           const copy = peer
             .facts()
             .get(node)
-            ?.copies.find((c) => copyId.startsWith(`${c.taskId}.${c.slot}.`));
-          const name = copy ? (peer.state().tasks.get(copy.taskId)?.spec.name ?? copy.taskId) : copyId;
+            ?.copies.find((c) => replicaId.startsWith(`${c.taskId}.${c.slot}.`));
+          const name = copy ? (peer.state().tasks.get(copy.taskId)?.spec.name ?? copy.taskId) : replicaId;
           return { task: name, slot: copy?.slot ?? 0, node: nodeName(peer, node), ...stats };
         }),
       );

@@ -1,5 +1,5 @@
 import type { Waiting } from '../../core/master/types.ts';
-import { copyKey } from '../../core/peer/facts-store.ts';
+import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ReplicaFact } from '../../model/facts.ts';
@@ -8,7 +8,7 @@ import { assertNever, type MonoMs, type NodeId, type TaskId } from '../../model/
 import { unprotectedPaths } from '../../model/image-volumes.ts';
 import type { ClusterEvent, SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { Misconduct } from '../../ports/transport.ts';
-import { placedReplica, provisionalCopies } from '../placed-replica.ts';
+import { placedReplica, provisionalReplicas } from '../placed-replica.ts';
 import { nodeCondition } from './node-condition.ts';
 import { quorumOf } from './quorum.ts';
 import { restoreField } from './restore-view.ts';
@@ -28,8 +28,8 @@ export type WaitingTasks = ReadonlyMap<TaskId, Pick<Waiting, 'reason'> & Partial
 export interface Look {
   readonly peer: Pick<Peer, 'self' | 'state' | 'facts' | 'members'>;
   readonly waiting: WaitingTasks;
-  copyOf(node: NodeId, key: string): ReplicaFact | undefined;
-  readonly provisional: ReturnType<typeof provisionalCopies>;
+  replicaOf(node: NodeId, key: string): ReplicaFact | undefined;
+  readonly provisional: ReturnType<typeof provisionalReplicas>;
   /** How the last backup of running copies went. */
   readonly looks: LastLooks;
 }
@@ -40,11 +40,11 @@ export function look(peer: Look['peer'], waiting: WaitingTasks, looks: LastLooks
     peer,
     waiting,
     looks,
-    provisional: provisionalCopies(peer),
-    copyOf: (node, key) => {
+    provisional: provisionalReplicas(peer),
+    replicaOf: (node, key) => {
       let known = copies.get(node);
       if (!known) {
-        known = new Map((peer.facts().get(node)?.copies ?? []).map((c) => [copyKey(c), c]));
+        known = new Map((peer.facts().get(node)?.copies ?? []).map((c) => [replicaKey(c), c]));
         copies.set(node, known);
       }
       return known.get(key);
@@ -161,7 +161,7 @@ function viewPort(
 }
 
 export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView {
-  const placed = placedReplica(l.peer, task, slot, l.copyOf, l.provisional);
+  const placed = placedReplica(l.peer, task, slot, l.replicaOf, l.provisional);
   const copy = placed?.fact;
   const provisional = copy?.generation.provisional !== undefined;
   const { state, error } = provisional ? copy : slotState(l, task, slot, copy);

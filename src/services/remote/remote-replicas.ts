@@ -1,8 +1,8 @@
 import { encode } from '@ipld/dag-cbor';
 import { Type } from 'typebox';
 import { Compile } from 'typebox/compile';
-import { placedReplica, provisionalCopies } from '../placed-replica.ts';
-import { copyKey } from '../../core/peer/facts-store.ts';
+import { placedReplica, provisionalReplicas } from '../placed-replica.ts';
+import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId } from '../../core/reconcile/types.ts';
@@ -90,7 +90,7 @@ export interface ReplicaStatsRow extends ReplicaStats {
 
 export interface RemoteReplicas {
   /** Throws not_found when the slot has no copy now. */
-  expectCopy(task: TaskRecord, slot: number): void;
+  expectReplica(task: TaskRecord, slot: number): void;
   logs(task: TaskRecord, slot: number, options: LogOptions, signal: AbortSignal): AsyncIterable<LogChunk>;
   /** Frames from the caller in, frames to the caller out; ends with an exit or error frame. */
   exec(
@@ -116,15 +116,15 @@ export function createRemoteReplicas(deps: {
   function locate(
     task: TaskRecord,
     slotNumber: number,
-  ): { node: NodeId; copyId: ReplicaId; kind: 'docker' | 'process' } {
+  ): { node: NodeId; replicaId: ReplicaId; kind: 'docker' | 'process' } {
     const slot = task.slots.find((s) => s.slot === slotNumber);
     if (!slot) throw new TaskOrgError('not_found', `task ${task.spec.name} has no slot ${slotNumber}`);
-    const copyOf = (node: NodeId, key: string) =>
+    const replicaOf = (node: NodeId, key: string) =>
       peer
         .facts()
         .get(node)
-        ?.copies.find((c) => copyKey(c) === key);
-    const placed = placedReplica(peer, task, slot, copyOf, provisionalCopies(peer));
+        ?.copies.find((c) => replicaKey(c) === key);
+    const placed = placedReplica(peer, task, slot, replicaOf, provisionalReplicas(peer));
     if (!placed)
       throw slot.state.kind === 'pending'
         ? new TaskOrgError('not_found', `no replica of task ${task.spec.name} is on any machine now`, {
@@ -136,7 +136,7 @@ export function createRemoteReplicas(deps: {
           });
     return {
       node: placed.node,
-      copyId: formatReplicaId({
+      replicaId: formatReplicaId({
         taskId: task.id,
         slot: slotNumber,
         generation: placed.named,
@@ -158,15 +158,15 @@ export function createRemoteReplicas(deps: {
     options: LogOptions,
     signal: AbortSignal,
   ): AsyncGenerator<LogChunk> {
-    const { node, copyId, kind } = locate(task, slot);
+    const { node, replicaId, kind } = locate(task, slot);
     if (node === peer.self) {
-      yield* runtimeOf(kind).logs(copyId, options, signal);
+      yield* runtimeOf(kind).logs(replicaId, options, signal);
       return;
     }
     const stream = await transport.openStream(
       node,
       METHOD_LOGS,
-      encode({ copyId, runtime: kind, options: { ...options } }),
+      encode({ copyId: replicaId, runtime: kind, options: { ...options } }),
       signal,
     );
     for await (const frame of decodeFrames(stream.source)) {
@@ -182,15 +182,15 @@ export function createRemoteReplicas(deps: {
     input: AsyncIterable<StreamFrame>,
     signal: AbortSignal,
   ): AsyncGenerator<Uint8Array> {
-    const { node, copyId, kind } = locate(task, slot);
+    const { node, replicaId, kind } = locate(task, slot);
     if (node === peer.self) {
-      yield* runExec(runtimeOf(kind), copyId, options, input, signal);
+      yield* runExec(runtimeOf(kind), replicaId, options, input, signal);
       return;
     }
     const stream = await transport.openStream(
       node,
       METHOD_EXEC,
-      encode({ copyId, runtime: kind, options: { ...options } }),
+      encode({ copyId: replicaId, runtime: kind, options: { ...options } }),
       signal,
     );
     // Not waited for: a terminal's input goes on after the command has ended.
@@ -207,23 +207,23 @@ export function createRemoteReplicas(deps: {
       running.map(async (c): Promise<ReplicaStatsRow | undefined> => {
         const task = peer.state().tasks.get(c.taskId);
         if (!task) return undefined;
-        const copyId = formatReplicaId({
+        const replicaId = formatReplicaId({
           taskId: c.taskId,
           slot: c.slot,
           generation: c.generation,
           specVersion: taskAt(task, c.slot).specVersion,
         });
         const stats = await runtimeOf(task.spec.runtime)
-          .stats(copyId, signal)
+          .stats(replicaId, signal)
           .catch(() => undefined);
-        return stats && { copyId, ...stats };
+        return stats && { copyId: replicaId, ...stats };
       }),
     );
     return rows.filter((r) => r !== undefined);
   }
 
   return {
-    expectCopy: (task, slot) => void locate(task, slot),
+    expectReplica: (task, slot) => void locate(task, slot),
     logs,
     exec,
     stats: async (signal) => {
@@ -274,12 +274,12 @@ export function createRemoteReplicas(deps: {
 
 async function* runExec(
   runtime: Runtime,
-  copyId: ReplicaId,
+  replicaId: ReplicaId,
   options: ExecOptions,
   input: AsyncIterable<StreamFrame>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
-  const session = await runtime.exec(copyId, options, signal);
+  const session = await runtime.exec(replicaId, options, signal);
   void (async () => {
     for await (const frame of input) {
       if (frame.kind === FRAME.stdin) await session.write(frame.body);

@@ -13,7 +13,7 @@ import { SILENT_LOG } from '../../../src/ports/log.ts';
 import type { LocalData } from '../../../src/ports/local-data.ts';
 import type { Runtime } from '../../../src/ports/runtime.ts';
 import { EngineApi } from '../../../src/chaos/scenario/hosts/engine-api.ts';
-import { BASE_SPEC, copyFrom, run, text } from '../../contract/runtime-contract.ts';
+import { BASE_SPEC, replicaFrom, run, text } from '../../contract/runtime-contract.ts';
 import { privateEngine, type TestEngine, testEngine } from '../../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../../fixtures/images.ts';
 import { all, never, treesForTest } from '../../fixtures/trees.ts';
@@ -62,11 +62,11 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
   const commit = async (script: string): Promise<void> => {
     const { observed } = await run(
       here,
-      copyFrom({ ...BASE_SPEC, runtime: 'docker', image: BUSYBOX, command: ['sh', '-c', script] }),
+      replicaFrom({ ...BASE_SPEC, runtime: 'docker', image: BUSYBOX, command: ['sh', '-c', script] }),
     );
     await api.call('POST', `/containers/${observed.handle}/wait`);
     await api.call('POST', `/commit?container=${observed.handle}&repo=taskorg-test/layered&tag=1`);
-    await here.kill(observed.copyId, SIGNAL());
+    await here.kill(observed.replicaId, SIGNAL());
   };
 
   beforeAll(async () => {
@@ -77,7 +77,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
   });
   afterAll(async () => {
     for (const runtime of [here, there]) {
-      for (const copy of await runtime.list(SIGNAL())) await runtime.kill(copy.copyId, SIGNAL());
+      for (const copy of await runtime.list(SIGNAL())) await runtime.kill(copy.replicaId, SIGNAL());
       await runtime.close();
     }
     const { Volumes } = (await api.call('GET', '/volumes')) as { Volumes: { Name: string }[] | null };
@@ -97,7 +97,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
     what: ['volumes', 'layer'] as ('volumes' | 'layer')[],
   };
   const layered = (name: string, image = IMAGE): DesiredReplica =>
-    copyFrom({
+    replicaFrom({
       ...BASE_SPEC,
       name,
       runtime: 'docker',
@@ -114,7 +114,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
   /** What the container says of itself once it stands. */
   const start = async (runtime: Runtime, copy: DesiredReplica): Promise<string[]> => {
     const { observed } = await run(runtime, copy);
-    const logs = runtime.logs(observed.copyId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
+    const logs = runtime.logs(observed.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
     return (await text(logs, (said) => said.includes('ready'))).split('\n').filter((line) => !/^(ls|cat): /.test(line));
   };
 
@@ -122,7 +122,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
     const copy = layered('moves');
     const parts = await here.dataParts(copy, SIGNAL());
     expect((await start(here, copy)).slice(0, 8)).toEqual([...FILES, 'old', 'more', '1']);
-    const writer = { copyId: formatReplicaId(copy), runtime: here, policy };
+    const writer = { replicaId: formatReplicaId(copy), runtime: here, policy };
     const { root } = (await takeSnapshot({ trees, local }, stampOf(copy, parts), writer, 1, SIGNAL())).taken;
     const files = (await all(trees.list(root, never))).flat().map((f) => f.path);
     expect(files).toEqual(expect.arrayContaining(['volume/data/n', 'layer/n', 'layer/gone', 'layer/kept/changed']));

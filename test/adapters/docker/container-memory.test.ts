@@ -12,7 +12,7 @@ import type { BackupPolicy } from '../../../src/model/task-spec.ts';
 import type { LocalData } from '../../../src/ports/local-data.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
 import type { Runtime } from '../../../src/ports/runtime.ts';
-import { BASE_SPEC, copyFrom, nextEvent, run, text } from '../../contract/runtime-contract.ts';
+import { BASE_SPEC, replicaFrom, nextEvent, run, text } from '../../contract/runtime-contract.ts';
 import { privateEngine } from '../../fixtures/docker-engine.ts';
 import { BUSYBOX, importBusybox } from '../../fixtures/images.ts';
 import { all, never, treesForTest } from '../../fixtures/trees.ts';
@@ -48,7 +48,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
   });
   afterEach(async () => {
     for (const runtime of [here, there])
-      for (const copy of await runtime.list(SIGNAL())) await runtime.kill(copy.copyId, SIGNAL());
+      for (const copy of await runtime.list(SIGNAL())) await runtime.kill(copy.replicaId, SIGNAL());
   });
   afterAll(async () => {
     for (const runtime of [here, there]) await runtime.close();
@@ -58,7 +58,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
   });
 
   const counter = (name: string, script = COUNTER): DesiredReplica =>
-    copyFrom({
+    replicaFrom({
       ...BASE_SPEC,
       ...{ name, runtime: 'docker', image: BUSYBOX, command: ['sh', '-c', script] },
       backup: { everyMs: 1000, copies: 1, keep: 5, before: [], after: [], what: ['volumes', 'layer'] },
@@ -93,7 +93,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
     expect(said).not.toContain('begins');
     expect(Number(said[0])).toBeGreaterThan(10);
     // It can be fenced as any copy: what was registered before it went on kills it without the engine.
-    const exited = nextEvent(there, (event) => event.type === 'exited' && event.copyId === formatReplicaId(next));
+    const exited = nextEvent(there, (event) => event.type === 'exited' && event.replicaId === formatReplicaId(next));
     expect(targets[0] && (await killTarget(targets[0]))).toBe(true);
     expect(await exited.event).toMatchObject({ exitCode: 137 });
     exited.close();
@@ -113,7 +113,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
       const lacking: string[] = [];
       const policy = copy.spec.backup as BackupPolicy;
       const writer = {
-        copyId: formatReplicaId(copy),
+        replicaId: formatReplicaId(copy),
         runtime: here,
         policy,
         lacks: (why: string) => void lacking.push(why),

@@ -6,13 +6,13 @@ import type { Call, EngineApi } from '../../../src/adapters/docker/engine-api.ts
 import { clusterId, nodeId } from '../../../src/model/ids.ts';
 import { SILENT_LOG } from '../../../src/ports/log.ts';
 import type { RuntimeEvent } from '../../../src/ports/runtime.ts';
-import { BASE_SPEC, copyFrom } from '../../contract/runtime-contract.ts';
+import { BASE_SPEC, replicaFrom } from '../../contract/runtime-contract.ts';
 
 // An engine tells an end before its listing shows it (moby, daemon/monitor.go: the event is logged before CheckpointTo).
 
 test('an end of which an event has told is not taken back by a listing that comes late', async () => {
   const owner = { clusterId: clusterId('c1'), nodeId: nodeId('n1') };
-  const body = containerBody(owner, copyFrom({ ...BASE_SPEC, runtime: 'docker', image: 'i' }), undefined);
+  const body = containerBody(owner, replicaFrom({ ...BASE_SPEC, runtime: 'docker', image: 'i' }), undefined);
   const { Labels } = body as { Labels: Record<string, string> };
   const shown = { Id: 'container1', Labels, State: 'running', Status: 'Up 2 seconds' };
   const died = { Action: 'die', timeNano: 1, Actor: { ID: shown.Id, Attributes: { ...Labels, exitCode: '7' } } };

@@ -1,6 +1,6 @@
 import { RunBook } from '../../../src/chaos/scenario/run-book.ts';
 import type {
-  CopyRun,
+  ReplicaRun,
   FaultAction,
   NodeStatus,
   ScenarioStage,
@@ -107,7 +107,7 @@ export class FakeStage implements ScenarioStage {
     }
     return this.#now;
   }
-  runs(): readonly CopyRun[] {
+  runs(): readonly ReplicaRun[] {
     return this.#book.list(this.#now);
   }
   events(): readonly StageEvent[] {

@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest';
 import { RunBook, SILENCE_MS } from '../../../src/chaos/scenario/run-book.ts';
-import type { CopyRun } from '../../../src/chaos/scenario/types.ts';
+import type { ReplicaRun } from '../../../src/chaos/scenario/types.ts';
 import { doubledSlots, isSettled, lostSlots, recoveriesOf } from '../../../src/chaos/scenario/verdict.ts';
 
 const id = (node: number, copy: string) => ({ task: 'web', slot: 0, generation: '1.1', node, copy });
-const only = (runs: readonly CopyRun[]): CopyRun => {
+const only = (runs: readonly ReplicaRun[]): ReplicaRun => {
   expect(runs).toHaveLength(1);
-  return runs[0] as CopyRun;
+  return runs[0] as ReplicaRun;
 };
 
 describe('the run book', () => {
@@ -44,7 +44,7 @@ describe('the run book', () => {
 });
 
 describe("the verdict's measures", () => {
-  const run = (node: number, copy: string, fromMs: number, toMs: number, ended = true): CopyRun => ({
+  const run = (node: number, copy: string, fromMs: number, toMs: number, ended = true): ReplicaRun => ({
     ...id(node, copy),
     spans: [{ fromMs, toMs }],
     endedAtMs: ended ? toMs : null,
@@ -53,7 +53,7 @@ describe("the verdict's measures", () => {
   test('two copies are doubled only if they were alive at one instant', () => {
     expect(doubledSlots([run(1, 'a', 0, 100), run(2, 'b', 100, 200)])).toEqual([]);
     expect(doubledSlots([run(1, 'a', 0, 101), run(2, 'b', 100, 200)])).toEqual(['web[0]']);
-    const frozen: CopyRun = {
+    const frozen: ReplicaRun = {
       ...id(1, 'a'),
       spans: [
         { fromMs: 0, toMs: 100 },

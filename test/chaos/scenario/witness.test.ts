@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
 import { RunBook } from '../../../src/chaos/scenario/run-book.ts';
-import type { CopyRun } from '../../../src/chaos/scenario/types.ts';
+import type { ReplicaRun } from '../../../src/chaos/scenario/types.ts';
 import { FileWitness, witnessDocument } from '../../../src/chaos/scenario/witness.ts';
 
 const dir = mkdtempSync(join(tmpdir(), 'to-witness-'));
@@ -35,7 +35,7 @@ test('a witness process is seen from outside with its slot and generation, in a 
     stdio: 'ignore',
   });
   try {
-    const beats = async (until: (runs: readonly CopyRun[]) => boolean): Promise<readonly CopyRun[]> => {
+    const beats = async (until: (runs: readonly ReplicaRun[]) => boolean): Promise<readonly ReplicaRun[]> => {
       for (;;) {
         const changed = new Promise<void>((resolve) => {
           wake = resolve;

@@ -1,15 +1,15 @@
 import { describe, expect, test } from 'vitest';
-import type { RunningCopy } from '../../../src/chaos/sim/boot.ts';
+import type { RunningReplica } from '../../../src/chaos/sim/boot.ts';
 import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaign.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { unsettled } from '../../../src/chaos/sim/settled.ts';
 import type { World } from '../../../src/chaos/sim/world.ts';
 
 const settles = (world: World): boolean => world.run(world.now + 10_000, () => unsettled(world) === undefined);
-const replicas = (world: World): RunningCopy[] => world.machines.flatMap((m) => [...m.copies.values()]);
+const replicas = (world: World): RunningReplica[] => world.machines.flatMap((m) => [...m.copies.values()]);
 
 /** Three machines with one exclusive replica each. */
-function cluster(seed: string): { world: World; before: RunningCopy[]; last: Machine } {
+function cluster(seed: string): { world: World; before: RunningReplica[]; last: Machine } {
   const world = makeWorld(seed, 3, {});
   formCluster(world);
   for (const m of world.machines) {
@@ -26,7 +26,7 @@ function isolate(world: World, machines: readonly Machine[]): void {
   for (const m of machines) for (const other of world.machines) if (other !== m) world.network.cut(m, other);
 }
 
-function expectSameProcesses(world: World, before: readonly RunningCopy[]): void {
+function expectSameProcesses(world: World, before: readonly RunningReplica[]): void {
   world.run(world.now + 10_000);
   expect(unsettled(world)).toBeUndefined();
   expect(replicas(world).map((copy) => before.includes(copy))).toEqual([true, true, true]);

@@ -29,11 +29,11 @@ function started(seed: string, machines = 3, worker: Partial<TaskSpec> = {}) {
     [...m.copies.values()].some(({ interval }) => interval && !world.invariants.excused(interval, world.now));
   const log: string[] = [];
   world.observers.add({
-    onCopyRuns: (_m, { spec }) => {
+    onReplicaRuns: (_m, { spec }) => {
       log.push(`+${spec.name}`);
       expect(world.machines.filter(isActive).length, `machines that run the group at ${world.now}`).toBeLessThan(2);
     },
-    onCopyGone: (_m, { spec }) => void log.push(`-${spec.name}`),
+    onReplicaGone: (_m, { spec }) => void log.push(`-${spec.name}`),
   });
   const first = world.machines[0] as Machine;
   wait(15_000);

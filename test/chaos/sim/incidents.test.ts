@@ -36,9 +36,9 @@ test('what happened during a partition is recorded after it, once, with its own 
 
 test('a flood of incidents is summed up, and none goes uncounted', () => {
   const { pass, holder, history } = cluster(false);
-  const [copyId = ''] = holder.engine.copies.keys();
+  const [replicaId = ''] = holder.engine.copies.keys();
   for (let i = 0; i < 50; i++) {
-    holder.post({ type: 'runtime', event: { type: 'incident', copyId, kind: 'check-failed', reason: 'refused' } });
+    holder.post({ type: 'runtime', event: { type: 'incident', replicaId, kind: 'check-failed', reason: 'refused' } });
     pass(500);
   }
   pass(40_000);
@@ -48,8 +48,8 @@ test('a flood of incidents is summed up, and none goes uncounted', () => {
 
 test('a crash is recorded, and a long crash loop does not displace placement decisions', () => {
   const { world, pass, holder, history } = cluster(false);
-  const [copyId = ''] = holder.engine.copies.keys();
-  holder.post({ type: 'runtime', event: { type: 'exited', copyId, exitCode: 137, error: 'out of memory' } });
+  const [replicaId = ''] = holder.engine.copies.keys();
+  holder.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 137, error: 'out of memory' } });
   pass(2000);
   expect(history('restarting')).toMatchObject([{ reason: 'out of memory' }]);
   const key = { taskId: 't-db', slot: 0, generation: history('assigned')[0]?.generation };

@@ -25,8 +25,8 @@ function started(machines: number, spec: Partial<TaskSpec> = {}, backup = 'off')
   const starts: Machine[] = [];
   const ends: number[] = [];
   world.observers.add({
-    onCopyRuns: (m) => void starts.push(m),
-    onCopyGone: (_m, _c, at) => void ends.push(at - from),
+    onReplicaRuns: (m) => void starts.push(m),
+    onReplicaGone: (_m, _c, at) => void ends.push(at - from),
   });
   const holder = world.machines.find((m) => m.copies.size > 0) as Machine;
   return { world, first, db, holder, starts, ends, wait };

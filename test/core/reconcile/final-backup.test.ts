@@ -3,10 +3,10 @@ import { monoMs, wallMs } from '../../../src/model/ids.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { bench, wanted } from './machine.ts';
 
-const copyId = 't.0.1.1.1';
+const replicaId = 't.0.1.1.1';
 const restart = { policy: 'no', maxAttempts: 0, backoffMs: 100, backoffCapMs: 1000 } as const;
 const backup = { everyMs: 10_000, copies: 2, keep: 5, before: [], after: [] };
-const recorded = { type: 'backed-up', copyId, result: 'recorded', error: '' } as const;
+const recorded = { type: 'backed-up', replicaId, result: 'recorded', error: '' } as const;
 
 function running(spec: Partial<TaskSpec> = { backup }) {
   const machine = bench();
@@ -19,18 +19,18 @@ function running(spec: Partial<TaskSpec> = { backup }) {
 
 test('a run with data finishes only when its last backup is recorded', () => {
   const { machine, replica } = running();
-  expect(machine.exited(replica, 0)).toEqual([`back-up ${copyId}`]);
+  expect(machine.exited(replica, 0)).toEqual([`back-up ${replicaId}`]);
   expect(machine.until(machine.now + 3_600_000)).toEqual([]);
   expect(machine.fact()).toMatchObject({ state: 'stopping', error: expect.stringContaining('last backup') });
-  expect(machine.run(recorded)).toEqual([`end ${copyId} finished 0`]);
+  expect(machine.run(recorded)).toEqual([`end ${replicaId} finished 0`]);
   expect(machine.fact()).toMatchObject({ state: 'finished', error: '' });
 });
 
 test('a run without data, and one that fails, end at once', () => {
   const plain = running({});
-  expect(plain.machine.exited(plain.replica, 0)).toEqual([`end ${copyId} finished 0`]);
+  expect(plain.machine.exited(plain.replica, 0)).toEqual([`end ${replicaId} finished 0`]);
   const failing = running();
-  expect(failing.machine.exited(failing.replica, 3)).toEqual([`end ${copyId} failed 3`]);
+  expect(failing.machine.exited(failing.replica, 3)).toEqual([`end ${replicaId} failed 3`]);
 });
 
 test('a last backup that fails is reported and retried', () => {
@@ -43,23 +43,23 @@ test('a last backup that fails is reported and retried', () => {
       incident: expect.objectContaining({ kind: 'backup-failed', reason: 'disk full' }),
     });
     expect(machine.fact()).toMatchObject({ state: 'stopping', error: expect.stringContaining('disk full') });
-    expect(machine.until(machine.now + 30_000)).toEqual([`back-up ${copyId}`]);
+    expect(machine.until(machine.now + 30_000)).toEqual([`back-up ${replicaId}`]);
   }
-  expect(machine.run(recorded)).toEqual([`end ${copyId} finished 0`]);
+  expect(machine.run(recorded)).toEqual([`end ${replicaId} finished 0`]);
 });
 
 test('a run whose machine restarted before the backup runs again', () => {
   const { machine, replica } = running();
   machine.exited(replica, 0);
-  expect(machine.run({ ...recorded, result: 'data-lost' })).toEqual([`start ${copyId}`]);
+  expect(machine.run({ ...recorded, result: 'data-lost' })).toEqual([`start ${replicaId}`]);
   machine.started(replica);
-  expect(machine.exited(replica, 0)).toEqual([`back-up ${copyId}`]);
+  expect(machine.exited(replica, 0)).toEqual([`back-up ${replicaId}`]);
 });
 
 test('it can be stopped meanwhile, and then does not finish', () => {
   const { machine, replica } = running();
   machine.exited(replica, 0);
-  expect(machine.desired([])).toEqual([`stop ${copyId}`]);
+  expect(machine.desired([])).toEqual([`stop ${replicaId}`]);
   expect([...machine.run(recorded), ...machine.stopped(replica)]).toEqual([]);
   expect(machine.fact()).toBeUndefined();
 });

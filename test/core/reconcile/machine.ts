@@ -29,7 +29,7 @@ export function wanted(
 }
 
 export const observed = (d: DesiredReplica, patch: Partial<ObservedReplica> = {}): ObservedReplica => ({
-  copyId: formatReplicaId(d),
+  replicaId: formatReplicaId(d),
   taskId: d.taskId,
   slot: d.slot,
   generation: d.generation,
@@ -52,11 +52,11 @@ export function bench(config: Partial<ReconcileConfig> = {}) {
       case 'start':
       case 'check-health':
       case 'back-up':
-        return `${e.type} ${e.copyId}`;
+        return `${e.type} ${e.replicaId}`;
       case 'stop':
-        return `${e.graceful ? 'stop' : 'kill'} ${e.copyId}`;
+        return `${e.graceful ? 'stop' : 'kill'} ${e.replicaId}`;
       case 'end':
-        return `end ${e.copyId} ${e.outcome} ${e.exitCode}`;
+        return `end ${e.replicaId} ${e.outcome} ${e.exitCode}`;
       case 'released':
         return `released ${e.key.generation.g}`;
       case 'incident':
@@ -97,8 +97,8 @@ export function bench(config: Partial<ReconcileConfig> = {}) {
       run({ type: 'listing', runtime, copies }),
     started: (d: DesiredReplica) => run({ type: 'started', copy: observed(d) }),
     exited: (d: DesiredReplica, exitCode: number | null) =>
-      run({ type: 'exited', copyId: formatReplicaId(d), exitCode, error: '' }),
-    stopped: (d: DesiredReplica) => run({ type: 'stopped', copyId: formatReplicaId(d) }),
+      run({ type: 'exited', replicaId: formatReplicaId(d), exitCode, error: '' }),
+    stopped: (d: DesiredReplica) => run({ type: 'stopped', replicaId: formatReplicaId(d) }),
     lease: (g: number, deadline: number | undefined) =>
       run({ type: 'lease', key: key(g), deadline: deadline === undefined ? undefined : monoMs(deadline) }),
     fact: (): ReplicaFact | undefined => core.facts()[0],

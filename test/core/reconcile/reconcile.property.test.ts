@@ -56,10 +56,10 @@ function world(seed: number) {
     alive.delete(id);
     exited.set(id, d);
     if (exitCode !== null && engineUp)
-      after(rng.int(0, 20), () => feed({ type: 'exited', copyId: id, exitCode, error: '' }));
+      after(rng.int(0, 20), () => feed({ type: 'exited', replicaId: id, exitCode, error: '' }));
   };
   const see = (id: string, d: DesiredReplica): ObservedReplica =>
-    observed(d, { copyId: id, running: alive.has(id), exitCode: alive.has(id) ? null : 1 });
+    observed(d, { replicaId: id, running: alive.has(id), exitCode: alive.has(id) ? null : 1 });
 
   const start = (id: string, d: DesiredReplica): void => {
     const job = { cancelled: false };
@@ -76,7 +76,7 @@ function world(seed: number) {
         check();
       }
       const answer: ReconcileEvent = failed
-        ? { type: 'start-failed', copyId: id, error: 'no', retryable: rng.next() < 0.7 || calm }
+        ? { type: 'start-failed', replicaId: id, error: 'no', retryable: rng.next() < 0.7 || calm }
         : { type: 'started', copy: see(id, d) };
       after(rng.int(0, 50), () => feed(answer));
       if (!failed && !calm && rng.next() < 0.3) after(rng.int(1, 5000), () => die(id, rng.int(0, 1)), 0);
@@ -87,15 +87,15 @@ function world(seed: number) {
     const job = starting.get(id);
     if (job !== undefined && rng.next() < 0.7) job.cancelled = true;
     after(graceful ? rng.int(1, 3000) : rng.int(1, 500), () => {
-      if (!calm && rng.next() < 0.1 && graceful) return feed({ type: 'stop-failed', copyId: id, error: 'busy' });
+      if (!calm && rng.next() < 0.1 && graceful) return feed({ type: 'stop-failed', replicaId: id, error: 'busy' });
       alive.delete(id);
       exited.delete(id);
-      after(rng.int(0, 50), () => feed({ type: 'stopped', copyId: id }));
+      after(rng.int(0, 50), () => feed({ type: 'stopped', replicaId: id }));
     });
   };
   const perform = (e: ReconcileEffect): void => {
-    if (e.type === 'start') start(e.copyId, e.copy);
-    else if (e.type === 'stop') stop(e.copyId, e.graceful);
+    if (e.type === 'start') start(e.replicaId, e.copy);
+    else if (e.type === 'stop') stop(e.replicaId, e.graceful);
     else if (e.type === 'released') {
       for (const [id, d] of alive)
         if (d.slot === e.key.slot && d.generation.g === e.key.generation.g)

@@ -70,7 +70,7 @@ describe('starting', () => {
     const copies = [0, 1, 2, 3].map((slot) => wanted(1, { priority: slot === 3 ? 10 : 0 }, { slot }));
     expect(b.desired(copies)).toEqual(['start t.3.1.1.1', 'start t.0.1.1.1']);
     expect(b.started(copies[3] as (typeof copies)[0])).toEqual(['start t.1.1.1.1']);
-    expect(b.run({ type: 'start-failed', copyId: 't.0.1.1.1', error: 'x', retryable: true })).toEqual([
+    expect(b.run({ type: 'start-failed', replicaId: 't.0.1.1.1', error: 'x', retryable: true })).toEqual([
       'start t.2.1.1.1',
     ]);
   });
@@ -94,11 +94,11 @@ describe('starting', () => {
     const b = bench();
     b.listing([]);
     b.desired([wanted(1)]);
-    b.run({ type: 'start-failed', copyId: 't.0.1.1.1', error: 'engine busy', retryable: true });
+    b.run({ type: 'start-failed', replicaId: 't.0.1.1.1', error: 'engine busy', retryable: true });
     expect(b.fact()).toMatchObject({ state: 'backoff', error: 'engine busy' });
     expect(b.until(b.now + 499)).toEqual([]);
     expect(b.until(b.now + 60)).toEqual(['start t.0.1.1.1']);
-    b.run({ type: 'start-failed', copyId: 't.0.1.1.1', error: 'image x is not here', retryable: false });
+    b.run({ type: 'start-failed', replicaId: 't.0.1.1.1', error: 'image x is not here', retryable: false });
     expect(b.fact()).toMatchObject({ state: 'failed', startedAt: null, error: 'image x is not here' });
     expect(b.until(b.now + 14_000)).toEqual([]);
     expect(b.until(b.now + 3000)).toEqual(['start t.0.1.1.1']);
@@ -142,7 +142,7 @@ describe('stopping', () => {
     b.desired([wanted(1)]);
     b.started(wanted(1));
     b.desired([]);
-    b.run({ type: 'stop-failed', copyId: 't.0.1.1.1', error: 'engine busy' });
+    b.run({ type: 'stop-failed', replicaId: 't.0.1.1.1', error: 'engine busy' });
     expect(b.fact()?.error).toContain('cannot be stopped');
     expect(b.until(b.now + 1000)).toEqual(['kill t.0.1.1.1']);
   });
@@ -326,7 +326,7 @@ describe('restart policy', () => {
     const repeats = b.until(b.now + 5000);
     expect(repeats.length).toBeGreaterThanOrEqual(3);
     expect(repeats.every((r) => r === 'end t.0.1.1.1 finished 0')).toBe(true);
-    b.run({ type: 'end-committed', copyId: 't.0.1.1.1' });
+    b.run({ type: 'end-committed', replicaId: 't.0.1.1.1' });
     expect(b.desired([])).toEqual([]);
     expect(b.until(b.now + 599_000)).toEqual([]);
     expect(b.until(b.now + 2000)).toEqual(['kill t.0.1.1.1']);
@@ -383,7 +383,7 @@ describe('health', () => {
     healthCheck: { check: { type: 'tcp', port: 1 }, intervalMs: 1000, timeoutMs: 500, retries: 2, startPeriodMs: 1500 },
   });
   const check = (b: ReturnType<typeof bench>, ok: boolean) =>
-    b.run({ type: 'health', copyId: 't.0.1.1.1', ok, output: ok ? '' : 'refused' });
+    b.run({ type: 'health', replicaId: 't.0.1.1.1', ok, output: ok ? '' : 'refused' });
   test('unhealthy after retries: restarted, counted by the policy; failures in the start period do not count', () => {
     const b = bench();
     b.listing([]);

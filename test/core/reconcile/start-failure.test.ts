@@ -16,7 +16,7 @@ test.each<[ErrorCode, string, string]>([
   const machineFault = isMachineFault(new TaskOrgError(code, error));
   const states = [1, 2, 3].map(() => {
     b.until(b.now + 2000);
-    b.run({ type: 'start-failed', copyId: 't.0.1.1.1', error, retryable: true, machineFault });
+    b.run({ type: 'start-failed', replicaId: 't.0.1.1.1', error, retryable: true, machineFault });
     return b.fact()?.state;
   });
   expect(states).toEqual(['backoff', 'backoff', last]);

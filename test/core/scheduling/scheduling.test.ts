@@ -23,7 +23,7 @@ const machine = (name: string, fields: Partial<Candidate> = {}): Candidate => ({
   images: ['nginx:1.27'],
   canFence: true,
   used: { cpus: 0, memoryBytes: 0, gpus: 0, copies: 0, hostPorts: new Set() },
-  copiesOf: new Map(),
+  replicasOf: new Map(),
   load: 0,
   ...fields,
 });
@@ -173,7 +173,7 @@ describe('scores, in order', () => {
   it.each<[string, Partial<Candidate>, Partial<Candidate>]>([
     [
       'fewest copies of the same task, before all else',
-      { copiesOf: new Map([['t', 1]]) },
+      { replicasOf: new Map([['t', 1]]) },
       { ...used({ cpus: 3, copies: 9 }), load: 1 },
     ],
     ['lowest reserved share, before load', used({ cpus: 2 }), { ...used({ cpus: 1 }), load: 1 }],
@@ -188,7 +188,7 @@ describe('scores, in order', () => {
       machine('a'),
       machine('held', others),
       machine('last', others),
-      machine('twin', { copiesOf: new Map([['t', 1]]) }),
+      machine('twin', { replicasOf: new Map([['t', 1]]) }),
     ];
     const ask = (ranLast: string | undefined, ...holders: string[]): PlacementRequest => ({
       ...want('t'),

@@ -20,7 +20,7 @@ let running: BackupContext;
 /** The same machine when no copy is there. */
 let idle: BackupContext;
 let target: BackupContext;
-let copyId: string;
+let replicaId: string;
 const write = (text: string): void => writeFileSync(join(cluster.volume('source'), 'n'), text);
 
 beforeEach(async () => {
@@ -30,7 +30,7 @@ beforeEach(async () => {
   running = await cluster.ctx(cluster.machines.add('source'));
   idle = { ...running, peer: { ...running.peer, copies: () => [] } };
   const { id: taskId, specVersion } = cluster.records.task;
-  copyId = formatReplicaId({ ...cluster.slot, taskId, specVersion });
+  replicaId = formatReplicaId({ ...cluster.slot, taskId, specVersion });
   mkdirSync(cluster.volume('source'), { recursive: true });
   write('first');
   await cluster.keeper(running).backUpNow(SET);
@@ -45,15 +45,15 @@ function move(): void {
 
 async function stop(ctx: BackupContext, inOrder: boolean): Promise<void> {
   const keeper = cluster.keeper(ctx);
-  await keeper.beforeStop(copyId);
-  await keeper.afterStop(copyId, inOrder);
+  await keeper.beforeStop(replicaId);
+  await keeper.afterStop(replicaId, inOrder);
 }
 
 const stopWithoutMaster = (): Promise<void> =>
   stop({ ...running, propose: () => Promise.reject(new Error('no master')) }, true);
 const isReleased = (): boolean => 'released' in cluster.slot.state;
 
-async function foundByNextCopy(): Promise<string> {
+async function foundByNextReplica(): Promise<string> {
   cluster.records.assign(cluster.slot, nodeId('target'));
   await cluster.layOut(target);
   return readFileSync(join(cluster.volume('target'), 'n'), 'utf8');
@@ -66,7 +66,7 @@ it.each([true, false])(
     const entries = cluster.records.last;
     await stop(running, inOrder);
     expect([isReleased(), cluster.records.last]).toEqual([true, entries + 1]);
-    expect(await foundByNextCopy()).toBe('last');
+    expect(await foundByNextReplica()).toBe('last');
   },
 );
 
@@ -86,7 +86,7 @@ it('a hand-over that failed is tried again, but not while a copy may run there',
   expect(isReleased()).toBe(false);
   await handOverOwed(idle, never);
   expect(isReleased()).toBe(true);
-  expect(await foundByNextCopy()).toBe('last');
+  expect(await foundByNextReplica()).toBe('last');
 });
 
 it('without a runtime, an exclusive slot is handed over once its lease has run out', async () => {
@@ -101,7 +101,7 @@ it('without a runtime, an exclusive slot is handed over once its lease has run o
   expect(isReleased()).toBe(false);
   await after(60_000, idle);
   expect(isReleased()).toBe(true);
-  expect(await foundByNextCopy()).toBe('last');
+  expect(await foundByNextReplica()).toBe('last');
 });
 
 it('a slot that came back, and is moved again before its copy began, takes along what the one before wrote', async () => {
@@ -110,14 +110,14 @@ it('a slot that came back, and is moved again before its copy began, takes along
   cluster.records.assign(cluster.slot, SOURCE);
   move();
   await handOverOwed(idle, never);
-  expect(await foundByNextCopy()).toBe('last');
+  expect(await foundByNextReplica()).toBe('last');
 });
 
 it('the last backup of a stopped task that no master recorded is tried again', async () => {
   cluster.records.close(cluster.slot);
   await stopWithoutMaster();
   await reconcileOrphanedData(idle, never);
-  expect(await foundByNextCopy()).toBe('last');
+  expect(await foundByNextReplica()).toBe('last');
 });
 
 it('a last backup does not overtake the one that is being recorded', async () => {
@@ -131,7 +131,7 @@ it('a last backup does not overtake the one that is being recorded', async () =>
   const keeper = cluster.keeper({ ...running, propose });
   const before = keeper.backUpNow(SET);
   await asked.promise;
-  const calledOff = keeper.beforeStop(copyId);
+  const calledOff = keeper.beforeStop(replicaId);
   setImmediate(answer.resolve);
   await calledOff;
   expect(await before).toMatchObject({ root: cluster.newest?.root });

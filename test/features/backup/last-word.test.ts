@@ -19,7 +19,7 @@ it.each(['known', 'found a moment ago'])('a copy that was %s is backed up once m
   writeFileSync(join(cluster.volume('source'), 'n'), which);
   const ctx = await cluster.ctx(cluster.machines.add('source'));
   const { task } = records;
-  const copyId = formatReplicaId({ ...cluster.slot, taskId: task.id, specVersion: task.specVersion });
+  const replicaId = formatReplicaId({ ...cluster.slot, taskId: task.id, specVersion: task.specVersion });
   let updated = false;
   const state = () => ({
     ...records.latest,
@@ -27,13 +27,13 @@ it.each(['known', 'found a moment ago'])('a copy that was %s is backed up once m
   });
   const keeper = createBackupScheduler({ ...ctx, peer: { ...ctx.peer, state } });
   if (which === 'known') {
-    keeper.copiesChanged();
+    keeper.replicasChanged();
     // It stops because its task was changed.
     updated = true;
   }
   const before = cluster.newest?.root;
-  expect(await keeper.beforeStop(copyId)).toBe(true);
-  await keeper.afterStop(copyId, true);
+  expect(await keeper.beforeStop(replicaId)).toBe(true);
+  await keeper.afterStop(replicaId, true);
   expect(cluster.newest?.root).not.toBe(before);
   await keeper.stop();
   records.close(cluster.slot);

@@ -8,7 +8,7 @@ import { taskId } from '../../../src/model/ids.ts';
 import type { CaptureRequest, DataTrees } from '../../../src/ports/data-trees.ts';
 import type { Runtime } from '../../../src/ports/runtime.ts';
 
-const copyId = formatReplicaId({ taskId: taskId('t'), slot: 0, generation: { epoch: 1, g: 1 }, specVersion: 1 });
+const replicaId = formatReplicaId({ taskId: taskId('t'), slot: 0, generation: { epoch: 1, g: 1 }, specVersion: 1 });
 
 it('a copy is paused for its memory, and goes on when that was saved and read', async () => {
   const saved = mkdtempSync(join(tmpdir(), 'memory-'));
@@ -30,15 +30,15 @@ it('a copy is paused for its memory, and goes on when that was saved and read', 
   const lacks = (why: string): void => void steps.push(['lacks', why]);
 
   const request = { set: 't.0', parts: [{ name: 'memory', path: '/none' }], previous: null };
-  const copy = { copyId, runtime: runtime as Runtime, lacks };
+  const copy = { replicaId, runtime: runtime as Runtime, lacks };
   await captureWithMemory(trees, request, copy, new AbortController().signal);
 
   expect(steps).toEqual([
     ['capture', '/none', null],
-    ['pause', copyId, true],
-    ['save', copyId],
+    ['pause', replicaId, true],
+    ['save', replicaId],
     ['capture', saved, 'data'],
-    ['resume', copyId],
+    ['resume', replicaId],
   ]);
   expect(existsSync(saved)).toBe(false);
 });

@@ -66,7 +66,7 @@ function machine(parts: readonly DataPart[]) {
     clock: { mono: () => monoMs(now), wall: () => wallMs(now), at: () => () => {} },
     log: SILENT_LOG,
   } as unknown as BackupContext);
-  keeper.copiesChanged();
+  keeper.replicasChanged();
   const answered = Promise.withResolvers<void>();
   const driver = createRuntimeDriver({
     runtimes: [runtime],
@@ -85,7 +85,7 @@ function machine(parts: readonly DataPart[]) {
       slot.state = as;
       state = 'stopping';
       const how = { graceful: true, stopSignal: 'SIGTERM', graceMs: 100, reason: '', keep: false } as const;
-      driver.run({ type: 'stop', copyId: formatReplicaId(copy), runtime: 'docker', ...how });
+      driver.run({ type: 'stop', replicaId: formatReplicaId(copy), runtime: 'docker', ...how });
       await answered.promise;
       await driver.stop();
       await keeper.stop();

@@ -29,15 +29,15 @@ function simulation(seed: string) {
   const peer = () => entry().peer as Peer;
   const starts: string[] = [];
   world.observers.add({
-    onCopyRuns: (machine, replica) => {
+    onReplicaRuns: (machine, replica) => {
       const [word = ''] = replica.spec.command;
       starts.push(word);
       if (word !== 'bad') return;
-      const copyId = formatReplicaId(replica);
+      const replicaId = formatReplicaId(replica);
       machine.after(1, () => {
-        const running = machine.copies.get(copyId);
-        if (running) machine.engine.copyGone(running);
-        machine.post({ type: 'runtime', event: { type: 'exited', copyId, exitCode: 1, error: '' } });
+        const running = machine.copies.get(replicaId);
+        if (running) machine.engine.replicaGone(running);
+        machine.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 1, error: '' } });
       });
     },
   });

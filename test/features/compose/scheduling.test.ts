@@ -53,7 +53,7 @@ it('startInterval checks sooner, but gives up no sooner', () => {
   machine.started(replica);
   for (let check = 1; check <= 8; check++) {
     expect(machine.until(machine.now + 250)).toEqual(['check-health t.0.1.1.1']);
-    expect(machine.run({ type: 'health', copyId: 't.0.1.1.1', ok: false, output: '' })).toEqual(
+    expect(machine.run({ type: 'health', replicaId: 't.0.1.1.1', ok: false, output: '' })).toEqual(
       check < 8 ? [] : ['stop t.0.1.1.1'],
     );
   }

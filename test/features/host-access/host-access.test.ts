@@ -102,7 +102,7 @@ describe('placement', () => {
     images: ['app'],
     canFence: true,
     used: { cpus: 0, memoryBytes: 0, gpus: 0, copies: 0, hostPorts: new Set() },
-    copiesOf: new Map(),
+    replicasOf: new Map(),
     load: 0,
     hostAccess: { allow, paths },
   });

@@ -32,7 +32,7 @@ test.each([false, true])('a backup pauses the whole group and delays starts (a p
   const who = (replica: string) => (replica === id ? id : 'owner');
   let start: Promise<unknown> | undefined;
   const runtime: Runtime = Object.assign(ctx.runtime('process') as Runtime, {
-    list: async () => [id, 'stranger'].map((name) => ({ copyId: name, taskId: name, running: true })),
+    list: async () => [id, 'stranger'].map((name) => ({ replicaId: name, taskId: name, running: true })),
     pause: async (replica: string) => {
       log.push(`pause ${who(replica)}`);
       start ??= groupWriters(ctx).start(task.spec.name, id, runtime, never, async () => log.push('start'));

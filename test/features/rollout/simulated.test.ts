@@ -29,17 +29,17 @@ function cluster(seed: string, exclusive = false) {
       .sort();
   const seen = { fewestGood: 3, stoppedInRotation: 0, starts: [] as string[] };
   world.observers.add({
-    onCopyRuns: (m, replica) => {
+    onReplicaRuns: (m, replica) => {
       seen.starts.push(`${replica.slot} ${replica.spec.args[0]}`);
       if (replica.spec.args[0] !== 'bad') return;
-      const copyId = formatReplicaId(replica);
+      const replicaId = formatReplicaId(replica);
       m.after(300, () => {
-        const running = m.copies.get(copyId);
-        if (running) m.engine.copyGone(running);
-        m.post({ type: 'runtime', event: { type: 'exited', copyId, exitCode: 1, error: '' } });
+        const running = m.copies.get(replicaId);
+        if (running) m.engine.replicaGone(running);
+        m.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 1, error: '' } });
       });
     },
-    onCopyGone: (_m, { slot }) => {
+    onReplicaGone: (_m, { slot }) => {
       seen.fewestGood = Math.min(seen.fewestGood, versions().filter((version) => version !== 'bad').length);
       for (const one of alive().flatMap((m) => m.peer ?? [])) {
         const [service] = serviceDirectory({ state: one.state(), facts: one.facts(), members: one.members() });

@@ -67,13 +67,13 @@ export function simulatedCluster(seed: string, documents: readonly object[]) {
     return outcome?.refusal;
   }
   world.observers.add({
-    onCopyRuns: (machine, replica) => {
+    onReplicaRuns: (machine, replica) => {
       if (replica.spec.args[0] !== 'crash') return;
-      const copyId = formatReplicaId(replica);
+      const replicaId = formatReplicaId(replica);
       machine.after(20, () => {
-        const running = machine.copies.get(copyId);
-        if (running) machine.engine.copyGone(running);
-        machine.post({ type: 'runtime', event: { type: 'exited', copyId, exitCode: 1, error: '' } });
+        const running = machine.copies.get(replicaId);
+        if (running) machine.engine.replicaGone(running);
+        machine.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 1, error: '' } });
       });
     },
   });

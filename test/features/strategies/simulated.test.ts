@@ -122,7 +122,7 @@ test('auxiliaries run throughout, and stop last', () => {
   const client = { name: 'client', command: ['sim'], phase: 'serve', ...onNode(1) };
   const bed = simulatedCluster('aux', [STRONG, LIGHT, architecture('store', onNode(1), client)]);
   const stopped: string[] = [];
-  bed.world.observers.add({ onCopyGone: (_machine, { spec }) => void stopped.push(spec.name) });
+  bed.world.observers.add({ onReplicaGone: (_machine, { spec }) => void stopped.push(spec.name) });
   bed.define({ ...PAIR, ...QUICK, auxiliaries: ['store'] });
   expect(bed.control('serve')).toBe('cannot serve it: it is defined; the next step is start');
   bed.control('start');

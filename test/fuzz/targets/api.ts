@@ -27,7 +27,12 @@ function context(): ApiContext {
     clusterId: 'c1',
     self: machine.id,
     driver: { peer, submit: yes, propose: yes, readCurrent: yes },
-    remote: { expectCopy: () => {}, logs: async function* () {}, exec: async function* () {}, stats: async () => [] },
+    remote: {
+      expectReplica: () => {},
+      logs: async function* () {},
+      exec: async function* () {},
+      stats: async () => [],
+    },
     data: {
       looks: async () => new Map(),
       backUpNow: async () => 'bafk',

@@ -93,8 +93,8 @@ const registry: FuzzTarget = {
     {
       bootId: 'b',
       stopAllowanceMs: 1000,
-      copies: COPIES.map((copyId, i) => ({
-        copyId,
+      copies: COPIES.map((replicaId, i) => ({
+        copyId: replicaId,
         exclusive: i === 0,
         targets: TARGETS,
         deadlineMs: 5000,
@@ -168,7 +168,7 @@ const bootWords: FuzzTarget = {
   },
 };
 
-const copyRecord: FuzzTarget = {
+const replicaRecord: FuzzTarget = {
   name: 'copy-record',
   grammar: 'json',
   seeds: [
@@ -197,4 +197,4 @@ const copyRecord: FuzzTarget = {
   decode: (bytes) => (parseRecord(textOf(bytes)) === undefined ? 'refused' : 'accepted'),
 };
 
-export const bootTargets = (): FuzzTarget[] => [probe, agentWords, registry, bootWords, copyRecord];
+export const bootTargets = (): FuzzTarget[] => [probe, agentWords, registry, bootWords, replicaRecord];

@@ -132,7 +132,7 @@ const generationValue: FuzzTarget = {
   },
 };
 
-const copyId = textTarget(
+const replicaId = textTarget(
   'copy-id',
   ['t-web.0.1.7.1', 'a.b.c.12.1.7~2@12D3Sim001.3', '1.2.3.4.5.6'],
   ['~', '@', '.', '0', '99999'],
@@ -241,7 +241,7 @@ export const nameTargets = (): FuzzTarget[] => [
   token,
   generation,
   generationValue,
-  copyId,
+  replicaId,
   amounts,
   words,
   constraint,

@@ -234,7 +234,7 @@ async function* source(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
   yield* pieces(bytes);
 }
 
-const copyStream: FuzzTarget = {
+const replicaStream: FuzzTarget = {
   name: 'log-exec-frames',
   grammar: 'bytes',
   seeds: [
@@ -380,7 +380,7 @@ export const streamTargets = (): FuzzTarget[] => [
   bulk,
   directRequest,
   directAnswer,
-  copyStream,
+  replicaStream,
   wireError,
   admission,
   joinRequest,

@@ -115,7 +115,7 @@ export class Agent implements Station {
     this.keeper = createBackupScheduler(this.ctx);
     const current = (): Promise<boolean> => world.current(this, machine);
     this.tend = createRounds(this.#roomOfUpkeep(), { current, isBackingUp: this.keeper.isBackingUp }, NEVER);
-    this.keeper.copiesChanged();
+    this.keeper.replicasChanged();
   }
 
   /** Rings what is due. */
@@ -153,7 +153,7 @@ export class Agent implements Station {
       state: () => view(machine.records()),
       members: () => this.#world.members(machine),
       facts: () => this.#world.facts(),
-      copies: () => machine.copyFacts(),
+      copies: () => machine.replicaFacts(),
       rollbacks: () => 0,
     };
     return asked as Peer;

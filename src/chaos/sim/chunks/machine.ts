@@ -51,7 +51,7 @@ export class SimMachine {
     return this.agent !== undefined && !this.isCut;
   }
 
-  copyFacts(): ReplicaFact[] {
+  replicaFacts(): ReplicaFact[] {
     return [...this.copies.values()].map(({ taskId, slot, generation }) => ({
       ...{ taskId, slot, generation, state: 'running', health: 'none', startedAt: null, exitCode: null },
       ...{ restarts: 0, error: '', handle: '', ports: [] },

@@ -217,7 +217,7 @@ export class World implements Environment {
             if (base.base !== undefined) this.counts.restores += 1;
             machine.copies.set(set, copy);
             if (!machine.data.files.has(set)) this.write(machine, copy);
-            agent.keeper.copiesChanged();
+            agent.keeper.replicasChanged();
           },
           () => void (this.counts.failedStarts += 1),
         )
@@ -232,11 +232,11 @@ export class World implements Environment {
     const key = `${machine.id} ${set}`;
     if (agent === undefined || this.busy.has(key)) return;
     this.busy.add(key);
-    const copyId = formatReplicaId(copy);
-    await agent.keeper.beforeStop(copyId);
+    const replicaId = formatReplicaId(copy);
+    await agent.keeper.beforeStop(replicaId);
     machine.copies.delete(set);
-    await agent.keeper.afterStop(copyId, true);
-    agent.keeper.copiesChanged();
+    await agent.keeper.afterStop(replicaId, true);
+    agent.keeper.replicasChanged();
     const slot = this.records.task.slots[copy.slot];
     if (slot?.state.kind === 'assigned' && slot.generation.g === copy.generation.g) this.records.release(slot);
     this.busy.delete(key);
@@ -247,7 +247,7 @@ export class World implements Environment {
     for (const slot of this.records.task.slots)
       if (slot.state.kind === 'assigned' && slot.state.node === machine.id) this.records.close(slot);
     machine.copies.clear();
-    machine.agent?.keeper.copiesChanged();
+    machine.agent?.keeper.replicasChanged();
   }
 
   rot(machine: SimMachine): void {

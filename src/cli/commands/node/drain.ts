@@ -4,7 +4,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { NodeView, TaskDetail, TaskView } from '../../../services/api/schemas.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { examples, whole, withClient } from '../../../terminal/command.ts';
-import { MOVE_TIMEOUT_S, moveAll, type RunningCopy, runningCopies } from '../../../terminal/move.ts';
+import { MOVE_TIMEOUT_S, moveAll, type RunningReplica, runningReplicas } from '../../../terminal/move.ts';
 import { type Listing, print } from '../../../terminal/output.ts';
 
 const pathOf = (node: string): string => `/v1/nodes/${encodeURIComponent(node)}`;
@@ -49,8 +49,8 @@ async function hasData(client: ApiClient, { id, data, imageVolumes = [] }: TaskV
 export async function moveData(client: ApiClient, node: string, timeout: number): Promise<void> {
   const { id, name } = await client.get<NodeView>(pathOf(node));
   const { items } = await client.get<Listing<TaskView>>('/v1/tasks');
-  const copies: RunningCopy[] = [];
-  for (const copy of runningCopies(items))
+  const copies: RunningReplica[] = [];
+  for (const copy of runningReplicas(items))
     if (copy.nodeId === id && (await hasData(client, copy.task))) copies.push(copy);
   const failed = await moveAll(client, copies, { timeout });
   if (failed > 0)

@@ -3,7 +3,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeView, TaskView } from '../../../services/api/schemas.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { examples, whole, withClient } from '../../../terminal/command.ts';
-import { MOVE_TIMEOUT_S, move, moveAll, type MoveOptions, nameOf, runningCopies } from '../../../terminal/move.ts';
+import { MOVE_TIMEOUT_S, move, moveAll, type MoveOptions, nameOf, runningReplicas } from '../../../terminal/move.ts';
 import { type Listing, note, print } from '../../../terminal/output.ts';
 import { tasksOfStack } from '../../../client/stack-tasks.ts';
 
@@ -69,7 +69,7 @@ async function migrateAll(
 ): Promise<void> {
   const { to } = options;
   const target = to === undefined ? null : (await client.get<NodeView>(`/v1/nodes/${encodeURIComponent(to)}`)).id;
-  const running = runningCopies(
+  const running = runningReplicas(
     tasks.filter(({ group, mode }) => mode !== 'global' && !tasks.some(({ name }) => name === group)),
   );
   for (const { task, slot, nodeId, node } of running)

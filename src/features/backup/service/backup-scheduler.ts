@@ -49,7 +49,7 @@ export interface BackupScheduler extends DataHooks {
    */
   keepMemory(set: DataSetId): Promise<void>;
   /** Call when the replicas on this machine may have changed. */
-  copiesChanged(): void;
+  replicasChanged(): void;
   /**
    * Backs up everything that the replica has written so far. Throws not_found if it does not run here. With `memory`,
    * throws refused if the memory could not be saved; the data is still backed up.
@@ -73,14 +73,14 @@ export interface LastCapture {
   readonly run: object;
 }
 
-interface RunningCopy extends Writer {
+interface RunningReplica extends Writer {
   readonly set: DataSetId;
   /** Carries the generation in the current records, which for an adopted replica is the committed one. */
   readonly copy: DesiredReplica;
 }
 
 interface Entry {
-  of: RunningCopy;
+  of: RunningReplica;
   /** False while the replica is stopping and only its final backup remains. */
   isRunning: boolean;
   look: LastBackup;
@@ -97,7 +97,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   const { peer, local, clock, log } = ctx;
   const entries = new Map<DataSetId, Entry>();
   /** Replicas that were told to stop. They get no more periodic backups, but the final backup needs their details. */
-  const stopping = new Map<ReplicaId, RunningCopy>();
+  const stopping = new Map<ReplicaId, RunningReplica>();
   /** Replicas whose memory is to be saved, and the deadline by which they must be stopped for that. */
   const withMemory = new Map<ReplicaId, MonoMs>();
   const closing = new AbortController();
@@ -106,8 +106,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   let underWay = 0;
 
   /** The running or stopping replicas on this machine that have a backup policy. */
-  function presentCopies(): Map<DataSetId, { readonly of: RunningCopy; readonly isRunning: boolean }> {
-    const found = new Map<DataSetId, { readonly of: RunningCopy; readonly isRunning: boolean }>();
+  function presentReplicas(): Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }> {
+    const found = new Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }>();
     for (const { taskId, slot, generation, state, specVersion: reported = 1 } of peer.copies()) {
       const task = peer.state().tasks.get(taskId);
       const runtime = task && ctx.runtime(task.spec.runtime);
@@ -119,25 +119,25 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const specVersion = clusterSupports(peer.state(), 8) ? reported : wanted;
       const copy = { taskId, slot, generation, specVersion, spec, exclusive: false };
       const named = (held?.kind === 'assigned' ? held.adopted : undefined) ?? generation;
-      const copyId = formatReplicaId({ ...copy, generation: named });
+      const replicaId = formatReplicaId({ ...copy, generation: named });
       const set = dataSetOf(task.spec.name, slot);
       const known = entries.get(set)?.of;
       const of =
-        specVersion !== wanted && known?.copyId === copyId
+        specVersion !== wanted && known?.replicaId === replicaId
           ? known
-          : { set, copyId, copy, runtime, policy: task.spec.backup };
-      if (!stopping.has(copyId)) found.set(set, { of, isRunning: state === 'running' });
+          : { set, replicaId, copy, runtime, policy: task.spec.backup };
+      if (!stopping.has(replicaId)) found.set(set, { of, isRunning: state === 'running' });
     }
     return found;
   }
 
-  function copiesChanged(): void {
+  function replicasChanged(): void {
     reportImageVolumes();
-    const now = presentCopies();
+    const now = presentReplicas();
     for (const set of entries.keys()) if (!now.has(set)) entries.delete(set);
     for (const [set, { of, isRunning }] of now) {
       const known = entries.get(set);
-      if (known?.of.copyId === of.copyId && sameGeneration(known.of.copy.generation, of.copy.generation)) {
+      if (known?.of.replicaId === of.replicaId && sameGeneration(known.of.copy.generation, of.copy.generation)) {
         // A changed policy applies from the next backup. A shorter interval brings that backup forward.
         if (known.of.policy.everyMs !== of.policy.everyMs)
           known.dueAt = Math.min(known.dueAt, clock.mono() + of.policy.everyMs) as MonoMs;
@@ -215,7 +215,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   }
 
   /** The stamp that was written before the replica started. Writes one if there is none. */
-  async function stampOf({ set, copy, runtime }: RunningCopy, signal: AbortSignal): Promise<LocalStamp> {
+  async function stampOf({ set, copy, runtime }: RunningReplica, signal: AbortSignal): Promise<LocalStamp> {
     const stamp = await local.stamp(set);
     if (stamp !== undefined) return await withImageParts(ctx, runtime, copy, stamp, signal);
     const { taskId, generation } = copy;
@@ -233,23 +233,23 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     return entry;
   }
 
-  async function beforeStop(copyId: ReplicaId): Promise<boolean> {
+  async function beforeStop(replicaId: ReplicaId): Promise<boolean> {
     // Refresh only for an unknown replica, which may have just been found running. A known one keeps its entry, because
     // the task may have a new spec version by now.
-    if (![...entries.values()].some(({ of }) => of.copyId === copyId)) copiesChanged();
+    if (![...entries.values()].some(({ of }) => of.replicaId === replicaId)) replicasChanged();
     for (const [set, entry] of entries) {
-      if (entry.of.copyId !== copyId) continue;
-      stopping.set(copyId, entry.of);
+      if (entry.of.replicaId !== replicaId) continue;
+      stopping.set(replicaId, entry.of);
       entries.delete(set);
       entry.work?.callOff.abort();
       await entry.work?.done.catch(() => {});
     }
-    return stopping.has(copyId);
+    return stopping.has(replicaId);
   }
 
-  async function afterStop(copyId: ReplicaId, inOrder: boolean): Promise<void> {
-    const of = stopping.get(copyId);
-    const owed = owedAfter(peer, copyId);
+  async function afterStop(replicaId: ReplicaId, inOrder: boolean): Promise<void> {
+    const of = stopping.get(replicaId);
+    const owed = owedAfter(peer, replicaId);
     // A killed replica gets no final backup, and its slot continues without the last writes, unless the slot is being
     // moved.
     const set = owed?.set ?? (inOrder ? of?.set : undefined);
@@ -268,7 +268,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     } catch (error) {
       log.warn({ set, error: String(error) }, 'the last backup of a stopped replica failed; its data stays here');
     } finally {
-      stopping.delete(copyId);
+      stopping.delete(replicaId);
     }
   }
 
@@ -286,8 +286,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     return backup;
   }
 
-  async function afterCompletion(copyId: ReplicaId, copy: DesiredReplica, outer: AbortSignal): Promise<void> {
-    copiesChanged();
+  async function afterCompletion(replicaId: ReplicaId, copy: DesiredReplica, outer: AbortSignal): Promise<void> {
+    replicasChanged();
     const set = dataSetOf(copy.spec.name, copy.slot);
     const entry = entries.get(set);
     if (entry !== undefined) {
@@ -299,7 +299,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       });
       requireNotBranch(ctx, set, backup);
     } else if (peer.state().tasks.get(copy.taskId)?.spec.backup !== undefined)
-      throw new TaskOrgError('busy', `replica ${copyId} is being stopped`, { retryable: true });
+      throw new TaskOrgError('busy', `replica ${replicaId} is being stopped`, { retryable: true });
     const shared = await unsavedGroupData(ctx, copy);
     if (shared !== undefined) requireNotBranch(ctx, shared, await backUpNow(shared));
   }
@@ -334,12 +334,12 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         throw new TaskOrgError('refused', `${name} cannot take its memory along without the files that it has open`, {
           hint: `a container can: task-org backup policy ${name} --what layer; then, once, task-org restart ${name}`,
         });
-      withMemory.set(of.copyId, (clock.mono() + MEMORY_WANTED_MS) as MonoMs);
+      withMemory.set(of.replicaId, (clock.mono() + MEMORY_WANTED_MS) as MonoMs);
     },
-    takesMemory: (copyId) => {
-      const until = withMemory.get(copyId);
-      withMemory.delete(copyId);
-      const copy = stopping.get(copyId)?.copy;
+    takesMemory: (replicaId) => {
+      const until = withMemory.get(replicaId);
+      withMemory.delete(replicaId);
+      const copy = stopping.get(replicaId)?.copy;
       const slot = copy && peer.state().tasks.get(copy.taskId)?.slots[copy.slot];
       // Only a move keeps memory. After a restart or a stop, the replica should start fresh.
       const isMoved = slot?.state.kind === 'closed' && slot.state.move !== undefined;
@@ -347,7 +347,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     },
     afterStop,
     afterCompletion,
-    copiesChanged,
+    replicasChanged,
     backUpNow,
     looked: () => new Map([...entries].map(([set, { look }]) => [set, look])),
     lastCapture: (set) => entries.get(set)?.capture,

@@ -139,19 +139,19 @@ async function startAndWait(
   signal: AbortSignal,
 ): Promise<number> {
   const { runtime } = sandbox;
-  const copyId = formatReplicaId(copy);
+  const replicaId = formatReplicaId(copy);
   const { restart } = copy.spec;
   const limitMs = START_MS + (copy.spec.healthCheck?.startPeriodMs ?? 0);
   const over = new AbortController();
   const within = AbortSignal.any([signal, over.signal, AbortSignal.timeout(limitMs)]);
-  const ended = endOf(runtime, copyId, over.signal);
+  const ended = endOf(runtime, replicaId, over.signal);
   try {
     await runtime.prepare(copy, within);
     const begun = clock.mono();
     const took = (): number => Math.max(1, Math.round(clock.mono() - begun));
     const deadline = (begun + limitMs + BOOT_SLACK_MS) as MonoMs;
     const ready = isWhole ? Promise.resolve() : undefined;
-    const observed = await runtime.start(copy, sandboxes.registrar(copyId, deadline), within, ready);
+    const observed = await runtime.start(copy, sandboxes.registrar(replicaId, deadline), within, ready);
     const healthCheck = copy.spec.healthCheck ?? observed.imageHealthCheck;
     const startedMs = took();
     const end = await Promise.race([
@@ -165,7 +165,7 @@ async function startAndWait(
   } catch (cause) {
     if (signal.aborted) throw cause;
     const { code, message } = toTaskOrgError(cause);
-    throw new TaskOrgError(code, `${message}${await lastWords(runtime, copyId, signal)}`, { cause });
+    throw new TaskOrgError(code, `${message}${await lastWords(runtime, replicaId, signal)}`, { cause });
   } finally {
     over.abort();
   }
@@ -173,10 +173,10 @@ async function startAndWait(
 
 type End = Extract<RuntimeEvent, { type: 'exited' }>;
 
-function endOf(runtime: Runtime, copyId: ReplicaId, signal: AbortSignal): Promise<End> {
+function endOf(runtime: Runtime, replicaId: ReplicaId, signal: AbortSignal): Promise<End> {
   const end = new Promise<End>((resolve, reject) => {
     const told = (event: RuntimeEvent): void => {
-      if (event.type === 'exited' && event.copyId === copyId) resolve(event);
+      if (event.type === 'exited' && event.replicaId === replicaId) resolve(event);
     };
     runtime.events(told, signal).catch(reject);
   });
@@ -212,10 +212,14 @@ async function untilWell(
   }
 }
 
-async function lastWords(runtime: Runtime, copyId: ReplicaId, signal: AbortSignal): Promise<string> {
+async function lastWords(runtime: Runtime, replicaId: ReplicaId, signal: AbortSignal): Promise<string> {
   let words = '';
   try {
-    for await (const { data } of runtime.logs(copyId, { follow: false, tail: LAST_LINES, timestamps: false }, signal))
+    for await (const { data } of runtime.logs(
+      replicaId,
+      { follow: false, tail: LAST_LINES, timestamps: false },
+      signal,
+    ))
       words += new TextDecoder().decode(data);
   } catch {
     // The replica never started or its engine is gone. The failure is reported without output.

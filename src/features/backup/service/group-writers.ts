@@ -17,7 +17,7 @@ const LIST_TIMEOUT_MS = 10_000;
 type Context = Pick<BackupContext, 'peer' | 'runtime' | 'clock'>;
 
 export interface Pausable {
-  readonly copyId: ReplicaId;
+  readonly replicaId: ReplicaId;
   readonly runtime: Runtime;
 }
 
@@ -54,7 +54,7 @@ class GroupWriters {
       const running: Pausable[] = [];
       for (const runtime of this.#runtimes(members))
         for (const replica of await runtime.list(AbortSignal.any([signal, AbortSignal.timeout(LIST_TIMEOUT_MS)])))
-          if (replica.running && members.has(replica.taskId)) running.push({ copyId: replica.copyId, runtime });
+          if (replica.running && members.has(replica.taskId)) running.push({ replicaId: replica.replicaId, runtime });
       return await work(running);
     });
   }
@@ -129,7 +129,7 @@ export function pauseTogether(
       if (result.status === 'rejected') throw result.reason;
   };
   return {
-    pause: () => forAll(({ runtime, copyId }) => pausesOf(runtime).pause(copyId, signal)),
-    resume: () => forAll(({ runtime, copyId }) => pausesOf(runtime).resume(copyId)),
+    pause: () => forAll(({ runtime, replicaId }) => pausesOf(runtime).pause(replicaId, signal)),
+    resume: () => forAll(({ runtime, replicaId }) => pausesOf(runtime).resume(replicaId)),
   };
 }

@@ -10,7 +10,7 @@ const MAX_STILL_MS = 20_000;
 
 /** A replica whose memory is to be captured. */
 export interface Remembering {
-  readonly copyId: ReplicaId;
+  readonly replicaId: ReplicaId;
   readonly runtime: Runtime;
   /** Called with the reason if the memory is not in the snapshot. */
   readonly lacks: (why: string) => void;
@@ -23,7 +23,7 @@ export interface Remembering {
 export async function captureWithMemory(
   trees: DataTrees,
   request: CaptureRequest,
-  { copyId, runtime, lacks }: Remembering,
+  { replicaId, runtime, lacks }: Remembering,
   signal: AbortSignal,
 ): Promise<Capture> {
   // Capture the data first, so that few changes are left to read during the long pause.
@@ -33,8 +33,8 @@ export async function captureWithMemory(
   try {
     if (runtime.saveMemory === undefined || request.parts.every((part) => part.name !== 'memory'))
       throw new TaskOrgError('refused', 'that begins with its next start');
-    await pausesOf(runtime).pause(copyId, inTime, true);
-    const path = await runtime.saveMemory(copyId, inTime);
+    await pausesOf(runtime).pause(replicaId, inTime, true);
+    const path = await runtime.saveMemory(replicaId, inTime);
     memory = path;
     const parts = request.parts.map((part) => (part.name === 'memory' ? { ...part, path } : part));
     return await trees.capture({ set: request.set, parts, previous: data.root }, inTime);
@@ -43,7 +43,7 @@ export async function captureWithMemory(
     lacks(inTime.aborted ? `it takes longer than ${MAX_STILL_MS / 1000} s` : toTaskOrgError(error).message);
     return data;
   } finally {
-    await pausesOf(runtime).resume(copyId);
+    await pausesOf(runtime).resume(replicaId);
     if (memory !== undefined) await rm(memory, { recursive: true, force: true });
   }
 }

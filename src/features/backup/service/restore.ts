@@ -1,4 +1,4 @@
-import { goesOnHere, isSameCopy, type LocalStamp } from '../../../core/backup/start.ts';
+import { goesOnHere, isSameReplica, type LocalStamp } from '../../../core/backup/start.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { nextGeneration, ownerOf } from '../../../core/state/state.ts';
@@ -78,7 +78,7 @@ async function prepareData(
   const recorded = base !== undefined || stamp?.recorded === true ? { recorded: true as const } : {};
   const epochId = epochIdOf(ctx.peer.state().cluster, generation.epoch);
   const next = { set, taskId, parts, generation, epochId, settled: false, ...recorded };
-  const isResumed = stamp !== undefined && stamp.partial !== true && isSameCopy(copy, epochId, stamp);
+  const isResumed = stamp !== undefined && stamp.partial !== true && isSameReplica(copy, epochId, stamp);
   const history = isResumed ? { parent: stamp.parent, sequence: stamp.sequence ?? 0 } : { parent: base?.root ?? null };
   const goesOn = stamp === undefined ? base === undefined : goesOnHere(copy, epochId, stamp);
   const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);

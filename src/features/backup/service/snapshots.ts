@@ -19,7 +19,7 @@ const HOOK_OUTPUT_CHARACTERS = 1_000;
 
 /** A running replica that may write during the snapshot. */
 export interface Writer {
-  readonly copyId: ReplicaId;
+  readonly replicaId: ReplicaId;
   readonly runtime: Runtime;
   readonly policy: BackupPolicy;
   /** Read everything, without the scan cache. */
@@ -47,7 +47,7 @@ export async function takeSnapshot(
   let taken: Capture;
   if (writer === undefined) taken = await deps.trees.capture({ set, parts, previous }, signal);
   else {
-    const { copyId, runtime, policy } = writer;
+    const { replicaId, runtime, policy } = writer;
     const freeze = {
       ...pauseTogether([writer, ...(writer.members ?? [])], signal),
       maxMs: MAX_PAUSE_MS,
@@ -59,7 +59,7 @@ export async function takeSnapshot(
       if (lacks === undefined) writer.lacks?.('other tasks share its volumes');
       taken = await (lacks === undefined
         ? deps.trees.capture(request, signal)
-        : captureWithMemory(deps.trees, request, { copyId, runtime, lacks }, signal));
+        : captureWithMemory(deps.trees, request, { replicaId, runtime, lacks }, signal));
     } finally {
       await runHook(writer, 'after', policy.after, AbortSignal.timeout(HOOK_TIMEOUT_MS));
     }
@@ -82,7 +82,7 @@ const whereItIs = async ({ name, path }: DataPart): Promise<DataPart> => ({
 });
 
 async function runHook(
-  { copyId, runtime }: Writer,
+  { replicaId, runtime }: Writer,
   name: 'before' | 'after',
   command: readonly string[],
   signal: AbortSignal,
@@ -90,7 +90,7 @@ async function runHook(
   if (command.length === 0) return;
   const options = { command, env: {}, tty: false, interactive: false, user: '', workdir: '', size: null };
   const both = AbortSignal.any([signal, AbortSignal.timeout(HOOK_TIMEOUT_MS)]);
-  const session = await runtime.exec(copyId, options, both);
+  const session = await runtime.exec(replicaId, options, both);
   let output = '';
   for await (const { data } of session.output)
     if (output.length < HOOK_OUTPUT_CHARACTERS) output += new TextDecoder().decode(data.subarray(0, 1024));

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { cgroupPids } from '../../../adapters/process/cgroup-fs.ts';
 import {
-  copyCgroups,
+  replicaCgroups,
   createReplicaCgroup,
   enterCgroup,
   removeCgroup,
@@ -63,7 +63,7 @@ async function destroyCgroup(dirs: readonly string[]): Promise<void> {
 
 /** Removes what a crashed agent left. */
 export async function removeStaleCgroups(owner: string): Promise<void> {
-  for (const dirs of copyCgroups(owner).values()) await destroyCgroup(dirs);
+  for (const dirs of replicaCgroups(owner).values()) await destroyCgroup(dirs);
 }
 
 /** Sums the output of the shell's `times`. */

@@ -58,7 +58,7 @@ export function planRebalance(now: ClusterView): PlannedMove[] {
       const source = candidates.find(({ id }) => id === from);
       if (source === undefined) continue;
       const requests = withMembers(state, { taskId: task.id, slot, spec: task.spec, avoid: new Map() });
-      const siblings = (machine: typeof source): number => machine.copiesOf.get(task.id) ?? 0;
+      const siblings = (machine: typeof source): number => machine.replicasOf.get(task.id) ?? 0;
       const loadAfter = (machine: typeof source): number => (machine.used.copies + requests.length) / machine.cpus;
       const target = candidates
         .filter((one) => siblings(source) - siblings(one) >= siblingGap)
