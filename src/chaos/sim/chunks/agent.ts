@@ -30,19 +30,19 @@ import { DATA_KEY, SimTrees } from './snapshots.ts';
 import type { Doer, Turns } from './turns.ts';
 import type { Station, Wires } from './network.ts';
 
-/** What an agent finds around it. */
+/** The simulated world as an agent sees it. */
 export interface Environment {
   readonly turns: Turns;
   readonly wires: Wires;
   readonly isPlanted: (defect: ChunkDefect) => boolean;
-  /** What happens, for who reads a replay; undefined: nobody does. */
+  /** Prints a line of the trace. Set only during a replay. */
   readonly tell: ((line: string) => void) | undefined;
   now(): number;
   readonly counts: Counts;
   members(of: SimMachine): ReturnType<Peer['members']>;
   facts(): ReturnType<Peer['facts']>;
   propose(agent: Doer, of: SimMachine, command: Command): Promise<ClientResult>;
-  /** Whether its records are as new as any now. */
+  /** Brings the machine's records up to date. False if it has no quorum. */
   current(agent: Doer, of: SimMachine): Promise<boolean>;
 }
 
@@ -50,24 +50,24 @@ export const STORE_DIR = '/chunks';
 export const NEVER = new AbortController().signal;
 export const pathOfData = ({ spec, slot }: Pick<DesiredReplica, 'spec' | 'slot'>): string => dataSetOf(spec.name, slot);
 
-/** One life of a machine's agent: the real data layer, on simulated ports. */
+/** One agent process, from its start to its death: the real backup service on simulated ports. */
 export class Agent implements Station {
   readonly #world: Environment;
   readonly #machine: SimMachine;
   readonly id: NodeId;
   lives = true;
   readonly agent: Doer = this;
-  /** Of the chunk store, and of what reads and writes snapshots: each may come between two system calls of the other. */
+  /** The chunk store's thread and the snapshot thread. Each can run between two system calls of the other. */
   readonly threads: readonly [Doer, Doer];
   readonly exchange: ChunkExchange;
   readonly ctx: BackupContext;
   readonly keeper: BackupScheduler;
   readonly tend: ReturnType<typeof createRounds>;
   readonly #timers = new Set<{ readonly at: number; readonly ring: () => void }>();
-  /** A round of upkeep is under way. */
+  /** A maintenance round is in progress. */
   isTending = false;
 
-  /** Throws where the power goes meanwhile. */
+  /** Throws if the power fails during start-up. */
   constructor(world: Environment, machine: SimMachine) {
     this.#world = world;
     this.#machine = machine;
@@ -86,7 +86,7 @@ export class Agent implements Station {
     const store = new StoreOnWorker(this.#worker(new StoreWorkerMethods(options, host)));
     const files = openChunkFiles(options, host);
     const simTrees = new SimTrees(turns, this.threads[1], files, machine.data);
-    // What lists and compares snapshots for people is not asked here; nor is more of the network than requests and streams.
+    // Partial fakes: no simulated code lists or compares snapshots, or uses more than requests and streams.
     const trees = simTrees as unknown as DataTrees;
     const transport = wires.transport(this) as Transport;
     const clock = this.#clock();
@@ -114,11 +114,11 @@ export class Agent implements Station {
     };
     this.keeper = createBackupScheduler(this.ctx);
     const current = (): Promise<boolean> => world.current(this, machine);
-    this.tend = createRounds(this.#roomOfUpkeep(), { current, isBackingUp: this.keeper.isBackingUp }, NEVER);
+    this.tend = createRounds(this.#maintenanceContext(), { current, isBackingUp: this.keeper.isBackingUp }, NEVER);
     this.keeper.replicasChanged();
   }
 
-  /** Rings what is due. */
+  /** Fires the timers that are due. */
   timePassed(): void {
     for (const timer of [...this.#timers]) {
       if (timer.at > this.#world.now() || !this.#timers.delete(timer)) continue;
@@ -145,7 +145,7 @@ export class Agent implements Station {
     };
   }
 
-  /** What the data layer asks of the core, and no more. */
+  /** The subset of `Peer` that the backup service uses. */
   #peer(view: (state: ClusterState) => ClusterState): Peer {
     const machine = this.#machine;
     const asked: Pick<Peer, 'self' | 'state' | 'members' | 'facts' | 'copies' | 'rollbacks'> = {
@@ -159,7 +159,7 @@ export class Agent implements Station {
     return asked as Peer;
   }
 
-  #roomOfUpkeep(): BackupContext {
+  #maintenanceContext(): BackupContext {
     const { ctx } = this;
     if (this.#world.isPlanted('repair-names-early')) return { ...ctx, exchange: hasty(ctx.exchange) };
     if (!this.#world.isPlanted('branches-forgotten')) return ctx;
@@ -179,7 +179,7 @@ export class Agent implements Station {
     );
   }
 
-  /** The store's thread: it does one thing after another, each when its turn comes. */
+  /** The store's worker thread. Each call waits for its turn. */
   #worker(duties: StoreWorkerMethods): StoreWorker {
     const { turns, isPlanted } = this.#world;
     let marks = 0;
@@ -199,7 +199,7 @@ export class Agent implements Station {
     };
     const call = (duty: keyof StoreWorkerMethods, argument: unknown, signal: AbortSignal): Promise<unknown> =>
       signal.aborted ? Promise.reject(signal.reason) : turns.wait(this.threads[0], () => run(duty, argument));
-    // There are no direct connections here: nobody has an address.
+    // Only direct connections stream, and they are not simulated.
     const stream = (duty: keyof StoreWorkerMethods): never => {
       throw new Error(`${duty} is not simulated`);
     };
@@ -207,7 +207,7 @@ export class Agent implements Station {
   }
 }
 
-/** Says that a peer has the chunks before it has them. */
+/** A planted defect: reports a push as complete before the chunks have arrived. */
 const hasty = (exchange: ChunkExchange): ChunkExchange => ({
   ...exchange,
   push: async (...given) => {

@@ -2,7 +2,7 @@ import { type Counts, NO_COUNTS } from './counts.ts';
 import { CHUNK_DEFECTS, type ChunkDefect } from './defects.ts';
 import { runInterleaving } from './interleaving.ts';
 
-/** Interleavings in which a planted defect has to be caught. */
+/** A planted defect must be caught within this many interleavings. */
 export const HUNT_RUNS = 5000;
 
 export interface Outcome {
@@ -11,7 +11,7 @@ export interface Outcome {
   readonly broken: { readonly seed: string; readonly error: string } | undefined;
 }
 
-/** The interleavings `SEED-from` to `SEED-(to - 1)`, or up to the first that breaks a rule. */
+/** Runs the interleavings `SEED-from` to `SEED-(to - 1)`. Stops at the first that violates an invariant. */
 export async function runInterleavings(seed: string, from: number, to: number, defect?: ChunkDefect): Promise<Outcome> {
   const counts = { ...NO_COUNTS };
   for (let next = from; next < to; next++) {
@@ -29,7 +29,7 @@ export function add(sum: Counts, more: Counts): void {
   for (const key of Object.keys(sum) as (keyof Counts)[]) sum[key] += more[key];
 }
 
-/** How many interleavings it takes until the planted defect is caught, and what is said then. */
+/** Returns how many interleavings it took to catch the defect, and the error. The error is empty if none did. */
 export async function findChunkDefect(
   defect: ChunkDefect,
   from = 0,

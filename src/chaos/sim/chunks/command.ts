@@ -6,7 +6,7 @@ import { runInterleaving } from './interleaving.ts';
 
 // `npm run simulate -- --chunks`: backups, collections and failures in any order.
 
-/** Given to a worker at once. */
+/** Interleavings per batch sent to a worker. */
 const SLICE = 500;
 
 export interface ChunkSettings {
@@ -22,9 +22,9 @@ interface Slice {
 }
 type Answer = Outcome & { readonly cpuMs: number };
 
-/** Takes slices as they come and answers each. */
+/** The worker process: runs each batch that it receives and reports the outcome. */
 export function workOnChunks(): void {
-  // Refusals are what happens here all the time, and nobody reads where they came from.
+  // Expected errors are thrown constantly, and their stack traces are never read.
   Error.stackTraceLimit = 0;
   process.on('message', ({ seed, from, to }: Slice) => {
     const before = process.cpuUsage();
@@ -70,7 +70,7 @@ export async function simulateChunks({ runs, seed, workers }: ChunkSettings): Pr
   return broken.length + never.length === 0 ? 0 : 1;
 }
 
-/** Prints what happened, step by step. */
+/** Runs one seed and prints its trace. */
 export async function replayChunks(seed: string): Promise<number> {
   try {
     await runInterleaving(seed, undefined, (line) => void process.stdout.write(`${line}\n`));
@@ -81,7 +81,7 @@ export async function replayChunks(seed: string): Promise<number> {
   }
 }
 
-/** The table of planted defects. */
+/** Searches for the planted defects and prints a table of the results. */
 export async function findChunkDefects(names: readonly string[]): Promise<number> {
   let survived = 0;
   process.stdout.write('| Defect | What it does | Interleavings | Found by |\n| --- | --- | --: | --- |\n');

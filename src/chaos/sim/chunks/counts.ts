@@ -1,7 +1,7 @@
-/** What happened in all runs together; a campaign in which any of them never happened proves little. */
+/** Event counts over all runs. A campaign in which any count stays zero proves little. */
 export const NO_COUNTS = {
   turns: 0,
-  /** Taken between two system calls of another thread. */
+  /** Turns taken between two system calls of another thread. */
   nested: 0,
   backups: 0,
   failedBackups: 0,
@@ -10,7 +10,7 @@ export const NO_COUNTS = {
   failedStarts: 0,
   repairs: 0,
   collections: 0,
-  /** Chunks deleted by them. */
+  /** Chunks that garbage collection deleted. */
   collected: 0,
   discarded: 0,
   moves: 0,
@@ -22,7 +22,7 @@ export const NO_COUNTS = {
   fullDisks: 0,
   rotten: 0,
   clockJumps: 0,
-  /** Backups that no living machine held whole in the end. */
+  /** Backups that could not be restored from the surviving machines at the end. */
   beyondRescue: 0,
 };
 export type Counts = typeof NO_COUNTS;

@@ -1,14 +1,14 @@
 import type { SimMachine } from './machine.ts';
 import type { World } from './world.ts';
 
-// What can come between any two steps of anybody's work, drawn by the seed.
+// The events that can occur between any two steps of work. The seed selects them.
 
 const SECOND = 1000;
 const MINUTE = 60 * SECOND;
-/** Around the times that matter: pins last ten minutes and are rounded up to twenty at the most, the grace is fifteen. */
+/** Chosen around the store's limits: pins last 10 minutes, rounded up to at most 20, and the grace period is 15. */
 const PAUSES = [SECOND, 20 * SECOND, 4 * MINUTE, 8 * MINUTE, 16 * MINUTE, 40 * MINUTE];
 const CLOCK_JUMPS = [-400 * 24 * 60 * MINUTE, -60 * MINUTE, 0, 60 * MINUTE, 24 * 60 * MINUTE];
-/** System calls from now, until the power goes in the middle of some work. */
+/** A power cut in the middle of work comes after at most this many system calls. */
 const FUSE_CALLS = 60;
 
 type Happening = (world: World, machine: SimMachine) => void;
@@ -37,7 +37,7 @@ export function tend(world: World, { agent }: SimMachine, collect = world.rng.ne
     });
 }
 
-/** The master gives slots that nobody has to machines that it hears, and copies of machines it does not hear lose theirs. */
+/** Acts as the master: closes the slots of unreachable machines and assigns free slots to reachable ones. */
 export function assign(world: World): void {
   const { rng, records, machines } = world;
   for (const machine of machines)
@@ -107,7 +107,7 @@ const hearRecords: Happening = ({ records }, machine) => {
   if (!machine.isCut) machine.seen = records.last;
 };
 
-/** How often each comes, beside the others. */
+/** Each event with its relative weight. */
 const HAPPENINGS: readonly (readonly [number, Happening])[] = [
   [16, write],
   [20, backUp],
@@ -124,10 +124,10 @@ const HAPPENINGS: readonly (readonly [number, Happening])[] = [
   [6, hearRecords],
   [8, mend],
 ];
-/** Where the defect that is looked for shows only then: nobody waits for ten thousand interleavings. */
+/** For the defect that only clock jumps expose. At the normal weight it would take too many interleavings to find. */
 const WITH_WILD_CLOCKS = [...HAPPENINGS, [15, setClock]] as const;
 
-/** What is broken is mended sooner than something else breaks: else nobody would get anything done. */
+/** Fixes a broken machine. Fixes keep pace with faults, or no work would ever complete. */
 function mend(world: World): void {
   const { rng, machines } = world;
   const broken = rng.pick(machines.filter((m) => !m.isLost && (m.agent === undefined || m.isCut || m.disk.isFull)));

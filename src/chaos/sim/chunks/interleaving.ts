@@ -11,19 +11,19 @@ import { chunksBelow, filesOf } from './snapshots.ts';
 import { settled } from './turns.ts';
 import { World } from './world.ts';
 
-// One seed: a history of some hundred steps with faults, then a time without, in which all must come right.
+// One seed: STEPS steps with faults, then a period without faults in which the cluster must recover.
 
 const STEPS = 160;
-/** Share of steps in which something happens, and nobody's work goes on. */
+/** The share of steps that inject an event instead of running waiting work. */
 const HAPPENS = 0.25;
-/** Also what was written under a clock that was a day ahead is old by then. */
+/** Over a day, so that chunks written while a clock was a day ahead have aged too. */
 const ROUND_MS = 25 * 3_600_000;
-/** Work that has no end. */
+/** More turns than this without a new event count as a livelock. */
 const MOST_TURNS = 5000;
-/** Time to come right when nothing is broken any more: what one round mends may be garbage, or a copy, for the next. */
+/** Recovery takes several rounds: what one round repairs may become garbage, or a source of chunks, in the next. */
 const CALM_ROUNDS = 6;
 
-/** Throws ChunkLost with the first rule that did not hold. */
+/** Throws ChunkLost for the first invariant that is violated. */
 export async function runInterleaving(
   seed: string,
   defect?: ChunkDefect,
@@ -44,7 +44,7 @@ export async function runInterleaving(
   return counts;
 }
 
-/** Until nobody waits for anything. */
+/** Runs turns until no work is waiting. */
 async function rest({ turns, watch, records, machines }: World): Promise<void> {
   await settled();
   for (let taken = 0; !turns.isEmpty; taken++) {
@@ -81,18 +81,18 @@ async function calm(world: World): Promise<void> {
   if (wrong !== '') throw new ChunkLost(wrong);
   const { whole, gone } = backupsOf(world, living);
   counts.beyondRescue += gone.length;
-  // Each holder has every byte of them; one is brought back as a start would do it.
+  // The holders' bytes have been checked. Also restore one backup, as a starting replica would.
   const drawn = rng.pick(whole);
   if (drawn !== undefined) await restore(world, living, drawn);
 }
 
-/** `gone`: the last holder died, or a chunk rotted on all of them before anybody looked. */
+/** A backup is `gone` if its last holder died, or if a chunk was corrupted on all holders before a repair. */
 function backupsOf(
   { records }: World,
   living: readonly SimMachine[],
 ): { readonly whole: readonly BackupRecord[]; readonly gone: readonly BackupRecord[] } {
   const all = [...records.latest.dataSets.values()].flatMap((set) => [...set.backups, ...set.branches]);
-  // What rotted on its own holders may stand on those of other backups, which are asked then.
+  // A chunk that is corrupt on the backup's own holders can still be fetched from the holders of other backups.
   const keepers = living.filter((m) => all.some(({ holders }) => holders.includes(m.id)));
   const isWhole = ({ root, holders }: BackupRecord): boolean =>
     keepers.some((m) => holders.includes(m.id)) &&
@@ -100,13 +100,13 @@ function backupsOf(
   return { whole: all.filter(isWhole), gone: all.filter((backup) => !isWhole(backup)) };
 }
 
-/** What has not come right yet; empty: everything has. */
+/** Describes the first thing that has not recovered yet. Empty if everything has. */
 function whatIsWrong(world: World, living: readonly SimMachine[]): string {
   const { records, watch, copies } = world;
   const { latest } = records;
   const { whole } = backupsOf(world, living);
   const healthy = new Set(living.map((m) => m.id));
-  // Of this set: the same data may stand in another one, on other machines.
+  // Matches records by identity, because another data set may have the same root on other holders.
   for (const set of latest.dataSets.values())
     for (const { root } of repairNeeded(set, healthy, copies, null))
       if ([...set.backups, ...set.branches].some((backup) => backup.root === root && whole.includes(backup)))
@@ -115,7 +115,7 @@ function whatIsWrong(world: World, living: readonly SimMachine[]): string {
     const damaged = watch.damagedOn(machine);
     if (damaged.some((id) => whole.some((b) => b.holders.includes(machine.id) && chunksBelow(b.root).includes(id))))
       return `${machine.id} is named as holder of chunks that rotted there, and nobody mends them`;
-    // What is below a damaged index nobody knows: there nothing is collected. Nor is it in a cluster that keeps no data any more.
+    // Collection does not run if a damaged index may hide live chunks, or if the cluster has no data sets.
     if (damaged.length > 0 || latest.dataSets.size === 0) continue;
     const garbage = garbageOn(machine, latest);
     if (garbage.length > 0) return `${machine.id} keeps ${garbage.length} chunks that nothing needs`;
@@ -123,7 +123,7 @@ function whatIsWrong(world: World, living: readonly SimMachine[]): string {
   return '';
 }
 
-/** On any machine, from those that hold it. What rotted there is found when it is read, and fetched by the next try, as of a start. */
+/** Restores on a random machine. As in a start, the first attempt detects corrupt chunks and the second refetches. */
 async function restore(world: World, living: readonly SimMachine[], backup: BackupRecord): Promise<void> {
   const { agent, data } = world.rng.pick(living) as SimMachine;
   if (agent === undefined) throw new Error('a living machine has no agent');

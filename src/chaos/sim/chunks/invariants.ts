@@ -7,7 +7,7 @@ import { STORE_DIR } from './agent.ts';
 import type { SimMachine } from './machine.ts';
 import { chunksBelow, storedForm } from './snapshots.ts';
 
-/** What must hold and did not. */
+/** An invariant was violated. */
 export class ChunkLost extends Error {}
 
 const layout = layoutOf(STORE_DIR);
@@ -16,14 +16,14 @@ export const isIntact = ({ disk }: SimMachine, id: ChunkId): boolean => {
   return stored !== undefined && disk.look(pathOf(layout, id))?.equals(stored) === true;
 };
 
-/** All chunks on a machine's shelves. */
+/** All chunks in a machine's store. */
 export const chunksOn = ({ disk }: SimMachine): ChunkId[] =>
   disk
     .names(STORE_DIR)
     .filter((name) => name.length === 2)
     .flatMap((shelf) => disk.names(`${STORE_DIR}/${shelf}`)) as ChunkId[];
 
-/** Which chunks each machine is to have, by the records: everything below the backups and branches that name it as a holder. */
+/** The chunks that each machine must have: those of every backup and branch that lists it as a holder. */
 export function chunksOwed(state: ClusterState): ReadonlyMap<NodeId, ReadonlySet<ChunkId>> {
   const owed = new Map<NodeId, Set<ChunkId>>();
   for (const { backups, branches } of state.dataSets.values())
@@ -36,12 +36,12 @@ export function chunksOwed(state: ClusterState): ReadonlyMap<NodeId, ReadonlySet
   return owed;
 }
 
-/** Looks at every live holder after every step; only at those where something can have changed. */
+/** Checks the live holders after every step, skipping those whose disk and obligations have not changed. */
 export class Watch {
   readonly #looked = new Map<NodeId, { readonly changes: number; readonly owed: unknown }>();
   #owed: ReadonlyMap<NodeId, ReadonlySet<ChunkId>> = new Map();
   #of: ClusterState | undefined;
-  /** Chunks that rotted on a disk, until a good one stands there again. */
+  /** Chunks that the simulator corrupted. They are excused until an intact copy replaces them. */
   readonly #rotten = new Map<NodeId, Set<ChunkId>>();
 
   rotted(machine: SimMachine, id: ChunkId): void {
@@ -68,13 +68,13 @@ export class Watch {
     }
   }
 
-  /** Chunks that it is to have, and has not or not whole. */
+  /** Chunks that the machine must have but that are missing or corrupt. */
   damagedOn(machine: SimMachine): ChunkId[] {
     return [...(this.#owed.get(machine.id) ?? [])].filter((id) => !isIntact(machine, id));
   }
 }
 
-/** What stands on a machine that nothing needs: neither the records nor its own data. */
+/** Chunks on a machine that neither the records nor its local data refer to. */
 export function garbageOn(machine: SimMachine, state: ClusterState): ChunkId[] {
   const roots = liveRoots(state);
   const { stamps, aside } = machine.memory;

@@ -4,11 +4,11 @@ import type { AsideData, LocalData } from '../../../ports/local-data.ts';
 import type { DataOfMachine } from './snapshots.ts';
 import type { Doer, Turns } from './turns.ts';
 
-/** What a machine remembers of its data: on its disk with every call. */
+/** A machine's stamps and the data that it has set aside. Every write is durable at once. */
 export interface Memory {
   readonly stamps: Map<DataSetId, LocalStamp>;
   readonly aside: AsideData[];
-  /** Names what is set aside. */
+  /** A counter for the ids of data that is set aside. */
   asides: number;
 }
 

@@ -10,7 +10,7 @@ import type { DataOfMachine } from './snapshots.ts';
 
 const START = 1_700_000_000_000;
 
-/** What outlives an agent: the disk, the data, copies that run, and what its clock shows. */
+/** The state that survives an agent's death: the disk, the data, the running replicas and the clock. */
 export class SimMachine {
   readonly id: NodeId;
   readonly disk: MemoryDisk;
@@ -19,18 +19,18 @@ export class SimMachine {
   readonly copies = new Map<DataSetId, DesiredReplica>();
   readonly #now: () => number;
   readonly #recordsAt: (entry: number) => ClusterState;
-  /** Undefined while it is down. */
+  /** Undefined while the agent is down. */
   agent: Agent | undefined;
-  /** Never comes back. */
+  /** The machine never returns. */
   isLost = false;
-  /** Nobody hears it, and it hears nobody. */
+  /** The machine is disconnected from the network. */
   isCut = false;
-  /** The last entry of the log that it knows. */
+  /** The last log entry that it has applied. */
   seen = 0;
   clockOffsetMs = 0;
-  /** Since when others cannot reach it, or can again. */
+  /** When it last became reachable or unreachable. */
   changedAt = 0;
-  /** System calls until the power goes; 0: it stays. */
+  /** System calls left until a power cut. 0 if none is planned. */
   fuse = 0;
 
   constructor(id: NodeId, now: () => number, recordsAt: (entry: number) => ClusterState) {
@@ -46,7 +46,7 @@ export class SimMachine {
   records(): ClusterState {
     return this.#recordsAt(this.seen);
   }
-  /** With an agent that others can reach. */
+  /** Its agent is running and reachable. */
   get isThere(): boolean {
     return this.agent !== undefined && !this.isCut;
   }

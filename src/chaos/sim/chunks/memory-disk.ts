@@ -2,13 +2,13 @@ import { dirname } from 'node:path';
 import type { StoreHost } from '../../../storage/chunks/host.ts';
 import type { Rng } from '../../../model/random.ts';
 
-// The disk below a real chunk store: files and directories in memory, of which a power cut keeps only what was synced. As POSIX has
-// it, a file's bytes are safe after its own fsync, and its name after that of its directory; of all else a cut keeps what it likes.
+// An in-memory disk for the real chunk store. As in POSIX, a file's contents are durable after its own fsync, and its
+// name after an fsync of its directory. A power cut keeps or loses everything else at random.
 
 interface Inode {
   bytes: Buffer;
   modifiedMs: number;
-  /** As it was when it was synced last. */
+  /** The state at the last fsync. */
   safe: { readonly bytes: Buffer; readonly modifiedMs: number } | undefined;
 }
 
@@ -16,11 +16,11 @@ interface Directory {
   files: Map<string, Inode>;
   safeFiles: ReadonlyMap<string, Inode>;
   readonly directories: Map<string, Directory>;
-  /** Its name is safe. */
+  /** Its entry in the parent directory is durable. */
   isSafe: boolean;
 }
 
-/** Every call after the end of the process that makes it: nothing it does then may count. */
+/** Thrown by every call that a process makes after its death, so that the call has no effect. */
 export class ProcessEnded extends Error {}
 
 const failure = (code: string): Error => Object.assign(new Error(code), { code });
@@ -49,24 +49,24 @@ export class MemoryDisk {
   #lastFd = 2;
   #life = 1;
   isFull = false;
-  /** Counts what can have taken a file away, or changed its bytes. */
+  /** Counts the operations that may have removed or corrupted a file. */
   changes = 0;
-  /** Fsyncs that do nothing, which a planted defect wants. */
+  /** A planted defect: fsync does nothing. */
   liesAboutSync = false;
-  /** Called before every call of a process; may end it. */
+  /** Called before every system call. May end the process. */
   onCall: () => void = () => {};
 
   constructor(clocks: Clocks) {
     this.#clocks = clocks;
   }
 
-  /** The process that used the disk is gone; what it wrote is there. */
+  /** Ends the process that uses the disk. Its writes are kept. */
   endProcess(): void {
     this.#life += 1;
     this.#open.clear();
   }
 
-  /** The power is gone, and with it whatever was not safe, or some of it. */
+  /** Ends the process and loses a random part of what was not synced. */
   cutPower(rng: Rng): void {
     this.endProcess();
     this.changes += 1;
@@ -85,7 +85,7 @@ export class MemoryDisk {
         if (!files.has(name) && alive.has(inode)) homeless.set(inode, [directory, name]);
     }
     for (const { files } of this.#byPath.values()) for (const inode of files.values()) homeless.delete(inode);
-    // Moved, and only the loss of its old name was kept: no file system does that.
+    // Undo a rename that lost both names. No real file system does that.
     for (const [inode, [directory, name]] of homeless) directory.files.set(name, inode);
     for (const [path, directory] of [...this.#byPath])
       if (!directory.isSafe && rng.next() < 0.5) this.#removeTree(path);
@@ -96,7 +96,7 @@ export class MemoryDisk {
     }
   }
 
-  /** What stands in memory only: whole, torn or as it was before. */
+  /** Unsynced contents survive completely, partly or not at all. */
   #forget(inode: Inode, rng: Rng): void {
     const { safe, bytes } = inode;
     if (safe?.bytes !== bytes) {
@@ -107,7 +107,7 @@ export class MemoryDisk {
     inode.safe = { bytes: inode.bytes, modifiedMs: inode.modifiedMs };
   }
 
-  /** Bytes of a file; undefined when it is not there. */
+  /** Reads a file without a simulated system call. Undefined if it does not exist. */
   look(path: string): Buffer | undefined {
     return this.#byPath.get(dirname(path))?.files.get(nameOf(path))?.bytes;
   }
@@ -117,7 +117,7 @@ export class MemoryDisk {
     return directory === undefined ? [] : [...directory.directories.keys(), ...directory.files.keys()];
   }
 
-  /** One bit of it is another from now on, whatever is synced. */
+  /** Flips one bit of the file, durably. */
   rot(path: string): void {
     const inode = this.#byPath.get(dirname(path))?.files.get(nameOf(path));
     if (inode === undefined || inode.bytes.length === 0) return;
@@ -174,7 +174,7 @@ export class MemoryDisk {
     }
   }
 
-  /** The disk as a process sees it that begins now. */
+  /** The file system calls for a process that starts now. */
   host(): StoreHost {
     const life = this.#life;
     const called =
@@ -238,7 +238,7 @@ export class MemoryDisk {
         file.bytes = Buffer.from(bytes);
         file.modifiedMs = this.#clocks.wall();
       }),
-      // Only ever at the end of what is there.
+      // Supports only appending.
       writeSync: called((fd, bytes, offset = 0) => {
         if (this.isFull) throw FAILURES.ENOSPC;
         const file = inode(fd);

@@ -5,7 +5,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';
 import type { Doer, Turns } from './turns.ts';
 
-/** An agent that others may reach. */
+/** An agent on the simulated network. */
 export interface Station {
   readonly id: NodeId;
   readonly agent: Doer;
@@ -16,7 +16,7 @@ const NEVER = new AbortController().signal;
 const unreachable = (to: NodeId): TaskOrgError =>
   new TaskOrgError('unreachable', `${to} cannot be reached`, { retryable: true });
 
-/** Requests and streams between agents. Whoever asks a machine that dies or is cut off hears so. */
+/** Requests and streams between agents. Open calls fail when either machine dies or is disconnected. */
 export class Wires {
   readonly #turns: Turns;
   readonly #find: (from: NodeId, to: NodeId) => Station | undefined;
@@ -25,7 +25,7 @@ export class Wires {
     readonly fail: (error: TaskOrgError) => void;
   }>();
 
-  /** `find`: undefined when it is not there for the other. */
+  /** `find` returns undefined if `to` is unreachable from `from`. */
   constructor(turns: Turns, find: (from: NodeId, to: NodeId) => Station | undefined) {
     this.#turns = turns;
     this.#find = find;
@@ -50,7 +50,7 @@ export class Wires {
         this.#turns.wait(agent, () => {
           const station = reach(to);
           const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>();
-          promise.catch(() => {}); // who asked may be gone
+          promise.catch(() => {}); // The caller may have died.
           const call = { ends: [from, to] as const, fail: reject };
           this.#open.add(call);
           void station.exchange
@@ -71,7 +71,7 @@ export class Wires {
     };
   }
 
-  /** What it says takes its time: much can happen between the work and the word of it. */
+  /** Each write waits for a turn, so that other events can occur between an action and its reply. */
   #slow(agent: Doer, stream: ByteStream): ByteStream {
     return { ...stream, write: (bytes) => this.#turns.wait(agent, () => stream.write(bytes)) };
   }

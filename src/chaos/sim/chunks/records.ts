@@ -21,7 +21,7 @@ const specOf = (copies: number): TaskSpec => ({
   backup: { everyMs: 600_000, copies, keep: 2, before: [], after: [] },
 });
 
-/** Real records, as the log makes them, and how they were after each entry: a machine may know only an earlier part of the log. */
+/** The real state machine, with its state after each log entry, because a machine may lag behind the log. */
 export class Records {
   readonly #state = createState(createCatalog([backupCore]));
   readonly #views: ClusterState[] = [];
@@ -59,7 +59,7 @@ export class Records {
     return this.#views[entry] as ClusterState;
   }
 
-  /** Of the operator or the master. */
+  /** Commits a command on behalf of the operator or the master. */
   commit(draft: Draft): ClientResult & { readonly ok: true } {
     return this.append({ ...draft, by: this.#first, at: wallMs(this.#wall()) } as Command);
   }
@@ -67,7 +67,7 @@ export class Records {
   append(command: Command): ClientResult & { readonly ok: true } {
     const index = logIndex(this.#views.length + 1);
     const { result } = apply(this.#state, index, command);
-    // Records are never changed in place, the maps that hold them are.
+    // Records are immutable, so only the maps that hold them need copying.
     const { dataSets, tasks, openSlots, closedSlots, heldData } = this.#state;
     const held = new Map([...heldData].map(([id, sets]) => [id, new Set(sets)]));
     this.#views.push({
@@ -86,7 +86,7 @@ export class Records {
     const generation = nextGeneration(this.#state, slot);
     this.commit({ type: 'slot.assign', ...this.#of(slot), generation, node, reason: 'there', evidence: [] });
   }
-  /** Its machine is dead, or cannot be reached and its lease is over. */
+  /** For a slot whose machine is dead, or is unreachable with an expired lease. */
   close(slot: SlotRecord): void {
     const { generation } = slot;
     this.commit({ type: 'slot.close', ...this.#of(slot), generation, reason: 'its machine is gone', evidence: [] });

@@ -7,8 +7,8 @@ import type { ChunkFiles } from '../../../ports/chunks.ts';
 import type { Capture, CaptureRequest, DataPart, DataTrees, RepairResult } from '../../../ports/data-trees.ts';
 import type { Doer, Turns } from './turns.ts';
 
-// Snapshots of simulated data: a few files of one chunk each, and a root that names them. What the files are is simulated, where
-// their chunks are stored is not. Sealing is deterministic, so each chunk is sealed once for all runs.
+// Snapshots of simulated data: a few files of one chunk each, and a root that lists them. The files are simulated, but
+// the chunk store is real. Sealing is deterministic, so each chunk is sealed once for all runs.
 
 export const DATA_KEY = new Uint8Array(32).fill(7);
 const sealing = new Sealing([DATA_KEY]);
@@ -32,7 +32,7 @@ function chunkOf(text: string): KnownChunk {
   return chunk;
 }
 
-/** As it was sealed: what has to stand on every holder. */
+/** The sealed bytes that every holder must store. */
 export const storedForm = (id: ChunkId): Uint8Array | undefined => byId.get(id)?.stored;
 
 const belowRoot = new Map<ChunkId, readonly ChunkId[]>();
@@ -40,7 +40,7 @@ const belowRoot = new Map<ChunkId, readonly ChunkId[]>();
 export function chunksBelow(root: ChunkId): readonly ChunkId[] {
   let ids = belowRoot.get(root);
   if (ids === undefined) {
-    // Of no files the text is empty.
+    // The root of a snapshot without files has an empty text.
     ids = [root, ...new Set((byId.get(root)?.text ?? '').split(' ').filter(Boolean) as ChunkId[])];
     belowRoot.set(root, ids);
   }
@@ -49,14 +49,14 @@ export function chunksBelow(root: ChunkId): readonly ChunkId[] {
 
 /** Contents of the files of one data set. */
 export type Files = readonly string[];
-/** What a snapshot holds, whoever has it. */
+/** The files of a snapshot, looked up without reading any machine's store. */
 export const filesOf = (root: ChunkId): Files =>
   (byId.get(root)?.text ?? '')
     .split(' ')
     .filter(Boolean)
     .map((id) => byId.get(id as ChunkId)?.text ?? '');
 
-/** What stands on a machine, and what it remembers of the last snapshot of it. Outlives its processes. */
+/** A machine's files, and the root of the last snapshot of each data set. Survives the agent. */
 export interface DataOfMachine {
   readonly files: Map<string, Files>;
   readonly remembered: Map<string, ChunkId>;
@@ -69,7 +69,7 @@ export class SimTrees implements Needed {
   readonly #thread: Doer;
   readonly #chunks: ChunkFiles;
   readonly #data: DataOfMachine;
-  /** One snapshot at a time, as the real ones. */
+  /** Captures run one at a time, as in the real implementation. */
   #capturing: Promise<unknown> = Promise.resolve();
 
   constructor(turns: Turns, thread: Doer, chunks: ChunkFiles, data: DataOfMachine) {
@@ -89,7 +89,7 @@ export class SimTrees implements Needed {
     const path = parts[0]?.path ?? '';
     const root = await this.#turns.wait(this.#thread, () => {
       const files = this.#data.files.get(path) ?? [];
-      // What is as it was in the last snapshot is not read again, if all of that is still here.
+      // Files that are unchanged since the last snapshot are skipped, if all of its chunks are still stored.
       const known = this.#data.remembered.get(set);
       const before = known !== undefined && known === previous ? chunksBelow(known) : [];
       const isKnown = before.length > 0 && before.every((id) => this.#chunks.has(id));
@@ -113,7 +113,7 @@ export class SimTrees implements Needed {
     });
   }
 
-  /** Simulated files do not rot; only chunks do. */
+  /** Only chunks get corrupted in the simulation, never files. */
   async repair(): Promise<RepairResult> {
     return { repaired: [], mismatch: '', uncheckedFiles: 0, bytes: 0 };
   }

@@ -1,8 +1,8 @@
 import type { Rng } from '../../../model/random.ts';
 
-/** Who does a piece of work: a thread of a machine, or the network, or time. */
+/** Whatever performs a piece of work: an agent or one of its threads. */
 export interface Doer {
-  /** False once its process has ended: what it was to do is not done, and nobody hears of it. */
+  /** False once its process has ended. Its waiting work is then dropped and never settles. */
   readonly lives: boolean;
 }
 
@@ -11,13 +11,11 @@ interface Turn {
   readonly work: () => void;
 }
 
-/**
- * Everything that waits at a port. The seed decides what goes on next, so each wait is a place where anything else can come between.
- */
+/** All work that waits at a port. The seed picks what runs next, so anything can happen during any wait. */
 export class Turns {
   readonly #rng: Rng;
   #waiting: Turn[] = [];
-  /** Doers at work, the innermost last: another thread can come between two calls of the system, and one more into its work. */
+  /** The stack of running work. A thread can run between two system calls of another, and that can nest. */
   readonly #busy: Doer[] = [];
   taken = 0;
   nested = 0;
@@ -30,7 +28,7 @@ export class Turns {
     return this.#waiting.length === 0;
   }
 
-  /** Resolves with what `work` gives when its turn has come; never when the doer ends before. */
+  /** Resolves with the result of `work` when its turn comes. Never settles if the process ends first. */
   wait<T>(of: Doer, work: () => T | Promise<T>): Promise<T> {
     return new Promise<T>((resolve, reject) => {
       const run = (): void => {
@@ -53,7 +51,7 @@ export class Turns {
     }
   }
 
-  /** In the middle of somebody's work, by one of `others` that is in the middle of none. */
+  /** Interrupts the running work with a turn of one of `others` that is not already running. */
   takeBetween(others: (of: Doer) => boolean): void {
     if (this.#busy.length === 0) return;
     const at = this.#waiting.findIndex(({ of }) => !this.#busy.includes(of) && others(of));
@@ -73,5 +71,5 @@ export class Turns {
   }
 }
 
-/** Every continuation that could run has run: all of them wait at a port again. */
+/** Resolves when all runnable continuations have run and are waiting at a port again. */
 export const settled = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve));

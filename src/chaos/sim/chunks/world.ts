@@ -19,19 +19,19 @@ import { NO_COUNTS, type Counts } from './counts.ts';
 import { type Doer, Turns } from './turns.ts';
 import { Wires } from './network.ts';
 
-/** Few of them meet more often, and cost less. */
+/** Small clusters produce more conflicts per step and are cheaper to simulate. */
 const SHAPES = [
   { machines: 3, copies: 1 },
   { machines: 4, copies: 2 },
 ] as const;
-/** Between two system calls of a thread another one takes its turn in so many cases. */
+/** The probability that another thread runs between two system calls. */
 const BETWEEN_CALLS = 0.03;
-/** A proposal that has not reached the log by then never does: its proposer gave it up, and there is another master. */
+/** A proposal is appended within this time or never: by then its proposer has given up and the master has changed. */
 const PROPOSAL_MS = 30_000;
 const CONTENTS = 8;
 const FILES = 3;
 
-/** A handful of machines with data, their agents, the records, and time. What happens to them is drawn in `events.ts`. */
+/** A few machines with their data and agents, the records, and the clock. `events.ts` injects the events. */
 export class World implements Environment {
   readonly rng: Rng;
   readonly tell: Environment['tell'];
@@ -39,13 +39,13 @@ export class World implements Environment {
   readonly wires: Wires;
   readonly records: Records;
   readonly machines: readonly SimMachine[];
-  /** Wanted of each backup besides the source. */
+  /** The wanted copies of each backup, not counting the source. */
   readonly copies: number;
   readonly counts: Counts = { ...NO_COUNTS };
   readonly watch = new Watch();
   readonly #defect: ChunkDefect | undefined;
   readonly #facts: ReadonlyMap<NodeId, NodeFacts>;
-  /** Copies on their way: of a machine's agent that lays out their data, or takes their last backup. */
+  /** Replicas whose restore or final backup is in progress, as `MACHINE SET`. */
   readonly busy = new Set<string>();
   #now = 0;
 
@@ -87,7 +87,7 @@ export class World implements Environment {
   facts(): ReturnType<Peer['facts']> {
     return this.#facts as ReturnType<Peer['facts']>;
   }
-  /** As seen from there: who can be reached. */
+  /** The other machines as `of` sees them. */
   members(of: SimMachine): ReturnType<Peer['members']> {
     const seen = this.machines
       .filter((m) => m !== of)
@@ -97,7 +97,7 @@ export class World implements Environment {
     return new Map(seen) as unknown as ReadonlyMap<NodeId, MemberView> as ReturnType<Peer['members']>;
   }
 
-  /** A majority hears it. */
+  /** Whether the machine can reach a majority. */
   isHeard(machine: SimMachine): boolean {
     return machine.isThere && this.machines.filter((m) => m.isThere).length > this.machines.length / 2;
   }
@@ -112,7 +112,7 @@ export class World implements Environment {
       if (done.result.ok) this.#count(command);
       return done;
     });
-    // Committed, and the proposer never hears of it.
+    // Sometimes the command is committed but the reply is lost.
     return answer.ok && this.rng.next() < 0.05 ? failed : answer;
   }
 
@@ -138,15 +138,13 @@ export class World implements Environment {
     for (const { agent } of this.machines) agent?.timePassed();
   }
 
-  // ---- power, agents, cables ------------------------------------------------------------------------------------------
-
   boot(machine: SimMachine): void {
     machine.disk.onCall = () => this.#betweenCalls(machine);
     try {
       machine.agent = new Agent(this, machine);
       machine.changedAt = this.#now;
     } catch (error) {
-      // The power went while it started.
+      // Ignored if a planned power cut interrupted the start.
       if (machine.fuse !== 0) throw error;
     }
   }
@@ -185,8 +183,6 @@ export class World implements Environment {
     if (isCut) this.wires.cut(machine.id);
   }
 
-  // ---- copies and their data ------------------------------------------------------------------------------------------
-
   write(machine: SimMachine, copy: DesiredReplica): void {
     const path = pathOfData(copy);
     const files = [...(machine.data.files.get(path) ?? Array.from({ length: FILES }, () => 'empty'))];
@@ -194,7 +190,7 @@ export class World implements Environment {
     machine.data.files.set(path, files);
   }
 
-  /** The assigned copies of a machine that do not run yet: their data is laid out, then they start. */
+  /** Restores the data of the machine's assigned replicas that are not running yet, then starts them. */
   start(machine: SimMachine): void {
     const { agent } = machine;
     if (agent === undefined || machine.isCut) return;
@@ -225,7 +221,7 @@ export class World implements Environment {
     }
   }
 
-  /** In good order: its last backup is committed, then its slot is free. */
+  /** A clean stop: commits the final backup, then releases the slot. */
   async stop(machine: SimMachine, copy: DesiredReplica): Promise<void> {
     const { agent } = machine;
     const set = dataSetOf(copy.spec.name, copy.slot);
@@ -242,7 +238,7 @@ export class World implements Environment {
     this.busy.delete(key);
   }
 
-  /** Its lease is over: it is killed where it runs, and somebody else may have its slot. */
+  /** The machine's leases expire: its replicas are killed and its slots can be reassigned. */
   takeAway(machine: SimMachine): void {
     for (const slot of this.records.task.slots)
       if (slot.state.kind === 'assigned' && slot.state.node === machine.id) this.records.close(slot);

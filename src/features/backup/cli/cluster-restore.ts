@@ -15,7 +15,7 @@ interface Options {
   readonly format: string;
 }
 
-/** `cluster restore`: a cluster that was lost, on new machines. */
+/** `cluster restore`: rebuilds a lost cluster's tasks and data on new machines. */
 export function restoreCommand(cluster: Command): void {
   const command = cluster
     .command('restore')
@@ -81,7 +81,7 @@ async function keyOf({ key, keyFile }: Options): Promise<Uint8Array> {
   );
 }
 
-/** A day alone means the whole of it. */
+/** A date without a time means the end of that day. */
 function timeOf(text: string): number {
   const at = Date.parse(/^\d{4}-\d{2}-\d{2}$/.test(text) ? `${text}T23:59:59.999Z` : text);
   if (Number.isNaN(at))

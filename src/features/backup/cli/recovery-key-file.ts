@@ -2,7 +2,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatRecoveryKey, parseRecoveryKey } from '../export/recovery-key.ts';
 
-/** Undefined when there is no such file. Throws invalid_input for one that holds no key. */
+/** Undefined if the file does not exist. Throws invalid_input if it is unreadable or holds no key. */
 export async function readKeyFile(path: string): Promise<Uint8Array | undefined> {
   let text: string;
   try {
@@ -16,7 +16,7 @@ export async function readKeyFile(path: string): Promise<Uint8Array | undefined>
   return parseRecoveryKey(text);
 }
 
-/** For its owner only; never over another file. */
+/** Creates a file that only its owner can read. Never overwrites one. */
 export async function writeKeyFile(path: string, key: Uint8Array): Promise<void> {
   try {
     await writeFile(path, `${formatRecoveryKey(key)}\n`, { mode: 0o600, flag: 'wx', flush: true });

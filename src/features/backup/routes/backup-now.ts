@@ -34,7 +34,7 @@ export async function backUpSlot(
       throw new TaskOrgError(code, text, { retryable, hint, cause });
     });
     const obstacle = options.pin ? await pin(ctx, slot.id, root) : undefined;
-    // Committed there; this peer may be a moment behind.
+    // Another machine committed the backup, and this peer's records may lag.
     await ctx.driver.readCurrent();
     const backup = viewBackups(peer, findSlot(peer, slot.id)).find((b) => b.id === root);
     const warning = obstacle && `the backup of ${slot.id} will expire like an automatic one: ${obstacle}`;

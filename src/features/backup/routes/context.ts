@@ -6,7 +6,7 @@ import type { RemoteData } from '../service/remote-data.ts';
 
 export interface BackupApiContext extends ImageApiContext {
   readonly data: RemoteData & { readonly ctx: BackupContext };
-  /** Empty stores for what another cluster's data keys open; gone when they are closed. */
+  /** Opens empty temporary stores that use another cluster's data keys. Closing one deletes it. */
   readonly foreign: {
     chunks(dataKeys: readonly Uint8Array[]): Promise<ForeignChunks>;
     images(dataKeys: readonly Uint8Array[]): Promise<Pick<ImageStore, 'prepare' | 'accept' | 'load' | 'close'>>;

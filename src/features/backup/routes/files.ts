@@ -19,7 +19,7 @@ import { findBackup, findSlot, type SlotData } from '../../../services/api/views
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
 
-// Files in and out of backups. What this peer lacks of a backup is fetched from its holders first.
+// Copies files out of and into backups. Chunks that this peer lacks are fetched from the holders first.
 
 export const TAR_TYPE = 'application/x-tar';
 const Path = Type.Optional(
@@ -130,8 +130,8 @@ async function putFiles(
   const path = at === undefined ? undefined : inBackup(task, at);
   const change = (parts: readonly DataPart[], dir: string): Promise<void> =>
     path === undefined ? replaceAll(source, parts, dir, signal) : putAt(source, parts, path, signal);
-  const laid = await importFiles(ctx.data.ctx, task, slot, { onNewest: path !== undefined, change }, signal);
-  return { backup: laid.root, files: laid.files, sizeBytes: laid.sizeBytes };
+  const imported = await importFiles(ctx.data.ctx, task, slot, { onNewest: path !== undefined, change }, signal);
+  return { backup: imported.root, files: imported.files, sizeBytes: imported.sizeBytes };
 }
 
 const noSuchFile = (id: string, path: string, { root }: BackupRecord): TaskOrgError =>
@@ -139,7 +139,7 @@ const noSuchFile = (id: string, path: string, { root }: BackupRecord): TaskOrgEr
     hint: 'what was written since the newest backup is not in it: task-org backup now TASK',
   });
 
-/** `/data/file` of a volume mounted at `/data` is `volume/NAME/file`; outside of volumes, what a container changed is in its layer. */
+/** Maps a task's path to a backup's: `/data/file` is `volume/NAME/file` inside a volume, else `layer/data/file`. */
 export function inBackup(task: TaskRecord | undefined, text: string): string {
   const names = text.split('/').filter((name) => name !== '' && name !== '.');
   if (names.includes('..')) throw new TaskOrgError('invalid_input', `${text}: expected a path without ..`);

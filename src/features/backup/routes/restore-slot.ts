@@ -5,7 +5,7 @@ import type { RestoreView } from '../../../services/api/schemas-data.ts';
 import type { SlotData } from '../../../services/api/views-data.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
 
-// A task goes on from a backup or branch that an operator chose: stopped in good order, so that its present state is kept whole.
+// Makes a slot continue from `backup`. The task is stopped cleanly first, so that all of its current data is kept.
 
 export async function restoreSlot(
   ctx: ApiContext,

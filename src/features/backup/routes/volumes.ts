@@ -123,7 +123,7 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   changeRoutes(app, ctx);
 }
 
-/** Backups now, and how they are made from now on. */
+/** Routes that take a manual backup or change the backup policy. */
 function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   app.post<TaskParams & { Querystring: BackupNowOptions & { slot?: number } }>(
@@ -190,7 +190,7 @@ function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   );
 }
 
-/** What is not said stays as it is. */
+/** Merges the request into the current policy. Fields that it omits keep their values. */
 function policyOf(ctx: BackupApiContext, spec: TaskSpec, body: unknown): TaskSpec['backup'] {
   const asked = (body as { backup?: unknown } | null)?.backup;
   if (asked === undefined || Object.keys(body as object).length !== 1)
@@ -209,7 +209,7 @@ function policyOf(ctx: BackupApiContext, spec: TaskSpec, body: unknown): TaskSpe
   throw new TaskOrgError('invalid_input', 'the backup policy is not as expected', { details: parsed.issues });
 }
 
-/** What an operator does with what is kept. */
+/** Routes that restore, verify, release or delete backups. */
 function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   app.post<VolumeParams & { Body: { backup?: string; stop?: boolean } }>(

@@ -6,7 +6,7 @@ import { examples, formatOption, listOptions, whole, withClient } from '../../..
 import { age, bytes, type ListOptions, note, print, printList } from '../../../../terminal/output.ts';
 import { showProgress } from '../../../../terminal/progress.ts';
 
-// What is only needed here is loaded when it is: other commands start as fast as before.
+// The export code is imported on demand, so that it does not slow the start of other commands.
 
 interface Options {
   readonly all?: boolean;
@@ -88,7 +88,7 @@ interface ExportRow {
   readonly tasks: number;
   readonly images: number;
   readonly sizeBytes: number;
-  /** Whole as far as is known: `--verify` reads all of it. */
+  /** Empty unless `--verify` has read the export. */
   readonly state: string;
 }
 

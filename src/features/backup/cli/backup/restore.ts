@@ -7,7 +7,7 @@ import { confirm } from '../../../../terminal/confirm.ts';
 import { age, note, print, shortId, time } from '../../../../terminal/output.ts';
 import { backupAt, backupById, parsePointInTime } from './select.ts';
 
-/** Lets a task go on from a backup or branch, after saying what that means. */
+/** Restores a task from a backup or branch, after explaining the consequences and asking for confirmation. */
 export async function goOnFrom(
   client: ApiClient,
   task: string,

@@ -9,7 +9,7 @@ const MIN_ID_CHARACTERS = 6;
 
 type History = Pick<VolumeDetail, 'id' | 'kept'>;
 
-/** By a unique start or end of its id; without `text`, the newest. */
+/** Matches a unique prefix or suffix of the id. Without `text`, returns the newest backup. */
 export function backupById({ id, kept }: History, text: string | undefined): BackupView {
   const hint = `task-org backup ls ${id}`;
   if (text !== undefined && text.length < MIN_ID_CHARACTERS)
@@ -43,7 +43,7 @@ export function backupAt({ id, kept }: History, atMs: number): BackupView {
 
 const TIMESTAMP = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d{1,9})?)?) ?(Z|UTC|[+-]\d\d:?\d\d)?)?$/;
 
-/** Epoch ms of an age (`10m`, `2h ago`) or an ISO 8601 time, which is local unless it has a zone. A date means the end of that day. */
+/** Parses an age (`10m`, `2h ago`) or an ISO 8601 time (local by default) to epoch ms. A date means that day's end. */
 export function parsePointInTime(text: string, nowMs: number): number {
   const ageMs = /[a-z]/.test(text) ? parseDurationMs(text.trim().replace(/ ago$/, '')) : undefined;
   if (ageMs !== undefined) return Math.max(0, nowMs - ageMs);

@@ -7,7 +7,7 @@ import { confirm } from '../../../../terminal/confirm.ts';
 import { putIn } from './cp.ts';
 import { download } from './download.ts';
 
-/** All data of a task as one tar file, out and in. */
+/** `volume export` and `volume import`: all of a task's data as one tar archive. */
 export function archiveCommands(volume: Command): void {
   const out = volume
     .command('export <task>')
@@ -23,11 +23,11 @@ export function archiveCommands(volume: Command): void {
       const query = backup === undefined ? '' : `?backup=${encodeURIComponent(backup)}`;
       const before = fstatSync(process.stdout.fd);
       try {
-        // Not a pipeline: that would raise the download's error on standard output, where it ends the program.
+        // `pipeline` would emit a download error on standard output, which would end the program.
         for await (const bytes of download(client, `/v1/volumes/${encodeURIComponent(task)}/files${query}`))
           if (!process.stdout.write(bytes)) await once(process.stdout, 'drain');
       } catch (error) {
-        // tar accepts an archive that ends between two files, so the beginning of one must not stay in a file.
+        // tar accepts an archive that is cut off between two entries, so remove the partial output.
         if (before.isFile()) ftruncateSync(process.stdout.fd, before.size);
         throw error;
       }

@@ -10,7 +10,7 @@ import { goOnFrom } from '../backup/restore.ts';
 
 const MARKS = { added: '+', removed: '-', changed: '~' } as const;
 
-/** Data that lost against another copy: looked at, taken up again, or let go. */
+/** Commands that list, compare, promote and discard branches. */
 export function branchCommands(volume: Command): void {
   const branches = listOptions(
     volume.command('branches [task]').description('list branches: data set aside by a failover or a restore'),

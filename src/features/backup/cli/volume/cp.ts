@@ -12,7 +12,7 @@ import { download } from './download.ts';
 const TAR_TYPE = 'application/x-tar';
 const NEVER = new AbortController().signal;
 
-/** `TASK:PATH`; undefined for a path of this machine (with a slash before the colon, as docker cp tells them apart). */
+/** Parses `TASK:PATH`. Undefined for a local path, which has a slash before any colon, as in `docker cp`. */
 function inTask(text: string): { readonly task: string; readonly path: string } | undefined {
   const colon = text.indexOf(':');
   if (colon < 1 || text.startsWith('.') || text.slice(0, colon).includes('/')) return undefined;
@@ -36,7 +36,7 @@ async function copyOut(
   print(`${files} file${files === 1 ? '' : 's'} to ${to}`);
 }
 
-/** Sends a tar into a stopped task's data, and says what came of it. */
+/** Uploads a tar archive into a stopped task's data and prints the resulting backup. */
 export async function putIn(
   client: ApiClient,
   task: string,

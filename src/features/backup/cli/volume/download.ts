@@ -2,8 +2,8 @@ import type { ApiClient } from '../../../../client/api-client.ts';
 import { TaskOrgError } from '../../../../model/errors.ts';
 
 /**
- * The bytes of a streamed answer about a backup. The peer aborts an answer that fails midway, which carries no reason. A second
- * request gets it, because the peer then knows of the damaged chunk before it begins to send.
+ * Streams a response about a backup. If it fails midway, the peer can only abort it, without a reason. A second request
+ * throws that reason, because the peer then knows about the damaged chunk before it starts sending.
  */
 export async function* download(client: ApiClient, path: string): AsyncGenerator<Uint8Array> {
   const response = await client.stream('GET', path);
