@@ -106,22 +106,30 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     [
       'backup',
       'manage backups and exports',
-      async () => (await import('../features/backup/cli/backup/index.ts')).backupCommands,
+      async () => {
+        const backupCommands = await (await import('../features/backup/cli.ts')).loadBackupCommands();
+        const { exportCommands } = await import('../features/export/cli.ts');
+        return (program) => exportCommands(backupCommands(program));
+      },
     ],
     [
       'volume',
       'manage volumes and their branches',
-      async () => (await import('../features/backup/cli/volume/index.ts')).volumeCommands,
+      async () => {
+        const volumeCommands = await (await import('../features/backup/cli.ts')).loadVolumeCommands();
+        const { importDockerCommand } = await import('../features/mounts/cli.ts');
+        return (program) => volumeCommands(program, importDockerCommand);
+      },
     ],
     [
       'checkpoint',
       'back up containers with their memory (CRIU)',
-      async () => (await import('../features/backup/cli/checkpoint.ts')).checkpointCommand,
+      async () => (await import('../features/backup/cli.ts')).loadCheckpointCommand(),
     ],
     [
       'drill',
       'test a failover from the newest backup',
-      async () => (await import('../features/backup/cli/drill.ts')).drillCommand,
+      async () => (await import('../features/backup/cli.ts')).loadDrillCommand(),
     ],
     [
       'image',

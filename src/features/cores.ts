@@ -2,7 +2,7 @@ import type { FeatureCore } from '../core/peer/feature.ts';
 import { accessCore } from './access/core.ts';
 import { backupCore } from './backup/core.ts';
 import { codeCore } from './code/core/index.ts';
-import { composeCore } from './compose/core/index.ts';
+import { composeCore, stackSecretsCore } from './compose/core/index.ts';
 import { networkCore } from './network/core/commands.ts';
 import { mountsCore } from './mounts/core.ts';
 import { rolloutCore } from './rollout/core/index.ts';
@@ -23,6 +23,7 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   mountsCore,
   rolloutCore,
   secretsCore,
+  stackSecretsCore,
   hostAccessCore,
   codeCore,
   accessCore,

@@ -5,12 +5,14 @@ import { createCodeService } from './code/start.ts';
 import { createChainService } from './chains/service/index.ts';
 import { createStrategyService } from './strategies/service/index.ts';
 import type { FeatureContext } from './context.ts';
+import { createExportService } from './export/service.ts';
 import { createImageService, type ImageService } from './images/start.ts';
 import { SidecarService } from './sidecar/service.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
 import { createRolloutService } from './rollout/service.ts';
 import { createComposeService } from './compose/service/index.ts';
 import { createHostAccessService, type HostAccessService } from './host-access/service.ts';
+import { hasSecret } from './secrets/model.ts';
 import { createSecretService } from './secrets/service.ts';
 import { createJobService } from './jobs/service/index.ts';
 import { createNetworkService } from './network/start.ts';
@@ -45,6 +47,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createWebhookService(ctx),
     images,
     backup,
+    createExportService(ctx, backup),
     createComposeService(ctx, backup),
     mounts,
     network,
@@ -53,7 +56,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createWebService(),
     createCodeService(ctx, backup, images),
   ];
-  all.push(createRolloutService(ctx, images), createJobService(ctx), chains);
+  all.push(createRolloutService(ctx, images, hasSecret), createJobService(ctx), chains);
   all.push(createStrategyService(ctx));
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
   return { images, hostAccess, backup, mounts, all: [hostAccess, ...all, secrets] };

@@ -27,6 +27,7 @@ import { epochIdOf } from './epoch-id.ts';
 import { isOpenProvisional } from './provisional.ts';
 import { OK, type Refusal, refused } from './results.ts';
 import type { ClusterState } from './types.ts';
+import { taskNamed } from './task-named.ts';
 
 // Applies the commands that change backups and branches. The central invariant: an existing slot's generation is never
 // below that of its newest backup, so a backup by the current replica can always become the newest.
@@ -44,8 +45,7 @@ export function ownerOf(
   set: DataSetId,
 ): { readonly task: TaskRecord; readonly slot: SlotRecord } | undefined {
   const { taskName, slot: number } = partsOfDataSet(set);
-  const id = state.taskNames.get(taskName);
-  const task = id === undefined ? undefined : state.tasks.get(id);
+  const task = taskNamed(state, taskName);
   const slot = task?.slots[number];
   return task === undefined || slot === undefined ? undefined : { task, slot };
 }

@@ -3,6 +3,7 @@ import type { TaskRecord } from '../../model/records.ts';
 import { isShared } from '../../model/task-mounts.ts';
 import { isExclusive, type TaskSpec } from '../../model/task-spec.ts';
 import type { ClusterState } from './types.ts';
+import { taskNamed } from './task-named.ts';
 
 // A group is an owner, which holds the volumes, and the members that name it in `group`. See src/features/mounts/README.md.
 
@@ -24,8 +25,7 @@ export function membersOf({ tasks }: ClusterState, owner: string): TaskRecord[] 
 }
 
 export function groupOwner(state: ClusterState, { group }: TaskSpec): TaskRecord | undefined {
-  const id = group === undefined ? undefined : state.taskNames.get(group);
-  return id === undefined ? undefined : state.tasks.get(id);
+  return group === undefined ? undefined : taskNamed(state, group);
 }
 
 export const canOwnGroup = (spec: TaskSpec): boolean =>

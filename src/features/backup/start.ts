@@ -24,7 +24,6 @@ import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { ImageService } from '../images/start.ts';
 import { backupRoutes } from './routes/index.ts';
-import { createForeignStores } from '../../storage/blobs/foreign-stores.ts';
 import { runPrefetches } from './service/prefetch.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 import { enforceAllowList } from '../host-access/enforce.ts';
@@ -117,13 +116,7 @@ export async function createBackupService(
     remote,
     chunkOptions: chunks,
     chunkUsers,
-    routes: (app, api) =>
-      backupRoutes(app, {
-        ...api,
-        data: { ...remote, ctx },
-        images: images.operations,
-        foreign: createForeignStores(scratchDir, settings),
-      }),
+    routes: (app, api) => backupRoutes(app, { ...api, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>
       exchange.onRequest(method, payload, signal) ??
       remote.onRequest(method, payload, signal) ??

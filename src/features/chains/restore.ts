@@ -1,7 +1,5 @@
 import type { ApiClient } from '../../client/api-client.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
-import { type FeatureRestore, isRecordOf, recordsOf } from '../backup/export/feature-restore.ts';
-import type { Manifest } from '../backup/export/manifest.ts';
+import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '../restore.ts';
 import { chainClient } from './client.ts';
 import { sessions } from './core/records.ts';
 import { CHAIN_LABEL, isActive, type SessionRecord, sessionLabel } from './model/chain.ts';
@@ -9,7 +7,7 @@ import { CHAIN_LABEL, isActive, type SessionRecord, sessionLabel } from './model
 /** A session's plan names machines of the exported cluster, so it is started anew. Handlers have no data. */
 export function chainRestore(
   client: ApiClient,
-  manifest: Manifest,
+  manifest: ExportedState,
   isOwned: (chain: string) => boolean,
 ): FeatureRestore {
   const api = chainClient(client);
@@ -25,10 +23,9 @@ export function chainRestore(
   return {
     ownsRecord: (key) => isRecordOf([sessions], key),
     actionFor: ({ name, document }) => {
-      const chain = (document as Partial<TaskSpec>).labels?.[CHAIN_LABEL];
+      const chain = document.labels?.[CHAIN_LABEL];
       return chain !== undefined && name.startsWith(`${chain}.`) ? 'skip' : undefined;
     },
-    importRecords: async () => {},
     starts: () =>
       exported
         .filter(({ chain, expiresAt }) => expiresAt === undefined && !isOwned(chain))

@@ -51,8 +51,3 @@ export const stackTasks = (state: Pick<ClusterState, 'tasks'>, stack: string): T
   [...state.tasks.values()]
     .filter((task) => task.spec.stack === stack)
     .sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1));
-
-export function taskNamed(state: Pick<ClusterState, 'tasks' | 'taskNames'>, name: string): TaskRecord | undefined {
-  const id = state.taskNames.get(name);
-  return id === undefined ? undefined : state.tasks.get(id);
-}

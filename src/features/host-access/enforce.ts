@@ -49,12 +49,3 @@ async function resolveGrant(grant: string): Promise<string> {
     () => grant,
   );
 }
-
-/** A drill runs beside the real replica, so it must not be able to change the machine. It never has a network. */
-export function checkDrillable(spec: TaskSpec): void {
-  const unsafe = requiredGrants(spec).filter((grant) => !grant.endsWith(':ro') && grant !== 'host-network');
-  if (unsafe.length > 0)
-    throw new TaskOrgError('refused', `a drill of ${spec.name} could change the machine through ${unsafe.join(', ')}`, {
-      hint: 'test its backup with task-org backup verify',
-    });
-}

@@ -7,14 +7,17 @@ import { untilGone } from '../../services/api/stop-task.ts';
 import { checkKeptData, rollBackTask } from './core/commands.ts';
 import { historyOf, previousRevision, revisionOf, specOf } from './core/history.ts';
 import { sameReplicas } from './model.ts';
-import { referencesOf } from '../../model/task-secrets.ts';
-import { SECRET_TABLES } from '../secrets/model.ts';
+import { referencesOf, type SecretKind } from '../../model/task-secrets.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+
+export type HasSecret = (state: ClusterState, kind: SecretKind, name: string) => boolean;
 
 /** Returns a task to an earlier revision. With data, everything that writes to it is stopped first, and started again. */
 export async function rollBack(
   ctx: ApiContext,
   task: TaskRecord,
   { to, withData = false }: { readonly to?: number; readonly withData?: boolean },
+  hasSecret: HasSecret,
 ): Promise<{ revision: number; changed: boolean }> {
   const state = ctx.driver.peer.state();
   const { name } = task.spec;
@@ -30,7 +33,7 @@ export async function rollBack(
     );
   if (!withData && sameReplicas(task.spec, { ...spec, name })) return { revision: target.revision, changed: false };
   for (const { kind, source } of referencesOf(spec))
-    if (SECRET_TABLES[kind].get(state, source) === undefined)
+    if (!hasSecret(state, kind, source))
       throw new TaskOrgError('refused', `revision ${target.revision} of ${name} uses the removed ${kind} ${source}`, {
         hint: `create it again first: task-org ${kind} create ${source} FILE`,
       });

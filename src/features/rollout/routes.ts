@@ -11,7 +11,7 @@ import { findTask, nodeName } from '../../services/api/views.ts';
 import { scaleTask } from './core/commands.ts';
 import { historyOf, specOf } from './core/history.ts';
 import { MAX_MOVES, planRebalance } from './core/rebalance.ts';
-import { rollBack } from './rollback.ts';
+import { type HasSecret, rollBack } from './rollback.ts';
 
 const RevisionView = Type.Object({
   revision: Type.Number(),
@@ -63,7 +63,7 @@ const SCHEMAS = {
 
 type TaskRequest<Body = unknown> = { Params: { task: string }; Body: Body };
 
-export function rolloutRoutes(app: FastifyInstance, ctx: ApiContext): void {
+export function rolloutRoutes(app: FastifyInstance, ctx: ApiContext, hasSecret: HasSecret): void {
   const { peer } = ctx.driver;
 
   app.get<TaskRequest>('/tasks/:task/history', { schema: SCHEMAS.history }, ({ params }) => {
@@ -87,7 +87,7 @@ export function rolloutRoutes(app: FastifyInstance, ctx: ApiContext): void {
     { schema: SCHEMAS.rollback },
     async ({ params, body }) => {
       expectOk(await ctx.driver.readCurrent(), 'rollback');
-      return await rollBack(ctx, findTask(peer, params.task), body);
+      return await rollBack(ctx, findTask(peer, params.task), body, hasSecret);
     },
   );
 

@@ -11,6 +11,7 @@ import type { FeatureContext } from '../context.ts';
 import { reportBackup, reportImage } from './core/commands.ts';
 import { dataSetAt, revisionOf } from './core/history.ts';
 import { MAX_MESSAGE, rollouts } from './model.ts';
+import type { HasSecret } from './rollback.ts';
 import { rolloutRoutes } from './routes.ts';
 import type { TaskBackups } from '../../ports/task-backups.ts';
 
@@ -20,7 +21,11 @@ const RETRY_MS = 1_000;
 const REPORT_TIMEOUT_MS = 5_000;
 
 /** A machine's part of a rollout: it fetches the new image ahead, and names the last backup of the old version. */
-export function createRolloutService(ctx: FeatureContext, images: FeatureService): FeatureService {
+export function createRolloutService(
+  ctx: FeatureContext,
+  images: FeatureService,
+  hasSecret: HasSecret,
+): FeatureService {
   const { peer } = ctx.driver;
   const fetches = new Map<string, AbortController>();
   let backups: TaskBackups | undefined;
@@ -48,7 +53,7 @@ export function createRolloutService(ctx: FeatureContext, images: FeatureService
   }
 
   return {
-    routes: rolloutRoutes,
+    routes: (app, api) => rolloutRoutes(app, api, hasSecret),
     preStart: keepLastBackup(ctx, () => backups),
     start: (api) => {
       backups = api.data;

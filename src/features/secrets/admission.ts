@@ -4,9 +4,9 @@ import { LIMITS } from '../../model/limits.ts';
 import { referencesOf } from '../../model/task-secrets.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { ApiContext } from '../../services/api/context.ts';
-import { taskNamed } from '../compose/model.ts';
 import { sealEnv } from './cipher.ts';
 import { asVariable, secretValue } from './values.ts';
+import { taskNamed } from '../../core/state/task-named.ts';
 
 type Context = Pick<ApiContext, 'driver' | 'dataKeys'>;
 

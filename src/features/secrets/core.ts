@@ -5,7 +5,6 @@ import { defineCommand } from '../../core/state/descriptors.ts';
 import { OK, refused } from '../../core/state/results.ts';
 import { CLOSED } from '../../model/record-schemas.ts';
 import { SECRET_KINDS, type SecretKind, SecretName } from '../../model/task-secrets.ts';
-import { removeStack } from '../compose/core/commands.ts';
 import { registrySecret, SECRET_LIMITS, SECRET_TABLES, SecretRecord, usersOf } from './model.ts';
 
 const Kind = Type.Union([Type.Literal('secret'), Type.Literal('config')]);
@@ -69,15 +68,11 @@ function removeUnused(
   for (const { name } of unused.slice(keepNewest)) SECRET_TABLES[kind].delete(change, name);
 }
 
+export function removeStackSecrets(change: Change, name: string): void {
+  for (const kind of SECRET_KINDS) removeUnused(change, kind, ({ stack }) => stack === name, 0);
+}
+
 export const secretsCore: FeatureCore = {
   records: Object.values(SECRET_TABLES),
   commands: [createSecret, removeSecret],
-  afterApply: {
-    since: 8,
-    run: (change, command) => {
-      if (command.type !== 'feature' || command.name !== removeStack.name) return;
-      const { name } = command.body as { readonly name: string };
-      for (const kind of SECRET_KINDS) removeUnused(change, kind, ({ stack }) => stack === name, 0);
-    },
-  },
 };

@@ -58,3 +58,6 @@ export function usersOf(state: ClusterState, kind: SecretKind, { withHistory = f
 
 export const registrySecret = (state: ClusterState, registry: string): SecretRecord | undefined =>
   [...SECRET_TABLES.secret.all(state).values()].find((record) => record.registry === registry);
+
+export const hasSecret = (state: ClusterState, kind: SecretKind, name: string): boolean =>
+  SECRET_TABLES[kind].get(state, name) !== undefined;

@@ -1,27 +1,28 @@
 import type { ApiClient } from '../../client/api-client.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
-import { referencesOf, SECRET_KINDS, type SecretKind } from '../../model/task-secrets.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
-import { recordsOf } from '../backup/export/feature-restore.ts';
-import type { ExportedTask, Manifest } from '../backup/export/manifest.ts';
+import { referencesOf, SECRET_KINDS } from '../../model/task-secrets.ts';
+import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf, type TaskToRestore } from '../restore.ts';
 import { decrypt, openEnv } from './cipher.ts';
 import { SECRET_TABLES } from './model.ts';
 
 // An export holds values encrypted with the old cluster's key. They are decrypted in memory and submitted like new ones.
 
-export const secretKindOf = (key: string): SecretKind | undefined =>
-  SECRET_KINDS.find((kind) => key.startsWith(`${kind}/`));
-
-export function withPlainEnv({ dataKeys }: Manifest, task: ExportedTask): ExportedTask {
-  const { stack, env = {} } = task.document as Partial<TaskSpec>;
-  return stack === undefined ? task : { ...task, document: { ...task.document, env: openEnv(dataKeys, stack, env) } };
-}
+export const secretRestore = (
+  client: ApiClient,
+  manifest: ExportedState,
+  only?: readonly TaskToRestore[],
+): FeatureRestore => ({
+  ownsRecord: (key) => isRecordOf(Object.values(SECRET_TABLES), key),
+  importRecords: () => restoreSecrets(client, manifest, only),
+  overridesFor: ({ document: { stack, env = {} } }) =>
+    stack === undefined ? {} : { env: openEnv(manifest.dataKeys, stack, env) },
+});
 
 /** Restores all secrets and configs, or those that `only` use. Existing ones are kept; returns a warning for each that differs. */
-export async function restoreSecrets(
+async function restoreSecrets(
   client: ApiClient,
-  manifest: Manifest,
-  only?: readonly ExportedTask[],
+  manifest: ExportedState,
+  only?: readonly TaskToRestore[],
 ): Promise<string[]> {
   const wanted = only?.flatMap(({ document }) => referencesOf(document)).map(({ kind, source }) => `${kind}/${source}`);
   const problems: string[] = [];

@@ -3,9 +3,7 @@ import type { ApiClient } from '../../client/api-client.ts';
 import { sameValue } from '../../core/state/stable.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
-import { type FeatureRestore, importRecord, isRecordOf, recordsOf } from '../backup/export/feature-restore.ts';
-import type { Manifest } from '../backup/export/manifest.ts';
-import type { ExportView } from '../backup/routes/export.ts';
+import { type ExportedState, type FeatureRestore, importRecord, isRecordOf, recordsOf } from '../restore.ts';
 import { CHAIN_LABEL } from '../chains/model/chain.ts';
 import { decrypt, encrypt, openEnv, sealEnv } from '../secrets/cipher.ts';
 import { architectureClient, strategyClient } from './client.ts';
@@ -29,6 +27,7 @@ import {
 // the ordinary lifecycle calls then deploy what was running. So an export that was taken during a switch needs no special care.
 
 type Keys = readonly Uint8Array[];
+type TargetState = Pick<ExportedState, 'records'> & { readonly dataKeys: readonly string[] };
 
 /** How long an instance may take to come online before it is served. */
 const ONLINE_TIMEOUT_MS = 120_000;
@@ -92,12 +91,11 @@ export interface StrategyRestore extends FeatureRestore {
 }
 
 /** Changes nothing yet. Throws name_in_use if the cluster has a different instance of an exported name. */
-export async function strategyRestore(client: ApiClient, manifest: Manifest): Promise<StrategyRestore> {
+export async function strategyRestore(client: ApiClient, manifest: ExportedState): Promise<StrategyRestore> {
   const documents = recordsOf(manifest, architectures);
   const exported = recordsOf(manifest, instances);
   const definitions = [...recordsOf(manifest, strategies).values()];
-  const target: Pick<ExportView, 'dataKeys' | 'records'> =
-    documents.size + exported.size === 0 ? { dataKeys: [] } : await client.get<ExportView>('/v1/export');
+  const target: TargetState = documents.size + exported.size === 0 ? { dataKeys: [] } : await client.get('/v1/export');
   const keys = target.dataKeys.map((key) => Buffer.from(key, 'base64url'));
   const converted = [...recordsOf(manifest, configurations).values()].map((one) =>
     reencrypt(one, manifest.dataKeys, keys),
@@ -120,7 +118,7 @@ export async function strategyRestore(client: ApiClient, manifest: Manifest): Pr
       // Its stack or chain is created when it is deployed.
       exported.has(/^(?:stack|chain)\/(.*)/.exec(key)?.[1] ?? ''),
     actionFor: ({ name, document, data, seeds = [] }) => {
-      const { stack = name.split('.')[0] ?? '', labels } = document as Partial<TaskSpec>;
+      const { stack = name.split('.')[0] ?? '', labels } = document;
       const isMember = document.stack !== undefined || labels?.[CHAIN_LABEL] === stack;
       if (!isMember || !exported.has(stack)) return undefined;
       return deployed.has(stack) || data.length + seeds.length === 0 ? 'skip' : 'data';
@@ -135,6 +133,7 @@ export async function strategyRestore(client: ApiClient, manifest: Manifest): Pr
       for (const one of converted) await importRecord(client, configurations, one.name, one);
       for (const one of exported.values()) await importRecord(client, instances, one.name, undeployed(one));
       for (const one of definitions) await importRecord(client, strategies, one.name, stopped(one));
+      return [];
     },
     starts: () => [
       ...[...exported.values()]

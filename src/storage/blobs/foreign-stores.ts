@@ -6,10 +6,26 @@ import { openChunkStore } from '../chunks/chunk-store.ts';
 import { openImageStore } from '../images/image-store.ts';
 import { openDirectoryTrees } from '../snapshots/directory-trees.ts';
 import type { PeerSettings } from '../../model/config-schema.ts';
-import type { BackupApiContext } from '../../features/backup/routes/context.ts';
+import type { ChunkStore } from '../../ports/chunk-store.ts';
+import type { DataTrees } from '../../ports/data-trees.ts';
+import type { ImageStore } from '../../ports/images.ts';
+
+/** A temporary chunk store that uses another cluster's data keys. */
+export interface ForeignChunks {
+  readonly store: Pick<ChunkStore, 'accept' | 'flush'>;
+  readonly trees: Pick<DataTrees, 'parts' | 'restore'>;
+  /** Also deletes the chunks. */
+  close(): Promise<void>;
+}
+
+/** Opens empty temporary stores that use another cluster's data keys. Closing one deletes it. */
+export interface ForeignStores {
+  chunks(dataKeys: readonly Uint8Array[]): Promise<ForeignChunks>;
+  images(dataKeys: readonly Uint8Array[]): Promise<Pick<ImageStore, 'prepare' | 'accept' | 'load' | 'close'>>;
+}
 
 /** Stores for what comes out of an export, below `scratchDir`, which is emptied at every start of the agent. */
-export function createForeignStores(scratchDir: string, settings: PeerSettings['data']): BackupApiContext['foreign'] {
+export function createForeignStores(scratchDir: string, settings: PeerSettings['data']): ForeignStores {
   const optionsFor = async (dataKeys: readonly Uint8Array[]): Promise<ChunkFilesOptions> => {
     await mkdir(scratchDir, { recursive: true, mode: 0o700 });
     return {

@@ -3,7 +3,7 @@ import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { applyEntry, createState, dumpState, restoreState, stateDigest } from '../../../src/core/state/state.ts';
 import { deploymentCommands, removeStack } from '../../../src/features/compose/core/commands.ts';
 import { dependenciesToAwait, unmetDependency } from '../../../src/features/compose/core/dependencies.ts';
-import { stacks, stagedParts, taskNamed } from '../../../src/features/compose/model.ts';
+import { stacks, stagedParts } from '../../../src/features/compose/model.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
 import { encodeCommand } from '../../../src/model/command-codec.ts';
@@ -26,6 +26,7 @@ import {
   taken,
 } from '../../core/state/fixtures.ts';
 import { taskSpec } from '../../model/fixtures.ts';
+import { taskNamed } from '../../../src/core/state/task-named.ts';
 
 const META = { by: nodeId('n1'), at: wallMs(START) };
 const service = (name: string, fields: Partial<TaskSpec> = {}): TaskSpec =>

@@ -6,7 +6,7 @@ import { mountsCore } from '../../../src/features/mounts/core.ts';
 import { rolloutCore } from '../../../src/features/rollout/core/index.ts';
 import { rollBack } from '../../../src/features/rollout/rollback.ts';
 import { secretsCore } from '../../../src/features/secrets/core.ts';
-import { SECRET_LIMITS, SECRET_TABLES } from '../../../src/features/secrets/model.ts';
+import { hasSecret, SECRET_LIMITS, SECRET_TABLES } from '../../../src/features/secrets/model.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import { logIndex, taskId } from '../../../src/model/ids.ts';
@@ -52,7 +52,7 @@ it("never prunes a revision's secret, and refuses a rollback once it was removed
   expect(['key-0', 'key-1'].map((name) => SECRET_TABLES.secret.all(state).has(name))).toEqual([true, false]);
   expect(send('secret.remove', { kind: 'secret', name: 'key-0' })).toMatchObject({ ok: true });
   const ctx = { driver: { peer: { state: () => state } } } as unknown as ApiContext;
-  await expect(rollBack(ctx, task(), { to: 1 })).rejects.toThrow('uses the removed secret key-0');
+  await expect(rollBack(ctx, task(), { to: 1 }, hasSecret)).rejects.toThrow('uses the removed secret key-0');
 });
 
 it("warns when an update mounts a volume over the image's", () => {

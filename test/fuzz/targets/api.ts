@@ -7,6 +7,7 @@ import { formCluster, makeSpec, makeWorld } from '../../../src/chaos/sim/campaig
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { DOCUMENTS } from '../samples.ts';
 import { bytesOf, FuzzFailure, type FuzzTarget, LIMIT_MS, textOf } from '../target.ts';
+import { exportRoutes } from '../../../src/features/export/routes.ts';
 import { backupRoutes } from '../../../src/features/backup/routes/index.ts';
 import { imageRoutes } from '../../../src/features/images/routes.ts';
 
@@ -135,7 +136,7 @@ export function apiTargets(): FuzzTarget[] {
         const request = callOf(bytes);
         // A stream that is followed has no end.
         if (request === undefined || request.url.includes('follow')) return 'refused';
-        app ??= createApi(context(), [{ routes: imageRoutes }, { routes: backupRoutes }]);
+        app ??= createApi(context(), [{ routes: imageRoutes }, { routes: backupRoutes }, { routes: exportRoutes }]);
         const { method, url, body, headers } = request;
         const reply = await (await app).inject({
           method,

@@ -1,4 +1,4 @@
-import { decodeManifest, type Manifest, sealManifest } from '../../../src/features/backup/export/manifest.ts';
+import { decodeManifest, type Manifest, sealManifest } from '../../../src/features/export/manifest.ts';
 import { chunkId } from '../../../src/model/backups.ts';
 import { encodeCbor } from '../../../src/model/cbor.ts';
 import { chunkIdOf } from '../../../src/model/chunk-id.ts';

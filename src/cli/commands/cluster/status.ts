@@ -3,7 +3,7 @@ import type { ClusterView } from '../../../services/api/schemas.ts';
 import { examples, formatOption, withClient } from '../../../terminal/command.ts';
 import { print, printTable } from '../../../terminal/output.ts';
 import { recoveryCommands } from './recover.ts';
-import { restoreCommand } from '../../../features/backup/cli/cluster-restore.ts';
+import { restoreCommand } from '../../../features/export/cli.ts';
 import { configureCommand } from './configure.ts';
 import { quorumText, voterNotes } from './quorum-text.ts';
 import { rebalanceCommand } from './rebalance.ts';
@@ -15,7 +15,7 @@ export function clusterCommands(program: Command): void {
   const cluster = program.command('cluster').description('manage the cluster');
   provisionCommands(cluster);
   recoveryCommands(cluster);
-  restoreCommand(cluster);
+  restoreCommand(cluster, async (...args) => (await import('../../../features/restores.ts')).featureRestores(...args));
   rebalanceCommand(cluster);
   configureCommand(cluster);
   const command = cluster

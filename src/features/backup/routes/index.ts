@@ -1,10 +1,9 @@
 import type { FastifyInstance } from 'fastify';
 import type { BackupApiContext } from './context.ts';
 import { drillRoutes } from './drill.ts';
-import { exportRoutes } from './export.ts';
 import { fileRoutes } from './files.ts';
 import { dataRoutes } from './volumes.ts';
 
 export function backupRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
-  for (const add of [dataRoutes, drillRoutes, fileRoutes, exportRoutes]) add(app, ctx);
+  for (const add of [dataRoutes, drillRoutes, fileRoutes]) add(app, ctx);
 }

@@ -17,7 +17,8 @@ import type { BackupContext } from './context.ts';
 import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { OWN_TROUBLE } from './trial-restore.ts';
 import { withHealthCheck } from '../../../core/reconcile/health.ts';
-import { checkDrillable } from '../../host-access/enforce.ts';
+import { requiredGrants } from '../../../model/host-access.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
 
 // Rehearses a failover: restores the newest backup on this machine and starts an isolated, temporary replica on it.
 // README.md says what a drill does and does not prove.
@@ -225,4 +226,13 @@ async function lastWords(runtime: Runtime, replicaId: ReplicaId, signal: AbortSi
     // The replica never started or its engine is gone. The failure is reported without output.
   }
   return words.trim() === '' ? '' : `; its last output: ${words.trim().slice(-LAST_CHARACTERS)}`;
+}
+
+/** A drill runs beside the real replica, so it must not be able to change the machine. It never has a network. */
+export function checkDrillable(spec: TaskSpec): void {
+  const unsafe = requiredGrants(spec).filter((grant) => !grant.endsWith(':ro') && grant !== 'host-network');
+  if (unsafe.length > 0)
+    throw new TaskOrgError('refused', `a drill of ${spec.name} could change the machine through ${unsafe.join(', ')}`, {
+      hint: 'test its backup with task-org backup verify',
+    });
 }

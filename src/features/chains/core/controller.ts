@@ -11,10 +11,11 @@ import { deleteSessionCommand } from './commands.ts';
 import { MachineHistory } from './machine-history.ts';
 import { makePlan, type PlanResult } from './planner.ts';
 import { planInput } from './problem.ts';
-import { chains, sessions, taskByName, variantDigest } from './records.ts';
+import { chains, sessions, variantDigest } from './records.ts';
 import { adoptStep, deployStep } from './replan.ts';
 import { advanceSession, isOrphan, removeOrphans, type Step } from './stages.ts';
 import { machineName, readyCount, replicasOf } from './status.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 // Takes each active session from its plan to running tasks, and plans again when machines come or go. It decides from the records
 // and facts alone, so a new master continues where the last one stopped; only its timers start again.
@@ -139,7 +140,7 @@ class SessionController {
     const peer = ctx.state.peers.get(stage.node);
     if (peer?.availability === 'drain' || peer?.maintenance === 'shutdown')
       return `machine ${machine} of handler ${stage.handler} is being drained`;
-    const task = taskByName(ctx.state, stage.task);
+    const task = taskNamed(ctx.state, stage.task);
     if (task?.desired !== 'running' || task.spec.replicas !== stage.replicas)
       return `task ${stage.task} was stopped, scaled or removed`;
     const since = unreadySince.get(stage.task);

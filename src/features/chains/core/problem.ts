@@ -18,8 +18,9 @@ import {
   type Variant,
 } from '../model/chain.ts';
 import type { Option, Problem } from './allocator.ts';
-import { links, sessions, taskByName, tasksOfSession } from './records.ts';
+import { links, sessions, tasksOfSession } from './records.ts';
 import { reusableStages } from './stages.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 // Turns a chain and the cluster into the allocator's input. The scheduler's own filters decide which machine can run a variant.
 
@@ -73,7 +74,7 @@ export function candidatesOf(ctx: ClusterView, without: readonly TaskId[]): Cand
   const fleet = fleetOf(state);
   for (const session of sessions.all(state).values())
     for (const stage of session.stages) {
-      const task = taskByName(state, stage.task);
+      const task = taskNamed(state, stage.task);
       if (task?.desired !== 'running') continue;
       for (const { slot } of task.slots) fleet.hold(slotText({ taskId: task.id, slot }), stage.node, task, false);
     }

@@ -4,6 +4,7 @@ import { encodeCbor } from '../../../model/cbor.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { hashText } from '../../../model/rendezvous.ts';
 import { ChainRecord, DEFAULT_SESSION, Links, SessionRecord, type Variant } from '../model/chain.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 export const chains = defineRecord({ prefix: 'chain', schema: ChainRecord, since: 8, exported: true });
 /** By `CHAIN.SESSION`. */
@@ -20,14 +21,9 @@ export const sessionOf = (state: ClusterState, chain: string, session?: string):
 export const sessionsOf = (state: ClusterState, chain: string): SessionRecord[] =>
   [...sessions.all(state).values()].filter((one) => one.chain === chain).sort((a, b) => (a.name < b.name ? -1 : 1));
 
-export function taskByName(state: ClusterState, name: string): TaskRecord | undefined {
-  const id = state.taskNames.get(name);
-  return id === undefined ? undefined : state.tasks.get(id);
-}
-
 /** The tasks that a session has now. */
 export const tasksOfSession = (state: ClusterState, session: SessionRecord | undefined): TaskRecord[] =>
-  [...(session?.stages ?? []), ...(session?.previous ?? [])].flatMap(({ task }) => taskByName(state, task) ?? []);
+  [...(session?.stages ?? []), ...(session?.previous ?? [])].flatMap(({ task }) => taskNamed(state, task) ?? []);
 
 const digests = new WeakMap<Variant, number>();
 

@@ -24,7 +24,8 @@ import {
   sessionLabel,
   type Variant,
 } from '../model/chain.ts';
-import { chains, sessionKey, sessionOf, sessions, taskByName, variantDigest } from './records.ts';
+import { chains, sessionKey, sessionOf, sessions, variantDigest } from './records.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 // From plans to tasks. A session and its tasks change in one log entry, so no failure of the master can separate them.
 
@@ -66,7 +67,7 @@ export const variantOf = (spec: ChainSpec, { handler, variant }: Pick<Choice, 'h
 /** The session's stages whose tasks still run what the chain defines, newest first. */
 export function reusableStages(state: ClusterState, spec: ChainSpec, session: SessionRecord): Stage[] {
   return [...session.stages, ...session.previous].filter((stage) => {
-    const task = taskByName(state, stage.task);
+    const task = taskNamed(state, stage.task);
     const variant = variantOf(spec, stage);
     const isIntact = task?.desired === 'running' && task.spec.replicas === stage.replicas;
     return isIntact && variant !== undefined && variantDigest(variant) === stage.digest;
@@ -196,7 +197,7 @@ export const advanceSession = defineCommand({
 /** Whether a task was made for a session that no longer lists it, as after `cluster restore --only`. */
 export function isOrphan(state: ClusterState, name: string): boolean {
   const [chain = '', sessionName, ...rest] = name.split('.');
-  if (rest.length !== 2 || taskByName(state, name)?.spec.labels[CHAIN_LABEL] !== chain) return false;
+  if (rest.length !== 2 || taskNamed(state, name)?.spec.labels[CHAIN_LABEL] !== chain) return false;
   const session = sessionOf(state, chain, sessionName);
   return ![...(session?.stages ?? []), ...(session?.previous ?? [])].some(({ task }) => task === name);
 }

@@ -6,13 +6,14 @@ import { QUICK_STEPS } from './allocator.ts';
 import { measurementsFor } from './commands.ts';
 import { makePlan } from './planner.ts';
 import { type ClusterView, planInput } from './problem.ts';
-import { sessionOf, taskByName } from './records.ts';
+import { sessionOf } from './records.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 export const machineName = (state: ClusterState, id: NodeId): string => state.peers.get(id)?.name ?? id;
 
 /** What the stage's machine reports of it. Empty if that machine is not alive. */
 export function replicasOf({ state, facts, isAlive }: ClusterView, stage: Stage): ReplicaFact[] {
-  const task = taskByName(state, stage.task);
+  const task = taskNamed(state, stage.task);
   if (task?.desired !== 'running' || !isAlive(stage.node)) return [];
   return facts.get(stage.node)?.copies.filter(({ taskId }) => taskId === task.id) ?? [];
 }

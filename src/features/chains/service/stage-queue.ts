@@ -3,12 +3,12 @@ import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import type { FeatureContext } from '../../context.ts';
 import { isStale } from '../core/entry.ts';
-import { taskByName } from '../core/records.ts';
 import { isReady } from '../core/status.ts';
 import type { ChainSpec, Stage } from '../model/chain.ts';
 import type { Failure, Packet, Work } from '../model/messages.ts';
 import { preciseNow } from './cluster.ts';
 import { callHandler, type HandlerAnswer } from './handler-call.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 // The queue in front of one stage's replicas on this machine.
 
@@ -89,7 +89,7 @@ export class StageQueue {
     if (now - this.#refreshedAt < POLL_MS) return;
     this.#refreshedAt = now;
     const { peer } = this.#ctx.driver;
-    const task = taskByName(peer.state(), this.#stage.task);
+    const task = taskNamed(peer.state(), this.#stage.task);
     const facts = peer.copies().filter(({ taskId }) => taskId === task?.id);
     this.#replicas = new Map(
       facts.map((fact) => {

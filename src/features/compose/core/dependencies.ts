@@ -4,8 +4,8 @@ import { sameGeneration } from '../../../model/generation.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import type { Dependency } from '../../../model/task-stack.ts';
-import { taskNamed } from '../model.ts';
 import { runsCurrentSpec, taskAt } from '../../../model/task-update.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 const GOALS = { started: 'start', healthy: 'be healthy', completed: 'complete' } as const;
 

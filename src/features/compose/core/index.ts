@@ -1,4 +1,5 @@
 import type { FeatureCore } from '../../../core/peer/feature.ts';
+import { removeStackSecrets } from '../../secrets/core.ts';
 import { stacks, stagedParts } from '../model.ts';
 import { deployStack, removeStack, stagePart } from './commands.ts';
 import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask } from './global-mode.ts';
@@ -8,4 +9,15 @@ export const composeCore: FeatureCore = {
   commands: [stagePart, deployStack, removeStack, resizeGlobalTask],
   afterApply: indexGlobalTasks,
   controllers: [globalModeController],
+};
+
+/** Runs after the hook of rollouts, which drops the revisions that would keep a removed stack's secrets in use. */
+export const stackSecretsCore: FeatureCore = {
+  afterApply: {
+    since: 8,
+    run: (change, command) => {
+      if (command.type === 'feature' && command.name === removeStack.name)
+        removeStackSecrets(change, (command.body as { readonly name: string }).name);
+    },
+  },
 };

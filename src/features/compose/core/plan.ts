@@ -8,9 +8,10 @@ import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { inheritReplicas } from '../../../model/task-stack.ts';
-import { STACK_LIMITS, stacks, stackTasks, taskNamed } from '../model.ts';
+import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
 import { featureRefusal } from '../../../core/state/descriptors.ts';
 import { logIndex, nodeId, taskId, wallMs } from '../../../model/ids.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 // What a deployment changes. `up --dry-run` prints this plan, and the state machine carries out the same one.
 

@@ -5,8 +5,8 @@ import { parseTask } from '../../../services/api/routes-tasks.ts';
 import { sealSpec } from '../../secrets/admission.ts';
 import { storeSecret } from '../../secrets/routes.ts';
 import { secretValue } from '../../secrets/values.ts';
-import { taskNamed } from '../model.ts';
 import type { DeployRequest } from '../schemas.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 /**
  * Stores the stack's own secrets and configs, and returns their stored names by `KIND/NAME`. A name depends on the value, so storing

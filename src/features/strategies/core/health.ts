@@ -4,10 +4,10 @@ import type { NodeId } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import { sessionOf } from '../../chains/core/records.ts';
 import { chainStatus } from '../../chains/core/status.ts';
-import { taskNamed } from '../../compose/model.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import type { Configuration, Entity, Instance } from '../model/records.ts';
 import { configurationOf, instanceOf, nodeName, type ClusterView, tasksOf, tryPlacing, whyUnfit } from './mapping.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 // The status check of an instance: its health from the replicas' facts, and its quality from the probes' reports.
 

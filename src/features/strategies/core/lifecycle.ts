@@ -10,7 +10,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { removeChain, runChain, stopSession } from '../../chains/core/commands.ts';
 import { chains } from '../../chains/core/records.ts';
 import { deployStack, removeStack } from '../../compose/core/commands.ts';
-import { stackTasks, taskNamed } from '../../compose/model.ts';
+import { stackTasks } from '../../compose/model.ts';
 import { SECRET_TABLES } from '../../secrets/model.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import {
@@ -27,6 +27,7 @@ import {
   WHOLE_CHAIN,
 } from '../model/records.ts';
 import { configurationOf, instanceOf, mapVariants, placedSpec, type StorageConstraints } from './mapping.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 // The transitions of an instance. Commands of users and steps of the watcher share them. Each changes the instance and its tasks in
 // one log entry, so no task exists that an instance does not account for.

@@ -3,7 +3,6 @@ import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { taskNamed } from '../../compose/model.ts';
 import type { FeatureContext } from '../../context.ts';
 import { type LiveReplica, probedEntity, readyReplicas, replicaOf, startedEntities, startOf } from '../core/health.ts';
 import { reportOutput, reportQuality } from '../core/instance-commands.ts';
@@ -14,6 +13,7 @@ import { type Entity, type Instance, instances, isUp, type Probe } from '../mode
 import { ask, type LocalReplica } from './checks.ts';
 import { sealOutput } from './references.ts';
 import { currentClusterView } from './requests.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 
 // Each machine probes its own replicas and reads their outputs. Only changes of a verdict are urgent enough for the log.
 

@@ -4,10 +4,8 @@ import { cpCommand } from './cp.ts';
 import { archiveCommands } from './archive.ts';
 import { lsCommand } from './ls.ts';
 import { rmCommand } from './rm.ts';
-import { importDockerCommand } from '../../../mounts/cli.ts';
 
-export function volumeCommands(program: Command): void {
+export function volumeCommands(program: Command, importCommand: (volume: Command) => void): void {
   const volume = program.command('volume').description('manage volumes and branches');
-  for (const add of [lsCommand, branchCommands, cpCommand, archiveCommands, importDockerCommand, rmCommand])
-    add(volume);
+  for (const add of [lsCommand, branchCommands, cpCommand, archiveCommands, importCommand, rmCommand]) add(volume);
 }

@@ -1,12 +1,12 @@
 import { mkdir, rm } from 'node:fs/promises';
-import type { ApiClient } from '../../../client/api-client.ts';
-import { chunkId } from '../../../model/backups.ts';
-import { encodeCbor } from '../../../model/cbor.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import { wallMs } from '../../../model/ids.ts';
-import { normalizeImage } from '../../../model/image-reference.ts';
-import type { ExportView } from '../routes/export.ts';
-import type { ImageView } from '../../images/routes.ts';
+import type { ApiClient } from '../../client/api-client.ts';
+import { chunkId } from '../../model/backups.ts';
+import { encodeCbor } from '../../model/cbor.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { wallMs } from '../../model/ids.ts';
+import { normalizeImage } from '../../model/image-reference.ts';
+import type { ExportView } from './routes.ts';
+import type { ImageView } from '../images/routes.ts';
 import { type ChunkCopier, openCopier } from './copy-chunks.ts';
 import { dirError, keyFor, readManifests, writeManifest } from './export-dir.ts';
 import { lockExport } from './export-lock.ts';
@@ -18,9 +18,9 @@ import {
   type Manifest,
   sealManifest,
 } from './manifest.ts';
-import type { ProgressReporter } from '../../../terminal/progress.ts';
-import { ownDataVolumes, SEED_PATTERN } from '../../../model/task-mounts.ts';
-import type { TaskSpec } from '../../../model/task-spec.ts';
+import type { ProgressReporter } from '../../terminal/progress.ts';
+import { ownDataVolumes, SEED_PATTERN } from '../../model/task-mounts.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 
 // Order: backups of what runs, chunks, the list of each snapshot's chunks, the manifest, and only then what no manifest needs any
 // more goes. Whatever ends it in between, the exports before are whole, and the next one goes on.

@@ -1,26 +1,23 @@
 import { hash } from 'node:crypto';
 import { readdir, readFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
-import { DigestSet } from '../../../storage/chunks/digest-set.ts';
-import { isChunkName, layoutOf, pathOf } from '../../../storage/chunks/layout.ts';
-import type { ApiClient } from '../../../client/api-client.ts';
-import { encodeChunk } from '../../../driver/chunk-frames.ts';
-import type { ChunkId } from '../../../model/backups.ts';
-import { encodeCbor } from '../../../model/cbor.ts';
-import { chunkDigest } from '../../../model/chunk-id.ts';
-import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
-import { frame } from '../../../model/framing.ts';
-import { type ExportView, FRAMES_TYPE, type ImageHead, type SnapshotHead } from '../routes/export.ts';
-import type { ImageView } from '../../images/routes.ts';
-import type { TaskView } from '../../../services/api/schemas.ts';
+import { DigestSet } from '../../storage/chunks/digest-set.ts';
+import { isChunkName, layoutOf, pathOf } from '../../storage/chunks/layout.ts';
+import type { ApiClient } from '../../client/api-client.ts';
+import { encodeChunk } from '../../driver/chunk-frames.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { encodeCbor } from '../../model/cbor.ts';
+import { chunkDigest } from '../../model/chunk-id.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { frame } from '../../model/framing.ts';
+import { type ExportView, FRAMES_TYPE, type ImageHead, type SnapshotHead } from './routes.ts';
+import type { ImageView } from '../images/routes.ts';
+import type { TaskView } from '../../services/api/schemas.ts';
 import { chunksIn, dirError, readHeader, readList, readManifests } from './export-dir.ts';
 import type { ExportedTask, Manifest } from './manifest.ts';
 import { recoveryKeyId } from './recovery-key.ts';
-import type { ProgressReporter } from '../../../terminal/progress.ts';
-import { chainRestore } from '../../chains/restore.ts';
-import { strategyRestore } from '../../strategies/restore.ts';
-import type { FeatureRestore } from './feature-restore.ts';
-import { restoreSecrets, secretKindOf, withPlainEnv } from '../../secrets/restore.ts';
+import type { ProgressReporter } from '../../terminal/progress.ts';
+import type { FeatureRestore, FeatureRestores } from '../restore.ts';
 
 // Order: all is checked that can be; then settings, images, and task by task: taken in without a copy, stopped, given its copies,
 // their data, and only then started. Each step finds out whether it was done before, so that the same command goes on.
@@ -56,6 +53,7 @@ export async function restoreExport(
   client: ApiClient,
   options: RestoreOptions,
   teller: ProgressReporter,
+  featureRestores: FeatureRestores,
 ): Promise<Restored> {
   const { dir, only } = options;
   try {
@@ -67,20 +65,21 @@ export async function restoreExport(
       });
     const tasks = manifest.tasks.filter(({ name }) => only.length === 0 || only.includes(name));
     await checkChunks(dir, tasks);
-    const features = only.length === 0 ? await featureRestores(client, manifest) : [];
-    const actionFor = (task: ExportedTask) => features.map((feature) => feature.actionFor(task)).find(Boolean);
+    const features = await featureRestores(client, manifest, only.length === 0 ? undefined : tasks);
+    const actionFor = (task: ExportedTask) => features.map((feature) => feature.actionFor?.(task)).find(Boolean);
     const wanted = tasks.filter((task) => actionFor(task) !== 'skip');
     await checkNames(client, manifest.clusterId, wanted);
-    const work: Work = { client, dir, manifest, teller, sent: 0 };
-    if (only.length === 0) await restoreSettings(work, features);
-    const problems = await restoreSecrets(client, manifest, only.length === 0 ? undefined : tasks);
+    const work: Work = { client, dir, manifest, features, teller, sent: 0 };
+    if (only.length === 0) await restoreSettings(work);
+    const problems: string[] = [];
+    for (const feature of features) problems.push(...((await feature.importRecords?.()) ?? []));
     problems.push(...(await restoreImages(work, tasks)));
     const done: Restored['tasks'][number][] = [];
     for (const task of wanted) done.push(await restoreTask(work, task, actionFor(task) === 'data'));
     const lacksData = done.some(
       ({ state }, i) => state === 'failed' && actionFor(wanted[i] as ExportedTask) === 'data',
     );
-    for (const [name, start] of features.flatMap((feature) => feature.starts())) {
+    for (const [name, start] of features.flatMap((feature) => feature.starts?.() ?? [])) {
       teller.step(name);
       if (lacksData) problems.push(`${name} was not started, because data of an architecture is missing`);
       else await start().catch((error: unknown) => problems.push(`${name}: ${problemOf(error)}`));
@@ -95,14 +94,9 @@ interface Work {
   readonly client: ApiClient;
   readonly dir: string;
   readonly manifest: Manifest;
+  readonly features: readonly FeatureRestore[];
   readonly teller: ProgressReporter;
   sent: number;
-}
-
-/** The first that has an action for a task decides. */
-async function featureRestores(client: ApiClient, manifest: Manifest): Promise<FeatureRestore[]> {
-  const strategies = await strategyRestore(client, manifest);
-  return [strategies, chainRestore(client, manifest, strategies.hasInstance)];
 }
 
 async function chooseManifest({ dir, at, key }: RestoreOptions) {
@@ -169,15 +163,14 @@ async function checkNames(client: ApiClient, clusterId: string, tasks: readonly 
 }
 
 /** One that the cluster has already stays as it is. */
-async function restoreSettings({ client, manifest }: Work, features: readonly FeatureRestore[]): Promise<void> {
+async function restoreSettings({ client, manifest, features }: Work): Promise<void> {
   const { items } = await client.get<{ items: { key: string }[] }>('/v1/settings');
   const there = new Set(items.map(({ key }) => key));
   for (const [key, value] of Object.entries(manifest.settings))
     if (!there.has(key)) await client.json('PUT', `/v1/settings/${encodeURIComponent(key)}`, { value });
   for (const record of manifest.records ?? [])
-    if (secretKindOf(record.key) === undefined && !features.some((feature) => feature.ownsRecord(record.key)))
+    if (!features.some((feature) => feature.ownsRecord(record.key)))
       await client.json('POST', '/v1/import/records', record);
-  for (const feature of features) await feature.importRecords();
 }
 
 /** Those that no machine has. A task whose image does not come waits for it. */
@@ -218,8 +211,9 @@ async function restoreTask(work: Work, task: ExportedTask, dataOnly: boolean): P
   const sizeBytes = data.reduce((sum, one) => sum + one.sizeBytes, 0);
   work.teller.step(name);
   try {
-    const plain = withPlainEnv(work.manifest, task);
-    const wasThere = await bringBack(work, dataOnly ? { ...plain, desired: 'stopped' } : plain);
+    const overrides = work.features.map((feature) => feature.overridesFor?.(task));
+    const ready = { ...task, document: Object.assign({}, task.document, ...overrides) };
+    const wasThere = await bringBack(work, dataOnly ? { ...ready, desired: 'stopped' } : ready);
     if (dataOnly) await work.client.json('DELETE', `/v1/tasks/${name}`);
     return { name, state: wasThere && !dataOnly ? 'there' : desired, sizeBytes, error: '' };
   } catch (error) {

@@ -2,13 +2,14 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { join } from 'node:path';
 import { encode } from '@ipld/dag-cbor';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { layoutOf, pathOf } from '../../../../src/storage/chunks/layout.ts';
-import { chunksIn } from '../../../../src/features/backup/export/export-dir.ts';
-import { newRecoveryKey } from '../../../../src/features/backup/export/recovery-key.ts';
-import { restoreExport } from '../../../../src/features/backup/export/restore-export.ts';
-import { verifyExports } from '../../../../src/features/backup/export/verify-export.ts';
-import { readManifests } from '../../../../src/features/backup/export/export-dir.ts';
-import type { ChunkId } from '../../../../src/model/backups.ts';
+import { layoutOf, pathOf } from '../../../src/storage/chunks/layout.ts';
+import { chunksIn } from '../../../src/features/export/export-dir.ts';
+import { newRecoveryKey } from '../../../src/features/export/recovery-key.ts';
+import { featureRestores } from '../../../src/features/restores.ts';
+import { restoreExport } from '../../../src/features/export/restore-export.ts';
+import { verifyExports } from '../../../src/features/export/verify-export.ts';
+import { readManifests } from '../../../src/features/export/export-dir.ts';
+import type { ChunkId } from '../../../src/model/backups.ts';
 import { nobody, silent, type TestExport, testExport } from './directory.ts';
 
 // What is wrong with an export is found before the cluster is touched, or even asked.
@@ -26,7 +27,7 @@ beforeEach(async () => {
 afterEach(() => made.remove());
 
 const restore = (more: Partial<Parameters<typeof restoreExport>[1]> = {}) =>
-  restoreExport(nobody, { dir: made.dir, at: undefined, only: [], key: made.key, ...more }, silent);
+  restoreExport(nobody, { dir: made.dir, at: undefined, only: [], key: made.key, ...more }, silent, featureRestores);
 const manifests = (): string[] => readdirSync(join(made.dir, 'manifests')).sort();
 const newest = (): string => join(made.dir, 'manifests', manifests().at(-1) as string);
 const ASKED = /the cluster was asked/;
@@ -103,7 +104,7 @@ describe('an export that is restored', () => {
     const outside = join(made.dir, 'secret');
     mkdirSync(outside);
     await expect(made.add(MONDAY + 2 * DAY, [])).resolves.toBeDefined();
-    const { readList } = await import('../../../../src/features/backup/export/export-dir.ts');
+    const { readList } = await import('../../../src/features/export/export-dir.ts');
     await expect(readList(made.dir, '../secret' as ChunkId)).rejects.toMatchObject({ code: 'invalid_input' });
   });
 });

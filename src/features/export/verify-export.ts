@@ -1,10 +1,10 @@
 import { hash } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
-import { layoutOf, pathOf } from '../../../storage/chunks/layout.ts';
-import type { ChunkId } from '../../../model/backups.ts';
-import { chunkDigest } from '../../../model/chunk-id.ts';
+import { layoutOf, pathOf } from '../../storage/chunks/layout.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { chunkDigest } from '../../model/chunk-id.ts';
 import { chunksIn, dirError, type FoundManifest, readList, removeList } from './export-dir.ts';
-import type { ProgressReporter } from '../../../terminal/progress.ts';
+import type { ProgressReporter } from '../../terminal/progress.ts';
 
 export interface Verified {
   /** Chunks that are missing, or have not the bytes of their ids. */

@@ -2,13 +2,13 @@ import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { encode } from '@ipld/dag-cbor';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { layoutOf, pathOf } from '../../../../src/storage/chunks/layout.ts';
-import type { ApiClient } from '../../../../src/client/api-client.ts';
-import { chunksIn } from '../../../../src/features/backup/export/export-dir.ts';
-import { newRecoveryKey } from '../../../../src/features/backup/export/recovery-key.ts';
-import { writeExport } from '../../../../src/features/backup/export/write-export.ts';
-import type { ChunkId } from '../../../../src/model/backups.ts';
-import type { ExportView } from '../../../../src/features/backup/routes/export.ts';
+import { layoutOf, pathOf } from '../../../src/storage/chunks/layout.ts';
+import type { ApiClient } from '../../../src/client/api-client.ts';
+import { chunksIn } from '../../../src/features/export/export-dir.ts';
+import { newRecoveryKey } from '../../../src/features/export/recovery-key.ts';
+import { writeExport } from '../../../src/features/export/write-export.ts';
+import type { ChunkId } from '../../../src/model/backups.ts';
+import type { ExportView } from '../../../src/features/export/routes.ts';
 import { DATA_KEY, silent, type TestExport, testExport } from './directory.ts';
 
 // What goes of a directory and what stays. The cluster has no task any more: nothing has to be copied.

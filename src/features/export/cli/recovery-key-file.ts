@@ -1,6 +1,6 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { formatRecoveryKey, parseRecoveryKey } from '../export/recovery-key.ts';
+import { formatRecoveryKey, parseRecoveryKey } from '../recovery-key.ts';
 
 /** Undefined if the file does not exist. Throws invalid_input if it is unreadable or holds no key. */
 export async function readKeyFile(path: string): Promise<Uint8Array | undefined> {

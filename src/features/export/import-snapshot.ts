@@ -1,19 +1,10 @@
-import type { BackupRecord, ChunkId } from '../../../model/backups.ts';
-import type { Frame } from '../../../model/framing.ts';
-import type { TaskRecord } from '../../../model/records.ts';
-import type { ChunkStore } from '../../../ports/chunk-store.ts';
-import type { DataTrees } from '../../../ports/data-trees.ts';
-import { takeChunks } from '../../../storage/transfer/chunk-exchange.ts';
-import { importFiles } from './import-files.ts';
-import type { BackupContext } from './context.ts';
-
-/** A temporary chunk store that uses another cluster's data keys. */
-export interface ForeignChunks {
-  readonly store: Pick<ChunkStore, 'accept' | 'flush'>;
-  readonly trees: Pick<DataTrees, 'parts' | 'restore'>;
-  /** Also deletes the chunks. */
-  close(): Promise<void>;
-}
+import type { BackupRecord, ChunkId } from '../../model/backups.ts';
+import type { Frame } from '../../model/framing.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import type { ForeignChunks } from '../../storage/blobs/foreign-stores.ts';
+import { takeChunks } from '../../storage/transfer/chunk-exchange.ts';
+import { importFiles } from '../backup/service/import-files.ts';
+import type { BackupContext } from '../backup/service/context.ts';
 
 /**
  * Imports another cluster's snapshot as the data of a stopped slot: restores it, then captures it again under this

@@ -1,14 +1,14 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { openChunkFiles } from '../../../../src/storage/chunks/chunk-files.ts';
-import type { ApiClient } from '../../../../src/client/api-client.ts';
-import { chunksIn, keyFor, writeList, writeManifest } from '../../../../src/features/backup/export/export-dir.ts';
-import { aboutOf, type ExportedTask, sealManifest } from '../../../../src/features/backup/export/manifest.ts';
-import type { ProgressReporter } from '../../../../src/terminal/progress.ts';
-import type { ChunkId } from '../../../../src/model/backups.ts';
-import { encodeCbor } from '../../../../src/model/cbor.ts';
-import { wallMs } from '../../../../src/model/ids.ts';
+import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
+import type { ApiClient } from '../../../src/client/api-client.ts';
+import { chunksIn, keyFor, writeList, writeManifest } from '../../../src/features/export/export-dir.ts';
+import { aboutOf, type ExportedTask, sealManifest } from '../../../src/features/export/manifest.ts';
+import type { ProgressReporter } from '../../../src/terminal/progress.ts';
+import type { ChunkId } from '../../../src/model/backups.ts';
+import { encodeCbor } from '../../../src/model/cbor.ts';
+import { wallMs } from '../../../src/model/ids.ts';
 
 // An export made by hand: the data of its tasks is one chunk each.
 

@@ -1,6 +1,6 @@
 import { createCipheriv, createDecipheriv, createHmac, randomBytes } from 'node:crypto';
 import { crc32 } from 'node:zlib';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { TaskOrgError } from '../../model/errors.ts';
 
 // The recovery key opens an export on any machine: `torgkey1_` + base64url(32 random bytes + CRC-32 of them), so that a key that was
 // copied in part is told from a wrong one. What it seals: 12 bytes nonce | AES-256-GCM | 16 bytes tag.

@@ -1,11 +1,11 @@
 import { mkdir, readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Type } from 'typebox';
-import { writeWhole } from '../../../adapters/data-dir/data-dir.ts';
-import { type ChunkId, chunkId } from '../../../model/backups.ts';
-import { chunkDigest, chunkIdOf, DIGEST_BYTES } from '../../../model/chunk-id.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
-import { checker, Str, Whole } from '../../../model/record-schemas.ts';
+import { writeWhole } from '../../adapters/data-dir/data-dir.ts';
+import { type ChunkId, chunkId } from '../../model/backups.ts';
+import { chunkDigest, chunkIdOf, DIGEST_BYTES } from '../../model/chunk-id.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { checker, Str, Whole } from '../../model/record-schemas.ts';
 import { damaged, decodeManifest, FORMAT_VERSION, laterVersion, type SealedManifest } from './manifest.ts';
 import { newRecoveryKey, recoveryKeyId, seal, unseal } from './recovery-key.ts';
 

@@ -1,7 +1,8 @@
 import { expect, it, onTestFinished } from 'vitest';
-import type { ApiClient } from '../../../../src/client/api-client.ts';
-import { restoreExport } from '../../../../src/features/backup/export/restore-export.ts';
-import { writeExport } from '../../../../src/features/backup/export/write-export.ts';
+import type { ApiClient } from '../../../src/client/api-client.ts';
+import { featureRestores } from '../../../src/features/restores.ts';
+import { restoreExport } from '../../../src/features/export/restore-export.ts';
+import { writeExport } from '../../../src/features/export/write-export.ts';
 import { DATA_KEY, silent, testExport } from './directory.ts';
 
 const SEED = `files-${'0'.repeat(12)}-00000000-${'0'.repeat(32)}`;
@@ -37,6 +38,6 @@ it('exports project files, and restores them before their task starts', async ()
       return [];
     },
   };
-  await restoreExport(target as unknown as ApiClient, { dir, at: undefined, only: [], key }, silent);
+  await restoreExport(target as unknown as ApiClient, { dir, at: undefined, only: [], key }, silent, featureRestores);
   expect(calls.slice(-2)).toEqual([`/v1/import/seeds/${SEED}`, expect.stringMatching(/\/start$/)]);
 });

@@ -1,8 +1,8 @@
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib';
 import { type Static, Type } from 'typebox';
-import { decodeCbor, encodeCbor } from '../../../model/cbor.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
-import { LIMITS } from '../../../model/limits.ts';
+import { decodeCbor, encodeCbor } from '../../model/cbor.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { LIMITS } from '../../model/limits.ts';
 import {
   Bytes,
   ChunkIdSchema,
@@ -12,10 +12,10 @@ import {
   Str,
   WallSchema,
   Whole,
-} from '../../../model/record-schemas.ts';
-import { NAME_PATTERN } from '../../../model/task-spec.ts';
+} from '../../model/record-schemas.ts';
+import { NAME_PATTERN } from '../../model/task-spec.ts';
 import { seal, unseal } from './recovery-key.ts';
-import { SEED_PATTERN } from '../../../model/task-mounts.ts';
+import { SEED_PATTERN } from '../../model/task-mounts.ts';
 
 // One export: what anybody may know of it, and, sealed with the recovery key, what it is made of. dag-cbor of
 // {version, about, sealed}; sealed is zstd of dag-cbor.

@@ -1,32 +1,36 @@
 import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
-import { METHOD_GET, takeChunks } from '../../../storage/transfer/chunk-exchange.ts';
-import { importSnapshot } from '../service/import-snapshot.ts';
-import { METHOD_BLOCKS, METHOD_DESCRIBE, readMessage } from '../../images/service/image-exchange.ts';
-import { dataSetOf, newestBackup, partsOfDataSet } from '../../../model/backups.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
-import { type Frame, splitFrames } from '../../../model/framing.ts';
-import { LIMITS } from '../../../model/limits.ts';
-import type { TaskRecord } from '../../../model/records.ts';
-import { Bytes, ChunkIdSchema, CLOSED, checker, SlotNumber, Whole } from '../../../model/record-schemas.ts';
-import { documentOf } from '../../../model/task-document-of.ts';
-import { blocksOf } from '../../../ports/images.ts';
-import { expectOk } from '../../../services/api/context.ts';
-import { bytesOf, errors, NodeParam, query, TaskParam } from '../../../services/api/openapi.ts';
-import { untilGone } from '../../../services/api/stop-task.ts';
-import { Nullable } from '../../../services/api/schemas-data.ts';
-import { streamOf, whileWaited, withBody } from '../../../services/api/streaming.ts';
-import { isThere } from '../../../services/api/task-data.ts';
-import { findNode, findTask } from '../../../services/api/views.ts';
-import type { BackupApiContext } from './context.ts';
-import { importRecord } from '../../../core/state/catalog.ts';
-import { decodeCbor, encodeCbor } from '../../../model/cbor.ts';
-import { COMMAND_BYTES } from '../../../model/command-codec.ts';
-import { SEED_PATTERN } from '../../../model/task-mounts.ts';
-import { SEED_PART } from '../../mounts/seeding.ts';
-import { replaceParts } from '../../mounts/stored-volumes.ts';
+import { METHOD_GET, takeChunks } from '../../storage/transfer/chunk-exchange.ts';
+import { importSnapshot } from './import-snapshot.ts';
+import { METHOD_BLOCKS, METHOD_DESCRIBE, readMessage } from '../images/service/image-exchange.ts';
+import { dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { type Frame, splitFrames } from '../../model/framing.ts';
+import { LIMITS } from '../../model/limits.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { Bytes, ChunkIdSchema, CLOSED, checker, SlotNumber, Whole } from '../../model/record-schemas.ts';
+import { documentOf } from '../../model/task-document-of.ts';
+import { blocksOf } from '../../ports/images.ts';
+import { type ApiContext, expectOk } from '../../services/api/context.ts';
+import { bytesOf, errors, NodeParam, query, TaskParam } from '../../services/api/openapi.ts';
+import { untilGone } from '../../services/api/stop-task.ts';
+import { Nullable } from '../../services/api/schemas-data.ts';
+import { streamOf, whileWaited, withBody } from '../../services/api/streaming.ts';
+import { isThere } from '../../services/api/task-data.ts';
+import { findNode, findTask } from '../../services/api/views.ts';
+import type { BackupContext } from '../backup/service/context.ts';
+import type { ForeignStores } from '../../storage/blobs/foreign-stores.ts';
+import { importRecord } from '../../core/state/catalog.ts';
+import { decodeCbor, encodeCbor } from '../../model/cbor.ts';
+import { COMMAND_BYTES } from '../../model/command-codec.ts';
+import { SEED_PATTERN } from '../../model/task-mounts.ts';
+import { SEED_PART } from '../mounts/seeding.ts';
+import { replaceParts } from '../mounts/stored-volumes.ts';
 
-// What `backup export` takes out of a cluster, and `cluster restore` brings into another (src/features/backup/export).
+interface ExportApiContext extends ApiContext {
+  readonly backup: BackupContext;
+  readonly foreign: ForeignStores;
+}
 
 export const FRAMES_TYPE = 'application/x-task-org-chunks';
 /** Its description is one frame: 60 bytes for each block of 1 MiB. */
@@ -99,7 +103,7 @@ export type ImageHead = Static<typeof ImageMessage>;
 const SnapshotHead = checker(SnapshotMessage);
 const ImageHead = checker(ImageMessage);
 
-export function exportRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
+export function exportRoutes(app: FastifyInstance, ctx: ExportApiContext): void {
   const { peer } = ctx.driver;
   app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));
 
@@ -191,7 +195,7 @@ export function exportRoutes(app: FastifyInstance, ctx: BackupApiContext): void 
   seedImportRoute(app, ctx);
 }
 
-function viewExported({ driver: { peer } }: BackupApiContext, task: TaskRecord): ExportView['tasks'][number] {
+function viewExported({ driver: { peer } }: ExportApiContext, task: TaskRecord): ExportView['tasks'][number] {
   const { spec, desired } = task;
   const data = task.slots.map(({ slot, state }) => {
     const set = peer.state().dataSets.get(dataSetOf(spec.name, slot));
@@ -228,7 +232,7 @@ function viewExported({ driver: { peer } }: BackupApiContext, task: TaskRecord):
 }
 
 /** What comes out of an export: first a frame that says what it is, with the keys that open the rest. */
-function takingRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
+function takingRoutes(app: FastifyInstance, ctx: ExportApiContext): void {
   const body = bytesOf(FRAMES_TYPE, 'frames: its description, then its chunks');
   app.put<{ Params: { task: string }; Querystring: { slot: number } }>(
     '/tasks/:task/snapshot',
@@ -260,7 +264,7 @@ function takingRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
         const foreign = await ctx.foreign.chunks(dataKeys);
         try {
           const to = { task, slot, root };
-          const { files, sizeBytes } = await importSnapshot(ctx.data.ctx, foreign, to, chunks, signal);
+          const { files, sizeBytes } = await importSnapshot(ctx.backup, foreign, to, chunks, signal);
           return { files, sizeBytes };
         } finally {
           await foreign.close();
@@ -297,7 +301,7 @@ function takingRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   );
 }
 
-function seedImportRoute(app: FastifyInstance, ctx: BackupApiContext): void {
+function seedImportRoute(app: FastifyInstance, ctx: ExportApiContext): void {
   app.put<{ Params: { seed: string } }>(
     '/import/seeds/:seed',
     {
@@ -319,7 +323,7 @@ function seedImportRoute(app: FastifyInstance, ctx: BackupApiContext): void {
           const create = async (path: string): Promise<void> => {
             await foreign.trees.restore(root, [{ name: SEED_PART, path }], signal);
           };
-          await replaceParts(ctx.data.ctx, request.params.seed, new Map([[SEED_PART, create]]), signal);
+          await replaceParts(ctx.backup, request.params.seed, new Map([[SEED_PART, create]]), signal);
           return {};
         } finally {
           await foreign.close();

@@ -1,10 +1,10 @@
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
-import { TaskOrgError } from '../../../../model/errors.ts';
-import type { ApiClient } from '../../../../client/api-client.ts';
-import { examples, formatOption, listOptions, whole, withClient } from '../../../../terminal/command.ts';
-import { age, bytes, type ListOptions, note, print, printList } from '../../../../terminal/output.ts';
-import { showProgress } from '../../../../terminal/progress.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { examples, formatOption, listOptions, whole, withClient } from '../../../terminal/command.ts';
+import { age, bytes, type ListOptions, note, print, printList } from '../../../terminal/output.ts';
+import { showProgress } from '../../../terminal/progress.ts';
 
 // The export code is imported on demand, so that it does not slow the start of other commands.
 
@@ -51,9 +51,9 @@ async function exportTasks(client: ApiClient, task: string | undefined, options:
     throw new TaskOrgError('invalid_input', 'expected the name of a task, or --all, or --stack', {
       hint: 'task-org backup export --all --to DIR',
     });
-  const { writeExport } = await import('../../export/write-export.ts');
-  const { readKeyFile, writeKeyFile } = await import('../recovery-key-file.ts');
-  const { formatRecoveryKey } = await import('../../export/recovery-key.ts');
+  const { writeExport } = await import('../write-export.ts');
+  const { readKeyFile, writeKeyFile } = await import('./recovery-key-file.ts');
+  const { formatRecoveryKey } = await import('../recovery-key.ts');
   const { to, keep, keyFile, withoutImages, format } = options;
   const given = keyFile === undefined ? undefined : await readKeyFile(keyFile);
   const progress = showProgress(format === 'json');
@@ -105,14 +105,14 @@ function exportsCommand(backup: Command): void {
   );
   command.action(
     withClient(command, async (_client, dir: string, options: ListOptions & { readonly verify?: boolean }) => {
-      const { readManifests, dirError } = await import('../../export/export-dir.ts');
+      const { readManifests, dirError } = await import('../export-dir.ts');
       const path = resolve(dir);
       const { sound, broken } = await readManifests(path).catch((error: unknown) => {
         throw dirError(path, error);
       });
       if (sound.length + broken.length === 0) throw new TaskOrgError('not_found', `${dir} holds no export`);
       const progress = showProgress(options.format === 'json' || options.quiet === true);
-      const { verifyExports } = await import('../../export/verify-export.ts');
+      const { verifyExports } = await import('../verify-export.ts');
       const verified = options.verify ? await verifyExports(path, sound, progress).finally(progress.end) : undefined;
       const stateOf = (at: number): string => {
         const lacking = verified?.lacking.get(at);

@@ -5,6 +5,7 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import { examples, formatOption, withClient } from '../../../terminal/command.ts';
 import { bytes, note, print } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
+import type { FeatureRestores } from '../../restore.ts';
 
 interface Options {
   readonly from: string;
@@ -16,7 +17,7 @@ interface Options {
 }
 
 /** `cluster restore`: rebuilds a lost cluster's tasks and data on new machines. */
-export function restoreCommand(cluster: Command): void {
+export function restoreCommand(cluster: Command, features: FeatureRestores): void {
   const command = cluster
     .command('restore')
     .description('restore tasks, data, settings and images from an export (task-org backup export)')
@@ -34,16 +35,18 @@ export function restoreCommand(cluster: Command): void {
       'task-org cluster restore --from /mnt/usb/cluster --key-file - --at 2026-05-31',
     ),
   );
-  command.action(withClient(command, restore));
+  command.action(withClient(command, (client, options: Options) => restore(client, options, features)));
 }
 
-async function restore(client: ApiClient, options: Options): Promise<void> {
+async function restore(client: ApiClient, options: Options, features: FeatureRestores): Promise<void> {
   const { from, only = [], format } = options;
-  const { restoreExport } = await import('../export/restore-export.ts');
+  const { restoreExport } = await import('../restore-export.ts');
   const key = await keyOf(options);
   const progress = showProgress(format === 'json');
   const at = options.at === undefined ? undefined : timeOf(options.at);
-  const done = await restoreExport(client, { dir: resolve(from), at, only, key }, progress).finally(progress.end);
+  const done = await restoreExport(client, { dir: resolve(from), at, only, key }, progress, features).finally(
+    progress.end,
+  );
   for (const task of done.tasks) {
     const { name, state, sizeBytes } = task;
     if (format === 'json') print(JSON.stringify(task));
@@ -67,7 +70,7 @@ async function restore(client: ApiClient, options: Options): Promise<void> {
 }
 
 async function keyOf({ key, keyFile }: Options): Promise<Uint8Array> {
-  const { parseRecoveryKey } = await import('../export/recovery-key.ts');
+  const { parseRecoveryKey } = await import('../recovery-key.ts');
   const { readKeyFile } = await import('./recovery-key-file.ts');
   if (key !== undefined) return parseRecoveryKey(key);
   const found = keyFile === undefined ? undefined : await readKeyFile(keyFile === '-' ? '/dev/stdin' : keyFile);

@@ -3,13 +3,9 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { keyFor } from '../../../../src/features/backup/export/export-dir.ts';
-import { lockExport } from '../../../../src/features/backup/export/export-lock.ts';
-import {
-  formatRecoveryKey,
-  newRecoveryKey,
-  parseRecoveryKey,
-} from '../../../../src/features/backup/export/recovery-key.ts';
+import { keyFor } from '../../../src/features/export/export-dir.ts';
+import { lockExport } from '../../../src/features/export/export-lock.ts';
+import { formatRecoveryKey, newRecoveryKey, parseRecoveryKey } from '../../../src/features/export/recovery-key.ts';
 import { DATA_KEY, type TestExport, testExport } from './directory.ts';
 
 let made: TestExport;

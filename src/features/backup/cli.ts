@@ -1,0 +1,4 @@
+export const loadBackupCommands = async () => (await import('./cli/backup/index.ts')).backupCommands;
+export const loadVolumeCommands = async () => (await import('./cli/volume/index.ts')).volumeCommands;
+export const loadCheckpointCommand = async () => (await import('./cli/checkpoint.ts')).checkpointCommand;
+export const loadDrillCommand = async () => (await import('./cli/drill.ts')).drillCommand;

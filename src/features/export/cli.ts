@@ -1,0 +1,2 @@
+export { exportCommands } from './cli/export.ts';
+export { restoreCommand } from './cli/restore.ts';

@@ -1,0 +1,62 @@
+import type { ApiClient } from '../client/api-client.ts';
+import type { RecordTable } from '../core/state/descriptors.ts';
+import { decodeCbor, encodeCbor } from '../model/cbor.ts';
+import { TaskOrgError } from '../model/errors.ts';
+import type { TaskSpec } from '../model/task-spec.ts';
+
+/** What a feature sees of an export. */
+export interface ExportedState {
+  /** The exported cluster's, newest first. */
+  readonly dataKeys: readonly Uint8Array[];
+  /** Each value is base64url of dag-cbor. */
+  readonly records?: readonly { readonly key: string; readonly value: string }[];
+}
+
+export interface TaskToRestore {
+  readonly name: string;
+  readonly document: Partial<TaskSpec>;
+  readonly data: readonly unknown[];
+  readonly seeds?: readonly unknown[];
+}
+
+/** A feature's part in `cluster restore`, where its records cannot be imported as they are. Every step may be repeated. */
+export interface FeatureRestore {
+  /** It imports this record itself, or leaves it out. */
+  ownsRecord(key: string): boolean;
+  /** For a task that the feature creates itself: `data` restores only its volumes and files, and `skip` nothing. */
+  actionFor?(task: TaskToRestore): 'data' | 'skip' | undefined;
+  /** Before any task. Imports its records in a state in which its controller does nothing. Returns warnings. */
+  importRecords?(): Promise<readonly string[]>;
+  /** Fields that replace those of an exported task's document. */
+  overridesFor?(task: TaskToRestore): Partial<TaskSpec>;
+  /** After all tasks: what was running, by name, with the call that starts it again. */
+  starts?(): readonly (readonly [name: string, start: () => Promise<unknown>])[];
+}
+
+/** Changes nothing yet. `only`: the chosen tasks, unless everything is restored. */
+export type FeatureRestores = (
+  client: ApiClient,
+  exported: ExportedState,
+  only: readonly TaskToRestore[] | undefined,
+) => Promise<readonly FeatureRestore[]>;
+
+export const isRecordOf = (tables: readonly { readonly prefix: string }[], key: string): boolean =>
+  tables.some(({ prefix }) => key.startsWith(`${prefix}/`));
+
+/** The exported records of one table, by id. */
+export function recordsOf<T>({ records = [] }: Pick<ExportedState, 'records'>, table: RecordTable<T>): Map<string, T> {
+  const found = new Map<string, T>();
+  for (const { key, value } of records.filter((record) => isRecordOf([table], record.key))) {
+    const decoded = decodeCbor(Buffer.from(value, 'base64url'), value.length);
+    const checked = decoded.ok ? table.check(decoded.value) : decoded;
+    if (!checked.ok) throw new TaskOrgError('invalid_input', `${key} in the export is damaged: ${checked.error}`);
+    found.set(key.slice(table.prefix.length + 1), checked.value as T);
+  }
+  return found;
+}
+
+/** An existing record is kept. */
+export async function importRecord<T>(client: ApiClient, table: RecordTable<T>, id: string, value: T): Promise<void> {
+  const encoded = Buffer.from(encodeCbor(value)).toString('base64url');
+  await client.json('POST', '/v1/import/records', { key: `${table.prefix}/${id}`, value: encoded });
+}

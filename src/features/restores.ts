@@ -1,0 +1,12 @@
+import { chainRestore } from './chains/restore.ts';
+import type { FeatureRestores } from './restore.ts';
+import { secretRestore } from './secrets/restore.ts';
+import { strategyRestore } from './strategies/restore.ts';
+
+/** Every feature's part in `cluster restore`. Each step runs in this order, and the first action for a task applies. */
+export const featureRestores: FeatureRestores = async (client, exported, only) => {
+  const secrets = secretRestore(client, exported, only);
+  if (only !== undefined) return [secrets];
+  const strategies = await strategyRestore(client, exported);
+  return [strategies, chainRestore(client, exported, strategies.hasInstance), secrets];
+};
