@@ -1,5 +1,5 @@
-import { isToHandOver, owedAfter } from '../../core/backup/hand-over.ts';
-import { type DataStamp, goesOnHere, isSameReplica } from '../../core/backup/start.ts';
+import { isDataToHandOver, owedAfter } from '../../core/backup/hand-over.ts';
+import { type DataStamp, canReuseLocalData, isSameReplica } from '../../core/backup/start.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import { epochIdOf } from '../../core/state/epoch-id.ts';
 import type { ReplicaId, DesiredReplica } from '../../core/reconcile/types.ts';
@@ -47,7 +47,7 @@ export class SimBackups {
     const key = `${machine.id}/${set}`;
     const old = this.#held.get(key);
     const epochId = epochIdOf(machine.peer?.state().cluster, generation.epoch);
-    const stays = old !== undefined && (goesOnHere(copy, epochId, old) || this.#world.has('clings-to-data'));
+    const stays = old !== undefined && (canReuseLocalData(copy, epochId, old) || this.#world.has('clings-to-data'));
     const isSame = stays && isSameReplica(copy, epochId, old);
     if (old !== undefined && !stays) this.#commit(machine, old);
     const root = stays ? old.root : (base?.root ?? null);
@@ -87,7 +87,9 @@ export class SimBackups {
     const { generation } = slot;
     const held = this.#held.get(`${machine.id}/${set}`);
     const last =
-      held !== undefined && isToHandOver(peer.state(), task, slot, held) ? this.#snapshot(machine, held) : undefined;
+      held !== undefined && isDataToHandOver(peer.state(), task, slot, held)
+        ? this.#snapshot(machine, held)
+        : undefined;
     const backup = last && !this.#world.has('hand-over-without-backup') && { backup: { ...last, generation } };
     const release = { type: 'slot.release', taskId: task.id, slot: slot.slot, generation, reason: 'moved', ...backup };
     this.#world.propose(machine, release, (result) => {

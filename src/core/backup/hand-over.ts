@@ -10,7 +10,7 @@ import type { ReplicaId } from '../reconcile/types.ts';
 import { nextBase } from '../state/apply-data.ts';
 import { epochIdOf } from '../state/epoch-id.ts';
 import type { ClusterState } from '../state/types.ts';
-import { type DataStamp, goesOnHere } from './start.ts';
+import { type DataStamp, canReuseLocalData } from './start.ts';
 
 // In a planned move (`migrate`, a drain), a slot with data leaves a live machine only after a hand-over: one log entry
 // that holds both the final backup and `slot.release`. A stopped replica is not enough, because its final backup may
@@ -61,11 +61,11 @@ export function owedAfter(view: LocalView, replicaId: ReplicaId): OwedSlot | und
 }
 
 /** Whether the local data is what the slot's replica wrote, or what it would have reused had it started. */
-export function isToHandOver(state: ClusterState, task: TaskRecord, slot: SlotRecord, stamp: DataStamp): boolean {
+export function isDataToHandOver(state: ClusterState, task: TaskRecord, slot: SlotRecord, stamp: DataStamp): boolean {
   const { generation, grewFrom } = slot;
   if (stamp.partial === true) return false;
   if (grewFrom !== undefined && stamp.taskId === task.id && sameGeneration(stamp.generation, grewFrom)) return true;
   const base = nextBase(state, task, slot.slot);
   const replica = { taskId: task.id, generation, ...(base === undefined ? {} : { base }) };
-  return goesOnHere(replica, epochIdOf(state.cluster, generation.epoch), stamp);
+  return canReuseLocalData(replica, epochIdOf(state.cluster, generation.epoch), stamp);
 }

@@ -85,7 +85,7 @@ export function withNewestBase(
  * True only if the data descends from the backup that was newest when the replica was assigned. So no recorded backup
  * is ever skipped, whichever machines ran the slot in between and in whichever epoch.
  */
-export function goesOnHere(
+export function canReuseLocalData(
   replica: Pick<DesiredReplica, 'taskId' | 'generation' | 'base'>,
   epochId: string,
   stamp: DataStamp,

@@ -399,7 +399,7 @@ export function dataSetsOf(state: ClusterState, taskName: string): DataSetRecord
  * Refuses a task whose slots would exceed the limit on data sets. Sets of removed tasks are never dropped
  * automatically.
  */
-export function dataRoom(state: ClusterState, spec: TaskSpec): Refusal | undefined {
+export function checkDataSetLimit(state: ClusterState, spec: TaskSpec): Refusal | undefined {
   if (spec.backup === undefined || state.dataSets.size + spec.replicas <= LIMITS.dataSets) return undefined;
   const known = dataSetsOf(state, spec.name).filter((s) => partsOfDataSet(s.id).slot < spec.replicas).length;
   return state.dataSets.size + spec.replicas - known <= LIMITS.dataSets ? undefined : tooManySets();

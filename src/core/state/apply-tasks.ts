@@ -5,7 +5,7 @@ import type { ApplyResult, Command } from '../../model/commands.ts';
 import { type WallMs, wallMs } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, SlotState, Submission, TaskRecord } from '../../model/records.ts';
-import { dataRoom, dataSetsOf } from './apply-data.ts';
+import { checkDataSetLimit, dataSetsOf } from './apply-data.ts';
 import {
   addEvent,
   type Change,
@@ -46,7 +46,7 @@ export function taskSubmit(c: Change, { submission }: Of<'task.submit'>): ApplyR
     return refuse({ ok: false, code: 'name_in_use', reason: `a task called ${spec.name} exists` });
   if (state.tasks.size >= LIMITS.tasks)
     return refuse({ ok: false, code: 'limit', reason: `the cluster holds ${LIMITS.tasks} tasks already` });
-  const room = dataRoom(state, spec) ?? (c.isChecked ? undefined : featureRefusal(state, id, spec));
+  const room = checkDataSetLimit(state, spec) ?? (c.isChecked ? undefined : featureRefusal(state, id, spec));
   if (room !== undefined) return refuse(room);
   const slots = firstSlots(c, submission);
   const record: TaskRecord = {
@@ -138,7 +138,7 @@ export function taskUpdate(c: Change, { taskId, spec: proposed }: Of<'task.updat
   if (bearer !== undefined && bearer !== taskId) return refused('name_in_use', `a task called ${spec.name} exists`);
   const unfit =
     renameFault(c, before, spec) ??
-    dataRoom(c.state, spec) ??
+    checkDataSetLimit(c.state, spec) ??
     (c.isChecked ? undefined : featureRefusal(c.state, taskId, spec));
   if (unfit !== undefined) return unfit;
   const change = describeUpdate(before, spec);

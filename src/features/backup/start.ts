@@ -31,7 +31,7 @@ import type { SecretService } from '../secrets/service.ts';
 
 export interface BackupService extends FeatureService {
   readonly ctx: BackupContext;
-  readonly keeper: BackupScheduler;
+  readonly scheduler: BackupScheduler;
   readonly exchange: ChunkExchange;
   readonly drills: AgentDrills;
   readonly remote: RemoteData;
@@ -89,10 +89,10 @@ export async function createBackupService(
   };
   const closing = new AbortController();
   const coverage = createBackupCoverage(ctx, transport);
-  const keeper = createBackupScheduler(ctx, createRestoreReporter(ctx, coverage, closing.signal));
+  const scheduler = createBackupScheduler(ctx, createRestoreReporter(ctx, coverage, closing.signal));
   const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
-  const maintenance = startMaintenance(ctx, { current, isBackingUp: keeper.isBackingUp });
-  const liveChecks = startLiveChecks(ctx, keeper, current);
+  const maintenance = startMaintenance(ctx, { current, isBackingUp: scheduler.isBackingUp });
+  const liveChecks = startLiveChecks(ctx, scheduler, current);
   const drills = openDrills({
     dataDir,
     clusterId,
@@ -103,14 +103,14 @@ export async function createBackupService(
       secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, deps.settings.allow) }, work),
     bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
   });
-  const remote = createRemoteData({ ctx, keeper, drills, transport, current });
+  const remote = createRemoteData({ ctx, scheduler, drills, transport, current });
   deps.notices.subscribe(({ type }) => {
-    if (type === 'copies-changed' || type === 'tasks-changed') keeper.replicasChanged();
+    if (type === 'copies-changed' || type === 'tasks-changed') scheduler.replicasChanged();
   });
   runPrefetches(deps, remote);
   return {
     ctx,
-    keeper,
+    scheduler,
     exchange,
     drills,
     remote,
@@ -124,7 +124,7 @@ export async function createBackupService(
     onStream: exchange.onStream,
     stop: async () => {
       closing.abort();
-      await Promise.all([keeper.stop(), maintenance.stop(), liveChecks.stop(), drills.stop()]);
+      await Promise.all([scheduler.stop(), maintenance.stop(), liveChecks.stop(), drills.stop()]);
       await trees.close();
       await store.close();
     },

@@ -17,7 +17,7 @@ export interface MountService extends FeatureService {
   readonly dataHooks: DataHooks;
 }
 
-export function createMountService({ driver }: FeatureContext, { ctx, keeper }: BackupService): MountService {
+export function createMountService({ driver }: FeatureContext, { ctx, scheduler }: BackupService): MountService {
   const writers = groupWriters(ctx);
   return {
     routes: (app) => {
@@ -26,17 +26,18 @@ export function createMountService({ driver }: FeatureContext, { ctx, keeper }: 
     },
     preStart: (replica, { signal }) => withSharedVolumes(ctx, replica, signal),
     dataHooks: {
-      ...keeper,
+      ...scheduler,
       beforeStart: async (replica, runtime, signal, onProgress) => {
         const { name, volumes } = replica.spec;
         await writers.untilStopped(name, signal);
-        await keeper.beforeStart(replica, runtime, signal, onProgress);
+        await scheduler.beforeStart(replica, runtime, signal, onProgress);
         if (volumes.some(({ seed }) => seed !== undefined))
           await ctx.locks.urgent(dataSetOf(name, replica.slot), signal, (s) => seedVolumes(ctx, replica, runtime, s));
       },
       // A path inside a volume has to exist before the container is created.
       bringsAll: async (replica, signal) =>
-        replica.spec.volumes.every(({ subPath }) => subPath === undefined) && (await keeper.bringsAll(replica, signal)),
+        replica.spec.volumes.every(({ subPath }) => subPath === undefined) &&
+        (await scheduler.bringsAll(replica, signal)),
       aroundStart: ({ spec, taskId }, runtime, signal, start) =>
         spec.group === undefined ? start() : writers.start(spec.group, taskId, runtime, signal, start),
     },

@@ -116,7 +116,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
         replicaId: formatReplicaId(copy),
         runtime: here,
         policy,
-        lacks: (why: string) => void lacking.push(why),
+        onMemoryMissing: (why: string) => void lacking.push(why),
       };
       const local = { write: async () => {} } as unknown as LocalData;
       const { root } = (await takeSnapshot({ trees, local }, stamp, writer, 1, SIGNAL())).taken;

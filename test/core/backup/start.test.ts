@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { type DataStamp, goesOnHere, isSaved, type LocalStamp } from '../../../src/core/backup/start.ts';
+import { type DataStamp, canReuseLocalData, isSaved, type LocalStamp } from '../../../src/core/backup/start.ts';
 import type { BackupRecord, DataBase, DataSetId, DataSetRecord } from '../../../src/model/backups.ts';
 import type { Generation } from '../../../src/model/generation.ts';
 import { nodeId, taskId, wallMs } from '../../../src/model/ids.ts';
@@ -26,7 +26,7 @@ const stamp = (generation: Generation, root: string, parent: string | null, task
   settled: false,
 });
 const goesOn = (generation: Generation, from: DataBase | undefined, here: DataStamp): boolean =>
-  goesOnHere({ taskId: taskId('t'), generation, ...(from ? { base: from } : {}) }, `e${generation.epoch}`, here);
+  canReuseLocalData({ taskId: taskId('t'), generation, ...(from ? { base: from } : {}) }, `e${generation.epoch}`, here);
 
 describe('a copy goes on with the data on its machine', () => {
   it.each<[string, Generation, DataBase | undefined, DataStamp]>([

@@ -31,7 +31,7 @@ it('a copy starts at once where its data rotted on this disk: what is damaged co
   mkdirSync(volume);
   for (let i = 0; i < 20; i++) writeFileSync(join(volume, `file-${i}`), bytesOf(300_000, i));
   records.assign(cluster.slot, nodeId('n1'));
-  const backup = await cluster.keeper(first).backUpNow(SET);
+  const backup = await cluster.scheduler(first).backUpNow(SET);
   expect(backup.holders).toEqual(expect.arrayContaining(['n2', 'n3']));
   const written = describeTree(volume);
   machines.down.add(nodeId('n1'));

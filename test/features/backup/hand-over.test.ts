@@ -33,7 +33,7 @@ beforeEach(async () => {
   replicaId = formatReplicaId({ ...cluster.slot, taskId, specVersion });
   mkdirSync(cluster.volume('source'), { recursive: true });
   write('first');
-  await cluster.keeper(running).backUpNow(SET);
+  await cluster.scheduler(running).backUpNow(SET);
   write('last');
 });
 afterEach(() => cluster.machines.end());
@@ -44,9 +44,9 @@ function move(): void {
 }
 
 async function stop(ctx: BackupContext, inOrder: boolean): Promise<void> {
-  const keeper = cluster.keeper(ctx);
-  await keeper.beforeStop(replicaId);
-  await keeper.afterStop(replicaId, inOrder);
+  const scheduler = cluster.scheduler(ctx);
+  await scheduler.beforeStop(replicaId);
+  await scheduler.afterStop(replicaId, inOrder);
 }
 
 const stopWithoutMaster = (): Promise<void> =>
@@ -71,7 +71,7 @@ it.each([true, false])(
 );
 
 it('one whose copy has written nothing new is released without a backup', async () => {
-  const { root } = await cluster.keeper(running).backUpNow(SET);
+  const { root } = await cluster.scheduler(running).backUpNow(SET);
   move();
   await stop(running, true);
   expect([isReleased(), cluster.newest?.root]).toEqual([true, root]);
@@ -128,10 +128,10 @@ it('a last backup does not overtake the one that is being recorded', async () =>
     await answer.promise;
     return await running.propose(command);
   };
-  const keeper = cluster.keeper({ ...running, propose });
-  const before = keeper.backUpNow(SET);
+  const scheduler = cluster.scheduler({ ...running, propose });
+  const before = scheduler.backUpNow(SET);
   await asked.promise;
-  const calledOff = keeper.beforeStop(replicaId);
+  const calledOff = scheduler.beforeStop(replicaId);
   setImmediate(answer.resolve);
   await calledOff;
   expect(await before).toMatchObject({ root: cluster.newest?.root });

@@ -24,10 +24,10 @@ it('two backups at once are one after the other; then holders are lost one by on
   mkdirSync(volume);
   records.assign(cluster.slot, nodeId('n1'));
   write(1);
-  const keeper = cluster.keeper(rooms.get('n1') as NonNullable<ReturnType<typeof rooms.get>>);
-  const first = keeper.backUpNow(SET);
+  const scheduler = cluster.scheduler(rooms.get('n1') as NonNullable<ReturnType<typeof rooms.get>>);
+  const first = scheduler.backUpNow(SET);
   write(2);
-  const both = await Promise.all([first, keeper.backUpNow(SET)]);
+  const both = await Promise.all([first, scheduler.backUpNow(SET)]);
   const written = describeTree(volume);
   expect(cluster.newest?.root).toBe(both[1].root);
 

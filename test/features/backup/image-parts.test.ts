@@ -44,7 +44,7 @@ async function machine(name: string, { version = 8, imageHasVolume = true, dir =
 async function backUp(rows: string, version = 8): Promise<readonly string[]> {
   const { ctx, file } = await machine('source', { version });
   writeFileSync(file, rows);
-  return await ctx.trees.parts((await cluster.keeper(ctx).backUpNow(SET)).root, never);
+  return await ctx.trees.parts((await cluster.scheduler(ctx).backUpNow(SET)).root, never);
 }
 
 function assignTo(name: string): void {

@@ -48,10 +48,10 @@ it('backups go on while a machine that takes the place of a lost one is brought 
   const volume = cluster.volume('n1');
   mkdirSync(volume);
   records.assign(cluster.slot, nodeId('n1'));
-  const keeper = cluster.keeper(slow);
+  const scheduler = cluster.scheduler(slow);
   const backUp = async (round: number): Promise<readonly NodeId[]> => {
     writeFileSync(join(volume, 'file'), bytesOf(200_000, round));
-    return (await keeper.backUpNow(SET)).holders;
+    return (await scheduler.backUpNow(SET)).holders;
   };
   const first = await backUp(1);
   expect(first).toHaveLength(3);

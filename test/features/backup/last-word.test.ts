@@ -25,16 +25,16 @@ it.each(['known', 'found a moment ago'])('a copy that was %s is backed up once m
     ...records.latest,
     tasks: new Map([[task.id, { ...records.task, specVersion: task.specVersion + (updated ? 1 : 0) }]]),
   });
-  const keeper = createBackupScheduler({ ...ctx, peer: { ...ctx.peer, state } });
+  const scheduler = createBackupScheduler({ ...ctx, peer: { ...ctx.peer, state } });
   if (which === 'known') {
-    keeper.replicasChanged();
+    scheduler.replicasChanged();
     // It stops because its task was changed.
     updated = true;
   }
   const before = cluster.newest?.root;
-  expect(await keeper.beforeStop(replicaId)).toBe(true);
-  await keeper.afterStop(replicaId, true);
+  expect(await scheduler.beforeStop(replicaId)).toBe(true);
+  await scheduler.afterStop(replicaId, true);
   expect(cluster.newest?.root).not.toBe(before);
-  await keeper.stop();
+  await scheduler.stop();
   records.close(cluster.slot);
 });

@@ -24,11 +24,11 @@ it('a backup is the newest although an earlier one, whose proposal timed out, is
     await direct.propose(delayed);
     return direct.propose(command);
   };
-  const keeper = cluster.keeper({ ...direct, propose });
+  const scheduler = cluster.scheduler({ ...direct, propose });
   await cluster.layOut(direct);
-  await expect(keeper.backUpNow(SET)).rejects.toMatchObject({ code: 'no_quorum' });
+  await expect(scheduler.backUpNow(SET)).rejects.toMatchObject({ code: 'no_quorum' });
 
   writeFileSync(join(cluster.volume('source'), 'rows'), '100');
-  const { root } = await keeper.backUpNow(SET);
+  const { root } = await scheduler.backUpNow(SET);
   expect(cluster.newest).toMatchObject({ root, files: 1 });
 });

@@ -27,7 +27,7 @@ async function setUp(version = 9) {
   mkdirSync(volume);
   writeFileSync(join(volume, 'file'), 'good');
   records.assign(cluster.slot, nodeId('n1'));
-  const scheduler = cluster.keeper(ctx);
+  const scheduler = cluster.scheduler(ctx);
   await untilTimesAreOld();
   const first = await scheduler.backUpNow(SET);
   const set = () => records.latest.dataSets.get(SET) as DataSetRecord;

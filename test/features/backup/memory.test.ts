@@ -27,10 +27,10 @@ it('a copy is paused for its memory, and goes on when that was saved and read', 
       return { root: 'data' };
     },
   } as unknown as DataTrees;
-  const lacks = (why: string): void => void steps.push(['lacks', why]);
+  const onMemoryMissing = (why: string): void => void steps.push(['lacks', why]);
 
   const request = { set: 't.0', parts: [{ name: 'memory', path: '/none' }], previous: null };
-  const copy = { replicaId, runtime: runtime as Runtime, lacks };
+  const copy = { replicaId, runtime: runtime as Runtime, onMemoryMissing };
   await captureWithMemory(trees, request, copy, new AbortController().signal);
 
   expect(steps).toEqual([

@@ -45,7 +45,7 @@ function machine(parts: readonly DataPart[]) {
   } as unknown as Runtime;
   const task = { id: copy.taskId, spec, specVersion: 1, slots: [slot] };
   const stamp = { set, taskId: copy.taskId, parts, generation, epochId: '', root: null, parent: null, settled: false };
-  const keeper = createBackupScheduler({
+  const scheduler = createBackupScheduler({
     peer: {
       self,
       facts: () => new Map(),
@@ -66,7 +66,7 @@ function machine(parts: readonly DataPart[]) {
     clock: { mono: () => monoMs(now), wall: () => wallMs(now), at: () => () => {} },
     log: SILENT_LOG,
   } as unknown as BackupContext);
-  keeper.replicasChanged();
+  scheduler.replicasChanged();
   const answered = Promise.withResolvers<void>();
   const driver = createRuntimeDriver({
     runtimes: [runtime],
@@ -74,10 +74,10 @@ function machine(parts: readonly DataPart[]) {
     post: (event) => event.type === 'stopped' && answered.resolve(),
     checkHealth: async () => ({ ok: true, output: '' }),
     log: SILENT_LOG,
-    data: () => keeper,
+    data: () => scheduler,
   });
   return {
-    keeper,
+    scheduler,
     captured,
     /** How the runtime was told to stop it. */
     async stop(as: SlotState, afterMs = 0): Promise<StopOptions | undefined> {
@@ -88,7 +88,7 @@ function machine(parts: readonly DataPart[]) {
       driver.run({ type: 'stop', replicaId: formatReplicaId(copy), runtime: 'docker', ...how });
       await answered.promise;
       await driver.stop();
-      await keeper.stop();
+      await scheduler.stop();
       return stops[0];
     },
   };
@@ -103,13 +103,13 @@ describe('a copy whose memory is to come along', () => {
     ['is stopped as ever when the move comes much later', false, { ...closed, move: { to: null } }, 301_000],
   ])('%s', async (_name, memory, as, afterMs) => {
     const m = machine(withLayer);
-    await m.keeper.keepMemory(set);
+    await m.scheduler.keepMemory(set);
     expect(await m.stop(as, afterMs)).toMatchObject({ memory, graceMs: 100 });
   });
 
   it('needs the files that it has open: else it is refused, and nothing is stopped', async () => {
     const m = machine([{ name: 'volume/data', path: dir }]);
-    await expect(m.keeper.keepMemory(set)).rejects.toMatchObject({
+    await expect(m.scheduler.keepMemory(set)).rejects.toMatchObject({
       code: 'refused',
       hint: expect.stringContaining('--what layer'),
     });
@@ -120,7 +120,7 @@ describe('a copy whose memory is to come along', () => {
 it('a layer is read where it is: a link in its place leads to the container that has it', async () => {
   symlinkSync(tmpdir(), join(dir, 'layer'));
   const m = machine(withLayer);
-  await expect(m.keeper.backUpNow(set)).rejects.toThrow('no snapshot');
+  await expect(m.scheduler.backUpNow(set)).rejects.toThrow('no snapshot');
   expect(m.captured[0]?.parts.map((part) => part.path)).toEqual([tmpdir(), join(dir, 'image'), join(dir, 'memory')]);
-  await m.keeper.stop();
+  await m.scheduler.stop();
 });

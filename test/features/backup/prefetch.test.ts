@@ -31,7 +31,7 @@ async function bystander(name: string): Promise<BackupContext> {
 }
 async function backUp(text: string, on = 'source'): Promise<void> {
   writeFileSync(join(cluster.volume(on), 'n'), text);
-  await cluster.keeper(await cluster.ctx(cluster.machines.add(on))).backUpNow(SET);
+  await cluster.scheduler(await cluster.ctx(cluster.machines.add(on))).backUpNow(SET);
 }
 /** Its copy has gone on to the second machine, and what is recorded since has taken the place of the source's own backups. */
 async function moveAway(): Promise<BackupContext> {

@@ -19,7 +19,7 @@ beforeEach(async () => {
   writeFileSync(join(cluster.volume('source'), 'n'), 'one');
   before = describeTree(cluster.volume('source'));
   cluster.machines.add('second');
-  await cluster.keeper(await cluster.ctx(cluster.machines.add('source'))).backUpNow(SET);
+  await cluster.scheduler(await cluster.ctx(cluster.machines.add('source'))).backUpNow(SET);
   cluster.records.release(cluster.slot);
 });
 afterEach(() => cluster.machines.end());

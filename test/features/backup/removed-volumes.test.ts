@@ -52,8 +52,8 @@ async function start(machine: string, names: readonly string[], version = 8) {
   const { slot, generation, state: held } = cluster.slot;
   const base = held.kind === 'assigned' && held.base !== undefined ? { base: held.base } : {};
   await restoreData(ctx, { taskId, slot, generation, specVersion: 1, spec, exclusive: true, ...base }, runtime, never);
-  const keeper = cluster.keeper(ctx);
-  return { ctx, keeper, backUp: async () => ctx.trees.parts((await keeper.backUpNow(SET)).root, never) };
+  const scheduler = cluster.scheduler(ctx);
+  return { ctx, scheduler, backUp: async () => ctx.trees.parts((await scheduler.backUpNow(SET)).root, never) };
 }
 
 async function backUpBoth(): Promise<void> {
@@ -97,8 +97,8 @@ it('does not let another service start a removed volume empty', async () => {
 });
 
 it('runs and fails over with nothing to back up, and warns', async () => {
-  const { keeper, backUp } = await start('a', []);
+  const { scheduler, backUp } = await start('a', []);
   expect(await backUp()).toEqual([]);
-  expect(keeper.looked().get(SET)?.error).toContain('no volume to back up');
+  expect(scheduler.statuses().get(SET)?.error).toContain('no volume to back up');
   expect(await (await start(withoutBackup(), [])).backUp()).toEqual([]);
 });

@@ -24,7 +24,7 @@ const DISKS = {
 
 async function writeAndBackUp(text: string) {
   writeFileSync(file(), text);
-  await cluster.keeper(ctx).backUpNow(SET);
+  await cluster.scheduler(ctx).backUpNow(SET);
 }
 function rollBack(disks: readonly (keyof typeof DISKS)[]) {
   for (const disk of disks) {
@@ -50,7 +50,7 @@ beforeEach(async () => {
   cluster.machines.add('second');
   ctx = await cluster.ctx(cluster.machines.add('source'));
   await writeAndBackUp('first');
-  await cluster.keeper(ctx).backUpNow(SET);
+  await cluster.scheduler(ctx).backUpNow(SET);
   writeFileSync(file(), 'at the snapshot');
   for (const disk of Object.values(DISKS)) execFileSync('cp', ['-a', disk(), `${disk()}.snapshot`]);
   await writeAndBackUp('newest');
@@ -138,7 +138,7 @@ describe('a replica continues with its newer local data', () => {
     const propose = vi.fn().mockResolvedValue({ ok: false, message: 'timeout' });
     for (const text of ['one', 'two']) {
       writeFileSync(file(), text);
-      await expect(cluster.keeper({ ...ctx, propose }).backUpNow(SET)).rejects.toThrow('not recorded');
+      await expect(cluster.scheduler({ ...ctx, propose }).backUpNow(SET)).rejects.toThrow('not recorded');
     }
     cluster.records.append(propose.mock.calls[0]?.[0]);
     expect(await contentOf(cluster.newest)).toBe('one');

@@ -51,7 +51,7 @@ async function live(name: string, calls: number, fault: Fault, work: (ctx: Backu
   return wasHit;
 }
 const always = Number.POSITIVE_INFINITY;
-const backUp = (ctx: BackupContext): Promise<unknown> => cluster.keeper(ctx).backUpNow(SET);
+const backUp = (ctx: BackupContext): Promise<unknown> => cluster.scheduler(ctx).backUpNow(SET);
 
 /** What a holder has of a backup, laid out on a machine that had nothing. */
 async function heldBy(holder: string, root: ChunkId): Promise<readonly string[]> {

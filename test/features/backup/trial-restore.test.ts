@@ -18,7 +18,7 @@ it('whoever asks for a trial that is under way waits for that one', async () => 
   mkdirSync(cluster.volume('n1'));
   writeFileSync(join(cluster.volume('n1'), 'file'), 'text');
   records.assign(cluster.slot, nodeId('n1'));
-  await cluster.keeper(ctx).backUpNow(SET);
+  await cluster.scheduler(ctx).backUpNow(SET);
   const restore = vi.spyOn(ctx.trees, 'restore');
   const set = records.latest.dataSets.get(SET) as DataSetRecord;
   const [first, second] = await Promise.all([tryRestore(ctx, set, never), tryRestore(ctx, set, never)]);

@@ -41,7 +41,7 @@ test.each([false, true])('a backup pauses the whole group and delays starts (a p
     resume: async (replica: string) => void log.push(`resume ${who(replica)}`),
   });
   const [backup] = await Promise.allSettled([
-    cluster.keeper({ ...ctx, trees: { ...ctx.trees, capture } }).backUpNow(SET),
+    cluster.scheduler({ ...ctx, trees: { ...ctx.trees, capture } }).backUpNow(SET),
   ]);
   await start;
   expect(backup.status).toBe(fails ? 'rejected' : 'fulfilled');

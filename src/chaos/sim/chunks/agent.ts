@@ -27,23 +27,23 @@ import type { ChunkDefect } from './defects.ts';
 import { simLocalData } from './local-data.ts';
 import type { SimMachine } from './machine.ts';
 import { DATA_KEY, SimTrees } from './snapshots.ts';
-import type { Doer, Turns } from './turns.ts';
-import type { Station, Wires } from './network.ts';
+import type { Actor, Turns } from './turns.ts';
+import type { Endpoint, SimNetwork } from './network.ts';
 
 /** The simulated world as an agent sees it. */
 export interface Environment {
   readonly turns: Turns;
-  readonly wires: Wires;
+  readonly network: SimNetwork;
   readonly isPlanted: (defect: ChunkDefect) => boolean;
   /** Prints a line of the trace. Set only during a replay. */
-  readonly tell: ((line: string) => void) | undefined;
+  readonly trace: ((line: string) => void) | undefined;
   now(): number;
   readonly counts: Counts;
   members(of: SimMachine): ReturnType<Peer['members']>;
   facts(): ReturnType<Peer['facts']>;
-  propose(agent: Doer, of: SimMachine, command: Command): Promise<ClientResult>;
+  propose(agent: Actor, of: SimMachine, command: Command): Promise<ClientResult>;
   /** Brings the machine's records up to date. False if it has no quorum. */
-  current(agent: Doer, of: SimMachine): Promise<boolean>;
+  current(agent: Actor, of: SimMachine): Promise<boolean>;
 }
 
 export const STORE_DIR = '/chunks';
@@ -51,35 +51,35 @@ export const NEVER = new AbortController().signal;
 export const pathOfData = ({ spec, slot }: Pick<DesiredReplica, 'spec' | 'slot'>): string => dataSetOf(spec.name, slot);
 
 /** One agent process, from its start to its death: the real backup service on simulated ports. */
-export class Agent implements Station {
+export class Agent implements Endpoint {
   readonly #world: Environment;
   readonly #machine: SimMachine;
   readonly id: NodeId;
-  lives = true;
-  readonly agent: Doer = this;
+  isAlive = true;
+  readonly agent: Actor = this;
   /** The chunk store's thread and the snapshot thread. Each can run between two system calls of the other. */
-  readonly threads: readonly [Doer, Doer];
+  readonly threads: readonly [Actor, Actor];
   readonly exchange: ChunkExchange;
   readonly ctx: BackupContext;
-  readonly keeper: BackupScheduler;
-  readonly tend: ReturnType<typeof createRounds>;
-  readonly #timers = new Set<{ readonly at: number; readonly ring: () => void }>();
+  readonly scheduler: BackupScheduler;
+  readonly maintain: ReturnType<typeof createRounds>;
+  readonly #timers = new Set<{ readonly at: number; readonly fire: () => void }>();
   /** A maintenance round is in progress. */
-  isTending = false;
+  isMaintaining = false;
 
   /** Throws if the power fails during start-up. */
   constructor(world: Environment, machine: SimMachine) {
     this.#world = world;
     this.#machine = machine;
     this.id = machine.id;
-    const isAlive = (): boolean => this.lives;
-    const thread = (): Doer => ({
-      get lives() {
-        return isAlive();
+    const isAgentAlive = (): boolean => this.isAlive;
+    const thread = (): Actor => ({
+      get isAlive() {
+        return isAgentAlive();
       },
     });
     this.threads = [thread(), thread()];
-    const { turns, wires } = world;
+    const { turns, network } = world;
     const host = machine.disk.host();
     const steady = world.isPlanted('ages-with-the-clock') ? {} : { steadyMs: steadyTime(STORE_DIR, host) };
     const options = { dir: STORE_DIR, dataKeys: [DATA_KEY], quotaBytes: null, ballastBytes: 0, ...steady };
@@ -88,7 +88,7 @@ export class Agent implements Station {
     const simTrees = new SimTrees(turns, this.threads[1], files, machine.data);
     // Partial fakes: no simulated code lists or compares snapshots, or uses more than requests and streams.
     const trees = simTrees as unknown as DataTrees;
-    const transport = wires.transport(this) as Transport;
+    const transport = network.transport(this) as Transport;
     const clock = this.#clock();
     const exchange = createChunkExchange({ transport, store, trees, clock });
     this.exchange = exchange;
@@ -106,30 +106,34 @@ export class Agent implements Station {
         scratchDir: '',
       },
       standbyBytes: Number.POSITIVE_INFINITY,
-      exchange: world.isPlanted('record-first') ? hasty(exchange) : exchange,
+      exchange: world.isPlanted('record-first') ? withEarlyPush(exchange) : exchange,
       peer: this.#peer((state) => state),
       propose: (command) => world.propose(this, machine, command),
       runtime: () => RUNTIME,
       local: simLocalData(turns, this, machine.memory, machine.data),
     };
-    this.keeper = createBackupScheduler(this.ctx);
+    this.scheduler = createBackupScheduler(this.ctx);
     const current = (): Promise<boolean> => world.current(this, machine);
-    this.tend = createRounds(this.#maintenanceContext(), { current, isBackingUp: this.keeper.isBackingUp }, NEVER);
-    this.keeper.replicasChanged();
+    this.maintain = createRounds(
+      this.#maintenanceContext(),
+      { current, isBackingUp: this.scheduler.isBackingUp },
+      NEVER,
+    );
+    this.scheduler.replicasChanged();
   }
 
   /** Fires the timers that are due. */
   timePassed(): void {
     for (const timer of [...this.#timers]) {
       if (timer.at > this.#world.now() || !this.#timers.delete(timer)) continue;
-      timer.ring();
+      timer.fire();
     }
   }
 
   #log(): Log {
-    const { tell } = this.#world;
-    if (tell === undefined) return SILENT_LOG;
-    const say: Log['info'] = (fields, message) => tell(`${this.id}: ${message} ${JSON.stringify(fields)}`);
+    const { trace } = this.#world;
+    if (trace === undefined) return SILENT_LOG;
+    const say: Log['info'] = (fields, message) => trace(`${this.id}: ${message} ${JSON.stringify(fields)}`);
     return { error: say, warn: say, info: say, debug: say };
   }
 
@@ -138,7 +142,7 @@ export class Agent implements Station {
       mono: () => this.#world.now() as MonoMs,
       wall: () => wallMs(this.#machine.wall()),
       at: (at, callback) => {
-        const timer = { at, ring: () => callback(this.#world.now() - at) };
+        const timer = { at, fire: () => callback(this.#world.now() - at) };
         this.#timers.add(timer);
         return () => void this.#timers.delete(timer);
       },
@@ -161,7 +165,7 @@ export class Agent implements Station {
 
   #maintenanceContext(): BackupContext {
     const { ctx } = this;
-    if (this.#world.isPlanted('repair-names-early')) return { ...ctx, exchange: hasty(ctx.exchange) };
+    if (this.#world.isPlanted('repair-names-early')) return { ...ctx, exchange: withEarlyPush(ctx.exchange) };
     if (!this.#world.isPlanted('branches-forgotten')) return ctx;
     const without = (state: ClusterState): ClusterState => ({
       ...state,
@@ -180,35 +184,35 @@ export class Agent implements Station {
   }
 
   /** The store's worker thread. Each call waits for its turn. */
-  #worker(duties: StoreWorkerMethods): StoreWorker {
+  #worker(methods: StoreWorkerMethods): StoreWorker {
     const { turns, isPlanted } = this.#world;
     let marks = 0;
-    const run = (duty: keyof StoreWorkerMethods, argument: unknown): unknown => {
-      if (duty === 'has' && isPlanted('no-pins')) {
+    const run = (method: keyof StoreWorkerMethods, argument: unknown): unknown => {
+      if (method === 'has' && isPlanted('no-pins')) {
         const { ids } = argument as Parameters<StoreWorkerMethods['has']>[0];
-        return duties.raw({ ids, maxBytes: Number.POSITIVE_INFINITY }).value.map((bytes) => bytes !== undefined);
+        return methods.raw({ ids, maxBytes: Number.POSITIVE_INFINITY }).value.map((bytes) => bytes !== undefined);
       }
-      if (duty === 'has' && isPlanted('has-everything'))
+      if (method === 'has' && isPlanted('has-everything'))
         return (argument as Parameters<StoreWorkerMethods['has']>[0]).ids.map(() => true);
-      if (duty === 'mark' && isPlanted('half-marks') && ++marks % 2 === 0) return undefined;
-      const given = duty === 'sweep' && isPlanted('no-grace') ? { graceMs: Number.NEGATIVE_INFINITY } : argument;
-      const does = duties[duty] as (argument: unknown, signal: AbortSignal) => unknown;
-      const result = does.call(duties, given, NEVER);
-      if (duty === 'sweep') this.#count(result as ReturnType<StoreWorkerMethods['sweep']>);
+      if (method === 'mark' && isPlanted('half-marks') && ++marks % 2 === 0) return undefined;
+      const given = method === 'sweep' && isPlanted('no-grace') ? { graceMs: Number.NEGATIVE_INFINITY } : argument;
+      const does = methods[method] as (argument: unknown, signal: AbortSignal) => unknown;
+      const result = does.call(methods, given, NEVER);
+      if (method === 'sweep') this.#count(result as ReturnType<StoreWorkerMethods['sweep']>);
       return result instanceof Moved ? result.value : result;
     };
-    const call = (duty: keyof StoreWorkerMethods, argument: unknown, signal: AbortSignal): Promise<unknown> =>
-      signal.aborted ? Promise.reject(signal.reason) : turns.wait(this.threads[0], () => run(duty, argument));
+    const call = (method: keyof StoreWorkerMethods, argument: unknown, signal: AbortSignal): Promise<unknown> =>
+      signal.aborted ? Promise.reject(signal.reason) : turns.wait(this.threads[0], () => run(method, argument));
     // Only direct connections stream, and they are not simulated.
-    const stream = (duty: keyof StoreWorkerMethods): never => {
-      throw new Error(`${duty} is not simulated`);
+    const stream = (method: keyof StoreWorkerMethods): never => {
+      throw new Error(`${method} is not simulated`);
     };
     return { call: call as StoreWorker['call'], stream, close: async () => {} };
   }
 }
 
 /** A planted defect: reports a push as complete before the chunks have arrived. */
-const hasty = (exchange: ChunkExchange): ChunkExchange => ({
+const withEarlyPush = (exchange: ChunkExchange): ChunkExchange => ({
   ...exchange,
   push: async (...given) => {
     exchange.push(...given).catch(() => undefined);
@@ -217,5 +221,5 @@ const hasty = (exchange: ChunkExchange): ChunkExchange => ({
 });
 
 const RUNTIME = {
-  dataParts: async (copy: DesiredReplica) => [{ name: 'work', path: pathOfData(copy) }],
+  dataParts: async (replica: DesiredReplica) => [{ name: 'work', path: pathOfData(replica) }],
 } as unknown as Runtime;

@@ -9,31 +9,31 @@ const MINUTE = 60 * SECOND;
 const PAUSES = [SECOND, 20 * SECOND, 4 * MINUTE, 8 * MINUTE, 16 * MINUTE, 40 * MINUTE];
 const CLOCK_JUMPS = [-400 * 24 * 60 * MINUTE, -60 * MINUTE, 0, 60 * MINUTE, 24 * 60 * MINUTE];
 /** A power cut in the middle of work comes after at most this many system calls. */
-const FUSE_CALLS = 60;
+const MAX_CALLS_UNTIL_CUT = 60;
 
-type Happening = (world: World, machine: SimMachine) => void;
+type SimEvent = (world: World, machine: SimMachine) => void;
 
 function write(world: World, machine: SimMachine): void {
-  const copy = world.rng.pick([...machine.copies.values()]);
-  if (copy !== undefined) world.write(machine, copy);
+  const replica = world.rng.pick([...machine.replicas.values()]);
+  if (replica !== undefined) world.write(machine, replica);
 }
 
-function backUp(world: World, { agent, copies }: SimMachine): void {
-  const set = world.rng.pick([...copies.keys()]);
+function backUp(world: World, { agent, replicas }: SimMachine): void {
+  const set = world.rng.pick([...replicas.keys()]);
   if (agent === undefined || set === undefined) return;
-  agent.keeper.backUpNow(set).catch(() => {
+  agent.scheduler.backUpNow(set).catch(() => {
     world.counts.failedBackups += 1;
   });
 }
 
-export function tend(world: World, { agent }: SimMachine, collect = world.rng.next() < 0.7): void {
-  if (agent === undefined || agent.isTending) return;
-  agent.isTending = true;
+export function maintain(world: World, { agent }: SimMachine, collect = world.rng.next() < 0.7): void {
+  if (agent === undefined || agent.isMaintaining) return;
+  agent.isMaintaining = true;
   void agent
-    .tend({ scrub: world.rng.next() < 0.3, collect })
+    .maintain({ scrub: world.rng.next() < 0.3, collect })
     .catch(() => false)
     .finally(() => {
-      agent.isTending = false;
+      agent.isMaintaining = false;
     });
 }
 
@@ -41,9 +41,9 @@ export function tend(world: World, { agent }: SimMachine, collect = world.rng.ne
 export function assign(world: World): void {
   const { rng, records, machines } = world;
   for (const machine of machines)
-    if (!machine.isThere && machine.changedAt + 5 * SECOND <= world.now()) world.takeAway(machine);
+    if (!machine.isReachable && machine.changedAt + 5 * SECOND <= world.now()) world.expireLeases(machine);
   for (const slot of records.task.slots) {
-    const heard = machines.filter((m) => world.isHeard(m));
+    const heard = machines.filter((m) => world.hasQuorum(m));
     const [to] = rng.shuffle(heard);
     if (to !== undefined && (slot.state.kind === 'pending' || slot.state.kind === 'closed'))
       records.assign(slot, to.id);
@@ -52,10 +52,10 @@ export function assign(world: World): void {
 }
 
 function move(world: World, machine: SimMachine): void {
-  const copy = world.rng.pick([...machine.copies.values()]);
-  if (copy === undefined || !world.isHeard(machine)) return;
+  const replica = world.rng.pick([...machine.replicas.values()]);
+  if (replica === undefined || !world.hasQuorum(machine)) return;
   world.counts.moves += 1;
-  void world.stop(machine, copy);
+  void world.stop(machine, replica);
 }
 
 /** An operator discards an older backup or a branch. */
@@ -72,7 +72,7 @@ function power(world: World, machine: SimMachine): void {
   if (machine.agent === undefined) return world.boot(machine);
   const { rng, counts, machines } = world;
   const kind = rng.next();
-  if (kind < 0.35) machine.fuse = rng.int(1, FUSE_CALLS);
+  if (kind < 0.35) machine.callsUntilCut = rng.int(1, MAX_CALLS_UNTIL_CUT);
   else if (kind < 0.65) {
     counts.agentDeaths += 1;
     world.endAgent(machine);
@@ -100,18 +100,18 @@ function setClock({ rng, counts }: World, machine: SimMachine): void {
   counts.clockJumps += 1;
 }
 
-const keepUp: Happening = (world, machine) => tend(world, machine);
-const passTime: Happening = (world) => world.pass(world.rng.pick(PAUSES) ?? SECOND);
-const rot: Happening = (world, machine) => world.rot(machine);
-const hearRecords: Happening = ({ records }, machine) => {
+const maintenance: SimEvent = (world, machine) => maintain(world, machine);
+const passTime: SimEvent = (world) => world.pass(world.rng.pick(PAUSES) ?? SECOND);
+const rot: SimEvent = (world, machine) => world.rot(machine);
+const hearRecords: SimEvent = ({ records }, machine) => {
   if (!machine.isCut) machine.seen = records.last;
 };
 
 /** Each event with its relative weight. */
-const HAPPENINGS: readonly (readonly [number, Happening])[] = [
+const EVENTS: readonly (readonly [number, SimEvent])[] = [
   [16, write],
   [20, backUp],
-  [18, keepUp],
+  [18, maintenance],
   [14, passTime],
   [12, assign],
   [3, move],
@@ -122,13 +122,13 @@ const HAPPENINGS: readonly (readonly [number, Happening])[] = [
   [1, rot],
   [1, setClock],
   [6, hearRecords],
-  [8, mend],
+  [8, fix],
 ];
 /** For the defect that only clock jumps expose. At the normal weight it would take too many interleavings to find. */
-const WITH_WILD_CLOCKS = [...HAPPENINGS, [15, setClock]] as const;
+const WITH_WILD_CLOCKS = [...EVENTS, [15, setClock]] as const;
 
 /** Fixes a broken machine. Fixes keep pace with faults, or no work would ever complete. */
-function mend(world: World): void {
+function fix(world: World): void {
   const { rng, machines } = world;
   const broken = rng.pick(machines.filter((m) => !m.isLost && (m.agent === undefined || m.isCut || m.disk.isFull)));
   if (broken === undefined) return;
@@ -137,14 +137,14 @@ function mend(world: World): void {
   if (broken.agent === undefined) world.boot(broken);
 }
 
-export function happen(world: World): void {
+export function injectEvent(world: World): void {
   const machine = world.rng.pick(world.machines) as SimMachine;
-  const happenings = world.isPlanted('ages-with-the-clock') ? WITH_WILD_CLOCKS : HAPPENINGS;
-  let drawn = world.rng.next() * happenings.reduce((sum, [weight]) => sum + weight, 0);
-  for (const [weight, happening] of happenings) {
+  const events = world.isPlanted('ages-with-the-clock') ? WITH_WILD_CLOCKS : EVENTS;
+  let drawn = world.rng.next() * events.reduce((sum, [weight]) => sum + weight, 0);
+  for (const [weight, event] of events) {
     drawn -= weight;
     if (drawn >= 0) continue;
-    world.tell?.(`${machine.id}: ${happening.name}`);
-    return happening(world, machine);
+    world.trace?.(`${machine.id}: ${event.name}`);
+    return event(world, machine);
   }
 }

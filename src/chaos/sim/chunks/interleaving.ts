@@ -4,7 +4,7 @@ import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { NEVER } from './agent.ts';
 import type { Counts } from './counts.ts';
 import type { ChunkDefect } from './defects.ts';
-import { assign, happen, tend } from './events.ts';
+import { assign, injectEvent, maintain } from './events.ts';
 import { ChunkLost, garbageOn, isIntact } from './invariants.ts';
 import type { SimMachine } from './machine.ts';
 import { chunksBelow, filesOf } from './snapshots.ts';
@@ -15,37 +15,37 @@ import { World } from './world.ts';
 
 const STEPS = 160;
 /** The share of steps that inject an event instead of running waiting work. */
-const HAPPENS = 0.25;
+const EVENT_SHARE = 0.25;
 /** Over a day, so that chunks written while a clock was a day ahead have aged too. */
 const ROUND_MS = 25 * 3_600_000;
 /** More turns than this without a new event count as a livelock. */
 const MOST_TURNS = 5000;
 /** Recovery takes several rounds: what one round repairs may become garbage, or a source of chunks, in the next. */
-const CALM_ROUNDS = 6;
+const RECOVERY_ROUNDS = 6;
 
 /** Throws ChunkLost for the first invariant that is violated. */
 export async function runInterleaving(
   seed: string,
   defect?: ChunkDefect,
-  tell?: (line: string) => void,
+  trace?: (line: string) => void,
 ): Promise<Counts> {
-  const world = new World(seed, defect, tell);
+  const world = new World(seed, defect, trace);
   const { turns, rng, watch, records, machines, counts } = world;
   assign(world);
   for (let step = 0; step < STEPS; step++) {
-    if (turns.isEmpty || rng.next() < HAPPENS) happen(world);
+    if (turns.isEmpty || rng.next() < EVENT_SHARE) injectEvent(world);
     else turns.takeOne();
     await settled();
     watch.look(records.latest, machines);
   }
-  await calm(world);
+  await recover(world);
   counts.turns = turns.taken;
   counts.nested = turns.nested;
   return counts;
 }
 
 /** Runs turns until no work is waiting. */
-async function rest({ turns, watch, records, machines }: World): Promise<void> {
+async function drain({ turns, watch, records, machines }: World): Promise<void> {
   await settled();
   for (let taken = 0; !turns.isEmpty; taken++) {
     if (taken > MOST_TURNS) throw new ChunkLost('work goes on and on, though nothing happens');
@@ -55,25 +55,25 @@ async function rest({ turns, watch, records, machines }: World): Promise<void> {
   }
 }
 
-async function calm(world: World): Promise<void> {
+async function recover(world: World): Promise<void> {
   const { machines, rng, counts } = world;
   const living = machines.filter((m) => !m.isLost);
   for (const machine of living) {
-    machine.fuse = 0;
+    machine.callsUntilCut = 0;
     machine.disk.isFull = false;
     machine.clockOffsetMs = 0;
     if (machine.isCut) world.setCut(machine, false);
     if (machine.agent === undefined) world.boot(machine);
   }
-  await rest(world);
+  await drain(world);
   let wrong = '';
-  for (let round = 0; round < CALM_ROUNDS; round++) {
+  for (let round = 0; round < RECOVERY_ROUNDS; round++) {
     world.pass(ROUND_MS);
     assign(world);
-    await rest(world);
+    await drain(world);
     for (const machine of living) {
-      tend(world, machine, true);
-      await rest(world);
+      maintain(world, machine, true);
+      await drain(world);
     }
     wrong = whatIsWrong(world, living);
     if (wrong === '') break;
@@ -93,10 +93,10 @@ function backupsOf(
 ): { readonly whole: readonly BackupRecord[]; readonly gone: readonly BackupRecord[] } {
   const all = [...records.latest.dataSets.values()].flatMap((set) => [...set.backups, ...set.branches]);
   // A chunk that is corrupt on the backup's own holders can still be fetched from the holders of other backups.
-  const keepers = living.filter((m) => all.some(({ holders }) => holders.includes(m.id)));
+  const holding = living.filter((m) => all.some(({ holders }) => holders.includes(m.id)));
   const isWhole = ({ root, holders }: BackupRecord): boolean =>
-    keepers.some((m) => holders.includes(m.id)) &&
-    chunksBelow(root).every((id) => keepers.some((m) => isIntact(m, id)));
+    holding.some((m) => holders.includes(m.id)) &&
+    chunksBelow(root).every((id) => holding.some((m) => isIntact(m, id)));
   return { whole: all.filter(isWhole), gone: all.filter((backup) => !isWhole(backup)) };
 }
 
@@ -143,6 +143,6 @@ async function restore(world: World, living: readonly SimMachine[], backup: Back
         outcome = String(error);
       },
     );
-  await rest(world);
+  await drain(world);
   if (outcome !== '') throw new ChunkLost(`backup ${backup.root.slice(-6)} cannot be restored: ${outcome}`);
 }

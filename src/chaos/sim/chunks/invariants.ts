@@ -21,7 +21,7 @@ export const chunksOn = ({ disk }: SimMachine): ChunkId[] =>
   disk
     .names(STORE_DIR)
     .filter((name) => name.length === 2)
-    .flatMap((shelf) => disk.names(`${STORE_DIR}/${shelf}`)) as ChunkId[];
+    .flatMap((dir) => disk.names(`${STORE_DIR}/${dir}`)) as ChunkId[];
 
 /** The chunks that each machine must have: those of every backup and branch that lists it as a holder. */
 export function chunksOwed(state: ClusterState): ReadonlyMap<NodeId, ReadonlySet<ChunkId>> {

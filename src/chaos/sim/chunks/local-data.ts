@@ -2,7 +2,7 @@ import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import type { AsideData, LocalData } from '../../../ports/local-data.ts';
 import type { DataOfMachine } from './snapshots.ts';
-import type { Doer, Turns } from './turns.ts';
+import type { Actor, Turns } from './turns.ts';
 
 /** A machine's stamps and the data that it has set aside. Every write is durable at once. */
 export interface Memory {
@@ -12,7 +12,7 @@ export interface Memory {
   asides: number;
 }
 
-export function simLocalData(turns: Turns, agent: Doer, memory: Memory, { files }: DataOfMachine): LocalData {
+export function simLocalData(turns: Turns, agent: Actor, memory: Memory, { files }: DataOfMachine): LocalData {
   const { stamps, aside } = memory;
   return {
     stamp: async (set) => stamps.get(set),

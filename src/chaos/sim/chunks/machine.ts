@@ -16,7 +16,7 @@ export class SimMachine {
   readonly disk: MemoryDisk;
   readonly data: DataOfMachine = { files: new Map(), remembered: new Map() };
   readonly memory: Memory = { stamps: new Map(), aside: [], asides: 0 };
-  readonly copies = new Map<DataSetId, DesiredReplica>();
+  readonly replicas = new Map<DataSetId, DesiredReplica>();
   readonly #now: () => number;
   readonly #recordsAt: (entry: number) => ClusterState;
   /** Undefined while the agent is down. */
@@ -31,7 +31,7 @@ export class SimMachine {
   /** When it last became reachable or unreachable. */
   changedAt = 0;
   /** System calls left until a power cut. 0 if none is planned. */
-  fuse = 0;
+  callsUntilCut = 0;
 
   constructor(id: NodeId, now: () => number, recordsAt: (entry: number) => ClusterState) {
     this.id = id;
@@ -47,12 +47,12 @@ export class SimMachine {
     return this.#recordsAt(this.seen);
   }
   /** Its agent is running and reachable. */
-  get isThere(): boolean {
+  get isReachable(): boolean {
     return this.agent !== undefined && !this.isCut;
   }
 
   replicaFacts(): ReplicaFact[] {
-    return [...this.copies.values()].map(({ taskId, slot, generation }) => ({
+    return [...this.replicas.values()].map(({ taskId, slot, generation }) => ({
       ...{ taskId, slot, generation, state: 'running', health: 'none', startedAt: null, exitCode: null },
       ...{ restarts: 0, error: '', handle: '', ports: [] },
     }));

@@ -3,12 +3,12 @@ import type { ChunkExchange } from '../../../storage/transfer/chunk-exchange.ts'
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';
-import type { Doer, Turns } from './turns.ts';
+import type { Actor, Turns } from './turns.ts';
 
 /** An agent on the simulated network. */
-export interface Station {
+export interface Endpoint {
   readonly id: NodeId;
-  readonly agent: Doer;
+  readonly agent: Actor;
   readonly exchange: ChunkExchange;
 }
 
@@ -17,16 +17,16 @@ const unreachable = (to: NodeId): TaskOrgError =>
   new TaskOrgError('unreachable', `${to} cannot be reached`, { retryable: true });
 
 /** Requests and streams between agents. Open calls fail when either machine dies or is disconnected. */
-export class Wires {
+export class SimNetwork {
   readonly #turns: Turns;
-  readonly #find: (from: NodeId, to: NodeId) => Station | undefined;
+  readonly #find: (from: NodeId, to: NodeId) => Endpoint | undefined;
   readonly #open = new Set<{
     readonly ends: readonly [NodeId, NodeId];
     readonly fail: (error: TaskOrgError) => void;
   }>();
 
   /** `find` returns undefined if `to` is unreachable from `from`. */
-  constructor(turns: Turns, find: (from: NodeId, to: NodeId) => Station | undefined) {
+  constructor(turns: Turns, find: (from: NodeId, to: NodeId) => Endpoint | undefined) {
     this.#turns = turns;
     this.#find = find;
   }
@@ -39,8 +39,8 @@ export class Wires {
       }
   }
 
-  transport({ id: from, agent }: Pick<Station, 'id' | 'agent'>): Pick<Transport, 'request' | 'openStream'> {
-    const reach = (to: NodeId): Station => {
+  transport({ id: from, agent }: Pick<Endpoint, 'id' | 'agent'>): Pick<Transport, 'request' | 'openStream'> {
+    const reach = (to: NodeId): Endpoint => {
       const station = this.#find(from, to);
       if (station === undefined) throw unreachable(to);
       return station;
@@ -72,7 +72,7 @@ export class Wires {
   }
 
   /** Each write waits for a turn, so that other events can occur between an action and its reply. */
-  #slow(agent: Doer, stream: ByteStream): ByteStream {
+  #slow(agent: Actor, stream: ByteStream): ByteStream {
     return { ...stream, write: (bytes) => this.#turns.wait(agent, () => stream.write(bytes)) };
   }
 }

@@ -5,7 +5,7 @@ import { chunkIdOf } from '../../../model/chunk-id.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ChunkFiles } from '../../../ports/chunks.ts';
 import type { Capture, CaptureRequest, DataPart, DataTrees, RepairResult } from '../../../ports/data-trees.ts';
-import type { Doer, Turns } from './turns.ts';
+import type { Actor, Turns } from './turns.ts';
 
 // Snapshots of simulated data: a few files of one chunk each, and a root that lists them. The files are simulated, but
 // the chunk store is real. Sealing is deterministic, so each chunk is sealed once for all runs.
@@ -66,13 +66,13 @@ type Needed = Pick<DataTrees, 'capture' | 'restore' | 'repair' | 'parts' | 'chun
 
 export class SimTrees implements Needed {
   readonly #turns: Turns;
-  readonly #thread: Doer;
+  readonly #thread: Actor;
   readonly #chunks: ChunkFiles;
   readonly #data: DataOfMachine;
   /** Captures run one at a time, as in the real implementation. */
   #capturing: Promise<unknown> = Promise.resolve();
 
-  constructor(turns: Turns, thread: Doer, chunks: ChunkFiles, data: DataOfMachine) {
+  constructor(turns: Turns, thread: Actor, chunks: ChunkFiles, data: DataOfMachine) {
     this.#turns = turns;
     this.#thread = thread;
     this.#chunks = chunks;

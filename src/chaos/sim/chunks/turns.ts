@@ -1,13 +1,13 @@
 import type { Rng } from '../../../model/random.ts';
 
 /** Whatever performs a piece of work: an agent or one of its threads. */
-export interface Doer {
+export interface Actor {
   /** False once its process has ended. Its waiting work is then dropped and never settles. */
-  readonly lives: boolean;
+  readonly isAlive: boolean;
 }
 
 interface Turn {
-  readonly of: Doer;
+  readonly of: Actor;
   readonly work: () => void;
 }
 
@@ -16,7 +16,7 @@ export class Turns {
   readonly #rng: Rng;
   #waiting: Turn[] = [];
   /** The stack of running work. A thread can run between two system calls of another, and that can nest. */
-  readonly #busy: Doer[] = [];
+  readonly #busy: Actor[] = [];
   taken = 0;
   nested = 0;
 
@@ -29,15 +29,15 @@ export class Turns {
   }
 
   /** Resolves with the result of `work` when its turn comes. Never settles if the process ends first. */
-  wait<T>(of: Doer, work: () => T | Promise<T>): Promise<T> {
+  wait<T>(of: Actor, work: () => T | Promise<T>): Promise<T> {
     return new Promise<T>((resolve, reject) => {
       const run = (): void => {
         try {
           const result = work();
-          if (of.lives) resolve(result);
+          if (of.isAlive) resolve(result);
           else if (result instanceof Promise) result.catch(() => undefined);
         } catch (error) {
-          if (of.lives) reject(error);
+          if (of.isAlive) reject(error);
         }
       };
       this.#waiting.push({ of, work: run });
@@ -52,7 +52,7 @@ export class Turns {
   }
 
   /** Interrupts the running work with a turn of one of `others` that is not already running. */
-  takeBetween(others: (of: Doer) => boolean): void {
+  takeBetween(others: (of: Actor) => boolean): void {
     if (this.#busy.length === 0) return;
     const at = this.#waiting.findIndex(({ of }) => !this.#busy.includes(of) && others(of));
     if (at < 0) return;
@@ -62,7 +62,7 @@ export class Turns {
 
   #take(at: number): boolean {
     const [turn] = this.#waiting.splice(at, 1) as [Turn];
-    if (!turn.of.lives) return false;
+    if (!turn.of.isAlive) return false;
     this.taken += 1;
     this.#busy.push(turn.of);
     turn.work();

@@ -16,8 +16,8 @@ import { chunksOn, Watch } from './invariants.ts';
 import { SimMachine } from './machine.ts';
 import { Records } from './records.ts';
 import { NO_COUNTS, type Counts } from './counts.ts';
-import { type Doer, Turns } from './turns.ts';
-import { Wires } from './network.ts';
+import { type Actor, Turns } from './turns.ts';
+import { SimNetwork } from './network.ts';
 
 /** Small clusters produce more conflicts per step and are cheaper to simulate. */
 const SHAPES = [
@@ -34,9 +34,9 @@ const FILES = 3;
 /** A few machines with their data and agents, the records, and the clock. `events.ts` injects the events. */
 export class World implements Environment {
   readonly rng: Rng;
-  readonly tell: Environment['tell'];
+  readonly trace: Environment['trace'];
   readonly turns: Turns;
-  readonly wires: Wires;
+  readonly network: SimNetwork;
   readonly records: Records;
   readonly machines: readonly SimMachine[];
   /** The wanted copies of each backup, not counting the source. */
@@ -49,8 +49,8 @@ export class World implements Environment {
   readonly busy = new Set<string>();
   #now = 0;
 
-  constructor(seed: string, defect?: ChunkDefect, tell?: (line: string) => void) {
-    this.tell = tell && ((line) => tell(`${(this.#now / 1000).toFixed(0).padStart(7)} s  ${line}`));
+  constructor(seed: string, defect?: ChunkDefect, trace?: (line: string) => void) {
+    this.trace = trace && ((line) => trace(`${(this.#now / 1000).toFixed(0).padStart(7)} s  ${line}`));
     this.rng = createRng(seed);
     this.#defect = defect;
     this.turns = new Turns(this.rng);
@@ -66,9 +66,9 @@ export class World implements Environment {
           (entry) => this.records.at(entry),
         ),
     );
-    this.wires = new Wires(this.turns, (from, to) => {
+    this.network = new SimNetwork(this.turns, (from, to) => {
       const [here, there] = [this.machine(from), this.machine(to)];
-      return here.isThere && there.isThere ? there.agent : undefined;
+      return here.isReachable && there.isReachable ? there.agent : undefined;
     });
     this.#facts = new Map(ids.map((id, i) => [id, factsOf(id, i + 2)]));
     for (const machine of this.machines) {
@@ -92,23 +92,24 @@ export class World implements Environment {
     const seen = this.machines
       .filter((m) => m !== of)
       .map(
-        (m) => [m.id, { id: m.id, status: of.isThere && m.isThere ? 'alive' : 'dead', since: m.changedAt }] as const,
+        (m) =>
+          [m.id, { id: m.id, status: of.isReachable && m.isReachable ? 'alive' : 'dead', since: m.changedAt }] as const,
       );
     return new Map(seen) as unknown as ReadonlyMap<NodeId, MemberView> as ReturnType<Peer['members']>;
   }
 
   /** Whether the machine can reach a majority. */
-  isHeard(machine: SimMachine): boolean {
-    return machine.isThere && this.machines.filter((m) => m.isThere).length > this.machines.length / 2;
+  hasQuorum(machine: SimMachine): boolean {
+    return machine.isReachable && this.machines.filter((m) => m.isReachable).length > this.machines.length / 2;
   }
 
-  async propose(agent: Doer, of: SimMachine, command: Command): Promise<ClientResult> {
+  async propose(agent: Actor, of: SimMachine, command: Command): Promise<ClientResult> {
     const askedAt = this.#now;
     const failed = { ok: false, reason: 'timeout', message: 'nobody answered' } as const;
     const answer = await this.turns.wait(agent, () => {
-      if (!this.isHeard(of) || this.#now - askedAt > PROPOSAL_MS) return failed;
+      if (!this.hasQuorum(of) || this.#now - askedAt > PROPOSAL_MS) return failed;
       const done = this.records.append(command);
-      this.tell?.(`${of.id}: proposed ${JSON.stringify(command)}: ${JSON.stringify(done.result)}`);
+      this.trace?.(`${of.id}: proposed ${JSON.stringify(command)}: ${JSON.stringify(done.result)}`);
       if (done.result.ok) this.#count(command);
       return done;
     });
@@ -124,10 +125,10 @@ export class World implements Environment {
     if (newest?.root !== command.backup.root) this.counts.branches += 1;
   }
 
-  current(agent: Doer, of: SimMachine): Promise<boolean> {
+  current(agent: Actor, of: SimMachine): Promise<boolean> {
     return this.turns.wait(agent, () => {
       if (this.isPlanted('stale-marks')) return true;
-      if (!this.isHeard(of)) return false;
+      if (!this.hasQuorum(of)) return false;
       of.seen = this.records.last;
       return true;
     });
@@ -145,12 +146,12 @@ export class World implements Environment {
       machine.changedAt = this.#now;
     } catch (error) {
       // Ignored if a planned power cut interrupted the start.
-      if (machine.fuse !== 0) throw error;
+      if (machine.callsUntilCut !== 0) throw error;
     }
   }
 
   #betweenCalls(machine: SimMachine): void {
-    if (machine.fuse > 0 && --machine.fuse === 0) {
+    if (machine.callsUntilCut > 0 && --machine.callsUntilCut === 0) {
       this.counts.cutsInWork += 1;
       this.cutPower(machine);
     } else if (this.rng.next() < BETWEEN_CALLS) {
@@ -162,29 +163,29 @@ export class World implements Environment {
   endAgent(machine: SimMachine): void {
     const { agent } = machine;
     if (agent === undefined) return;
-    agent.lives = false;
+    agent.isAlive = false;
     machine.agent = undefined;
     machine.changedAt = this.#now;
     machine.disk.endProcess();
     for (const key of this.busy) if (key.startsWith(`${machine.id} `)) this.busy.delete(key);
-    this.wires.cut(machine.id);
+    this.network.cut(machine.id);
   }
 
   cutPower(machine: SimMachine): void {
     this.endAgent(machine);
-    machine.fuse = 0;
-    machine.copies.clear();
+    machine.callsUntilCut = 0;
+    machine.replicas.clear();
     machine.disk.cutPower(this.rng);
   }
 
   setCut(machine: SimMachine, isCut: boolean): void {
     machine.isCut = isCut;
     machine.changedAt = this.#now;
-    if (isCut) this.wires.cut(machine.id);
+    if (isCut) this.network.cut(machine.id);
   }
 
-  write(machine: SimMachine, copy: DesiredReplica): void {
-    const path = pathOfData(copy);
+  write(machine: SimMachine, replica: DesiredReplica): void {
+    const path = pathOfData(replica);
     const files = [...(machine.data.files.get(path) ?? Array.from({ length: FILES }, () => 'empty'))];
     files[this.rng.int(0, FILES - 1)] = `content ${this.rng.int(1, CONTENTS)}`;
     machine.data.files.set(path, files);
@@ -199,21 +200,21 @@ export class World implements Environment {
     for (const { slot, generation, state } of slots) {
       const set = dataSetOf(spec.name, slot);
       const key = `${machine.id} ${set}`;
-      if (state.kind !== 'assigned' || state.node !== machine.id || machine.copies.has(set) || this.busy.has(key))
+      if (state.kind !== 'assigned' || state.node !== machine.id || machine.replicas.has(set) || this.busy.has(key))
         continue;
       const base = state.base === undefined ? {} : { base: state.base };
-      const copy: DesiredReplica = { taskId, slot, generation, specVersion, spec, exclusive: true, ...base };
+      const replica: DesiredReplica = { taskId, slot, generation, specVersion, spec, exclusive: true, ...base };
       this.busy.add(key);
-      void agent.keeper
-        .beforeStart(copy, agent.ctx.runtime('process') as NonNullable<ReturnType<typeof agent.ctx.runtime>>, NEVER)
+      void agent.scheduler
+        .beforeStart(replica, agent.ctx.runtime('process') as NonNullable<ReturnType<typeof agent.ctx.runtime>>, NEVER)
         .then(
           () => {
             const now = this.records.task.slots[slot];
             if (now?.state.kind !== 'assigned' || now.generation.g !== generation.g) return;
             if (base.base !== undefined) this.counts.restores += 1;
-            machine.copies.set(set, copy);
-            if (!machine.data.files.has(set)) this.write(machine, copy);
-            agent.keeper.replicasChanged();
+            machine.replicas.set(set, replica);
+            if (!machine.data.files.has(set)) this.write(machine, replica);
+            agent.scheduler.replicasChanged();
           },
           () => void (this.counts.failedStarts += 1),
         )
@@ -222,28 +223,28 @@ export class World implements Environment {
   }
 
   /** A clean stop: commits the final backup, then releases the slot. */
-  async stop(machine: SimMachine, copy: DesiredReplica): Promise<void> {
+  async stop(machine: SimMachine, replica: DesiredReplica): Promise<void> {
     const { agent } = machine;
-    const set = dataSetOf(copy.spec.name, copy.slot);
+    const set = dataSetOf(replica.spec.name, replica.slot);
     const key = `${machine.id} ${set}`;
     if (agent === undefined || this.busy.has(key)) return;
     this.busy.add(key);
-    const replicaId = formatReplicaId(copy);
-    await agent.keeper.beforeStop(replicaId);
-    machine.copies.delete(set);
-    await agent.keeper.afterStop(replicaId, true);
-    agent.keeper.replicasChanged();
-    const slot = this.records.task.slots[copy.slot];
-    if (slot?.state.kind === 'assigned' && slot.generation.g === copy.generation.g) this.records.release(slot);
+    const replicaId = formatReplicaId(replica);
+    await agent.scheduler.beforeStop(replicaId);
+    machine.replicas.delete(set);
+    await agent.scheduler.afterStop(replicaId, true);
+    agent.scheduler.replicasChanged();
+    const slot = this.records.task.slots[replica.slot];
+    if (slot?.state.kind === 'assigned' && slot.generation.g === replica.generation.g) this.records.release(slot);
     this.busy.delete(key);
   }
 
   /** The machine's leases expire: its replicas are killed and its slots can be reassigned. */
-  takeAway(machine: SimMachine): void {
+  expireLeases(machine: SimMachine): void {
     for (const slot of this.records.task.slots)
       if (slot.state.kind === 'assigned' && slot.state.node === machine.id) this.records.close(slot);
-    machine.copies.clear();
-    machine.agent?.keeper.replicasChanged();
+    machine.replicas.clear();
+    machine.agent?.scheduler.replicasChanged();
   }
 
   rot(machine: SimMachine): void {

@@ -30,7 +30,7 @@ export async function backUp(
   const { set } = found;
   // The last snapshot may have been recorded although the reply was lost. Its record can arrive at any time, so this is
   // evaluated again at each step.
-  const heard = (): LocalStamp =>
+  const currentStamp = (): LocalStamp =>
     found.root !== null && backupOf(peer.state().dataSets.get(set), found.root) !== undefined
       ? { ...found, parent: found.root }
       : found;
@@ -42,25 +42,25 @@ export async function backUp(
   const generation = writer?.generation ?? found.generation;
   const sequence = nextSequence(ctx, found, generation);
   const { taken, stamp: written } = await (writer === undefined
-    ? takeSnapshot(ctx, heard(), undefined, sequence, signal)
+    ? takeSnapshot(ctx, currentStamp(), undefined, sequence, signal)
     : groupWriters(ctx).snapshot(group, signal, (members) =>
-        takeSnapshot(ctx, heard(), { ...writer, members }, sequence, signal),
+        takeSnapshot(ctx, currentStamp(), { ...writer, members }, sequence, signal),
       ));
   const takenAt = clock.mono();
   if (taken.flushError !== undefined)
     log.error({ set, error: taken.flushError }, 'the disk cannot store this data; the next start uses the backup');
   const settled = writer === undefined;
-  const remember = (): Promise<void> => ctx.local.write({ ...written, parent: taken.root, recorded: true });
-  const stamp = heard();
+  const markRecorded = (): Promise<void> => ctx.local.write({ ...written, parent: taken.root, recorded: true });
+  const stamp = currentStamp();
   const before = newestBackup(peer.state().dataSets.get(set));
   if (before?.root === taken.root) {
-    if (stamp.parent !== taken.root || stamp.recorded !== true) await remember();
+    if (stamp.parent !== taken.root || stamp.recorded !== true) await markRecorded();
     return before;
   }
   const copies = writer?.policy.copies ?? peer.state().tasks.get(stamp.taskId)?.spec.backup?.copies ?? DEFAULT_COPIES;
   const holders = await replicateSnapshot(ctx, set, taken.root, copies, signal);
-  const spreadAt = clock.mono();
-  const backup = recordOf(ctx, heard(), { ...taken, generation, sequence, holders, at });
+  const replicatedAt = clock.mono();
+  const backup = recordOf(ctx, currentStamp(), { ...taken, generation, sequence, holders, at });
   ctx.unconfirmed.set(set, backup);
   const recorded = commit(ctx, `the backup of ${set}`, entryOf(backup));
   // A master that dies now never replies, and a start may be waiting for this data, so the wait can be aborted if no
@@ -68,10 +68,14 @@ export async function backUp(
   // become a branch.
   await (settled ? unlessAborted(recorded, signal) : recorded);
   if (backupOf(peer.state().dataSets.get(set), backup.root) !== undefined) ctx.unconfirmed.delete(set);
-  const took = { snapshotMs: takenAt - begunAt, spreadMs: spreadAt - takenAt, recordMs: clock.mono() - spreadAt };
+  const took = {
+    snapshotMs: takenAt - begunAt,
+    spreadMs: replicatedAt - takenAt,
+    recordMs: clock.mono() - replicatedAt,
+  };
   const { sizeBytes, newBytes } = backup;
   log.debug({ set, sequence, sizeBytes, newBytes, ...took }, 'backup recorded');
-  await remember();
+  await markRecorded();
   return backup;
 }
 

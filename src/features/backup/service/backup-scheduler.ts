@@ -36,9 +36,9 @@ const FIRST_BACKUP_MS = 500;
  */
 const BACKUP_AFTER_START_MS = 2_000;
 /** Limit on concurrent backups on one machine, because each reads the disk at full speed. */
-const AT_ONCE = 2;
+const MAX_CONCURRENT = 2;
 /** Timeout of a stopped replica's final backup. If it expires during a move, the slot resumes on this machine. */
-const LAST_BACKUP_MS = 120_000;
+const FINAL_BACKUP_TIMEOUT_MS = 120_000;
 /** How long a `keepMemory` request stays valid. The move has started or been abandoned by then. */
 const MEMORY_WANTED_MS = 300_000;
 
@@ -56,7 +56,7 @@ export interface BackupScheduler extends DataHooks {
    */
   backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord>;
   /** The status of the last backup run of each local replica that has a backup policy. */
-  looked(): ReadonlyMap<DataSetId, LastBackup>;
+  statuses(): ReadonlyMap<DataSetId, LastBackup>;
   /** Undefined if the replica does not run here, or has had no backup since it or the agent started. */
   lastCapture(set: DataSetId): LastCapture | undefined;
   /** Makes the next backup due now, and makes it read everything. */
@@ -76,19 +76,19 @@ export interface LastCapture {
 interface RunningReplica extends Writer {
   readonly set: DataSetId;
   /** Carries the generation in the current records, which for an adopted replica is the committed one. */
-  readonly copy: DesiredReplica;
+  readonly replica: DesiredReplica;
 }
 
 interface Entry {
   of: RunningReplica;
   /** False while the replica is stopping and only its final backup remains. */
   isRunning: boolean;
-  look: LastBackup;
+  status: LastBackup;
   capture?: LastCapture;
   needsRescan?: boolean;
   dueAt: MonoMs;
   /** The backup in progress. */
-  work: { readonly done: Promise<BackupRecord>; readonly callOff: AbortController } | undefined;
+  work: { readonly done: Promise<BackupRecord>; readonly cancel: AbortController } | undefined;
 }
 
 const isIdle = (e: Entry): boolean => e.isRunning && e.work === undefined;
@@ -103,7 +103,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   const closing = new AbortController();
   const reportImageVolumes = createImageVolumeReporter(ctx, closing.signal);
   let cancelTimer: (() => void) | undefined;
-  let underWay = 0;
+  let inProgress = 0;
 
   /** The running or stopping replicas on this machine that have a backup policy. */
   function presentReplicas(): Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }> {
@@ -117,15 +117,15 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const { spec, specVersion: wanted } = taskAt(task, slot);
       // After an update the old replica is still here, and needs its final backup under its own id.
       const specVersion = clusterSupports(peer.state(), 8) ? reported : wanted;
-      const copy = { taskId, slot, generation, specVersion, spec, exclusive: false };
-      const named = (held?.kind === 'assigned' ? held.adopted : undefined) ?? generation;
-      const replicaId = formatReplicaId({ ...copy, generation: named });
+      const replica = { taskId, slot, generation, specVersion, spec, exclusive: false };
+      const idGeneration = (held?.kind === 'assigned' ? held.adopted : undefined) ?? generation;
+      const replicaId = formatReplicaId({ ...replica, generation: idGeneration });
       const set = dataSetOf(task.spec.name, slot);
       const known = entries.get(set)?.of;
       const of =
         specVersion !== wanted && known?.replicaId === replicaId
           ? known
-          : { set, replicaId, copy, runtime, policy: task.spec.backup };
+          : { set, replicaId, replica, runtime, policy: task.spec.backup };
       if (!stopping.has(replicaId)) found.set(set, { of, isRunning: state === 'running' });
     }
     return found;
@@ -137,7 +137,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     for (const set of entries.keys()) if (!now.has(set)) entries.delete(set);
     for (const [set, { of, isRunning }] of now) {
       const known = entries.get(set);
-      if (known?.of.replicaId === of.replicaId && sameGeneration(known.of.copy.generation, of.copy.generation)) {
+      if (known?.of.replicaId === of.replicaId && sameGeneration(known.of.replica.generation, of.replica.generation)) {
         // A changed policy applies from the next backup. A shorter interval brings that backup forward.
         if (known.of.policy.everyMs !== of.policy.everyMs)
           known.dueAt = Math.min(known.dueAt, clock.mono() + of.policy.everyMs) as MonoMs;
@@ -147,7 +147,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       }
       const firstMs = peer.state().dataSets.has(set) ? BACKUP_AFTER_START_MS : FIRST_BACKUP_MS;
       const dueAt = (clock.mono() + Math.min(firstMs, of.policy.everyMs)) as MonoMs;
-      entries.set(set, { of, isRunning, dueAt, work: known?.work, look: { at: null, error: '' } });
+      entries.set(set, { of, isRunning, dueAt, work: known?.work, status: { at: null, error: '' } });
     }
     arm();
   }
@@ -155,7 +155,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   function arm(): void {
     cancelTimer?.();
     cancelTimer = undefined;
-    if (closing.signal.aborted || underWay >= AT_ONCE) return;
+    if (closing.signal.aborted || inProgress >= MAX_CONCURRENT) return;
     const due = [...entries.values()].filter(isIdle).map((e) => e.dueAt);
     if (due.length > 0) cancelTimer = clock.at(Math.min(...due) as MonoMs, beginDue);
   }
@@ -164,7 +164,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const now = clock.mono();
     const due = [...entries.values()].filter((e) => isIdle(e) && e.dueAt <= now);
     for (const entry of due.sort((a, b) => a.dueAt - b.dueAt)) {
-      if (underWay >= AT_ONCE) break;
+      if (inProgress >= MAX_CONCURRENT) break;
       begin(entry).catch((error: unknown) => {
         if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
           log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; retrying at the next interval');
@@ -174,9 +174,9 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   }
 
   function begin(entry: Entry, memory = entry.of.policy.what?.includes('memory')): Promise<BackupRecord> {
-    const callOff = new AbortController();
-    const signal = AbortSignal.any([callOff.signal, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
-    underWay++;
+    const cancel = new AbortController();
+    const signal = AbortSignal.any([cancel.signal, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
+    inProgress++;
     const done = ctx.locks
       .run(entry.of.set, signal, async (s) => {
         const at = clock.wall();
@@ -184,42 +184,42 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         const since = instantNow();
         const { of, needsRescan: rescan = false } = entry;
         let error = '';
-        const lacks = (why: string): void => {
+        const onMemoryMissing = (why: string): void => {
           error = `its memory is not in the backup: ${why}`;
         };
-        const writer = { ...of, rescan, generation: of.copy.generation, ...(memory ? { lacks } : {}) };
+        const writer = { ...of, rescan, generation: of.replica.generation, ...(memory ? { onMemoryMissing } : {}) };
         const stamp = await stampOf(of, s);
         const backup = await backUp(ctx, stamp, writer, s);
         if (stamp.parts.length === 0) {
           error = NOTHING_TO_BACK_UP;
-          if (entry.look.error !== error) log.warn({ set: of.set }, error);
+          if (entry.status.error !== error) log.warn({ set: of.set }, error);
         }
-        entry.look = { at, error };
+        entry.status = { at, error };
         entry.capture = { backup, since, run: entry };
         if (rescan) entry.needsRescan = false;
-        reporter?.backedUp(of.copy, backup, begunAt, false);
+        reporter?.backedUp(of.replica, backup, begunAt, false);
         return backup;
       })
       .catch((error: unknown) => {
-        if (!signal.aborted) entry.look = { ...entry.look, error: toTaskOrgError(error).message };
+        if (!signal.aborted) entry.status = { ...entry.status, error: toTaskOrgError(error).message };
         throw error;
       })
       .finally(() => {
-        underWay--;
+        inProgress--;
         entry.work = undefined;
         entry.dueAt = (clock.mono() + entry.of.policy.everyMs) as MonoMs;
         arm();
       });
-    entry.work = { done, callOff };
+    entry.work = { done, cancel };
     return done;
   }
 
   /** The stamp that was written before the replica started. Writes one if there is none. */
-  async function stampOf({ set, copy, runtime }: RunningReplica, signal: AbortSignal): Promise<LocalStamp> {
+  async function stampOf({ set, replica, runtime }: RunningReplica, signal: AbortSignal): Promise<LocalStamp> {
     const stamp = await local.stamp(set);
-    if (stamp !== undefined) return await withImageParts(ctx, runtime, copy, stamp, signal);
-    const { taskId, generation } = copy;
-    const parts = await partsOf(ctx, runtime, copy, {}, signal);
+    if (stamp !== undefined) return await withImageParts(ctx, runtime, replica, stamp, signal);
+    const { taskId, generation } = replica;
+    const parts = await partsOf(ctx, runtime, replica, {}, signal);
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
     const first = { set, taskId, parts, generation, epochId, root: null, parent: null, settled: false };
     await local.write(first);
@@ -241,7 +241,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       if (entry.of.replicaId !== replicaId) continue;
       stopping.set(replicaId, entry.of);
       entries.delete(set);
-      entry.work?.callOff.abort();
+      entry.work?.cancel.abort();
       await entry.work?.done.catch(() => {});
     }
     return stopping.has(replicaId);
@@ -255,13 +255,13 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const set = owed?.set ?? (inOrder ? of?.set : undefined);
     try {
       if (set === undefined) return;
-      const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(LAST_BACKUP_MS)]);
+      const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(FINAL_BACKUP_TIMEOUT_MS)]);
       await ctx.locks.urgent(set, signal, async (s) => {
         const stamp = of && (await stampOf(of, s));
         if (owed !== undefined) await handOver(ctx, owed, s);
         else if (of !== undefined && stamp !== undefined) {
           const backup = await backUp(ctx, stamp, undefined, s);
-          reporter?.backedUp(of.copy, backup, clock.mono(), true);
+          reporter?.backedUp(of.replica, backup, clock.mono(), true);
         }
         await noteStopped(ctx, set);
       });
@@ -276,19 +276,19 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const entry = need(set);
     // A backup in progress may have read the files before the caller's last write.
     while (entry.work !== undefined) await entry.work.done.catch(() => {});
-    log.debug({ set, generation: formatGeneration(entry.of.copy.generation) }, 'a backup was asked for');
+    log.debug({ set, generation: formatGeneration(entry.of.replica.generation) }, 'a backup was asked for');
     const backup = await begin(entry, memory || undefined).catch((cause: unknown) => {
       if (entries.get(set) === entry && !closing.signal.aborted) throw cause;
       const why = closing.signal.aborted ? 'the peer is shutting down' : 'the task stopped or moved';
       throw new TaskOrgError('busy', `interrupted because ${why}`, { retryable: true, cause });
     });
-    if (memory && entry.look.error !== '') throw new TaskOrgError('refused', entry.look.error);
+    if (memory && entry.status.error !== '') throw new TaskOrgError('refused', entry.status.error);
     return backup;
   }
 
-  async function afterCompletion(replicaId: ReplicaId, copy: DesiredReplica, outer: AbortSignal): Promise<void> {
+  async function afterCompletion(replicaId: ReplicaId, replica: DesiredReplica, outer: AbortSignal): Promise<void> {
     replicasChanged();
-    const set = dataSetOf(copy.spec.name, copy.slot);
+    const set = dataSetOf(replica.spec.name, replica.slot);
     const entry = entries.get(set);
     if (entry !== undefined) {
       const signal = AbortSignal.any([outer, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
@@ -298,38 +298,38 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         return await backUp(ctx, stamp, undefined, s);
       });
       requireNotBranch(ctx, set, backup);
-    } else if (peer.state().tasks.get(copy.taskId)?.spec.backup !== undefined)
+    } else if (peer.state().tasks.get(replica.taskId)?.spec.backup !== undefined)
       throw new TaskOrgError('busy', `replica ${replicaId} is being stopped`, { retryable: true });
-    const shared = await unsavedGroupData(ctx, copy);
+    const shared = await unsavedGroupData(ctx, replica);
     if (shared !== undefined) requireNotBranch(ctx, shared, await backUpNow(shared));
   }
 
   return {
-    beforeStart: async (assigned, runtime, signal, tell) => {
+    beforeStart: async (assigned, runtime, signal, onProgress) => {
       if (assigned.spec.backup === undefined) return;
       const set = dataSetOf(assigned.spec.name, assigned.slot);
       const { dataSets, tasks } = peer.state();
       const slot = tasks.get(assigned.taskId)?.slots[assigned.slot];
-      const copy = withNewestBase(assigned, newestBackup(dataSets.get(set)), slot);
-      const root = copy.base?.root;
-      const layOut = (s: AbortSignal) =>
-        withRefetch(ctx, root, s, () => restoreData(ctx, copy, runtime, s, tell), tell);
-      const report = reporter?.beforeRestore(copy);
-      const outcome = await ctx.locks.urgent(set, signal, layOut, root);
+      const replica = withNewestBase(assigned, newestBackup(dataSets.get(set)), slot);
+      const root = replica.base?.root;
+      const restore = (s: AbortSignal) =>
+        withRefetch(ctx, root, s, () => restoreData(ctx, replica, runtime, s, onProgress), onProgress);
+      const report = reporter?.beforeRestore(replica);
+      const outcome = await ctx.locks.urgent(set, signal, restore, root);
       report?.(outcome).catch((error: unknown) => log.warn({ set, error: String(error) }, 'restore not reported'));
     },
-    bringsAll: async (copy, signal) => {
-      const { base, spec } = copy;
+    bringsAll: async (replica, signal) => {
+      const { base, spec } = replica;
       return (
         spec.backup !== undefined &&
         base !== undefined &&
-        (await hasAllVolumes(ctx, ctx.runtime(spec.runtime), base.root, copy, signal))
+        (await hasAllVolumes(ctx, ctx.runtime(spec.runtime), base.root, replica, signal))
       );
     },
     beforeStop,
     keepMemory: async (set) => {
       const { of } = need(set);
-      const { name } = of.copy.spec;
+      const { name } = of.replica.spec;
       if ((await local.stamp(set))?.parts.some((part) => part.name === 'memory') !== true)
         throw new TaskOrgError('refused', `${name} cannot take its memory along without the files that it has open`, {
           hint: `a container can: task-org backup policy ${name} --what layer; then, once, task-org restart ${name}`,
@@ -339,8 +339,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     takesMemory: (replicaId) => {
       const until = withMemory.get(replicaId);
       withMemory.delete(replicaId);
-      const copy = stopping.get(replicaId)?.copy;
-      const slot = copy && peer.state().tasks.get(copy.taskId)?.slots[copy.slot];
+      const replica = stopping.get(replicaId)?.replica;
+      const slot = replica && peer.state().tasks.get(replica.taskId)?.slots[replica.slot];
       // Only a move keeps memory. After a restart or a stop, the replica should start fresh.
       const isMoved = slot?.state.kind === 'closed' && slot.state.move !== undefined;
       return isMoved && until !== undefined && clock.mono() < until;
@@ -349,7 +349,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     afterCompletion,
     replicasChanged,
     backUpNow,
-    looked: () => new Map([...entries].map(([set, { look }]) => [set, look])),
+    statuses: () => new Map([...entries].map(([set, { status }]) => [set, status])),
     lastCapture: (set) => entries.get(set)?.capture,
     rescan: (set) => {
       const entry = need(set);
@@ -357,7 +357,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       entry.dueAt = clock.mono();
       arm();
     },
-    isBackingUp: () => underWay > 0 || stopping.size > 0,
+    isBackingUp: () => inProgress > 0 || stopping.size > 0,
     stop: async () => {
       closing.abort();
       cancelTimer?.();

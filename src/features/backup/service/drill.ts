@@ -15,7 +15,7 @@ import { partsOf } from './image-parts.ts';
 import { hasAllVolumes } from './restore.ts';
 import type { BackupContext } from './context.ts';
 import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
-import { OWN_TROUBLE } from './trial-restore.ts';
+import { LOCAL_FAILURES } from './trial-restore.ts';
 import { withHealthCheck } from '../../../core/reconcile/health.ts';
 import { requiredGrants } from '../../../model/host-access.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
@@ -30,7 +30,7 @@ const STAY_MS = 3_000;
 /** The longest interval between health checks. The check's own interval could dominate the measured start time. */
 const CHECK_EVERY_MS = 200;
 /** If this agent dies, the supervisor kills the replica this long after the drill's timeout. */
-const BOOT_SLACK_MS = 30_000;
+const SUPERVISOR_SLACK_MS = 30_000;
 /** Limits on the output that is quoted when the replica fails. */
 const LAST_LINES = 3;
 const LAST_CHARACTERS = 400;
@@ -60,7 +60,7 @@ export async function runDrill(
   if (backup === undefined) throw new TaskOrgError('not_found', `${set.id} has no backup yet`);
   const { task, slot } = owner;
   checkDrillable(task.spec);
-  const copy: DesiredReplica = {
+  const replica: DesiredReplica = {
     // An id that no task has, so that nothing can mistake the drill replica for a real one.
     taskId: taskId(`drill-${clock.wall()}`),
     slot: slot.slot,
@@ -74,15 +74,15 @@ export async function runDrill(
   let error = '';
   try {
     await tools.sandboxes.use(task.spec.runtime, async (sandbox) => {
-      if (task.spec.runtime === 'docker') await bringImage(tools, sandbox, copy, signal);
-      times.restoreMs = await layOut(ctx, sandbox, copy, { set, backup }, signal);
-      const isWhole = await hasAllVolumes(ctx, sandbox.runtime, backup.root, copy, signal);
-      const start = (replica: DesiredReplica) => startAndWait(ctx, tools, sandbox, { copy: replica, isWhole }, signal);
-      times.startMs = await (tools.withAccess?.(copy, start) ?? start(copy));
+      if (task.spec.runtime === 'docker') await bringImage(tools, sandbox, replica, signal);
+      times.restoreMs = await restoreInSandbox(ctx, sandbox, replica, { set, backup }, signal);
+      const hasVolumes = await hasAllVolumes(ctx, sandbox.runtime, backup.root, replica, signal);
+      const start = (replica: DesiredReplica) => startAndWait(ctx, tools, sandbox, { replica, hasVolumes }, signal);
+      times.startMs = await (tools.withAccess?.(replica, start) ?? start(replica));
     });
   } catch (cause) {
     const failure = toTaskOrgError(cause);
-    if (signal.aborted || failure.code === 'no_runtime' || OWN_TROUBLE.has(failure.code)) throw failure;
+    if (signal.aborted || failure.code === 'no_runtime' || LOCAL_FAILURES.has(failure.code)) throw failure;
     error = failure.message;
   }
   const at = clock.wall();
@@ -95,12 +95,12 @@ export async function runDrill(
 }
 
 /** Runs before anything is measured, because the image stays and a real failover would not have to fetch it. */
-async function bringImage(tools: DrillTools, { runtime }: Sandbox, copy: DesiredReplica, signal: AbortSignal) {
+async function bringImage(tools: DrillTools, { runtime }: Sandbox, replica: DesiredReplica, signal: AbortSignal) {
   try {
-    await runtime.prepare(copy, signal);
+    await runtime.prepare(replica, signal);
   } catch (error) {
     if (toTaskOrgError(error).code !== 'image_missing') throw error;
-    await tools.bringImage(copy.spec, signal);
+    await tools.bringImage(replica.spec, signal);
   }
 }
 
@@ -108,18 +108,18 @@ async function bringImage(tools: DrillTools, { runtime }: Sandbox, copy: Desired
  * Returns the restore's duration. Nothing is fetched from the machine that runs the task, since the drill simulates its
  * loss.
  */
-async function layOut(
+async function restoreInSandbox(
   ctx: BackupContext,
   { runtime }: Sandbox,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   { set, backup }: { readonly set: DataSetRecord; readonly backup: BackupRecord },
   signal: AbortSignal,
 ): Promise<number> {
   const { peer, store, clock } = ctx;
   const runner = runsOn(peer.state(), set);
   const holders = backup.holders.filter((id) => id !== runner);
-  const isLeft = holders.some((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
-  if (!isLeft) throw new TaskOrgError('not_found', 'no other machine in reach holds its data');
+  const hasHolder = holders.some((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
+  if (!hasHolder) throw new TaskOrgError('not_found', 'no other machine in reach holds its data');
   const { availableBytes } = await store.usage(signal);
   if (backup.sizeBytes > availableBytes)
     throw new TaskOrgError('disk_full', `that machine lacks the resources for a second replica of ${set.id}`, {
@@ -127,7 +127,7 @@ async function layOut(
     });
   const begun = clock.mono();
   await fetchSnapshot(ctx, { root: backup.root, holders }, signal);
-  await ctx.trees.restore(backup.root, await partsOf(ctx, runtime, copy, { root: backup.root }, signal), signal);
+  await ctx.trees.restore(backup.root, await partsOf(ctx, runtime, replica, { root: backup.root }, signal), signal);
   return Math.max(1, Math.round(clock.mono() - begun));
 }
 
@@ -136,37 +136,37 @@ async function startAndWait(
   { clock }: BackupContext,
   { sandboxes, checkHealth }: DrillTools,
   sandbox: Sandbox,
-  { copy, isWhole }: { readonly copy: DesiredReplica; readonly isWhole: boolean },
+  { replica, hasVolumes }: { readonly replica: DesiredReplica; readonly hasVolumes: boolean },
   signal: AbortSignal,
 ): Promise<number> {
   const { runtime } = sandbox;
-  const replicaId = formatReplicaId(copy);
-  const { restart } = copy.spec;
-  const limitMs = START_MS + (copy.spec.healthCheck?.startPeriodMs ?? 0);
+  const replicaId = formatReplicaId(replica);
+  const { restart } = replica.spec;
+  const limitMs = START_MS + (replica.spec.healthCheck?.startPeriodMs ?? 0);
   const over = new AbortController();
   const within = AbortSignal.any([signal, over.signal, AbortSignal.timeout(limitMs)]);
   const ended = endOf(runtime, replicaId, over.signal);
   try {
-    await runtime.prepare(copy, within);
+    await runtime.prepare(replica, within);
     const begun = clock.mono();
     const took = (): number => Math.max(1, Math.round(clock.mono() - begun));
-    const deadline = (begun + limitMs + BOOT_SLACK_MS) as MonoMs;
-    const ready = isWhole ? Promise.resolve() : undefined;
-    const observed = await runtime.start(copy, sandboxes.registrar(replicaId, deadline), within, ready);
-    const healthCheck = copy.spec.healthCheck ?? observed.imageHealthCheck;
+    const deadline = (begun + limitMs + SUPERVISOR_SLACK_MS) as MonoMs;
+    const ready = hasVolumes ? Promise.resolve() : undefined;
+    const observed = await runtime.start(replica, sandboxes.registrar(replicaId, deadline), within, ready);
+    const healthCheck = replica.spec.healthCheck ?? observed.imageHealthCheck;
     const startedMs = took();
     const end = await Promise.race([
-      untilWell(checkHealth(sandbox), runtime, withHealthCheck(copy, healthCheck), within),
+      untilHealthy(checkHealth(sandbox), runtime, withHealthCheck(replica, healthCheck), within),
       ended,
     ]);
-    if (end === 'well') return healthCheck === undefined ? startedMs : took();
+    if (end === 'healthy') return healthCheck === undefined ? startedMs : took();
     if (end.exitCode === 0 && restart.policy !== 'always') return took();
     const how = end.oomKilled ? 'ran out of memory' : `ended with exit code ${end.exitCode ?? 'unknown'}`;
     throw new TaskOrgError('runtime_failed', `it ${how}`);
   } catch (cause) {
     if (signal.aborted) throw cause;
     const { code, message } = toTaskOrgError(cause);
-    throw new TaskOrgError(code, `${message}${await lastWords(runtime, replicaId, signal)}`, { cause });
+    throw new TaskOrgError(code, `${message}${await lastOutput(runtime, replicaId, signal)}`, { cause });
   } finally {
     over.abort();
   }
@@ -176,56 +176,56 @@ type End = Extract<RuntimeEvent, { type: 'exited' }>;
 
 function endOf(runtime: Runtime, replicaId: ReplicaId, signal: AbortSignal): Promise<End> {
   const end = new Promise<End>((resolve, reject) => {
-    const told = (event: RuntimeEvent): void => {
+    const onEvent = (event: RuntimeEvent): void => {
       if (event.type === 'exited' && event.replicaId === replicaId) resolve(event);
     };
-    runtime.events(told, signal).catch(reject);
+    runtime.events(onEvent, signal).catch(reject);
   });
   end.catch(() => {}); // Avoids an unhandled rejection. A caller that awaits `end` still gets the error.
   return end;
 }
 
 /** Throws runtime_failed with the last output of the health check when `within` aborts. */
-async function untilWell(
+async function untilHealthy(
   check: HealthChecker,
   runtime: Runtime,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   within: AbortSignal,
-): Promise<'well'> {
-  const { healthCheck, restart } = copy.spec;
-  let said = 'it has not ended';
+): Promise<'healthy'> {
+  const { healthCheck, restart } = replica.spec;
+  let problem = 'it has not ended';
   try {
     // Without a health check, a run-once task is judged only by its exit, which the caller races against this delay.
     if (healthCheck === undefined)
-      return await delay(restart.policy === 'no' ? LIMITS.dataWorkMs : STAY_MS, 'well', { signal: within });
+      return await delay(restart.policy === 'no' ? LIMITS.dataWorkMs : STAY_MS, 'healthy', { signal: within });
     for (;;) {
       const once = AbortSignal.any([within, AbortSignal.timeout(healthCheck.timeoutMs)]);
-      const { ok, output } = await check(copy, runtime, formatReplicaId(copy), once).catch((error: unknown) => ({
+      const { ok, output } = await check(replica, runtime, formatReplicaId(replica), once).catch((error: unknown) => ({
         ok: false,
         output: toTaskOrgError(error).message,
       }));
-      if (ok) return 'well';
-      if (!within.aborted) said = `its health check fails: ${output}`;
+      if (ok) return 'healthy';
+      if (!within.aborted) problem = `its health check fails: ${output}`;
       await delay(Math.min(CHECK_EVERY_MS, healthCheck.intervalMs), undefined, { signal: within });
     }
   } catch (cause) {
-    throw new TaskOrgError('runtime_failed', `it is not well in time: ${said}`, { cause });
+    throw new TaskOrgError('runtime_failed', `it did not become healthy in time: ${problem}`, { cause });
   }
 }
 
-async function lastWords(runtime: Runtime, replicaId: ReplicaId, signal: AbortSignal): Promise<string> {
-  let words = '';
+async function lastOutput(runtime: Runtime, replicaId: ReplicaId, signal: AbortSignal): Promise<string> {
+  let output = '';
   try {
     for await (const { data } of runtime.logs(
       replicaId,
       { follow: false, tail: LAST_LINES, timestamps: false },
       signal,
     ))
-      words += new TextDecoder().decode(data);
+      output += new TextDecoder().decode(data);
   } catch {
     // The replica never started or its engine is gone. The failure is reported without output.
   }
-  return words.trim() === '' ? '' : `; its last output: ${words.trim().slice(-LAST_CHARACTERS)}`;
+  return output.trim() === '' ? '' : `; its last output: ${output.trim().slice(-LAST_CHARACTERS)}`;
 }
 
 /** A drill runs beside the real replica, so it must not be able to change the machine. It never has a network. */

@@ -1,4 +1,4 @@
-import { isToHandOver, owedHere, type OwedSlot } from '../../../core/backup/hand-over.ts';
+import { isDataToHandOver, owedHere, type OwedSlot } from '../../../core/backup/hand-over.ts';
 import { termsOf } from '../../../core/lease/terms.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import type { TakenBackup } from '../../../model/backups.ts';
@@ -27,7 +27,7 @@ export async function handOver(ctx: BackupContext, { set, task, slot }: OwedSlot
     return { type: 'slot.release', by: peer.self, at: clock.wall(), ...key, reason, ...(backup && { backup }) };
   };
   const stamp = await trustedStamp(ctx, set, 'save');
-  if (stamp !== undefined && isToHandOver(peer.state(), task, slot, stamp)) {
+  if (stamp !== undefined && isDataToHandOver(peer.state(), task, slot, stamp)) {
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
     await backUp(ctx, { ...stamp, taskId: task.id, generation, epochId }, undefined, signal, release);
   }

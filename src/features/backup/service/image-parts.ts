@@ -32,7 +32,7 @@ async function volumePartsIn(ctx: BackupContext, root: ChunkId | undefined, sign
 export async function partsOf(
   ctx: BackupContext,
   runtime: Runtime,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   { stamp, root }: { readonly stamp?: LocalStamp | undefined; readonly root?: ChunkId | undefined },
   signal: AbortSignal,
 ): Promise<readonly DataPart[]> {
@@ -40,13 +40,13 @@ export async function partsOf(
   const removed = stored
     .filter(isNamedVolumePart)
     .map((part) => ({ name: part.slice('volume/'.length), path: `/${part}`, readOnly: false }))
-    .filter(({ name }) => !copy.spec.volumes.some((volume) => volume.name === name));
-  const spec = { ...copy.spec, volumes: [...copy.spec.volumes, ...removed] };
-  const named = await runtime.dataParts({ ...copy, spec }, signal);
+    .filter(({ name }) => !replica.spec.volumes.some((volume) => volume.name === name));
+  const spec = { ...replica.spec, volumes: [...replica.spec.volumes, ...removed] };
+  const named = await runtime.dataParts({ ...replica, spec }, signal);
   if (runtime.imageVolumeParts === undefined) return named;
   const retained = [...(stamp?.parts ?? []).map(({ name }) => name), ...stored].filter(isImageVolumePart);
   const isSupported = retained.length > 0 || clusterSupports(ctx.peer.state(), KNOWS_IMAGE_VOLUMES);
-  return [...named, ...(isSupported ? await runtime.imageVolumeParts(copy, retained, signal) : [])];
+  return [...named, ...(isSupported ? await runtime.imageVolumeParts(replica, retained, signal) : [])];
 }
 
 /** For a replica that reuses its local data: `parts`, plus the removed volumes that its base backup lacks. */
@@ -117,17 +117,17 @@ export function splitByStamp(
 export async function withImageParts(
   ctx: BackupContext,
   runtime: Runtime,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   stamp: LocalStamp,
   signal: AbortSignal,
 ): Promise<LocalStamp> {
   if (runtime.imageVolumeParts === undefined) return stamp;
   const isMissing = (name: string): boolean => !stamp.parts.some((part) => part.name === name);
-  const recorded = ctx.peer.state().tasks.get(copy.taskId)?.imageVolumes ?? [];
+  const recorded = ctx.peer.state().tasks.get(replica.taskId)?.imageVolumes ?? [];
   const missing = recorded.map(({ name }) => `volume/${name}`).filter(isMissing);
   if (missing.length === 0) return stamp;
   const limited = AbortSignal.any([signal, AbortSignal.timeout(ENGINE_TIMEOUT_MS)]);
-  const found = await runtime.imageVolumeParts(copy, missing, limited);
+  const found = await runtime.imageVolumeParts(replica, missing, limited);
   const extended = { ...stamp, parts: [...stamp.parts, ...found.filter(({ name }) => isMissing(name))] };
   await ctx.local.write(extended);
   return extended;

@@ -45,13 +45,13 @@ export function createImageVolumeReporter(ctx: BackupContext, closing: AbortSign
     return done.ok && done.result.ok;
   }
 
-  async function reportOrRetry(copy: ReplicaFact): Promise<void> {
+  async function reportOrRetry(replica: ReplicaFact): Promise<void> {
     try {
-      if (await report(copy)) return;
+      if (await report(replica)) return;
     } catch (error) {
-      log.debug({ taskId: copy.taskId, error: String(error) }, 'image volumes were not recorded; retrying');
+      log.debug({ taskId: replica.taskId, error: String(error) }, 'image volumes were not recorded; retrying');
     }
-    handled.delete(copy.handle);
+    handled.delete(replica.handle);
     if (closing.aborted) return;
     cancelRetry ??= clock.at((clock.mono() + RETRY_MS) as MonoMs, () => {
       cancelRetry = undefined;
@@ -65,13 +65,13 @@ export function createImageVolumeReporter(ctx: BackupContext, closing: AbortSign
       peer
         .copies()
         .filter(({ state }) => state === 'running')
-        .map((copy) => [copy.handle, copy]),
+        .map((replica) => [replica.handle, replica]),
     );
     for (const handle of handled) if (!running.has(handle)) handled.delete(handle);
-    for (const [handle, copy] of running) {
+    for (const [handle, replica] of running) {
       if (handled.has(handle)) continue;
       handled.add(handle);
-      void reportOrRetry(copy);
+      void reportOrRetry(replica);
     }
   }
 

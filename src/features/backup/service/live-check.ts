@@ -26,7 +26,7 @@ const BACKGROUND_BYTES_PER_SECOND = 32 * 1024 * 1024;
 /** A background check of a larger volume reads a random sample of this size. Names and metadata are always compared. */
 const BACKGROUND_BYTES = 8 * 1024 ** 3;
 
-type Scheduler = Pick<BackupScheduler, 'looked' | 'lastCapture' | 'rescan'>;
+type Scheduler = Pick<BackupScheduler, 'statuses' | 'lastCapture' | 'rescan'>;
 
 /** Process memory is on disk only while it is captured. */
 const livePartsOf = ({ parts }: LocalStamp): Promise<DataPart[]> =>
@@ -147,7 +147,7 @@ export function startLiveChecks(
       for (const set of unexamined)
         if (await attempt(set, (signal) => completeStoppedBackup(ctx, set, signal).then(() => true)))
           unexamined.delete(set);
-    const running = scheduler.looked();
+    const running = scheduler.statuses();
     for (const set of schedule.keys()) if (!running.has(set)) schedule.delete(set);
     if (!clusterSupports(peer.state(), BACKUP_CHECKS_VERSION)) return;
     for (const set of running.keys()) {

@@ -28,7 +28,7 @@ export function startMaintenance(ctx: BackupContext, deps: CollectionDeps): Main
   const closing = new AbortController();
   const { signal } = closing;
   const trials = createTrials(ctx, signal);
-  const tend = createRounds(ctx, deps, signal);
+  const runRound = createRounds(ctx, deps, signal);
   let round = 0;
   let cancelTimer = ctx.clock.at((ctx.clock.mono() + ROUND_MS) as MonoMs, begin);
   let working: Promise<void> = Promise.resolve();
@@ -45,9 +45,9 @@ export function startMaintenance(ctx: BackupContext, deps: CollectionDeps): Main
 
   async function work(): Promise<void> {
     round++;
-    if (isNext(ctx)) await ctx.trees.prewarm();
+    if (isFailoverTarget(ctx)) await ctx.trees.prewarm();
     const due = { scrub: round % ROUNDS_PER_SCRUB === 0, collect: round % ROUNDS_PER_COLLECTION === 0 };
-    if (await tend(due)) trials.begin();
+    if (await runRound(due)) trials.begin();
   }
 
   return {
@@ -61,7 +61,7 @@ export function startMaintenance(ctx: BackupContext, deps: CollectionDeps): Main
 }
 
 /** Whether this machine holds the newest backup of a slot that runs elsewhere, and so is a likely failover target. */
-function isNext({ peer }: BackupContext): boolean {
+function isFailoverTarget({ peer }: BackupContext): boolean {
   for (const set of peer.state().dataSets.values()) {
     const on = runsOn(peer.state(), set);
     if (on !== null && on !== peer.self && newestBackup(set)?.holders.includes(peer.self) === true) return true;
@@ -77,7 +77,7 @@ export function createRounds(
   deps: CollectionDeps,
   signal: AbortSignal,
 ): (due: { readonly scrub: boolean; readonly collect: boolean }) => Promise<boolean> {
-  const followBackups = createStandbys(ctx, signal);
+  const refreshStandbys = createStandbys(ctx, signal);
   const thin = createThinning(ctx, () => collectChunks(ctx, deps, signal), signal);
   const checkHoldings = createHoldingsCheck(ctx, signal);
   let scrubbed: string | null = null;
@@ -106,7 +106,7 @@ export function createRounds(
     await thin().catch((error: unknown) => ctx.log.debug({ error: String(error) }, 'thinning of backups postponed'));
     await reconcileOrphanedData(ctx, signal);
     await backUpBetweenRuns(ctx, signal);
-    await followBackups();
+    await refreshStandbys();
     await checkHoldings(due.scrub);
     await repairBackups(ctx, signal);
     if (due.scrub || due.collect) await scrub(due.collect);

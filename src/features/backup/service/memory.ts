@@ -6,14 +6,14 @@ import type { Runtime } from '../../../ports/runtime.ts';
 import { pausesOf } from '../../../driver/pause-watch.ts';
 
 /** The longest pause for saving memory. After that the replica resumes and only its data is backed up. */
-const MAX_STILL_MS = 20_000;
+const MAX_MEMORY_PAUSE_MS = 20_000;
 
 /** A replica whose memory is to be captured. */
-export interface Remembering {
+export interface MemoryCapture {
   readonly replicaId: ReplicaId;
   readonly runtime: Runtime;
   /** Called with the reason if the memory is not in the snapshot. */
-  readonly lacks: (why: string) => void;
+  readonly onMemoryMissing: (why: string) => void;
 }
 
 /**
@@ -23,12 +23,12 @@ export interface Remembering {
 export async function captureWithMemory(
   trees: DataTrees,
   request: CaptureRequest,
-  { replicaId, runtime, lacks }: Remembering,
+  { replicaId, runtime, onMemoryMissing }: MemoryCapture,
   signal: AbortSignal,
 ): Promise<Capture> {
   // Capture the data first, so that few changes are left to read during the long pause.
   const data = await trees.capture(request, signal);
-  const inTime = AbortSignal.any([signal, AbortSignal.timeout(MAX_STILL_MS)]);
+  const inTime = AbortSignal.any([signal, AbortSignal.timeout(MAX_MEMORY_PAUSE_MS)]);
   let memory: string | undefined;
   try {
     if (runtime.saveMemory === undefined || request.parts.every((part) => part.name !== 'memory'))
@@ -40,7 +40,9 @@ export async function captureWithMemory(
     return await trees.capture({ set: request.set, parts, previous: data.root }, inTime);
   } catch (error) {
     signal.throwIfAborted();
-    lacks(inTime.aborted ? `it takes longer than ${MAX_STILL_MS / 1000} s` : toTaskOrgError(error).message);
+    onMemoryMissing(
+      inTime.aborted ? `it takes longer than ${MAX_MEMORY_PAUSE_MS / 1000} s` : toTaskOrgError(error).message,
+    );
     return data;
   } finally {
     await pausesOf(runtime).resume(replicaId);

@@ -22,8 +22,8 @@ export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSig
     await locks
       .run(stamp.set, signal, async (s) => {
         const now = await trustedStamp(ctx, stamp.set);
-        if (now === undefined) await giveUpStamp(ctx, stamp.set);
-        else if (!isInUse(ctx, now)) await tend(ctx, now, s);
+        if (now === undefined) await dropUntrustedStamp(ctx, stamp.set);
+        else if (!isInUse(ctx, now)) await reconcile(ctx, now, s);
       })
       .catch((error: unknown) =>
         log.debug({ set: stamp.set, error: String(error) }, 'backup of orphaned data postponed'),
@@ -33,7 +33,7 @@ export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSig
     signal.throwIfAborted();
     const { set, partial } = aside.stamp;
     // Partial data contains nothing unique. Take the lock to delete it, because a restore may be reusing its files.
-    const done = partial ? locks.run(set, signal, () => local.discard(aside)) : branchOff(ctx, aside, signal);
+    const done = partial ? locks.run(set, signal, () => local.discard(aside)) : saveAsBranch(ctx, aside, signal);
     await done.catch((error: unknown) =>
       log.debug({ set, error: String(error) }, 'cleanup of data that was set aside postponed'),
     );
@@ -56,7 +56,7 @@ export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' |
 /**
  * Forgets an untrusted stamp. Its files are set aside to become a branch, unless there is no backup: then they stay.
  */
-async function giveUpStamp(ctx: BackupContext, set: DataSetId): Promise<void> {
+async function dropUntrustedStamp(ctx: BackupContext, set: DataSetId): Promise<void> {
   const stamp = (await ctx.local.stamps()).find((one) => one.set === set);
   if (stamp !== undefined && isInUse(ctx, stamp)) return;
   if (stamp !== undefined && newestBackup(ctx.peer.state().dataSets.get(set)) !== undefined)
@@ -64,7 +64,7 @@ async function giveUpStamp(ctx: BackupContext, set: DataSetId): Promise<void> {
   await ctx.local.forget(set);
 }
 
-async function tend(ctx: BackupContext, stamp: LocalStamp, signal: AbortSignal): Promise<void> {
+async function reconcile(ctx: BackupContext, stamp: LocalStamp, signal: AbortSignal): Promise<void> {
   const set = ctx.peer.state().dataSets.get(stamp.set);
   if (wasRemoved(ctx, stamp)) return await removeData(ctx, stamp);
   if (stamp.partial !== true && (!stamp.settled || awaitsRecord(ctx, stamp))) {
@@ -105,7 +105,7 @@ export async function removeData(ctx: BackupContext, stamp: LocalStamp): Promise
   if (aside !== undefined) await ctx.local.discard(aside);
 }
 
-async function branchOff(ctx: BackupContext, aside: AsideData, signal: AbortSignal): Promise<void> {
+async function saveAsBranch(ctx: BackupContext, aside: AsideData, signal: AbortSignal): Promise<void> {
   const { stamp, parts } = aside;
   if (parts.length > 0) {
     try {

@@ -33,21 +33,21 @@ import type { TaskBackups } from '../../../ports/task-backups.ts';
 
 // Peer requests for operations that must run on a particular machine: the one that runs the replica, or a holder.
 
-export const METHOD_LOOKS = 'data.looks';
+export const METHOD_STATUSES = 'data.looks';
 export const METHOD_BACK_UP = 'data.back-up';
 export const METHOD_CHECKPOINT = 'data.checkpoint';
 export const METHOD_KEEP_MEMORY = 'data.keep-memory';
-export const METHOD_LAY_AHEAD = 'data.lay-ahead';
+export const METHOD_PREFETCH = 'data.lay-ahead';
 export const METHOD_TRY = 'data.try-restore';
 export const METHOD_COMPARE = 'data.compare-live';
 export const METHOD_DRILL = 'data.drill';
-const LOOKS_TIMEOUT_MS = 400;
+const STATUS_TIMEOUT_MS = 400;
 /** Limit on the data sets in one response, at about 100 bytes each. */
-const MAX_LOOKS = 5000;
+const MAX_STATUSES = 5000;
 
 const SetQuestion = checker(Type.Object({ set: DataSetIdSchema }));
-const Looks = checker(
-  Type.Array(Type.Object({ set: DataSetIdSchema, agoMs: Null(Whole()), error: Str(1024) }), { maxItems: MAX_LOOKS }),
+const StatusAnswer = checker(
+  Type.Array(Type.Object({ set: DataSetIdSchema, agoMs: Null(Whole()), error: Str(1024) }), { maxItems: MAX_STATUSES }),
 );
 const BackedUp = Type.Object({ root: ChunkIdSchema });
 const BackedUpAnswer = checker(BackedUp);
@@ -68,35 +68,35 @@ export interface RemoteData extends TaskBackups {
 
 export function createRemoteData(deps: {
   readonly ctx: BackupContext;
-  readonly keeper: Pick<BackupScheduler, 'looked' | 'backUpNow' | 'keepMemory' | 'lastCapture' | 'rescan'>;
+  readonly scheduler: Pick<BackupScheduler, 'statuses' | 'backUpNow' | 'keepMemory' | 'lastCapture' | 'rescan'>;
   readonly drills: { run(set: DataSetId): Promise<Drill> };
   readonly transport: Transport;
   /** Waits until the local records are current. Resolves with false if that cannot be confirmed. */
   readonly current: () => Promise<boolean>;
 }): RemoteData {
-  const { ctx, keeper, drills, transport } = deps;
+  const { ctx, scheduler, drills, transport } = deps;
   const { peer, clock } = ctx;
 
-  function ownLooks(): { set: DataSetId; agoMs: number | null; error: string }[] {
+  function ownStatuses(): { set: DataSetId; agoMs: number | null; error: string }[] {
     const now = clock.wall();
-    return [...keeper.looked()].slice(0, MAX_LOOKS).map(([set, { at, error }]) => ({
+    return [...scheduler.statuses()].slice(0, MAX_STATUSES).map(([set, { at, error }]) => ({
       set,
       agoMs: at === null ? null : Math.max(0, Math.round(now - at)),
       error: error.slice(0, 1024),
     }));
   }
 
-  async function looksOf(node: NodeId): Promise<ReturnType<typeof ownLooks>> {
-    if (node === peer.self) return ownLooks();
-    const options = { timeoutMs: LOOKS_TIMEOUT_MS };
-    const bytes = await transport.request(node, METHOD_LOOKS, new Uint8Array(0), options).catch(() => undefined);
+  async function statusesOf(node: NodeId): Promise<ReturnType<typeof ownStatuses>> {
+    if (node === peer.self) return ownStatuses();
+    const options = { timeoutMs: STATUS_TIMEOUT_MS };
+    const bytes = await transport.request(node, METHOD_STATUSES, new Uint8Array(0), options).catch(() => undefined);
     const decoded = bytes && decodeCbor(bytes, LIMITS.rpcFrameBytes);
-    const checked = decoded?.ok ? Looks(decoded.value, bytes?.length) : undefined;
+    const checked = decoded?.ok ? StatusAnswer(decoded.value, bytes?.length) : undefined;
     return checked?.ok ? checked.value : [];
   }
 
   /** Live machines that are assigned a task with a backup policy. */
-  function keepers(): Set<NodeId> {
+  function machinesWithBackups(): Set<NodeId> {
     const found = new Set<NodeId>();
     for (const [node, slots] of peer.state().assignments)
       if (node === peer.self || peer.members().get(node)?.status === 'alive')
@@ -148,7 +148,7 @@ export function createRemoteData(deps: {
 
   return {
     looks: async () => {
-      const answers = await Promise.all([...keepers()].map(looksOf));
+      const answers = await Promise.all([...machinesWithBackups()].map(statusesOf));
       const now = clock.wall();
       return new Map(
         answers
@@ -157,17 +157,17 @@ export function createRemoteData(deps: {
       );
     },
     backUpNow: async (set, on, signal, memory = false) => {
-      if (on === peer.self) return (await keeper.backUpNow(set, memory)).root;
+      if (on === peer.self) return (await scheduler.backUpNow(set, memory)).root;
       const method = memory ? METHOD_CHECKPOINT : METHOD_BACK_UP;
       return (await ask<Static<typeof BackedUp>>(on, method, set, BackedUpAnswer, signal)).root;
     },
     keepMemory: async (set, on, signal) => {
-      if (on === peer.self) await keeper.keepMemory(set);
+      if (on === peer.self) await scheduler.keepMemory(set);
       else await ask(on, METHOD_KEEP_MEMORY, set, DoneAnswer, signal);
     },
     prefetchData: async (set, on, signal) => {
       if (on === peer.self) await prefetchData(ctx, set, signal, 'soon');
-      else await ask(on, METHOD_LAY_AHEAD, set, DoneAnswer, signal);
+      else await ask(on, METHOD_PREFETCH, set, DoneAnswer, signal);
     },
     tryRestore: async (set, signal) => {
       const runner = runsOn(peer.state(), set);
@@ -178,16 +178,16 @@ export function createRemoteData(deps: {
       return on === peer.self ? tryHere(set.id, signal) : ask(on, METHOD_TRY, set.id, TrialAnswer, signal);
     },
     compareLive: (set, on, signal) =>
-      on === peer.self ? checkLive(ctx, keeper, set, signal) : ask(on, METHOD_COMPARE, set, CompareAnswer, signal),
+      on === peer.self ? checkLive(ctx, scheduler, set, signal) : ask(on, METHOD_COMPARE, set, CompareAnswer, signal),
     drill: (set, on, signal) => (on === peer.self ? drills.run(set) : ask(on, METHOD_DRILL, set, DrillAnswer, signal)),
     onRequest: (method, payload, signal) => {
-      if (method === METHOD_LOOKS) return Promise.resolve(encode(ownLooks()));
+      if (method === METHOD_STATUSES) return Promise.resolve(encode(ownStatuses()));
       if (method === METHOD_BACK_UP || method === METHOD_CHECKPOINT)
-        return keeper.backUpNow(setIn(payload), method === METHOD_CHECKPOINT).then(({ root }) => encode({ root }));
-      if (method === METHOD_KEEP_MEMORY) return keeper.keepMemory(setIn(payload)).then(() => encode({}));
-      if (method === METHOD_LAY_AHEAD) return prefetchData(ctx, setIn(payload), signal, 'soon').then(() => encode({}));
+        return scheduler.backUpNow(setIn(payload), method === METHOD_CHECKPOINT).then(({ root }) => encode({ root }));
+      if (method === METHOD_KEEP_MEMORY) return scheduler.keepMemory(setIn(payload)).then(() => encode({}));
+      if (method === METHOD_PREFETCH) return prefetchData(ctx, setIn(payload), signal, 'soon').then(() => encode({}));
       if (method === METHOD_TRY) return tryHere(setIn(payload), signal).then((verified) => encode({ ...verified }));
-      if (method === METHOD_COMPARE) return checkLive(ctx, keeper, setIn(payload), signal).then(encode);
+      if (method === METHOD_COMPARE) return checkLive(ctx, scheduler, setIn(payload), signal).then(encode);
       if (method === METHOD_DRILL) return drills.run(setIn(payload)).then((drilled) => encode({ ...drilled }));
       return undefined;
     },

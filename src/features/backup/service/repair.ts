@@ -57,8 +57,8 @@ async function repairSet(
   const stranded = needed.length === 0 ? strandedHere(ctx, set, healthy) : [];
   for (const { root, missing, from } of [...needed, ...stranded]) {
     const alive = from.filter((id) => id === peer.self || peer.members().get(id)?.status === 'alive').sort();
-    const sees = runsOn !== null && alive.includes(runsOn) ? runsOn : alive[0];
-    if (sees !== peer.self) continue;
+    const responsible = runsOn !== null && alive.includes(runsOn) ? runsOn : alive[0];
+    if (responsible !== peer.self) continue;
     const candidates = storeCandidates(peer.state(), peer.facts(), (id) => peer.members().get(id)?.status === 'alive');
     const exclude = new Set(runsOn === null || stranded.length > 0 ? from : [...from, runsOn]);
     const added: NodeId[] = [];

@@ -61,7 +61,7 @@ export function createRestoreReporter(
   }
 
   /** An exclusive generation that was released never runs again. */
-  function isGivenBack(replica: DesiredReplica): boolean {
+  function isReleased(replica: DesiredReplica): boolean {
     const { spec } = replica;
     if (!isExclusive(spec)) return false;
     const isShuttingDown = peer.state().peers.get(peer.self)?.maintenance === 'shutdown';
@@ -82,7 +82,7 @@ export function createRestoreReporter(
 
   return {
     backedUp: (replica, { root, holders }, at, hasStopped) => {
-      const isFinal = hasStopped && isGivenBack(replica);
+      const isFinal = hasStopped && isReleased(replica);
       coverage.announce(setOf(replica), { root, generation: replica.generation, isFinal }, at, holders);
     },
     beforeRestore: (replica) => {

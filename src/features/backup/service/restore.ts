@@ -1,4 +1,4 @@
-import { goesOnHere, isSameReplica, type LocalStamp } from '../../../core/backup/start.ts';
+import { canReuseLocalData, isSameReplica, type LocalStamp } from '../../../core/backup/start.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { nextGeneration, ownerOf } from '../../../core/state/state.ts';
@@ -35,13 +35,13 @@ import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 
 const RESTORED = 'data restored from its backup';
 /** Progress is gossiped to all machines, so it is reported only for slow or large restores, and at most this often. */
-const TELL_MS = 5_000;
-const MUCH_BYTES = 1024 ** 3;
+const PROGRESS_MS = 5_000;
+const LARGE_BYTES = 1024 ** 3;
 /**
  * Once this much has been fetched, files are restored in parallel with the rest of the download. That needs extra
  * threads.
  */
-const ALONGSIDE_BYTES = 64 * 1024 * 1024;
+const PARALLEL_RESTORE_BYTES = 64 * 1024 * 1024;
 
 /**
  * What a replica starts from. `resumed`: its own data from before a restart. `local`: other local data that is in no
@@ -52,55 +52,57 @@ export type RestoreOutcome = 'backup' | 'local' | 'empty' | 'resumed';
 /** Throws if the replica needs a backup that is unavailable. No local data is lost in that case. */
 export async function restoreData(
   ctx: BackupContext,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   runtime: Runtime,
   signal: AbortSignal,
-  tell: (words: string) => void = () => {},
+  onProgress: (words: string) => void = () => {},
 ): Promise<RestoreOutcome> {
-  return await retryWithImageParts(ctx, copy.base?.root, signal, () => prepareData(ctx, copy, runtime, signal, tell));
+  return await retryWithImageParts(ctx, replica.base?.root, signal, () =>
+    prepareData(ctx, replica, runtime, signal, onProgress),
+  );
 }
 
 async function prepareData(
   ctx: BackupContext,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   runtime: Runtime,
   signal: AbortSignal,
-  tell: (words: string) => void,
+  onProgress: (words: string) => void,
 ): Promise<RestoreOutcome> {
   const { local } = ctx;
-  const set = dataSetOf(copy.spec.name, copy.slot);
-  const { taskId, generation, base } = copy;
+  const set = dataSetOf(replica.spec.name, replica.slot);
+  const { taskId, generation, base } = replica;
   const found = await trustedStamp(ctx, set);
   const isRemoved = found !== undefined && wasRemoved(ctx, found);
   if (isRemoved) await removeData(ctx, found);
   const stamp = isRemoved ? undefined : found;
-  const parts = await partsOf(ctx, runtime, copy, { stamp, root: base?.root }, signal);
+  const parts = await partsOf(ctx, runtime, replica, { stamp, root: base?.root }, signal);
   const recorded = base !== undefined || stamp?.recorded === true ? { recorded: true as const } : {};
   const epochId = epochIdOf(ctx.peer.state().cluster, generation.epoch);
   const next = { set, taskId, parts, generation, epochId, settled: false, ...recorded };
-  const isResumed = stamp !== undefined && stamp.partial !== true && isSameReplica(copy, epochId, stamp);
+  const isResumed = stamp !== undefined && stamp.partial !== true && isSameReplica(replica, epochId, stamp);
   const history = isResumed ? { parent: stamp.parent, sequence: stamp.sequence ?? 0 } : { parent: base?.root ?? null };
-  const goesOn = stamp === undefined ? base === undefined : goesOnHere(copy, epochId, stamp);
+  const canReuse = stamp === undefined ? base === undefined : canReuseLocalData(replica, epochId, stamp);
   const isElsewhere = base !== undefined && stamp !== undefined && hasOtherImageVolumes(stamp, parts);
-  if (goesOn && !isElsewhere && (await confirmLocalData(ctx, stamp, copy, 'start', signal))) {
-    const kept = partsToBackUp(ctx, copy, withRemovedVolumes(ctx, stamp, parts));
+  if (canReuse && !isElsewhere && (await confirmLocalData(ctx, stamp, replica, 'start', signal))) {
+    const kept = partsToBackUp(ctx, replica, withRemovedVolumes(ctx, stamp, parts));
     await local.write({ ...next, parts: kept, root: stamp?.root ?? null, ...history });
     if (stamp === undefined) return 'empty';
     if (isResumed) return 'resumed';
     return stamp.settled && stamp.root === base?.root ? 'backup' : 'local';
   }
   if (base !== undefined) ctx.trees.prewarm().catch(() => {}); // A failure is reported when the workers are needed.
-  const former = await makeRoom(ctx, stamp, unknownStamp(set, taskId, parts));
+  const former = await clearForRestore(ctx, stamp, unknownStamp(set, taskId, parts));
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
     const restored = await restoreAndConfirm(ctx, { set, root: base.root, parts }, former, 'start', signal, () =>
-      restoreBase(ctx, set, base, parts, former, signal, tell),
+      restoreBase(ctx, set, base, parts, former, signal, onProgress),
     );
     ctx.log.info(restored, RESTORED);
   }
   await local.write({
     ...next,
-    parts: partsToBackUp(ctx, copy, parts),
+    parts: partsToBackUp(ctx, replica, parts),
     root: base?.root ?? null,
     parent: base?.root ?? null,
   });
@@ -116,12 +118,12 @@ export async function hasAllVolumes(
   { trees }: Pick<BackupContext, 'trees'>,
   runtime: Runtime | undefined,
   root: ChunkId,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   signal: AbortSignal,
 ): Promise<boolean> {
   const names = await trees.parts(root, signal).catch((): readonly string[] => []);
-  const adopted = await runtime?.imageVolumes?.(copy, signal);
-  const volumes = [...copy.spec.volumes, ...(adopted ?? [])];
+  const adopted = await runtime?.imageVolumes?.(replica, signal);
+  const volumes = [...replica.spec.volumes, ...(adopted ?? [])];
   return names.length > 0 && volumes.every(({ name }) => names.includes(`volume/${name}`));
 }
 
@@ -136,7 +138,7 @@ export async function prefetchData(
   ctx: BackupContext,
   set: DataSetId,
   closing: AbortSignal,
-  turn: Exclude<Purpose, 'start'> = 'run',
+  purpose: Exclude<Purpose, 'start'> = 'run',
 ): Promise<void> {
   const { peer, local } = ctx;
   const newest = newestBackup(peer.state().dataSets.get(set));
@@ -153,16 +155,16 @@ export async function prefetchData(
     const nextEpoch = epochIdOf(peer.state().cluster, next.epoch);
     // Nothing needs restoring if the next replica would reuse the local data.
     const successor = { taskId, generation: next, base: baseOf(backup) };
-    const goesOn = stamp !== undefined && goesOnHere(successor, nextEpoch, stamp);
-    if (goesOn && (await confirmLocalData(ctx, stamp, successor, turn, signal))) return;
+    const canReuse = stamp !== undefined && canReuseLocalData(successor, nextEpoch, stamp);
+    if (canReuse && (await confirmLocalData(ctx, stamp, successor, purpose, signal))) return;
     const written = stamp ?? (await local.stamps()).find((one) => one.set === set);
     if (runtime === undefined || (written !== undefined && written.partial !== true && isInUse(ctx, written)))
       throw new TaskOrgError('refused', `this machine cannot take ${set} now`);
-    const copy = { taskId, slot: slot.slot, generation: next, specVersion, spec, exclusive: false };
-    const parts = await partsOf(ctx, runtime, copy, { stamp, root: backup.root }, signal);
+    const replica = { taskId, slot: slot.slot, generation: next, specVersion, spec, exclusive: false };
+    const parts = await partsOf(ctx, runtime, replica, { stamp, root: backup.root }, signal);
     const { root, generation } = backup;
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
-    const ahead: LocalStamp = {
+    const prefetched: LocalStamp = {
       set,
       taskId,
       parts,
@@ -173,24 +175,24 @@ export async function prefetchData(
       settled: false,
       partial: true,
     };
-    const former = await makeRoom(ctx, stamp, unknownStamp(set, taskId, parts));
-    await local.write({ ...ahead, recorded: true });
-    const restored = await restoreAndConfirm(ctx, { set, root, parts }, former, turn, signal, () =>
+    const former = await clearForRestore(ctx, stamp, unknownStamp(set, taskId, parts));
+    await local.write({ ...prefetched, recorded: true });
+    const restored = await restoreAndConfirm(ctx, { set, root, parts }, former, purpose, signal, () =>
       restoreBase(ctx, set, backup, parts, former, signal),
     );
     // A standby is refreshed often and already holds the chunks, so that is logged at debug level only.
     if (restored.fetchedBytes > 0) ctx.log.info(restored, RESTORED);
     else ctx.log.debug(restored, RESTORED);
-    await local.write({ ...ahead, recorded: true, settled: true });
+    await local.write({ ...prefetched, recorded: true, settled: true });
     if (former !== undefined) await local.discard(former);
   };
   const root = newest?.root;
-  await ctx.locks[turn === 'soon' ? 'soon' : 'run'](
+  await ctx.locks[purpose === 'soon' ? 'soon' : 'run'](
     set,
     closing,
     (signal) => withRefetch(ctx, root, signal, () => retryWithImageParts(ctx, root, signal, () => work(signal))),
     // A scrub is slow, so it gets no aim: a start cancels it instead of waiting.
-    turn === 'scrub' ? undefined : root,
+    purpose === 'scrub' ? undefined : root,
   );
 }
 
@@ -199,7 +201,7 @@ export async function prefetchData(
  * restore is deleted. Data that equals a backup is returned, so that the restore can reuse its files; the caller then
  * discards it.
  */
-async function makeRoom(
+async function clearForRestore(
   ctx: BackupContext,
   stamp: LocalStamp | undefined,
   unknown: LocalStamp,
@@ -232,36 +234,36 @@ async function restoreBase(
   parts: readonly DataPart[],
   former: AsideData | undefined,
   signal: AbortSignal,
-  tell: (words: string) => void = () => {},
+  onProgress: (words: string) => void = () => {},
 ): Promise<{ readonly fetchedBytes: number; readonly [what: string]: unknown }> {
   const { peer, clock, trees } = ctx;
   // A repair may have added holders since the slot was assigned.
   const now = backupOf(peer.state().dataSets.get(set), base.root)?.holders ?? [];
   const begun = clock.mono();
-  let toldAt = begun;
-  let came = 0;
+  let reportedAt = begun;
+  let receivedBytes = 0;
   const isLong = Promise.withResolvers<void>();
   const onBytes = (bytes: number): void => {
-    came += bytes;
-    if (came >= ALONGSIDE_BYTES) isLong.resolve();
-    if (clock.mono() - toldAt < TELL_MS) return;
-    toldAt = clock.mono();
-    tell(`fetching its data, ${formatBytes(came)} so far`);
+    receivedBytes += bytes;
+    if (receivedBytes >= PARALLEL_RESTORE_BYTES) isLong.resolve();
+    if (clock.mono() - reportedAt < PROGRESS_MS) return;
+    reportedAt = clock.mono();
+    onProgress(`fetching its data, ${formatBytes(receivedBytes)} so far`);
   };
   const over = new AbortController();
   const from = { root: base.root, holders: [...now, ...base.holders] };
   let fetchMs: number | undefined;
   const fetching = fetchSnapshot(ctx, from, AbortSignal.any([signal, over.signal]), onBytes).then((bytes) => {
     fetchMs = Math.round(clock.mono() - begun);
-    if (base.sizeBytes >= MUCH_BYTES) tell(`restoring its data, ${formatBytes(base.sizeBytes)}`);
+    if (base.sizeBytes >= LARGE_BYTES) onProgress(`restoring its data, ${formatBytes(base.sizeBytes)}`);
     return bytes;
   });
   // The restore consumes `former`, so in that case it starts only after every missing chunk has arrived.
   await (former === undefined ? Promise.race([fetching, isLong.promise]) : fetching);
-  const isAlongside = fetchMs === undefined;
+  const isParallel = fetchMs === undefined;
   const beside = former?.stamp.root ? { root: former.stamp.root, parts: former.parts } : undefined;
   const { files, sizeBytes } = await trees
-    .restore(base.root, parts, signal, { set, former: beside, ...(isAlongside ? { download: fetching } : {}) })
+    .restore(base.root, parts, signal, { set, former: beside, ...(isParallel ? { download: fetching } : {}) })
     .catch(async (error: unknown) => {
       over.abort(error);
       await fetching.catch(() => {});

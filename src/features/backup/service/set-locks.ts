@@ -15,7 +15,7 @@ export interface SetLocks {
 export function createSetLocks(): SetLocks {
   const holders = new Map<
     DataSetId,
-    { readonly done: Promise<unknown>; readonly callOff: AbortController; readonly aim: string | undefined }
+    { readonly done: Promise<unknown>; readonly cancel: AbortController; readonly aim: string | undefined }
   >();
 
   async function enter<T>(
@@ -26,17 +26,17 @@ export function createSetLocks(): SetLocks {
     aim: string | undefined,
   ): Promise<T> {
     for (let held = holders.get(set); held !== undefined; held = holders.get(set)) {
-      if (kind !== 'run' && (aim === undefined || held.aim !== aim)) held.callOff.abort();
+      if (kind !== 'run' && (aim === undefined || held.aim !== aim)) held.cancel.abort();
       await held.done;
       signal.throwIfAborted();
     }
-    const callOff = new AbortController();
-    const doing = work(kind === 'urgent' ? signal : AbortSignal.any([signal, callOff.signal]));
+    const cancel = new AbortController();
+    const doing = work(kind === 'urgent' ? signal : AbortSignal.any([signal, cancel.signal]));
     const done = doing.then(
       () => holders.delete(set),
       () => holders.delete(set),
     );
-    holders.set(set, { done, callOff, aim });
+    holders.set(set, { done, cancel, aim });
     return await doing;
   }
 

@@ -6,7 +6,7 @@ import type { BackupPolicy } from '../../../model/task-spec.ts';
 import type { Capture, DataPart, DataTrees } from '../../../ports/data-trees.ts';
 import type { LocalData } from '../../../ports/local-data.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
-import { captureWithMemory, type Remembering } from './memory.ts';
+import { captureWithMemory, type MemoryCapture } from './memory.ts';
 import { type Pausable, pauseTogether } from './group-writers.ts';
 
 // Takes one snapshot of a slot's local data. A running replica is paused for it, between its `before` and `after`
@@ -27,7 +27,7 @@ export interface Writer {
   /** Members of its group, which write to the same volumes. */
   readonly members?: readonly Pausable[];
   /** If set, the replica's memory is captured too. Called with the reason if that fails. */
-  readonly lacks?: Remembering['lacks'];
+  readonly onMemoryMissing?: MemoryCapture['onMemoryMissing'];
 }
 
 /**
@@ -43,7 +43,7 @@ export async function takeSnapshot(
 ): Promise<{ readonly taken: Capture; readonly stamp: LocalStamp }> {
   const { set } = stamp;
   const previous = writer?.rescan ? null : stamp.root;
-  const parts = await Promise.all(stamp.parts.map(whereItIs));
+  const parts = await Promise.all(stamp.parts.map(resolveLayerLink));
   let taken: Capture;
   if (writer === undefined) taken = await deps.trees.capture({ set, parts, previous }, signal);
   else {
@@ -55,11 +55,11 @@ export async function takeSnapshot(
     await runHook(writer, 'before', policy.before, signal);
     try {
       const request = { set, parts, previous, freeze };
-      const lacks = writer.members?.length ? undefined : writer.lacks;
-      if (lacks === undefined) writer.lacks?.('other tasks share its volumes');
-      taken = await (lacks === undefined
+      const onMemoryMissing = writer.members?.length ? undefined : writer.onMemoryMissing;
+      if (onMemoryMissing === undefined) writer.onMemoryMissing?.('other tasks share its volumes');
+      taken = await (onMemoryMissing === undefined
         ? deps.trees.capture(request, signal)
-        : captureWithMemory(deps.trees, request, { replicaId, runtime, lacks }, signal));
+        : captureWithMemory(deps.trees, request, { replicaId, runtime, onMemoryMissing }, signal));
     } finally {
       await runHook(writer, 'after', policy.after, AbortSignal.timeout(HOOK_TIMEOUT_MS));
     }
@@ -76,7 +76,7 @@ export async function takeSnapshot(
 }
 
 /** While a container exists, the engine owns its layer and the part's path is a link to it. */
-const whereItIs = async ({ name, path }: DataPart): Promise<DataPart> => ({
+const resolveLayerLink = async ({ name, path }: DataPart): Promise<DataPart> => ({
   name,
   path: name === 'layer' ? await realpath(path).catch(() => path) : path,
 });

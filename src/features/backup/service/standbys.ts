@@ -8,9 +8,9 @@ import { isStandby } from './standby-policy.ts';
 // failover, only the changes since then remain to be restored.
 
 /** Minimum time between refreshes of a standby. */
-const FOLLOWS_MS = 30_000;
+const REFRESH_MS = 30_000;
 /** After a refresh, wait this many times its duration. */
-const REST = 20;
+const IDLE_FACTOR = 20;
 /**
  * How often a standby is compared with its backup. The first time is sooner, so that frequent restarts do not prevent
  * it.
@@ -23,18 +23,18 @@ const SHARE = 0.1;
 /** Returns a function that makes one pass over all standbys. */
 export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => Promise<void> {
   const { peer, clock, store, log } = ctx;
-  const restsUntil = new Map<DataSetId, MonoMs>();
+  const idleUntil = new Map<DataSetId, MonoMs>();
   const scrubsAt = new Map<DataSetId, number>();
   /** Scrubs of all standbys together take a twentieth of the time at most. */
-  let scrubsRestUntil = 0;
+  let scrubsIdleUntil = 0;
 
-  async function follow(set: DataSetRecord): Promise<void> {
+  async function refresh(set: DataSetRecord): Promise<void> {
     const { id } = set;
     const { freeBytes } = await store.usage(signal);
     if ((newestBackup(set)?.sizeBytes ?? 0) > SHARE * freeBytes) return;
     const begun = clock.mono();
     const scrubAt = scrubsAt.get(id) ?? begun + FIRST_SCRUB_MS;
-    const isScrub = begun >= Math.max(scrubAt, scrubsRestUntil);
+    const isScrub = begun >= Math.max(scrubAt, scrubsIdleUntil);
     scrubsAt.set(id, scrubAt);
     try {
       await prefetchData(ctx, id, signal, isScrub ? 'scrub' : 'run');
@@ -43,17 +43,17 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
       log.debug({ set: id, error: String(error) }, 'standby data is not available here now');
     }
     const now = clock.mono();
-    if (isScrub) scrubsRestUntil = now + REST * (now - begun);
-    restsUntil.set(id, (now + Math.max(FOLLOWS_MS, REST * (now - begun))) as MonoMs);
+    if (isScrub) scrubsIdleUntil = now + IDLE_FACTOR * (now - begun);
+    idleUntil.set(id, (now + Math.max(REFRESH_MS, IDLE_FACTOR * (now - begun))) as MonoMs);
   }
 
   return async () => {
     const { dataSets } = peer.state();
-    for (const bySet of [restsUntil, scrubsAt, ctx.reuse.valid])
+    for (const bySet of [idleUntil, scrubsAt, ctx.reuse.valid])
       for (const id of bySet.keys()) if (!dataSets.has(id)) bySet.delete(id);
     for (const set of dataSets.values()) {
       signal.throwIfAborted();
-      if (clock.mono() >= (restsUntil.get(set.id) ?? 0) && isStandby(ctx, set.id)) await follow(set);
+      if (clock.mono() >= (idleUntil.get(set.id) ?? 0) && isStandby(ctx, set.id)) await refresh(set);
     }
   };
 }

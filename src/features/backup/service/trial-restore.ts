@@ -8,11 +8,11 @@ import { fetchSnapshot, inScratch } from '../../../storage/blobs/scratch.ts';
 // Verifies a backup by restoring it into a scratch directory on one of its holders.
 
 /** Errors caused by this machine or by timing, not by the backup. They are not recorded as a result. */
-export const OWN_TROUBLE = new Set(['disk_full', 'aborted', 'busy', 'unreachable', 'timeout']);
+export const LOCAL_FAILURES = new Set(['disk_full', 'aborted', 'busy', 'unreachable', 'timeout']);
 /** Larger backups are tried only on request. */
-const LARGEST_UNASKED_BYTES = 8 * 1024 ** 3;
+const MAX_AUTOMATIC_BYTES = 8 * 1024 ** 3;
 /** After a trial, wait this many times its duration. */
-const REST = 20;
+const IDLE_FACTOR = 20;
 
 /**
  * Restores the newest backup, compares the files with the snapshot and records the result. Throws if the trial could
@@ -25,8 +25,8 @@ export async function tryRestore(
 ): Promise<VerifiedRestore> {
   const backup = newestBackup(set);
   if (backup === undefined) throw new TaskOrgError('not_found', `${set.id} has no backup yet`);
-  for (let underWay = ctx.trials.get(set.id); underWay !== undefined; underWay = ctx.trials.get(set.id)) {
-    const verified = await underWay.catch(() => undefined);
+  for (let current = ctx.trials.get(set.id); current !== undefined; current = ctx.trials.get(set.id)) {
+    const verified = await current.catch(() => undefined);
     if (verified?.root === backup.root) return verified;
     signal.throwIfAborted();
   }
@@ -59,7 +59,7 @@ async function restoreAndCompare(
     });
   } catch (cause) {
     const failure = toTaskOrgError(cause);
-    if (signal.aborted || OWN_TROUBLE.has(failure.code)) throw failure;
+    if (signal.aborted || LOCAL_FAILURES.has(failure.code)) throw failure;
     error = failure.message;
   }
   const at = clock.wall();
@@ -77,12 +77,12 @@ export function createTrials(
   closing: AbortSignal,
 ): { begin(): void; readonly done: Promise<void> } {
   const { peer, clock, log } = ctx;
-  let restUntil = 0;
-  let under: Promise<void> | undefined;
+  let idleUntil = 0;
+  let running: Promise<void> | undefined;
 
   async function next(): Promise<void> {
     const isAlive = (id: typeof peer.self): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
-    const set = nextTrial(peer.state(), peer.self, isAlive, clock.wall(), LARGEST_UNASKED_BYTES);
+    const set = nextTrial(peer.state(), peer.self, isAlive, clock.wall(), MAX_AUTOMATIC_BYTES);
     if (set === undefined) return;
     const begun = clock.mono();
     const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);
@@ -92,19 +92,19 @@ export function createTrials(
     } catch (error) {
       if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'trial restore postponed');
     } finally {
-      restUntil = clock.mono() + REST * (clock.mono() - begun);
+      idleUntil = clock.mono() + IDLE_FACTOR * (clock.mono() - begun);
     }
   }
 
   return {
     begin: () => {
-      if (under !== undefined || clock.mono() < restUntil || closing.aborted) return;
-      under = next().finally(() => {
-        under = undefined;
+      if (running !== undefined || clock.mono() < idleUntil || closing.aborted) return;
+      running = next().finally(() => {
+        running = undefined;
       });
     },
     get done() {
-      return under ?? Promise.resolve();
+      return running ?? Promise.resolve();
     },
   };
 }

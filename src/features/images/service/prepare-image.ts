@@ -16,11 +16,11 @@ const PROGRESS_STEP_PERCENT = 10;
 export async function prepareImage(
   images: ImageSource | undefined,
   runtime: Runtime,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   signal: AbortSignal,
   onProgress: (words: string) => void,
 ): Promise<DesiredReplica> {
-  if (images === undefined) return copy;
+  if (images === undefined) return replica;
   let reported = -PROGRESS_STEP_PERCENT;
   const report = (words: string, percent: number): void => {
     if (percent > 0 && percent < 100 && percent < reported + PROGRESS_STEP_PERCENT) return;
@@ -28,7 +28,7 @@ export async function prepareImage(
     onProgress(words);
   };
   try {
-    const pinned = await images.pin(copy, signal, report);
+    const pinned = await images.pin(replica, signal, report);
     await runtime
       .prepare(pinned, AbortSignal.any([signal, AbortSignal.timeout(ENGINE_TIMEOUT_MS)]))
       .catch((error: unknown) => {

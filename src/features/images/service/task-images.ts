@@ -95,15 +95,15 @@ export class TaskImages {
   }
 
   /** Returns the replica with a committed pin for this machine, pulling the image first if necessary. */
-  async pin(copy: DesiredReplica, signal: AbortSignal, onProgress: OnProgress): Promise<DesiredReplica> {
+  async pin(replica: DesiredReplica, signal: AbortSignal, onProgress: OnProgress): Promise<DesiredReplica> {
     const { driver, arch } = this.#deps;
-    const { spec } = copy;
-    if (!this.#canPin(spec) || this.#pinHere(spec) !== undefined) return copy;
+    const { spec } = replica;
+    if (!this.#canPin(spec) || this.#pinHere(spec) !== undefined) return replica;
     const pins = await this.#missingPins(spec, signal, onProgress);
-    await this.#commit(copy, pins, signal);
-    const task = driver.peer.state().tasks.get(copy.taskId);
+    await this.#commit(replica, pins, signal);
+    const task = driver.peer.state().tasks.get(replica.taskId);
     // Another replica may have pinned it first.
-    const committed = task?.specVersion === copy.specVersion ? task.spec.imagePins : undefined;
+    const committed = task?.specVersion === replica.specVersion ? task.spec.imagePins : undefined;
     const isCommitted = pins.every(({ platform }) =>
       committed?.some((pin) => pin.platform === platform && !pin.outdated),
     );
@@ -112,7 +112,7 @@ export class TaskImages {
       throw new TaskOrgError('no_master', `the version of ${spec.image} could not be recorded`, { retryable: true });
     const pinned = { ...spec, imagePins: isCommitted && committed ? committed : pins };
     if (this.#pinHere(pinned) === undefined) throw wrongPlatform(spec.image, currentPins(pinned), arch);
-    return { ...copy, spec: pinned };
+    return { ...replica, spec: pinned };
   }
 
   async #missingPins(spec: TaskSpec, signal: AbortSignal, onProgress: OnProgress): Promise<ImagePin[]> {

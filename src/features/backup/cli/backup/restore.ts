@@ -8,7 +8,7 @@ import { age, note, print, shortId, time } from '../../../../terminal/output.ts'
 import { backupAt, backupById, parsePointInTime } from './select.ts';
 
 /** Restores a task from a backup or branch, after explaining the consequences and asking for confirmation. */
-export async function goOnFrom(
+export async function restoreFrom(
   client: ApiClient,
   task: string,
   backup: string | { readonly atMs: number } | undefined,
@@ -52,7 +52,7 @@ export function restoreCommand(backup: Command): void {
     withClient(command, (client, task: string, id: string | undefined, { at, yes }: { at?: string; yes?: boolean }) => {
       if (id !== undefined && at !== undefined)
         throw new TaskOrgError('invalid_input', 'give either a backup id or --at, not both');
-      return goOnFrom(client, task, at === undefined ? id : { atMs: parsePointInTime(at, Date.now()) }, yes);
+      return restoreFrom(client, task, at === undefined ? id : { atMs: parsePointInTime(at, Date.now()) }, yes);
     }),
   );
 }

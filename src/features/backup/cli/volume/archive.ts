@@ -4,7 +4,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../../../model/errors.ts';
 import { examples, withClient } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
-import { putIn } from './cp.ts';
+import { upload } from './cp.ts';
 import { download } from './download.ts';
 
 /** `volume export` and `volume import`: all of a task's data as one tar archive. */
@@ -44,7 +44,7 @@ export function archiveCommands(volume: Command): void {
   into.action(
     withClient(into, async (client, task: string, file: string | undefined, options: { yes?: boolean }) => {
       await confirm(`Replace all data of ${task}? Its newest backup stays in the list.`, options.yes);
-      await putIn(client, task, {}, file === undefined ? process.stdin : createReadStream(file));
+      await upload(client, task, {}, file === undefined ? process.stdin : createReadStream(file));
     }),
   );
 }

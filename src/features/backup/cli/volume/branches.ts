@@ -6,7 +6,7 @@ import { examples, formatOption, listOptions, withClient } from '../../../../ter
 import { confirm } from '../../../../terminal/confirm.ts';
 import { bytes, type ListOptions, print, printList } from '../../../../terminal/output.ts';
 import { backupColumns, listBackups } from '../backup/ls.ts';
-import { goOnFrom } from '../backup/restore.ts';
+import { restoreFrom } from '../backup/restore.ts';
 
 const MARKS = { added: '+', removed: '-', changed: '~' } as const;
 
@@ -58,7 +58,7 @@ export function branchCommands(volume: Command): void {
   promote.addHelpText('after', examples('task-org volume promote db 4x7aqz2ldm3e'));
   promote.action(
     withClient(promote, (client, task: string, branch: string, options: { yes?: boolean }) =>
-      goOnFrom(client, task, branch, options.yes),
+      restoreFrom(client, task, branch, options.yes),
     ),
   );
 

@@ -37,7 +37,7 @@ async function copyOut(
 }
 
 /** Uploads a tar archive into a stopped task's data and prints the resulting backup. */
-export async function putIn(
+export async function upload(
   client: ApiClient,
   task: string,
   query: Readonly<Record<string, string>>,
@@ -80,7 +80,7 @@ export function cpCommand(volume: Command): void {
           hint: `to restore it: task-org backup restore ${target.task} ${backup}`,
         });
       const name = basename(resolve(from));
-      await putIn(
+      await upload(
         client,
         target.task,
         { path: target.path },
