@@ -84,7 +84,7 @@ export async function startAgent(
     driver: peer.driver,
     transport,
     supervisor: adapters.supervisors.link,
-    runtime: peer.copies.runtime,
+    runtime: peer.runtimeDriver.runtime,
     notices,
     clock: adapters.clock,
     random: adapters.random,

@@ -72,8 +72,8 @@ export function createExitHandlers(deps: {
       log.warn({ by: [...struckBy] }, message);
       const signal = AbortSignal.timeout(REMOVED_STOP_MS);
       for (const runtime of runtimes) {
-        const copies = await runtime.list(signal).catch(() => []);
-        await Promise.allSettled(copies.map((copy) => runtime.kill(copy.replicaId, signal)));
+        const replicas = await runtime.list(signal).catch(() => []);
+        await Promise.allSettled(replicas.map((replica) => runtime.kill(replica.replicaId, signal)));
       }
       await deps.drills()?.stop();
       for (const feature of deps.features().toReversed())

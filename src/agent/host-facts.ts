@@ -27,10 +27,10 @@ export async function publishHostFacts(deps: {
 }): Promise<HostWatch> {
   const { settings, dataDir, name, log } = deps;
   const { boot, supervisors, runtimes, transport } = deps.adapters;
-  const { driver, copies } = deps.peer;
+  const { driver, runtimeDriver } = deps.peer;
   const loopbackOnly = settings.listen.every((a) => a.includes('/127.'));
   const engineProblems = (): readonly string[] =>
-    runtimes.some((r) => r.kind === 'docker') && !copies.available().includes('docker') ? [NO_ENGINE] : [];
+    runtimes.some((r) => r.kind === 'docker') && !runtimeDriver.available().includes('docker') ? [NO_ENGINE] : [];
   const leaseProblems = (): readonly string[] => otherTerms(settings.lease, driver.peer.state().cluster);
   let version = clusterVersion(driver.peer.state());
   const watch = await watchHost({
@@ -39,7 +39,7 @@ export async function publishHostFacts(deps: {
     everyMs: peerConfigOf(settings).factsHeadMs,
     metrics: createHostMetrics({ dataDir }),
     runtimes,
-    available: copies.available,
+    available: runtimeDriver.available,
     addresses: () => (settings.announce.length > 0 ? settings.announce : transport.addresses()),
     bootProbe: () => probeAddresses(boot?.facts.probePort ?? 0, loopbackOnly),
     problems: () => [

@@ -36,9 +36,9 @@ interface PeerServicesDeps {
 export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerServices> {
   const { exits, notices } = deps;
   const { clock, random, credentials, transport } = deps.adapters;
-  const { driver, copies } = deps.peer;
+  const { driver, runtimeDriver } = deps.peer;
   const { peer } = driver;
-  const remote = createRemoteReplicas({ peer, transport, runtimes: () => copies });
+  const remote = createRemoteReplicas({ peer, transport, runtimes: () => runtimeDriver });
   const views = createPeerViews({ peer, transport });
   const waiting = createWaitingTasks({ peer, transport });
   const serving = createRpcRouter({ driver, features: deps.features, remote, views, waiting });

@@ -17,7 +17,7 @@ import type { DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
 export interface AgentPeer {
   readonly driver: PeerDriver;
   /** Those that run on this machine. */
-  readonly copies: RuntimeDriver;
+  readonly runtimeDriver: RuntimeDriver;
 }
 
 interface AgentPeerDeps {
@@ -49,7 +49,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
     if (notice.type === 'role' && notice.role === 'leader') onLeading();
     notices.post(notice);
   };
-  let copies!: RuntimeDriver;
+  let runtimeDriver!: RuntimeDriver;
   const driver = createPeerDriver(
     restoredPeer({
       self: transport.self,
@@ -69,7 +69,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
       prober,
       log,
       runtimes: (post) => {
-        copies = createRuntimeDriver({
+        runtimeDriver = createRuntimeDriver({
           runtimes,
           boot: link,
           post,
@@ -80,7 +80,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
           data,
           preStart,
         });
-        return copies;
+        return runtimeDriver;
       },
       onNotice,
       onRejoin: (epochId) => void exits.rejoin(epochId).catch((error: unknown) => exits.fatal(error, 'the epoch file')),
@@ -89,16 +89,16 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
     },
   );
   listenToBoot(deps, driver);
-  return { driver, copies };
+  return { driver, runtimeDriver };
 }
 
 function listenToBoot({ adapters, exits }: AgentPeerDeps, driver: PeerDriver): void {
   adapters.supervisors.link.onKilled((replicaId) => {
-    const copy = parseReplicaId(replicaId);
-    if (copy)
+    const replica = parseReplicaId(replicaId);
+    if (replica)
       driver.post({
         type: 'proven-dead',
-        keys: [{ taskId: copy.taskId, slot: copy.slot, generation: copy.generation }],
+        keys: [{ taskId: replica.taskId, slot: replica.slot, generation: replica.generation }],
       });
   });
   adapters.boot?.onLost(exits.bootLost);

@@ -91,9 +91,12 @@ export function restoredPeer(o: {
   const lastIncarnation = Math.max(Number.isSafeInteger(lived) ? lived : 0, member?.incarnation ?? 0);
   const adoptedLeases: { key: PeerOptions['adoptedLeases'][number]['key']; deadline: MonoMs }[] = [];
   for (const [replicaId, deadline] of o.registered) {
-    const copy = parseReplicaId(replicaId);
-    if (copy && deadline !== undefined)
-      adoptedLeases.push({ key: { taskId: copy.taskId, slot: copy.slot, generation: copy.generation }, deadline });
+    const replica = parseReplicaId(replicaId);
+    if (replica && deadline !== undefined)
+      adoptedLeases.push({
+        key: { taskId: replica.taskId, slot: replica.slot, generation: replica.generation },
+        deadline,
+      });
   }
   return {
     self: o.self,

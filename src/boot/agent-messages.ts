@@ -54,9 +54,9 @@ export function parseAgentMessage(v: unknown): AgentToBoot | undefined {
     case 'pause':
       return ok(isNumber(v.seq) && isId(v.copyId) && (v.by === null || v.by === 'freezer' || v.by === 'engine'));
     case 'deadline':
-      return ok(isList(v.deadlines, BOOT_LIMITS.copies, isPair));
+      return ok(isList(v.deadlines, BOOT_LIMITS.replicas, isPair));
     case 'forget':
-      return ok(isList(v.copyIds, BOOT_LIMITS.copies, isId));
+      return ok(isList(v.copyIds, BOOT_LIMITS.replicas, isId));
     case 'pong':
       return ok(true);
     default:

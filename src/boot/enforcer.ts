@@ -1,7 +1,7 @@
 import { BOOT_TIME_ERROR_MS } from '../adapters/clock/boot-time.ts';
 import type { KillTarget } from '../model/boot-protocol.ts';
 import type { Log } from '../ports/log.ts';
-import { type Copy, mayFreeze, type Registry } from './registry.ts';
+import { type RegistryEntry, mayFreeze, type Registry } from './registry.ts';
 
 /** Timers stand still while the machine sleeps and boot time does not: so boot looks at least this often. */
 const LONGEST_WAIT_MS = 100;
@@ -54,28 +54,28 @@ export class Enforcer {
       for (const replicaId of ids.keys()) if (registry.get(replicaId)?.condemned !== false) ids.delete(replicaId);
     const now = this.#now();
     let waitMs = Number.POSITIVE_INFINITY;
-    for (const copy of registry.all()) {
-      const fenceAt = registry.fenceAtMs(copy);
-      if (fenceAt === undefined || this.#sweeping.has(copy.copyId)) continue;
-      if (!this.#isDue(copy, now)) this.#lift(copy, now);
-      else if (!this.#freeze(copy) && fenceAt <= now) void this.#sweep(copy);
+    for (const replica of registry.all()) {
+      const fenceAt = registry.fenceAtMs(replica);
+      if (fenceAt === undefined || this.#sweeping.has(replica.copyId)) continue;
+      if (!this.#isDue(replica, now)) this.#lift(replica, now);
+      else if (!this.#freeze(replica) && fenceAt <= now) void this.#sweep(replica);
       waitMs = Math.min(waitMs, LONGEST_WAIT_MS, fenceAt > now ? fenceAt - now : LONGEST_WAIT_MS);
     }
     if (waitMs < Number.POSITIVE_INFINITY) this.#timer = setTimeout(() => this.look(), Math.max(1, waitMs));
   }
 
   /** Whether the replica must not run now. */
-  isFenced(copy: Copy): boolean {
-    return (copy.exclusive && copy.deadlineMs === null) || this.#isDue(copy, this.#now());
+  isFenced(replica: RegistryEntry): boolean {
+    return (replica.exclusive && replica.deadlineMs === null) || this.#isDue(replica, this.#now());
   }
 
   /** The only place that thaws a live replica: not while it is fenced, and not while a backup has it paused. */
   thawIfAllowed(replicaId: string): void {
-    const copy = this.#deps.registry.get(replicaId);
-    if (copy === undefined || copy.pausedBy || this.isFenced(copy)) return;
-    for (const target of copy.targets) this.#deps.thaw(target);
+    const replica = this.#deps.registry.get(replicaId);
+    if (replica === undefined || replica.pausedBy || this.isFenced(replica)) return;
+    for (const target of replica.targets) this.#deps.thaw(target);
     // This process may have stalled between the check and the thaw.
-    if (this.isFenced(copy)) this.#freeze(copy);
+    if (this.isFenced(replica)) this.#freeze(replica);
   }
 
   #now(): number {
@@ -83,23 +83,23 @@ export class Enforcer {
   }
 
   /** A renewal counts only once the guard has it too: otherwise one would freeze what the other thaws. */
-  #isDue(copy: Copy, now: number): boolean {
+  #isDue(replica: RegistryEntry, now: number): boolean {
     const { registry } = this.#deps;
-    const fenceAt = registry.fenceAtMs(copy);
-    return fenceAt !== undefined && Math.min(fenceAt, registry.publishedFenceAtMs(copy.copyId) ?? fenceAt) <= now;
+    const fenceAt = registry.fenceAtMs(replica);
+    return fenceAt !== undefined && Math.min(fenceAt, registry.publishedFenceAtMs(replica.copyId) ?? fenceAt) <= now;
   }
 
   /** Repeated at every look, in case another program has thawed the cgroup. */
-  #freeze(copy: Copy): boolean {
-    const { copyId: replicaId, deadlineMs } = copy;
-    if (!mayFreeze(copy) || !copy.targets.every(this.#deps.freeze)) return false;
+  #freeze(replica: RegistryEntry): boolean {
+    const { copyId: replicaId, deadlineMs } = replica;
+    if (!mayFreeze(replica) || !replica.targets.every(this.#deps.freeze)) return false;
     if (!this.#frozen.has(replicaId))
       this.#deps.log.warn({ copyId: replicaId, deadlineMs }, 'lease expired: replica frozen');
     this.#frozen.add(replicaId);
     return true;
   }
 
-  #lift({ copyId: replicaId, deadlineMs }: Copy, now: number): void {
+  #lift({ copyId: replicaId, deadlineMs }: RegistryEntry, now: number): void {
     if (deadlineMs !== null && this.#frozen.delete(replicaId)) {
       this.#deps.log.info({ copyId: replicaId, deadlineMs }, 'lease renewed: replica thawed');
       this.#thawing.set(replicaId, now + THAW_AGAIN_MS);
@@ -110,7 +110,7 @@ export class Enforcer {
     this.thawIfAllowed(replicaId);
   }
 
-  async #sweep(due: Copy): Promise<void> {
+  async #sweep(due: RegistryEntry): Promise<void> {
     const { registry, kill, log, nowMs } = this.#deps;
     const { copyId: replicaId } = due;
     this.#sweeping.set(replicaId, Promise.resolve());
@@ -118,10 +118,10 @@ export class Enforcer {
     log.info({ copyId: replicaId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
     try {
       for (;;) {
-        const copy = registry.get(replicaId);
+        const replica = registry.get(replicaId);
         // Forgotten, or registered anew under the same name: then this sweep is over.
-        if (this.#stopped || copy === undefined || !copy.condemned) return;
-        const kills = Promise.all(copy.targets.map((target) => kill(target).catch(() => false)));
+        if (this.#stopped || replica === undefined || !replica.condemned) return;
+        const kills = Promise.all(replica.targets.map((target) => kill(target).catch(() => false)));
         this.#sweeping.set(replicaId, kills);
         const gone = await kills;
         const now = registry.get(replicaId);

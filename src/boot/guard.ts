@@ -115,7 +115,7 @@ done
 
 /** Text of the guard's file. Times are rounded against the copies. */
 export function guardFile(
-  copies: readonly {
+  replicas: readonly {
     readonly targets: readonly KillTarget[];
     readonly killAtMs: number;
     /** For each target, the cgroup to freeze instead of killing it. */
@@ -125,7 +125,7 @@ export function guardFile(
 ): string {
   const lines: string[] = [];
   let earliest = Number.POSITIVE_INFINITY;
-  for (const { targets, killAtMs, freezers } of copies) {
+  for (const { targets, killAtMs, freezers } of replicas) {
     const due = Math.max(0, Math.floor((killAtMs + GUARD_DELAY * stopAllowanceMs) / 10) - 1);
     earliest = Math.min(earliest, due);
     for (const [i, target] of targets.entries()) {

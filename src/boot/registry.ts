@@ -13,7 +13,7 @@ import {
 import { isRegistration, isStopAllowance, isTime } from './agent-messages.ts';
 import { guardFile } from './guard.ts';
 
-export interface Copy extends RegisteredReplica {
+export interface RegistryEntry extends RegisteredReplica {
   readonly registeredAtMs: number;
   /** Killing has begun; no later deadline takes that back. */
   readonly condemned: boolean;
@@ -22,17 +22,17 @@ export interface Copy extends RegisteredReplica {
 }
 
 /** Whether freezing is a sufficient fence. It is not while the engine has the replica paused: its unpause would lift the fence. */
-export const mayFreeze = (copy: Copy): boolean =>
-  !copy.condemned &&
-  copy.disposable !== true &&
-  copy.pausedBy !== 'engine' &&
-  copy.deadlineMs !== null &&
-  copy.targets.length > 0;
+export const mayFreeze = (replica: RegistryEntry): boolean =>
+  !replica.condemned &&
+  replica.disposable !== true &&
+  replica.pausedBy !== 'engine' &&
+  replica.deadlineMs !== null &&
+  replica.targets.length > 0;
 
 export interface StoredRegistry {
   readonly bootId: string;
   readonly stopAllowanceMs: number;
-  readonly copies: readonly Copy[];
+  readonly copies: readonly RegistryEntry[];
 }
 
 function readStored(dir: string): StoredRegistry | undefined {
@@ -53,15 +53,16 @@ export function parseRegistry(text: string): StoredRegistry | undefined {
     return undefined;
   }
   if (typeof stored !== 'object' || stored === null) return undefined;
-  const { bootId, stopAllowanceMs, copies } = stored as Partial<StoredRegistry>;
+  const { bootId, stopAllowanceMs, copies: replicas } = stored as Partial<StoredRegistry>;
   if (typeof bootId !== 'string' || !isStopAllowance(stopAllowanceMs)) return undefined;
-  if (!Array.isArray(copies) || copies.length > BOOT_LIMITS.copies || !copies.every(isReplica)) return undefined;
-  return { bootId, stopAllowanceMs, copies };
+  if (!Array.isArray(replicas) || replicas.length > BOOT_LIMITS.replicas || !replicas.every(isReplica))
+    return undefined;
+  return { bootId, stopAllowanceMs, copies: replicas };
 }
 
-function isReplica(v: unknown): v is Copy {
+function isReplica(v: unknown): v is RegistryEntry {
   if (!isRegistration(v)) return false;
-  const { registeredAtMs, killedAtMs, condemned } = v as Partial<Copy>;
+  const { registeredAtMs, killedAtMs, condemned } = v as Partial<RegistryEntry>;
   return isTime(registeredAtMs) && (killedAtMs === null || isTime(killedAtMs)) && typeof condemned === 'boolean';
 }
 
@@ -70,7 +71,7 @@ function isReplica(v: unknown): v is Copy {
  * (a line for each thing to fence). The files serve other processes of this boot of the machine, so they are not fsynced.
  */
 export class Registry {
-  readonly #copies = new Map<string, Copy>();
+  readonly #replicas = new Map<string, RegistryEntry>();
   readonly #dir: string;
   readonly #bootId: string;
   #stopAllowanceMs = DEFAULT_STOP_ALLOWANCE_MS;
@@ -90,7 +91,7 @@ export class Registry {
     const stored = [formerDir, dir].map(readStored).find((found) => found?.bootId === bootId);
     if (stored === undefined || bootId === '') return;
     this.#stopAllowanceMs = stored.stopAllowanceMs;
-    for (const copy of stored.copies) this.#copies.set(copy.copyId, copy);
+    for (const replica of stored.copies) this.#replicas.set(replica.copyId, replica);
   }
 
   get stopAllowanceMs(): number {
@@ -100,16 +101,16 @@ export class Registry {
     this.#stopAllowanceMs = value;
   }
 
-  get(replicaId: string): Copy | undefined {
-    return this.#copies.get(replicaId);
+  get(replicaId: string): RegistryEntry | undefined {
+    return this.#replicas.get(replicaId);
   }
-  all(): IterableIterator<Copy> {
-    return this.#copies.values();
+  all(): IterableIterator<RegistryEntry> {
+    return this.#replicas.values();
   }
 
   /** Says why not, or undefined when it is taken. */
   register(
-    copy: {
+    replica: {
       readonly copyId: string;
       readonly exclusive: boolean;
       readonly targets: readonly KillTarget[];
@@ -118,19 +119,22 @@ export class Registry {
     },
     nowMs: number,
   ): string | undefined {
-    if (this.#copies.size >= BOOT_LIMITS.copies && !this.#copies.has(copy.copyId))
-      return `more than ${BOOT_LIMITS.copies} replicas`;
-    this.#copies.set(copy.copyId, { ...copy, registeredAtMs: nowMs, killedAtMs: null, condemned: false });
+    if (this.#replicas.size >= BOOT_LIMITS.replicas && !this.#replicas.has(replica.copyId))
+      return `more than ${BOOT_LIMITS.replicas} replicas`;
+    this.#replicas.set(replica.copyId, { ...replica, registeredAtMs: nowMs, killedAtMs: null, condemned: false });
     return undefined;
   }
 
-  update(replicaId: string, change: Partial<Pick<Copy, 'deadlineMs' | 'killedAtMs' | 'condemned' | 'pausedBy'>>): void {
-    const copy = this.#copies.get(replicaId);
-    if (copy !== undefined) this.#copies.set(replicaId, { ...copy, ...change });
+  update(
+    replicaId: string,
+    change: Partial<Pick<RegistryEntry, 'deadlineMs' | 'killedAtMs' | 'condemned' | 'pausedBy'>>,
+  ): void {
+    const replica = this.#replicas.get(replicaId);
+    if (replica !== undefined) this.#replicas.set(replicaId, { ...replica, ...change });
   }
 
   forget(replicaId: string): void {
-    this.#copies.delete(replicaId);
+    this.#replicas.delete(replicaId);
   }
 
   /** The fence time that the guard goes by. It lags behind a renewal until that is written. */
@@ -139,15 +143,17 @@ export class Registry {
   }
 
   /** When this copy has to be frozen or killed; undefined = never by time. */
-  fenceAtMs(copy: Copy): number | undefined {
-    if (copy.condemned) return Number.NEGATIVE_INFINITY;
-    if (!copy.exclusive) return undefined;
-    return copy.deadlineMs === null ? copy.registeredAtMs + BOOT_GRACE_MS : copy.deadlineMs - this.#stopAllowanceMs;
+  fenceAtMs(replica: RegistryEntry): number | undefined {
+    if (replica.condemned) return Number.NEGATIVE_INFINITY;
+    if (!replica.exclusive) return undefined;
+    return replica.deadlineMs === null
+      ? replica.registeredAtMs + BOOT_GRACE_MS
+      : replica.deadlineMs - this.#stopAllowanceMs;
   }
 
   /** What is left for the guard to watch: exclusive or condemned copies not proven dead. */
-  watched(): Copy[] {
-    return [...this.#copies.values()].filter((c) => c.killedAtMs === null && (c.exclusive || c.condemned));
+  watched(): RegistryEntry[] {
+    return [...this.#replicas.values()].filter((c) => c.killedAtMs === null && (c.exclusive || c.condemned));
   }
 
   /** Resolves when both files hold everything up to this call. One write at a time; calls during it share the next. */
@@ -168,13 +174,13 @@ export class Registry {
   }
 
   async #write(): Promise<void> {
-    const copies = [...this.#copies.values()];
-    const json = JSON.stringify({ bootId: this.#bootId, stopAllowanceMs: this.#stopAllowanceMs, copies });
-    const watched = this.watched().map((copy) => ({
-      copyId: copy.copyId,
-      targets: copy.targets,
-      killAtMs: this.fenceAtMs(copy) ?? 0,
-      freezers: mayFreeze(copy) ? copy.targets.map(freezerOf) : [],
+    const replicas = [...this.#replicas.values()];
+    const json = JSON.stringify({ bootId: this.#bootId, stopAllowanceMs: this.#stopAllowanceMs, copies: replicas });
+    const watched = this.watched().map((replica) => ({
+      copyId: replica.copyId,
+      targets: replica.targets,
+      killAtMs: this.fenceAtMs(replica) ?? 0,
+      freezers: mayFreeze(replica) ? replica.targets.map(freezerOf) : [],
     }));
     const guard = guardFile(watched, this.#stopAllowanceMs);
     // The guard's first: should the disk be full for the other, what must die still dies.
@@ -187,7 +193,7 @@ export class Registry {
       if (name !== 'guard') continue;
       if (this.#published.size === 0 && watched.length > 0) this.onWatch();
       this.onPublish();
-      this.#published = new Map(watched.map((copy) => [copy.copyId, copy.killAtMs]));
+      this.#published = new Map(watched.map((replica) => [replica.copyId, replica.killAtMs]));
       this.onPublish();
     }
   }

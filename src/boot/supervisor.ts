@@ -24,10 +24,16 @@ import { openLeaseDir, retireLeaseFiles } from './lease-dir.ts';
 import type { BootOptions } from './options.ts';
 import { ProbeResponder } from './probe-responder.ts';
 import { killNamed, lockDataDir, readProcessFile } from '../adapters/process/process-file.ts';
-import { type Copy, Registry } from './registry.ts';
+import { type RegistryEntry, Registry } from './registry.ts';
 import { selfTest } from './self-test.ts';
 
-const toWire = ({ copyId: replicaId, exclusive, targets, deadlineMs, killedAtMs }: Copy): RegisteredReplica => ({
+const toWire = ({
+  copyId: replicaId,
+  exclusive,
+  targets,
+  deadlineMs,
+  killedAtMs,
+}: RegistryEntry): RegisteredReplica => ({
   copyId: replicaId,
   exclusive,
   targets,
@@ -260,10 +266,10 @@ export class Supervisor {
   }
 
   async #pause({ seq, copyId: replicaId, by }: Extract<AgentToBoot, { type: 'pause' }>): Promise<void> {
-    const copy = this.#registry.get(replicaId);
+    const replica = this.#registry.get(replicaId);
     let error: string | undefined;
     if (by === null) this.#endPause(replicaId);
-    else if (by === 'engine' && copy !== undefined && this.#enforcer.isFenced(copy))
+    else if (by === 'engine' && replica !== undefined && this.#enforcer.isFenced(replica))
       error = 'it is frozen until its lease is renewed';
     else {
       this.#registry.update(replicaId, { pausedBy: by });

@@ -23,8 +23,8 @@ export class GpuAllocator {
   }
 
   /** The replica with its `gpuIds`, reserved until `startEnded`. Throws a retryable error when too few are free. */
-  assign(copy: DesiredReplica): Promise<DesiredReplica> {
-    const assigned = this.#queue.then(() => this.#choose(copy));
+  assign(replica: DesiredReplica): Promise<DesiredReplica> {
+    const assigned = this.#queue.then(() => this.#choose(replica));
     this.#queue = assigned.catch(() => {});
     return assigned;
   }
@@ -33,21 +33,21 @@ export class GpuAllocator {
     this.#starting.delete(replicaId);
   }
 
-  async #choose(copy: DesiredReplica): Promise<DesiredReplica> {
-    const replicaId = formatReplicaId(copy);
+  async #choose(replica: DesiredReplica): Promise<DesiredReplica> {
+    const replicaId = formatReplicaId(replica);
     // Read before the listing: a start that ends during it may be missing from it.
     const taken = [...this.#starting.values()].flat();
     for (const other of await this.#sources.replicas())
       if (other.running && other.replicaId !== replicaId) taken.push(...(other.gpuIds ?? []));
     const installed = await this.#sources.installed();
     const free = installed.filter((id) => !taken.includes(id));
-    const wanted = Math.max(copy.spec.gpus, copy.spec.allGpus ? installed.length : 0);
+    const wanted = Math.max(replica.spec.gpus, replica.spec.allGpus ? installed.length : 0);
     if (free.length < wanted)
       throw new TaskOrgError('busy', `too few GPUs: ${wanted} wanted, ${free.length} of ${installed.length} free`, {
         retryable: true,
       });
     const gpuIds = free.slice(0, wanted);
     this.#starting.set(replicaId, gpuIds);
-    return { ...copy, gpuIds };
+    return { ...replica, gpuIds };
   }
 }

@@ -15,7 +15,7 @@ const LOOPBACK = '127.0.0.1';
 export async function healthEvent(
   check: HealthChecker,
   runtime: Runtime,
-  { copy, replicaId }: { readonly copy: DesiredReplica; readonly replicaId: ReplicaId },
+  { replica, replicaId }: { readonly replica: DesiredReplica; readonly replicaId: ReplicaId },
   timeoutMs: number,
   closing: AbortSignal,
 ): Promise<ReconcileEvent> {
@@ -24,7 +24,7 @@ export async function healthEvent(
   const timeout = AbortSignal.timeout(timeoutMs);
   const signal = AbortSignal.any([closing, timeout]);
   const { result, interrupted } = await pauses.during(replicaId, () =>
-    unlessAborted(check(copy, runtime, replicaId, signal), signal).catch((error: unknown) => ({
+    unlessAborted(check(replica, runtime, replicaId, signal), signal).catch((error: unknown) => ({
       ok: false,
       output: timeout.aborted ? `no answer in ${timeoutMs} ms` : toTaskOrgError(error).message,
     })),
@@ -33,8 +33,8 @@ export async function healthEvent(
 }
 
 /** Runs a task's health check once: a command inside the copy, an HTTP GET (2xx or 3xx), or a TCP connect. */
-export const runHealthCheck: HealthChecker = async (copy, runtime, replicaId, signal) => {
-  const check = copy.spec.healthCheck?.check;
+export const runHealthCheck: HealthChecker = async (replica, runtime, replicaId, signal) => {
+  const check = replica.spec.healthCheck?.check;
   if (!check) return { ok: true, output: '' };
   if (check.type === 'command') {
     const session = await runtime.exec(
@@ -56,7 +56,11 @@ export const runHealthCheck: HealthChecker = async (copy, runtime, replicaId, si
   }
   const { host, port } = (await runtime.endpoint?.(replicaId, check.port, signal)) ?? {
     host: LOOPBACK,
-    port: hostPort(copy, check.port, (await runtime.list(signal)).find((c) => c.replicaId === replicaId)?.ports ?? []),
+    port: hostPort(
+      replica,
+      check.port,
+      (await runtime.list(signal)).find((c) => c.replicaId === replicaId)?.ports ?? [],
+    ),
   };
   return await checkPort(port, check.type === 'tcp' ? undefined : check.path, signal, host);
 };
@@ -71,12 +75,12 @@ export const checkPort = (
   path === undefined ? tcpCheck(host, port, signal) : httpCheck(host, port, path, signal);
 
 const hostPort = (
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   container: number,
   bound: readonly { container: number; host: number }[],
 ): number =>
   bound.find((p) => p.container === container)?.host ??
-  copy.spec.ports.find((p) => p.container === container)?.host ??
+  replica.spec.ports.find((p) => p.container === container)?.host ??
   container;
 
 function tcpCheck(host: string, port: number, signal: AbortSignal): Promise<{ ok: boolean; output: string }> {

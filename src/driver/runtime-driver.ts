@@ -14,7 +14,7 @@ import type { DataHooks, PreStartHook } from '../ports/replica-hooks.ts';
 // Carries out what reconciliation decides, through the runtimes, and reports what came of it.
 
 export type HealthChecker = (
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   runtime: Runtime,
   replicaId: ReplicaId,
   signal: AbortSignal,
@@ -59,9 +59,9 @@ export function createRuntimeDriver(deps: {
 }): RuntimeDriver {
   const { boot, post, log } = deps;
   const byKind = new Map(deps.runtimes.map((r) => [r.kind, r]));
-  const copies = new Set<ReplicaId>(boot.registered().keys());
+  const replicas = new Set<ReplicaId>(boot.registered().keys());
   /** Replicas that were started since the machine booted. The supervisor remembers them across restarts of the peer. */
-  const ofThisBoot = new Set(copies);
+  const ofThisBoot = new Set(replicas);
   const deadlines = new Map<string, MonoMs | undefined>();
   const starting = new Map<ReplicaId, AbortController>();
   /** Stops in good order that are under way. Each tells whether it came to its end. */
@@ -94,14 +94,14 @@ export function createRuntimeDriver(deps: {
 
   async function start(effect: Extract<RuntimeEffect, { type: 'start' }>): Promise<void> {
     const { replicaId } = effect;
-    let { copy } = effect;
+    let { replica } = effect;
     log.debug({ copyId: replicaId }, 'starting replica');
-    const runtime = byKind.get(copy.spec.runtime);
+    const runtime = byKind.get(replica.spec.runtime);
     if (!runtime)
       return post({
         type: 'start-failed',
         replicaId,
-        error: `this machine has no ${copy.spec.runtime} runtime`,
+        error: `this machine has no ${replica.spec.runtime} runtime`,
         retryable: false,
       });
     const controller = new AbortController();
@@ -111,19 +111,19 @@ export function createRuntimeDriver(deps: {
     let timer: NodeJS.Timeout | undefined;
     try {
       const onProgress = (words: string): void => post({ type: 'start-progress', replicaId, words });
-      if (deps.preStart) copy = await deps.preStart(copy, { runtime, signal: calledOff, onProgress });
+      if (deps.preStart) replica = await deps.preStart(replica, { runtime, signal: calledOff, onProgress });
       const late = new AbortController();
       const signal = AbortSignal.any([calledOff, late.signal]);
       const restore = async (): Promise<void> => {
         // As long as it takes: there may be much of it.
-        await deps.data?.()?.beforeStart(copy, runtime, calledOff, onProgress);
+        await deps.data?.()?.beforeStart(replica, runtime, calledOff, onProgress);
         log.debug({ copyId: replicaId }, 'data of the replica is in place');
         timer = setTimeout(
           () => late.abort(new Error(`no start within ${START_TIMEOUT_MS / 1000} s`)),
           START_TIMEOUT_MS,
         );
         // Its program may be part of its data.
-        await runtime.prepare(copy, signal);
+        await runtime.prepare(replica, signal);
       };
       ready = restore();
       ready.catch(() => {}); // whoever waits for it tells
@@ -132,7 +132,7 @@ export function createRuntimeDriver(deps: {
         () => false,
         () => false,
       );
-      const bringsAll = async (): Promise<boolean> => (await deps.data?.()?.bringsAll(copy, calledOff)) ?? false;
+      const bringsAll = async (): Promise<boolean> => (await deps.data?.()?.bringsAll(replica, calledOff)) ?? false;
       let isWhole = await Promise.race([inPlace, bringsAll()]);
       if (!isWhole) {
         await ready;
@@ -141,21 +141,21 @@ export function createRuntimeDriver(deps: {
       }
       const launch = async () =>
         runtime.start(
-          copy.spec.gpus > 0 ? await gpus.assign(copy) : copy,
+          replica.spec.gpus > 0 ? await gpus.assign(replica) : replica,
           async (target) => {
-            copies.add(replicaId);
+            replicas.add(replicaId);
             ofThisBoot.add(replicaId);
-            await boot.register(replicaId, isExclusive(copy.spec), [target]);
-            if (isExclusive(copy.spec)) boot.deadline(replicaId, deadlines.get(prefixOf(replicaId)));
+            await boot.register(replicaId, isExclusive(replica.spec), [target]);
+            if (isExclusive(replica.spec)) boot.deadline(replicaId, deadlines.get(prefixOf(replicaId)));
           },
           signal,
           isWhole ? ready : undefined,
         );
-      const observed = await (deps.data?.()?.aroundStart?.(copy, runtime, signal, launch) ?? launch());
+      const observed = await (deps.data?.()?.aroundStart?.(replica, runtime, signal, launch) ?? launch());
       // Of a copy that ran already.
       await ready;
       log.debug({ copyId: replicaId }, 'replica started');
-      post({ type: 'started', copy: observed });
+      post({ type: 'started', replica: observed });
     } catch (cause) {
       controller.abort(cause);
       await ready?.catch(() => {});
@@ -218,7 +218,7 @@ export function createRuntimeDriver(deps: {
             'another replica of this slot was chosen; the data of this one is set aside here',
           );
       }
-      copies.delete(replicaId);
+      replicas.delete(replicaId);
       ofThisBoot.delete(replicaId);
       boot.forget(replicaId);
       log.debug({ copyId: replicaId }, 'replica stopped, and its last backup recorded');
@@ -232,17 +232,17 @@ export function createRuntimeDriver(deps: {
   }
 
   async function checkHealth(effect: Extract<RuntimeEffect, { type: 'check-health' }>): Promise<void> {
-    const check = effect.copy.spec.healthCheck;
-    const runtime = byKind.get(effect.copy.spec.runtime);
+    const check = effect.replica.spec.healthCheck;
+    const runtime = byKind.get(effect.replica.spec.runtime);
     if (!check || !runtime) return;
     post(await healthEvent(deps.checkHealth, runtime, effect, check.timeoutMs, aborted.signal));
   }
 
-  async function backUp({ replicaId, copy }: Extract<RuntimeEffect, { type: 'back-up' }>): Promise<void> {
+  async function backUp({ replicaId, replica }: Extract<RuntimeEffect, { type: 'back-up' }>): Promise<void> {
     // An engine can remember an exit code of 0 whose output a power cut took from the page cache.
     if (!ofThisBoot.has(replicaId)) return post({ type: 'backed-up', replicaId, result: 'data-lost', error: '' });
     try {
-      await deps.data?.()?.afterCompletion(replicaId, copy, aborted.signal);
+      await deps.data?.()?.afterCompletion(replicaId, replica, aborted.signal);
       post({ type: 'backed-up', replicaId, result: 'recorded', error: '' });
     } catch (cause) {
       if (aborted.signal.aborted) return;
@@ -254,9 +254,9 @@ export function createRuntimeDriver(deps: {
 
   async function listAndPost(runtime: Runtime): Promise<void> {
     const observed = await runtime.list(aborted.signal);
-    for (const c of observed) copies.add(c.replicaId);
+    for (const c of observed) replicas.add(c.replicaId);
     setAnswering(runtime.kind, true);
-    post({ type: 'listing', runtime: runtime.kind, copies: observed });
+    post({ type: 'listing', runtime: runtime.kind, replicas: observed });
   }
 
   /** Lists once the runtime answers; tries again until it does, or is known to be down. */
@@ -313,7 +313,7 @@ export function createRuntimeDriver(deps: {
       // The supervisor fences at the deadline that it already has.
       if (deadline === undefined) return void deadlines.delete(prefix);
       deadlines.set(prefix, deadline);
-      for (const replicaId of copies) if (replicaId.startsWith(prefix)) boot.deadline(replicaId, deadline);
+      for (const replicaId of replicas) if (replicaId.startsWith(prefix)) boot.deadline(replicaId, deadline);
     },
     runtime: (kind) => byKind.get(kind),
     available: () => [...answering].sort(),

@@ -5,7 +5,7 @@ export const BOOT_PROTOCOL_VERSION = 2;
 
 export const BOOT_LIMITS = {
   /** Copies registered at a time. */
-  copies: 4096,
+  replicas: 4096,
   targetsPerReplica: 16,
   /** One path of a cgroup, characters. */
   pathLength: 4096,

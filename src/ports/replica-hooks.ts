@@ -14,22 +14,22 @@ export type PreStartHook = (
 export interface DataHooks {
   /** Before a copy starts: its data as it should be. `tell`: how far that is, where it takes long. Throws when a backup that it needs cannot be had. */
   beforeStart(
-    copy: DesiredReplica,
+    replica: DesiredReplica,
     runtime: Runtime,
     signal: AbortSignal,
     tell?: (words: string) => void,
   ): Promise<void>;
   /** Wraps the runtime's start, which may have to wait for a snapshot of volumes that the replica shares. */
-  aroundStart?<T>(copy: DesiredReplica, runtime: Runtime, signal: AbortSignal, start: () => Promise<T>): Promise<T>;
+  aroundStart?<T>(replica: DesiredReplica, runtime: Runtime, signal: AbortSignal, start: () => Promise<T>): Promise<T>;
   /** Whether all of a copy's volumes stand in the backup that it begins with. False also where nobody here can tell yet. */
-  bringsAll(copy: DesiredReplica, signal: AbortSignal): Promise<boolean>;
+  bringsAll(replica: DesiredReplica, signal: AbortSignal): Promise<boolean>;
   /**
    * Before a copy is stopped: a snapshot under way is called off, so that nothing is paused when it resolves. True: its data is
    * kept here, so nobody else needs to set it aside.
    */
   beforeStop(replicaId: ReplicaId): Promise<boolean>;
   /** After a replica has exited with 0 for good: records a backup of all that it wrote, or throws. */
-  afterCompletion(replicaId: ReplicaId, copy: DesiredReplica, signal: AbortSignal): Promise<void>;
+  afterCompletion(replicaId: ReplicaId, replica: DesiredReplica, signal: AbortSignal): Promise<void>;
   /** Whether a copy that is being stopped is to be stopped with its memory. */
   takesMemory(replicaId: ReplicaId): boolean;
   /**

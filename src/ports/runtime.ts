@@ -11,7 +11,7 @@ export interface Runtime {
   /** Facts for people: engine version, storage driver, cgroup version. Throws TaskOrgError('no_runtime') when it does not answer. */
   info(signal: AbortSignal): Promise<RuntimeInfo>;
   /** Image present / command usable, volumes created. Idempotent. Throws image_missing (hint says how to load it). */
-  prepare(copy: DesiredReplica, signal: AbortSignal): Promise<void>;
+  prepare(replica: DesiredReplica, signal: AbortSignal): Promise<void>;
   /**
    * Creates and starts. `register` is called after the copy's cgroup or pid is known to be about to exist and before any
    * of its processes run, so that boot can kill it. A copy of the same id that already runs is returned as it is.
@@ -19,7 +19,7 @@ export interface Runtime {
    * process runs before, and when it rejects, so does this.
    */
   start(
-    copy: DesiredReplica,
+    replica: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
     ready?: Promise<void>,
@@ -48,12 +48,12 @@ export interface Runtime {
    * Directories of this machine that hold the copy's data, made where they are missing: its volumes, and of a process its work
    * directory. Throws runtime_failed where this process may not reach them.
    */
-  dataParts(copy: DesiredReplica, signal: AbortSignal): Promise<readonly DataPart[]>;
+  dataParts(replica: DesiredReplica, signal: AbortSignal): Promise<readonly DataPart[]>;
   /** Volumes adopted from the VOLUME paths of the image, or of the container `handle`; undefined when that is not here. */
-  imageVolumes?(copy: DesiredReplica, signal: AbortSignal, handle?: string): Promise<Volume[] | undefined>;
+  imageVolumes?(replica: DesiredReplica, signal: AbortSignal, handle?: string): Promise<Volume[] | undefined>;
   /** Like `dataParts`, for those volumes and for the `retained` parts, which the image need not declare. */
   imageVolumeParts?(
-    copy: DesiredReplica,
+    replica: DesiredReplica,
     retained: readonly string[],
     signal: AbortSignal,
   ): Promise<readonly DataPart[]>;

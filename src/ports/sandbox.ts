@@ -8,7 +8,7 @@ import type { Runtime } from './runtime.ts';
 export interface Sandbox {
   readonly runtime: Runtime;
   /** What to put before a command of this machine so that it runs in the network of a running copy. */
-  inNetworkOf(copy: ObservedReplica, signal: AbortSignal): Promise<readonly string[]>;
+  inNetworkOf(replica: ObservedReplica, signal: AbortSignal): Promise<readonly string[]>;
   /** Ends every copy and removes all that they had, also what an earlier agent left. Rejects when something is left; call again. */
   clear(signal: AbortSignal): Promise<void>;
   close(): Promise<void>;

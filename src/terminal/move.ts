@@ -31,7 +31,7 @@ export const runningReplicas = (tasks: readonly TaskView[]): readonly RunningRep
 /** One after the other, and on where one does not move. Resolves with how many did not. */
 export async function moveAll(
   client: ApiClient,
-  copies: readonly RunningReplica[],
+  replicas: readonly RunningReplica[],
   options: MoveOptions,
 ): Promise<number> {
   let failed = 0;
@@ -44,7 +44,7 @@ export async function moveAll(
     moved.add(unit);
     await move(client, name, slot, options);
   };
-  for (const { task, slot } of copies)
+  for (const { task, slot } of replicas)
     await moveOnce(task.name, slot).catch((error: unknown) => {
       failed++;
       printError(error);

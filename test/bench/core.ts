@@ -60,7 +60,7 @@ function timePlacement(replicas: number): number {
       runtimes: ['docker'],
       images: ['nginx:1.27'],
       canFence: true,
-      used: { cpus: 0, memoryBytes: 0, gpus: 0, copies: 0, hostPorts: new Set() },
+      used: { cpus: 0, memoryBytes: 0, gpus: 0, replicas: 0, hostPorts: new Set() },
       replicasOf: new Map(),
       load: 0,
     }),

@@ -133,15 +133,15 @@ async function trials(context: BenchContext, hosts: number, subject: string, tri
 }
 
 async function cutAndWatch(lab: HostLab, all: readonly number[], ticks: TickFiles, task: string): Promise<Watched> {
-  const copies = (): readonly ReplicaLife[] => ticks.lives({ everything: true }).filter((life) => life.task === task);
+  const replicas = (): readonly ReplicaLife[] => ticks.lives({ everything: true }).filter((life) => life.task === task);
   const at = uptimeMs();
-  if (!copies().some((life) => endOf(life) > at - 1_000))
+  if (!replicas().some((life) => endOf(life) > at - 1_000))
     throw new Error(`${task} runs, it is said, but does not tick`);
   await lab.partition([all.slice(0, -MINORITY), all.slice(-MINORITY)]);
   await delay(CUT_MS);
   await lab.heal();
   await delay(WATCHED_MS);
-  const lives = copies();
+  const lives = replicas();
   return {
     doubledSeconds: totalMs(overlapsOf(lives, [])) / 1000,
     absentSeconds: longestAbsence(lives, at, uptimeMs()) / 1000,

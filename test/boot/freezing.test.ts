@@ -107,7 +107,7 @@ it.skipIf(lacks('root'))('moves the lease files of version 0.1 out of the data d
   mkdirSync(run);
   const [victim, oldGuard] = [bed.victim(), bed.victim()];
   const deadlineMs = bed.time.nowMs() + 60_000;
-  const copy = {
+  const replica = {
     copyId: 'db',
     exclusive: true,
     targets: [victim.target],
@@ -118,7 +118,7 @@ it.skipIf(lacks('root'))('moves the lease files of version 0.1 out of the data d
   };
   writeFileSync(
     join(run, 'registry.json'),
-    JSON.stringify({ bootId: bootId(), stopAllowanceMs: 1000, copies: [copy] }),
+    JSON.stringify({ bootId: bootId(), stopAllowanceMs: 1000, copies: [replica] }),
   );
   writeProcessFile(join(run, 'guard.pid'), nameProcess(oldGuard.pid));
   bed.boot();

@@ -178,7 +178,7 @@ class SmallCluster {
         const expected = old.host === struck ? row.struck[kind] : row.other[kind];
         const next = during.find((life) => life.task === old.task && life.slot === old.slot && startOf(life) > atMs);
         const seen = fateOf(
-          during.find((life) => life.copy === old.copy && life.host === old.host),
+          during.find((life) => life.replica === old.replica && life.host === old.host),
           next,
           meetMs,
         );

@@ -12,7 +12,7 @@ export interface ReplicaLife {
   readonly generation: string;
   readonly host: number;
   /** Unique per host. */
-  readonly copy: string;
+  readonly replica: string;
   readonly spans: readonly Span[];
 }
 
@@ -76,9 +76,9 @@ function bySlot(lives: readonly ReplicaLife[]): ReadonlyMap<string, readonly Rep
 /** Every time in which two copies of one slot were alive. Give it the copies of exclusive tasks. */
 export function overlapsOf(lives: readonly ReplicaLife[], freezes: readonly Freeze[]): readonly Overlap[] {
   const found: Overlap[] = [];
-  for (const copies of bySlot(lives).values()) {
-    copies.forEach((a, index) => {
-      for (const b of copies.slice(index + 1)) found.push(...overlapsOfTwo(a, b, freezes));
+  for (const replicas of bySlot(lives).values()) {
+    replicas.forEach((a, index) => {
+      for (const b of replicas.slice(index + 1)) found.push(...overlapsOfTwo(a, b, freezes));
     });
   }
   return found;
@@ -118,9 +118,9 @@ export const totalMs = (overlaps: readonly Overlap[]): number =>
  */
 export function closestHandover(lives: readonly ReplicaLife[], freezes: readonly Freeze[]): number | undefined {
   const gaps: number[] = [];
-  for (const copies of bySlot(lives).values()) {
-    for (let i = 1; i < copies.length; i += 1) {
-      const [before, after] = [copies[i - 1], copies[i]];
+  for (const replicas of bySlot(lives).values()) {
+    for (let i = 1; i < replicas.length; i += 1) {
+      const [before, after] = [replicas[i - 1], replicas[i]];
       if (!before || !after || before.host === after.host) continue;
       const last = livingSpans(before, freezes).findLast((span) => span.fromMs <= startOf(after));
       if (last) gaps.push(startOf(after) - last.toMs);
@@ -148,11 +148,11 @@ export interface Recovery {
 export function recoveriesOf(lives: readonly ReplicaLife[], strikes: readonly Strike[]): readonly Recovery[] {
   const slots = bySlot(lives);
   return strikes.flatMap((strike) =>
-    [...slots].flatMap(([slot, copies]) => {
-      const old = copies
+    [...slots].flatMap(([slot, replicas]) => {
+      const old = replicas
         .filter((life) => strike.hosts.includes(life.host))
         .find((life) => startOf(life) <= strike.atMs && endOf(life) >= strike.atMs - THAW_GRACE_MS);
-      const next = copies.find((life) => startOf(life) > strike.atMs && startOf(life) < strike.untilMs);
+      const next = replicas.find((life) => startOf(life) > strike.atMs && startOf(life) < strike.untilMs);
       if (!old || !next) return [];
       const gone = strike.replicasLiveOn ? Math.max(strike.atMs, Math.min(endOf(old), startOf(next))) : strike.atMs;
       return [{ slot, elapsedMs: startOf(next) - gone }];

@@ -28,7 +28,7 @@ describe("the copies' files", () => {
         slot: 0,
         generation: '1.1',
         host: 1,
-        copy: 'one,0,1.1,10.00',
+        replica: 'one,0,1.1,10.00',
         spans: [
           { fromMs: 10_000, toMs: 10_040 },
           { fromMs: 11_000, toMs: 11_020 },

@@ -151,7 +151,7 @@ class Growing {
     const [task = '', slot = '', generation = ''] = this.#name.split(',');
     const spans: readonly Span[] = this.#spans.map((span) => ({ ...span }));
     if (spans.length === 0) return undefined;
-    return { task, slot: Number(slot), generation, host: this.#host, copy: this.#name, spans };
+    return { task, slot: Number(slot), generation, host: this.#host, replica: this.#name, spans };
   }
 
   #tick(atMs: number): void {

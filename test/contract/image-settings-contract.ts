@@ -78,12 +78,14 @@ export function imageSettingsContract({ socketPath, owner, spec }: Bed): void {
     });
 
     test('an unpublished port that listens passes, and a published one that does not fails', async () => {
-      const copy = replicaFrom(spec(`httpd -p 81; ${LOOP}`, { ports: [{ container: 80, host: 0, protocol: 'tcp' }] }));
-      const { replicaId } = (await run(runtime, copy)).observed;
+      const replica = replicaFrom(
+        spec(`httpd -p 81; ${LOOP}`, { ports: [{ container: 80, host: 0, protocol: 'tcp' }] }),
+      );
+      const { replicaId } = (await run(runtime, replica)).observed;
       await text(runtime.logs(replicaId, FOLLOW, inTime()), (all) => all.includes('ready'));
       const check = (port: number) =>
         runHealthCheck(
-          withHealthCheck(copy, { check: { type: 'tcp', port }, ...TIMING }),
+          withHealthCheck(replica, { check: { type: 'tcp', port }, ...TIMING }),
           runtime,
           replicaId,
           inTime(),

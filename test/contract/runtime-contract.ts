@@ -44,13 +44,13 @@ export const LOOP = 'trap "exit 0" TERM; echo ready; while :; do sleep 0.05; don
 const DEAF = 'trap "" TERM; echo deaf; while :; do sleep 0.05; done';
 const SIGNAL = (): AbortSignal => AbortSignal.timeout(50_000);
 
-let copies = 0;
+let replicas = 0;
 export function replicaFrom(spec: TaskSpec): DesiredReplica {
-  copies += 1;
+  replicas += 1;
   return {
-    taskId: taskId(`t${process.pid}x${copies}`),
+    taskId: taskId(`t${process.pid}x${replicas}`),
     slot: 0,
-    generation: { epoch: 1, g: copies },
+    generation: { epoch: 1, g: replicas },
     specVersion: 1,
     spec,
     exclusive: false,
@@ -72,12 +72,12 @@ export async function text(
 /** Starts, with what was registered for it. */
 export async function run(
   runtime: Runtime,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   signal = SIGNAL(),
 ): Promise<{ observed: ObservedReplica; targets: KillTarget[] }> {
   const targets: KillTarget[] = [];
-  await runtime.prepare(copy, signal);
-  const observed = await runtime.start(copy, async (target) => void targets.push(target), signal);
+  await runtime.prepare(replica, signal);
+  const observed = await runtime.start(replica, async (target) => void targets.push(target), signal);
   return { observed, targets };
 }
 
@@ -104,62 +104,62 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
     };
     afterEach(async () => {
       const [runtime] = open;
-      for (const copy of (await runtime?.list(SIGNAL())) ?? []) await runtime?.kill(copy.replicaId, SIGNAL());
+      for (const replica of (await runtime?.list(SIGNAL())) ?? []) await runtime?.kill(replica.replicaId, SIGNAL());
       for (const each of open.splice(0)) await each.close();
     });
-    const listed = async (runtime: Runtime, copy: DesiredReplica): Promise<ObservedReplica | undefined> =>
-      (await runtime.list(SIGNAL())).find((c) => c.replicaId === formatReplicaId(copy));
+    const listed = async (runtime: Runtime, replica: DesiredReplica): Promise<ObservedReplica | undefined> =>
+      (await runtime.list(SIGNAL())).find((c) => c.replicaId === formatReplicaId(replica));
 
     test('a copy starts, registered before, is listed, stops by its signal and is gone', async () => {
       const runtime = make();
-      const copy = replicaFrom(bed().spec(LOOP));
-      const { observed, targets } = await run(runtime, copy);
+      const replica = replicaFrom(bed().spec(LOOP));
+      const { observed, targets } = await run(runtime, replica);
       expect(targets.length).toBeGreaterThan(0);
       expect(observed).toMatchObject({
-        replicaId: formatReplicaId(copy),
-        taskId: copy.taskId,
-        generation: copy.generation,
+        replicaId: formatReplicaId(replica),
+        taskId: replica.taskId,
+        generation: replica.generation,
         running: true,
         exitCode: null,
       });
       expect(Math.abs((observed.startedAt ?? 0) - Date.now())).toBeLessThan(30_000);
-      expect(await listed(runtime, copy)).toEqual(observed);
+      expect(await listed(runtime, replica)).toEqual(observed);
       // The first process of a container ignores a signal that it has no handler for yet.
       const output = runtime.logs(observed.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
       expect(await text(output, (all) => all.includes('ready'))).toContain('ready');
       // The grace period outlasts the test: only the signal can have ended it.
       await runtime.stop(observed.replicaId, { stopSignal: 'SIGTERM', graceMs: 600_000 }, SIGNAL());
-      expect(await listed(runtime, copy)).toBeUndefined();
+      expect(await listed(runtime, replica)).toBeUndefined();
       await runtime.stop(observed.replicaId, { stopSignal: 'SIGTERM', graceMs: 1000 }, SIGNAL());
       await runtime.kill(observed.replicaId, SIGNAL());
     });
 
     test('starting twice, in a row and at once, gives the one copy', async () => {
       const runtime = make();
-      const copy = replicaFrom(bed().spec(LOOP));
-      const [a, b] = await Promise.all([run(runtime, copy), run(runtime, copy)]);
-      const c = await run(runtime, copy);
+      const replica = replicaFrom(bed().spec(LOOP));
+      const [a, b] = await Promise.all([run(runtime, replica), run(runtime, replica)]);
+      const c = await run(runtime, replica);
       expect([b.observed.handle, c.observed.handle]).toEqual([a.observed.handle, a.observed.handle]);
       expect(await runtime.list(SIGNAL())).toHaveLength(1);
     });
 
     test('an end is told with its exit code, the copy stays listed as ended, and starts anew', async () => {
       const runtime = make();
-      const copy = replicaFrom(bed().spec('exit 7'));
-      const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(copy));
-      await run(runtime, copy);
+      const replica = replicaFrom(bed().spec('exit 7'));
+      const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(replica));
+      await run(runtime, replica);
       expect(await end.event).toMatchObject({ exitCode: 7, oomKilled: false });
       end.close();
-      expect(await listed(runtime, copy)).toMatchObject({ running: false, exitCode: 7 });
-      const again = await run(runtime, { ...copy, spec: bed().spec(LOOP) });
+      expect(await listed(runtime, replica)).toMatchObject({ running: false, exitCode: 7 });
+      const again = await run(runtime, { ...replica, spec: bed().spec(LOOP) });
       expect(again.observed.running).toBe(true);
       expect(await runtime.list(SIGNAL())).toHaveLength(1);
     });
 
     test('what ignores its stop signal is killed after the grace', async () => {
       const runtime = make();
-      const copy = replicaFrom(bed().spec(DEAF));
-      const { observed } = await run(runtime, copy);
+      const replica = replicaFrom(bed().spec(DEAF));
+      const { observed } = await run(runtime, replica);
       expect(
         await text(runtime.logs(observed.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL()), (all) =>
           all.includes('deaf'),
@@ -168,48 +168,48 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       const before = performance.now();
       await runtime.stop(observed.replicaId, { stopSignal: 'SIGTERM', graceMs: 300 }, SIGNAL());
       expect(performance.now() - before).toBeGreaterThanOrEqual(295);
-      expect(await listed(runtime, copy)).toBeUndefined();
+      expect(await listed(runtime, replica)).toBeUndefined();
     });
 
     test('the next Runtime adopts what runs, and can stop it', async () => {
       const first = make();
-      const copy = replicaFrom(bed().spec(LOOP));
-      const { observed } = await run(first, copy);
+      const replica = replicaFrom(bed().spec(LOOP));
+      const { observed } = await run(first, replica);
       const second = make();
-      expect(await listed(second, copy)).toEqual(observed);
-      expect((await run(second, copy)).observed.handle).toBe(observed.handle);
+      expect(await listed(second, replica)).toEqual(observed);
+      expect((await run(second, replica)).observed.handle).toBe(observed.handle);
       const third = make();
       await third.kill(observed.replicaId, SIGNAL());
-      expect(await listed(second, copy)).toBeUndefined();
+      expect(await listed(second, replica)).toBeUndefined();
     });
 
     test('a start that is given up leaves nothing', async () => {
       const runtime = make();
-      const copy = replicaFrom(bed().spec(LOOP));
+      const replica = replicaFrom(bed().spec(LOOP));
       const giveUp = new AbortController();
-      await expect(runtime.start(copy, async () => giveUp.abort(), giveUp.signal)).rejects.toMatchObject({
+      await expect(runtime.start(replica, async () => giveUp.abort(), giveUp.signal)).rejects.toMatchObject({
         code: 'aborted',
       });
-      expect(await listed(runtime, copy)).toBeUndefined();
+      expect(await listed(runtime, replica)).toBeUndefined();
     });
 
     test('a copy runs when its data is in place, and leaves nothing where that fails', async () => {
       const runtime = make();
-      const copy = replicaFrom(bed().spec(LOOP));
+      const replica = replicaFrom(bed().spec(LOOP));
       let registered = 0;
       const register = async (): Promise<void> => void registered++;
       const failed = Promise.reject(new TaskOrgError('not_found', 'nobody has the backup'));
       failed.catch(() => {});
-      await expect(runtime.start(copy, register, SIGNAL(), failed)).rejects.toMatchObject({ code: 'not_found' });
-      expect([registered, await listed(runtime, copy)]).toEqual([0, undefined]);
-      const waits = runtime.start(copy, register, SIGNAL(), new Promise(() => {}));
+      await expect(runtime.start(replica, register, SIGNAL(), failed)).rejects.toMatchObject({ code: 'not_found' });
+      expect([registered, await listed(runtime, replica)]).toEqual([0, undefined]);
+      const waits = runtime.start(replica, register, SIGNAL(), new Promise(() => {}));
       const refused = expect(waits).rejects.toMatchObject({ code: 'aborted' });
-      await runtime.kill(formatReplicaId(copy), SIGNAL());
+      await runtime.kill(formatReplicaId(replica), SIGNAL());
       await refused;
-      expect([registered, await listed(runtime, copy)]).toEqual([0, undefined]);
+      expect([registered, await listed(runtime, replica)]).toEqual([0, undefined]);
       const inPlace = Promise.withResolvers<void>();
-      const started = runtime.start(copy, register, SIGNAL(), inPlace.promise);
-      expect((await listed(runtime, copy))?.running ?? false).toBe(false);
+      const started = runtime.start(replica, register, SIGNAL(), inPlace.promise);
+      expect((await listed(runtime, replica))?.running ?? false).toBe(false);
       expect(registered).toBe(0);
       inPlace.resolve();
       expect((await started).running).toBe(true);
@@ -217,12 +217,12 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
 
     test('output: the last lines, both streams, and followed to the end', async () => {
       const runtime = make();
-      const copy = replicaFrom(
+      const replica = replicaFrom(
         bed().spec(
           'for i in 1 2 3 4 5; do echo line$i; done; echo bad >&2; read -t 1 x < /dev/null; sleep 0.3; echo late; exit 0',
         ),
       );
-      const { observed } = await run(runtime, copy);
+      const { observed } = await run(runtime, replica);
       const followed = await text(
         runtime.logs(observed.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL()),
       );
@@ -276,8 +276,8 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
     test('commands run in a copy while it is paused again and again: they end, and it goes on', async () => {
       const runtime = make();
       const volumes = [{ name: 'log', path: '/data', readOnly: false }];
-      const copy = replicaFrom({ ...bed().spec('while :; do echo x >>data/log; sleep 0.01; done'), volumes });
-      const { observed } = await run(runtime, copy);
+      const replica = replicaFrom({ ...bed().spec('while :; do echo x >>data/log; sleep 0.01; done'), volumes });
+      const { observed } = await run(runtime, replica);
       const command = ['true'];
       const options = { command, env: {}, tty: false, interactive: false, user: '', workdir: '', size: null };
       const exec = async (): Promise<void> => {
@@ -292,7 +292,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
         await runtime.resume(observed.replicaId);
         await commands;
       }
-      const parts = await runtime.dataParts(copy, SIGNAL());
+      const parts = await runtime.dataParts(replica, SIGNAL());
       const file = join(parts.find((p) => p.name === 'volume/log')?.path ?? '', 'log');
       const before = statSync(file).size;
       await expect.poll(() => statSync(file).size, { interval: 5, timeout: 20_000 }).toBeGreaterThan(before);
@@ -301,9 +301,9 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
     test('a paused copy writes nothing to its volume until it is resumed, also by the next agent', async () => {
       const runtime = make();
       const volumes = [{ name: 'log', path: '/data', readOnly: false }];
-      const copy = replicaFrom({ ...bed().spec('while :; do echo x >>data/log; done'), volumes });
-      const { observed } = await run(runtime, copy);
-      const parts = await runtime.dataParts(copy, SIGNAL());
+      const replica = replicaFrom({ ...bed().spec('while :; do echo x >>data/log; done'), volumes });
+      const { observed } = await run(runtime, replica);
+      const parts = await runtime.dataParts(replica, SIGNAL());
       const file = join(parts.find((p) => p.name === 'volume/log')?.path ?? '', 'log');
       const size = (): number => statSync(file, { throwIfNoEntry: false })?.size ?? 0;
       const grows = async (): Promise<void> => {

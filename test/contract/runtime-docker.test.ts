@@ -62,7 +62,7 @@ else {
       try {
         await work(runtime);
       } finally {
-        for (const copy of await runtime.list(SIGNAL())) await runtime.kill(copy.replicaId, SIGNAL());
+        for (const replica of await runtime.list(SIGNAL())) await runtime.kill(replica.replicaId, SIGNAL());
         await runtime.close();
       }
     };
@@ -71,12 +71,12 @@ else {
 
     test('an image that is not there is named, with what to do', () =>
       using(async (runtime) => {
-        const copy = replicaFrom(spec('true', { image: 'taskorg-test/none:9' }));
-        await expect(runtime.prepare(copy, SIGNAL())).rejects.toMatchObject({
+        const replica = replicaFrom(spec('true', { image: 'taskorg-test/none:9' }));
+        await expect(runtime.prepare(replica, SIGNAL())).rejects.toMatchObject({
           code: 'image_missing',
           hint: expect.stringContaining('taskorg-test/none:9'),
         });
-        await expect(runtime.start(copy, async () => {}, SIGNAL())).rejects.toMatchObject({ code: 'image_missing' });
+        await expect(runtime.start(replica, async () => {}, SIGNAL())).rejects.toMatchObject({ code: 'image_missing' });
         expect(await runtime.images(SIGNAL())).toContain(BUSYBOX);
       }));
 
@@ -92,18 +92,18 @@ else {
           ['new', undefined],
           ['restored', Promise.resolve()],
         ] as const) {
-          const copy = replicaFrom(spec(LOOP, { volumes: [{ name, path: '/etc', readOnly: false }] }));
-          await runtime.start(copy, async () => {}, SIGNAL(), ready);
-          const [volume] = await runtime.dataParts(copy, SIGNAL());
+          const replica = replicaFrom(spec(LOOP, { volumes: [{ name, path: '/etc', readOnly: false }] }));
+          await runtime.start(replica, async () => {}, SIGNAL(), ready);
+          const [volume] = await runtime.dataParts(replica, SIGNAL());
           expect(readdirSync(volume?.path ?? '').includes('passwd')).toBe(name === 'new');
-          await runtime.kill(formatReplicaId(copy), SIGNAL());
+          await runtime.kill(formatReplicaId(replica), SIGNAL());
           await api.call('DELETE', `/volumes/taskorg-${owner.clusterId.slice(0, 8)}-contract.0-${name}`);
         }
       }));
 
     test('every field of the specification reaches the engine, and nothing of the host does', () =>
       using(async (runtime) => {
-        const copy = replicaFrom(
+        const replica = replicaFrom(
           spec(LOOP, {
             args: ['a0'],
             env: { X: 'y=z' },
@@ -116,7 +116,7 @@ else {
             volumes: [{ name: 'vol', path: '/data', readOnly: false }],
           }),
         );
-        const { observed } = await run(runtime, copy);
+        const { observed } = await run(runtime, replica);
         const { Config, HostConfig, Name } = (await inspect(observed.handle)) as unknown as {
           Config: Record<string, unknown>;
           HostConfig: Record<string, unknown>;
@@ -133,12 +133,12 @@ else {
             'X=y=z',
             'TASKORG_TASK=contract',
             'TASKORG_SLOT=0',
-            `TASKORG_GENERATION=1.${copy.generation.g}`,
+            `TASKORG_GENERATION=1.${replica.generation.g}`,
           ]),
           Labels: expect.objectContaining({
             'org.task-org.cluster': owner.clusterId,
             'org.task-org.node': 'nodeA',
-            'org.task-org.copy': formatReplicaId(copy),
+            'org.task-org.copy': formatReplicaId(replica),
           }),
         });
         expect(HostConfig).toMatchObject({
@@ -176,8 +176,8 @@ else {
     test('containers of another node on the same engine are not ours', () =>
       using(async (runtime) => {
         const other = open({ nodeId: nodeId('nodeB') });
-        const copy = replicaFrom(spec(LOOP));
-        const [a, b] = [await run(runtime, copy), await run(other, copy)];
+        const replica = replicaFrom(spec(LOOP));
+        const [a, b] = [await run(runtime, replica), await run(other, replica)];
         expect(a.observed.handle).not.toBe(b.observed.handle);
         expect((await runtime.list(SIGNAL())).map((c) => c.handle)).toEqual([a.observed.handle]);
         await other.kill(b.observed.replicaId, SIGNAL());
@@ -187,9 +187,9 @@ else {
 
     test('what was registered before the start kills without the engine, the first copy too', () =>
       using(async (runtime) => {
-        const copy = replicaFrom(spec(LOOP));
-        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(copy));
-        const { targets } = await run(runtime, copy);
+        const replica = replicaFrom(spec(LOOP));
+        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(replica));
+        const { targets } = await run(runtime, replica);
         const [first] = targets;
         expect(first?.type).toBe('cgroup');
         expect(first && (await killTarget(first))).toBe(true);
@@ -199,8 +199,8 @@ else {
 
     test('what a copy that lost has written is set aside: stopped, out of the listing, and whole', () =>
       using(async (runtime) => {
-        const copy = replicaFrom(spec('echo written > /file; echo ready; sleep 60'));
-        const started = (await run(runtime, copy)).observed;
+        const replica = replicaFrom(spec('echo written > /file; echo ready; sleep 60'));
+        const started = (await run(runtime, replica)).observed;
         const logs = runtime.logs(started.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
         for await (const chunk of logs) if (Buffer.from(chunk.data).toString().includes('ready')) break;
         await runtime.stop(started.replicaId, { stopSignal: 'SIGTERM', graceMs: 100, keep: true }, SIGNAL());
@@ -210,7 +210,7 @@ else {
         const changes = (await api.call('GET', `/containers/${started.handle}/changes`)) as { Path: string }[];
         expect(changes.map((c) => c.Path)).toContain('/file');
         // The same copy may run here again: nothing of the branch is in its way.
-        const again = (await run(runtime, copy)).observed;
+        const again = (await run(runtime, replica)).observed;
         expect(again.handle).not.toBe(started.handle);
         // And may lose again: copies are counted anew after each partition.
         await runtime.stop(again.replicaId, { stopSignal: 'SIGTERM', graceMs: 100, keep: true }, SIGNAL());
@@ -223,9 +223,9 @@ else {
 
     test('a copy over its memory limit is told as such', () =>
       using(async (runtime) => {
-        const copy = replicaFrom(spec('x=a; while :; do x=$x$x; done', { memoryBytes: 8 * 2 ** 20 }));
-        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(copy));
-        await run(runtime, copy);
+        const replica = replicaFrom(spec('x=a; while :; do x=$x$x; done', { memoryBytes: 8 * 2 ** 20 }));
+        const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(replica));
+        await run(runtime, replica);
         expect(await end.event).toMatchObject({ exitCode: 137, oomKilled: true });
         end.close();
       }));
@@ -277,12 +277,12 @@ else {
       const proxy = await socketProxy(socketPath);
       const runtime = open({}, proxy.path);
       const away = open();
-      const copy = replicaFrom(spec(LOOP));
+      const replica = replicaFrom(spec(LOOP));
       const [down, up, exited] = (['down', 'up', 'exited'] as const).map((type) =>
         nextEvent(runtime, (event) => event.type === type),
       );
       try {
-        const { observed } = await run(runtime, copy);
+        const { observed } = await run(runtime, replica);
         proxy.close();
         await down?.event;
         await expect(runtime.list(SIGNAL())).rejects.toMatchObject({ code: 'no_runtime' });
@@ -292,7 +292,7 @@ else {
         expect(await exited?.event).toMatchObject({ replicaId: observed.replicaId, exitCode: 137, oomKilled: false });
       } finally {
         for (const each of [down, up, exited]) each?.close();
-        await away.kill(formatReplicaId(copy), SIGNAL());
+        await away.kill(formatReplicaId(replica), SIGNAL());
         await runtime.close();
         await away.close();
         proxy.close();
@@ -303,10 +303,10 @@ else {
       'a start that a hanging engine still owes is not called dead, and leaves nothing',
       () =>
         using(async (runtime) => {
-          const copy = replicaFrom(spec(LOOP));
+          const replica = replicaFrom(spec(LOOP));
           const registered = Promise.withResolvers<void>();
           const starting = runtime.start(
-            copy,
+            replica,
             async () => {
               daemon?.kill('SIGSTOP');
               registered.resolve();
@@ -316,13 +316,13 @@ else {
           const refused = expect(starting).rejects.toMatchObject({ code: 'aborted' });
           try {
             await registered.promise;
-            const kill = runtime.kill(formatReplicaId(copy), AbortSignal.timeout(1500));
+            const kill = runtime.kill(formatReplicaId(replica), AbortSignal.timeout(1500));
             await expect(kill).rejects.toMatchObject({ code: 'aborted' });
           } finally {
             daemon?.kill('SIGCONT');
           }
           await refused;
-          await runtime.kill(formatReplicaId(copy), SIGNAL());
+          await runtime.kill(formatReplicaId(replica), SIGNAL());
           expect(await runtime.list(SIGNAL())).toEqual([]);
         }),
     );

@@ -94,13 +94,13 @@ export class Machine {
     this.runtime = this.#open();
   }
 
-  copy(spec: TaskSpec, generation: Generation = { epoch: 1, g: 1 }): { desired: DesiredReplica; id: ReplicaId } {
+  replica(spec: TaskSpec, generation: Generation = { epoch: 1, g: 1 }): { desired: DesiredReplica; id: ReplicaId } {
     const desired = { taskId: taskId('t1'), slot: 0, generation, specVersion: 1, spec, exclusive: false };
     return { desired, id: formatReplicaId(desired) };
   }
 
   async start(spec: TaskSpec, generation?: Generation): Promise<ObservedReplica> {
-    const { desired } = this.copy(spec, generation);
+    const { desired } = this.replica(spec, generation);
     await this.runtime.prepare(desired, never);
     return this.runtime.start(desired, async (target) => void this.targets.push(target), never);
   }
@@ -149,7 +149,7 @@ export class Machine {
   }
 
   async dispose(): Promise<void> {
-    for (const copy of await this.runtime.list(never)) await this.runtime.kill(copy.replicaId, never);
+    for (const replica of await this.runtime.list(never)) await this.runtime.kill(replica.replicaId, never);
     this.#watching.abort();
     await this.runtime.close();
     rmSync(this.dataDir, { recursive: true, force: true });

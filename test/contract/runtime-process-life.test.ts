@@ -51,21 +51,21 @@ describe('a copy and its peer', () => {
     try {
       expect(raisePriority()).toBe(true);
       expect(getPriority()).toBe(-10);
-      const copy = await m.start(sh('echo ready; sleep 60'));
-      await m.line(copy.replicaId, /ready/);
-      expect(getPriority(pidOf(copy.handle))).toBe(0);
+      const replica = await m.start(sh('echo ready; sleep 60'));
+      await m.line(replica.replicaId, /ready/);
+      expect(getPriority(pidOf(replica.handle))).toBe(0);
     } finally {
       setPriority(before);
     }
   });
 
   it('what a copy that lost has written is set aside, and the next one starts with a directory of its own', async () => {
-    const copy = await m.start(sh('echo written > file; echo ready; sleep 60'));
-    await m.line(copy.replicaId, /ready/);
-    await m.runtime.stop(copy.replicaId, { stopSignal: 'SIGTERM', graceMs: 1000, keep: true }, never);
-    expect(lives(pidOf(copy.handle))).toBe(false);
+    const replica = await m.start(sh('echo written > file; echo ready; sleep 60'));
+    await m.line(replica.replicaId, /ready/);
+    await m.runtime.stop(replica.replicaId, { stopSignal: 'SIGTERM', graceMs: 1000, keep: true }, never);
+    expect(lives(pidOf(replica.handle))).toBe(false);
     expect(await m.runtime.list(never)).toEqual([]);
-    const branch = join(m.dataDir, 'branches', copy.replicaId);
+    const branch = join(m.dataDir, 'branches', replica.replicaId);
     expect(readFileSync(join(branch, 'work', 'file'), 'utf8')).toBe('written\n');
     expect(readFileSync(join(branch, 'logs', 'stdout.log'), 'utf8')).toContain('ready');
     // Copies are counted anew after each partition: one of the same name may lose again.
@@ -100,65 +100,65 @@ describe('after the death of the agent', () => {
   });
 
   it('tells the exit that nobody saw', async () => {
-    const copy = await m.start(sh('mkfifo f; echo ready; read x <f; exit 6'));
-    await m.line(copy.replicaId, /ready/);
-    const ends = m.exit(copy.replicaId).then(
+    const replica = await m.start(sh('mkfifo f; echo ready; read x <f; exit 6'));
+    await m.line(replica.replicaId, /ready/);
+    const ends = m.exit(replica.replicaId).then(
       () => 'told by a closed runtime',
       () => '',
     );
     await m.restart(async () => {
       writeFileSync(join(m.dataDir, 'work', 't1.0', 'f'), 'go\n');
-      await expect.poll(() => lives(pidOf(copy.handle)), { interval: 5 }).toBe(false);
+      await expect.poll(() => lives(pidOf(replica.handle)), { interval: 5 }).toBe(false);
     });
-    expect(await m.runtime.list(never)).toMatchObject([{ replicaId: copy.replicaId, running: false, exitCode: 6 }]);
+    expect(await m.runtime.list(never)).toMatchObject([{ replicaId: replica.replicaId, running: false, exitCode: 6 }]);
     void ends;
   });
 
   it('stops and signals a copy it did not start', async () => {
-    const copy = await m.start(sh(`trap 'exit 8' TERM; echo ready; while :; do sleep 100 & wait; done`));
-    await m.line(copy.replicaId, /ready/);
+    const replica = await m.start(sh(`trap 'exit 8' TERM; echo ready; while :; do sleep 100 & wait; done`));
+    await m.line(replica.replicaId, /ready/);
     await m.restart();
-    await m.runtime.stop(copy.replicaId, { stopSignal: 'SIGTERM', graceMs: 5000 }, never);
-    expect((await m.exit(copy.replicaId)).exitCode).toBe(8);
-    expect(lives(pidOf(copy.handle))).toBe(false);
+    await m.runtime.stop(replica.replicaId, { stopSignal: 'SIGTERM', graceMs: 5000 }, never);
+    expect((await m.exit(replica.replicaId)).exitCode).toBe(8);
+    expect(lives(pidOf(replica.handle))).toBe(false);
   });
 
   it('sees the death of a copy together with its launcher', async () => {
-    const copy = await m.start(sh('echo ready; exec sleep 100'));
-    await m.line(copy.replicaId, /ready/);
+    const replica = await m.start(sh('echo ready; exec sleep 100'));
+    await m.line(replica.replicaId, /ready/);
     await m.restart();
     await m.runtime.list(never);
-    process.kill(-pidOf(copy.handle), 'SIGKILL');
-    expect((await m.exit(copy.replicaId)).exitCode).toBe(137);
+    process.kill(-pidOf(replica.handle), 'SIGKILL');
+    expect((await m.exit(replica.replicaId)).exitCode).toBe(137);
   });
 
   it('knows a pid of another process, or of an earlier boot, for what it is', async () => {
-    const copy = await m.start(sh('echo ready; exec sleep 100'));
-    await m.line(copy.replicaId, /ready/);
-    const path = join(m.dataDir, 'copies', copy.replicaId, 'record.json');
+    const replica = await m.start(sh('echo ready; exec sleep 100'));
+    await m.line(replica.replicaId, /ready/);
+    const path = join(m.dataDir, 'copies', replica.replicaId, 'record.json');
     const record = JSON.parse(readFileSync(path, 'utf8')) as Record<string, unknown>;
     await m.restart(() => writeFileSync(path, JSON.stringify({ ...record, bootId: 'an earlier one' })));
     expect(await m.runtime.list(never)).toMatchObject([{ running: false, exitCode: 137 }]);
-    expect(lives(pidOf(copy.handle))).toBe(true);
+    expect(lives(pidOf(replica.handle))).toBe(true);
     const startTicks = Number(record.startTicks) - 1;
     await m.restart(() =>
       writeFileSync(path, JSON.stringify({ ...record, startTicks, killPaths: [], cgroupDirs: [] })),
     );
     expect(await m.runtime.list(never)).toMatchObject([{ running: false }]);
-    expect(lives(pidOf(copy.handle))).toBe(true);
+    expect(lives(pidOf(replica.handle))).toBe(true);
     await m.restart(() => writeFileSync(path, JSON.stringify(record)));
-    await m.runtime.kill(copy.replicaId, never);
-    expect(lives(pidOf(copy.handle))).toBe(false);
+    await m.runtime.kill(replica.replicaId, never);
+    expect(lives(pidOf(replica.handle))).toBe(false);
   });
 
   it('ends and removes a copy whose record is garbage, and says so', async () => {
-    const copy = await m.start(sh('echo ready; exec sleep 100'));
-    await m.line(copy.replicaId, /ready/);
-    const path = join(m.dataDir, 'copies', copy.replicaId, 'record.json');
+    const replica = await m.start(sh('echo ready; exec sleep 100'));
+    await m.line(replica.replicaId, /ready/);
+    const path = join(m.dataDir, 'copies', replica.replicaId, 'record.json');
     await m.restart(() => writeFileSync(path, readFileSync(path, 'utf8').slice(0, 40)));
     expect(await m.runtime.list(never)).toEqual([]);
     expect(m.warnings).toEqual([expect.stringContaining('record of a process replica cannot be read')]);
-    expect(lives(pidOf(copy.handle))).toBe(false);
+    expect(lives(pidOf(replica.handle))).toBe(false);
     expect(readdirSync(join(m.dataDir, 'copies'))).toEqual([]);
   });
 
@@ -190,20 +190,24 @@ describe('after the death of the agent', () => {
 
 describe('logs', () => {
   it('gives both streams, the last lines, and times', async () => {
-    const copy = await m.start(sh('for i in 1 2 3; do echo out$i; done; echo err >&2'));
-    await m.exit(copy.replicaId);
-    expect(await m.output(copy.replicaId)).toEqual({ stdout: 'out1\nout2\nout3\n', stderr: 'err\n' });
-    expect((await m.output(copy.replicaId, 2)).stdout).toBe('out2\nout3\n');
-    expect(await m.output(copy.replicaId, 0)).toEqual({ stdout: '', stderr: '' });
-    const timed = (await m.output(copy.replicaId, 1, true)).stdout;
+    const replica = await m.start(sh('for i in 1 2 3; do echo out$i; done; echo err >&2'));
+    await m.exit(replica.replicaId);
+    expect(await m.output(replica.replicaId)).toEqual({ stdout: 'out1\nout2\nout3\n', stderr: 'err\n' });
+    expect((await m.output(replica.replicaId, 2)).stdout).toBe('out2\nout3\n');
+    expect(await m.output(replica.replicaId, 0)).toEqual({ stdout: '', stderr: '' });
+    const timed = (await m.output(replica.replicaId, 1, true)).stdout;
     expect(timed).toMatch(/^\d{4}-\d\d-\d\dT[\d:.]+Z out3\n$/);
     expect(Math.abs(Date.parse(timed.split(' ')[0] ?? '') - Date.now())).toBeLessThan(60_000);
   });
 
   it('follows until the copy ends, and no longer than its reader wants', async () => {
-    const copy = await m.start(sh('mkfifo f; echo first; read x <f; echo last; exit 0'));
+    const replica = await m.start(sh('mkfifo f; echo first; read x <f; echo last; exit 0'));
     const text: string[] = [];
-    for await (const { data } of m.runtime.logs(copy.replicaId, { follow: true, tail: 10, timestamps: false }, never)) {
+    for await (const { data } of m.runtime.logs(
+      replica.replicaId,
+      { follow: true, tail: 10, timestamps: false },
+      never,
+    )) {
       text.push(new TextDecoder().decode(data));
       if (text.join('') === 'first\n') writeFileSync(join(m.dataDir, 'work', 't1.0', 'f'), 'go\n');
     }
@@ -212,8 +216,8 @@ describe('logs', () => {
   });
 
   it('rotates by copying and cutting, without losing a line to a follower', async () => {
-    const copy = await m.start(sh('mkfifo f; while read x; do echo "$x"; done <f'));
-    const dir = join(m.dataDir, 'copies', copy.replicaId);
+    const replica = await m.start(sh('mkfifo f; while read x; do echo "$x"; done <f'));
+    const dir = join(m.dataDir, 'copies', replica.replicaId);
     const fifo = join(m.dataDir, 'work', 't1.0', 'f');
     const sampler = new LogSampler(dir, 64);
     const numbers = Array.from({ length: 40 }, (_, i) => `line ${i}`);
@@ -223,7 +227,7 @@ describe('logs', () => {
     let next = 0;
     writer.stdin.write(`${numbers[next++]}\n`);
     for await (const { data } of m.runtime.logs(
-      copy.replicaId,
+      replica.replicaId,
       { follow: true, tail: 100, timestamps: false },
       never,
     )) {
@@ -236,9 +240,9 @@ describe('logs', () => {
     expect(seen.join('')).toBe(`${numbers.join('\n')}\n`);
     expect(readFileSync(join(dir, 'stdout.log.1'), 'utf8').length).toBeGreaterThanOrEqual(64);
     expect(readFileSync(join(dir, 'stdout.log'), 'utf8').length).toBeLessThan(64 + 16);
-    const kept = (await m.output(copy.replicaId)).stdout.split('\n');
+    const kept = (await m.output(replica.replicaId)).stdout.split('\n');
     expect(kept.at(-2)).toBe('line 39');
-    expect((await m.output(copy.replicaId, 8)).stdout).toBe(`${numbers.slice(-8).join('\n')}\n`);
+    expect((await m.output(replica.replicaId, 8)).stdout).toBe(`${numbers.slice(-8).join('\n')}\n`);
     expect(readdirSync(dir).filter((f) => f.endsWith('.tmp'))).toEqual([]);
   });
 
@@ -256,20 +260,20 @@ describe('beside the copy', () => {
   const spec = sh('echo ready; exec sleep 100', { env: { GREETING: 'hi' } });
 
   it('runs a command in its surroundings', async () => {
-    const copy = await m.start(spec);
+    const replica = await m.start(spec);
     const told = await m.exec(
-      copy.replicaId,
+      replica.replicaId,
       execOptions(['/bin/sh', '-c', 'echo "$GREETING $MORE"; pwd; echo wrong >&2; exit 5'], { env: { MORE: 'there' } }),
     );
     expect(told).toEqual({ code: 5, stdout: `hi there\n${join(m.dataDir, 'work', 't1.0')}\n`, stderr: 'wrong\n' });
-    await expect(m.runtime.exec(copy.replicaId, execOptions(['no-such-program']), never)).rejects.toMatchObject({
+    await expect(m.runtime.exec(replica.replicaId, execOptions(['no-such-program']), never)).rejects.toMatchObject({
       message: 'command not found: no-such-program',
     });
   });
 
   it('feeds input, and ends with the copy', async () => {
-    const copy = await m.start(spec);
-    const session = await m.runtime.exec(copy.replicaId, execOptions(['cat'], { interactive: true }), never);
+    const replica = await m.start(spec);
+    const session = await m.runtime.exec(replica.replicaId, execOptions(['cat'], { interactive: true }), never);
     await session.write(Buffer.from('one\n'));
     await session.write(Buffer.from('two\n'));
     session.closeInput();
@@ -277,19 +281,19 @@ describe('beside the copy', () => {
     for await (const chunk of session.output) text += new TextDecoder().decode(chunk.data);
     expect(text).toBe('one\ntwo\n');
     expect(await session.exitCode).toBe(0);
-    const long = await m.runtime.exec(copy.replicaId, execOptions(['sleep', '100']), never);
-    await m.runtime.kill(copy.replicaId, never);
+    const long = await m.runtime.exec(replica.replicaId, execOptions(['sleep', '100']), never);
+    await m.runtime.kill(replica.replicaId, never);
     expect(await long.exitCode).toBe(137);
-    await expect(m.runtime.exec(copy.replicaId, execOptions(['true']), never)).rejects.toMatchObject({
+    await expect(m.runtime.exec(replica.replicaId, execOptions(['true']), never)).rejects.toMatchObject({
       code: 'not_found',
     });
   });
 
   it('ends a command that is called off, whatever holds its output open', async () => {
-    const copy = await m.start(spec);
+    const replica = await m.start(spec);
     const off = new AbortController();
     const session = await m.runtime.exec(
-      copy.replicaId,
+      replica.replicaId,
       execOptions(['/bin/sh', '-c', 'echo started; sleep 100 & exit 0']),
       off.signal,
     );
@@ -303,20 +307,23 @@ describe('beside the copy', () => {
   });
 
   it('makes a terminal where the machine has what it takes', async () => {
-    const copy = await m.start(spec);
+    const replica = await m.start(spec);
     const options = execOptions(['/bin/sh', '-c', 'test -t 0 && test -t 1 && stty size; exit 3'], {
       tty: true,
       size: { columns: 91, rows: 27 },
     });
     if (lacks('file:/usr/bin/script')) {
-      await expect(m.runtime.exec(copy.replicaId, options, never)).rejects.toMatchObject({
+      await expect(m.runtime.exec(replica.replicaId, options, never)).rejects.toMatchObject({
         hint: expect.stringContaining('util-linux'),
       });
       return;
     }
-    expect(await m.exec(copy.replicaId, options)).toMatchObject({ code: 3, stdout: expect.stringContaining('27 91') });
+    expect(await m.exec(replica.replicaId, options)).toMatchObject({
+      code: 3,
+      stdout: expect.stringContaining('27 91'),
+    });
     const session = await m.runtime.exec(
-      copy.replicaId,
+      replica.replicaId,
       execOptions(['/bin/sh', '-c', `trap 'stty size; exit 0' WINCH; echo up; while :; do sleep 0.05; done`], {
         tty: true,
         interactive: true,
@@ -332,16 +339,16 @@ describe('beside the copy', () => {
   });
 
   it('counts what the copy uses', async () => {
-    const copy = await m.start(sh('echo ready; while :; do :; done'));
-    await m.line(copy.replicaId, /ready/);
-    await m.runtime.stats(copy.replicaId, never);
-    const used = async (): Promise<number> => (await m.runtime.stats(copy.replicaId, never)).cpuCores;
+    const replica = await m.start(sh('echo ready; while :; do :; done'));
+    await m.line(replica.replicaId, /ready/);
+    await m.runtime.stats(replica.replicaId, never);
+    const used = async (): Promise<number> => (await m.runtime.stats(replica.replicaId, never)).cpuCores;
     await expect.poll(used, { interval: 50 }).toBeGreaterThan(0.05);
-    const stats = await m.runtime.stats(copy.replicaId, never);
+    const stats = await m.runtime.stats(replica.replicaId, never);
     expect(stats).toMatchObject({ memoryLimitBytes: null, networkRxBytes: 0, networkTxBytes: 0 });
     expect(stats.pids).toBe(2);
     expect(stats.memoryBytes).toBeGreaterThan(10_000);
-    await m.runtime.kill(copy.replicaId, never);
-    await expect(m.runtime.stats(copy.replicaId, never)).rejects.toMatchObject({ code: 'not_found' });
+    await m.runtime.kill(replica.replicaId, never);
+    await expect(m.runtime.stats(replica.replicaId, never)).rejects.toMatchObject({ code: 'not_found' });
   });
 });

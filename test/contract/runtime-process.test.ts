@@ -18,28 +18,34 @@ const groupsOf = (target: KillTarget | undefined): readonly string[] => (target?
 
 describe('start', () => {
   it('runs the command in its work directory with the words about itself', async () => {
-    const copy = await m.start(
+    const replica = await m.start(
       sh('echo "$TASKORG_TASK $TASKORG_SLOT $TASKORG_GENERATION $GREETING"; pwd; echo "$TASKORG_WORKDIR"; exit 3', {
         env: { GREETING: 'hi' },
       }),
     );
-    expect(copy).toMatchObject({ replicaId: 't1.0.1.1.1', runtime: 'process', running: true, exitCode: null, slot: 0 });
-    expect(await m.exit(copy.replicaId)).toEqual({
+    expect(replica).toMatchObject({
+      replicaId: 't1.0.1.1.1',
+      runtime: 'process',
+      running: true,
+      exitCode: null,
+      slot: 0,
+    });
+    expect(await m.exit(replica.replicaId)).toEqual({
       type: 'exited',
-      replicaId: copy.replicaId,
+      replicaId: replica.replicaId,
       exitCode: 3,
       oomKilled: false,
     });
     const work = join(m.dataDir, 'work', 't1.0');
-    expect((await m.output(copy.replicaId)).stdout).toBe(`web 0 1.1 hi\n${work}\n${work}\n`);
-    expect(await m.runtime.list(never)).toMatchObject([{ replicaId: copy.replicaId, running: false, exitCode: 3 }]);
-    expect(m.exits(copy.replicaId)).toBe(1);
+    expect((await m.output(replica.replicaId)).stdout).toBe(`web 0 1.1 hi\n${work}\n${work}\n`);
+    expect(await m.runtime.list(never)).toMatchObject([{ replicaId: replica.replicaId, running: false, exitCode: 3 }]);
+    expect(m.exits(replica.replicaId)).toBe(1);
   });
 
   it('registers before any of the command runs', async () => {
-    const { desired, id } = m.copy(sh('echo ran; exec sleep 100'));
+    const { desired, id } = m.replica(sh('echo ran; exec sleep 100'));
     let seen = '';
-    const copy = await m.runtime.start(
+    const replica = await m.runtime.start(
       desired,
       async (target) => {
         m.targets.push(target);
@@ -51,11 +57,11 @@ describe('start', () => {
     );
     expect(m.targets).toHaveLength(1);
     expect(seen).toBe('');
-    expect(await m.line(copy.replicaId, /ran/)).toBe('ran');
+    expect(await m.line(replica.replicaId, /ran/)).toBe('ran');
   });
 
   it.each(['refused', 'called off'])('leaves nothing when registration is %s', async (how) => {
-    const { desired, id } = m.copy(sh('echo ran >mark; exec sleep 100'));
+    const { desired, id } = m.replica(sh('echo ran >mark; exec sleep 100'));
     const off = new AbortController();
     let pid = 0;
     const starting = m.runtime.start(
@@ -80,7 +86,7 @@ describe('start', () => {
   });
 
   it('is called off by a kill', async () => {
-    const { desired, id } = m.copy(sh('exec sleep 100'));
+    const { desired, id } = m.replica(sh('exec sleep 100'));
     const registering = Promise.withResolvers<void>();
     const starting = m.runtime.start(
       desired,
@@ -110,30 +116,30 @@ describe('start', () => {
   });
 
   it('says plainly that a command is not there', async () => {
-    const { desired } = m.copy(sh('', { command: ['no-such-program', 'x'] }));
+    const { desired } = m.replica(sh('', { command: ['no-such-program', 'x'] }));
     await expect(m.runtime.prepare(desired, never)).rejects.toMatchObject({
       code: 'image_missing',
       retryable: false,
       message: 'command not found: no-such-program',
     });
-    const missing = m.copy(sh('', { command: [] })).desired;
+    const missing = m.replica(sh('', { command: [] })).desired;
     await expect(m.runtime.prepare(missing, never)).rejects.toMatchObject({ code: 'image_missing' });
   });
 
   it('gives free ports away and refuses one that is taken', async () => {
     const web = { container: 80, host: 0, protocol: 'tcp' as const };
-    const copy = await m.start(
+    const replica = await m.start(
       sh('echo "port $PORT $PORT_80 $PORT_53"; exec sleep 100', {
         ports: [web, { container: 53, host: 0, protocol: 'udp' }],
       }),
     );
-    expect(copy.ports.map((p) => [p.container, p.protocol])).toEqual([
+    expect(replica.ports.map((p) => [p.container, p.protocol])).toEqual([
       [80, 'tcp'],
       [53, 'udp'],
     ]);
-    const [tcp, udp] = copy.ports.map((p) => p.host);
-    expect(await m.line(copy.replicaId, /port/)).toBe(`port ${tcp} ${tcp} ${udp}`);
-    const held = m.copy(sh('exec sleep 100', { ports: [{ ...web, host: tcp ?? 0 }] }), { epoch: 1, g: 2 }).desired;
+    const [tcp, udp] = replica.ports.map((p) => p.host);
+    expect(await m.line(replica.replicaId, /port/)).toBe(`port ${tcp} ${tcp} ${udp}`);
+    const held = m.replica(sh('exec sleep 100', { ports: [{ ...web, host: tcp ?? 0 }] }), { epoch: 1, g: 2 }).desired;
     const refusal = {
       code: 'port_in_use',
       retryable: true,
@@ -143,7 +149,7 @@ describe('start', () => {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(0, resolve));
     const { port } = server.address() as { port: number };
-    const taken = m.copy(sh('exec sleep 100', { ports: [{ ...web, host: port }] }), { epoch: 1, g: 3 }).desired;
+    const taken = m.replica(sh('exec sleep 100', { ports: [{ ...web, host: port }] }), { epoch: 1, g: 3 }).desired;
     await expect(m.runtime.start(taken, async () => {}, never)).rejects.toMatchObject({
       code: 'port_in_use',
       message: `tcp port ${port} is in use on this machine`,
@@ -167,16 +173,16 @@ describe('start', () => {
   });
 
   it('runs as another user where it may', async () => {
-    const { desired } = m.copy(sh('id -u; id -g; id -G; echo mine >f', { user: '4321:4322' }));
+    const { desired } = m.replica(sh('id -u; id -g; id -G; echo mine >f', { user: '4321:4322' }));
     if (lacks('root')) {
       await expect(m.runtime.prepare(desired, never)).rejects.toMatchObject({ code: 'invalid_input' });
       return;
     }
-    const copy = await m.start(desired.spec);
-    expect((await m.exit(copy.replicaId)).exitCode).toBe(0);
-    expect((await m.output(copy.replicaId)).stdout).toBe('4321\n4322\n4322\n');
+    const replica = await m.start(desired.spec);
+    expect((await m.exit(replica.replicaId)).exitCode).toBe(0);
+    expect((await m.output(replica.replicaId)).stdout).toBe('4321\n4322\n4322\n');
     expect(m.warnings).toEqual([expect.stringContaining('only relative paths work')]);
-    await expect(m.runtime.prepare(m.copy(sh('', { user: 'nobody-here' })).desired, never)).rejects.toMatchObject({
+    await expect(m.runtime.prepare(m.replica(sh('', { user: 'nobody-here' })).desired, never)).rejects.toMatchObject({
       code: 'invalid_input',
       message: "there is no user 'nobody-here' on this machine",
     });
@@ -185,22 +191,22 @@ describe('start', () => {
 
 describe('stop and kill', () => {
   it('signals the whole group, keeps the exit code, removes everything', async () => {
-    const copy = await m.start(
+    const replica = await m.start(
       sh(
         `(trap 'echo child; exit 0' TERM; echo ready; while :; do sleep 100 & wait; done) & trap 'wait; echo bye; exit 7' TERM; wait`,
       ),
     );
-    await m.line(copy.replicaId, /ready/);
-    const logs = m.line(copy.replicaId, /bye/);
-    await m.runtime.stop(copy.replicaId, stopOf(5000), never);
-    expect((await m.exit(copy.replicaId)).exitCode).toBe(7);
+    await m.line(replica.replicaId, /ready/);
+    const logs = m.line(replica.replicaId, /bye/);
+    await m.runtime.stop(replica.replicaId, stopOf(5000), never);
+    expect((await m.exit(replica.replicaId)).exitCode).toBe(7);
     expect(await logs).toBe('bye');
-    expect(lives(pidOf(copy.handle))).toBe(false);
+    expect(lives(pidOf(replica.handle))).toBe(false);
     expect(await m.runtime.list(never)).toEqual([]);
     expect(readdirSync(join(m.dataDir, 'copies'))).toEqual([]);
     for (const path of groupsOf(m.targets[0])) expect(existsSync(path)).toBe(false);
-    await m.runtime.stop(copy.replicaId, stopOf(5000), never);
-    await m.runtime.kill(copy.replicaId, never);
+    await m.runtime.stop(replica.replicaId, stopOf(5000), never);
+    await m.runtime.kill(replica.replicaId, never);
   });
 
   it('tells the default effect of the stop signal as a shell does, real-time ones too', async () => {
@@ -213,52 +219,52 @@ describe('stop and kill', () => {
   });
 
   it('kills after the grace what ignores the signal', async () => {
-    const copy = await m.start(sh(`trap '' TERM; echo ready; while :; do sleep 0.1; done`));
-    await m.line(copy.replicaId, /ready/);
-    await m.runtime.stop(copy.replicaId, stopOf(50), never);
-    expect((await m.exit(copy.replicaId)).exitCode).toBe(137);
-    expect(lives(pidOf(copy.handle))).toBe(false);
+    const replica = await m.start(sh(`trap '' TERM; echo ready; while :; do sleep 0.1; done`));
+    await m.line(replica.replicaId, /ready/);
+    await m.runtime.stop(replica.replicaId, stopOf(50), never);
+    expect((await m.exit(replica.replicaId)).exitCode).toBe(137);
+    expect(lives(pidOf(replica.handle))).toBe(false);
   });
 
   it('kills a daemon that left the group, where there are cgroups', async () => {
-    const copy = await m.start(sh(`setsid sh -c 'echo "daemon $$"; exec sleep 100' & exec sleep 100`));
-    const daemon = Number((await m.line(copy.replicaId, /daemon/)).split(' ')[1]);
+    const replica = await m.start(sh(`setsid sh -c 'echo "daemon $$"; exec sleep 100' & exec sleep 100`));
+    const daemon = Number((await m.line(replica.replicaId, /daemon/)).split(' ')[1]);
     expect(lives(daemon)).toBe(true);
-    await m.runtime.kill(copy.replicaId, never);
-    expect((await m.exit(copy.replicaId)).exitCode).toBe(137);
+    await m.runtime.kill(replica.replicaId, never);
+    expect((await m.exit(replica.replicaId)).exitCode).toBe(137);
     expect(lives(daemon)).toBe(m.targets[0]?.type === 'process-group');
     if (lives(daemon)) process.kill(daemon, 'SIGKILL');
     for (const path of groupsOf(m.targets[0])) expect(existsSync(path)).toBe(false);
   });
 
   it('ends with the command what the command left running', async () => {
-    const copy = await m.start(
+    const replica = await m.start(
       sh(`rm -f f; mkfifo f; sh -c 'echo "left $$"; echo >f; exec sleep 100' & read x <f; exit 5`),
     );
-    const left = Number((await m.line(copy.replicaId, /left/)).split(' ')[1]);
-    expect((await m.exit(copy.replicaId)).exitCode).toBe(5);
+    const left = Number((await m.line(replica.replicaId, /left/)).split(' ')[1]);
+    expect((await m.exit(replica.replicaId)).exitCode).toBe(5);
     expect(lives(left)).toBe(false);
   });
 
   it('tells SIGKILL to the group, launcher included, as 137', async () => {
-    const copy = await m.start(sh('echo ready; exec sleep 100'));
-    await m.line(copy.replicaId, /ready/);
-    process.kill(-pidOf(copy.handle), 'SIGKILL');
-    expect((await m.exit(copy.replicaId)).exitCode).toBe(137);
+    const replica = await m.start(sh('echo ready; exec sleep 100'));
+    await m.line(replica.replicaId, /ready/);
+    process.kill(-pidOf(replica.handle), 'SIGKILL');
+    expect((await m.exit(replica.replicaId)).exitCode).toBe(137);
   });
 });
 
 describe('limits', () => {
   it.skipIf(lacks('cgroups'))('tells a death for want of memory apart', async () => {
-    const copy = await m.start(sh('exec tail /dev/zero', { memoryBytes: 32 << 20 }));
-    expect(await m.exit(copy.replicaId)).toMatchObject({ exitCode: 137, oomKilled: true });
+    const replica = await m.start(sh('exec tail /dev/zero', { memoryBytes: 32 << 20 }));
+    expect(await m.exit(replica.replicaId)).toMatchObject({ exitCode: 137, oomKilled: true });
   });
 
   it('pins whole cores and bounds the number of processes', async () => {
-    const copy = await m.start(
+    const replica = await m.start(
       sh('grep Cpus_allowed_list /proc/self/status; grep -h . /proc/self/cgroup; exec sleep 100', { cpus: 1 }),
     );
-    const line = await m.line(copy.replicaId, /Cpus_allowed_list/);
+    const line = await m.line(replica.replicaId, /Cpus_allowed_list/);
     if (lacks('cgroups')) expect(line).toMatch(/:/);
     else expect(line).toMatch(/:\s*\d+$/);
     const pids =
@@ -267,6 +273,6 @@ describe('limits', () => {
             .split('\n')
             .filter((l) => l.includes('- cgroup ') && l.endsWith('pids'))
         : [];
-    if (pids.length > 0) expect(await m.line(copy.replicaId, /:pids:/)).toContain(copy.replicaId);
+    if (pids.length > 0) expect(await m.line(replica.replicaId, /:pids:/)).toContain(replica.replicaId);
   });
 });

@@ -44,15 +44,15 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
       const check = async (of: { type: 'http'; port: number; path: string } | { type: 'tcp'; port: number }) => {
         const healthCheck = { check: of, intervalMs: 100, timeoutMs: 9000, retries: 1, startPeriodMs: 0 };
         return await checkInside(sandbox)(
-          { ...copy, spec: { ...spec, healthCheck } },
+          { ...replica, spec: { ...spec, healthCheck } },
           sandbox.runtime,
           replicaId,
           SIGNAL(),
         );
       };
-      const copy = replicaFrom(spec);
-      const replicaId = formatReplicaId(copy);
-      await run(sandbox.runtime, copy);
+      const replica = replicaFrom(spec);
+      const replicaId = formatReplicaId(replica);
+      await run(sandbox.runtime, replica);
       await expect.poll(() => check({ type: 'tcp', port }), { timeout: 20_000 }).toEqual({ ok: true, output: '' });
       expect(await check({ type: 'http', port, path: '/' })).toEqual({ ok: true, output: '' });
       expect(await check({ type: 'http', port, path: '/none' })).toEqual({ ok: false, output: 'HTTP 404' });
@@ -68,21 +68,21 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
     test('its data is its own, and it and the copies of the machine do not see each other', async () => {
       const sandbox = await open();
       const machine = bed().machine();
-      const copy = replicaFrom({ ...bed().spec(LOOP), volumes: VOLUMES });
+      const replica = replicaFrom({ ...bed().spec(LOOP), volumes: VOLUMES });
       ends.push(async () => {
-        await machine.kill(formatReplicaId(copy), SIGNAL());
+        await machine.kill(formatReplicaId(replica), SIGNAL());
         await machine.close();
       });
       const partOf = async (runtime: Runtime): Promise<string> =>
-        (await runtime.dataParts(copy, SIGNAL())).find((p) => p.name === 'volume/kept')?.path ?? '';
+        (await runtime.dataParts(replica, SIGNAL())).find((p) => p.name === 'volume/kept')?.path ?? '';
       const [real, thrown] = [await partOf(machine), await partOf(sandbox.runtime)];
       for (const [path, whose] of [
         [real, 'real'],
         [thrown, 'thrown away'],
       ] as const)
         writeFileSync(join(path, 'whose'), whose);
-      const { observed } = await run(machine, copy);
-      const started = (await run(sandbox.runtime, copy)).observed;
+      const { observed } = await run(machine, replica);
+      const started = (await run(sandbox.runtime, replica)).observed;
       expect(started.handle).not.toBe(observed.handle);
       expect((await machine.list(SIGNAL())).map((c) => c.handle)).toEqual([observed.handle]);
       expect((await sandbox.runtime.list(SIGNAL())).map((c) => c.handle)).toEqual([started.handle]);
@@ -94,9 +94,9 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
 
     test('the next agent removes what one that died has left', async () => {
       const first = await bed().open();
-      const copy = replicaFrom({ ...bed().spec(LOOP), volumes: VOLUMES });
-      const [part] = await first.runtime.dataParts(copy, SIGNAL());
-      await run(first.runtime, copy);
+      const replica = replicaFrom({ ...bed().spec(LOOP), volumes: VOLUMES });
+      const [part] = await first.runtime.dataParts(replica, SIGNAL());
+      await run(first.runtime, replica);
       await first.close();
       const next = await open();
       expect(await next.runtime.list(SIGNAL())).toMatchObject([{ running: true }]);

@@ -17,15 +17,15 @@ const { signal } = new AbortController();
 const fails: HealthChecker = async () => ({ ok: false, output: 'refused' });
 
 /** A restarted agent that finds a container whose image has a check. */
-function running(copy = wanted(1)) {
+function running(replica = wanted(1)) {
   const b = bench();
-  const { replicaId } = observed(copy);
+  const { replicaId } = observed(replica);
   const runtime = { pause: async () => {}, resume: async () => {} } as unknown as Runtime;
-  b.listing([observed(copy, { imageHealthCheck })]);
-  b.desired([copy]);
+  b.listing([observed(replica, { imageHealthCheck })]);
+  b.desired([replica]);
   const check = async (checker: HealthChecker): Promise<string | undefined> => {
     expect(b.until(b.now + 100)).toEqual([`check-health ${replicaId}`]);
-    b.run(await healthEvent(checker, runtime, { copy, replicaId }, 50, signal));
+    b.run(await healthEvent(checker, runtime, { replica, replicaId }, 50, signal));
     return b.fact()?.health;
   };
   return { b, replicaId, check, pauses: pausesOf(runtime) };

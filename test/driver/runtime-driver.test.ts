@@ -49,7 +49,7 @@ describe('a runtime that is down', () => {
 });
 
 describe('a start', () => {
-  const copy = { replicaId: 'db.0.1.1.1', copy: { spec: { runtime: 'process', onPartition: 'keep' } } };
+  const replica = { replicaId: 'db.0.1.1.1', replica: { spec: { runtime: 'process', onPartition: 'keep' } } };
   const begin = (data: object, start: Runtime['start']) => {
     const posted: object[] = [];
     const runtime = { kind: 'process', prepare: async () => {}, list: async () => [], events: async () => {}, start };
@@ -61,14 +61,14 @@ describe('a start', () => {
       log: SILENT_LOG,
       data: () => data as ReturnType<NonNullable<Parameters<typeof createRuntimeDriver>[0]['data']>>,
     });
-    driver.run({ type: 'start', ...copy } as unknown as RuntimeEffect);
+    driver.run({ type: 'start', ...replica } as unknown as RuntimeEffect);
     return { driver, posted };
   };
   const until = (signal: AbortSignal): Promise<never> =>
     new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)));
 
   it('waits for its data for as long as that takes, and says how far it is', async () => {
-    const beforeStart = (_copy: unknown, _runtime: unknown, signal: AbortSignal, tell: (words: string) => void) => {
+    const beforeStart = (_replica: unknown, _runtime: unknown, signal: AbortSignal, tell: (words: string) => void) => {
       tell('fetching its data');
       return Promise.race([until(signal), new Promise((resolve) => setTimeout(resolve, 24 * 3_600_000))]);
     };
@@ -86,8 +86,12 @@ describe('a start', () => {
       // What the runtime may do before the data is there, it is asked for at once.
       expect(calls).toBe(isAhead ? 1 : 0);
       await vi.advanceTimersByTimeAsync(23 * 3_600_000);
-      expect(posted).toContainEqual({ type: 'start-progress', replicaId: copy.replicaId, words: 'fetching its data' });
-      expect(posted.at(-1)).toEqual({ type: 'started', copy: {} });
+      expect(posted).toContainEqual({
+        type: 'start-progress',
+        replicaId: replica.replicaId,
+        words: 'fetching its data',
+      });
+      expect(posted.at(-1)).toEqual({ type: 'started', replica: {} });
       await driver.stop();
     }
   });
@@ -95,7 +99,7 @@ describe('a start', () => {
   it('is given up when a runtime does not answer once the data is there', async () => {
     const { driver, posted } = begin(
       { beforeStart: async () => {}, bringsAll: async () => false },
-      (_copy, _register, signal) => until(signal),
+      (_replica, _register, signal) => until(signal),
     );
     await vi.advanceTimersByTimeAsync(300_000);
     expect(posted.at(-1)).toMatchObject({ type: 'start-failed', retryable: true });

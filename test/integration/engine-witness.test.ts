@@ -62,19 +62,19 @@ describe.skipIf(lacks('soak', 'lab'))('a host with its own engine', () => {
     const before = Date.now();
     const first = await start('web', '1.1');
     const [run] = await until((runs) => runs.length === 1);
-    expect(run).toMatchObject({ task: 'web', slot: 0, generation: '1.1', node: 1, copy: first, endedAtMs: null });
+    expect(run).toMatchObject({ task: 'web', slot: 0, generation: '1.1', node: 1, replica: first, endedAtMs: null });
     expect(run?.spans[0]?.fromMs).toBeGreaterThanOrEqual(before);
     const second = await start('db', '1.7');
     await engine.call('POST', `/containers/${second}/kill`);
-    await until((runs) => runs.some((one) => one.copy === second && one.endedAtMs !== null));
+    await until((runs) => runs.some((one) => one.replica === second && one.endedAtMs !== null));
 
     const killedAt = await lab.dockerd(1, 'kill');
     expect(lab.cpuSeconds(1).containers).toBeGreaterThan(0);
     await lab.dockerd(1, 'start');
     await witness.listen();
-    const [ended] = await until((runs) => runs.some((one) => one.copy === first && one.endedAtMs !== null));
+    const [ended] = await until((runs) => runs.some((one) => one.replica === first && one.endedAtMs !== null));
     expect(ended?.endedAtMs).toBeGreaterThanOrEqual(killedAt); // it outlived the engine, and ended when that came back
     const third = await start('web', '1.2');
-    await until((runs) => runs.some((one) => one.copy === third && one.endedAtMs === null));
+    await until((runs) => runs.some((one) => one.replica === third && one.endedAtMs === null));
   });
 });

@@ -164,7 +164,7 @@ describe('commands', () => {
   });
 });
 
-const copy = {
+const replica = {
   taskId: taskId('t1'),
   slot: 1,
   generation: { ...generation, provisional: { caretaker: n1, n: 2 } },
@@ -232,7 +232,7 @@ const messages: readonly (readonly [Channel, object])[] = [
   ['raft', { type: 'read-reply', id: 4, index: 9, ok: true }],
   ['lease', { type: 'lease-renew', seq: 1, leases: [key], released: [] }],
   ['lease', { type: 'lease-ack', seq: 1, acked: [key], refused: [key] }],
-  ['facts', { type: 'facts-full', facts: { ...head, copies: [copy] } }],
+  ['facts', { type: 'facts-full', facts: { ...head, copies: [replica] } }],
   [
     'facts',
     {
@@ -243,7 +243,7 @@ const messages: readonly (readonly [Channel, object])[] = [
         base: 1,
         version: 2,
         head,
-        changedCopies: [copy],
+        changedCopies: [replica],
         removedCopies: ['t.0.1.1'],
       },
     },
@@ -352,7 +352,7 @@ it.each([
     'members',
     {
       type: 'facts-delta',
-      delta: { nodeId: n1, incarnation: 1, base: 1, version: 2, head, changedCopies: [copy], removedCopies: [] },
+      delta: { nodeId: n1, incarnation: 1, base: 1, version: 2, head, changedCopies: [replica], removedCopies: [] },
     },
   ],
   ['log', { prevIndex: 0, prevTerm: 0, entries, commit: 3 }],

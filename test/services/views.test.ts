@@ -33,7 +33,7 @@ function crowd(): { readonly peer: Look['peer']; readonly tasks: readonly TaskRe
     decisions: [],
     slots: [{ slot: 0, generation, state: { kind: 'assigned', node: NODES[i % 3] } }],
   })) as unknown as TaskRecord[];
-  const copy = (t: TaskRecord): ReplicaFact =>
+  const replica = (t: TaskRecord): ReplicaFact =>
     ({
       taskId: t.id,
       slot: 0,
@@ -50,7 +50,7 @@ function crowd(): { readonly peer: Look['peer']; readonly tasks: readonly TaskRe
   const facts = new Map(
     NODES.map((id, n) => [
       id,
-      { name: id, copies: tasks.filter((_, i) => i % 3 === n).map(copy) } as unknown as NodeFacts,
+      { name: id, copies: tasks.filter((_, i) => i % 3 === n).map(replica) } as unknown as NodeFacts,
     ]),
   );
   const state = createState();

@@ -38,7 +38,7 @@ const memoryMiB = (node: number): number => {
   const kib = /VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${cluster.agentPid(node)}/status`, 'utf8'))?.[1];
   return Number(kib) / 1024;
 };
-const copies = async () =>
+const replicas = async () =>
   await Promise.all(
     ['keeper', 'safe'].map(async (name) => {
       const { node, generation, startedAt, state } = await cluster.untilRunning(1, name);
@@ -50,7 +50,7 @@ test('a member that floods costs no election, no lease and bounded memory, and i
   timeout: 300_000,
 }, async () => {
   const before = await cluster.cluster(1);
-  const ran = await copies();
+  const ran = await replicas();
   const agents = [1, 2, 3].map((node) => cluster.agentPid(node));
   const flooder = bad as Flooder;
   const report: string[] = [];
@@ -77,7 +77,7 @@ test('a member that floods costs no election, no lease and bounded memory, and i
     expect({ kind, term, masterName }).toEqual({ kind, term: before.term, masterName: before.masterName });
     expect(memory, report.join('\n')).toBeLessThan(MOST_MEMORY_MIB);
   }
-  expect(await copies()).toEqual(ran);
+  expect(await replicas()).toEqual(ran);
   expect([1, 2, 3].map((node) => cluster.agentPid(node))).toEqual(agents);
   const { stdout } = await cluster.cli(1, ['cluster', 'status']);
   expect(stdout).toMatch(/^throttled bad sends more .* than it may: \d+ dropped/m);

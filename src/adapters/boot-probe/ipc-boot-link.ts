@@ -84,7 +84,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   private constructor(channel: IpcChannel, hello: Extract<BootToAgent, { type: 'hello' }>) {
     this.#channel = channel;
     this.facts = hello;
-    for (const copy of hello.registry) this.#restore(copy);
+    for (const replica of hello.registry) this.#restore(replica);
     channel.on('message', (message: unknown) => {
       if (isFromBoot(message)) this.#receive(message);
     });
@@ -122,9 +122,9 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
     });
   }
 
-  #restore(copy: RegisteredReplica): void {
-    this.#registered.set(copy.copyId, copy.deadlineMs === null ? undefined : (copy.deadlineMs as MonoMs));
-    if (copy.killedAtMs !== null) this.#killed.add(copy.copyId);
+  #restore(replica: RegisteredReplica): void {
+    this.#registered.set(replica.copyId, replica.deadlineMs === null ? undefined : (replica.deadlineMs as MonoMs));
+    if (replica.killedAtMs !== null) this.#killed.add(replica.copyId);
   }
 
   /** Tells boot who this peer is, so that it can answer probes. `keys`: `deriveProbeKey` of each secret, newest first. */

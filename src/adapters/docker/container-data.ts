@@ -11,23 +11,23 @@ import type { EngineApi } from './engine-api.ts';
 export async function volumeParts(
   api: EngineApi,
   owner: Owner,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   signal: AbortSignal,
 ): Promise<DataPart[]> {
   const parts: DataPart[] = [];
-  for (const name of new Set(copy.spec.volumes.map((volume) => volume.name)))
-    parts.push({ name: `volume/${name}`, path: await volumeDirectory(api, owner, copy, name, signal) });
+  for (const name of new Set(replica.spec.volumes.map((volume) => volume.name)))
+    parts.push({ name: `volume/${name}`, path: await volumeDirectory(api, owner, replica, name, signal) });
   return parts;
 }
 
 export async function volumeDirectory(
   api: EngineApi,
   owner: Owner,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   name: string,
   signal: AbortSignal,
 ): Promise<string> {
-  return await engineVolumeDirectory(api, owner, volumeName(owner, copy, name), signal);
+  return await engineVolumeDirectory(api, owner, volumeName(owner, replica, name), signal);
 }
 
 /** Creates the volume that the engine knows as `name` if it is missing, and returns its directory. */

@@ -66,13 +66,13 @@ interface Info {
 export async function layerParts(
   api: EngineApi,
   owner: Owner,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   signal: AbortSignal,
 ): Promise<DataPart[]> {
-  if (!keepsLayer(copy.spec)) return [];
+  if (!keepsLayer(replica.spec)) return [];
   await expectWholeLayers();
-  const dir = await volumeDirectory(api, owner, copy, LAYER_VOLUME, signal);
-  const label = `${LABEL.layer}=${volumeName(owner, copy, LAYER_VOLUME)}`;
+  const dir = await volumeDirectory(api, owner, replica, LAYER_VOLUME, signal);
+  const label = `${LABEL.layer}=${volumeName(owner, replica, LAYER_VOLUME)}`;
   const query = { all: true, filters: JSON.stringify({ label: [label] }) };
   const had = await dockerClient(api, { signal }).listContainers(query);
   for (const { Id, State } of had) if (!isRunning(State)) await takeLayerBack(api, Id);
@@ -86,14 +86,14 @@ export async function layerParts(
  * Into a container that was created and never started, and its memory with it, if there is any. Throws image_missing where it belongs
  * to another image.
  */
-export async function giveLayer(api: EngineApi, copy: DesiredReplica, id: string): Promise<Beginning> {
+export async function giveLayer(api: EngineApi, replica: DesiredReplica, id: string): Promise<Beginning> {
   const container = await inspect(api, id);
   const dir = container && (await homeOf(api, container));
   if (container === undefined || dir === undefined) throw new TaskOrgError('aborted', 'the container is gone');
   const upper = await upperOf(api, container);
   const home = join(dir, 'layer');
   if ((await kindOf(home)) === 'link')
-    throw new TaskOrgError('busy', `the container before this one of ${copy.spec.name} has not ended yet`, {
+    throw new TaskOrgError('busy', `the container before this one of ${replica.spec.name} has not ended yet`, {
       retryable: true,
     });
   if ((await stat(dir)).dev !== (await stat(upper)).dev)
@@ -104,7 +104,7 @@ export async function giveLayer(api: EngineApi, copy: DesiredReplica, id: string
         hint: 'a writable layer is kept only where both are on one; leave `layer` out of backup.what, or write into a volume',
       },
     );
-  await expectItsImage(api, container.Image, copy, dir);
+  await expectItsImage(api, container.Image, replica, dir);
   if ((await readdir(home).catch(() => [])).length > 0) {
     await rm(upper, { recursive: true });
     await rename(home, upper);

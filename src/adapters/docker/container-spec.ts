@@ -22,7 +22,7 @@ export const LABEL = {
   slot: `${PREFIX}slot`,
   generation: `${PREFIX}generation`,
   specVersion: `${PREFIX}spec-version`,
-  copy: `${PREFIX}copy`,
+  replica: `${PREFIX}copy`,
   /** Cores the copy is pinned to, for the next agent's count. */
   cpuset: `${PREFIX}cpuset`,
   /** Ids of the GPUs that it holds. */
@@ -49,12 +49,12 @@ export interface Owner {
 }
 
 /** `taskorg-NAME-SLOT-SHORT`; SHORT tells copies and machines apart, so a second create of the same copy is refused. */
-export function containerName(owner: Owner, copy: DesiredReplica): string {
+export function containerName(owner: Owner, replica: DesiredReplica): string {
   const short = createHash('sha256')
-    .update(`${owner.clusterId} ${owner.nodeId} ${formatReplicaId(copy)}`)
+    .update(`${owner.clusterId} ${owner.nodeId} ${formatReplicaId(replica)}`)
     .digest('hex')
     .slice(0, 6);
-  return `taskorg-${owner.isolated ? 'sandbox-' : ''}${copy.spec.name}-${copy.slot}-${short}`;
+  return `taskorg-${owner.isolated ? 'sandbox-' : ''}${replica.spec.name}-${replica.slot}-${short}`;
 }
 
 const BRANCH = 'taskorg-branch-';
@@ -68,10 +68,10 @@ export const isBranch = (summary: ContainerSummary): boolean =>
   summary.Names?.some((name) => name.startsWith(`/${BRANCH}`)) === true;
 
 /** Volumes belong to a slot of a cluster's task: they move with it, and two clusters on one engine do not meet. */
-export const volumeName = (owner: Owner, copy: DesiredReplica, name: string): string =>
+export const volumeName = (owner: Owner, replica: DesiredReplica, name: string): string =>
   owner.isolated
     ? `taskorg-${owner.nodeId}-${name}`
-    : `taskorg-${owner.clusterId.slice(0, 8)}-${dataSetOf(copy.spec.name, copy.slot)}-${name}`;
+    : `taskorg-${owner.clusterId.slice(0, 8)}-${dataSetOf(replica.spec.name, replica.slot)}-${name}`;
 /** No volume of a task can be called so. */
 export const LAYER_VOLUME = '-layer';
 export const volumeLabels = (owner: Owner): Record<string, string> =>
@@ -87,17 +87,17 @@ export function ownLabels(owner: Owner): Record<string, string> {
  */
 export function containerBody(
   owner: Owner,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   pins: string | undefined,
   fills = true,
   imageMounts: readonly ImageMount[] = [],
 ): ContainerBody {
-  const { spec } = copy;
+  const { spec } = replica;
   return {
     Image: imageFor(spec, process.arch),
     ...(spec.command.length > 0 ? { Entrypoint: spec.command } : {}),
     ...(spec.args.length > 0 ? { Cmd: spec.args } : {}),
-    Env: Object.entries({ ...spec.env, ...replicaEnv(copy) }).map(([name, value]) => `${name}=${value}`),
+    Env: Object.entries({ ...spec.env, ...replicaEnv(replica) }).map(([name, value]) => `${name}=${value}`),
     ...(spec.workdir ? { WorkingDir: spec.workdir } : {}),
     ...(spec.user ? { User: spec.user } : {}),
     ...(usesImageStopSignal(spec) ? {} : { StopSignal: spec.stopSignal }),
@@ -109,37 +109,37 @@ export function containerBody(
     Labels: {
       ...spec.labels,
       ...ownLabels(owner),
-      ...addressLabel(copy),
-      [LABEL.task]: copy.taskId,
-      [LABEL.slot]: String(copy.slot),
-      [LABEL.generation]: formatGeneration(copy.generation),
-      [LABEL.specVersion]: String(copy.specVersion),
-      [LABEL.copy]: formatReplicaId(copy),
-      [LABEL.gpus]: copy.gpuIds?.join(',') ?? '',
+      ...addressLabel(replica),
+      [LABEL.task]: replica.taskId,
+      [LABEL.slot]: String(replica.slot),
+      [LABEL.generation]: formatGeneration(replica.generation),
+      [LABEL.specVersion]: String(replica.specVersion),
+      [LABEL.replica]: formatReplicaId(replica),
+      [LABEL.gpus]: replica.gpuIds?.join(',') ?? '',
       ...(pins === undefined ? {} : { [LABEL.cpuset]: pins }),
-      ...(keepsLayer(spec) ? { [LABEL.layer]: volumeName(owner, copy, LAYER_VOLUME) } : {}),
+      ...(keepsLayer(spec) ? { [LABEL.layer]: volumeName(owner, replica, LAYER_VOLUME) } : {}),
     },
-    ...(owner.isolated ? {} : networkingConfig(copy)),
-    HostConfig: hostConfig(owner, copy, pins, fills, imageMounts),
+    ...(owner.isolated ? {} : networkingConfig(replica)),
+    HostConfig: hostConfig(owner, replica, pins, fills, imageMounts),
   };
 }
 
 /** What a copy is told of itself. */
-const replicaEnv = (copy: DesiredReplica): Record<string, string> => ({
-  TASKORG_TASK: copy.spec.name,
-  TASKORG_SLOT: String(copy.slot),
-  TASKORG_GENERATION: formatGeneration(copy.generation),
+const replicaEnv = (replica: DesiredReplica): Record<string, string> => ({
+  TASKORG_TASK: replica.spec.name,
+  TASKORG_SLOT: String(replica.slot),
+  TASKORG_GENERATION: formatGeneration(replica.generation),
 });
 
 function hostConfig(
   owner: Owner,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   pins: string | undefined,
   fills: boolean,
   imageMounts: readonly ImageMount[],
 ): object {
-  const { spec } = copy;
-  const declared = spec.volumes.map((v) => ({ ...v, source: volumeName(owner, copy, v.name) }));
+  const { spec } = replica;
+  const declared = spec.volumes.map((v) => ({ ...v, source: volumeName(owner, replica, v.name) }));
   const bindings = new Map<string, { HostIp?: string; HostPort: string }[]>();
   for (const p of owner.isolated ? [] : spec.ports.filter((port) => !isIngress(port))) {
     const key = `${p.container}/${p.protocol}`;
@@ -150,7 +150,7 @@ function hostConfig(
     // Only the agent starts copies.
     RestartPolicy: { Name: 'no' },
     Privileged: false,
-    ...(owner.isolated ? { NetworkMode: 'none' } : networkHostConfig(copy)),
+    ...(owner.isolated ? { NetworkMode: 'none' } : networkHostConfig(replica)),
     PortBindings: Object.fromEntries(bindings),
     ...(pins !== undefined ? { CpusetCpus: pins } : spec.cpus > 0 ? { NanoCpus: Math.round(spec.cpus * NANO) } : {}),
     // As much swap as memory would let a task have twice its limit.
@@ -163,7 +163,7 @@ function hostConfig(
       VolumeOptions: { Labels: volumeLabels(owner), NoCopy: !fills },
     })),
     LogConfig: { Type: 'json-file', Config: { 'max-size': LOG_MAX_SIZE, 'max-file': LOG_MAX_FILES } },
-    ...deviceMappings(spec, copy.gpuIds),
+    ...deviceMappings(spec, replica.gpuIds),
   };
 }
 
@@ -217,7 +217,7 @@ export function readLabels(labels: Readonly<Record<string, string>>): ReplicaNam
     return undefined;
   const name = { taskId: taskId(task), slot, generation, specVersion };
   const replicaId: ReplicaId = formatReplicaId(name);
-  return labels[LABEL.copy] === replicaId ? { replicaId, ...name } : undefined;
+  return labels[LABEL.replica] === replicaId ? { replicaId, ...name } : undefined;
 }
 
 /** Bound ports, each once (engines list IPv4 and IPv6 apart). */

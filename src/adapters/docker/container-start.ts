@@ -70,14 +70,14 @@ interface Inspection {
  */
 export async function startContainer(
   deps: StartDependencies,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   register: (how: KillTarget) => Promise<void>,
   signal: AbortSignal,
 ): Promise<ObservedReplica> {
   const { api, engine, state } = deps;
-  const replicaId = formatReplicaId(copy);
+  const replicaId = formatReplicaId(replica);
   signal.throwIfAborted();
-  const made = await createContainer(deps, copy);
+  const made = await createContainer(deps, replica);
   if (made.running) {
     // The supervisor of a restarted agent may not know it.
     await register(engine.cgroups.target(made.id));
@@ -87,14 +87,14 @@ export async function startContainer(
   try {
     await deps.untilReady?.();
     signal.throwIfAborted();
-    const beginning = keepsLayer(copy.spec) ? await giveLayer(api, copy, id) : {};
+    const beginning = keepsLayer(replica.spec) ? await giveLayer(api, replica, id) : {};
     const target = engine.cgroups.target(id);
     state.containers.set(replicaId, { id, target });
     await register(target);
     signal.throwIfAborted();
     const { note } = await begin(api, id, beginning);
     signal.throwIfAborted();
-    const observed = await learn(deps, copy, id, register);
+    const observed = await learn(deps, replica, id, register);
     signal.throwIfAborted();
     const notes = [note, made.warning].filter(Boolean).join('; ');
     return notes === '' ? observed : { ...observed, note: notes };
@@ -111,26 +111,26 @@ export async function startContainer(
 }
 
 /** The abort signal is not passed on: an engine finishes what it was asked, and then we must know the container's id. */
-async function createContainer(deps: StartDependencies, copy: DesiredReplica): Promise<Created> {
+async function createContainer(deps: StartDependencies, replica: DesiredReplica): Promise<Created> {
   const { api, engine, owner } = deps;
-  const replicaId = formatReplicaId(copy);
-  const name = containerName(owner, copy);
+  const replicaId = formatReplicaId(replica);
+  const name = containerName(owner, replica);
   // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
-  const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(copy.spec), copy.spec.cpuset);
-  const body = containerBody(owner, copy, pins, deps.untilReady === undefined, deps.imageMounts);
+  const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(replica.spec), replica.spec.cpuset);
+  const body = containerBody(owner, replica, pins, deps.untilReady === undefined, deps.imageMounts);
   const create = async (): Promise<Created> => {
     const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({
       method: 'POST',
       path: '/containers/create',
       query: { name },
-      body: await withImageHealth(api, withContainerOptions(body, copy.spec), copy.spec),
+      body: await withImageHealth(api, withContainerOptions(body, replica.spec), replica.spec),
     });
     if (!Warnings?.length) return { id: Id };
     deps.log.warn({ copyId: replicaId, warnings: Warnings }, 'the engine created the container with warnings');
     return { id: Id, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
   };
   try {
-    await resolveMounts(api, owner, copy, body);
+    await resolveMounts(api, owner, replica, body);
     return await create();
   } catch (error) {
     if (error instanceof EngineError && error.status === 409) {
@@ -141,7 +141,7 @@ async function createContainer(deps: StartDependencies, copy: DesiredReplica): P
         if (isRunning(old.State.Status)) {
           if (!engine.cgroups.learnt) engine.cgroups.learn(old.Id, old.State.Pid);
           deps.state.containers.set(replicaId, { id: old.Id, target: engine.cgroups.target(old.Id) });
-          return { id: old.Id, running: asInspected(copy, old) };
+          return { id: old.Id, running: asInspected(replica, old) };
         }
       }
       // Only what is ours may be removed: the name may have been taken by a person.
@@ -157,7 +157,8 @@ async function createContainer(deps: StartDependencies, copy: DesiredReplica): P
 function isOf(owner: Owner, replicaId: string, container: Inspection): boolean {
   const words = container.Config.Labels ?? {};
   return (
-    words[LABEL.copy] === replicaId && Object.entries(ownLabels(owner)).every(([name, value]) => words[name] === value)
+    words[LABEL.replica] === replicaId &&
+    Object.entries(ownLabels(owner)).every(([name, value]) => words[name] === value)
   );
 }
 
@@ -176,12 +177,12 @@ async function inspect(api: EngineApi, idOrName: string): Promise<Inspection | u
  */
 async function learn(
   deps: StartDependencies,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   id: string,
   register: (how: KillTarget) => Promise<void>,
 ): Promise<ObservedReplica> {
   const { api, engine, state, log } = deps;
-  const replicaId = formatReplicaId(copy);
+  const replicaId = formatReplicaId(replica);
   const now = await inspect(api, id);
   if (!now)
     throw new TaskOrgError('runtime_failed', `the container of ${replicaId} was removed by another program`, {
@@ -203,7 +204,7 @@ async function learn(
     const still = await inspect(api, id);
     if (still && isRunning(still.State.Status)) {
       // An engine in a virtual machine or another cgroup namespace: only it could end the copy.
-      if (copy.exclusive)
+      if (replica.exclusive)
         throw new TaskOrgError(
           'runtime_failed',
           `the cgroup of ${replicaId} cannot be seen, so it could not be fenced`,
@@ -214,10 +215,10 @@ async function learn(
       log.warn({ copyId: replicaId }, 'the cgroup of a container cannot be seen: only the engine can end it');
     }
   }
-  return asInspected(copy, now);
+  return asInspected(replica, now);
 }
 
-function asInspected(copy: DesiredReplica, of: Inspection): ObservedReplica {
+function asInspected(replica: DesiredReplica, of: Inspection): ObservedReplica {
   const running = isRunning(of.State.Status);
   const startedAt = Date.parse(of.State.StartedAt);
   const ports = Object.entries(of.NetworkSettings.Ports ?? {}).flatMap(([key, bound]) => {
@@ -225,7 +226,7 @@ function asInspected(copy: DesiredReplica, of: Inspection): ObservedReplica {
     return (bound ?? []).map((b) => ({ container: Number(container), host: Number(b.HostPort), protocol }));
   });
   return {
-    ...nameOf(copy),
+    ...nameOf(replica),
     runtime: 'docker',
     handle: of.Id,
     ...readAddressLabel(of.Config.Labels),
@@ -238,11 +239,11 @@ function asInspected(copy: DesiredReplica, of: Inspection): ObservedReplica {
 }
 
 const nameOf = (
-  copy: DesiredReplica,
+  replica: DesiredReplica,
 ): Pick<ObservedReplica, 'replicaId' | 'taskId' | 'slot' | 'generation' | 'specVersion'> => ({
-  replicaId: formatReplicaId(copy),
-  taskId: copy.taskId,
-  slot: copy.slot,
-  generation: copy.generation,
-  specVersion: copy.specVersion,
+  replicaId: formatReplicaId(replica),
+  taskId: replica.taskId,
+  slot: replica.slot,
+  generation: replica.generation,
+  specVersion: replica.specVersion,
 });

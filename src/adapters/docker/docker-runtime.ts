@@ -88,7 +88,7 @@ class DockerRuntime implements Runtime {
   readonly #imageVolumes: ImageVolumes;
   readonly #removals: ContainerRemovals;
   /** Containers whose end was asked for: it is told by the answer, not by an event. */
-  readonly #ending = new RecentIds(BOOT_LIMITS.copies);
+  readonly #ending = new RecentIds(BOOT_LIMITS.replicas);
   readonly #pauses: ContainerPauses;
   readonly #starting: PendingStarts;
   readonly #closing = new AbortController();
@@ -129,17 +129,17 @@ class DockerRuntime implements Runtime {
     return this.#engine;
   }
 
-  async prepare(copy: DesiredReplica, signal: AbortSignal): Promise<void> {
-    await this.#images.need(imageFor(copy.spec, process.arch), signal);
+  async prepare(replica: DesiredReplica, signal: AbortSignal): Promise<void> {
+    await this.#images.need(imageFor(replica.spec, process.arch), signal);
   }
 
   start(
-    copy: DesiredReplica,
+    replica: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
     ready?: Promise<void>,
   ): Promise<ObservedReplica> {
-    return this.#starting.start(copy, register, signal, ready);
+    return this.#starting.start(replica, register, signal, ready);
   }
 
   async stop(replicaId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
@@ -259,8 +259,8 @@ class DockerRuntime implements Runtime {
   async #find(replicaId: ReplicaId, signal: AbortSignal): Promise<string | undefined> {
     const known = this.#state.containers.get(replicaId);
     if (known) return known.id;
-    const found = await this.#summaries(signal, { [LABEL.copy]: replicaId });
-    return found.find((c) => c.Labels[LABEL.copy] === replicaId)?.Id;
+    const found = await this.#summaries(signal, { [LABEL.replica]: replicaId });
+    return found.find((c) => c.Labels[LABEL.replica] === replicaId)?.Id;
   }
 
   #summaries(signal: AbortSignal, more?: Readonly<Record<string, string>>): Promise<readonly ContainerSummary[]> {
@@ -273,28 +273,28 @@ class DockerRuntime implements Runtime {
     const summaries = (await this.#summaries(signal)).filter((s) => !this.#removals.has(s.Id));
     await this.#do('anonymous volumes', this.#imageVolumes.rescue(summaries, signal));
     await learnStarts(this.#api, engine, this.#state, summaries, signal);
-    const copies: ObservedReplica[] = [];
+    const replicas: ObservedReplica[] = [];
     const seen = new Set<ReplicaId>();
     for (const summary of summaries) {
       const shown = readSummary(summary, this.#state.startedAt.get(summary.Id) ?? null);
       if (!shown) continue;
-      const copy = asTold(this.#state, shown);
-      copies.push(copy);
-      seen.add(copy.replicaId);
-      const isNew = !this.#state.containers.has(copy.replicaId);
-      const container = this.#state.containers.get(copy.replicaId) ?? {
+      const replica = asTold(this.#state, shown);
+      replicas.push(replica);
+      seen.add(replica.replicaId);
+      const isNew = !this.#state.containers.has(replica.replicaId);
+      const container = this.#state.containers.get(replica.replicaId) ?? {
         id: summary.Id,
         target: cgroups.target(summary.Id),
       };
-      this.#state.containers.set(copy.replicaId, container);
-      if (copy.running && isNew) await this.#pauses.resumeLeft(copy.replicaId, container, summary.State);
+      this.#state.containers.set(replica.replicaId, container);
+      if (replica.running && isNew) await this.#pauses.resumeLeft(replica.replicaId, container, summary.State);
       const pinned = summary.Labels[LABEL.cpuset];
-      if (copy.running && pinned !== undefined) pins.restore(copy.replicaId, pinned);
+      if (replica.running && pinned !== undefined) pins.restore(replica.replicaId, pinned);
     }
     for (const replicaId of this.#state.containers.keys())
       if (!seen.has(replicaId) && !this.#starting.has(replicaId)) this.#forget(replicaId);
     this.#wasListed = true;
-    return copies;
+    return replicas;
   }
 
   events(onEvent: (event: RuntimeEvent) => void, signal: AbortSignal): Promise<void> {
@@ -354,21 +354,21 @@ class DockerRuntime implements Runtime {
     return id;
   }
 
-  async dataParts(copy: DesiredReplica, signal: AbortSignal): Promise<readonly DataPart[]> {
-    const volumes = await this.#do('volumes', volumeParts(this.#api, this.#o, copy, signal));
-    return [...volumes, ...(await this.#do('writable layer', layerParts(this.#api, this.#o, copy, signal)))];
+  async dataParts(replica: DesiredReplica, signal: AbortSignal): Promise<readonly DataPart[]> {
+    const volumes = await this.#do('volumes', volumeParts(this.#api, this.#o, replica, signal));
+    return [...volumes, ...(await this.#do('writable layer', layerParts(this.#api, this.#o, replica, signal)))];
   }
 
-  imageVolumes(copy: DesiredReplica, signal: AbortSignal, handle?: string): ReturnType<ImageVolumes['of']> {
-    return this.#do('image volumes', this.#imageVolumes.of(copy, signal, handle));
+  imageVolumes(replica: DesiredReplica, signal: AbortSignal, handle?: string): ReturnType<ImageVolumes['of']> {
+    return this.#do('image volumes', this.#imageVolumes.of(replica, signal, handle));
   }
 
   imageVolumeParts(
-    copy: DesiredReplica,
+    replica: DesiredReplica,
     retained: readonly string[],
     signal: AbortSignal,
   ): Promise<readonly DataPart[]> {
-    return this.#do('image volumes', this.#imageVolumes.parts(copy, retained, signal));
+    return this.#do('image volumes', this.#imageVolumes.parts(replica, retained, signal));
   }
 
   async pause(replicaId: ReplicaId, signal: AbortSignal, forMemory = false): Promise<void> {

@@ -41,9 +41,9 @@ export async function followEvents(
   isPresent: (replicaId: ReplicaId, containerId: string) => boolean,
   signal: AbortSignal,
 ): Promise<void> {
-  const oom = new RecentIds(BOOT_LIMITS.copies);
+  const oom = new RecentIds(BOOT_LIMITS.replicas);
   // By container, which ends once: `since` names the last events again, and events that happen together come in any order.
-  const told = new RecentIds(BOOT_LIMITS.copies);
+  const told = new RecentIds(BOOT_LIMITS.replicas);
   let lastNano = BigInt(Date.now()) * 1_000_000n;
   let connected: boolean | undefined;
   let pauseMs = RECONNECT_MS;

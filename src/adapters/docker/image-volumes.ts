@@ -81,22 +81,22 @@ export class ImageVolumes {
   }
 
   /** What a new container mounts besides its declared volumes. Throws image_missing. */
-  async mounts(copy: DesiredReplica, signal: AbortSignal): Promise<ImageMount[]> {
-    const volumes = await this.of(copy, signal);
-    if (volumes === undefined) throw imageMissing(copy.spec.image, undefined);
+  async mounts(replica: DesiredReplica, signal: AbortSignal): Promise<ImageMount[]> {
+    const volumes = await this.of(replica, signal);
+    if (volumes === undefined) throw imageMissing(replica.spec.image, undefined);
     const mounts: ImageMount[] = [];
-    for (const { name, path } of volumes) mounts.push({ source: await this.#source(copy, name, signal), path });
+    for (const { name, path } of volumes) mounts.push({ source: await this.#source(replica, name, signal), path });
     return mounts;
   }
 
   /** Directories of the image's volumes, and of the `retained` parts, which an earlier image may have declared. */
-  async parts(copy: DesiredReplica, retained: readonly string[], signal: AbortSignal): Promise<DataPart[]> {
+  async parts(replica: DesiredReplica, retained: readonly string[], signal: AbortSignal): Promise<DataPart[]> {
     const names = new Set(retained.map((part) => posix.basename(part)));
-    for (const { name } of (await this.of(copy, signal)) ?? []) names.add(name);
-    for (const { name } of copy.spec.volumes) names.delete(name);
+    for (const { name } of (await this.of(replica, signal)) ?? []) names.add(name);
+    for (const { name } of replica.spec.volumes) names.delete(name);
     const parts: DataPart[] = [];
     for (const name of [...names].sort()) {
-      const source = await this.#source(copy, name, signal);
+      const source = await this.#source(replica, name, signal);
       parts.push({ name: `volume/${name}`, path: await engineVolumeDirectory(this.#api, this.#owner, source, signal) });
     }
     return parts;

@@ -56,17 +56,17 @@ export class PendingStarts {
 
   /** Of a copy whose start is under way: that one. */
   start(
-    copy: DesiredReplica,
+    replica: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
     ready?: Promise<void>,
   ): Promise<ObservedReplica> {
-    const replicaId = formatReplicaId(copy);
+    const replicaId = formatReplicaId(replica);
     const pending = this.#starts.get(replicaId);
     if (pending) return pending.done;
     const callOff = new AbortController();
-    const done = this.#start(replicaId, copy, register, AbortSignal.any([signal, callOff.signal]), ready).finally(() =>
-      this.#starts.delete(replicaId),
+    const done = this.#start(replicaId, replica, register, AbortSignal.any([signal, callOff.signal]), ready).finally(
+      () => this.#starts.delete(replicaId),
     );
     this.#starts.set(replicaId, { done, callOff });
     return done;
@@ -74,7 +74,7 @@ export class PendingStarts {
 
   async #start(
     replicaId: ReplicaId,
-    copy: DesiredReplica,
+    replica: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
     ready: Promise<void> | undefined,
@@ -90,28 +90,28 @@ export class PendingStarts {
     };
     try {
       const engine = await this.#deps.engine(signal);
-      if (state.containers.size >= BOOT_LIMITS.copies)
-        throw new TaskOrgError('busy', `${BOOT_LIMITS.copies} replicas exist on this machine already`, {
+      if (state.containers.size >= BOOT_LIMITS.replicas)
+        throw new TaskOrgError('busy', `${BOOT_LIMITS.replicas} replicas exist on this machine already`, {
           retryable: true,
         });
       leave = await this.#slots.acquire(signal);
-      await unlessAborted(removals.makeRoom(replicaId, copy), signal);
-      const imageMounts = await this.#deps.imageVolumes.mounts(copy, signal);
+      await unlessAborted(removals.makeRoom(replicaId, replica), signal);
+      const imageMounts = await this.#deps.imageVolumes.mounts(replica, signal);
       const remove = (id: string): Promise<void> => {
         ending.add(id);
         return removals.surely(id, engine.cgroups.target(id));
       };
       return await startContainer(
         { api, engine, owner, state, log, imageMounts, untilReady: ready && untilReady, remove },
-        copy,
+        replica,
         register,
         signal,
       );
     } catch (error) {
-      images.forget(imageFor(copy.spec, process.arch));
+      images.forget(imageFor(replica.spec, process.arch));
       if (signal.aborted)
         throw new TaskOrgError('aborted', `start of ${replicaId} was called off`, { cause: error, retryable: true });
-      throw runtimeFailed(error, `start of ${copy.spec.name}`);
+      throw runtimeFailed(error, `start of ${replica.spec.name}`);
     } finally {
       leave?.();
     }

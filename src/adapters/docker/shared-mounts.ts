@@ -9,14 +9,19 @@ import type { EngineApi } from './engine-api.ts';
 const ENGINE_TIMEOUT_MS = 30_000;
 
 /** Rewrites, in a container's create request, the mounts of its group's volumes and of parts of volumes. */
-export async function resolveMounts(api: EngineApi, owner: Owner, copy: DesiredReplica, body: object): Promise<void> {
+export async function resolveMounts(
+  api: EngineApi,
+  owner: Owner,
+  replica: DesiredReplica,
+  body: object,
+): Promise<void> {
   const { Mounts } = (body as { HostConfig: { Mounts: Record<string, unknown>[] } }).HostConfig;
-  for (const { name, path, readOnly, subPath } of copy.spec.volumes) {
-    const shared = copy.sharedVolumes?.get(name);
+  for (const { name, path, readOnly, subPath } of replica.spec.volumes) {
+    const shared = replica.sharedVolumes?.get(name);
     const at = Mounts.findIndex((mount) => mount.Target === path);
     const plain = Mounts[at];
     if (subPath !== undefined) {
-      const dir = shared ?? (await volumeDirectory(api, owner, copy, name, AbortSignal.timeout(ENGINE_TIMEOUT_MS)));
+      const dir = shared ?? (await volumeDirectory(api, owner, replica, name, AbortSignal.timeout(ENGINE_TIMEOUT_MS)));
       Mounts[at] = { Type: 'bind', Source: resolveSubPath(dir, subPath), Target: path, ReadOnly: readOnly };
       // `docker volume prune` removes a volume that is only reached through a bind.
       if (shared === undefined && subPath === SEED_CONTENT)
@@ -24,7 +29,7 @@ export async function resolveMounts(api: EngineApi, owner: Owner, copy: DesiredR
     } else if (shared !== undefined) {
       // A volume rather than a bind, so that the engine fills it from the image while it is empty.
       const DriverConfig = { Name: 'local', Options: { type: 'none', o: 'bind', device: shared } };
-      const Source = volumeName(owner, copy, `-shared-${hash('sha256', shared).slice(0, 16)}`);
+      const Source = volumeName(owner, replica, `-shared-${hash('sha256', shared).slice(0, 16)}`);
       Mounts[at] = { ...plain, Source, VolumeOptions: { Labels: volumeLabels(owner), DriverConfig } };
     }
   }

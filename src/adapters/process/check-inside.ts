@@ -11,9 +11,10 @@ const program = (): string =>
 /** Health checks of throw-away copies: the same, but ports are looked at from inside the copy's network, as nothing else gets there. */
 export const checkInside =
   (sandbox: Pick<Sandbox, 'inNetworkOf'>): HealthChecker =>
-  async (copy, runtime, replicaId, signal) => {
-    const check = copy.spec.healthCheck?.check;
-    if (check === undefined || check.type === 'command') return await runHealthCheck(copy, runtime, replicaId, signal);
+  async (replica, runtime, replicaId, signal) => {
+    const check = replica.spec.healthCheck?.check;
+    if (check === undefined || check.type === 'command')
+      return await runHealthCheck(replica, runtime, replicaId, signal);
     const observed = (await runtime.list(signal)).find((c) => c.replicaId === replicaId);
     if (observed?.running !== true) return { ok: false, output: 'it does not run' };
     const port = observed.ports.find((p) => p.container === check.port)?.host ?? check.port;

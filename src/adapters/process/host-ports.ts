@@ -20,12 +20,12 @@ export class HostPorts {
    */
   async choose(
     replicaId: ReplicaId,
-    copy: DesiredReplica,
+    replica: DesiredReplica,
     former: ObservedReplica['ports'],
   ): Promise<ObservedReplica['ports']> {
     const chosen: { container: number; host: number; protocol: Protocol }[] = [];
     try {
-      for (const { container, host, protocol } of copy.spec.ports) {
+      for (const { container, host, protocol } of replica.spec.ports) {
         const old = former.find((p) => p.container === container && p.protocol === protocol)?.host ?? 0;
         const port =
           (await this.#claim(replicaId, protocol, host === 0 ? old : host)) ??

@@ -79,7 +79,7 @@ class ProcessRuntime implements Runtime {
   readonly #replicasDir: string;
   readonly #pauses: BackupPauses;
   readonly #ctx: StartContext;
-  readonly #copies = new Map<ReplicaId, ProcessReplica>();
+  readonly #replicas = new Map<ReplicaId, ProcessReplica>();
   readonly #starting = new Map<ReplicaId, { observed: Promise<ObservedReplica>; called: AbortController }>();
   readonly #listeners = new Set<(event: RuntimeEvent) => void>();
   readonly #ready: Promise<void>;
@@ -117,10 +117,10 @@ class ProcessRuntime implements Runtime {
     return { version: `node ${process.versions.node}`, details: { cgroup, copies: this.#replicasDir } };
   }
 
-  async prepare(copy: DesiredReplica, signal: AbortSignal): Promise<void> {
+  async prepare(replica: DesiredReplica, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted();
-    const { cwd, env } = prepareEnvironment(this.#o.dataDir, copy, [], resolveUser(copy.spec.user));
-    const command = [...copy.spec.command, ...copy.spec.args][0] ?? '';
+    const { cwd, env } = prepareEnvironment(this.#o.dataDir, replica, [], resolveUser(replica.spec.user));
+    const command = [...replica.spec.command, ...replica.spec.args][0] ?? '';
     if (findCommand(command, env.PATH ?? '', cwd)) return;
     throw new TaskOrgError(
       'image_missing',
@@ -132,18 +132,18 @@ class ProcessRuntime implements Runtime {
   }
 
   start(
-    copy: DesiredReplica,
+    replica: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
     signal: AbortSignal,
     ready = Promise.resolve(),
   ): Promise<ObservedReplica> {
-    const replicaId = formatReplicaId(copy);
+    const replicaId = formatReplicaId(replica);
     const pending = this.#starting.get(replicaId);
     if (pending) return pending.observed;
     const called = new AbortController();
     const until = AbortSignal.any([signal, called.signal]);
     const observed = unlessAborted(ready, until)
-      .then(() => this.#start(replicaId, copy, register, until))
+      .then(() => this.#start(replicaId, replica, register, until))
       .finally(() => this.#starting.delete(replicaId));
     this.#starting.set(replicaId, { observed, called });
     return observed;
@@ -156,11 +156,11 @@ class ProcessRuntime implements Runtime {
     signal: AbortSignal,
   ): Promise<ObservedReplica> {
     await this.#ready;
-    const before = this.#copies.get(replicaId);
+    const before = this.#replicas.get(replicaId);
     if (before?.running && before.isAlive()) return before.observe() as ObservedReplica;
     if (before) await this.#over(before);
-    if (this.#copies.size >= BOOT_LIMITS.copies)
-      throw new TaskOrgError('busy', `${BOOT_LIMITS.copies} replicas exist on this machine already`, {
+    if (this.#replicas.size >= BOOT_LIMITS.replicas)
+      throw new TaskOrgError('busy', `${BOOT_LIMITS.replicas} replicas exist on this machine already`, {
         retryable: true,
       });
     const dir = join(this.#replicasDir, replicaId);
@@ -175,16 +175,16 @@ class ProcessRuntime implements Runtime {
         register,
         signal,
       );
-      const copy = new ProcessReplica(dir, launched.record);
-      this.#copies.set(replicaId, copy);
+      const replica = new ProcessReplica(dir, launched.record);
+      this.#replicas.set(replicaId, replica);
       const { child } = launched;
       child.unref();
-      const over = (): void => void (this.#closed || this.#over(copy));
+      const over = (): void => void (this.#closed || this.#over(replica));
       if (child.exitCode !== null || child.signalCode !== null) over();
       else child.once('exit', over);
       launched.open();
       const note = `limits not enforced on this machine: ${launched.unmet.join(', ')}`;
-      return { ...(copy.observe() as ObservedReplica), ...(launched.unmet.length > 0 ? { note } : {}) };
+      return { ...(replica.observe() as ObservedReplica), ...(launched.unmet.length > 0 ? { note } : {}) };
     } catch (error) {
       // A former run stays to be seen, with its logs.
       if (!before) await rm(dir, { recursive: true, force: true });
@@ -197,36 +197,36 @@ class ProcessRuntime implements Runtime {
 
   async stop(replicaId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
     this.#starting.get(replicaId)?.called.abort();
-    const copy = await this.#settled(replicaId);
-    if (!copy) return;
-    if (copy.running && options.graceMs > 0) {
+    const replica = await this.#settled(replicaId);
+    if (!replica) return;
+    if (replica.running && options.graceMs > 0) {
       const grace = new AbortController();
       const timer = setTimeout(() => grace.abort(), options.graceMs);
       const until = AbortSignal.any([signal, grace.signal]);
       try {
-        await this.#signalGroup(copy, signalNumber(options.stopSignal) ?? SIGTERM, until);
-        await Promise.race([copy.ended, aborted(until)]);
+        await this.#signalGroup(replica, signalNumber(options.stopSignal) ?? SIGTERM, until);
+        await Promise.race([replica.ended, aborted(until)]);
       } finally {
         clearTimeout(timer);
       }
       signal.throwIfAborted();
       if (grace.signal.aborted) options.onGraceExpired?.();
     }
-    await this.#destroy(copy, options.keep);
+    await this.#destroy(replica, options.keep);
   }
 
   async kill(replicaId: ReplicaId): Promise<void> {
     this.#starting.get(replicaId)?.called.abort();
-    const copy = await this.#settled(replicaId);
-    if (copy) await this.#destroy(copy);
+    const replica = await this.#settled(replicaId);
+    if (replica) await this.#destroy(replica);
   }
 
   /** Not before the command stands behind the launcher, a moment after the gate opened: else it would miss the signal. */
-  async #signalGroup(copy: ProcessReplica, number: number, until: AbortSignal): Promise<void> {
-    while (copy.running && !until.aborted && copy.isAlive()) {
-      if (commandPid(copy.record.pid) !== undefined) {
+  async #signalGroup(replica: ProcessReplica, number: number, until: AbortSignal): Promise<void> {
+    while (replica.running && !until.aborted && replica.isAlive()) {
+      if (commandPid(replica.record.pid) !== undefined) {
         try {
-          process.kill(-copy.record.pid, number);
+          process.kill(-replica.record.pid, number);
         } catch {
           // it ended in between
         }
@@ -236,25 +236,27 @@ class ProcessRuntime implements Runtime {
     }
   }
 
-  async #destroy(copy: ProcessReplica, keep = false): Promise<void> {
-    if (copy.running && !(await killTarget(copy.target)))
-      throw new TaskOrgError('runtime_failed', `processes of ${copy.replicaId} outlive SIGKILL`, { retryable: true });
-    await this.#over(copy);
-    if (copy.readers.size > 0)
-      await Promise.race([Promise.all(copy.readers), delay(LAST_READ_MS, undefined, { ref: false })]);
-    if (this.#copies.get(copy.replicaId) === copy) this.#copies.delete(copy.replicaId);
-    if (keep) await setAside(this.#o.dataDir, copy.replicaId, copy.dir);
-    else await rm(copy.dir, { recursive: true, force: true });
+  async #destroy(replica: ProcessReplica, keep = false): Promise<void> {
+    if (replica.running && !(await killTarget(replica.target)))
+      throw new TaskOrgError('runtime_failed', `processes of ${replica.replicaId} outlive SIGKILL`, {
+        retryable: true,
+      });
+    await this.#over(replica);
+    if (replica.readers.size > 0)
+      await Promise.race([Promise.all(replica.readers), delay(LAST_READ_MS, undefined, { ref: false })]);
+    if (this.#replicas.get(replica.replicaId) === replica) this.#replicas.delete(replica.replicaId);
+    if (keep) await setAside(this.#o.dataDir, replica.replicaId, replica.dir);
+    else await rm(replica.dir, { recursive: true, force: true });
   }
 
   /** A run ended: what is left is ended too, then everybody is told, once. */
-  async #over(copy: ProcessReplica): Promise<void> {
-    await copy.finish();
-    if (copy.reported) return;
-    copy.reported = true;
-    this.#ctx.pins.release(copy.replicaId);
-    this.#ctx.ports.release(copy.replicaId);
-    const { replicaId, exitCode, oomKilled } = copy;
+  async #over(replica: ProcessReplica): Promise<void> {
+    await replica.finish();
+    if (replica.reported) return;
+    replica.reported = true;
+    this.#ctx.pins.release(replica.replicaId);
+    this.#ctx.ports.release(replica.replicaId);
+    const { replicaId, exitCode, oomKilled } = replica;
     for (const listener of this.#listeners) listener({ type: 'exited', replicaId, exitCode, oomKilled });
   }
 
@@ -262,19 +264,19 @@ class ProcessRuntime implements Runtime {
   async #settled(replicaId: ReplicaId): Promise<ProcessReplica | undefined> {
     await this.#ready;
     await this.#starting.get(replicaId)?.observed.catch(() => {});
-    return this.#copies.get(replicaId);
+    return this.#replicas.get(replicaId);
   }
 
   async list(signal: AbortSignal): Promise<readonly ObservedReplica[]> {
     await this.#ready;
     signal.throwIfAborted();
     // Removed by another hand, such as the next agent's, once it was dead.
-    for (const copy of this.#copies.values()) {
-      if (copy.isAlive() || existsSync(copy.dir)) continue;
-      this.#copies.delete(copy.replicaId);
-      void this.#over(copy);
+    for (const replica of this.#replicas.values()) {
+      if (replica.isAlive() || existsSync(replica.dir)) continue;
+      this.#replicas.delete(replica.replicaId);
+      void this.#over(replica);
     }
-    return [...this.#copies.values()].map((copy) => copy.observe()).filter((copy) => copy !== undefined);
+    return [...this.#replicas.values()].map((replica) => replica.observe()).filter((replica) => replica !== undefined);
   }
 
   async events(onEvent: (event: RuntimeEvent) => void, signal: AbortSignal): Promise<void> {
@@ -294,59 +296,59 @@ class ProcessRuntime implements Runtime {
   }
 
   async stats(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats> {
-    const copy = await this.#find(replicaId);
-    if (!copy.running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
-    if (!copy.cpuSample || Date.now() - copy.cpuSample.atMs < CPU_SAMPLE_MS) {
-      copy.cpuSample ??= processStats(copy.record, undefined).sample;
+    const replica = await this.#find(replicaId);
+    if (!replica.running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
+    if (!replica.cpuSample || Date.now() - replica.cpuSample.atMs < CPU_SAMPLE_MS) {
+      replica.cpuSample ??= processStats(replica.record, undefined).sample;
       await delay(CPU_SAMPLE_MS, undefined, { signal });
     }
-    const { stats, sample } = processStats(copy.record, copy.cpuSample);
-    copy.cpuSample = sample;
+    const { stats, sample } = processStats(replica.record, replica.cpuSample);
+    replica.cpuSample = sample;
     return stats;
   }
 
   async *logs(replicaId: ReplicaId, options: ReadLogsOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
-    const copy = await this.#find(replicaId);
+    const replica = await this.#find(replicaId);
     const { promise, resolve } = Promise.withResolvers<void>();
-    copy.readers.add(promise);
+    replica.readers.add(promise);
     try {
-      yield* readReplicaLogs(copy.dir, options, copy.running ? copy.ended : Promise.resolve(), signal);
+      yield* readReplicaLogs(replica.dir, options, replica.running ? replica.ended : Promise.resolve(), signal);
     } finally {
-      copy.readers.delete(promise);
+      replica.readers.delete(promise);
       resolve();
     }
   }
 
   async exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
-    const copy = await this.#find(replicaId);
-    if (!copy.running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
+    const replica = await this.#find(replicaId);
+    if (!replica.running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
     let pid = 0;
     const { isolated } = this.#ctx;
-    const started = await execInReplica(copy.record, options, signal, () => copy.beside.delete(pid), isolated);
+    const started = await execInReplica(replica.record, options, signal, () => replica.beside.delete(pid), isolated);
     pid = started.pid;
-    copy.beside.set(pid, { type: 'process-group', pgid: pid, startTicks: started.startTicks });
+    replica.beside.set(pid, { type: 'process-group', pgid: pid, startTicks: started.startTicks });
     return started.session;
   }
 
   async #find(replicaId: ReplicaId): Promise<ProcessReplica> {
-    const copy = await this.#settled(replicaId);
-    if (!copy) throw new TaskOrgError('not_found', `there is no replica ${replicaId} on this machine`);
-    return copy;
+    const replica = await this.#settled(replicaId);
+    if (!replica) throw new TaskOrgError('not_found', `there is no replica ${replicaId} on this machine`);
+    return replica;
   }
 
-  async dataParts(copy: DesiredReplica): Promise<readonly DataPart[]> {
-    return dataParts(this.#o.dataDir, copy);
+  async dataParts(replica: DesiredReplica): Promise<readonly DataPart[]> {
+    return dataParts(this.#o.dataDir, replica);
   }
 
   async pause(replicaId: ReplicaId): Promise<void> {
-    const copy = await this.#find(replicaId);
-    if (!copy.running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
-    await this.#pauses.pause(replicaId, copy.target);
+    const replica = await this.#find(replicaId);
+    if (!replica.running) throw new TaskOrgError('not_found', `${replicaId} is not running`);
+    await this.#pauses.pause(replicaId, replica.target);
   }
 
   async resume(replicaId: ReplicaId): Promise<void> {
-    const copy = this.#copies.get(replicaId);
-    if (copy?.running) await this.#pauses.resume(replicaId, copy.target);
+    const replica = this.#replicas.get(replicaId);
+    if (replica?.running) await this.#pauses.resume(replicaId, replica.target);
   }
 
   async images(): Promise<readonly string[]> {
@@ -357,7 +359,7 @@ class ProcessRuntime implements Runtime {
     this.#closed = true;
     clearInterval(this.#timer);
     await this.#ready.catch(() => {});
-    for (const copy of this.#copies.values()) copy.leave();
+    for (const replica of this.#replicas.values()) replica.leave();
     removeParentCgroup(this.#ctx.groupParent);
   }
 
@@ -369,11 +371,11 @@ class ProcessRuntime implements Runtime {
     for (const dir of await recordDirectories(this.#replicasDir)) {
       const replicaId = basename(dir);
       const record = await readRecord(dir);
-      const copy = record?.copyId === replicaId ? new ProcessReplica(dir, record) : undefined;
-      const alive = copy?.isAlive() ?? false;
-      if (!copy || (!alive && !readExit(dir).begun)) {
+      const replica = record?.copyId === replicaId ? new ProcessReplica(dir, record) : undefined;
+      const alive = replica?.isAlive() ?? false;
+      if (!replica || (!alive && !readExit(dir).begun)) {
         // Never begun: the agent died before it let the command run.
-        if (!copy)
+        if (!replica)
           log.warn(
             { copyId: replicaId },
             'record of a process replica cannot be read: what is left of it is ended and removed',
@@ -384,16 +386,16 @@ class ProcessRuntime implements Runtime {
         continue;
       }
       groups.delete(replicaId);
-      this.#copies.set(replicaId, copy);
-      if (alive && copy.record.pins !== '') pins.restore(replicaId, copy.record.pins);
-      if (alive) ports.restore(replicaId, copy.record.ports);
+      this.#replicas.set(replicaId, replica);
+      if (alive && replica.record.pins !== '') pins.restore(replicaId, replica.record.pins);
+      if (alive) ports.restore(replicaId, replica.record.ports);
       // An agent that died while it took a snapshot left the copy paused.
       if (alive)
         await this.#pauses
-          .resume(replicaId, copy.target)
+          .resume(replicaId, replica.target)
           .catch((error: unknown) => log.warn({ copyId: replicaId, error: String(error) }, 'resume was not confirmed'));
-      if (alive) copy.watchExit(() => void this.#over(copy));
-      else ending.push(this.#over(copy));
+      if (alive) replica.watchExit(() => void this.#over(replica));
+      else ending.push(this.#over(replica));
     }
     for (const dirs of groups.values()) if (await killTarget({ type: 'cgroup', paths: dirs })) await removeCgroup(dirs);
     // What cannot be ended now is shown as running until it is.
@@ -402,20 +404,20 @@ class ProcessRuntime implements Runtime {
 
   #look(): void {
     const sample = this.#looks++ % LOOKS_PER_LOG_SAMPLE === 0;
-    for (const copy of this.#copies.values()) {
-      if (!copy.running || this.#closed) continue;
-      if (!copy.isAlive()) void this.#over(copy);
-      else if (sample) void this.#sampleLogs(copy);
+    for (const replica of this.#replicas.values()) {
+      if (!replica.running || this.#closed) continue;
+      if (!replica.isAlive()) void this.#over(replica);
+      else if (sample) void this.#sampleLogs(replica);
     }
   }
 
-  async #sampleLogs(copy: ProcessReplica): Promise<void> {
+  async #sampleLogs(replica: ProcessReplica): Promise<void> {
     try {
-      copy.logs.sample(Date.now());
-      await copy.logs.rotate();
+      replica.logs.sample(Date.now());
+      await replica.logs.rotate();
     } catch (error) {
       this.#o.log.warn(
-        { copyId: copy.replicaId, error: String(error) },
+        { copyId: replica.replicaId, error: String(error) },
         'log of a process replica could not be rotated',
       );
     }

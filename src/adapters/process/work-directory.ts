@@ -25,34 +25,34 @@ const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/b
  */
 export function prepareEnvironment(
   dataDir: string,
-  copy: DesiredReplica,
+  replica: DesiredReplica,
   ports: ObservedReplica['ports'],
   user: { readonly uid: number | null; readonly gid: number | null },
 ): Environment {
-  const { spec } = copy;
-  const work = workDirectory(dataDir, copy);
+  const { spec } = replica;
+  const work = workDirectory(dataDir, replica);
   makeFor(work, user);
   const env: Record<string, string> = { PATH: DEFAULT_PATH, HOME: work };
   for (const name of INHERITED) if (process.env[name] !== undefined) env[name] = process.env[name];
   for (const port of ports) env[`PORT_${port.container}`] ??= String(port.host);
   if (ports[0]) env.PORT = String(ports[0].host);
-  if (copy.gpuIds !== undefined) {
+  if (replica.gpuIds !== undefined) {
     // The order in which nvidia-smi numbers them.
     env.CUDA_DEVICE_ORDER = 'PCI_BUS_ID';
-    env.CUDA_VISIBLE_DEVICES = copy.gpuIds.filter((id) => !id.startsWith('/')).join(',');
+    env.CUDA_VISIBLE_DEVICES = replica.gpuIds.filter((id) => !id.startsWith('/')).join(',');
   }
   Object.assign(env, spec.env);
-  if (copy.gpuIds !== undefined) env.TASKORG_GPUS = copy.gpuIds.join(',');
+  if (replica.gpuIds !== undefined) env.TASKORG_GPUS = replica.gpuIds.join(',');
   for (const volume of spec.volumes) {
-    const root = copy.sharedVolumes?.get(volume.name) ?? volumeDirectory(dataDir, copy, volume.name);
+    const root = replica.sharedVolumes?.get(volume.name) ?? volumeDirectory(dataDir, replica, volume.name);
     makeFor(root, user);
     const dir = volume.subPath === undefined ? root : resolveSubPath(root, volume.subPath);
     env[`TASKORG_VOLUME_${volume.name.replace(/[^A-Za-z0-9]/g, '_').toUpperCase()}`] = dir;
     linkVolume(work, volume.path, dir);
   }
   env.TASKORG_TASK = spec.name;
-  env.TASKORG_SLOT = String(copy.slot);
-  env.TASKORG_GENERATION = formatGeneration(copy.generation);
+  env.TASKORG_SLOT = String(replica.slot);
+  env.TASKORG_GENERATION = formatGeneration(replica.generation);
   env.TASKORG_WORKDIR = work;
   const cwd = resolve(work, spec.workdir);
   if (cwd === work || cwd.startsWith(`${work}/`)) makeFor(cwd, user);
@@ -85,25 +85,25 @@ async function moveBeside(from: string, to: string): Promise<void> {
 }
 
 /** Each slot has volumes of its own: they move with it. */
-const volumeDirectory = (dataDir: string, copy: DesiredReplica, name: string): string =>
-  join(dataDir, 'volumes', dataSetOf(copy.spec.name, copy.slot), name);
+const volumeDirectory = (dataDir: string, replica: DesiredReplica, name: string): string =>
+  join(dataDir, 'volumes', dataSetOf(replica.spec.name, replica.slot), name);
 
 /** Directories that hold the data of the copy's slot, by the names they have on every machine. */
-export function dataParts(dataDir: string, copy: DesiredReplica): DataPart[] {
-  const user = resolveUser(copy.spec.user);
+export function dataParts(dataDir: string, replica: DesiredReplica): DataPart[] {
+  const user = resolveUser(replica.spec.user);
   const parts = [
-    { name: 'work', path: workDirectory(dataDir, copy) },
-    ...[...new Set(copy.spec.volumes.map((v) => v.name))].map((name) => ({
+    { name: 'work', path: workDirectory(dataDir, replica) },
+    ...[...new Set(replica.spec.volumes.map((v) => v.name))].map((name) => ({
       name: `volume/${name}`,
-      path: volumeDirectory(dataDir, copy, name),
+      path: volumeDirectory(dataDir, replica, name),
     })),
   ];
   for (const part of parts) makeFor(part.path, user);
   return parts;
 }
 
-const workDirectory = (dataDir: string, copy: Pick<DesiredReplica, 'taskId' | 'slot'>): string =>
-  join(dataDir, 'work', `${copy.taskId}.${copy.slot}`);
+const workDirectory = (dataDir: string, replica: Pick<DesiredReplica, 'taskId' | 'slot'>): string =>
+  join(dataDir, 'work', `${replica.taskId}.${replica.slot}`);
 
 function makeFor(dir: string, user: { readonly uid: number | null; readonly gid: number | null }): void {
   // Only a directory just made is given away: what stands in it belongs to whoever wrote it.

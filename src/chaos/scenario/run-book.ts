@@ -8,7 +8,7 @@ interface OpenRun {
   readonly slot: number;
   readonly generation: string;
   readonly node: number;
-  readonly copy: string;
+  readonly replica: string;
   readonly spans: { fromMs: number; toMs: number }[];
   /** Known end: seen, or the machine's power was cut. */
   endedAtMs: number | null;
@@ -18,7 +18,7 @@ interface OpenRun {
   readonly lasting: boolean;
 }
 
-export type RunIdentity = Pick<ReplicaRun, 'task' | 'slot' | 'generation' | 'node' | 'copy'>;
+export type RunIdentity = Pick<ReplicaRun, 'task' | 'slot' | 'generation' | 'node' | 'replica'>;
 
 /** The witnesses' notes, put together. */
 export class RunBook {
@@ -41,8 +41,8 @@ export class RunBook {
     this.#open(id, atMs, true);
   }
 
-  ended(node: number, copy: string, atMs: number): void {
-    const run = this.#runs.get(`${node} ${copy}`);
+  ended(node: number, replica: string, atMs: number): void {
+    const run = this.#runs.get(`${node} ${replica}`);
     if (!run || run.endedAtMs !== null) return;
     run.endedAtMs = atMs;
     const last = run.spans.at(-1);
@@ -50,8 +50,8 @@ export class RunBook {
   }
 
   /** A frozen replica's span ends at the freeze. If it is thawed, it counts as having run all along. */
-  setFrozen(node: number, copy: string, frozen: boolean, atMs: number): void {
-    const run = this.#runs.get(`${node} ${copy}`);
+  setFrozen(node: number, replica: string, frozen: boolean, atMs: number): void {
+    const run = this.#runs.get(`${node} ${replica}`);
     if (run) run.frozenAtMs = frozen ? (run.frozenAtMs ?? atMs) : undefined;
   }
 
@@ -68,7 +68,9 @@ export class RunBook {
 
   /** Copies believed to live on a node. */
   living(node: number): readonly string[] {
-    return [...this.#runs.values()].filter((run) => run.node === node && run.endedAtMs === null).map((run) => run.copy);
+    return [...this.#runs.values()]
+      .filter((run) => run.node === node && run.endedAtMs === null)
+      .map((run) => run.replica);
   }
 
   list(nowMs: number): readonly ReplicaRun[] {
@@ -78,15 +80,15 @@ export class RunBook {
       const spans = run.spans.map((span) => ({ ...span }));
       const last = spans.at(-1);
       if (run.lasting && run.endedAtMs === null && last) last.toMs = Math.max(last.fromMs, run.frozenAtMs ?? nowMs);
-      const { task, slot, generation, node, copy } = run;
+      const { task, slot, generation, node, replica } = run;
       const endedAtMs = silent ? heard : run.endedAtMs;
       const isFrozen = endedAtMs === null && run.frozenAtMs !== undefined;
-      return { task, slot, generation, node, copy, spans, endedAtMs, ...(isFrozen && { isFrozen }) };
+      return { task, slot, generation, node, replica, spans, endedAtMs, ...(isFrozen && { isFrozen }) };
     });
   }
 
   #open(id: RunIdentity, atMs: number, lasting: boolean): OpenRun {
-    const key = `${id.node} ${id.copy}`;
+    const key = `${id.node} ${id.replica}`;
     const known = this.#runs.get(key);
     if (known) return known;
     const run: OpenRun = { ...id, spans: [{ fromMs: atMs, toMs: atMs }], endedAtMs: null, lasting };

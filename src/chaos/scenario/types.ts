@@ -83,7 +83,7 @@ export interface ReplicaRun {
   readonly generation: string;
   readonly node: number;
   /** Container id, or `pid:N`. */
-  readonly copy: string;
+  readonly replica: string;
   readonly spans: readonly { readonly fromMs: number; readonly toMs: number }[];
   /** Null while it lives. */
   readonly endedAtMs: number | null;

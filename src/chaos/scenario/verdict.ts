@@ -86,7 +86,7 @@ export function recoveriesOf(runs: readonly ReplicaRun[], faults: readonly DoneF
       if (!next) continue;
       const own = fault.do === 'engine-kill' || fault.do === 'kill-agent';
       const gone = own ? Math.max(fault.atMs, old.endedAtMs ?? startOf(next)) : fault.atMs;
-      const key = `${old.node} ${old.copy} ${next.node} ${next.copy}`;
+      const key = `${old.node} ${old.replica} ${next.node} ${next.replica}`;
       const recovery = {
         task: old.task,
         slot: old.slot,
@@ -121,7 +121,7 @@ export function doubledSlots(runs: readonly ReplicaRun[]): readonly string[] {
   const overlaps = (a: ReplicaRun, b: ReplicaRun): boolean =>
     a.spans.some((one) => b.spans.some((other) => Math.max(one.fromMs, other.fromMs) < Math.min(one.toMs, other.toMs)));
   return [...bySlot]
-    .filter(([, copies]) => copies.some((a, index) => copies.slice(index + 1).some((b) => overlaps(a, b))))
+    .filter(([, replicas]) => replicas.some((a, index) => replicas.slice(index + 1).some((b) => overlaps(a, b))))
     .map(([key]) => key);
 }
 

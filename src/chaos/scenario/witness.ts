@@ -20,8 +20,8 @@ const ENV = { generation: 'TASKORG_GENERATION', slot: 'TASKORG_SLOT' } as const;
 /** Which copy a container is: one of its labels holds the copy's whole name. Scenario tasks have their name for an id. */
 export function replicaOfContainer(labels: Readonly<Record<string, string>>): ReplicaName | undefined {
   for (const value of Object.values(labels)) {
-    const copy = parseReplicaId(value);
-    if (copy) return copy;
+    const replica = parseReplicaId(value);
+    if (replica) return replica;
   }
   return undefined;
 }
@@ -95,15 +95,15 @@ export class FileWitness {
     const place = path
       .split(sep)
       .map(parseReplicaId)
-      .find((copy) => copy !== undefined);
+      .find((replica) => replica !== undefined);
     const stop = followFile(path, (line) => {
       const match = /^(\d{13}) (\S*) (\d+) (\d*)$/.exec(line);
       if (!match) return;
       // a rebooted host deals out the same pids again, so the generation belongs to the copy's name
       const [, at, generation = '', pid, slot] = match;
       if (Number(at) <= (this.#readUntil.get(node) ?? 0)) return;
-      const copy = `pid:${pid} of ${generation}`;
-      this.#book.seen({ task, slot: slot ? Number(slot) : (place?.slot ?? 0), generation, node, copy }, Number(at));
+      const replica = `pid:${pid} of ${generation}`;
+      this.#book.seen({ task, slot: slot ? Number(slot) : (place?.slot ?? 0), generation, node, replica }, Number(at));
       this.#onChange();
     });
     this.#files.set(path, { node, inode, stop });
@@ -116,13 +116,13 @@ export function watchFreezers(book: RunBook, node: number, parent: string): () =
   let ranBefore = new Set<string>();
   const timer = setInterval(() => {
     const running = new Set<string>();
-    for (const copy of book.living(node)) {
-      const target = { type: 'cgroup', paths: mounts.map((m) => join(m.dir, parent, copy)) } as const;
-      if (isFrozen(target)) book.setFrozen(node, copy, true, Date.now());
-      else if (freezerOf(target) !== undefined) running.add(copy);
+    for (const replica of book.living(node)) {
+      const target = { type: 'cgroup', paths: mounts.map((m) => join(m.dir, parent, replica)) } as const;
+      if (isFrozen(target)) book.setFrozen(node, replica, true, Date.now());
+      else if (freezerOf(target) !== undefined) running.add(replica);
     }
     // Twice in a row: cgroup v1 also releases killed processes, so that they can exit.
-    for (const copy of running) if (ranBefore.has(copy)) book.setFrozen(node, copy, false, Date.now());
+    for (const replica of running) if (ranBefore.has(replica)) book.setFrozen(node, replica, false, Date.now());
     ranBefore = running;
   }, FREEZER_POLL_MS).unref();
   return () => clearInterval(timer);
@@ -173,35 +173,35 @@ export class EngineWitness {
     const id = this.#identity(event.Actor.ID, event.Actor.Attributes);
     if (!id) return;
     if (event.Action === 'start') this.#book.started(id, atMs);
-    else this.#book.ended(this.#node, id.copy, atMs);
+    else this.#book.ended(this.#node, id.replica, atMs);
     this.#onChange();
   }
 
   /** What the engine did while nobody listened. */
   async #compare(api: EngineApi): Promise<void> {
-    for (const copy of this.#book.living(this.#node)) {
-      const state = await containerState(api, copy);
-      if (state && !state.Running) this.#book.ended(this.#node, copy, Date.parse(state.FinishedAt));
-      else if (!state) this.#book.ended(this.#node, copy, Date.now());
+    for (const replica of this.#book.living(this.#node)) {
+      const state = await containerState(api, replica);
+      if (state && !state.Running) this.#book.ended(this.#node, replica, Date.parse(state.FinishedAt));
+      else if (!state) this.#book.ended(this.#node, replica, Date.now());
     }
     const list = (await api.call('GET', '/containers/json')) as { Id: string; Labels: Record<string, string> }[];
     for (const container of list) {
       const id = this.#identity(container.Id, container.Labels);
-      const state = id ? await containerState(api, id.copy) : undefined;
+      const state = id ? await containerState(api, id.replica) : undefined;
       if (id && state?.Running) this.#book.started(id, Date.parse(state.StartedAt));
     }
     this.#onChange();
   }
 
   #identity(container: string, labels: Readonly<Record<string, string>>): RunIdentity | undefined {
-    const copy = replicaOfContainer(labels);
-    if (!copy) return undefined;
+    const replica = replicaOfContainer(labels);
+    if (!replica) return undefined;
     return {
-      task: copy.taskId,
-      slot: copy.slot,
-      generation: formatGeneration(copy.generation),
+      task: replica.taskId,
+      slot: replica.slot,
+      generation: formatGeneration(replica.generation),
       node: this.#node,
-      copy: container,
+      replica: container,
     };
   }
 }

@@ -40,19 +40,19 @@ export class SimBackups {
     world.invariants.onCommitted = (command, state) => this.#rule.committed(command, state);
   }
 
-  starts(machine: Machine, copy: DesiredReplica): void {
-    if (copy.spec.backup === undefined) return;
-    const { taskId, slot, generation, base } = copy;
-    const set = dataSetOf(copy.spec.name, slot);
+  starts(machine: Machine, replica: DesiredReplica): void {
+    if (replica.spec.backup === undefined) return;
+    const { taskId, slot, generation, base } = replica;
+    const set = dataSetOf(replica.spec.name, slot);
     const key = `${machine.id}/${set}`;
     const old = this.#held.get(key);
     const epochId = epochIdOf(machine.peer?.state().cluster, generation.epoch);
-    const stays = old !== undefined && (canReuseLocalData(copy, epochId, old) || this.#world.has('clings-to-data'));
-    const isSame = stays && isSameReplica(copy, epochId, old);
+    const stays = old !== undefined && (canReuseLocalData(replica, epochId, old) || this.#world.has('clings-to-data'));
+    const isSame = stays && isSameReplica(replica, epochId, old);
     if (old !== undefined && !stays) this.#commit(machine, old);
     const root = stays ? old.root : (base?.root ?? null);
     // The same copy once more goes on with what it wrote, whatever was committed beside it.
-    if (!isSame) this.#world.invariants.data.begins(machine.id, copy, root, stays);
+    if (!isSame) this.#world.invariants.data.begins(machine.id, replica, root, stays);
     const parent = isSame ? old.parent : (base?.root ?? null);
     const held: Held = {
       taskId,
@@ -66,14 +66,14 @@ export class SimBackups {
       sequence: isSame ? old.sequence : 0,
     };
     this.#held.set(key, held);
-    this.#rule.started(machine.id, copy);
-    this.#later(machine, copy, held);
+    this.#rule.started(machine.id, replica);
+    this.#later(machine, replica, held);
   }
 
-  ends(machine: Machine, copy: DesiredReplica): void {
-    const held = this.#held.get(`${machine.id}/${dataSetOf(copy.spec.name, copy.slot)}`);
-    if (held === undefined || !sameGeneration(held.generation, copy.generation)) return;
-    this.#rule.ended(machine.id, copy);
+  ends(machine: Machine, replica: DesiredReplica): void {
+    const held = this.#held.get(`${machine.id}/${dataSetOf(replica.spec.name, replica.slot)}`);
+    if (held === undefined || !sameGeneration(held.generation, replica.generation)) return;
+    this.#rule.ended(machine.id, replica);
     if (machine.up && this.#world.faultsOn && this.#rng.next() < LAST_WORDS) this.#take(machine, held);
   }
 
@@ -98,14 +98,15 @@ export class SimBackups {
     });
   }
 
-  #later(machine: Machine, copy: DesiredReplica, held: Held): void {
-    const everyMs = copy.spec.backup?.everyMs ?? 0;
+  #later(machine: Machine, replica: DesiredReplica, held: Held): void {
+    const everyMs = replica.spec.backup?.everyMs ?? 0;
     machine.after(everyMs * (0.5 + this.#rng.next()), () => {
-      const runs = machine.copies.has(formatReplicaId(copy)) && this.#held.get(`${machine.id}/${held.set}`) === held;
+      const runs =
+        machine.replicas.has(formatReplicaId(replica)) && this.#held.get(`${machine.id}/${held.set}`) === held;
       if (!runs) return;
       // While the cluster settles nothing new is said, so that it can be seen whole.
       if (machine.up && this.#world.faultsOn) this.#take(machine, held);
-      this.#later(machine, copy, held);
+      this.#later(machine, replica, held);
     });
   }
 

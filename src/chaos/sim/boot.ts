@@ -55,7 +55,7 @@ export class SimBoot {
   kept(): { key: LeaseKey; deadline: MonoMs }[] {
     const forever = this.#machine.world.has('eternal-adoption');
     for (const [name, lease] of this.#leases)
-      if (lease.expired && this.#copies(name).length === 0) this.#leases.delete(name);
+      if (lease.expired && this.#replicas(name).length === 0) this.#leases.delete(name);
     if (this.#machine.world.has('restart-thaws')) for (const name of this.#leases.keys()) this.#thaw(name);
     return [...this.#leases.values()].map((l) => ({
       key: l.key,
@@ -82,7 +82,7 @@ export class SimBoot {
     lease.deadline = deadline;
     this.#leases.set(name, lease);
     const until = this.#machine.worldTimeOf(deadline);
-    for (const copy of this.#copies(name)) if (copy.interval) copy.interval.until = until;
+    for (const replica of this.#replicas(name)) if (replica.interval) replica.interval.until = until;
     this.#machine.world.invariants.granted(this.#machine.id, key, this.#machine.world.now, until);
     if (!world.has('never-thaws')) this.#thaw(name);
     this.#arm(name, lease);
@@ -90,7 +90,7 @@ export class SimBoot {
 
   #thaw(name: string): void {
     const { world } = this.#machine;
-    for (const { interval, condemned, desired } of this.#copies(name)) {
+    for (const { interval, condemned, desired } of this.#replicas(name)) {
       if (interval?.fenced !== true || condemned) continue;
       world.tally.thaws += 1;
       world.invariants.fenceLifted(interval);
@@ -99,8 +99,8 @@ export class SimBoot {
   }
 
   /** The runtime is about to kill a copy. */
-  beforeKill(copy: RunningReplica): void {
-    if (this.#machine.world.has('thaw-before-kill')) this.#thaw(copy.leaseName);
+  beforeKill(replica: RunningReplica): void {
+    if (this.#machine.world.has('thaw-before-kill')) this.#thaw(replica.leaseName);
   }
 
   #fence(name: string, lease: Lease, deadline: number): void {
@@ -114,7 +114,7 @@ export class SimBoot {
     const takes = rng.next() * (rng.next() < 0.2 ? world.config.lease.stopAllowanceMs : 5);
     machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
       if (machine.supervisors !== supervisors || lease.deadline !== expiredAt) return;
-      for (const { interval, desired } of this.#copies(name)) {
+      for (const { interval, desired } of this.#replicas(name)) {
         if (interval === undefined || interval.fenced === true) continue;
         world.tally.fences += 1;
         world.invariants.fenced(interval);
@@ -140,7 +140,7 @@ export class SimBoot {
   #endsInOrder(name: string, lease: Lease | undefined): void {
     const { world, id } = this.#machine;
     const left = (lease?.deadline ?? 0) - this.#machine.now() - world.config.lease.stopAllowanceMs;
-    if (left > EPSILON_MS && this.#copies(name).some((copy) => !copy.condemned))
+    if (left > EPSILON_MS && this.#replicas(name).some((replica) => !replica.condemned))
       throw new InvariantViolation(
         'no kill inside a lease',
         `${name} is killed on ${id} at ${world.now}, its lease would let it end in order for ${left} ms more`,
@@ -161,15 +161,20 @@ export class SimBoot {
       if (killAt() > world.now) return machine.at(killAt(), tick);
       lease.armed = false;
       lease.expired = true;
-      if (this.#copies(name).length === 0 && !world.has('boot-kills-neighbours')) return void this.#leases.delete(name);
+      if (this.#replicas(name).length === 0 && !world.has('boot-kills-neighbours'))
+        return void this.#leases.delete(name);
       const deadline = machine.worldTimeOf(lease.deadline);
       world.tally.leaseExpiries += 1;
       world.at(Math.max(world.now, deadline) + 0.01, () => {
-        for (const copy of this.#copies(name))
-          if (copy.interval && copy.interval.until < world.now && !world.invariants.excused(copy.interval, world.now))
+        for (const replica of this.#replicas(name))
+          if (
+            replica.interval &&
+            replica.interval.until < world.now &&
+            !world.invariants.excused(replica.interval, world.now)
+          )
             throw new InvariantViolation(
               'exclusive run inside its lease',
-              `${name} lives on ${machine.id} at ${world.now}, its lease ended at ${copy.interval.until}`,
+              `${name} lives on ${machine.id} at ${world.now}, its lease ended at ${replica.interval.until}`,
             );
       });
       if (!world.has('boot-asleep')) this.#fence(name, lease, deadline);
@@ -182,26 +187,27 @@ export class SimBoot {
     machine.at(killAt(), tick);
   }
 
-  #copies(name: string): RunningReplica[] {
+  #replicas(name: string): RunningReplica[] {
     const out: RunningReplica[] = [];
-    for (const copy of this.#machine.copies.values()) if (copy.leaseName === name && copy.registered) out.push(copy);
+    for (const replica of this.#machine.replicas.values())
+      if (replica.leaseName === name && replica.registered) out.push(replica);
     return out;
   }
 
   #kill(key: LeaseKey, deadline: number): void {
     const machine = this.#machine;
     const { world, supervisors } = machine;
-    const copies = world.has('boot-kills-neighbours')
-      ? [...machine.copies.values()].filter((c) => c.interval !== undefined)
-      : this.#copies(leaseName(key));
-    for (const copy of copies) copy.condemned = true;
+    const replicas = world.has('boot-kills-neighbours')
+      ? [...machine.replicas.values()].filter((c) => c.interval !== undefined)
+      : this.#replicas(leaseName(key));
+    for (const replica of replicas) replica.condemned = true;
     const slow = machine.rng.next() < 0.2 || world.has('false-proof-of-death');
     const allowance = world.config.lease.stopAllowanceMs * 0.98;
     const takes = slow ? machine.rng.next() * allowance : 2 + machine.rng.next() * 40;
     machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
       if (machine.supervisors !== supervisors) return;
-      for (const copy of copies) machine.replicaGone(copy);
-      if (copies.length > 0) machine.post({ type: 'proven-dead', keys: [key] });
+      for (const replica of replicas) machine.replicaGone(replica);
+      if (replicas.length > 0) machine.post({ type: 'proven-dead', keys: [key] });
     });
   }
 }

@@ -30,13 +30,13 @@ export class DataHistory {
   }
 
   /** A copy starts with this data. `base` was the newest backup when it was assigned. */
-  begins(node: NodeId, copy: DesiredReplica, root: ChunkId | null, isLocal: boolean): void {
+  begins(node: NodeId, replica: DesiredReplica, root: ChunkId | null, isLocal: boolean): void {
     if (isLocal) this.resumed += 1;
     else if (root !== null) this.restores += 1;
-    if (copy.base !== undefined && !this.descends(root, copy.base.root))
+    if (replica.base !== undefined && !this.descends(root, replica.base.root))
       throw new InvariantViolation(
         'restored data descends from the newest backup',
-        `${copy.taskId}/${copy.slot} ${formatGeneration(copy.generation)} begins on ${node} with ${root}, which did not grow from ${copy.base.root}`,
+        `${replica.taskId}/${replica.slot} ${formatGeneration(replica.generation)} begins on ${node} with ${root}, which did not grow from ${replica.base.root}`,
       );
   }
 }

@@ -20,7 +20,7 @@ export class SimEngine {
   /** How long a graceful stop takes; undefined: a random part of a second. */
   stopMs: number | undefined;
   /** Survive the agent, not the machine. */
-  readonly copies = new Map<ReplicaId, RunningReplica>();
+  readonly replicas = new Map<ReplicaId, RunningReplica>();
   readonly flaws: EngineFlaws;
 
   constructor(machine: Machine) {
@@ -46,8 +46,8 @@ export class SimEngine {
   }
   /** Tells the agent what is there. */
   list(blind = false): void {
-    const copies = blind ? [] : [...this.copies.values()].map((c) => this.#observed(c));
-    this.#machine.post({ type: 'runtime', event: { type: 'listing', runtime: 'process', copies } });
+    const replicas = blind ? [] : [...this.replicas.values()].map((c) => this.#observed(c));
+    this.#machine.post({ type: 'runtime', event: { type: 'listing', runtime: 'process', replicas } });
   }
 
   run(effect: Extract<PeerEffect, { type: 'runtime' }>['effect']): void {
@@ -58,21 +58,21 @@ export class SimEngine {
         if (this.#machine.life === life || (world.has('start-in-flight') && effect.type === 'start')) run();
       });
     if (effect.type === 'start') {
-      if (effect.copy.generation.provisional !== undefined) world.watch.provisional(this.#machine, effect.copy);
+      if (effect.replica.generation.provisional !== undefined) world.watch.provisional(this.#machine, effect.replica);
       const happens = this.#machine.atNextStart;
       this.#machine.atNextStart = undefined;
       if (happens !== undefined) world.after(10, happens);
-      soon(world.startMs(this.#machine), () => this.#started(effect.replicaId, effect.copy, life));
+      soon(world.startMs(this.#machine), () => this.#started(effect.replicaId, effect.replica, life));
     } else if (effect.type === 'stop') {
       soon(
         effect.graceful
           ? (this.stopMs ?? 20 + this.#machine.rng.next() * Math.min(effect.graceMs, 500))
           : this.#killMs(),
         () => {
-          const copy = this.copies.get(effect.replicaId);
-          if (copy) this.#machine.boot.beforeKill(copy);
-          const stays = copy !== undefined && this.flaws.ignoresStop(copy.desired);
-          if (copy && !stays) this.replicaGone(copy);
+          const replica = this.replicas.get(effect.replicaId);
+          if (replica) this.#machine.boot.beforeKill(replica);
+          const stays = replica !== undefined && this.flaws.ignoresStop(replica.desired);
+          if (replica && !stays) this.replicaGone(replica);
           world.backups.handOver(this.#machine, effect.replicaId, () =>
             this.#machine.post({ type: 'runtime', event: { type: 'stopped', replicaId: effect.replicaId } }),
           );
@@ -97,7 +97,7 @@ export class SimEngine {
   }
 
   #started(replicaId: ReplicaId, desired: DesiredReplica, life: number): void {
-    const old = this.copies.get(replicaId);
+    const old = this.replicas.get(replicaId);
     if (old?.condemned) {
       // Boot is killing its namesake: registering waits for that.
       this.#machine.after(50, () => {
@@ -117,10 +117,10 @@ export class SimEngine {
     if (!old && this.flaws.phantom())
       return this.#machine.post({
         type: 'runtime',
-        event: { type: 'started', copy: this.#observed({ desired, startedAt: this.#machine.world.wallNow() }) },
+        event: { type: 'started', replica: this.#observed({ desired, startedAt: this.#machine.world.wallNow() }) },
       });
-    const copy = old ?? this.launch(replicaId, desired, key, !unregistered);
-    this.#machine.post({ type: 'runtime', event: { type: 'started', copy: this.#observed(copy) } });
+    const replica = old ?? this.launch(replicaId, desired, key, !unregistered);
+    this.#machine.post({ type: 'runtime', event: { type: 'started', replica: this.#observed(replica) } });
   }
 
   launch(replicaId: ReplicaId, desired: DesiredReplica, key: LeaseKey, registered = true): RunningReplica {
@@ -138,7 +138,7 @@ export class SimEngine {
           thawedAt: until === undefined ? undefined : this.#machine.thawedAt,
         }
       : undefined;
-    const copy: RunningReplica = {
+    const replica: RunningReplica = {
       desired,
       interval,
       startedAt: world.wallNow(),
@@ -146,10 +146,10 @@ export class SimEngine {
       leaseName: replicaId.slice(0, replicaId.lastIndexOf('.')),
       registered,
     };
-    this.copies.set(replicaId, copy);
+    this.replicas.set(replicaId, replica);
     if (interval) world.invariants.replicaStarted(interval);
     world.replicaRuns(this.#machine, desired);
-    return copy;
+    return replica;
   }
 
   /** The runtime dies and takes its copies with it; nothing starts until it is back. */
@@ -164,16 +164,16 @@ export class SimEngine {
   start(): void {
     if (!this.#machine.powered || this.up) return;
     this.up = true;
-    for (const copy of [...this.copies.values()]) this.replicaGone(copy);
+    for (const replica of [...this.replicas.values()]) this.replicaGone(replica);
     this.list();
   }
 
   /** Its processes are gone. Idempotent. */
-  replicaGone(copy: RunningReplica): void {
-    const replicaId = formatReplicaId(copy.desired);
-    if (this.copies.get(replicaId) !== copy) return;
-    this.copies.delete(replicaId);
-    if (copy.interval) this.#machine.world.invariants.replicaEnded(copy.interval, this.#machine.world.now);
-    this.#machine.world.replicaGone(this.#machine, copy.desired);
+  replicaGone(replica: RunningReplica): void {
+    const replicaId = formatReplicaId(replica.desired);
+    if (this.replicas.get(replicaId) !== replica) return;
+    this.replicas.delete(replicaId);
+    if (replica.interval) this.#machine.world.invariants.replicaEnded(replica.interval, this.#machine.world.now);
+    this.#machine.world.replicaGone(this.#machine, replica.desired);
   }
 }

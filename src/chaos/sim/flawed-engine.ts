@@ -26,11 +26,11 @@ export class EngineFlaws {
     this.#engine = engine;
   }
 
-  ignoresStop(copy: DesiredReplica): boolean {
+  ignoresStop(replica: DesiredReplica): boolean {
     const { world } = this.#machine;
     return (
       world.has('false-proof-of-death') ||
-      (world.has('undead-provisional') && copy.generation.provisional !== undefined)
+      (world.has('undead-provisional') && replica.generation.provisional !== undefined)
     );
   }
   phantom(): boolean {
@@ -50,8 +50,8 @@ export class EngineFlaws {
   loseAdopted(puts: Puts): void {
     for (const { task, slot } of this.#mine(puts)) {
       if (slot.state.kind !== 'assigned' || slot.state.adopted === undefined) continue;
-      for (const copy of [...this.#engine.copies.values()])
-        if (copy.desired.taskId === task.id && copy.desired.slot === slot.slot) this.#engine.replicaGone(copy);
+      for (const replica of [...this.#engine.replicas.values()])
+        if (replica.desired.taskId === task.id && replica.desired.slot === slot.slot) this.#engine.replicaGone(replica);
     }
   }
 
@@ -83,7 +83,7 @@ export class EngineFlaws {
   #launch(task: TaskRecord, slot: SlotRecord, generation: Generation, exclusive: boolean): void {
     const { id: taskId, spec, specVersion } = task;
     const desired = { taskId, slot: slot.slot, generation, specVersion, spec, exclusive };
-    if (this.#engine.copies.has(formatReplicaId(desired))) return;
+    if (this.#engine.replicas.has(formatReplicaId(desired))) return;
     if (generation.provisional !== undefined) this.#machine.world.watch.provisional(this.#machine, desired);
     this.#engine.launch(formatReplicaId(desired), desired, desired);
   }

@@ -232,11 +232,11 @@ export class Invariants implements Bystander {
   }
 
   /** A caretaker revives available tasks only. */
-  provisionalStarted(node: NodeId, copy: DesiredReplica): void {
-    if (isExclusive(copy.spec))
+  provisionalStarted(node: NodeId, replica: DesiredReplica): void {
+    if (isExclusive(replica.spec))
       throw new InvariantViolation(
         'provisional copies are of available tasks',
-        `${node} starts ${copy.taskId}/${copy.slot} as ${formatGeneration(copy.generation)}, and it is exclusive`,
+        `${node} starts ${replica.taskId}/${replica.slot} as ${formatGeneration(replica.generation)}, and it is exclusive`,
       );
   }
 }

@@ -77,9 +77,9 @@ export class SimJobs implements StageJobs {
     if (lack)
       throw new InvariantViolation('nothing is promised twice', `${machine.id} starts ${spec.name} but ${lack}`);
     const replicaId = formatReplicaId(replica);
-    const running = machine.engine.copies.get(replicaId);
+    const running = machine.engine.replicas.get(replicaId);
     this.#world.after(Number(spec.command[1]) * 1000, () => {
-      if (running === undefined || machine.engine.copies.get(replicaId) !== running) return;
+      if (running === undefined || machine.engine.replicas.get(replicaId) !== running) return;
       machine.engine.replicaGone(running);
       this.#completed.add(taskId);
       machine.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 0, error: '' } });

@@ -102,7 +102,7 @@ export class Machine {
     if (!this.powered || this.frozen) return;
     this.frozen = true;
     this.#frozenFrom = this.world.now;
-    for (const copy of this.copies.values()) if (copy.interval) copy.interval.frozen = true;
+    for (const replica of this.replicas.values()) if (replica.interval) replica.interval.frozen = true;
   }
   thaw(): void {
     if (!this.frozen) return;
@@ -110,7 +110,8 @@ export class Machine {
     this.thawedAt = this.world.now;
     this.world.disturbed();
     if (this.world.has('clock-without-suspend')) this.#clockFrom += this.world.now - this.#frozenFrom;
-    for (const copy of this.copies.values()) if (copy.interval) this.world.invariants.runThaws(copy.interval);
+    for (const replica of this.replicas.values())
+      if (replica.interval) this.world.invariants.runThaws(replica.interval);
     for (const run of this.#asleep.splice(0)) run();
   }
 
@@ -135,7 +136,7 @@ export class Machine {
     const last = this.agent.stop();
     this.disk.cut(this.rng, last, { half: this.world.has('half-a-batch'), tears: this.world.has('torn-entry') });
     this.supervisors += 1;
-    for (const copy of [...this.copies.values()]) this.replicaGone(copy);
+    for (const replica of [...this.replicas.values()]) this.replicaGone(replica);
     if (!this.world.has('leases-outlive-power')) this.boot.powerOff();
     this.world.network.closeAll(this, true);
   }
@@ -178,8 +179,8 @@ export class Machine {
     });
   }
 
-  get copies(): SimEngine['copies'] {
-    return this.engine.copies;
+  get replicas(): SimEngine['replicas'] {
+    return this.engine.replicas;
   }
   engineKill(): void {
     this.engine.kill();
@@ -187,8 +188,8 @@ export class Machine {
   engineStart(): void {
     this.engine.start();
   }
-  replicaGone(copy: RunningReplica): void {
-    this.engine.replicaGone(copy);
+  replicaGone(replica: RunningReplica): void {
+    this.engine.replicaGone(replica);
   }
 
   // ---- serving neighbours ------------------------------------------------------------------------------------------------

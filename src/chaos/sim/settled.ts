@@ -42,7 +42,7 @@ function notRunning(world: World, peer: Peer): string | undefined {
       if (slot.state.kind !== 'assigned') return `${task.id}/${slot.slot} is ${slot.state.kind}`;
       wanted += 1;
       let runs = false;
-      for (const c of world.machine(slot.state.node).copies.values())
+      for (const c of world.machine(slot.state.node).replicas.values())
         if (
           c.desired.taskId === task.id &&
           c.desired.slot === slot.slot &&
@@ -54,15 +54,15 @@ function notRunning(world: World, peer: Peer): string | undefined {
       if (!runs) {
         const fact = world
           .machine(slot.state.node)
-          .peer?.copies()
+          .peer?.replicas()
           .find((c) => c.taskId === task.id && c.slot === slot.slot);
         return `${task.id}/${slot.slot} does not run on ${slot.state.node}: ${fact?.state ?? 'unknown there'} ${fact?.error ?? ''}`;
       }
     }
   }
-  let copies = 0;
-  for (const m of world.machines) copies += m.copies.size;
-  return copies === wanted ? undefined : `${copies} copies for ${wanted} slots`;
+  let replicas = 0;
+  for (const m of world.machines) replicas += m.replicas.size;
+  return replicas === wanted ? undefined : `${replicas} copies for ${wanted} slots`;
 }
 
 /** All peers' records are what the log gives, and no task is lost or back. Throws otherwise. */

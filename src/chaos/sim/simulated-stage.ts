@@ -71,12 +71,12 @@ class SimulatedStage implements ScenarioStage {
     this.#world = world;
     world.faultsOn = false;
     world.observers.add({
-      onReplicaRuns: (machine, copy, at) => this.#began(machine, copy, at),
-      onReplicaGone: (machine, copy, at) => this.#ended(machine, copy, at),
-      onFence: (machine, copy, frozen, at) => {
-        const run = this.#runs.find(this.#key(machine, copy));
+      onReplicaRuns: (machine, replica, at) => this.#began(machine, replica, at),
+      onReplicaGone: (machine, replica, at) => this.#ended(machine, replica, at),
+      onFence: (machine, replica, frozen, at) => {
+        const run = this.#runs.find(this.#key(machine, replica));
         if (run) run.frozenAtMs = frozen ? at : undefined;
-        this.#say(at, `${copy.spec.name} is ${frozen ? 'frozen' : 'thawed'} on node${machine.index + 1}`);
+        this.#say(at, `${replica.spec.name} is ${frozen ? 'frozen' : 'thawed'} on node${machine.index + 1}`);
       },
       onNotice: (machine, notice, at) => {
         if (notice.type === 'role' && notice.role === 'leader')
@@ -95,32 +95,32 @@ class SimulatedStage implements ScenarioStage {
   #say(atMs: number, text: string): void {
     this.#events.push({ atMs, text });
   }
-  #key(machine: Machine, copy: DesiredReplica): (run: OpenRun) => boolean {
-    const generation = formatGeneration(copy.generation);
+  #key(machine: Machine, replica: DesiredReplica): (run: OpenRun) => boolean {
+    const generation = formatGeneration(replica.generation);
     return (r) =>
       r.node === machine.index + 1 &&
-      r.task === copy.spec.name &&
-      r.slot === copy.slot &&
+      r.task === replica.spec.name &&
+      r.slot === replica.slot &&
       r.generation === generation &&
       r.endedAtMs === null;
   }
-  #began(machine: Machine, copy: DesiredReplica, at: number): void {
+  #began(machine: Machine, replica: DesiredReplica, at: number): void {
     this.#runs.push({
-      task: copy.spec.name,
-      slot: copy.slot,
-      generation: formatGeneration(copy.generation),
+      task: replica.spec.name,
+      slot: replica.slot,
+      generation: formatGeneration(replica.generation),
       node: machine.index + 1,
-      copy: `sim:${this.#runs.length + 1}`,
+      replica: `sim:${this.#runs.length + 1}`,
       spans: [{ fromMs: at, toMs: at }],
       endedAtMs: null,
     });
     this.#say(
       at,
-      `${copy.spec.name} runs on node${machine.index + 1}, generation ${formatGeneration(copy.generation)}`,
+      `${replica.spec.name} runs on node${machine.index + 1}, generation ${formatGeneration(replica.generation)}`,
     );
   }
-  #ended(machine: Machine, copy: DesiredReplica, at: number): void {
-    const run = this.#runs.find(this.#key(machine, copy));
+  #ended(machine: Machine, replica: DesiredReplica, at: number): void {
+    const run = this.#runs.find(this.#key(machine, replica));
     if (!run) return;
     run.endedAtMs = at;
     const span = run.spans.at(-1);
@@ -166,8 +166,8 @@ class SimulatedStage implements ScenarioStage {
     return [...peer.state().tasks.values()].map((task) => {
       const slots = task.slots.map((slot) => {
         const node = slot.state.kind === 'pending' ? undefined : this.world.machine(slot.state.node);
-        const runs = node?.copies.size
-          ? [...node.copies.values()].some(
+        const runs = node?.replicas.size
+          ? [...node.replicas.values()].some(
               (c) =>
                 c.desired.taskId === task.id &&
                 c.desired.slot === slot.slot &&

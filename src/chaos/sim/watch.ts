@@ -105,8 +105,8 @@ export class Watch {
   }
 
   /** A provisional copy is ordered where no majority is in reach. The same order may be carried out again later. */
-  provisional(machine: Machine, copy: DesiredReplica): void {
-    const name = `${copy.taskId}/${copy.slot} ${formatGeneration(copy.generation)}`;
+  provisional(machine: Machine, replica: DesiredReplica): void {
+    const name = `${replica.taskId}/${replica.slot} ${formatGeneration(replica.generation)}`;
     if (this.#ordered.has(name)) return;
     this.#ordered.add(name);
     const world = this.#world;

@@ -45,9 +45,9 @@ export interface WorldOptions {
 
 /** What a bystander notes, for timelines and recovery times. */
 export interface WorldObserver {
-  onReplicaRuns?(machine: Machine, copy: DesiredReplica, at: number): void;
-  onFence?(machine: Machine, copy: DesiredReplica, frozen: boolean, at: number): void;
-  onReplicaGone?(machine: Machine, copy: DesiredReplica, at: number): void;
+  onReplicaRuns?(machine: Machine, replica: DesiredReplica, at: number): void;
+  onFence?(machine: Machine, replica: DesiredReplica, frozen: boolean, at: number): void;
+  onReplicaGone?(machine: Machine, replica: DesiredReplica, at: number): void;
   onNotice?(machine: Machine, notice: PeerNotice, at: number): void;
 }
 
@@ -276,21 +276,21 @@ export class World {
     this.#replies.get(requestId)?.(result);
     this.#replies.delete(requestId);
   }
-  replicaRuns(machine: Machine, copy: DesiredReplica): void {
-    if (machine.witness) throw new InvariantViolation('a witness runs nothing', `${machine.id} runs ${copy.taskId}`);
-    this.backups.starts(machine, copy);
+  replicaRuns(machine: Machine, replica: DesiredReplica): void {
+    if (machine.witness) throw new InvariantViolation('a witness runs nothing', `${machine.id} runs ${replica.taskId}`);
+    this.backups.starts(machine, replica);
     // With data, generations begin at the index of the submission.
-    const { acceptedIndex = 0 } = machine.peer?.state().tasks.get(copy.taskId) ?? {};
-    if (copy.generation.g > 1 && copy.generation.g !== acceptedIndex + 1) this.tally.revivals += 1;
-    if (copy.generation.provisional !== undefined) {
+    const { acceptedIndex = 0 } = machine.peer?.state().tasks.get(replica.taskId) ?? {};
+    if (replica.generation.g > 1 && replica.generation.g !== acceptedIndex + 1) this.tally.revivals += 1;
+    if (replica.generation.provisional !== undefined) {
       this.tally.provisionalStarts += 1;
-      this.invariants.provisionalStarted(machine.id, copy);
+      this.invariants.provisionalStarted(machine.id, replica);
     }
-    for (const o of this.observers) o.onReplicaRuns?.(machine, copy, this.now);
+    for (const o of this.observers) o.onReplicaRuns?.(machine, replica, this.now);
   }
-  replicaGone(machine: Machine, copy: DesiredReplica): void {
-    this.backups.ends(machine, copy);
-    for (const o of this.observers) o.onReplicaGone?.(machine, copy, this.now);
+  replicaGone(machine: Machine, replica: DesiredReplica): void {
+    this.backups.ends(machine, replica);
+    for (const o of this.observers) o.onReplicaGone?.(machine, replica, this.now);
   }
   noticed(machine: Machine, notice: PeerNotice): void {
     if (notice.type === 'role' && notice.role === 'leader') {

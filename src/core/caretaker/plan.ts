@@ -80,7 +80,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
 
   /** Copies of available slots by slot, on machines in reach; and, of any machine, the highest number given so far. */
   function survey(ctx: CaretakerContext, condition: (id: NodeId) => Condition) {
-    const copies = new Map<string, SideReplica[]>();
+    const replicas = new Map<string, SideReplica[]>();
     const numbers = new Map<string, number>();
     for (const [node, facts] of ctx.facts) {
       const inReach = condition(node).kind === 'ok';
@@ -90,19 +90,19 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
         if (slot === undefined || !sameBase(slot.generation, fact.generation)) continue;
         const n = fact.generation.provisional?.n ?? 0;
         numbers.set(text, Math.max(numbers.get(text) ?? 0, n));
-        if (inReach) copies.set(text, [...(copies.get(text) ?? []), { node, fact }]);
+        if (inReach) replicas.set(text, [...(replicas.get(text) ?? []), { node, fact }]);
       }
     }
-    return { copies, numbers };
+    return { replicas, numbers };
   }
 
   const nameOf = (ctx: CaretakerContext, id: NodeId): string => ctx.state.peers.get(id)?.name ?? id;
 
-  const drop = (copy: SideReplica): void => {
-    const { taskId, slot, generation } = copy.fact;
-    const list = drops.get(copy.node) ?? [];
+  const drop = (replica: SideReplica): void => {
+    const { taskId, slot, generation } = replica.fact;
+    const list = drops.get(replica.node) ?? [];
     if (list.length < ORDERS_PER_MACHINE) list.push({ taskId, slot, generation });
-    drops.set(copy.node, list);
+    drops.set(replica.node, list);
   };
 
   /** Keeps one copy of the slot; the others that are provisional stop. */
@@ -111,10 +111,10 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
     const best = longestRunning(live) as SideReplica;
     const kept = committed !== undefined && committed.fact.state === 'running' ? committed : best;
     const serves = kept.fact.state === 'running';
-    for (const copy of live) {
-      if (copy === kept || copy.fact.generation.provisional === undefined) continue;
+    for (const replica of live) {
+      if (replica === kept || replica.fact.generation.provisional === undefined) continue;
       // Until the one that stays is at work, nothing that may be is taken away.
-      if (serves) drop(copy);
+      if (serves) drop(replica);
     }
     const order = ordered.get(text);
     if (kept.fact.generation.provisional === undefined) ordered.delete(text);
@@ -165,7 +165,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
     };
     drops = new Map();
     waiting = new Map();
-    const { copies, numbers } = survey(ctx, condition);
+    const { replicas, numbers } = survey(ctx, condition);
     const fleet = createFleet();
     const lacking: Lacking[] = [];
     const seen = new Set<string>();
@@ -179,7 +179,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
         }
         if (slot.state.kind === 'finished' || slot.state.kind === 'failed') continue;
         seen.add(text);
-        const here = (copies.get(text) ?? []).filter(
+        const here = (replicas.get(text) ?? []).filter(
           (c) => c.fact.generation.provisional === undefined || !hasLost(slot, c.fact.generation),
         );
         const live = here.filter((c) => isLive(c.fact));

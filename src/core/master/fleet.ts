@@ -78,7 +78,7 @@ const emptyUsed = (): Candidate['used'] => ({
   cpus: 0,
   memoryBytes: 0,
   gpus: 0,
-  copies: 0,
+  replicas: 0,
   hostPorts: new Set<string>(),
 });
 
@@ -87,7 +87,7 @@ function reserve(usage: Usage, task: TaskRecord): void {
   usage.used.cpus += reserved(spec).cpus;
   usage.used.memoryBytes += reserved(spec).memoryBytes;
   usage.used.gpus += reservedGpus(spec);
-  usage.used.copies += 1;
+  usage.used.replicas += 1;
   for (const p of spec.ports) if (takesHostPort(p)) usage.used.hostPorts.add(hostPortKey(p));
   usage.replicasOf.set(task.id, (usage.replicasOf.get(task.id) ?? 0) + 1);
 }

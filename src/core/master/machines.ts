@@ -50,8 +50,8 @@ export function stepDrain(m: MasterState, ctx: MasterContext, source: NodeId, no
   if (move === undefined) return;
   const state = ctx.state.tasks.get(move.taskId)?.slots[move.slot]?.state;
   const target = state?.kind === 'assigned' ? state.node : undefined;
-  const copies = target === undefined || target === source ? [] : (ctx.facts.get(target)?.copies ?? []);
-  const arrived = copies.some((c) => c.taskId === move.taskId && c.slot === move.slot && c.state === 'running');
+  const replicas = target === undefined || target === source ? [] : (ctx.facts.get(target)?.copies ?? []);
+  const arrived = replicas.some((c) => c.taskId === move.taskId && c.slot === move.slot && c.state === 'running');
   const over = state === undefined || state.kind === 'finished' || state.kind === 'failed';
   if (!arrived && !over && now < move.until) return;
   m.drains.delete(source);

@@ -22,11 +22,11 @@ export const hasEnded = (c: ReplicaFact): boolean =>
 
 /** The copy that has run for longest; those that run before those that do not. */
 export function longestRunning<T extends { readonly fact: ReplicaFact; readonly node: NodeId }>(
-  copies: readonly T[],
+  replicas: readonly T[],
 ): T | undefined {
   const since = (c: T): number => c.fact.startedAt ?? Number.MAX_SAFE_INTEGER;
   const waits = (c: T): number => (c.fact.state === 'running' ? 0 : hasEnded(c.fact) ? 1 : 2);
-  return [...copies].sort((a, b) => waits(a) - waits(b) || since(a) - since(b) || (a.node < b.node ? -1 : 1))[0];
+  return [...replicas].sort((a, b) => waits(a) - waits(b) || since(a) - since(b) || (a.node < b.node ? -1 : 1))[0];
 }
 
 /** Open provisional copies of a slot on machines that are there and may keep them. */

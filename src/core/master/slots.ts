@@ -38,7 +38,7 @@ export type Need =
   /** A provisional copy goes on, as it runs, under g+1. */
   | {
       readonly kind: 'adopt';
-      readonly copy: ProvisionalReplica;
+      readonly replica: ProvisionalReplica;
       readonly reason: string;
       readonly about: NodeId | null;
       readonly close: boolean;
@@ -84,11 +84,11 @@ export interface SlotView {
 
 /** The copy's machine says that it cannot run it (not: that its run failed): the words it gives. */
 export function blockedHere(facts: NodeFacts | undefined, task: TaskRecord, slot: SlotRecord): string | undefined {
-  const copy = facts?.copies.find(
+  const replica = facts?.copies.find(
     (c) => c.taskId === task.id && c.slot === slot.slot && sameGeneration(c.generation, slot.generation),
   );
-  if (copy === undefined || copy.state !== 'failed' || copy.startedAt !== null) return undefined;
-  return copy.error || 'it cannot start there';
+  if (replica === undefined || replica.state !== 'failed' || replica.startedAt !== null) return undefined;
+  return replica.error || 'it cannot start there';
 }
 
 export function needOf(v: SlotView): Need {
@@ -163,9 +163,9 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
 
 /** On heal the longest-running provisional copy goes on where the committed one does not run. */
 function adopt(v: SlotView, reason: string, about: NodeId | null, close: boolean): Need | undefined {
-  const copy = longestRunning(v.provisional);
-  if (copy === undefined) return undefined;
-  return { kind: 'adopt', copy, reason, about, close };
+  const replica = longestRunning(v.provisional);
+  if (replica === undefined) return undefined;
+  return { kind: 'adopt', replica, reason, about, close };
 }
 
 /** A running copy of the highest committed generation wins; what its machine does not run is taken from it. */

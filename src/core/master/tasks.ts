@@ -194,10 +194,10 @@ function leavingFrom(
   if (node === undefined || m.condition(ctx, node, now).kind !== 'ok') return undefined;
   if (state.kind === 'closed' && (state.released || ctx.wall - state.at > task.spec.stopGraceMs + LEAVING_MS))
     return undefined;
-  const copy = ctx.facts
+  const replica = ctx.facts
     .get(node)
     ?.copies.find((c) => c.taskId === task.id && c.slot === slot.slot && sameGeneration(c.generation, generation));
-  return copy === undefined || copy.state === 'finished' || copy.state === 'failed' ? undefined : node;
+  return replica === undefined || replica.state === 'finished' || replica.state === 'failed' ? undefined : node;
 }
 
 /** The machine on which a replica of this slot is still stopping after the task was scaled down, and up again. */
@@ -258,7 +258,7 @@ function adopt(
   out: Command[],
 ): void {
   const generation = nextGeneration(ctx.state, slot);
-  const { node, fact } = need.copy;
+  const { node, fact } = need.replica;
   const about = evidenceAbout(ctx, need.about);
   const key = { taskId: task.id, slot: slot.slot };
   const meta = { by: m.self, at: ctx.wall };
@@ -279,7 +279,7 @@ function adopt(
     node,
     adopts: fact.generation,
     reason: `${need.reason}; the replica that ${nameOf(ctx, node)} runs is adopted without a restart`,
-    evidence: [...about, describe(ctx, need.copy)].slice(-MAX_EVIDENCE),
+    evidence: [...about, describe(ctx, need.replica)].slice(-MAX_EVIDENCE),
   });
   m.markInFlight(task, text, generation, node, now);
   m.hold(text, node, task, false);

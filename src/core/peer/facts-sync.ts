@@ -55,7 +55,7 @@ export function createFactsSync(
   incarnation: Incarnation,
   deps: {
     readonly allowed: (id: NodeId) => boolean;
-    readonly copies: () => readonly ReplicaFact[];
+    readonly replicas: () => readonly ReplicaFact[];
     readonly epoch: () => EpochFact | undefined;
     /** Connected peers. */
     readonly neighbours: () => readonly NodeId[];
@@ -155,7 +155,7 @@ export function createFactsSync(
       compare();
       if (replicasAt === undefined || replicasAt > ctx.now()) return false;
       replicasAt = undefined;
-      const deltas = book.updateOwn({ copies: deps.copies() });
+      const deltas = book.updateOwn({ copies: deps.replicas() });
       spread(deltas, true);
       if (deltas.length > 0) ctx.emit({ type: 'notify', notice: { type: 'copies-changed' } });
       return deltas.length > 0;

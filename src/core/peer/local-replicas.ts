@@ -172,7 +172,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
   }
 
   function desired(state: ClusterState): DesiredReplica[] {
-    const copies: DesiredReplica[] = [];
+    const replicas: DesiredReplica[] = [];
     for (const { taskId, slot } of state.assignments.get(self)?.values() ?? []) {
       const task = state.tasks.get(taskId);
       const record = task?.slots.find((s) => s.slot === slot);
@@ -182,7 +182,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
       // started from them (one that runs is left alone). Exclusive copies cannot start without a lease anyway.
       if (!wasCurrent && !isExclusive(task.spec)) continue;
       const { spec, specVersion } = taskAt(task, slot);
-      copies.push({
+      replicas.push({
         taskId,
         slot,
         generation: record.generation,
@@ -194,7 +194,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         ...(record.state.base === undefined ? {} : { base: record.state.base }),
       });
     }
-    return copies;
+    return replicas;
   }
 
   /** Everything this machine is to run, and the copies on it that lost against another of their slot. */
@@ -203,17 +203,17 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     holder.agree(termsOf(state.cluster));
     const committed = desired(state);
     const present = reconcile.present();
-    const { copies, lost } = provisional.wish(state, present, current);
-    mine = new Set([...(state.assignments.get(self)?.values() ?? []), ...copies].map((c) => c.taskId));
+    const { replicas, lost } = provisional.wish(state, present, current);
+    mine = new Set([...(state.assignments.get(self)?.values() ?? []), ...replicas].map((c) => c.taskId));
     if (ranAlone && current) {
-      const kept = new Set([...committed, ...copies].map(leaseText));
+      const kept = new Set([...committed, ...replicas].map(leaseText));
       lost.push(...present.filter((c) => !kept.has(leaseText(c)) && isSuperseded(state, c)).map((c) => c.replicaId));
       ranAlone = false;
     }
     if (isShuttingDown) {
       staying = new Set(committed.filter((c) => c.spec.onNodeLoss === 'wait').map(leaseText));
-      run({ type: 'desired', copies: [], current: true, lost });
-    } else run({ type: 'desired', copies: [...committed, ...copies], current, lost });
+      run({ type: 'desired', replicas: [], current: true, lost });
+    } else run({ type: 'desired', replicas: [...committed, ...replicas], current, lost });
   }
 
   /** Every entry point: sets the time, does its work, returns what came of it. */

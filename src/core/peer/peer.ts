@@ -124,7 +124,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
   const facts = createFactsSync(ctx, options.incarnation, {
     firstVersion,
     allowed: topology.allowed,
-    copies: localReplicas.facts,
+    replicas: localReplicas.facts,
     epoch: epochs.own,
     neighbours,
     members: membership.members,
@@ -385,7 +385,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     rollbacks: rollback.count,
     isReadyToLeave: departure.isReady,
     waiting: () => leaderRole.waiting(),
-    copies: () => localReplicas.facts(),
+    replicas: () => localReplicas.facts(),
     /** Goes onto entries and snapshots served to neighbours. */
     stamp: () => epochs.stamp(),
     /** Set while no majority is in reach: since when, and who is caretaker of this side. */

@@ -27,7 +27,7 @@ export interface Provisional {
     state: ClusterState,
     present: readonly PresentReplica[],
     current: boolean,
-  ): { readonly copies: readonly DesiredReplica[]; readonly lost: ReplicaId[] };
+  ): { readonly replicas: readonly DesiredReplica[]; readonly lost: ReplicaId[] };
 }
 
 /** The task, while the records leave a provisional copy of this slot open. */
@@ -54,14 +54,14 @@ function isForeign(state: ClusterState, held: Held): boolean {
 }
 
 /** A copy whose slot has gone on to another generation, of a task that is still to run: what it wrote may be wanted. */
-export function isSuperseded(state: ClusterState, copy: PresentReplica): boolean {
-  const slot = slotRecord(state, copy);
-  const task = state.tasks.get(copy.taskId);
+export function isSuperseded(state: ClusterState, replica: PresentReplica): boolean {
+  const slot = slotRecord(state, replica);
+  const task = state.tasks.get(replica.taskId);
   return (
     slot !== undefined &&
     task?.desired === 'running' &&
-    compareGeneration(slot.generation, copy.generation) > 0 &&
-    !copy.lost
+    compareGeneration(slot.generation, replica.generation) > 0 &&
+    !replica.lost
   );
 }
 
@@ -112,13 +112,13 @@ export function createProvisional(self: NodeId): Provisional {
         if (held === undefined || compareGeneration(c.generation, held.generation) > 0)
           bySlot.set(text, { taskId: c.taskId, slot: c.slot, generation: c.generation });
       }
-      const copies: DesiredReplica[] = [];
+      const replicas: DesiredReplica[] = [];
       for (const [text, held] of bySlot) {
         const task = current && isForeign(state, held) ? undefined : openTask(state, held);
         if (task === undefined) bySlot.delete(text);
         else {
           const base = nextBase(state, task, held.slot);
-          copies.push({
+          replicas.push({
             taskId: held.taskId,
             slot: held.slot,
             generation: held.generation,
@@ -134,10 +134,10 @@ export function createProvisional(self: NodeId): Provisional {
       const lost = present
         .filter((c) => c.generation.provisional !== undefined && !c.lost)
         .filter((c) => state.tasks.get(c.taskId)?.desired === 'running')
-        .filter((c) => !copies.some((d) => slotText(d) === slotText(c) && sameGeneration(d.generation, c.generation)))
+        .filter((c) => !replicas.some((d) => slotText(d) === slotText(c) && sameGeneration(d.generation, c.generation)))
         .filter((c) => !adoptedBy(self, slotRecord(state, c), c.generation))
         .map((c) => c.replicaId);
-      return { copies, lost };
+      return { replicas, lost };
     },
   };
 }

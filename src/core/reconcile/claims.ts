@@ -13,12 +13,12 @@ function needsLease(ctx: ReconcileState, c: Replica): boolean {
 
 export function claims(ctx: ReconcileState): string {
   let text = '';
-  for (const c of ctx.copies.values()) if (needsLease(ctx, c)) text += `+${c.keyText}`;
+  for (const c of ctx.replicas.values()) if (needsLease(ctx, c)) text += `+${c.keyText}`;
   return text;
 }
 
 export function leaseKeys(ctx: ReconcileState): LeaseKey[] {
   const keys = new Map<string, LeaseKey>();
-  for (const c of ctx.copies.values()) if (needsLease(ctx, c)) keys.set(c.keyText, c.key);
+  for (const c of ctx.replicas.values()) if (needsLease(ctx, c)) keys.set(c.keyText, c.key);
   return [...keys.values()];
 }

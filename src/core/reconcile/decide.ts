@@ -19,7 +19,7 @@ export function settle(ctx: ReconcileState): void {
   for (const c of ctx.dirty) {
     ctx.dirty.delete(c);
     decide(ctx, c);
-    if (c.phase === 'waiting' && c.desired !== undefined && ctx.copies.get(c.id) === c) ctx.waiting.add(c);
+    if (c.phase === 'waiting' && c.desired !== undefined && ctx.replicas.get(c.id) === c) ctx.waiting.add(c);
     else ctx.waiting.delete(c);
   }
   for (const c of orphanedMembers(ctx)) stop(ctx, c, ctx.leaseValid(c), "its group's owner stops");
@@ -241,7 +241,7 @@ function startWaiting(ctx: ReconcileState): void {
   let limit = ctx.config.startsAtOnce;
   // A start that waits for a dependency must not keep that dependency from starting.
   if (ctx.waiting.size > 0 && ctx.startsOut + ctx.waiting.size > limit)
-    for (const c of ctx.copies.values()) if (c.startOut && c.desired?.spec.dependsOn) limit++;
+    for (const c of ctx.replicas.values()) if (c.startOut && c.desired?.spec.dependsOn) limit++;
   if (ctx.startsOut >= limit) return;
   const ready: Replica[] = [];
   for (const c of ctx.waiting) if (waitsFor(ctx, c) === '') ready.push(c);
@@ -257,7 +257,7 @@ function startWaiting(ctx: ReconcileState): void {
     ctx.startsOut++;
     if (c.desired.spec.dependsOn) limit++;
     ctx.factsDirty = true;
-    ctx.effects.push({ type: 'start', replicaId: c.id, copy: asNamed(c.desired) });
+    ctx.effects.push({ type: 'start', replicaId: c.id, replica: asNamed(c.desired) });
   }
 }
 
@@ -319,7 +319,7 @@ export function healthTimer(ctx: ReconcileState, c: Replica): void {
   }
   c.healthOut = true;
   ctx.timers.set(`h${c.id}`, ctx.now + health.timeoutMs + 1000);
-  ctx.effects.push({ type: 'check-health', replicaId: c.id, copy: withHealthCheck(c.desired, health) });
+  ctx.effects.push({ type: 'check-health', replicaId: c.id, replica: withHealthCheck(c.desired, health) });
 }
 
 /** A listing or a late answer shows the copy running. */

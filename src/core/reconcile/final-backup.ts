@@ -18,7 +18,7 @@ export function beginFinalBackup(state: ReconcileState, c: Replica): void {
 }
 
 export function requestFinalBackup(state: ReconcileState, c: Replica): void {
-  if (c.desired !== undefined) state.effects.push({ type: 'back-up', replicaId: c.id, copy: asNamed(c.desired) });
+  if (c.desired !== undefined) state.effects.push({ type: 'back-up', replicaId: c.id, replica: asNamed(c.desired) });
   // Whether it is still wanted is not known yet.
   else retryLater(state, c);
 }

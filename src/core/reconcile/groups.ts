@@ -4,7 +4,7 @@ import { mayRun, type Replica } from './replica.ts';
 // On one machine, a member runs only while its group's owner does. See src/features/mounts/README.md.
 
 const ownersOf = (ctx: ReconcileState, group: string): Replica[] =>
-  [...ctx.copies.values()].filter((c) => c.spec?.name === group);
+  [...ctx.replicas.values()].filter((c) => c.spec?.name === group);
 
 function hasLiveMembers(ctx: ReconcileState, owner: Replica | undefined): boolean {
   if (owner?.spec === undefined) return false;
@@ -33,7 +33,7 @@ export function orderStops(ctx: ReconcileState): void {
   if (ctx.members.size === 0 && ctx.heldStops.length === 0) return;
   const effects = [...ctx.heldStops.splice(0), ...ctx.effects.splice(0)];
   for (const effect of effects) {
-    const owner = effect.type === 'stop' && effect.graceful ? ctx.copies.get(effect.replicaId) : undefined;
+    const owner = effect.type === 'stop' && effect.graceful ? ctx.replicas.get(effect.replicaId) : undefined;
     (owner?.graceful && hasLiveMembers(ctx, owner) ? ctx.heldStops : ctx.effects).push(effect);
   }
 }

@@ -13,8 +13,8 @@ export function healthCheckOf({ desired, imageHealthCheck }: Replica): HealthChe
   return desired.spec.healthCheck ?? (desired.ignoreImageHealth ? undefined : imageHealthCheck);
 }
 
-export const withHealthCheck = (copy: DesiredReplica, healthCheck: HealthCheck | undefined): DesiredReplica =>
-  healthCheck === undefined ? copy : { ...copy, spec: { ...copy.spec, healthCheck } };
+export const withHealthCheck = (replica: DesiredReplica, healthCheck: HealthCheck | undefined): DesiredReplica =>
+  healthCheck === undefined ? replica : { ...replica, spec: { ...replica.spec, healthCheck } };
 
 /** Schedules a retry and returns true when a backup's pause explains the result, which then does not count. */
 export function retryAfterPause(

@@ -18,7 +18,7 @@ export type RuntimeKind = 'docker' | 'process';
  * lease key.
  */
 export class ReconcileState {
-  readonly copies = new Map<ReplicaId, Replica>();
+  readonly replicas = new Map<ReplicaId, Replica>();
   readonly bySlot = new Map<string, Set<Replica>>();
   /** What each runtime is: `unknown` until its first listing, so nothing starts beside what may be running. */
   readonly runtimes = new Map<RuntimeKind, { state: 'up' | 'down'; reason: string }>();
@@ -61,7 +61,7 @@ export class ReconcileState {
   }
 
   add(c: Replica): Replica {
-    this.copies.set(c.id, c);
+    this.replicas.set(c.id, c);
     const siblings = this.bySlot.get(c.slotText) ?? new Set<Replica>();
     siblings.add(c);
     this.bySlot.set(c.slotText, siblings);
@@ -70,7 +70,7 @@ export class ReconcileState {
   }
 
   remove(c: Replica): void {
-    this.copies.delete(c.id);
+    this.replicas.delete(c.id);
     this.dirty.delete(c);
     this.waiting.delete(c);
     this.kept.delete(c);

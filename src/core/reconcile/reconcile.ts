@@ -67,7 +67,7 @@ export function createReconcile(config: Partial<ReconcileConfig>, seed: string):
       desiredOnce = true;
     } else onEvent(ctx, event);
     settle(ctx);
-    if (ctx.factsDirty) ctx.effects.push({ type: 'facts', copies: facts(ctx) });
+    if (ctx.factsDirty) ctx.effects.push({ type: 'facts', replicas: facts(ctx) });
     ctx.factsDirty = false;
     const { effects } = ctx;
     ctx.effects = [];
@@ -86,7 +86,7 @@ export function createReconcile(config: Partial<ReconcileConfig>, seed: string):
     replicaIds: (key) =>
       [...(ctx.bySlot.get(slotText(key)) ?? [])].filter((c) => c.keyText === leaseText(key)).map((c) => c.id),
     present: () =>
-      [...ctx.copies.values()]
+      [...ctx.replicas.values()]
         .filter((c) => c.present)
         .map((c) => ({ replicaId: c.id, ...c.key, wanted: c.desired !== undefined, lost: c.lost })),
   };
@@ -97,13 +97,13 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
     case 'tick':
       return;
     case 'listing':
-      onListing(ctx, event.runtime, event.copies);
+      onListing(ctx, event.runtime, event.replicas);
       return;
     case 'runtime-down':
       onRuntimeDown(ctx, event.runtime, event.reason);
       return;
     case 'started':
-      onStarted(ctx, event.copy);
+      onStarted(ctx, event.replica);
       return;
     case 'lease':
       onLease(ctx, event.key, event.deadline);
@@ -117,7 +117,7 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
     case 'health':
     case 'backed-up':
     case 'end-committed': {
-      const c = ctx.copies.get(event.replicaId);
+      const c = ctx.replicas.get(event.replicaId);
       if (c !== undefined) onReplicaEvent(ctx, c, event);
       return;
     }
@@ -198,12 +198,12 @@ function stopsAnswered(ctx: ReconcileState, c: Replica): void {
 }
 
 function onDesired(ctx: ReconcileState, event: Extract<ReconcileEvent, { type: 'desired' }>, first: boolean): void {
-  const { copies, current } = event;
+  const { replicas, current } = event;
   const wanted = new Set<ReplicaId>();
-  for (const d of copies) {
+  for (const d of replicas) {
     const id = formatReplicaId(asNamed(d));
     wanted.add(id);
-    const c = ctx.copies.get(id) ?? ctx.add(createReplica(asNamed(d), d.spec.runtime, ctx.nextOrder()));
+    const c = ctx.replicas.get(id) ?? ctx.add(createReplica(asNamed(d), d.spec.runtime, ctx.nextOrder()));
     if (c.desired === undefined) ctx.touchSlot(c);
     c.desired = d;
     c.lost = false;
@@ -215,18 +215,18 @@ function onDesired(ctx: ReconcileState, event: Extract<ReconcileEvent, { type: '
     if (!d.exclusive) ctx.released.delete(c.keyText);
     if (first && d.exclusive && !ctx.leaseValid(c)) ctx.inherited.add(c.keyText);
   }
-  for (const c of ctx.copies.values()) {
+  for (const c of ctx.replicas.values()) {
     if (c.desired === undefined || wanted.has(c.id)) continue;
     c.desired = undefined;
     ctx.touchSlot(c);
   }
   for (const id of event.lost ?? []) {
-    const c = ctx.copies.get(id);
+    const c = ctx.replicas.get(id);
     if (c === undefined || c.lost || c.desired !== undefined) continue;
     c.lost = true;
     ctx.touchSlot(c);
   }
-  if (current && !ctx.current) for (const c of ctx.copies.values()) ctx.touch(c);
+  if (current && !ctx.current) for (const c of ctx.replicas.values()) ctx.touch(c);
   ctx.current = current;
   ctx.wasCurrent ||= current;
   if (first) for (const kind of ctx.runtimes.keys()) if (ctx.runtimeUp(kind)) disinherit(ctx, kind);
@@ -247,7 +247,7 @@ function promote(ctx: ReconcileState, c: Replica, d: DesiredReplica): void {
  */
 function disinherit(ctx: ReconcileState, kind: RuntimeKind): void {
   if (ctx.inherited.size === 0) return;
-  const here = [...ctx.copies.values()].filter((c) => c.runtime === kind);
+  const here = [...ctx.replicas.values()].filter((c) => c.runtime === kind);
   // Any spec version of the generation counts as something left of it.
   for (const c of here) if (c.present) ctx.inherited.delete(c.keyText);
   for (const c of here) {
@@ -257,14 +257,14 @@ function disinherit(ctx: ReconcileState, kind: RuntimeKind): void {
   }
 }
 
-function onListing(ctx: ReconcileState, kind: RuntimeKind, copies: readonly ObservedReplica[]): void {
+function onListing(ctx: ReconcileState, kind: RuntimeKind, replicas: readonly ObservedReplica[]): void {
   ctx.runtimes.set(kind, { state: 'up', reason: '' });
   ctx.listed.add(kind);
   const seen = new Set<ReplicaId>();
-  for (const o of copies) {
+  for (const o of replicas) {
     const id = formatReplicaId(o);
     seen.add(id);
-    const known = ctx.copies.get(id);
+    const known = ctx.replicas.get(id);
     const c = known ?? ctx.add(createReplica(o, kind, ctx.nextOrder()));
     const news = !c.present;
     c.present = true;
@@ -275,7 +275,7 @@ function onListing(ctx: ReconcileState, kind: RuntimeKind, copies: readonly Obse
       ended(ctx, c, { exitCode: o.exitCode, error: '', unobserved: true });
     }
   }
-  for (const c of ctx.copies.values()) {
+  for (const c of ctx.replicas.values()) {
     if (c.runtime !== kind) continue;
     ctx.touch(c);
     if (seen.has(c.id)) continue;
@@ -299,7 +299,7 @@ function note(c: Replica, o: ObservedReplica): void {
 
 function onRuntimeDown(ctx: ReconcileState, kind: RuntimeKind, reason: string): void {
   ctx.runtimes.set(kind, { state: 'down', reason });
-  for (const c of ctx.copies.values()) {
+  for (const c of ctx.replicas.values()) {
     if (c.runtime !== kind) continue;
     if (c.phase === 'running') {
       c.phase = 'lost';
@@ -319,7 +319,7 @@ function startAnswered(ctx: ReconcileState, c: Replica): void {
 }
 
 function onStarted(ctx: ReconcileState, o: ObservedReplica): void {
-  const c = ctx.copies.get(formatReplicaId(o)) ?? ctx.add(createReplica(o, o.runtime, ctx.nextOrder()));
+  const c = ctx.replicas.get(formatReplicaId(o)) ?? ctx.add(createReplica(o, o.runtime, ctx.nextOrder()));
   startAnswered(ctx, c);
   c.present = true;
   note(c, o);
@@ -361,7 +361,7 @@ function onTimer(ctx: ReconcileState, name: string): void {
     for (const c of ctx.bySlot.get(key === undefined ? '' : slotText(key)) ?? []) ctx.dirty.add(c);
     return;
   }
-  const c = ctx.copies.get(rest);
+  const c = ctx.replicas.get(rest);
   if (c === undefined) return;
   if (name.startsWith('h')) healthTimer(ctx, c);
   else if (name.startsWith('e')) reportEnd(ctx, c);
@@ -383,7 +383,7 @@ function onTimer(ctx: ReconcileState, name: string): void {
 function facts(ctx: ReconcileState): ReplicaFact[] {
   const best = new Map<string, Replica>();
   const weight = (c: Replica): number => (mayRun(c) ? 2 : 0) + (c.desired !== undefined ? 1 : 0);
-  for (const c of ctx.copies.values()) {
+  for (const c of ctx.replicas.values()) {
     const other = best.get(c.keyText);
     if (other === undefined || weight(c) > weight(other)) best.set(c.keyText, c);
   }

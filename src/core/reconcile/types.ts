@@ -77,15 +77,15 @@ export type ReconcileEvent =
   /** The whole desired set of this node. `current`: the record is known current (ReadIndex), so superseded copies may be stopped. */
   | {
       readonly type: 'desired';
-      readonly copies: readonly DesiredReplica[];
+      readonly replicas: readonly DesiredReplica[];
       readonly current: boolean;
       /** Copies that lost against another of their slot: they stop now, current or not, and what they wrote is kept. */
       readonly lost?: readonly ReplicaId[];
     }
   /** Full listing of a runtime: after start of the agent, after an engine came back. Copies of it not listed are gone. */
-  | { readonly type: 'listing'; readonly runtime: 'docker' | 'process'; readonly copies: readonly ObservedReplica[] }
+  | { readonly type: 'listing'; readonly runtime: 'docker' | 'process'; readonly replicas: readonly ObservedReplica[] }
   | { readonly type: 'runtime-down'; readonly runtime: 'docker' | 'process'; readonly reason: string }
-  | { readonly type: 'started'; readonly copy: ObservedReplica }
+  | { readonly type: 'started'; readonly replica: ObservedReplica }
   /** What a start that takes long is doing, for people; told again as it goes on. */
   | { readonly type: 'start-progress'; readonly replicaId: ReplicaId; readonly words: string }
   | {
@@ -123,7 +123,7 @@ export type ReconcileEvent =
 
 export type ReconcileEffect =
   /** Prepare and start (pull/verify image, create volumes, register with boot, create, start). Answered by started | start-failed. */
-  | { readonly type: 'start'; readonly replicaId: ReplicaId; readonly copy: DesiredReplica }
+  | { readonly type: 'start'; readonly replicaId: ReplicaId; readonly replica: DesiredReplica }
   /** graceful: stop signal, grace, kill, remove. Not graceful: kill at once, remove. Answered by stopped | stop-failed. */
   | {
       readonly type: 'stop';
@@ -136,12 +136,12 @@ export type ReconcileEffect =
       /** What it wrote is kept on this machine, as a branch. */
       readonly keep: boolean;
     }
-  | { readonly type: 'check-health'; readonly replicaId: ReplicaId; readonly copy: DesiredReplica }
+  | { readonly type: 'check-health'; readonly replicaId: ReplicaId; readonly replica: DesiredReplica }
   /** Record a backup of what a completed run wrote. Answered by backed-up. */
-  | { readonly type: 'back-up'; readonly replicaId: ReplicaId; readonly copy: DesiredReplica }
+  | { readonly type: 'back-up'; readonly replicaId: ReplicaId; readonly replica: DesiredReplica }
   | { readonly type: 'incident'; readonly incident: Incident }
   /** The facts of this machine's copies changed (whole list). */
-  | { readonly type: 'facts'; readonly copies: readonly ReplicaFact[] }
+  | { readonly type: 'facts'; readonly replicas: readonly ReplicaFact[] }
   /** The run of this generation ended for good: ask the master to commit slot.end; repeated until end-committed. */
   | {
       readonly type: 'end';

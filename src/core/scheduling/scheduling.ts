@@ -93,7 +93,7 @@ function reserve(candidate: Candidate, { spec, taskId }: PlacementRequest): void
   used.cpus += reserved(spec).cpus;
   used.memoryBytes += reserved(spec).memoryBytes;
   used.gpus += reservedGpus(spec);
-  used.copies += 1;
+  used.replicas += 1;
   for (const port of spec.ports) if (takesHostPort(port)) used.hostPorts.add(hostPortKey(port));
   candidate.replicasOf.set(taskId, (candidate.replicasOf.get(taskId) ?? 0) + 1);
 }
@@ -126,7 +126,7 @@ interface Score {
   readonly imageMissing: number;
   readonly share: number;
   readonly load: number;
-  readonly copies: number;
+  readonly replicas: number;
   readonly id: string;
 }
 
@@ -140,7 +140,7 @@ function scoreOf({ request, spec, image }: Prepared, { candidate: c, images }: M
   const share = Math.max(
     ratio(c.used.cpus, c.cpus),
     ratio(c.used.memoryBytes, c.memoryBytes),
-    ratio(c.used.copies * NOMINAL_CORES, c.cpus),
+    ratio(c.used.replicas * NOMINAL_CORES, c.cpus),
   );
   return {
     offTarget: isTarget(request, c.id) ? 0 : 1,
@@ -150,7 +150,7 @@ function scoreOf({ request, spec, image }: Prepared, { candidate: c, images }: M
     imageMissing: spec.runtime === 'docker' && !images.has(wantedImage({ spec, image }, c)) ? 1 : 0,
     share: Math.floor(share / SHARE_STEP + 1e-9),
     load: Math.floor(c.load / LOAD_STEP),
-    copies: c.used.copies,
+    replicas: c.used.replicas,
     id: c.id,
   };
 }
@@ -167,7 +167,7 @@ function compareScore(a: Score, b: Score): number {
     a.imageMissing - b.imageMissing ||
     a.share - b.share ||
     a.load - b.load ||
-    a.copies - b.copies ||
+    a.replicas - b.replicas ||
     (a.id < b.id ? -1 : a.id > b.id ? 1 : 0)
   );
 }
@@ -176,7 +176,7 @@ const percent = (steps: number, step: number): string => `${Math.round(steps * s
 
 function describeScore(s: Score): string {
   const image = s.imageMissing === 0 ? 'image present' : 'its image has to come from others';
-  return `${s.ofTask} replicas of this task${DATA_WORDS[s.data]}, ${image}, about ${percent(s.share, SHARE_STEP)} reserved, about ${percent(s.load, LOAD_STEP)} load, ${s.copies} replicas`;
+  return `${s.ofTask} replicas of this task${DATA_WORDS[s.data]}, ${image}, about ${percent(s.share, SHARE_STEP)} reserved, about ${percent(s.load, LOAD_STEP)} load, ${s.replicas} replicas`;
 }
 
 function reasonFor(fits: number, score: Score): string {

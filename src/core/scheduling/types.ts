@@ -20,7 +20,7 @@ export interface Candidate {
   readonly canFence: boolean;
   readonly canFenceProcesses?: true | undefined;
   /** Reserved by assignments that stand (this batch's included as it goes on). */
-  readonly used: { cpus: number; memoryBytes: number; gpus: number; copies: number; hostPorts: Set<string> };
+  readonly used: { cpus: number; memoryBytes: number; gpus: number; replicas: number; hostPorts: Set<string> };
   /** Copies of each task already here. */
   readonly replicasOf: Map<string, number>;
   /** 0..1, from its newest load fact; 0 when unknown. */

@@ -49,7 +49,7 @@ export class Sampler {
   async sample(): Promise<Sample[]> {
     const { peer } = this.#ctx.driver;
     const header = { at: Math.floor(this.#ctx.clock.wall()), nodeId: peer.self, node: nodeName(peer, peer.self) };
-    const running = peer.copies().filter(({ state }) => state === 'running');
+    const running = peer.replicas().filter(({ state }) => state === 'running');
     const gpus = peer.facts().get(peer.self)?.resources.gpus ?? [];
     const gpuBytes = sum(gpus.map(({ memoryBytes }) => memoryBytes));
     if (gpus.length > 0) await this.#readGpus(running.length > 0);

@@ -126,12 +126,12 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const nodes = await ctx.remote.stats(AbortSignal.timeout(5000));
       const items = nodes.flatMap(({ node, rows }) =>
         rows.map(({ copyId: replicaId, ...stats }) => {
-          const copy = peer
+          const replica = peer
             .facts()
             .get(node)
             ?.copies.find((c) => replicaId.startsWith(`${c.taskId}.${c.slot}.`));
-          const name = copy ? (peer.state().tasks.get(copy.taskId)?.spec.name ?? copy.taskId) : replicaId;
-          return { task: name, slot: copy?.slot ?? 0, node: nodeName(peer, node), ...stats };
+          const name = replica ? (peer.state().tasks.get(replica.taskId)?.spec.name ?? replica.taskId) : replicaId;
+          return { task: name, slot: replica?.slot ?? 0, node: nodeName(peer, node), ...stats };
         }),
       );
       return { items, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, ctx.clock.mono()) };

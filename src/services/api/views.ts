@@ -35,17 +35,17 @@ export interface Look {
 }
 
 export function look(peer: Look['peer'], waiting: WaitingTasks, looks: LastLooks = new Map()): Look {
-  const copies = new Map<NodeId, ReadonlyMap<string, ReplicaFact>>();
+  const replicas = new Map<NodeId, ReadonlyMap<string, ReplicaFact>>();
   return {
     peer,
     waiting,
     looks,
     provisional: provisionalReplicas(peer),
     replicaOf: (node, key) => {
-      let known = copies.get(node);
+      let known = replicas.get(node);
       if (!known) {
         known = new Map((peer.facts().get(node)?.copies ?? []).map((c) => [replicaKey(c), c]));
-        copies.set(node, known);
+        replicas.set(node, known);
       }
       return known.get(key);
     },
@@ -121,7 +121,7 @@ function slotState(
   l: Look,
   task: TaskRecord,
   slot: SlotRecord,
-  copy: ReplicaFact | undefined,
+  replica: ReplicaFact | undefined,
 ): { state: string; error: string } {
   const { peer } = l;
   switch (slot.state.kind) {
@@ -143,7 +143,7 @@ function slotState(
           state: 'lost',
           error: named(peer, l.waiting.get(task.id)?.reason ?? `${nodeName(peer, slot.state.node)} ${absence}`),
         };
-      return copy ? { state: copy.state, error: copy.error } : { state: 'assigned', error: '' };
+      return replica ? { state: replica.state, error: replica.error } : { state: 'assigned', error: '' };
     }
     default:
       return assertNever(slot.state);
@@ -162,9 +162,9 @@ function viewPort(
 
 export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView {
   const placed = placedReplica(l.peer, task, slot, l.replicaOf, l.provisional);
-  const copy = placed?.fact;
-  const provisional = copy?.generation.provisional !== undefined;
-  const { state, error } = provisional ? copy : slotState(l, task, slot, copy);
+  const replica = placed?.fact;
+  const provisional = replica?.generation.provisional !== undefined;
+  const { state, error } = provisional ? replica : slotState(l, task, slot, replica);
   const node = provisional ? (placed?.node ?? null) : slot.state.kind === 'pending' ? null : slot.state.node;
   const ended = slot.state.kind === 'finished' || slot.state.kind === 'failed';
   return {
@@ -172,14 +172,14 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     node: node === null ? null : nodeName(l.peer, node),
     nodeId: node,
     state,
-    generation: provisional ? named(l.peer, formatGeneration(copy.generation)) : formatGeneration(slot.generation),
-    startedAt: copy?.startedAt ?? null,
-    health: copy?.health ?? 'none',
-    exitCode: ended ? (slot.state as { exitCode: number | null }).exitCode : (copy?.exitCode ?? null),
-    restarts: copy?.restarts ?? 0,
+    generation: provisional ? named(l.peer, formatGeneration(replica.generation)) : formatGeneration(slot.generation),
+    startedAt: replica?.startedAt ?? null,
+    health: replica?.health ?? 'none',
+    exitCode: ended ? (slot.state as { exitCode: number | null }).exitCode : (replica?.exitCode ?? null),
+    restarts: replica?.restarts ?? 0,
     error,
-    handle: copy?.handle ?? '',
-    ports: (copy?.ports ?? []).map((port) => viewPort(task, port)),
+    handle: replica?.handle ?? '',
+    ports: (replica?.ports ?? []).map((port) => viewPort(task, port)),
     ...restoreField(provisional ? undefined : slot.restore, (id) => nodeName(l.peer, id)),
   };
 }

@@ -202,7 +202,7 @@ export function createRemoteReplicas(deps: {
   }
 
   async function localStats(signal: AbortSignal): Promise<readonly ReplicaStatsRow[]> {
-    const running = peer.copies().filter((c) => c.state === 'running');
+    const running = peer.replicas().filter((c) => c.state === 'running');
     const rows = await Promise.all(
       running.map(async (c): Promise<ReplicaStatsRow | undefined> => {
         const task = peer.state().tasks.get(c.taskId);

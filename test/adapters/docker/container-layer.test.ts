@@ -77,7 +77,7 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
   });
   afterAll(async () => {
     for (const runtime of [here, there]) {
-      for (const copy of await runtime.list(SIGNAL())) await runtime.kill(copy.replicaId, SIGNAL());
+      for (const replica of await runtime.list(SIGNAL())) await runtime.kill(replica.replicaId, SIGNAL());
       await runtime.close();
     }
     const { Volumes } = (await api.call('GET', '/volumes')) as { Volumes: { Name: string }[] | null };
@@ -106,24 +106,24 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
       volumes: [{ name: 'data', path: '/data', readOnly: false }],
       backup: policy,
     });
-  const stampOf = (copy: DesiredReplica, parts: readonly DataPart[]): LocalStamp => ({
-    ...{ set: dataSetOf(copy.spec.name, 0), taskId: copy.taskId, generation: copy.generation, epochId: '' },
+  const stampOf = (replica: DesiredReplica, parts: readonly DataPart[]): LocalStamp => ({
+    ...{ set: dataSetOf(replica.spec.name, 0), taskId: replica.taskId, generation: replica.generation, epochId: '' },
     ...{ parts, root: null, parent: null, settled: false },
   });
   const local = { write: async () => {} } as unknown as LocalData;
   /** What the container says of itself once it stands. */
-  const start = async (runtime: Runtime, copy: DesiredReplica): Promise<string[]> => {
-    const { observed } = await run(runtime, copy);
+  const start = async (runtime: Runtime, replica: DesiredReplica): Promise<string[]> => {
+    const { observed } = await run(runtime, replica);
     const logs = runtime.logs(observed.replicaId, { follow: true, tail: -1, timestamps: false }, SIGNAL());
     return (await text(logs, (said) => said.includes('ready'))).split('\n').filter((line) => !/^(ls|cat): /.test(line));
   };
 
   test('comes along in a snapshot of one instant, deletions included', async () => {
-    const copy = layered('moves');
-    const parts = await here.dataParts(copy, SIGNAL());
-    expect((await start(here, copy)).slice(0, 8)).toEqual([...FILES, 'old', 'more', '1']);
-    const writer = { replicaId: formatReplicaId(copy), runtime: here, policy };
-    const { root } = (await takeSnapshot({ trees, local }, stampOf(copy, parts), writer, 1, SIGNAL())).taken;
+    const replica = layered('moves');
+    const parts = await here.dataParts(replica, SIGNAL());
+    expect((await start(here, replica)).slice(0, 8)).toEqual([...FILES, 'old', 'more', '1']);
+    const writer = { replicaId: formatReplicaId(replica), runtime: here, policy };
+    const { root } = (await takeSnapshot({ trees, local }, stampOf(replica, parts), writer, 1, SIGNAL())).taken;
     const files = (await all(trees.list(root, never))).flat().map((f) => f.path);
     expect(files).toEqual(expect.arrayContaining(['volume/data/n', 'layer/n', 'layer/gone', 'layer/kept/changed']));
     // Neither what is the image's, nor what is mounted.
@@ -140,37 +140,37 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
   });
 
   test('stays on the machine when the container ends, is killed, or was never started', async () => {
-    const copy = layered('stays');
+    const replica = layered('stays');
     const file = async (name: string): Promise<string> => {
-      const layer = (await here.dataParts(copy, SIGNAL())).find((p) => p.name === 'layer');
+      const layer = (await here.dataParts(replica, SIGNAL())).find((p) => p.name === 'layer');
       return readFileSync(join(layer?.path ?? '', name), 'utf8');
     };
-    await here.dataParts(copy, SIGNAL());
-    await start(here, copy);
-    await here.stop(formatReplicaId(copy), { stopSignal: 'SIGTERM', graceMs: 10 }, SIGNAL());
+    await here.dataParts(replica, SIGNAL());
+    await start(here, replica);
+    await here.stop(formatReplicaId(replica), { stopSignal: 'SIGTERM', graceMs: 10 }, SIGNAL());
     expect(await file('root/starts')).toBe('start\n');
-    expect((await start(here, copy))[7]).toBe('2');
-    await here.kill(formatReplicaId(copy), SIGNAL());
+    expect((await start(here, replica))[7]).toBe('2');
+    await here.kill(formatReplicaId(replica), SIGNAL());
     const giveUp = new AbortController();
-    const starting = here.start(copy, async () => giveUp.abort(), giveUp.signal);
+    const starting = here.start(replica, async () => giveUp.abort(), giveUp.signal);
     await expect(starting).rejects.toMatchObject({ code: 'aborted' });
     expect(await file('root/starts')).toBe('start\nstart\n');
     // It ended by itself, and its container is still there.
-    const { handle } = (await run(here, copy)).observed;
+    const { handle } = (await run(here, replica)).observed;
     await api.call('POST', `/containers/${handle}/kill`);
     expect((await file('root/starts')).split('\n').length).toBeGreaterThanOrEqual(3);
-    expect(Number((await start(here, copy))[7])).toBeGreaterThanOrEqual(3);
+    expect(Number((await start(here, replica))[7])).toBeGreaterThanOrEqual(3);
   });
 
   test('is not laid over another image', async () => {
-    const copy = layered('strict');
-    await here.dataParts(copy, SIGNAL());
-    await start(here, copy);
-    await here.kill(formatReplicaId(copy), SIGNAL());
+    const replica = layered('strict');
+    await here.dataParts(replica, SIGNAL());
+    await start(here, replica);
+    await here.kill(formatReplicaId(replica), SIGNAL());
     await api.call('POST', `/images/${IMAGE}/tag?repo=taskorg-test/layered&tag=0`);
     try {
       await commit('echo other >/kept; echo 0 >/n');
-      await expect(start(here, copy)).rejects.toMatchObject({
+      await expect(start(here, replica)).rejects.toMatchObject({
         code: 'image_missing',
         message: expect.stringContaining(`another ${IMAGE}`),
       });
@@ -178,8 +178,8 @@ describe.each(engines)("a container's writable layer, in %s", (_name, engine) =>
       await api.call('POST', '/images/taskorg-test/layered:0/tag?repo=taskorg-test/layered&tag=1');
     }
     // Nothing was lost by it.
-    expect((await start(here, copy))[7]).toBe('2');
-    await here.kill(formatReplicaId(copy), SIGNAL());
+    expect((await start(here, replica))[7]).toBe('2');
+    await here.kill(formatReplicaId(replica), SIGNAL());
     // An image of another name was chosen: it begins anew, and counts its first start.
     expect(await start(here, layered('strict', BUSYBOX))).toContain('1');
   });

@@ -48,7 +48,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
   });
   afterEach(async () => {
     for (const runtime of [here, there])
-      for (const copy of await runtime.list(SIGNAL())) await runtime.kill(copy.replicaId, SIGNAL());
+      for (const replica of await runtime.list(SIGNAL())) await runtime.kill(replica.replicaId, SIGNAL());
   });
   afterAll(async () => {
     for (const runtime of [here, there]) await runtime.close();
@@ -64,29 +64,29 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
       backup: { everyMs: 1000, copies: 1, keep: 5, before: [], after: [], what: ['volumes', 'layer'] },
     });
   /** What it says until it has counted to `least`. */
-  const says = async (runtime: Runtime, copy: DesiredReplica, least: number): Promise<string[]> => {
-    const logs = runtime.logs(formatReplicaId(copy), { follow: true, tail: -1, timestamps: false }, SIGNAL());
+  const says = async (runtime: Runtime, replica: DesiredReplica, least: number): Promise<string[]> => {
+    const logs = runtime.logs(formatReplicaId(replica), { follow: true, tail: -1, timestamps: false }, SIGNAL());
     return (await text(logs, (all) => Number(all.trim().split('\n').at(-1)) >= least)).trim().split('\n');
   };
-  const stopWithMemory = (copy: DesiredReplica): Promise<void> =>
-    here.stop(formatReplicaId(copy), { stopSignal: 'SIGKILL', graceMs: 5000, memory: true }, SIGNAL());
+  const stopWithMemory = (replica: DesiredReplica): Promise<void> =>
+    here.stop(formatReplicaId(replica), { stopSignal: 'SIGKILL', graceMs: 5000, memory: true }, SIGNAL());
   /** Its data goes through a snapshot, as between machines. */
-  const move = async (copy: DesiredReplica, next: DesiredReplica): Promise<void> => {
+  const move = async (replica: DesiredReplica, next: DesiredReplica): Promise<void> => {
     const { root } = await trees.capture(
-      { set: copy.spec.name, parts: await here.dataParts(copy, SIGNAL()), previous: null },
+      { set: replica.spec.name, parts: await here.dataParts(replica, SIGNAL()), previous: null },
       never,
     );
     await trees.restore(root, await there.dataParts(next, SIGNAL()), never);
   };
 
   test.skipIf(lacks('soak', 'criu-restore'))('comes along: the program goes on in the middle of its work', async () => {
-    const [copy, next] = [counter('goes-on'), counter('goes-on')];
-    await here.dataParts(copy, SIGNAL());
-    await run(here, copy);
-    await says(here, copy, 10);
-    await stopWithMemory(copy);
+    const [replica, next] = [counter('goes-on'), counter('goes-on')];
+    await here.dataParts(replica, SIGNAL());
+    await run(here, replica);
+    await says(here, replica, 10);
+    await stopWithMemory(replica);
     expect(await here.list(SIGNAL())).toEqual([]);
-    await move(copy, next);
+    await move(replica, next);
     const { observed, targets } = await run(there, next);
     expect(observed).not.toHaveProperty('note');
     const said = await says(there, next, 20);
@@ -102,18 +102,18 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
   test.skipIf(lacks('soak', 'criu'))(
     'is saved while it runs, of one instant with its files; it goes on here, and there from that instant',
     async () => {
-      const [copy, next] = [counter('both'), counter('both')];
-      const parts = await here.dataParts(copy, SIGNAL());
-      await run(here, copy);
-      await says(here, copy, 10);
+      const [replica, next] = [counter('both'), counter('both')];
+      const parts = await here.dataParts(replica, SIGNAL());
+      await run(here, replica);
+      await says(here, replica, 10);
       const stamp = {
-        ...{ set: dataSetOf('both', 0), taskId: copy.taskId, generation: copy.generation, epochId: '' },
+        ...{ set: dataSetOf('both', 0), taskId: replica.taskId, generation: replica.generation, epochId: '' },
         ...{ parts, root: null, parent: null, settled: false },
       };
       const lacking: string[] = [];
-      const policy = copy.spec.backup as BackupPolicy;
+      const policy = replica.spec.backup as BackupPolicy;
       const writer = {
-        replicaId: formatReplicaId(copy),
+        replicaId: formatReplicaId(replica),
         runtime: here,
         policy,
         onMemoryMissing: (why: string) => void lacking.push(why),
@@ -122,9 +122,9 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
       const { root } = (await takeSnapshot({ trees, local }, stamp, writer, 1, SIGNAL())).taken;
       expect(lacking).toEqual([]);
       const saved = Number(Buffer.concat(await all(trees.read(root, 'layer/count', never))).toString());
-      await says(here, copy, saved + 20);
+      await says(here, replica, saved + 20);
       // Another backup has nothing of it, and neither has the next start here.
-      expect((await here.dataParts(copy, SIGNAL())).filter((p) => readdirSync(p.path).length === 0)).toMatchObject([
+      expect((await here.dataParts(replica, SIGNAL())).filter((p) => readdirSync(p.path).length === 0)).toMatchObject([
         { name: 'memory' },
       ]);
       await trees.restore(root, await there.dataParts(next, SIGNAL()), never);
@@ -135,33 +135,33 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
   );
 
   test.skipIf(lacks('soak', 'criu'))('is of no use to another program, and nothing is left of it', async () => {
-    const copy = counter('changed');
-    await here.dataParts(copy, SIGNAL());
-    await run(here, copy);
-    await says(here, copy, 5);
-    await stopWithMemory(copy);
+    const replica = counter('changed');
+    await here.dataParts(replica, SIGNAL());
+    await run(here, replica);
+    await says(here, replica, 5);
+    await stopWithMemory(replica);
     const changed = counter('changed', `true; ${COUNTER}`);
     await here.dataParts(changed, SIGNAL());
     expect((await run(here, changed)).observed.note).toContain('the task was changed');
     expect((await says(here, changed, 2))[0]).toBe('begins');
     await here.kill(formatReplicaId(changed), SIGNAL());
-    expect((await run(here, copy)).observed).not.toHaveProperty('note');
-    expect((await says(here, copy, 2))[0]).toBe('begins');
+    expect((await run(here, replica)).observed).not.toHaveProperty('note');
+    expect((await says(here, replica, 2))[0]).toBe('begins');
   });
 
   test.skipIf(lacks('soak', 'criu'))(
     'that cannot be taken up: it begins anew with its data, and says why',
     async () => {
-      const copy = counter('damaged');
-      await here.dataParts(copy, SIGNAL());
-      await run(here, copy);
-      await says(here, copy, 5);
-      await stopWithMemory(copy);
-      const memory = (await here.dataParts(copy, SIGNAL())).find((p) => p.name === 'memory')?.path ?? '';
+      const replica = counter('damaged');
+      await here.dataParts(replica, SIGNAL());
+      await run(here, replica);
+      await says(here, replica, 5);
+      await stopWithMemory(replica);
+      const memory = (await here.dataParts(replica, SIGNAL())).find((p) => p.name === 'memory')?.path ?? '';
       execFileSync('sh', ['-c', `rm ${memory}/pages-*.img`]);
-      const { note } = (await run(here, copy)).observed;
+      const { note } = (await run(here, replica)).observed;
       expect(note).toContain('began anew, without its memory: ');
-      expect((await says(here, copy, 2))[0]).toBe('begins');
+      expect((await says(here, replica, 2))[0]).toBe('begins');
     },
   );
 

@@ -44,9 +44,9 @@ test('running and starting replicas never share a GPU', async () => {
   const earlier = { replicaId: 'earlier', running: true, gpuIds: ['0'] };
   const gpus = new GpuAllocator({ installed: async () => ['0', '1', '2'], replicas: async () => [earlier] });
   const both = await Promise.all([1, 2].map((g) => gpus.assign(wanted(g, { gpus: 1 }))));
-  expect(both.map((copy) => copy.gpuIds)).toEqual([['1'], ['2']]);
+  expect(both.map((replica) => replica.gpuIds)).toEqual([['1'], ['2']]);
   await expect(gpus.assign(wanted(3, { gpus: 1 }))).rejects.toThrow('0 of 3 free');
-  for (const copy of both) gpus.startEnded(observed(copy).replicaId);
+  for (const replica of both) gpus.startEnded(observed(replica).replicaId);
   earlier.running = false;
   expect((await gpus.assign(wanted(4, { gpus: 1, allGpus: true }))).gpuIds).toEqual(['0', '1', '2']);
 });

@@ -32,7 +32,7 @@ export class FakeStage implements ScenarioStage {
   stopped = 0;
   readonly #flaws: Flaws;
   readonly #book = new RunBook();
-  readonly #copies = new Map<string, { task: string; slot: number; node: number; g: number; copy: string }>();
+  readonly #replicas = new Map<string, { task: string; slot: number; node: number; g: number; replica: string }>();
   readonly #timers: { atMs: number; run: () => void }[] = [];
   readonly #up = new Set<number>();
   #now = 1_000;
@@ -65,11 +65,11 @@ export class FakeStage implements ScenarioStage {
     for (let slot = 0; slot < replicas; slot += 1) this.#place(document.name, slot, 1, []);
   }
   async tasks(): Promise<readonly TaskStatus[]> {
-    const names = [...new Set([...this.#copies.values()].map((one) => one.task))];
+    const names = [...new Set([...this.#replicas.values()].map((one) => one.task))];
     return names.map((name) => ({
       name,
       state: 'running',
-      slots: [...this.#copies.values()]
+      slots: [...this.#replicas.values()]
         .filter((one) => one.task === name)
         .map((one) => ({
           slot: one.slot,
@@ -102,7 +102,7 @@ export class FakeStage implements ScenarioStage {
       if (fault.do === 'kill' || fault.do === 'cut') this.#moveAll(node, fault.do);
     }
     if (fault.do === 'kill' && this.#flaws.movesHealthy) {
-      const healthy = [...this.#copies.values()].find((one) => !nodes.includes(one.node));
+      const healthy = [...this.#replicas.values()].find((one) => !nodes.includes(one.node));
       if (healthy) this.#move(healthy, [...nodes, healthy.node], true);
     }
     return this.#now;
@@ -138,19 +138,19 @@ export class FakeStage implements ScenarioStage {
 
   #moveAll(node: number, why: 'kill' | 'cut'): void {
     if (this.#flaws.loses) return;
-    for (const copy of [...this.#copies.values()].filter((one) => one.node === node))
-      this.#move(copy, [node], why === 'cut');
+    for (const replica of [...this.#replicas.values()].filter((one) => one.node === node))
+      this.#move(replica, [node], why === 'cut');
   }
 
   #move(
-    old: { task: string; slot: number; node: number; g: number; copy: string },
+    old: { task: string; slot: number; node: number; g: number; replica: string },
     not: readonly number[],
     ends: boolean,
   ): void {
     this.#timers.push({
       atMs: this.#now + RECOVERY_MS,
       run: () => {
-        const stopOld = (): void => this.#book.ended(old.node, old.copy, this.#now);
+        const stopOld = (): void => this.#book.ended(old.node, old.replica, this.#now);
         if (ends && !this.#flaws.doubles) stopOld();
         if (ends && this.#flaws.doubles) this.#timers.push({ atMs: this.#now + 300, run: stopOld });
         this.#place(old.task, old.slot, old.g + 1, not);
@@ -161,8 +161,8 @@ export class FakeStage implements ScenarioStage {
   #place(task: string, slot: number, g: number, not: readonly number[]): void {
     const free = [...this.#up].filter((node) => !not.includes(node)).sort((a, b) => a - b);
     const node = free[this.#count % free.length] ?? 1;
-    const copy = `c${this.#count++}`;
-    this.#copies.set(`${task}[${slot}]`, { task, slot, node, g, copy });
-    this.#book.started({ task, slot, generation: `1.${g}`, node, copy }, this.#now);
+    const replica = `c${this.#count++}`;
+    this.#replicas.set(`${task}[${slot}]`, { task, slot, node, g, replica });
+    this.#book.started({ task, slot, generation: `1.${g}`, node, replica }, this.#now);
   }
 }

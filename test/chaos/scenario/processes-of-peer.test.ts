@@ -16,9 +16,9 @@ test.skipIf(lacks('linux'))(
     const log = join(dir, 'log');
     writeFileSync(log, '');
     // a boot whose agent has a copy in a session of its own, and an orphaned guard that works in the data directory
-    const copy = `setsid sh -c 'echo copy $$ >>${log}; exec sleep 600' &`;
+    const replica = `setsid sh -c 'echo copy $$ >>${log}; exec sleep 600' &`;
     const guard = `( cd ${dir}; setsid sh -c 'echo guard $$ >>../${dir.split('/').at(-1)}/log; exec sleep 600' & )`;
-    const boot = spawn('sh', ['-c', `${guard}; sh -c "${copy.replaceAll('$', '\\$')} sleep 600" & wait`], {
+    const boot = spawn('sh', ['-c', `${guard}; sh -c "${replica.replaceAll('$', '\\$')} sleep 600" & wait`], {
       detached: true,
       stdio: 'ignore',
       cwd: '/',

@@ -3,7 +3,7 @@ import { RunBook, SILENCE_MS } from '../../../src/chaos/scenario/run-book.ts';
 import type { ReplicaRun } from '../../../src/chaos/scenario/types.ts';
 import { doubledSlots, isSettled, lostSlots, recoveriesOf } from '../../../src/chaos/scenario/verdict.ts';
 
-const id = (node: number, copy: string) => ({ task: 'web', slot: 0, generation: '1.1', node, copy });
+const id = (node: number, replica: string) => ({ task: 'web', slot: 0, generation: '1.1', node, replica });
 const only = (runs: readonly ReplicaRun[]): ReplicaRun => {
   expect(runs).toHaveLength(1);
   return runs[0] as ReplicaRun;
@@ -44,8 +44,8 @@ describe('the run book', () => {
 });
 
 describe("the verdict's measures", () => {
-  const run = (node: number, copy: string, fromMs: number, toMs: number, ended = true): ReplicaRun => ({
-    ...id(node, copy),
+  const run = (node: number, replica: string, fromMs: number, toMs: number, ended = true): ReplicaRun => ({
+    ...id(node, replica),
     spans: [{ fromMs, toMs }],
     endedAtMs: ended ? toMs : null,
   });

@@ -51,7 +51,7 @@ test('a witness process is seen from outside with its slot and generation, in a 
       slot: 2,
       generation: '1.4',
       node: 3,
-      copy: `pid:${child.pid} of 1.4`,
+      replica: `pid:${child.pid} of 1.4`,
       endedAtMs: null,
     });
     expect(run?.spans[0]?.fromMs).toBeGreaterThanOrEqual(before);

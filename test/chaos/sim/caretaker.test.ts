@@ -13,7 +13,7 @@ const EXCLUSIVE = 't-ledger' as TaskId;
 
 const whole = (world: World): boolean => world.run(world.now + 10_000, () => unsettled(world) === undefined);
 const runs = (m: Machine, task: TaskId): string[] =>
-  [...m.copies.values()]
+  [...m.replicas.values()]
     .filter((c) => c.desired.taskId === task && !c.condemned)
     .map((c) => formatGeneration(c.desired.generation));
 const holder = (world: World, task: TaskId): Machine => world.machines.find((m) => runs(m, task).length > 0) as Machine;
@@ -60,7 +60,7 @@ describe('a side without a majority', () => {
     for (const m of world.machines) if (!survivors.includes(m)) m.powerOff();
     world.run(world.now + 8000);
     const keeper = survivors.find((m) => runs(m, AVAILABLE).length > 0) as Machine;
-    const [copy] = keeper.copies.values();
+    const [replica] = keeper.replicas.values();
     const third = world.machines.find((m) => !survivors.includes(m) && m !== on) as Machine;
     third.powerOn();
     const adopted = world.run(world.now + 10_000, () => slotOf(keeper, AVAILABLE)?.generation.g === 2);
@@ -68,15 +68,15 @@ describe('a side without a majority', () => {
     world.run(world.now + 5000);
     for (const m of world.machines) m.powerOn();
     expect(whole(world)).toBe(true);
-    expect([...keeper.copies.values()]).toContain(copy);
+    expect([...keeper.replicas.values()]).toContain(replica);
     expect(slotOf(keeper, AVAILABLE)?.state).toMatchObject({ kind: 'assigned', node: keeper.id });
-    expect(keeper.peer?.copies().find((c) => c.taskId === AVAILABLE)?.generation).toEqual({ epoch: 1, g: 2 });
+    expect(keeper.peer?.replicas().find((c) => c.taskId === AVAILABLE)?.generation).toEqual({ epoch: 1, g: 2 });
     expect(world.invariants.adoptions).toBe(1);
     // A restart of the agent finds it again under the name it bears.
     keeper.killAgent(300);
     world.run(world.now + 8000);
     expect(whole(world)).toBe(true);
-    expect([...keeper.copies.values()]).toContain(copy);
+    expect([...keeper.replicas.values()]).toContain(replica);
   });
 
   test('a copy of the committed generation that still runs wins; the provisional one stops within a second', () => {

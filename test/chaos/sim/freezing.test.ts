@@ -6,7 +6,7 @@ import { unsettled } from '../../../src/chaos/sim/settled.ts';
 import type { World } from '../../../src/chaos/sim/world.ts';
 
 const settles = (world: World): boolean => world.run(world.now + 10_000, () => unsettled(world) === undefined);
-const replicas = (world: World): RunningReplica[] => world.machines.flatMap((m) => [...m.copies.values()]);
+const replicas = (world: World): RunningReplica[] => world.machines.flatMap((m) => [...m.replicas.values()]);
 
 /** Three machines with one exclusive replica each. */
 function cluster(seed: string): { world: World; before: RunningReplica[]; last: Machine } {
@@ -17,7 +17,7 @@ function cluster(seed: string): { world: World; before: RunningReplica[]; last: 
     world.submit(m, makeSpec(`db${m.index}`, true));
   }
   world.run(world.now + 15_000);
-  expect(world.machines.map((m) => m.copies.size)).toEqual([1, 1, 1]);
+  expect(world.machines.map((m) => m.replicas.size)).toEqual([1, 1, 1]);
   return { world, before: replicas(world), last: world.machines[2] as Machine };
 }
 
@@ -29,7 +29,7 @@ function isolate(world: World, machines: readonly Machine[]): void {
 function expectSameProcesses(world: World, before: readonly RunningReplica[]): void {
   world.run(world.now + 10_000);
   expect(unsettled(world)).toBeUndefined();
-  expect(replicas(world).map((copy) => before.includes(copy))).toEqual([true, true, true]);
+  expect(replicas(world).map((replica) => before.includes(replica))).toEqual([true, true, true]);
 }
 
 describe('fencing by freezing', () => {
@@ -38,7 +38,7 @@ describe('fencing by freezing', () => {
       const { world, before } = cluster(`switch-${outageMs}-${late}`);
       isolate(world, world.machines);
       world.run(world.now + outageMs);
-      if (outageMs > 4000) expect(before.map((copy) => copy.interval?.fenced)).toEqual([true, true, true]);
+      if (outageMs > 4000) expect(before.map((replica) => replica.interval?.fenced)).toEqual([true, true, true]);
       // One port comes up later than the others.
       isolate(world, world.machines.slice(late, late + 1));
       world.run(world.now + 1500);
@@ -60,7 +60,7 @@ describe('fencing by freezing', () => {
 
   test('a superseded replica is killed without being thawed', () => {
     const { world, last } = cluster('superseded');
-    const [old] = last.copies.values();
+    const [old] = last.replicas.values();
     isolate(world, [last]);
     world.run(world.now + 7000);
     expect(replicas(world)).toHaveLength(4);

@@ -26,7 +26,7 @@ function started(seed: string, machines = 3, worker: Partial<TaskSpec> = {}) {
   formCluster(world);
   const wait = (ms: number) => world.run(world.now + ms);
   const isActive = (m: Machine) =>
-    [...m.copies.values()].some(({ interval }) => interval && !world.invariants.excused(interval, world.now));
+    [...m.replicas.values()].some(({ interval }) => interval && !world.invariants.excused(interval, world.now));
   const log: string[] = [];
   world.observers.add({
     onReplicaRuns: (_m, { spec }) => {
@@ -43,8 +43,8 @@ function started(seed: string, machines = 3, worker: Partial<TaskSpec> = {}) {
   world.submit(first, makeSpec('owner', true, 1, '10s'));
   wait(3000);
   const home = (): Machine => {
-    const used = world.machines.filter((m) => m.copies.size > 0);
-    expect(used.map((m) => m.copies.size)).toEqual([4]);
+    const used = world.machines.filter((m) => m.replicas.size > 0);
+    expect(used.map((m) => m.replicas.size)).toEqual([4]);
     return used[0] as Machine;
   };
   log.length = 0;

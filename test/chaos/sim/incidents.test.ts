@@ -11,7 +11,7 @@ function cluster(exclusive: boolean) {
   world.submit(world.machines[0] as Machine, makeSpec('db', exclusive));
   const pass = (ms: number) => world.run(world.now + ms);
   pass(15_000);
-  const holder = world.machines.find((m) => m.engine.copies.size > 0) as Machine;
+  const holder = world.machines.find((m) => m.engine.replicas.size > 0) as Machine;
   const others = world.machines.filter((m) => m !== holder);
   const state = () => others[0]?.peer?.state();
   const history = (what: string) =>
@@ -36,7 +36,7 @@ test('what happened during a partition is recorded after it, once, with its own 
 
 test('a flood of incidents is summed up, and none goes uncounted', () => {
   const { pass, holder, history } = cluster(false);
-  const [replicaId = ''] = holder.engine.copies.keys();
+  const [replicaId = ''] = holder.engine.replicas.keys();
   for (let i = 0; i < 50; i++) {
     holder.post({ type: 'runtime', event: { type: 'incident', replicaId, kind: 'check-failed', reason: 'refused' } });
     pass(500);
@@ -48,7 +48,7 @@ test('a flood of incidents is summed up, and none goes uncounted', () => {
 
 test('a crash is recorded, and a long crash loop does not displace placement decisions', () => {
   const { world, pass, holder, history } = cluster(false);
-  const [replicaId = ''] = holder.engine.copies.keys();
+  const [replicaId = ''] = holder.engine.replicas.keys();
   holder.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 137, error: 'out of memory' } });
   pass(2000);
   expect(history('restarting')).toMatchObject([{ reason: 'out of memory' }]);

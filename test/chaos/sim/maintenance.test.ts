@@ -28,7 +28,7 @@ function started(machines: number, spec: Partial<TaskSpec> = {}, backup = 'off')
     onReplicaRuns: (m) => void starts.push(m),
     onReplicaGone: (_m, _c, at) => void ends.push(at - from),
   });
-  const holder = world.machines.find((m) => m.copies.size > 0) as Machine;
+  const holder = world.machines.find((m) => m.replicas.size > 0) as Machine;
   return { world, first, db, holder, starts, ends, wait };
 }
 

@@ -10,18 +10,18 @@ test.each(['a', 'b', 'c'])('a sole voter that was named dead starts nothing when
   wait(15_000);
   const voter = world.leader() as Machine;
   const survivor = world.machines.find((m) => m !== voter) as Machine;
-  expect(voter.copies.size).toBe(1);
+  expect(voter.replicas.size).toBe(1);
 
   voter.powerOff();
   wait(10_000);
   survivor.epochs.recover('recovered', [voter.id]);
   wait(15_000);
-  expect(survivor.copies.size).toBe(2);
+  expect(survivor.replicas.size).toBe(2);
 
   // The simulator throws if a replica runs twice.
   voter.powerOn();
   wait(20_000);
-  expect([voter.epoch, voter.copies.size, survivor.copies.size]).toEqual(['recovered', 0, 2]);
+  expect([voter.epoch, voter.replicas.size, survivor.replicas.size]).toEqual(['recovered', 0, 2]);
 });
 
 test.each(['a', 'b', 'c'])('nor when it returns just after the recovery (seed %s)', (seed) => {
@@ -40,5 +40,5 @@ test.each(['a', 'b', 'c'])('nor when it returns just after the recovery (seed %s
 
   voter.powerOn();
   world.run(world.now + 30_000);
-  expect([voter.epoch, voter.copies.size, survivor.copies.size]).toEqual(['recovered', 0, 2]);
+  expect([voter.epoch, voter.replicas.size, survivor.replicas.size]).toEqual(['recovered', 0, 2]);
 });

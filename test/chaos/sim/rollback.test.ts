@@ -45,7 +45,7 @@ test.each([0, 1, 3])('a machine restored from before %i reboots gets leases and 
   wait(2000);
   victim.powerOn();
   expectRecovered();
-  expect(victim.copies.size).toBe(1);
+  expect(victim.replicas.size).toBe(1);
   // A new master would have forgotten the old sequence numbers and the old match index.
   expect(master.peer?.consensus().term).toBe(term);
 });
@@ -65,7 +65,7 @@ test('it does not help a lagging voter to win, not after a restart either, so no
   expect(world.leader()).toBeUndefined();
   master.powerOn();
   expectRecovered();
-  expect(victim.copies.size).toBe(1);
+  expect(victim.replicas.size).toBe(1);
 });
 
 test('the only voter of two machines stops leading, and a forced recovery on the other keeps the newer records', () => {
@@ -84,7 +84,7 @@ test('the only voter of two machines stops leading, and a forced recovery on the
   master.powerOn();
   wait(40_000);
   expect(unsettled(world)).toBeUndefined();
-  expect(learner.copies.size).toBe(1);
+  expect(learner.replicas.size).toBe(1);
 });
 
 test('random faults between a snapshot and its restore', () => {

@@ -31,7 +31,7 @@ test('most scenarios can be simulated', () => {
 
 test.for(simulated)('%s holds on virtual time', async (file) => {
   const scenario = read(file);
-  const copies = scenario.load.reduce((sum, load) => sum + (load.count ?? 1), 0);
-  for (const seed of copies > LARGE || lacks('soak') ? ['1'] : ['1', '2', '3'])
+  const replicas = scenario.load.reduce((sum, load) => sum + (load.count ?? 1), 0);
+  for (const seed of replicas > LARGE || lacks('soak') ? ['1'] : ['1', '2', '3'])
     expect([seed, await unmet(file, seed)]).toEqual([seed, []]);
 });

@@ -30,7 +30,7 @@ test('an exclusive task with backup starts at once, high as its first generation
 test('a slot that was scaled away and added again waits for the last backup of its old replica', () => {
   const h = ranOnC();
   h.apply([said(backup(2, 1, C, C, A))]);
-  h.copy(C, 0, 2, { state: 'stopping' });
+  h.replica(C, 0, 2, { state: 'stopping' });
   const { id, spec } = h.state.tasks.get(taskId('t')) as TaskRecord;
   h.apply([0, 1].map((replicas) => said({ type: 'task.update', taskId: id, spec: { ...spec, replicas } })));
   expect(h.settle()).toEqual([]);

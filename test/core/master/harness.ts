@@ -144,9 +144,9 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
       facts.set(id, { ...(facts.get(id) as NodeFacts), ...patch });
       master.mark({ facts: [id] });
     },
-    copy(id: NodeId, slot: number, g: number, patch: Partial<ReplicaFact>, task = 't') {
+    replica(id: NodeId, slot: number, g: number, patch: Partial<ReplicaFact>, task = 't') {
       const key: LeaseKey = { taskId: taskId(task), slot, generation: { epoch: 0, g } };
-      const copy: ReplicaFact = {
+      const replica: ReplicaFact = {
         ...key,
         state: 'running',
         health: 'none',
@@ -158,7 +158,7 @@ export function harness(nodes: readonly NodeId[], config: Partial<MasterConfig> 
         ports: [],
         ...patch,
       };
-      h.fact(id, { copies: [copy] });
+      h.fact(id, { copies: [replica] });
     },
     /** One evaluation at the present time; nothing is applied. */
     decide: (): MasterEffect[] => master.evaluate(context(), monoMs(now)),

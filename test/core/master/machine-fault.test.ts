@@ -14,7 +14,7 @@ function runningOnC(spec: Partial<TaskSpec>, version = 8) {
   h.submit(spec);
   h.settle();
   h.fact(B, { runtimes: ['process'] });
-  h.copy(C, 0, 2, {});
+  h.replica(C, 0, 2, {});
   const key = { taskId: taskId('t'), slot: 0, generation: { epoch: 0, g: 2 } };
   return Object.assign(h, {
     engineDownFor(ms: number): string[] {
@@ -53,7 +53,7 @@ test('a hand-over that never comes does not keep it down for good', () => {
 test('a machine that cannot start a task shows it, and hands its data over', () => {
   const h = runningOnC({ backup: POLICY });
   expect(nodeCondition(h.facts.get(C), 'alive')).toBe('ok');
-  h.copy(C, 0, 2, { state: 'failed', startedAt: null, error: 'port 80 is in use' });
+  h.replica(C, 0, 2, { state: 'failed', startedAt: null, error: 'port 80 is in use' });
   expect(nodeCondition(h.facts.get(C), 'alive')).toBe('cannot start 1 replica: port 80 is in use');
   expect(h.settle()).toEqual(['close t.0 g2']);
   h.handOver();

@@ -91,7 +91,7 @@ function world(seed: number) {
       const task = id === undefined ? undefined : h.state.tasks.get(taskId(id));
       const slot = task?.slots[0];
       if (slot?.state.kind === 'assigned')
-        h.copy(slot.state.node, 0, slot.generation.g, { state: 'failed', startedAt: null, error: 'no image' }, id);
+        h.replica(slot.state.node, 0, slot.generation.g, { state: 'failed', startedAt: null, error: 'no image' }, id);
     },
     mastery: () => {
       h.lead(null);

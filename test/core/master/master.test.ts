@@ -263,7 +263,7 @@ describe('drain', () => {
     h.apply([drain(B)]);
     expect(h.settle()).toEqual([`close t.${onB[0]} g1`, `assign t.${onB[0]} g2 A`]);
     expect(h.at(h.now + 5000)).toEqual([]);
-    h.copy(A, onB[0] as number, 2, { state: 'running' });
+    h.replica(A, onB[0] as number, 2, { state: 'running' });
     expect(h.settle()).toEqual([`close t.${onB[1]} g1`, `assign t.${onB[1]} g2 A`]);
     expect(h.at(h.now + 10_000)).toEqual([`close t.${onB[2]} g1`, `assign t.${onB[2]} g2 A`]);
   });
@@ -276,12 +276,12 @@ describe('a machine that cannot run it', () => {
     h.submit();
     h.settle();
     expect(h.where()).toBe('assigned A g1');
-    h.copy(A, 0, 1, blocked);
+    h.replica(A, 0, 1, blocked);
     const commands = proposals(h.decide());
     expect(commands.map(words)).toEqual(['close t.0 g1', 'assign t.0 g2 B']);
     expect(commands[1]).toMatchObject({ reason: expect.stringContaining('node-A cannot run it: image x is not here') });
     h.apply(commands);
-    h.copy(B, 0, 2, blocked);
+    h.replica(B, 0, 2, blocked);
     expect(h.settle()).toEqual([]);
     expect(h.where()).toBe('assigned B g2');
     expect(h.master.waiting().get(taskId('t'))?.reason).toContain('cannot run it');
@@ -293,7 +293,7 @@ describe('a machine that cannot run it', () => {
     const h = harness([A, B]);
     h.submit();
     h.settle();
-    h.copy(A, 0, 1, { state: 'failed', startedAt: wallMs(5), error: 'exit 1' });
+    h.replica(A, 0, 1, { state: 'failed', startedAt: wallMs(5), error: 'exit 1' });
     expect(h.settle()).toEqual([]);
   });
 });

@@ -29,7 +29,7 @@ function withData(onPartition: 'keep' | 'stop' = 'keep') {
   h.submit({ backup: POLICY, onPartition });
   h.settle();
   for (const id of [A, B, D]) h.fact(id, { runtimes: ['process'] });
-  h.copy(C, 0, 2, {});
+  h.replica(C, 0, 2, {});
   h.apply([said(commit('t', 0, taken('21', 2, 1, { generation: { epoch: 0, g: 2 }, source: C, holders: [C, B] })))]);
   expect(h.settle()).toEqual([]);
   return h;
@@ -40,7 +40,7 @@ describe('a slot with data that an operator moves', () => {
     const h = withData();
     h.apply([move(D)]);
     expect(h.settle()).toEqual(['close t.0 g2']);
-    h.copy(C, 0, 2, { state: 'stopping' });
+    h.replica(C, 0, 2, { state: 'stopping' });
     expect(h.at(h.now + 5_000)).toEqual([]);
     expect(h.master.waiting().get(taskId('t'))?.reason).toContain('takes a last backup');
     h.apply([release]);
@@ -170,7 +170,7 @@ test('without data a moved copy runs there before the old one has ended', () => 
   h.submit({ constraints: [] });
   const [first] = h.settle();
   const from = first?.split(' ').at(-1) as NodeId;
-  h.copy(from, 0, 1, {});
+  h.replica(from, 0, 1, {});
   const to = from === D ? C : D;
   h.apply([move(to)]);
   expect(h.settle()).toEqual(['close t.0 g1', `assign t.0 g2 ${to}`]);

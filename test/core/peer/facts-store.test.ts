@@ -35,7 +35,7 @@ const head = (cpuUsage: number): HostFacts => ({
   witness: false,
   images: [],
 });
-const copy = (n: number, state: ReplicaFact['state'] = 'running'): ReplicaFact => ({
+const replica = (n: number, state: ReplicaFact['state'] = 'running'): ReplicaFact => ({
   taskId: taskId(`t${n}`),
   slot: 0,
   generation: { epoch: 1, g: 1 },
@@ -65,8 +65,8 @@ describe('facts book', () => {
     const own = a.own();
     if (own) b.receive({ type: 'facts-full', facts: own }, all);
     for (const deltas of [
-      a.updateOwn({ copies: [copy(1), copy(2)] }),
-      a.updateOwn({ copies: [copy(2, 'stopping')] }),
+      a.updateOwn({ copies: [replica(1), replica(2)] }),
+      a.updateOwn({ copies: [replica(2, 'stopping')] }),
       a.updateOwn({ head: head(0.9) }),
     ])
       for (const delta of deltas) expect(b.receive({ type: 'facts-delta', delta }, all).changed).toEqual([A]);
@@ -78,7 +78,7 @@ describe('facts book', () => {
     a.updateOwn({ head: head(0) });
     const own = a.own();
     if (own) b.receive({ type: 'facts-full', facts: own }, all);
-    const deltas = a.updateOwn({ copies: Array.from({ length: 200 }, (_, i) => copy(i)) });
+    const deltas = a.updateOwn({ copies: Array.from({ length: 200 }, (_, i) => replica(i)) });
     expect(deltas.length).toBe(4);
     for (const delta of deltas) b.receive({ type: 'facts-delta', delta }, all);
     expect(b.all.get(A)?.copies.length).toBe(200);
@@ -91,7 +91,7 @@ describe('facts book', () => {
     if (own) b.receive({ type: 'facts-full', facts: own }, all);
     a.updateOwn({ head: head(0.5), quiet: true });
     a.updateOwn({ head: head(0.7), quiet: true });
-    const [delta] = a.updateOwn({ copies: [copy(1)] });
+    const [delta] = a.updateOwn({ copies: [replica(1)] });
     expect(delta && b.receive({ type: 'facts-delta', delta }, all).changed).toEqual([A]);
     expect(b.all.get(A)).toEqual(a.own());
   });
@@ -101,8 +101,8 @@ describe('facts book', () => {
     a.updateOwn({ head: head(0) });
     const own = a.own();
     if (own) b.receive({ type: 'facts-full', facts: own }, all);
-    a.updateOwn({ copies: [copy(1)] });
-    const [later] = a.updateOwn({ copies: [copy(1), copy(2)] });
+    a.updateOwn({ copies: [replica(1)] });
+    const [later] = a.updateOwn({ copies: [replica(1), replica(2)] });
     expect(later && b.receive({ type: 'facts-delta', delta: later }, all)).toEqual({
       changed: [],
       replies: [{ type: 'facts-want', nodes: [A] }],

@@ -92,10 +92,10 @@ export function bench(config: Partial<ReconcileConfig> = {}) {
       now = t;
       return out;
     },
-    desired: (copies: readonly DesiredReplica[], current = true) => run({ type: 'desired', copies, current }),
-    listing: (copies: readonly ObservedReplica[], runtime: 'docker' | 'process' = 'process') =>
-      run({ type: 'listing', runtime, copies }),
-    started: (d: DesiredReplica) => run({ type: 'started', copy: observed(d) }),
+    desired: (replicas: readonly DesiredReplica[], current = true) => run({ type: 'desired', replicas, current }),
+    listing: (replicas: readonly ObservedReplica[], runtime: 'docker' | 'process' = 'process') =>
+      run({ type: 'listing', runtime, replicas }),
+    started: (d: DesiredReplica) => run({ type: 'started', replica: observed(d) }),
     exited: (d: DesiredReplica, exitCode: number | null) =>
       run({ type: 'exited', replicaId: formatReplicaId(d), exitCode, error: '' }),
     stopped: (d: DesiredReplica) => run({ type: 'stopped', replicaId: formatReplicaId(d) }),

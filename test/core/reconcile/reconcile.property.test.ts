@@ -77,7 +77,7 @@ function world(seed: number) {
       }
       const answer: ReconcileEvent = failed
         ? { type: 'start-failed', replicaId: id, error: 'no', retryable: rng.next() < 0.7 || calm }
-        : { type: 'started', copy: see(id, d) };
+        : { type: 'started', replica: see(id, d) };
       after(rng.int(0, 50), () => feed(answer));
       if (!failed && !calm && rng.next() < 0.3) after(rng.int(1, 5000), () => die(id, rng.int(0, 1)), 0);
     });
@@ -94,7 +94,7 @@ function world(seed: number) {
     });
   };
   const perform = (e: ReconcileEffect): void => {
-    if (e.type === 'start') start(e.replicaId, e.copy);
+    if (e.type === 'start') start(e.replicaId, e.replica);
     else if (e.type === 'stop') stop(e.replicaId, e.graceful);
     else if (e.type === 'released') {
       for (const [id, d] of alive)
@@ -118,7 +118,7 @@ function world(seed: number) {
     }
     for (const [slot, ids] of bySlot) if (ids.length > 1) problems.push(`${t}: slot ${slot} has ${ids.join(' and ')}`);
   };
-  const desire = (current: boolean): void => feed({ type: 'desired', copies: slots, current });
+  const desire = (current: boolean): void => feed({ type: 'desired', replicas: slots, current });
   const lease = (d: DesiredReplica, deadline: MonoMs | undefined): void => {
     // Refused: boot is told to kill by deadline; the core must do it within S.
     if (deadline !== undefined) deadlines.set(text(d), deadline);
@@ -175,7 +175,7 @@ function world(seed: number) {
     },
   };
   const list = (): void =>
-    feed({ type: 'listing', runtime: 'process', copies: [...alive, ...exited].map(([id, d]) => see(id, d)) });
+    feed({ type: 'listing', runtime: 'process', replicas: [...alive, ...exited].map(([id, d]) => see(id, d)) });
   const engineBack = (): void => {
     engineUp = true;
     list();

@@ -42,7 +42,7 @@ describe('starting', () => {
     const b = bench();
     b.listing([]);
     b.desired([wanted(1)]);
-    b.run({ type: 'started', copy: { ...observed(wanted(1)), note: 'began anew' } });
+    b.run({ type: 'started', replica: { ...observed(wanted(1)), note: 'began anew' } });
     expect(b.fact()).toMatchObject({ state: 'running', error: 'began anew' });
     b.listing([observed(wanted(1))]);
     expect(b.fact()?.error).toBe('began anew');
@@ -67,9 +67,9 @@ describe('starting', () => {
   test('a bounded number at once, by priority', () => {
     const b = bench({ startsAtOnce: 2 });
     b.listing([]);
-    const copies = [0, 1, 2, 3].map((slot) => wanted(1, { priority: slot === 3 ? 10 : 0 }, { slot }));
-    expect(b.desired(copies)).toEqual(['start t.3.1.1.1', 'start t.0.1.1.1']);
-    expect(b.started(copies[3] as (typeof copies)[0])).toEqual(['start t.1.1.1.1']);
+    const replicas = [0, 1, 2, 3].map((slot) => wanted(1, { priority: slot === 3 ? 10 : 0 }, { slot }));
+    expect(b.desired(replicas)).toEqual(['start t.3.1.1.1', 'start t.0.1.1.1']);
+    expect(b.started(replicas[3] as (typeof replicas)[0])).toEqual(['start t.1.1.1.1']);
     expect(b.run({ type: 'start-failed', replicaId: 't.0.1.1.1', error: 'x', retryable: true })).toEqual([
       'start t.2.1.1.1',
     ]);

@@ -22,13 +22,13 @@ const machine = (name: string, fields: Partial<Candidate> = {}): Candidate => ({
   runtimes: ['docker', 'process'],
   images: ['nginx:1.27'],
   canFence: true,
-  used: { cpus: 0, memoryBytes: 0, gpus: 0, copies: 0, hostPorts: new Set() },
+  used: { cpus: 0, memoryBytes: 0, gpus: 0, replicas: 0, hostPorts: new Set() },
   replicasOf: new Map(),
   load: 0,
   ...fields,
 });
 const used = (fields: Partial<Candidate['used']>): Pick<Candidate, 'used'> => ({
-  used: { cpus: 0, memoryBytes: 0, gpus: 0, copies: 0, hostPorts: new Set(), ...fields },
+  used: { cpus: 0, memoryBytes: 0, gpus: 0, replicas: 0, hostPorts: new Set(), ...fields },
 });
 const want = (
   taskId: string,
@@ -174,16 +174,16 @@ describe('scores, in order', () => {
     [
       'fewest copies of the same task, before all else',
       { replicasOf: new Map([['t', 1]]) },
-      { ...used({ cpus: 3, copies: 9 }), load: 1 },
+      { ...used({ cpus: 3, replicas: 9 }), load: 1 },
     ],
     ['lowest reserved share, before load', used({ cpus: 2 }), { ...used({ cpus: 1 }), load: 1 }],
-    ['lowest load, before copies', { load: 0.9 }, used({ copies: 1 })],
-    ['fewest copies', used({ copies: 1 }), {}],
+    ['lowest load, before copies', { load: 0.9 }, used({ replicas: 1 })],
+    ['fewest copies', used({ replicas: 1 }), {}],
   ])('%s', (_name, worse, better) => {
     expect(nodeOf(place([want('t')], [machine('a', worse), machine('b', better)])[0])).toBe('b');
   });
   it('its data, after copies of the task and before all else', () => {
-    const others = { ...used({ copies: 9, cpus: 3 }), load: 1 };
+    const others = { ...used({ replicas: 9, cpus: 3 }), load: 1 };
     const machines = () => [
       machine('a'),
       machine('held', others),
@@ -227,7 +227,7 @@ describe('scores, in order', () => {
       machines,
     );
     expect(placed.every((p) => p.ok)).toBe(true);
-    expect(machines.map((m) => m.used.copies)).toEqual([100, 100, 100]);
+    expect(machines.map((m) => m.used.replicas)).toEqual([100, 100, 100]);
   });
 });
 

@@ -113,9 +113,9 @@ describe('a drill', { timeout: 240_000 }, () => {
     await ok(...['run', '--runtime', 'process', '--name', 'never', '-v', 'd:/d', ...never, '--wait', ...sleeps]);
     await ok('backup', 'now', 'never');
     const trying = bed.cli(1, ['drill', 'never']);
-    const copies = (node: number): string => join(cluster.dataDir(node), 'sandbox', 'process', 'copies');
+    const replicas = (node: number): string => join(cluster.dataDir(node), 'sandbox', 'process', 'copies');
     const on = await until('the copy is there', WAIT_MS, () =>
-      [1, 2, 3, 4].find((n) => existsSync(copies(n)) && readdirSync(copies(n)).length > 0),
+      [1, 2, 3, 4].find((n) => existsSync(replicas(n)) && readdirSync(replicas(n)).length > 0),
     );
     cluster.killAgent(on);
     if (on !== 1) expect(await trying).toMatchObject({ code: 1 });

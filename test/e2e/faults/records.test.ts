@@ -150,8 +150,10 @@ describe('a peer that is removed', () => {
     const end = await cluster.peer(4).ended;
     expect(end.stderr).toMatch(/this peer was removed from the cluster/);
     expect(end.code).toBe(78);
-    const copies = processesOfPeer(undefined, cluster.dataDir(4)).filter((pid) => commandLine(pid).includes('100000'));
-    expect(copies).toEqual([]);
+    const replicas = processesOfPeer(undefined, cluster.dataDir(4)).filter((pid) =>
+      commandLine(pid).includes('100000'),
+    );
+    expect(replicas).toEqual([]);
     expect(end.stderr.match(/"agent started"/g)).toHaveLength(1);
     for (const node of [1, 2, 3])
       await until(`node${node} has the new secret`, WAIT_MS, () => secret(node) !== old && secret(node) === secret(1));

@@ -25,9 +25,9 @@ it('a replica that keeps exiting is backed up while it waits for its restart, on
     expect(await ctx.local.stamp(SET)).toMatchObject({ settled: false });
     writeFileSync(join(cluster.volume('source'), 'n'), text);
     const before = cluster.newest?.root;
-    const copies = () => ctx.peer.copies().map((copy) => ({ ...copy, state, restarts: 1 }));
+    const replicas = () => ctx.peer.replicas().map((replica) => ({ ...replica, state, restarts: 1 }));
     const clock = { ...ctx.clock, wall: () => wallMs(now) };
-    await backUpBetweenRuns({ ...ctx, clock, peer: { ...ctx.peer, copies } }, never);
+    await backUpBetweenRuns({ ...ctx, clock, peer: { ...ctx.peer, replicas } }, never);
     return cluster.newest?.root !== before;
   };
   expect(await run('1', 'starting')).toBe(false);

@@ -28,7 +28,7 @@ beforeEach(async () => {
   cluster.records.assign(cluster.slot, SOURCE);
   target = await cluster.ctx(cluster.machines.add('target'));
   running = await cluster.ctx(cluster.machines.add('source'));
-  idle = { ...running, peer: { ...running.peer, copies: () => [] } };
+  idle = { ...running, peer: { ...running.peer, replicas: () => [] } };
   const { id: taskId, specVersion } = cluster.records.task;
   replicaId = formatReplicaId({ ...cluster.slot, taskId, specVersion });
   mkdirSync(cluster.volume('source'), { recursive: true });

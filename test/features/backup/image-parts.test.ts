@@ -29,7 +29,7 @@ async function machine(name: string, { version = 8, imageHasVolume = true, dir =
   mkdirSync(path, { recursive: true });
   const runtime: Runtime = {
     ...(plain.runtime('docker') as Runtime),
-    imageVolumeParts: async (_copy, retained) =>
+    imageVolumeParts: async (_replica, retained) =>
       imageHasVolume || retained.includes(PART) ? [{ name: PART, path }] : [],
   };
   const state = () => {

@@ -118,7 +118,7 @@ it('a stopped replica whose last backup an earlier release left empty is backed 
   cluster.records.release(cluster.slot);
   const stamp = await ctx.local.stamp(SET);
   if (stamp !== undefined) await ctx.local.write({ ...stamp, settled: true });
-  await completeStoppedBackup({ ...ctx, peer: { ...ctx.peer, copies: () => [] } }, SET, never);
+  await completeStoppedBackup({ ...ctx, peer: { ...ctx.peer, replicas: () => [] } }, SET, never);
   expect(await bed.fileIn(cluster.newest?.root as ChunkId)).toBe('good');
 });
 

@@ -30,8 +30,8 @@ it('a copy is paused for its memory, and goes on when that was saved and read', 
   const onMemoryMissing = (why: string): void => void steps.push(['lacks', why]);
 
   const request = { set: 't.0', parts: [{ name: 'memory', path: '/none' }], previous: null };
-  const copy = { replicaId, runtime: runtime as Runtime, onMemoryMissing };
-  await captureWithMemory(trees, request, copy, new AbortController().signal);
+  const replica = { replicaId, runtime: runtime as Runtime, onMemoryMissing };
+  await captureWithMemory(trees, request, replica, new AbortController().signal);
 
   expect(steps).toEqual([
     ['capture', '/none', null],

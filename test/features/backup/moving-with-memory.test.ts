@@ -31,7 +31,7 @@ function machine(parts: readonly DataPart[]) {
   const backup = { everyMs: 60_000, copies: 1, keep: 1, before: [], after: [] };
   const spec = taskSpec({ runtime: 'docker', image: 'i', backup });
   const slot = { slot: 0, generation, state: assigned };
-  const copy = { taskId: taskId('t'), slot: 0, generation, specVersion: 1, spec, exclusive: false };
+  const replica = { taskId: taskId('t'), slot: 0, generation, specVersion: 1, spec, exclusive: false };
   let now = 1000;
   let state = 'running';
   const stops: StopOptions[] = [];
@@ -43,14 +43,23 @@ function machine(parts: readonly DataPart[]) {
     list: async () => [],
     stop: async (_: string, options: StopOptions) => void stops.push(options),
   } as unknown as Runtime;
-  const task = { id: copy.taskId, spec, specVersion: 1, slots: [slot] };
-  const stamp = { set, taskId: copy.taskId, parts, generation, epochId: '', root: null, parent: null, settled: false };
+  const task = { id: replica.taskId, spec, specVersion: 1, slots: [slot] };
+  const stamp = {
+    set,
+    taskId: replica.taskId,
+    parts,
+    generation,
+    epochId: '',
+    root: null,
+    parent: null,
+    settled: false,
+  };
   const scheduler = createBackupScheduler({
     peer: {
       self,
       facts: () => new Map(),
-      copies: () => [{ taskId: copy.taskId, slot: 0, generation, state }],
-      state: () => ({ tasks: new Map([[copy.taskId, task]]), dataSets: new Map() }),
+      replicas: () => [{ taskId: replica.taskId, slot: 0, generation, state }],
+      state: () => ({ tasks: new Map([[replica.taskId, task]]), dataSets: new Map() }),
     },
     runtime: () => runtime,
     trees: {
@@ -85,7 +94,7 @@ function machine(parts: readonly DataPart[]) {
       slot.state = as;
       state = 'stopping';
       const how = { graceful: true, stopSignal: 'SIGTERM', graceMs: 100, reason: '', keep: false } as const;
-      driver.run({ type: 'stop', replicaId: formatReplicaId(copy), runtime: 'docker', ...how });
+      driver.run({ type: 'stop', replicaId: formatReplicaId(replica), runtime: 'docker', ...how });
       await answered.promise;
       await driver.stop();
       await scheduler.stop();

@@ -27,7 +27,7 @@ afterEach(() => cluster.machines.end());
 /** No copy of the slot is on that machine. */
 async function bystander(name: string): Promise<BackupContext> {
   const ctx = await cluster.ctx(cluster.machines.add(name));
-  return { ...ctx, peer: { ...ctx.peer, copies: () => [] } };
+  return { ...ctx, peer: { ...ctx.peer, replicas: () => [] } };
 }
 async function backUp(text: string, on = 'source'): Promise<void> {
   writeFileSync(join(cluster.volume(on), 'n'), text);

@@ -45,7 +45,7 @@ it('stays as it is where the task itself had emptied it', async () => {
 
 it('is forgotten where nobody starts again', async () => {
   const ctx = await cluster.ctx(cluster.machines.add('source'));
-  const away = { ...ctx, peer: { ...ctx.peer, copies: () => [] } };
+  const away = { ...ctx, peer: { ...ctx.peer, replicas: () => [] } };
   rmSync(cluster.volume('source'), { recursive: true });
   await reconcileOrphanedData(away, never);
   expect(await ctx.local.stamps()).toEqual([]);

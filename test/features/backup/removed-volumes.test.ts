@@ -34,8 +34,8 @@ async function start(machine: string, names: readonly string[], version = 8) {
   const plain = await cluster.ctx(cluster.machines.add(machine));
   const runtime: Runtime = {
     ...(plain.runtime('docker') as Runtime),
-    dataParts: async (copy) =>
-      copy.spec.volumes.map(({ name }) => ({ name: `volume/${name}`, path: dirOf(machine, name) })),
+    dataParts: async (replica) =>
+      replica.spec.volumes.map(({ name }) => ({ name: `volume/${name}`, path: dirOf(machine, name) })),
   };
   const spec = {
     ...records.task.spec,

@@ -28,7 +28,7 @@ function scene(version = 9) {
     const members = () =>
       new Map([OLD, NEW, MASTER].map((id) => [id, { status: 'alive', lastHeardAt: offset + time.oldHeardAt }]));
     const context = {
-      peer: { self, state: () => records.latest, leader: () => MASTER, members, copies: () => [] },
+      peer: { self, state: () => records.latest, leader: () => MASTER, members, replicas: () => [] },
       clock: { mono: () => monoMs(offset + time.now), wall: () => wallMs(offset + time.now) },
       propose: async (command: Command) => records.append(command),
     } as unknown as BackupContext;

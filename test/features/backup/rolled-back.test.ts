@@ -35,7 +35,7 @@ function rollBack(disks: readonly (keyof typeof DISKS)[]) {
 const contentOf = async (backup: BackupRecord | undefined) =>
   Buffer.concat(await all(ctx.trees.read(backup?.root as ChunkId, 'volume/data/n', never))).toString();
 const branches = () => Promise.all(cluster.records.latest.dataSets.get(SET)?.branches.map(contentOf) ?? []);
-const idle = () => ({ ...ctx, peer: { ...ctx.peer, copies: () => [] } });
+const idle = () => ({ ...ctx, peer: { ...ctx.peer, replicas: () => [] } });
 const reassign = () => {
   cluster.records.release(cluster.slot);
   cluster.records.assign(cluster.slot, nodeId('source'));

@@ -26,7 +26,7 @@ type Name = keyof typeof rooms;
 
 const at = (name: Name, file: string): string => join(cluster.volume(name), file);
 const treeOn = (name: Name): string[] => describeTree(cluster.volume(name));
-const idle = (name: Name): BackupContext => ({ ...rooms[name], peer: { ...rooms[name].peer, copies: () => [] } });
+const idle = (name: Name): BackupContext => ({ ...rooms[name], peer: { ...rooms[name].peer, replicas: () => [] } });
 const backUp = (name: Name): Promise<BackupRecord> => cluster.scheduler(rooms[name]).backUpNow(SET);
 const rotAll = (name: Name): void => {
   for (const file of Object.keys(FILES)) rot(at(name, file), 1000);

@@ -35,7 +35,7 @@ function simulation(seed: string) {
       if (word !== 'bad') return;
       const replicaId = formatReplicaId(replica);
       machine.after(1, () => {
-        const running = machine.copies.get(replicaId);
+        const running = machine.replicas.get(replicaId);
         if (running) machine.engine.replicaGone(running);
         machine.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 1, error: '' } });
       });
@@ -73,7 +73,7 @@ function simulation(seed: string) {
     status: () => chainStatus(clusterView(peer()), 'cam'),
     running: () =>
       alive()
-        .flatMap(({ copies }) => [...copies.values()].map(({ desired }) => desired.spec.command[0]))
+        .flatMap(({ replicas }) => [...replicas.values()].map(({ desired }) => desired.spec.command[0]))
         .sort(),
   };
 }

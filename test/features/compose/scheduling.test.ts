@@ -10,7 +10,7 @@ it.each([false, true])(
     formCluster(world);
     const settle = () => {
       world.run(world.now + 20_000);
-      return world.machines.map((machine) => [...machine.copies.keys()]);
+      return world.machines.map((machine) => [...machine.replicas.keys()]);
     };
     // Limits beyond any machine: only the reservations count.
     const resources = { cpus: 4096, reservations: { cpus: 0, memoryBytes: 0 } };

@@ -102,7 +102,7 @@ describe('placement', () => {
     runtimes: ['docker'],
     images: ['app'],
     canFence: true,
-    used: { cpus: 0, memoryBytes: 0, gpus: 0, copies: 0, hostPorts: new Set() },
+    used: { cpus: 0, memoryBytes: 0, gpus: 0, replicas: 0, hostPorts: new Set() },
     replicasOf: new Map(),
     load: 0,
     hostAccess: { allow, paths },

@@ -92,10 +92,10 @@ function machine(spec: Partial<TaskSpec> = {}, { arch = 'x64', version = 8, quor
     log: SILENT_LOG,
   });
   const task = () => state.tasks.get(taskId('app')) as TaskRecord;
-  const copy = { taskId: task().id, specVersion: 1, spec: task().spec } as DesiredReplica;
+  const replica = { taskId: task().id, specVersion: 1, spec: task().spec } as DesiredReplica;
   /** The id of the image that a container would be created from. */
   const start = async () => {
-    const ready = await images.pin(copy, SIGNAL, () => {});
+    const ready = await images.pin(replica, SIGNAL, () => {});
     await images.fetch(ready.spec, SIGNAL);
     return engine.get(imageFor(ready.spec, arch))?.id;
   };

@@ -23,7 +23,7 @@ test(`${JOBS} jobs succeed once each while masters and workers fail`, { timeout:
     world.run(world.now + 4000 / JOBS_PER_FAULT);
     if (i % JOBS_PER_FAULT !== JOBS_PER_FAULT / 2) continue;
     const round = Math.floor(i / JOBS_PER_FAULT);
-    const busiest = world.machines.toSorted((a, b) => b.copies.size - a.copies.size)[0];
+    const busiest = world.machines.toSorted((a, b) => b.replicas.size - a.replicas.size)[0];
     const victim = round % 2 === 0 ? world.leader() : busiest;
     if (round % 3 === 2) world.network.partition([world.machines.filter((machine) => machine !== victim)]);
     else victim?.powerOff();

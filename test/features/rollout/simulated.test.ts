@@ -25,7 +25,7 @@ function cluster(seed: string, exclusive = false) {
   wait(15_000);
   const versions = () =>
     alive()
-      .flatMap((m) => [...m.copies.values()].map((c) => c.desired.spec.args[0]))
+      .flatMap((m) => [...m.replicas.values()].map((c) => c.desired.spec.args[0]))
       .sort();
   const seen = { fewestGood: 3, stoppedInRotation: 0, starts: [] as string[] };
   world.observers.add({
@@ -34,7 +34,7 @@ function cluster(seed: string, exclusive = false) {
       if (replica.spec.args[0] !== 'bad') return;
       const replicaId = formatReplicaId(replica);
       m.after(300, () => {
-        const running = m.copies.get(replicaId);
+        const running = m.replicas.get(replicaId);
         if (running) m.engine.replicaGone(running);
         m.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 1, error: '' } });
       });
@@ -96,7 +96,7 @@ test('a paused update keeps old replicas on their version through a failover, un
   const { world, update, wait, versions, statuses } = cluster('pause');
   update('bad', { update: readUpdatePolicy({ failureAction: 'pause' }) });
   wait(15_000);
-  world.machines.find((m) => [...m.copies.values()].some((c) => c.desired.slot === 2))?.powerOff();
+  world.machines.find((m) => [...m.replicas.values()].some((c) => c.desired.slot === 2))?.powerOff();
   wait(15_000);
   expect(statuses()).toEqual(['completed', 'paused']);
   expect(versions().filter((version) => version === 'old')).toHaveLength(2);

@@ -71,7 +71,7 @@ export function simulatedCluster(seed: string, documents: readonly object[]) {
       if (replica.spec.args[0] !== 'crash') return;
       const replicaId = formatReplicaId(replica);
       machine.after(20, () => {
-        const running = machine.copies.get(replicaId);
+        const running = machine.replicas.get(replicaId);
         if (running) machine.engine.replicaGone(running);
         machine.post({ type: 'runtime', event: { type: 'exited', replicaId, exitCode: 1, error: '' } });
       });
@@ -104,7 +104,7 @@ export function simulatedCluster(seed: string, documents: readonly object[]) {
     tasks: () => [...peer().state().taskNames.keys()].sort(),
     running: () =>
       alive()
-        .flatMap((machine) => [...machine.copies.values()].map((one) => one.desired.spec.name))
+        .flatMap((machine) => [...machine.replicas.values()].map((one) => one.desired.spec.name))
         .sort(),
     /** What the machine of the instance's `api` would report. */
     report: (name: string, ok: boolean) => {

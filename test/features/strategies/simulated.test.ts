@@ -40,7 +40,7 @@ test('an architecture that the scheduler can move is not replaced', () => {
   const bed = simulatedCluster('move', [architecture('strong'), LIGHT]);
   bed.serve(PAIR);
   bed.untilActive('web-strong');
-  bed.world.machines.find((machine) => machine.copies.size > 0)?.powerOff();
+  bed.world.machines.find((machine) => machine.replicas.size > 0)?.powerOff();
   bed.wait(15_000);
   expect([bed.outcomes(), bed.running()]).toEqual([['start switched web-strong'], ['web-strong-api']]);
 });

@@ -37,7 +37,7 @@ const probe: FuzzTarget = {
   },
 };
 
-const COPIES = ['t-web.0.1.7.1', 't-web.1.1.7~2@12D3Sim001.1'];
+const REPLICAS = ['t-web.0.1.7.1', 't-web.1.1.7~2@12D3Sim001.1'];
 const TARGETS = [
   { type: 'cgroup', paths: ['/sys/fs/cgroup/pids/task-org/a', '/sys/fs/cgroup/freezer/task-org/a'] },
   { type: 'process-group', pgid: 4711, startTicks: 123_456 },
@@ -57,15 +57,15 @@ const agentWords: FuzzTarget = {
   seeds: [
     { type: 'attach', stopAllowanceMs: 1000 },
     { type: 'identity', clusterId: 'c1', nodeId: '12D3Sim000', keys: [KEY.toString('base64')] },
-    { type: 'register', seq: 1, copyId: COPIES[0], exclusive: true, targets: TARGETS, deadlineMs: null },
+    { type: 'register', seq: 1, copyId: REPLICAS[0], exclusive: true, targets: TARGETS, deadlineMs: null },
     {
       type: 'deadline',
       deadlines: [
-        [COPIES[0], 5000],
-        [COPIES[1], null],
+        [REPLICAS[0], 5000],
+        [REPLICAS[1], null],
       ],
     },
-    { type: 'forget', copyIds: COPIES },
+    { type: 'forget', copyIds: REPLICAS },
   ].map((m) => bytesOf(JSON.stringify(m))),
   weight: 6,
   maxBytes: 64 * 1024,
@@ -79,8 +79,8 @@ const agentWords: FuzzTarget = {
 };
 
 /** The guard's file holds what the shell script can read: whole numbers, and one path a line. */
-function linesOf(copies: Parameters<typeof guardFile>[0], stopAllowanceMs = 1000): void {
-  const [head = '', ...lines] = guardFile(copies, stopAllowanceMs).trimEnd().split('\n');
+function linesOf(replicas: Parameters<typeof guardFile>[0], stopAllowanceMs = 1000): void {
+  const [head = '', ...lines] = guardFile(replicas, stopAllowanceMs).trimEnd().split('\n');
   if (!/^\d+ \d+ \d+\.\d\d$/.test(head)) throw new FuzzFailure(`the guard cannot read '${head}'`);
   for (const line of lines)
     if (!/^\d+ (p \d+ \d+|c \/.*)$/.test(line)) throw new FuzzFailure(`the guard cannot read '${line}'`);
@@ -93,7 +93,7 @@ const registry: FuzzTarget = {
     {
       bootId: 'b',
       stopAllowanceMs: 1000,
-      copies: COPIES.map((replicaId, i) => ({
+      copies: REPLICAS.map((replicaId, i) => ({
         copyId: replicaId,
         exclusive: i === 0,
         targets: TARGETS,
@@ -134,7 +134,7 @@ const HELLO = {
   agentRestarts: 0,
   probePort: 7421,
   selfTest: { ok: true, problems: [], processGroup: true, cgroup: true },
-  registry: [{ copyId: COPIES[0], exclusive: true, targets: TARGETS, deadlineMs: 9000, killedAtMs: null }],
+  registry: [{ copyId: REPLICAS[0], exclusive: true, targets: TARGETS, deadlineMs: 9000, killedAtMs: null }],
 };
 
 /** Boot's answers, as the agent hears them once it is attached. */
@@ -145,7 +145,7 @@ const bootWords: FuzzTarget = {
     HELLO,
     { type: 'registered', seq: 1, error: null },
     { type: 'registered', seq: 1, error: 'full' },
-    { type: 'killed', copyId: COPIES[0], atMs: 5 },
+    { type: 'killed', copyId: REPLICAS[0], atMs: 5 },
   ].map((m) => bytesOf(JSON.stringify(m))),
   weight: 2,
   maxBytes: 64 * 1024,
@@ -159,7 +159,7 @@ const bootWords: FuzzTarget = {
     channel.emit('message', message);
     channel.emit('message', HELLO);
     const link = await attaching;
-    const taken = link?.register(COPIES[1] as ReplicaId, false, []);
+    const taken = link?.register(REPLICAS[1] as ReplicaId, false, []);
     taken?.catch(() => {});
     channel.emit('message', message);
     channel.emit('disconnect');
@@ -174,7 +174,7 @@ const replicaRecord: FuzzTarget = {
   seeds: [
     {
       version: 1,
-      copyId: COPIES[0],
+      copyId: REPLICAS[0],
       memoryBytes: 2 ** 28,
       pid: 4711,
       startTicks: 123_456,

@@ -27,7 +27,7 @@ const peer = {
   leader: () => NODES[1],
   members: () => new Map(),
   waiting: () => new Map(),
-  copies: () => [],
+  replicas: () => [],
 } as unknown as Peer;
 
 const noRuntime = { runtime: () => undefined } as never;

@@ -10,7 +10,7 @@ const { trees, dir, end } = treesForTest();
 afterAll(end);
 
 /** A copy that writes without end, until it is paused. */
-class Copy {
+class Replica {
   readonly path = mkdtempSync(join(dir, 'source-'));
   readonly calls: string[] = [];
   #runs = true;
@@ -56,29 +56,29 @@ class Copy {
 
 describe('the pause of a capture', { timeout: 180_000 }, () => {
   it('shows what was written just before it', async () => {
-    const copy = new Copy();
+    const replica = new Replica();
     const pause = async (): Promise<void> => {
-      await copy.end();
-      writeFileSync(join(copy.path, 'busy'), 'written last');
+      await replica.end();
+      writeFileSync(join(replica.path, 'busy'), 'written last');
     };
-    const { root, pauseMs } = await copy.capture(trees, { pause });
+    const { root, pauseMs } = await replica.capture(trees, { pause });
     const content = Buffer.concat(await all(trees.read(root, 'work/busy', never))).toString();
-    expect(copy.calls).toEqual(['pause', 'resume']);
+    expect(replica.calls).toEqual(['pause', 'resume']);
     expect(content).toBe('written last');
     expect(pauseMs).toBeGreaterThan(0);
   });
 
   it('ends by force when the reading takes too long, and the capture fails with busy', async () => {
-    const copy = new Copy();
+    const replica = new Replica();
     // Nothing is read before its time is over.
     const pause = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 30));
-    await expect(copy.capture(trees, { pause, maxMs: 1 })).rejects.toMatchObject({ code: 'busy', retryable: true });
-    expect(copy.calls).toEqual(['pause', 'resume']);
-    await copy.end();
+    await expect(replica.capture(trees, { pause, maxMs: 1 })).rejects.toMatchObject({ code: 'busy', retryable: true });
+    expect(replica.calls).toEqual(['pause', 'resume']);
+    await replica.end();
   });
 
   it.each(['the signal aborts', 'the threads end', 'the pause fails'])('is over whatever happens: %s', async (what) => {
-    const copy = new Copy();
+    const replica = new Replica();
     const own = treesForTest();
     const abort = new AbortController();
     const pause = async (): Promise<void> => {
@@ -86,9 +86,9 @@ describe('the pause of a capture', { timeout: 180_000 }, () => {
       if (what === 'the threads end') void own.trees.close();
       if (what === 'the pause fails') throw new Error('the engine does not answer');
     };
-    await expect(copy.capture(own.trees, { pause }, abort.signal)).rejects.toThrow();
-    expect(copy.calls).toEqual(['pause', 'resume']);
-    await copy.end();
+    await expect(replica.capture(own.trees, { pause }, abort.signal)).rejects.toThrow();
+    expect(replica.calls).toEqual(['pause', 'resume']);
+    await replica.end();
     await own.end();
   });
 
@@ -128,16 +128,16 @@ describe('the pause of a capture', { timeout: 180_000 }, () => {
   });
 
   it('compares a large file only where it was written lately, and finds what it missed', async () => {
-    const copy = new Copy();
-    const file = await open(join(copy.path, 'file'), 'w+');
+    const replica = new Replica();
+    const file = await open(join(replica.path, 'file'), 'w+');
     const block = Buffer.alloc(1024 * 1024);
     const blocks = 280;
     for (let i = 0; i < blocks; i++) await file.write(block.fill(i), 0, block.length, i * block.length);
     const at = 275 * block.length + 5;
     let pauses = 0;
-    const { root } = await copy.capture(trees, {
+    const { root } = await replica.capture(trees, {
       pause: async () => {
-        await copy.end();
+        await replica.end();
         await file.write(`pause ${++pauses}`, at);
       },
     });

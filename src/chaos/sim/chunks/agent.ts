@@ -152,12 +152,12 @@ export class Agent implements Endpoint {
   /** The subset of `Peer` that the backup service uses. */
   #peer(view: (state: ClusterState) => ClusterState): Peer {
     const machine = this.#machine;
-    const asked: Pick<Peer, 'self' | 'state' | 'members' | 'facts' | 'copies' | 'rollbacks'> = {
+    const asked: Pick<Peer, 'self' | 'state' | 'members' | 'facts' | 'replicas' | 'rollbacks'> = {
       self: machine.id,
       state: () => view(machine.records()),
       members: () => this.#world.members(machine),
       facts: () => this.#world.facts(),
-      copies: () => machine.replicaFacts(),
+      replicas: () => machine.replicaFacts(),
       rollbacks: () => 0,
     };
     return asked as Peer;

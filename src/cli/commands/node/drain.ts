@@ -49,14 +49,14 @@ async function hasData(client: ApiClient, { id, data, imageVolumes = [] }: TaskV
 export async function moveData(client: ApiClient, node: string, timeout: number): Promise<void> {
   const { id, name } = await client.get<NodeView>(pathOf(node));
   const { items } = await client.get<Listing<TaskView>>('/v1/tasks');
-  const copies: RunningReplica[] = [];
-  for (const copy of runningReplicas(items))
-    if (copy.nodeId === id && (await hasData(client, copy.task))) copies.push(copy);
-  const failed = await moveAll(client, copies, { timeout });
+  const replicas: RunningReplica[] = [];
+  for (const replica of runningReplicas(items))
+    if (replica.nodeId === id && (await hasData(client, replica.task))) replicas.push(replica);
+  const failed = await moveAll(client, replicas, { timeout });
   if (failed > 0)
     throw new TaskOrgError(
       'refused',
-      `${name} is not drained: ${failed} of ${copies.length} replicas with data did not move`,
+      `${name} is not drained: ${failed} of ${replicas.length} replicas with data did not move`,
       {
         hint: `fix that and try again, or drain it all the same: task-org node drain --detach ${name}`,
       },

@@ -108,7 +108,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   /** The running or stopping replicas on this machine that have a backup policy. */
   function presentReplicas(): Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }> {
     const found = new Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }>();
-    for (const { taskId, slot, generation, state, specVersion: reported = 1 } of peer.copies()) {
+    for (const { taskId, slot, generation, state, specVersion: reported = 1 } of peer.replicas()) {
       const task = peer.state().tasks.get(taskId);
       const runtime = task && ctx.runtime(task.spec.runtime);
       if (state !== 'running' && state !== 'stopping') continue;

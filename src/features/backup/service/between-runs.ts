@@ -11,7 +11,7 @@ import type { BackupContext } from './context.ts';
 /** One pass over this machine's data. */
 export async function backUpBetweenRuns(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   const { peer, local, locks, log } = ctx;
-  if (!peer.copies().some(({ state }) => state === 'backoff')) return;
+  if (!peer.replicas().some(({ state }) => state === 'backoff')) return;
   for (const found of await local.stamps()) {
     signal.throwIfAborted();
     if (!isDue(ctx, found)) continue;
@@ -34,7 +34,7 @@ function isDue({ peer, clock }: BackupContext, stamp: LocalStamp): boolean {
   const newest = newestBackup(state.dataSets.get(stamp.set));
   if (newest !== undefined && Math.abs(clock.wall() - newest.at) < spec.backup.everyMs) return false;
   const { slot } = partsOfDataSet(stamp.set);
-  const [replica, ...others] = peer.copies().filter((c) => c.taskId === stamp.taskId && c.slot === slot);
+  const [replica, ...others] = peer.replicas().filter((c) => c.taskId === stamp.taskId && c.slot === slot);
   if (replica?.state !== 'backoff' || others.length > 0) return false;
   return replica.restarts > 0 && sameGeneration(replica.generation, stamp.generation);
 }

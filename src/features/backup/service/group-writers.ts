@@ -70,7 +70,7 @@ class GroupWriters {
     const fencedAt = clock.mono() + 2 * termsOf(peer.state().cluster).leaseMs;
     const isSilent = ({ kind }: Runtime): boolean => !peer.facts().get(peer.self)?.runtimes.includes(kind);
     while (
-      peer.copies().some((c) => members.has(c.taskId) && mayWrite(c)) ||
+      peer.replicas().some((c) => members.has(c.taskId) && mayWrite(c)) ||
       (clock.mono() < fencedAt && this.#runtimes(members).some(isSilent))
     )
       await delay(POLL_MS, undefined, { signal });
@@ -84,7 +84,7 @@ class GroupWriters {
     const recorded = membersOf(peer.state(), group).filter(({ slots }) => slots.some((s) => s.generation.g > 0));
     const members = new Map(recorded.map(({ id, spec }) => [id, spec.runtime]));
     for (const [id, started] of this.#started) {
-      const replicas = peer.copies().filter((c) => c.taskId === id);
+      const replicas = peer.replicas().filter((c) => c.taskId === id);
       if (replicas.length === 0) this.#started.delete(id);
       else if (started.group === group && replicas.some((c) => c.state === 'stopping')) members.set(id, started.kind);
     }

@@ -63,7 +63,7 @@ function hasNoWriter(ctx: BackupContext, { set, task, slot }: OwedSlot): boolean
   if (peer.facts().get(peer.self)?.runtimes.includes(task.spec.runtime)) return !isInUse(ctx, { set, taskId: task.id });
   // An unresponsive runtime may run a replica that this agent never saw. An exclusive one is fenced when its lease
   // expires.
-  const renews = peer.copies().some((c) => c.taskId === task.id && c.slot === slot.slot && c.state !== 'preparing');
+  const renews = peer.replicas().some((c) => c.taskId === task.id && c.slot === slot.slot && c.state !== 'preparing');
   if (!isExclusive(task.spec) || renews) return false;
   const since = unleasedSince.get(slot) ?? clock.mono();
   unleasedSince.set(slot, since);

@@ -63,7 +63,7 @@ export function createImageVolumeReporter(ctx: BackupContext, closing: AbortSign
     if (closing.aborted) return;
     const running = new Map(
       peer
-        .copies()
+        .replicas()
         .filter(({ state }) => state === 'running')
         .map((replica) => [replica.handle, replica]),
     );

@@ -49,7 +49,7 @@ export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' |
   if (held?.kind === 'assigned' && held.node === peer.self) return true;
   if (held !== undefined && 'move' in held && held.move?.to === peer.self) return true;
   return peer
-    .copies()
+    .replicas()
     .some((c) => c.taskId === stamp.taskId && c.slot === slot && c.state !== 'finished' && c.state !== 'failed');
 }
 

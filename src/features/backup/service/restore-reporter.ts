@@ -53,7 +53,7 @@ export function createRestoreReporter(
     const command = recordRestore.create({ by: peer.self, at: clock.wall() }, { taskId, slot, generation, restore });
     const isUndecided = (): boolean =>
       generation.provisional !== undefined &&
-      peer.copies().some((c) => c.taskId === taskId && c.slot === slot && sameGeneration(c.generation, generation));
+      peer.replicas().some((c) => c.taskId === taskId && c.slot === slot && sameGeneration(c.generation, generation));
     while (!closing.aborted) {
       if (!isUndecided() && (await ctx.propose(command)).ok) return;
       await new Promise<void>((resolve) => clock.at((clock.mono() + RETRY_MS) as MonoMs, () => resolve()));

@@ -90,7 +90,7 @@ export class StageQueue {
     this.#refreshedAt = now;
     const { peer } = this.#ctx.driver;
     const task = taskNamed(peer.state(), this.#stage.task);
-    const facts = peer.copies().filter(({ taskId }) => taskId === task?.id);
+    const facts = peer.replicas().filter(({ taskId }) => taskId === task?.id);
     this.#replicas = new Map(
       facts.map((fact) => {
         const key = `${fact.slot} ${fact.handle} ${fact.restarts}`;

@@ -62,7 +62,7 @@ export class LimitReconciler {
     for (const id of this.#applied.keys()) if (!ids.has(id)) this.#applied.delete(id);
     const facts = peer.facts().get(peer.self);
     const running = new Set(
-      peer.copies().flatMap(({ state, taskId, slot }) => (state === 'running' ? `${taskId}.${slot}` : [])),
+      peer.replicas().flatMap(({ state, taskId, slot }) => (state === 'running' ? `${taskId}.${slot}` : [])),
     );
     const cores = hasPins
       ? separateCores(

@@ -116,7 +116,7 @@ export class LogArchive {
   async *read(id: TaskId, options: Omit<LogOptions, 'timestamps'>, signal: AbortSignal): AsyncGenerator<StreamFrame> {
     const { peer } = this.#ctx.driver;
     for (let replica = this.#assigned.get(id); replica; replica = this.#assigned.get(id)) {
-      if (peer.copies().some(({ taskId, startedAt }) => taskId === id && startedAt !== null))
+      if (peer.replicas().some(({ taskId, startedAt }) => taskId === id && startedAt !== null))
         return yield* this.#fromRuntime(replica, options, signal);
       if (!options.follow) return;
       await delay(START_POLL_MS, undefined, { signal });

@@ -223,9 +223,9 @@ export class Reconciler {
 
   #releaseReservations(): void {
     const { driver, transport, clock } = this.#ctx;
-    const copies = driver.peer.facts().get(transport.self)?.copies ?? [];
+    const replicas = driver.peer.facts().get(transport.self)?.copies ?? [];
     const underWay = new Set(
-      copies.filter(({ state }) => state === 'preparing' || state === 'starting').map((c) => `${c.taskId}/${c.slot}`),
+      replicas.filter(({ state }) => state === 'preparing' || state === 'starting').map((c) => `${c.taskId}/${c.slot}`),
     );
     const reported = new Set(addressesOf(this.#replicas));
     for (const [slot, { address, at }] of this.#starting)

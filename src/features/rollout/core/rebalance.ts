@@ -59,10 +59,10 @@ export function planRebalance(now: ClusterView): PlannedMove[] {
       if (source === undefined) continue;
       const requests = withMembers(state, { taskId: task.id, slot, spec: task.spec, avoid: new Map() });
       const siblings = (machine: typeof source): number => machine.replicasOf.get(task.id) ?? 0;
-      const loadAfter = (machine: typeof source): number => (machine.used.copies + requests.length) / machine.cpus;
+      const loadAfter = (machine: typeof source): number => (machine.used.replicas + requests.length) / machine.cpus;
       const target = candidates
         .filter((one) => siblings(source) - siblings(one) >= siblingGap)
-        .filter((one) => siblingGap > 1 || loadAfter(one) < source.used.copies / source.cpus)
+        .filter((one) => siblingGap > 1 || loadAfter(one) < source.used.replicas / source.cpus)
         .sort((a, b) => siblings(a) - siblings(b) || loadAfter(a) - loadAfter(b))
         .find(({ id }) => {
           attempts++;
