@@ -33,10 +33,7 @@ export interface BackupRecord {
   readonly sequence: number;
   /** The id of the generation's epoch. Separate recoveries may have issued the same generation number. */
   readonly epochId?: string;
-  /**
-   * The committed backup that the data descends from: the replica's previous one or its `base`. Null if it started
-   * empty.
-   */
+  /** The committed backup that the data descends from: the replica's last one or its `base`. Null if none. */
   readonly parent: ChunkId | null;
   readonly at: WallMs;
   /** The machine that ran the replica. */

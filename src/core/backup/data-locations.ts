@@ -16,9 +16,7 @@ export function dataOf(state: ClusterState, task: TaskRecord, slot: SlotRecord):
   return { data: hasMoved ? { ...data, ahead: newest.source } : data };
 }
 
-/**
- * The machine whose local data is usable as it is: it ran the slot's last generation, and no operator chose other data.
- */
+/** The machine whose data is usable as it is: it ran the last generation, and no operator chose other data. */
 function ranLast(task: TaskRecord, slot: SlotRecord, newest: BackupRecord | undefined): NodeId | undefined {
   const ofLast = newest !== undefined && sameGeneration(newest.generation, slot.generation);
   if (ofLast && newest.chosen) return undefined;

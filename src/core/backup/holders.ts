@@ -18,10 +18,7 @@ export interface StoreCandidate {
   readonly zone: string | undefined;
 }
 
-/**
- * Weight factor of a current holder: a machine that outranks it otherwise needs a quarter more free space to replace
- * it.
- */
+/** Extra weight of a current holder. A rival needs a quarter more free space than usual to replace it. */
 const HOLDER_BONUS = 1.25;
 
 /**

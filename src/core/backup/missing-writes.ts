@@ -24,9 +24,7 @@ export interface Observation {
   readonly isMaster: boolean;
 }
 
-/**
- * Upper bound on the period whose writes `backup` lacks, or null if unknown. `generation` is the previous replica's.
- */
+/** Upper bound on the period of writes that `backup` lacks; null if unknown. `generation` is the old replica's. */
 export function missingMs(
   backup: Pick<BackupRecord, 'root' | 'parent'>,
   generation: Generation,

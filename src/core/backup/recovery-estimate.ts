@@ -13,18 +13,14 @@ export function runsOn(state: Pick<ClusterState, 'tasks'>, { id, taskId }: DataS
   return held?.kind === 'assigned' ? held.node : null;
 }
 
-/**
- * Counts the live holders of a backup, except the machine that runs the replica: the copies insure against its loss.
- */
+/** Counts a backup's live holders, except the replica's own machine: the copies insure against its loss. */
 export const copiesHeld = (
   backup: Pick<BackupRecord, 'holders'>,
   isAlive: (id: NodeId) => boolean,
   runsOn: NodeId | null,
 ): number => backup.holders.filter((id) => id !== runsOn && isAlive(id)).length;
 
-/**
- * Time from a machine's death to the start elsewhere: detection and decision, plus lease expiry for an exclusive task.
- */
+/** Time from a machine's death to the start elsewhere: detection and decision, plus lease expiry if exclusive. */
 const AVAILABLE_MS = 1_000;
 const EXCLUSIVE_MS = 5_000;
 /** The part of EXCLUSIVE_MS that overlaps with the restore: from detecting the death until the lease expires. */
@@ -35,9 +31,7 @@ const NETWORK_BYTES_PER_MS = 50_000;
 /** A smaller restore is dominated by fixed costs and says nothing about throughput. */
 const MEASURABLE_BYTES = 16 * 1024 * 1024;
 
-/**
- * The data as seen from the target machine: there is none, it is restored, its chunks are local, or they are remote.
- */
+/** The data as the target machine sees it: none, already restored, chunks stored locally, or chunks remote. */
 export type DataDistance = 'none' | 'ready' | 'held' | 'elsewhere';
 
 /** The last trial restore and the last drill of a data set. */

@@ -47,9 +47,7 @@ export interface LocalStamp extends DataStamp {
 
 type SlotGenerations = Pick<SlotRecord, 'generation' | 'grewFrom'>;
 
-/**
- * Whether the replica of `generation` took the backup. An adopted replica records backups under the slot's generation.
- */
+/** Whether the replica of `generation` took the backup. An adopted replica uses the slot's generation. */
 const wasTakenBy = (backup: BackupRecord, generation: Generation, slot: SlotGenerations | undefined): boolean =>
   backup.chosen === undefined &&
   (sameGeneration(backup.generation, generation) ||
@@ -116,9 +114,7 @@ export function isSaved(stamp: LocalStamp, epochId: string, set: DataSetRecord |
   return wasRecorded && newest?.epoch === generation.epoch && compareGeneration(newest, generation) > 0;
 }
 
-/**
- * Whether this same replica wrote the stamp, for example before a restart. Any backup recorded since is then its own.
- */
+/** Whether this same replica wrote the stamp before a restart. Any backup recorded since is then its own. */
 export const isSameReplica = (
   replica: Pick<DesiredReplica, 'taskId' | 'generation'>,
   epochId: string,

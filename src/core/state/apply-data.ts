@@ -69,10 +69,7 @@ export function backupCommit(c: Change, { taskId, slot, set, backup, laidIn }: O
   return addBranch(c, known, backup, reason);
 }
 
-/**
- * Whether a removed task's replica took this as it stopped, and it is the newest. A later task of that name starts from
- * it.
- */
+/** Whether this is the newest backup, taken as a removed task stopped. A later task of that name starts from it. */
 function isFinalOfRemovedTask(known: DataSetRecord, taskId: TaskRecord['id'], backup: TakenBackup): boolean {
   const newest = newestBackup(known);
   if (known.taskId !== taskId || backup.generation.provisional !== undefined || newest === undefined) return false;
@@ -184,9 +181,7 @@ function writerOf(task: TaskRecord, slot: SlotRecord, newest: BackupRecord | und
 const asCommitted = (slot: SlotRecord, generation: Generation): Generation =>
   slot.grewFrom !== undefined && sameGeneration(slot.grewFrom, generation) ? slot.generation : generation;
 
-/**
- * The final backup of a stopping task evicts no other: the task may have been stopped in order to restore the oldest.
- */
+/** A stopping task's final backup evicts no other: the task may have been stopped to restore the oldest. */
 function keepOf({ spec: { backup }, desired }: TaskRecord): Retention | undefined {
   if (backup === undefined || desired === 'running') return backup;
   return { keep: (backup.tiers === undefined ? backup.keep : LIMITS.backupsPerSet) + 1 };
@@ -395,10 +390,7 @@ export function dataSetsOf(state: ClusterState, taskName: string): DataSetRecord
   return sets;
 }
 
-/**
- * Refuses a task whose slots would exceed the limit on data sets. Sets of removed tasks are never dropped
- * automatically.
- */
+/** Refuses a task that would exceed the limit on data sets. Those of removed tasks are never dropped to fit it. */
 export function checkDataSetLimit(state: ClusterState, spec: TaskSpec): Refusal | undefined {
   if (spec.backup === undefined || state.dataSets.size + spec.replicas <= LIMITS.dataSets) return undefined;
   const known = dataSetsOf(state, spec.name).filter((s) => partsOfDataSet(s.id).slot < spec.replicas).length;

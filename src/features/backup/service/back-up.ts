@@ -119,9 +119,7 @@ function ordinaryEntry({ set, taskId }: LocalStamp, backup: TakenBackup): Comman
   return { type: 'backup.commit', by: backup.source, at: backup.at, taskId, slot, set, backup };
 }
 
-/**
- * Throws not_found, refused, or no_quorum (the command may still have been committed). `what` names it in those errors.
- */
+/** Throws not_found, refused, or no_quorum (it may still have been committed). `what` appears in the errors. */
 export async function commit(ctx: Pick<BackupContext, 'propose'>, what: string, command: Command): Promise<void> {
   const done = await ctx.propose(command);
   if (!done.ok) throw new TaskOrgError('no_quorum', `${what} was not recorded: ${done.message}`, { retryable: true });

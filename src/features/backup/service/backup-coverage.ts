@@ -51,10 +51,7 @@ function decode<T>(bytes: Uint8Array, check: (value: unknown) => Checked<T>): T 
 export interface BackupCoverage {
   /** Tells the holders that all writes before `at` are in a backup. A lost notice only makes a report less exact. */
   announce(set: DataSetId, coverage: Coverage, at: MonoMs, holders: readonly NodeId[]): void;
-  /**
-   * Asks the holders and the master for the data's coverage and when they last heard from `node`. Omits those that
-   * fail.
-   */
+  /** Asks the holders and the master for the coverage and when they last heard from `node`. Omits failures. */
   collect(set: DataSetId, node: NodeId, holders: readonly NodeId[]): Promise<Observation[]>;
   onRequest(method: string, payload: Uint8Array, from: NodeId): Promise<Uint8Array> | undefined;
 }

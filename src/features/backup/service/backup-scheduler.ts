@@ -31,9 +31,7 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 
 /** Delay of a data set's first backup. Short, because the data exists on no other machine yet. */
 const FIRST_BACKUP_MS = 500;
-/**
- * Delay of the first backup if the data set has one already. The replica may be busy loading its data while users wait.
- */
+/** Delay of the first backup if older ones exist. The replica may be busy loading its data while users wait. */
 const BACKUP_AFTER_START_MS = 2_000;
 /** Limit on concurrent backups on one machine, because each reads the disk at full speed. */
 const MAX_CONCURRENT = 2;
@@ -43,10 +41,7 @@ const FINAL_BACKUP_TIMEOUT_MS = 120_000;
 const MEMORY_WANTED_MS = 300_000;
 
 export interface BackupScheduler extends DataHooks {
-  /**
-   * Saves the replica's memory if it is moved soon. Throws not_found if it does not run here, refused if it cannot be
-   * saved.
-   */
+  /** Saves the replica's memory if it moves soon. Throws not_found if it is not here, refused if unsupported. */
   keepMemory(set: DataSetId): Promise<void>;
   /** Call when the replicas on this machine may have changed. */
   replicasChanged(): void;

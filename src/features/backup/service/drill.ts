@@ -104,10 +104,7 @@ async function bringImage(tools: DrillTools, { runtime }: Sandbox, replica: Desi
   }
 }
 
-/**
- * Returns the restore's duration. Nothing is fetched from the machine that runs the task, since the drill simulates its
- * loss.
- */
+/** Returns the duration. Fetches nothing from the machine that runs the task, as the drill simulates its loss. */
 async function restoreInSandbox(
   ctx: BackupContext,
   { runtime }: Sandbox,

@@ -14,10 +14,7 @@ export function requireNotBranch({ peer }: BackupContext, set: DataSetId, { root
   if (branch !== undefined) throw new TaskOrgError('refused', `it was recorded as a branch: ${branch.reason}`);
 }
 
-/**
- * The data set of the group whose volumes the replica writes to. Undefined if it has no backup policy or is fully
- * saved.
- */
+/** The data set of the replica's group. Undefined if the group has no backup policy or is fully saved. */
 export async function unsavedGroupData(ctx: BackupContext, { spec }: DesiredReplica): Promise<DataSetId | undefined> {
   const owner = groupOwner(ctx.peer.state(), spec);
   if (owner?.spec.backup === undefined) return undefined;

@@ -59,10 +59,7 @@ class GroupWriters {
     });
   }
 
-  /**
-   * Waits until no member runs here. An unresponsive runtime may hide a member, so it waits for the lease to expire
-   * then.
-   */
+  /** Waits until no member runs here. If a runtime is unresponsive and may hide one, waits for lease expiry. */
   async untilStopped(group: string, signal: AbortSignal): Promise<void> {
     const { peer, clock } = this.#ctx;
     const members = this.#members(group);
@@ -76,9 +73,7 @@ class GroupWriters {
       await delay(POLL_MS, undefined, { signal });
   }
 
-  /**
-   * The members that may have a replica here: all that were ever assigned, and removed ones that are still stopping.
-   */
+  /** Members that may have a replica here: all that were ever assigned, and removed ones still stopping. */
   #members(group: string): Map<TaskId, Runtime['kind']> {
     const { peer } = this.#ctx;
     const recorded = membersOf(peer.state(), group).filter(({ slots }) => slots.some((s) => s.generation.g > 0));

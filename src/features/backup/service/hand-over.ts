@@ -12,10 +12,7 @@ import { trustedStamp } from './trusted-stamp.ts';
 
 // The last step of a planned move, on the machine that the slot leaves. `core/backup/hand-over.ts` has the rule.
 
-/**
- * The caller holds the data set's lock and knows that its replica is not running. Throws unless the commit is
- * confirmed.
- */
+/** The caller holds the set's lock and knows that no replica is running. Throws unless the commit is confirmed. */
 export async function handOver(ctx: BackupContext, { set, task, slot }: OwedSlot, signal: AbortSignal): Promise<void> {
   const { peer, clock } = ctx;
   const { generation } = slot;
@@ -35,10 +32,7 @@ export async function handOver(ctx: BackupContext, { set, task, slot }: OwedSlot
   if (!isReleased) await commit(ctx, `the hand-over of ${set}`, release());
 }
 
-/**
- * Performs hand-overs that were not done when the replica stopped: the attempt failed, the agent died, or no replica
- * had started.
- */
+/** Performs outstanding hand-overs: the one at the stop failed, the agent died, or no replica had started. */
 export async function handOverOwed(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   const { peer, locks, log } = ctx;
   for (const key of [...peer.state().closedSlots.values()]) {

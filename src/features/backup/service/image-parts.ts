@@ -92,9 +92,7 @@ export async function retryWithImageParts<T>(
   }
 }
 
-/**
- * Whether the stamp's image volumes have paths outside `parts`, and so belong to an earlier task with the same name.
- */
+/** Whether the stamp has image volumes outside `parts`, which belong to an earlier task with the same name. */
 export const hasOtherImageVolumes = (stamp: LocalStamp, parts: readonly DataPart[]): boolean =>
   stamp.parts.some(({ name, path }) => isImageVolumePart(name) && !parts.some((part) => part.path === path));
 

@@ -69,9 +69,7 @@ function isFailoverTarget({ peer }: BackupContext): boolean {
   return false;
 }
 
-/**
- * Returns a function that runs one round. It resolves with false if there is no data or the records may be out of date.
- */
+/** Returns a function that runs one round. It yields false if there is no data or the records may be stale. */
 export function createRounds(
   ctx: BackupContext,
   deps: CollectionDeps,

@@ -40,9 +40,7 @@ export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSig
   }
 }
 
-/**
- * Whether a replica of the slot is on this machine or is expected: the slot is assigned here or is being moved here.
- */
+/** Whether a replica of the slot is on this machine, or is expected because the slot is assigned or moving here. */
 export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' | 'taskId'>): boolean {
   const { slot } = partsOfDataSet(stamp.set);
   const held = peer.state().tasks.get(stamp.taskId)?.slots[slot]?.state;
@@ -53,9 +51,7 @@ export function isInUse({ peer }: BackupContext, stamp: Pick<LocalStamp, 'set' |
     .some((c) => c.taskId === stamp.taskId && c.slot === slot && c.state !== 'finished' && c.state !== 'failed');
 }
 
-/**
- * Forgets an untrusted stamp. Its files are set aside to become a branch, unless there is no backup: then they stay.
- */
+/** Forgets an untrusted stamp. Its files are set aside to become a branch, or stay if there is no backup. */
 async function dropUntrustedStamp(ctx: BackupContext, set: DataSetId): Promise<void> {
   const stamp = (await ctx.local.stamps()).find((one) => one.set === set);
   if (stamp !== undefined && isInUse(ctx, stamp)) return;

@@ -17,9 +17,7 @@ import type { RestoreOutcome } from './restore.ts';
 const RETRY_MS = 1000;
 
 export interface RestoreReporter {
-  /**
-   * `backup` has everything that the replica wrote before `at`. `hasStopped`: it stopped cleanly before that backup.
-   */
+  /** `backup` has all of the replica's writes before `at`. `hasStopped`: it stopped cleanly before the backup. */
   backedUp(replica: DesiredReplica, backup: BackupRecord, at: MonoMs, hasStopped: boolean): void;
   /**
    * Call this before a restore and the returned function after it. The estimate is made first, because the previous
@@ -45,9 +43,7 @@ export function createRestoreReporter(
   const { peer, clock } = ctx;
   const slotOf = ({ taskId, slot }: DesiredReplica) => peer.state().tasks.get(taskId)?.slots[slot];
 
-  /**
-   * Retries until the report is committed or refused. A provisional replica's report waits until it is adopted or gone.
-   */
+  /** Retries until committed or refused. A provisional replica's report waits until it is adopted or gone. */
   async function record(replica: DesiredReplica, restore: RestoreReport): Promise<void> {
     const { taskId, slot, generation } = replica;
     const command = recordRestore.create({ by: peer.self, at: clock.wall() }, { taskId, slot, generation, restore });

@@ -37,16 +37,10 @@ const RESTORED = 'data restored from its backup';
 /** Progress is gossiped to all machines, so it is reported only for slow or large restores, and at most this often. */
 const PROGRESS_MS = 5_000;
 const LARGE_BYTES = 1024 ** 3;
-/**
- * Once this much has been fetched, files are restored in parallel with the rest of the download. That needs extra
- * threads.
- */
+/** After this many bytes, the restore runs in parallel with the rest of the download, which needs extra threads. */
 const PARALLEL_RESTORE_BYTES = 64 * 1024 * 1024;
 
-/**
- * What a replica starts from. `resumed`: its own data from before a restart. `local`: other local data that is in no
- * backup.
- */
+/** What a replica starts from. `resumed`: its own data before a restart. `local`: other data that is in no backup. */
 export type RestoreOutcome = 'backup' | 'local' | 'empty' | 'resumed';
 
 /** Throws if the replica needs a backup that is unavailable. No local data is lost in that case. */

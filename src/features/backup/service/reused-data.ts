@@ -7,18 +7,12 @@ import type { BackupContext } from './context.ts';
 
 // Local data whose stamp says that it equals a backup is compared with that backup before a replica uses it.
 
-/**
- * A check stays valid this long, or twice its duration if that is longer, to cover the time from a prefetch to the
- * start.
- */
+/** A check is valid this long, or twice its duration if longer, to cover the time from a prefetch to the start. */
 const VALID_MS = 60_000;
 /** Larger data is not checked when its replica restarts within VALID_MS: that would lengthen every update. */
 const RESTART_CHECK_BYTES = 256 * 1024 * 1024;
 
-/**
- * Why the data is needed: a replica starts (`start`) or is about to (`soon`), or a standby is refreshed (`run`) or
- * scrubbed.
- */
+/** A replica is starting (`start`) or about to (`soon`), or a standby is being refreshed (`run`) or scrubbed. */
 export type Purpose = 'start' | 'soon' | 'run' | 'scrub';
 
 export class ReuseChecks {

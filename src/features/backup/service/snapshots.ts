@@ -30,10 +30,7 @@ export interface Writer {
   readonly onMemoryMissing?: MemoryCapture['onMemoryMissing'];
 }
 
-/**
- * Records the snapshot in the stamp, with the `sequence` that it will be proposed under. With no writer, the data is
- * settled.
- */
+/** Records the snapshot and its proposed `sequence` in the stamp. With no writer, the stamp becomes settled. */
 export async function takeSnapshot(
   deps: { readonly trees: DataTrees; readonly local: LocalData },
   stamp: LocalStamp,

@@ -11,10 +11,7 @@ import { isStandby } from './standby-policy.ts';
 const REFRESH_MS = 30_000;
 /** After a refresh, wait this many times its duration. */
 const IDLE_FACTOR = 20;
-/**
- * How often a standby is compared with its backup. The first time is sooner, so that frequent restarts do not prevent
- * it.
- */
+/** How often a standby is compared with its backup. The first is sooner, or frequent restarts would prevent it. */
 const SCRUB_MS = 3_600_000;
 const FIRST_SCRUB_MS = 300_000;
 /** The share of the free disk space that one standby may use. */

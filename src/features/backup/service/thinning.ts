@@ -47,9 +47,7 @@ function historiesHere({ peer }: Deps): History[] {
   return histories.sort((a, b) => total(b, 'newBytes') - total(a, 'newBytes'));
 }
 
-/**
- * Returns a function to call in every maintenance round. `collect` deletes unreferenced chunks; its errors propagate.
- */
+/** Returns a function to call in every maintenance round. Errors of `collect`, the garbage collector, propagate. */
 export function createThinning(deps: Deps, collect: () => Promise<void>, signal: AbortSignal): () => Promise<void> {
   const { peer, store, clock } = deps;
   let dueAt = Number.NEGATIVE_INFINITY;

@@ -65,10 +65,7 @@ export async function fetchBlocks(
     changed();
   }
 
-  /**
-   * Aborts a request that stalls. Otherwise blocks requested from a machine that lost power would not be requested
-   * elsewhere.
-   */
+  /** Aborts a stalled request. Otherwise blocks asked of a machine that lost power are not fetched elsewhere. */
   function stallTimeout(): { readonly signal: AbortSignal; readonly heard: () => void; readonly end: () => void } {
     const lost = new AbortController();
     const giveUp = (): void =>

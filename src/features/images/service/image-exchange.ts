@@ -86,9 +86,7 @@ export interface ImageExchange {
   hasImage(reference: string, at: NodeId, signal: AbortSignal): Promise<boolean>;
   /** Resolves once the layers are known. Block ids continue to arrive until the list is complete or `signal` aborts. */
   describe(reference: string, by: NodeId, signal: AbortSignal): Promise<DescribedImage>;
-  /**
-   * Fetches those of `blocks` (at most LIMITS.chunkIdsPerCall) that the peer has, calling `onBlock` as each is stored.
-   */
+  /** Fetches those `blocks` (at most LIMITS.chunkIdsPerCall) that the peer has. Calls `onBlock` for each. */
   take(blocks: readonly ChunkId[], from: NodeId, onBlock: (id: ChunkId) => void, signal: AbortSignal): Promise<void>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
   readonly onStream: StreamServer;

@@ -153,9 +153,7 @@ export function createImageFetcher(deps: {
     });
   const exchange = createImageExchange({ transport, imageStore, clock, log, packed, using });
 
-  /**
-   * A connected peer that has the image. All machines try peers in the same order, so only one engine has to export it.
-   */
+  /** A connected peer that has the image. All machines use the same order, so only one engine has to export it. */
   async function nextHolder(
     image: string,
     tried: ReadonlySet<NodeId>,
@@ -177,9 +175,7 @@ export function createImageFetcher(deps: {
     return untried.find((_, i) => answers[i]);
   }
 
-  /**
-   * Yields the blocks that are not stored locally, as their ids arrive. Reports the number of the others to `onHere`.
-   */
+  /** Yields the blocks that are not stored locally, as their ids arrive. `onHere` gets the count of the rest. */
   async function* missingBlocks(
     blocks: AsyncIterable<readonly ChunkId[]>,
     onHere: (count: number) => void,

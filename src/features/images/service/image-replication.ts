@@ -47,9 +47,7 @@ export function imagesOnlyHere(view: View): readonly string[] {
   return [...holders].filter(([, [first, ...others]]) => first === view.self && others.length === 0).map(([i]) => i);
 }
 
-/**
- * Chooses the second holder deterministically. Undefined if no machine that can run the image has enough disk space.
- */
+/** Chooses the second holder deterministically. Undefined if no machine that can run the image has disk space. */
 export function secondHolder(view: View, image: string, sizeBytes: number, platform: string): NodeId | undefined {
   const key = hashText(image);
   const [best] = healthy(view)

@@ -32,9 +32,7 @@ const checkRetag = checker(
 );
 
 export interface ImageTags {
-  /**
-   * The local image that `image` refers to. Also tags it with its pinned reference, so that a rebuild cannot lose it.
-   */
+  /** The local image that `image` refers to. Also adds its pinned reference, so that a rebuild cannot lose it. */
   resolveHere(image: string, signal: AbortSignal): Promise<ImageVersion | undefined>;
   /** `resolveHere` on every live machine, this one first. Concurrent callers share one survey. */
   survey(image: string): Promise<readonly TaggedImage[]>;

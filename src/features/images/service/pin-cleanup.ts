@@ -8,10 +8,7 @@ import { specsInUse } from '../../rollout/model.ts';
 
 export const CLEANUP_EVERY_MS = 3_600_000;
 
-/**
- * Returns a job that removes the pinned references that no task or revision used in two consecutive passes. The job
- * does nothing until a pass is due.
- */
+/** Returns a job that, once a pass is due, removes pinned references that were unused in two passes in a row. */
 export function createPinCleanup(deps: {
   readonly peer: Pick<Peer, 'state'>;
   readonly imageStore: Pick<ImageStore, 'list'>;

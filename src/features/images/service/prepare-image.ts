@@ -9,10 +9,7 @@ const ENGINE_TIMEOUT_MS = 300_000;
 /** Every progress report is gossiped to all machines. */
 const PROGRESS_STEP_PERCENT = 10;
 
-/**
- * The first step of a container's start. Resolves with the replica pinned to a local image. Transfers are not timed out
- * here.
- */
+/** The first step of a container's start. Returns the replica pinned to a local image, however long that takes. */
 export async function prepareImage(
   images: ImageSource | undefined,
   runtime: Runtime,

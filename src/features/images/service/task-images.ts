@@ -56,10 +56,7 @@ export class TaskImages {
     return spec.runtime === 'docker' && clusterSupports(this.#deps.driver.peer.state(), IMAGE_PINS_SINCE);
   }
 
-  /**
-   * `spec` with the pins that its tag resolves to now, or none if no machine has the image. It replaces the spec
-   * `before`.
-   */
+  /** `spec`, which replaces `before`, with the pins that its tag resolves to now. None if no machine has it. */
   async resolve(spec: TaskSpec, before?: TaskSpec): Promise<TaskSpec> {
     if (!this.#canPin(spec)) return spec;
     const old = before?.image === spec.image ? before.imagePins : [];
