@@ -6,9 +6,9 @@ import { TaskOrgError } from '../model/errors.ts';
 import { readTextFile } from '../adapters/host/text-file.ts';
 
 /**
- * `1`: this machine takes every lease of an exclusive copy for valid for an hour, so that neither agent nor boot nor guard ends
- * it when it expires. Two copies of one exclusive task may then run. No setting, on purpose, and in no help: only the
- * campaign sets it, to show that its witness sees such copies (test/campaign).
+ * `1`: this machine takes every lease of an exclusive replica for valid for an hour, so that neither agent nor boot nor guard ends
+ * it when it expires. Two replicas of one exclusive task may then run. No setting, on purpose, and in no help: only the
+ * campaign sets it, to show that its witness sees such replicas (test/campaign).
  */
 export const NO_ENFORCEMENT = 'TASKORG_UNSAFE_NO_ENFORCEMENT';
 

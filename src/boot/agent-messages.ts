@@ -30,7 +30,7 @@ const isPair = (v: unknown): v is readonly [string, number | null] =>
 
 export const isStopAllowance = (v: unknown): v is number => isNumber(v) && v >= 0 && v <= 60_000;
 
-/** A copy as it is registered, by an agent or in the file of an earlier boot. */
+/** A replica as it is registered, by an agent or in the file of an earlier boot. */
 export const isRegistration = (
   v: unknown,
 ): v is Pick<RegisteredReplica, 'copyId' | 'exclusive' | 'targets' | 'deadlineMs'> =>

@@ -6,7 +6,7 @@ import { type RegistryEntry, mayFreeze, type Registry } from './registry.ts';
 /** Timers stand still while the machine sleeps and boot time does not: so boot looks at least this often. */
 const LONGEST_WAIT_MS = 100;
 const RETRY_MS = 20;
-/** A copy proven dead is looked after until it is forgotten: a start may have been pending in the engine. */
+/** A replica proven dead is looked after until it is forgotten: a start may have been pending in the engine. */
 const SWEEP_AGAIN_MS = 250;
 /** A thaw is repeated for this long: the guard may still be acting on the deadline from before the renewal. */
 const THAW_AGAIN_MS = 5_000;
@@ -20,7 +20,7 @@ export interface EnforcerDependencies {
   /** False when the target cannot be frozen. */
   readonly freeze: (target: KillTarget) => boolean;
   readonly thaw: (target: KillTarget) => void;
-  /** Every process of the copy is reaped. */
+  /** Every process of the replica is reaped. */
   readonly onKilled: (replicaId: string, atMs: number) => void;
   readonly log: Log;
 }
@@ -32,7 +32,7 @@ export interface EnforcerDependencies {
  */
 export class Enforcer {
   readonly #deps: EnforcerDependencies;
-  /** Copies being swept, with the kill in hand. */
+  /** Replicas being swept, with the kill in hand. */
   readonly #sweeping = new Map<string, Promise<unknown>>();
   readonly #frozen = new Set<string>();
   /** Recently thawed replicas, and until when the thaw is repeated. */

@@ -5,7 +5,7 @@ import type { KillTarget } from '../model/boot-protocol.ts';
 import type { Log } from '../ports/log.ts';
 import { killNamed, nameProcess, readProcessFile, writeProcessFile } from '../adapters/process/process-file.ts';
 
-// The guard: a shell script in a session of its own that fences exclusive copies at their deadline should boot be killed (or
+// The guard: a shell script in a session of its own that fences exclusive replicas at their deadline should boot be killed (or
 // stopped) itself. While there is nothing to watch it sleeps in a read from boot's pipe and costs nothing; otherwise it
 // looks every fifth of the stop allowance, without starting another process but `sleep`.
 //
@@ -113,7 +113,7 @@ while :; do
 done
 `;
 
-/** Text of the guard's file. Times are rounded against the copies. */
+/** Text of the guard's file. Times are rounded against the replicas. */
 export function guardFile(
   replicas: readonly {
     readonly targets: readonly KillTarget[];

@@ -44,7 +44,7 @@ function readStored(dir: string): StoredRegistry | undefined {
   }
 }
 
-/** Undefined: cut short by a full disk, or not what a registry writes. Half a registry would leave copies without a deadline. */
+/** Undefined: cut short by a full disk, or not what a registry writes. Half a registry would leave replicas without a deadline. */
 export function parseRegistry(text: string): StoredRegistry | undefined {
   let stored: unknown;
   try {
@@ -67,7 +67,7 @@ function isReplica(v: unknown): v is RegistryEntry {
 }
 
 /**
- * The copies on this machine, in memory and in two small files: `registry.json` for the next boot, `guard` for the guard
+ * The replicas on this machine, in memory and in two small files: `registry.json` for the next boot, `guard` for the guard
  * (a line for each thing to fence). The files serve other processes of this boot of the machine, so they are not fsynced.
  */
 export class Registry {
@@ -142,7 +142,7 @@ export class Registry {
     return this.#published.get(replicaId);
   }
 
-  /** When this copy has to be frozen or killed; undefined = never by time. */
+  /** When this replica has to be frozen or killed; undefined = never by time. */
   fenceAtMs(replica: RegistryEntry): number | undefined {
     if (replica.condemned) return Number.NEGATIVE_INFINITY;
     if (!replica.exclusive) return undefined;
@@ -151,7 +151,7 @@ export class Registry {
       : replica.deadlineMs - this.#stopAllowanceMs;
   }
 
-  /** What is left for the guard to watch: exclusive or condemned copies not proven dead. */
+  /** What is left for the guard to watch: exclusive or condemned replicas not proven dead. */
   watched(): RegistryEntry[] {
     return [...this.#replicas.values()].filter((c) => c.killedAtMs === null && (c.exclusive || c.condemned));
   }

@@ -14,7 +14,7 @@ const LEFT_BEHIND_MS = 60_000;
 
 /**
  * Can this boot do what exclusive tasks rest on? Starts throwaway processes in a group and in a cgroup of their own and
- * kills them the way it would kill a copy. Takes some 10 ms; leaves nothing behind.
+ * kills them the way it would kill a replica. Takes some 10 ms; leaves nothing behind.
  */
 export async function selfTest(kill: Kill): Promise<SelfTestResult> {
   const problems: string[] = [];

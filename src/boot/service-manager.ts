@@ -39,7 +39,7 @@ export function feedWatchdog(env: NodeJS.ProcessEnv, log: Log): () => void {
 
 /**
  * After boot has ended, however it did: a boot or agent that hangs is killed, so that the next one finds the data directory free, and
- * a guard stands for as long as exclusive copies are left. Resolves to the exit code.
+ * a guard stands for as long as exclusive replicas are left. Resolves to the exit code.
  */
 export function afterStop(dataDir: string, log: Log): number {
   const run = join(dataDir, 'run');

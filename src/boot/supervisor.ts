@@ -62,7 +62,7 @@ function cannotUse(dataDir: string, error: unknown): TaskOrgError {
 }
 
 /**
- * Boot: keeps the agent running, fences exclusive copies at their deadline, answers other machines' probes. Holds nothing
+ * Boot: keeps the agent running, fences exclusive replicas at their deadline, answers other machines' probes. Holds nothing
  * that a new boot could not take over from its files.
  */
 export class Supervisor {
@@ -161,7 +161,7 @@ export class Supervisor {
     this.#agent.stop(signal);
   }
 
-  /** After `finished`. Exclusive copies that still run are left to the guard, which fences them at their deadline. */
+  /** After `finished`. Exclusive replicas that still run are left to the guard, which fences them at their deadline. */
   async close(): Promise<void> {
     this.#watch.close();
     this.#enforcer.stop();
@@ -286,7 +286,7 @@ export class Supervisor {
       { copyId: replicaId, exclusive, targets, deadlineMs, disposable: message.disposable === true },
       this.#time.nowMs(),
     );
-    // Killing that had begun under the same name ends before the new copy may come.
+    // Killing that had begun under the same name ends before the new replica may come.
     await this.#enforcer.killing(replicaId);
     error ??= await this.#save();
     if (error !== undefined) this.#registry.forget(replicaId);

@@ -104,7 +104,7 @@ export class FailoverDemo {
       ports: [{ host: port, container: 8080, mode: 'ingress' }],
       volumes: [{ name: 'data', path: '/data' }],
       backup: { every: '1s' },
-      // Any survivor may run it at once. Without this it would wait for its lease: never two copies, seconds later.
+      // Any survivor may run it at once. Without this it would wait for its lease: never two replicas, seconds later.
       onPartition: 'keep',
     };
     const document = this.#docker

@@ -32,7 +32,7 @@ export async function healthEvent(
   return { type: 'health', replicaId, ...result, ...(interrupted ? { pause: 'interrupted' } : {}) };
 }
 
-/** Runs a task's health check once: a command inside the copy, an HTTP GET (2xx or 3xx), or a TCP connect. */
+/** Runs a task's health check once: a command inside the replica, an HTTP GET (2xx or 3xx), or a TCP connect. */
 export const runHealthCheck: HealthChecker = async (replica, runtime, replicaId, signal) => {
   const check = replica.spec.healthCheck?.check;
   if (!check) return { ok: true, output: '' };

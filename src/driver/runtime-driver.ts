@@ -30,7 +30,7 @@ type StopEffect = Extract<RuntimeEffect, { type: 'stop' }>;
 
 export interface RuntimeDriver {
   run(effect: RuntimeEffect): void;
-  /** Deadline of every copy whose id starts with `prefix`. */
+  /** Deadline of every replica whose id starts with `prefix`. */
   deadline(prefix: string, deadline: MonoMs | undefined): void;
   runtime(kind: 'docker' | 'process'): Runtime | undefined;
   /** Runtimes that answer now. */
@@ -53,7 +53,7 @@ export function createRuntimeDriver(deps: {
   readonly log: Log;
   /** A runtime began or ceased to answer. */
   readonly onAvailable?: () => void;
-  /** Keeps the data of copies with backup; undefined where this machine keeps none. */
+  /** Keeps the data of replicas with backup; undefined where this machine keeps none. */
   readonly data?: () => DataHooks | undefined;
   readonly preStart?: PreStartHook;
 }): RuntimeDriver {
@@ -152,7 +152,7 @@ export function createRuntimeDriver(deps: {
           isWhole ? ready : undefined,
         );
       const observed = await (deps.data?.()?.aroundStart?.(replica, runtime, signal, launch) ?? launch());
-      // Of a copy that ran already.
+      // Of a replica that ran already.
       await ready;
       log.debug({ copyId: replicaId }, 'replica started');
       post({ type: 'started', replica: observed });
@@ -186,7 +186,7 @@ export function createRuntimeDriver(deps: {
     if (stopping.get(replicaId) === work) stopping.delete(replicaId);
   }
 
-  /** `inOrder`: the stop that this one cuts short, as a lease has run out. The copy counts as stopped only after that one's last backup. */
+  /** `inOrder`: the stop that this one cuts short, as a lease has run out. The replica counts as stopped only after that one's last backup. */
   async function end(effect: StopEffect, inOrder: Promise<boolean> | undefined): Promise<boolean> {
     const { replicaId } = effect;
     log.debug({ copyId: replicaId, inOrder: effect.graceful, reason: effect.reason }, 'stopping replica');
@@ -195,7 +195,7 @@ export function createRuntimeDriver(deps: {
     try {
       if (runtime) {
         const data = deps.data?.();
-        // A kill waits for nothing: a paused copy dies as well.
+        // A kill waits for nothing: a paused replica dies as well.
         const called = data?.beforeStop(replicaId) ?? Promise.resolve(false);
         const kept = effect.graceful ? await called : false;
         const memory = kept && data?.takesMemory(replicaId) === true;

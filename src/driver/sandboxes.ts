@@ -15,14 +15,14 @@ type Kind = 'docker' | 'process';
 /** Long enough for an engine that is busy with others. */
 const CLEAR_MS = 60_000;
 const CLEAR_AGAIN_MS = 10_000;
-/** Of throw-away copies in boot's registry: no name of a task's copy has a colon, so none of its rules is applied to them. */
+/** Of throw-away replicas in boot's registry: no name of a task's replica has a colon, so none of its rules is applied to them. */
 const BOOT_PREFIX = 'sandbox:';
 
-/** Throw-away copies of this machine, one after another. What one leaves, or an agent that died, is removed before the next. */
+/** Throw-away replicas of this machine, one after another. What one leaves, or an agent that died, is removed before the next. */
 export interface Sandboxes {
   /** Everything in it is gone afterwards, however `work` ends. Throws busy while another one is in use. */
   use<T>(kind: Kind, work: (sandbox: Sandbox) => Promise<T>): Promise<T>;
-  /** For `Runtime.start`: boot ends the copy at `deadline`, whether or not this agent lives. */
+  /** For `Runtime.start`: boot ends the replica at `deadline`, whether or not this agent lives. */
   registrar(replicaId: ReplicaId, deadline: MonoMs): (how: KillTarget) => Promise<void>;
   stop(): Promise<void>;
 }

@@ -1,10 +1,10 @@
 // Words between a peer's two processes, the agent and its supervisor `boot`, over the IPC channel of the child process. Boot
-// outlives agents: it keeps the registry of copies and gives it back to the next agent. Both run the same version.
+// outlives agents: it keeps the registry of replicas and gives it back to the next agent. Both run the same version.
 
 export const BOOT_PROTOCOL_VERSION = 2;
 
 export const BOOT_LIMITS = {
-  /** Copies registered at a time. */
+  /** Replicas registered at a time. */
   replicas: 4096,
   targetsPerReplica: 16,
   /** One path of a cgroup, characters. */
@@ -15,7 +15,7 @@ export const BOOT_LIMITS = {
   probeNonces: 1024,
 } as const;
 
-/** How boot can kill a copy with neither agent nor engine: every process below these cgroup directories, or this process group. */
+/** How boot can kill a replica with neither agent nor engine: every process below these cgroup directories, or this process group. */
 export type KillTarget =
   | {
       readonly type: 'cgroup' /** Absolute directories; v1: freezer and pids hierarchies; v2: the one. May contain a trailing `*`-free id that appears later. */;
@@ -27,7 +27,7 @@ export type KillTarget =
       readonly startTicks: number;
     };
 
-/** A copy as boot keeps it. Times are milliseconds since the machine started (suspend counted). */
+/** A replica as boot keeps it. Times are milliseconds since the machine started (suspend counted). */
 export interface RegisteredReplica {
   readonly copyId: string;
   /** Fenced at its deadline; others are only kept in mind. */
@@ -39,7 +39,7 @@ export interface RegisteredReplica {
   readonly killedAtMs: number | null;
 }
 
-/** An exclusive copy that is registered without a deadline and gets none is killed after this long. */
+/** An exclusive replica that is registered without a deadline and gets none is killed after this long. */
 export const BOOT_GRACE_MS = 1000;
 export const DEFAULT_STOP_ALLOWANCE_MS = 1000;
 
@@ -60,7 +60,7 @@ export type AgentToBoot =
   | { readonly type: 'attach'; readonly stopAllowanceMs: number }
   /** Who this peer is and what other peers' probes are checked with (base64, newest first). Kept in memory only. */
   | { readonly type: 'identity'; readonly clusterId: string; readonly nodeId: string; readonly keys: readonly string[] }
-  /** Answered by `registered` with the same `seq`, once boot and its guard can kill the copy. */
+  /** Answered by `registered` with the same `seq`, once boot and its guard can kill the replica. */
   | {
       readonly type: 'register';
       readonly seq: number;

@@ -93,12 +93,12 @@ export type Command = CommandMeta &
         readonly slot: number;
         readonly generation: Generation;
         readonly node: NodeId;
-        /** A provisional copy that runs there goes on as this generation, as it is. */
+        /** A provisional replica that runs there goes on as this generation, as it is. */
         readonly adopts?: Generation;
         readonly reason: string;
         readonly evidence: readonly string[];
       }
-    /** Provisional copies up to `generation` have lost: the committed one runs. They stop; what they wrote is kept. */
+    /** Provisional replicas up to `generation` have lost: the committed one runs. They stop; what they wrote is kept. */
     | {
         readonly type: 'slot.drop';
         readonly taskId: TaskId;
@@ -125,7 +125,7 @@ export type Command = CommandMeta &
         readonly slot: number;
         readonly generation: Generation;
         readonly reason: string;
-        /** What the copy left (planned move): committed with the release, or neither is. */
+        /** What the replica left (planned move): committed with the release, or neither is. */
         readonly backup?: TakenBackup;
       }
     | {
@@ -146,10 +146,10 @@ export type Command = CommandMeta &
         readonly type: 'backup.commit';
         readonly taskId: TaskId;
         readonly slot: number;
-        /** `NAME.SLOT` as the copy was started: it is found by that when the task is gone. */
+        /** `NAME.SLOT` as the replica was started: it is found by that when the task is gone. */
         readonly set: DataSetId;
         readonly backup: TakenBackup;
-        /** An operator laid it in (`volume cp`, `volume import`) while no copy runs: it becomes the newest, as if chosen. */
+        /** An operator laid it in (`volume cp`, `volume import`) while no replica runs: it becomes the newest, as if chosen. */
         readonly laidIn?: true;
       }
     /** How the last trial restore went. */

@@ -34,7 +34,7 @@ export interface NodeLoad {
 }
 
 /**
- * What a copy (one container or process of one slot and generation) is doing on its machine.
+ * What a replica (one container or process of one slot and generation) is doing on its machine.
  * `finished`/`failed` are final for that generation: the restart policy does not start it again.
  */
 export type ReplicaState =

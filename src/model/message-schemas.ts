@@ -36,7 +36,7 @@ type Topic = (typeof WIRE_TOPICS)[number];
 
 /** Leases in one renewal. */
 const LEASES = 8192;
-/** Removed copies named in one delta. */
+/** Removed replicas named in one delta. */
 const REMOVED = LIMITS.tasks;
 
 const define = <const T extends string, P extends Record<string, TSchema>>(type: T, fields: P) =>

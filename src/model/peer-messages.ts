@@ -15,7 +15,7 @@ export interface FactsDelta {
   /** Everything but `copies`; null = unchanged. */
   readonly head: Omit<NodeFacts, 'copies'> | null;
   readonly changedCopies: readonly ReplicaFact[];
-  /** Keys `TASKID.SLOT.GENERATION` of copies gone. */
+  /** Keys `TASKID.SLOT.GENERATION` of replicas gone. */
   readonly removedCopies: readonly string[];
 }
 
@@ -30,7 +30,7 @@ export type FactsMessage =
     }
   | { readonly type: 'facts-want'; readonly nodes: readonly NodeId[] };
 
-/** A copy of a slot under a provisional generation. */
+/** A replica of a slot under a provisional generation. */
 export interface ProvisionalKey {
   readonly taskId: TaskId;
   readonly slot: number;
@@ -40,7 +40,7 @@ export interface ProvisionalKey {
 export type ControlMessage =
   /** While no majority is in reach: how fit the sender is to be caretaker of its side (Bully: newest log, then rank). */
   | { readonly type: 'caretaker-bid'; readonly term: Term; readonly index: LogIndex; readonly rank: number }
-  /** The caretaker to one machine of its side: copies to run, and copies that lost against another of their slot. */
+  /** The caretaker to one machine of its side: replicas to run, and replicas that lost against another of their slot. */
   | {
       readonly type: 'caretaker-orders';
       readonly starts: readonly (ProvisionalKey & { readonly reason: string })[];

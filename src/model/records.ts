@@ -86,7 +86,7 @@ export type SlotState =
       readonly kind: 'assigned';
       readonly node: NodeId;
       readonly at: WallMs;
-      /** The copy that runs there was started under this provisional generation and adopted as it ran: it keeps that name. */
+      /** The replica that runs there was started under this provisional generation and adopted as it ran: it keeps that name. */
       readonly adopted?: Generation;
       /** An operator wants it elsewhere. */
       readonly move?: Move;
@@ -103,7 +103,7 @@ export type SlotState =
       readonly reason: string;
       /** Why it was closed: it goes there, if that is still possible. */
       readonly move?: Move;
-      /** Its machine has handed it over: the copy is gone, and all that it wrote is in the newest backup. */
+      /** Its machine has handed it over: the replica is gone, and all that it wrote is in the newest backup. */
       readonly released?: true;
       /** Its machine cannot run it: the hand-over is awaited for a limited time only. */
       readonly evacuate?: true;
@@ -129,7 +129,7 @@ export interface SlotRecord {
   /** Highest generation ever committed for this slot; g = 0 before the first assignment. */
   readonly generation: Generation;
   readonly state: SlotState;
-  /** Provisional generations up to this one (of the same base) have lost against the committed copy. */
+  /** Provisional generations up to this one (of the same base) have lost against the committed replica. */
   readonly dropped?: Generation;
   /**
    * Of a task with backup: the provisional generation that became this one. Data written under either name is one history,
@@ -185,9 +185,9 @@ export interface UpdateStatus {
 export interface TaskRecord {
   readonly id: TaskId;
   readonly spec: TaskSpec;
-  /** Raised by a restart order and by every update of more than `backup`; a copy of an older version is replaced. */
+  /** Raised by a restart order and by every update of more than `backup`; a replica of an older version is replaced. */
   readonly specVersion: number;
-  /** The document was changed since it was accepted in a way that raises no version: copies go on as they are. */
+  /** The document was changed since it was accepted in a way that raises no version: replicas go on as they are. */
   readonly amended?: true;
   /** Set when a rollback lowers `specVersion`. */
   readonly highestSpecVersion?: number;

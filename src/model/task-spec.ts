@@ -75,7 +75,7 @@ export const BackupPolicy = Type.Object(
   {
     /** From the end of one backup to the next. */
     everyMs: Int(500, 86_400_000),
-    /** Machines besides the one that runs the copy. */
+    /** Machines besides the one that runs the replica. */
     copies: Int(1, 7),
     /** Backups kept, the newest ones. */
     keep: Int(1, LIMITS.backupsPerSet),
@@ -83,7 +83,7 @@ export const BackupPolicy = Type.Object(
     tiers: Type.Optional(RetentionTiers),
     /** How long to wait for the machine with the newest data after the whole cluster restarted. Absent: the default. */
     powerCutWaitMs: Type.Optional(Int(0, 86_400_000)),
-    /** Run in the copy before and after its pause (e.g. to flush a database); a failing `before` fails the backup. Empty: none. */
+    /** Run in the replica before and after its pause (e.g. to flush a database); a failing `before` fails the backup. Empty: none. */
     before: Type.Array(Str(), { maxItems: 64 }),
     after: Type.Array(Str(), { maxItems: 64 }),
     /** Absent: the volumes. They are always in it. */
@@ -148,7 +148,7 @@ export const TaskSpec = Type.Object(
     healthCheck: Type.Optional(HealthCheck),
     /** Turns the image's HEALTHCHECK off, or overrides its timing. */
     imageHealthCheck: Type.Optional(Type.Union([Type.Literal('off'), Type.Partial(Type.Object(healthTiming), closed)])),
-    /** `stop` = exclusive (at most one copy anywhere); `keep` = available (any side revives it). */
+    /** `stop` = exclusive (at most one replica anywhere); `keep` = available (any side revives it). */
     onPartition: Type.Union([Type.Literal('stop'), Type.Literal('keep')]),
     /** Absent: its data is not backed up and does not follow it. */
     backup: Type.Optional(BackupPolicy),
@@ -173,5 +173,5 @@ export type TaskSpec = Static<typeof TaskSpec>;
 /** What its container changed in its own file system is part of its data. */
 export const keepsLayer = (spec: TaskSpec): boolean => spec.backup?.what?.includes('layer') === true;
 
-/** Exclusive: at most one copy at any time, lease-fenced. */
+/** Exclusive: at most one replica at any time, lease-fenced. */
 export const isExclusive = (spec: TaskSpec): boolean => spec.onPartition === 'stop';

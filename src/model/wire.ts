@@ -7,12 +7,12 @@ export const WIRE_VERSION = 1;
 
 /**
  * Which records and orders a peer knows, as its facts say (`wireVersion`). Peers of neighbouring versions work together: what
- * the oldest of them does not know is not used until it is gone. 2: provisional copies and epochs. 3: backups. 4: drills
+ * the oldest of them does not know is not used until it is gone. 2: provisional replicas and epochs. 3: backups. 4: drills
  * and jobs. 5: patient renewals. 6: votes that say when a leader was last answered. 7: slots that are handed over.
  * Released: 7 as 0.1.0 and 8 as 0.2.0. Never use this constant as a `since` or in `clusterSupports`: it moves.
  */
 export const RECORDS_VERSION = 9;
-/** First version that knows provisional copies (slot.drop, adoption) and epochs (cluster.recover). */
+/** First version that knows provisional replicas (slot.drop, adoption) and epochs (cluster.recover). */
 export const KNOWS_PROVISIONAL = 2;
 /** First version that knows tasks with `backup`, data sets and their commands. */
 export const KNOWS_BACKUPS = 3;

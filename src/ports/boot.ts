@@ -3,9 +3,9 @@ import type { PausedBy } from '../model/boot-protocol.ts';
 import type { MonoMs, NodeId } from '../model/ids.ts';
 import type { KillTarget } from './runtime.ts';
 
-/** The agent's line to its supervisor, which fences exclusive copies at their deadline whatever happens to the agent. */
+/** The agent's line to its supervisor, which fences exclusive replicas at their deadline whatever happens to the agent. */
 export interface SupervisorLink {
-  /** Resolves when boot holds the copy durably enough to kill it: only then may the copy be created. `disposable`: killed at its deadline, not frozen. */
+  /** Resolves when boot holds the replica durably enough to kill it: only then may the replica be created. `disposable`: killed at its deadline, not frozen. */
   register(
     replicaId: ReplicaId,
     exclusive: boolean,
@@ -15,9 +15,9 @@ export interface SupervisorLink {
   /** `undefined`: kill now. */
   deadline(replicaId: ReplicaId, deadline: MonoMs | undefined): void;
   forget(replicaId: ReplicaId): void;
-  /** Copies whose every process boot has reaped, also those reported while the agent was away. */
+  /** Replicas whose every process boot has reaped, also those reported while the agent was away. */
   onKilled(callback: (replicaId: ReplicaId) => void): void;
-  /** Copies registered now with their deadlines (kept over restarts of the agent). */
+  /** Replicas registered now with their deadlines (kept over restarts of the agent). */
   registered(): ReadonlyMap<ReplicaId, MonoMs | undefined>;
 }
 

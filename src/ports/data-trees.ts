@@ -10,7 +10,7 @@ export type { DataPart };
  */
 export interface DataTrees {
   /**
-   * Snapshots the parts as they are at one instant: reads while the copy runs, pauses it, reads what changed, resumes it, and only
+   * Snapshots the parts as they are at one instant: reads while the replica runs, pauses it, reads what changed, resumes it, and only
    * then chunks what was read last. Files that the `previous` snapshot of this machine has unchanged are not read again. All its
    * chunks, and the files that it was read from, are durable here when it resolves. `freeze.resume` is called whatever happens.
    */

@@ -5,7 +5,7 @@ import type { DataPart } from './data-trees.ts';
 
 export type { KillTarget };
 
-/** Where copies run. Adapters: docker, process, fake (test). All pass test/contract/runtime-contract.ts. */
+/** Where replicas run. Adapters: docker, process, fake (test). All pass test/contract/runtime-contract.ts. */
 export interface Runtime {
   readonly kind: 'docker' | 'process';
   /** Facts for people: engine version, storage driver, cgroup version. Throws TaskOrgError('no_runtime') when it does not answer. */
@@ -13,8 +13,8 @@ export interface Runtime {
   /** Image present / command usable, volumes created. Idempotent. Throws image_missing (hint says how to load it). */
   prepare(replica: DesiredReplica, signal: AbortSignal): Promise<void>;
   /**
-   * Creates and starts. `register` is called after the copy's cgroup or pid is known to be about to exist and before any
-   * of its processes run, so that boot can kill it. A copy of the same id that already runs is returned as it is.
+   * Creates and starts. `register` is called after the replica's cgroup or pid is known to be about to exist and before any
+   * of its processes run, so that boot can kill it. A replica of the same id that already runs is returned as it is.
    * `signal` aborted: nothing is left behind running. `ready`: all of its volumes come from a backup and are in place when it resolves; no
    * process runs before, and when it rejects, so does this.
    */
@@ -24,11 +24,11 @@ export interface Runtime {
     signal: AbortSignal,
     ready?: Promise<void>,
   ): Promise<ObservedReplica>;
-  /** Stop signal, grace, SIGKILL, then removal. Resolves when no process of the copy is left. Idempotent. */
+  /** Stop signal, grace, SIGKILL, then removal. Resolves when no process of the replica is left. Idempotent. */
   stop(replicaId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void>;
   /** SIGKILL to all processes at once and removal. Idempotent. */
   kill(replicaId: ReplicaId, signal: AbortSignal): Promise<void>;
-  /** Every copy of this cluster on this machine, running or exited. */
+  /** Every replica of this cluster on this machine, running or exited. */
   list(signal: AbortSignal): Promise<readonly ObservedReplica[]>;
   /** Events until `signal` aborts: exits as they happen (engine event stream, not polling); `down`/`up` when the engine goes and returns. */
   events(onEvent: (event: RuntimeEvent) => void, signal: AbortSignal): Promise<void>;
@@ -37,7 +37,7 @@ export interface Runtime {
   /** Changes the limits of a running replica. Throws if they cannot be enforced. */
   setLimits?(replicaId: ReplicaId, limits: Limits, signal: AbortSignal): Promise<void>;
   stats(replicaId: ReplicaId, signal: AbortSignal): Promise<ReplicaStats>;
-  /** Chunks of the copy's output; ends when the copy ends unless it is `follow` and the copy goes on. */
+  /** Chunks of the replica's output; ends when the replica ends unless it is `follow` and the replica goes on. */
   logs(
     replicaId: ReplicaId,
     options: { readonly follow: boolean; readonly tail: number; readonly timestamps: boolean },
@@ -45,7 +45,7 @@ export interface Runtime {
   ): AsyncIterable<LogChunk>;
   exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession>;
   /**
-   * Directories of this machine that hold the copy's data, made where they are missing: its volumes, and of a process its work
+   * Directories of this machine that hold the replica's data, made where they are missing: its volumes, and of a process its work
    * directory. Throws runtime_failed where this process may not reach them.
    */
   dataParts(replica: DesiredReplica, signal: AbortSignal): Promise<readonly DataPart[]>;
@@ -58,16 +58,16 @@ export interface Runtime {
     signal: AbortSignal,
   ): Promise<readonly DataPart[]>;
   /**
-   * Halts every process of a running copy until `resume`, so that its data stands still. An agent that starts resumes what it finds
+   * Halts every process of a running replica until `resume`, so that its data stands still. An agent that starts resumes what it finds
    * paused. `forMemory`: `saveMemory` follows.
    */
   pause(replicaId: ReplicaId, signal: AbortSignal, forMemory?: boolean): Promise<void>;
   /**
-   * Writes down what runs in a paused copy, and leaves it paused. Resolves with the directory that holds it, for whoever asked to remove.
+   * Writes down what runs in a paused replica, and leaves it paused. Resolves with the directory that holds it, for whoever asked to remove.
    * Throws refused with the reason. Absent where there is no such thing.
    */
   saveMemory?(replicaId: ReplicaId, signal: AbortSignal): Promise<string>;
-  /** Idempotent; no error when the copy is gone. */
+  /** Idempotent; no error when the replica is gone. */
   resume(replicaId: ReplicaId): Promise<void>;
   /** Images present, as references `name:tag`. Empty for runtimes without images. */
   images(signal: AbortSignal): Promise<readonly string[]>;
@@ -82,13 +82,13 @@ export interface StopOptions {
   /** 0: killed at once. */
   readonly graceMs: number;
   /**
-   * Its memory is written down beside its data, and the next copy of its slot goes on from there; where that cannot be done it is
+   * Its memory is written down beside its data, and the next replica of its slot goes on from there; where that cannot be done it is
    * stopped as ever, and the next one says why.
    */
   readonly memory?: boolean;
   /** Called when the grace has passed and the replica is about to be killed. */
   readonly onGraceExpired?: () => void;
-  /** What the copy wrote is set aside on this machine as a branch, where no copy will touch it, instead of removed. */
+  /** What the replica wrote is set aside on this machine as a branch, where no replica will touch it, instead of removed. */
   readonly keep?: boolean;
 }
 

@@ -8,19 +8,19 @@ import { type Generation, sameBase } from '../model/generation.ts';
 import type { NodeId } from '../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../model/records.ts';
 
-// Which copy stands for a slot, as this peer knows it: the committed one, or on a side without a majority the one its
+// Which replica stands for a slot, as this peer knows it: the committed one, or on a side without a majority the one its
 // caretaker started.
 
 export interface PlacedReplica {
   readonly node: NodeId;
   readonly fact: ReplicaFact;
-  /** The generation in the name the copy bears on its machine. */
+  /** The generation in the name the replica bears on its machine. */
   readonly named: Generation;
 }
 
 type Sight = Pick<Peer, 'self' | 'facts' | 'members'>;
 
-/** Provisional copies on machines in reach, by `TASKID.SLOT`. */
+/** Provisional replicas on machines in reach, by `TASKID.SLOT`. */
 export function provisionalReplicas(peer: Sight): ReadonlyMap<string, readonly PlacedReplica[]> {
   const found = new Map<string, PlacedReplica[]>();
   for (const [node, facts] of peer.facts()) {

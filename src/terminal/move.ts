@@ -19,7 +19,7 @@ export interface MoveOptions {
   readonly to?: string;
   readonly memory?: boolean;
   readonly withoutData?: boolean;
-  /** Seconds, for each copy. */
+  /** Seconds, for each replica. */
   readonly timeout: number;
 }
 
@@ -58,7 +58,7 @@ const groupOf = ({ spec }: TaskDetail): string | undefined => (spec as TaskSpec 
 export const nameOf = ({ name, slots }: Pick<TaskView, 'name' | 'slots'>, slot: number): string =>
   slots.length > 1 ? `${name}.${slot}` : name;
 
-/** Prints a line for people once the copy runs elsewhere. Throws refused when it stays, or has gone on where it was. */
+/** Prints a line for people once the replica runs elsewhere. Throws refused when it stays, or has gone on where it was. */
 export async function move(
   client: ApiClient,
   name: string,
@@ -89,7 +89,7 @@ export async function move(
         throw new TaskOrgError('refused', `${nameOf(task, slot)} did not move: it went on at ${now.node}, ${down}`, {
           hint: `task-org why ${task.name}`,
         });
-      // Why a copy began anew is told with it.
+      // Why a replica began anew is told with it.
       const how = !memory ? '' : now.error === '' ? ', with its memory' : `; ${now.error}`;
       return print(`${nameOf(task, slot)}: ${before?.node} -> ${now.node}, ${down}${how}`);
     }

@@ -5,7 +5,7 @@ import { type BenchReport, limit, type Series } from './report.ts';
 import { type BenchContext, onHosts, repeat } from './rig.ts';
 
 const HOSTS = 5;
-/** A lease of 4 s has to run out first, unless the old copy's machine says that it is dead. */
+/** A lease of 4 s has to run out first, unless the old replica's machine says that it is dead. */
 const CASES = [
   { metric: 'host lost', allowedMs: 6_000, onMaster: false, moved: false },
   { metric: 'host lost that is also master', allowedMs: 7_000, onMaster: true, moved: false },
@@ -13,8 +13,8 @@ const CASES = [
 ] as const;
 
 /**
- * An exclusive task that must go elsewhere: how long until its one copy runs there, as the other hosts' engines tell. There is
- * no reference: Swarm, Nomad and Kubernetes either do not wait for the old copy's end or wait for a human.
+ * An exclusive task that must go elsewhere: how long until its one replica runs there, as the other hosts' engines tell. There is
+ * no reference: Swarm, Nomad and Kubernetes either do not wait for the old replica's end or wait for a human.
  */
 export async function benchExclusive(context: BenchContext): Promise<BenchReport> {
   const hosts = context.hosts ?? HOSTS;

@@ -19,15 +19,15 @@ const WATCHED_MS = 60_000;
 const DOUBLED = 'two copies at once';
 const ABSENT = 'longest time without a copy';
 
-/** One partition: what was started on the last host, witnessed by the copies themselves. */
+/** One partition: what was started on the last host, witnessed by the replicas themselves. */
 interface Watched {
   readonly doubledSeconds: number;
   readonly absentSeconds: number;
 }
 
 /**
- * A container that must run once; its host is cut off together with another, and comes back. How long two copies of it run.
- * Its copies tick; all hosts share the clock.
+ * A container that must run once; its host is cut off together with another, and comes back. How long two replicas of it run.
+ * Its replicas tick; all hosts share the clock.
  */
 export async function benchPartition(context: BenchContext): Promise<BenchReport> {
   const hosts = context.hosts ?? HOSTS;
@@ -107,7 +107,7 @@ type Trial = (
   watch: (task: string) => Promise<Watched>,
 ) => Promise<Watched>;
 
-/** Fresh hosts for each, since copies that were left behind would be in the next one's way. */
+/** Fresh hosts for each, since replicas that were left behind would be in the next one's way. */
 async function trials(context: BenchContext, hosts: number, subject: string, trial: Trial): Promise<readonly Series[]> {
   const results: Watched[] = [];
   for (let round = 1; round <= context.trials; round += 1) {

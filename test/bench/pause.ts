@@ -25,7 +25,7 @@ const MOST_PAUSE_MS = 500;
 const MOST_LAG_MS = 20;
 const NEVER = new AbortController().signal;
 
-/** What stands in the volume, and how the copy writes there: 64 KiB a hundred times a second. */
+/** What stands in the volume, and how the replica writes there: 64 KiB a hundred times a second. */
 const VOLUMES = [
   { name: `${FILES} files written in places`, files: FILES, flags: 'r+' },
   { name: 'one file that grows', files: 1, flags: 'a' },
@@ -106,7 +106,7 @@ async function pausesOf(context: BenchContext, volume: Volume): Promise<readonly
 }
 
 async function startWriter(cwd: string, { files, flags }: Volume): Promise<ChildProcess> {
-  // In a process group of its own, as copies are.
+  // In a process group of its own, as replicas are.
   const options: SpawnOptionsWithStdioTuple<StdioNull, StdioPipe, StdioNull> = {
     ...{ cwd, detached: true },
     stdio: ['ignore', 'pipe', 'inherit'],

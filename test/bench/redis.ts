@@ -18,7 +18,7 @@ const BACKUP_MS = 2_500;
 const TIMEOUT_MS = 120_000;
 /** Writes between two gaps: a few backups' worth. */
 const BETWEEN_MS = 3 * EVERY_MS;
-/** Between power cuts of an available copy, whose standbys are part of how fast it is back. */
+/** Between power cuts of an available replica, whose standbys are part of how fast it is back. */
 const SETTLES_MS = 15_000;
 /** What may pass without an answer: exclusive tasks wait for a lease of 4 s, and for an election where the master is gone. */
 const DOWN_MS = 6_000;

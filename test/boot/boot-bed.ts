@@ -144,7 +144,7 @@ export class BootBed {
     await once(child, 'exit');
   }
 
-  /** Registers an exclusive copy and gives it a deadline, milliseconds from now. Resolves to the deadline. */
+  /** Registers an exclusive replica and gives it a deadline, milliseconds from now. Resolves to the deadline. */
   async lease(replicaId: string, target: KillTarget, inMs: number): Promise<number> {
     this.tell({ do: 'register', copyId: replicaId, exclusive: true, targets: [target] });
     await this.event('registered');

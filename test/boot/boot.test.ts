@@ -178,7 +178,7 @@ describe('what hangs', () => {
   });
 });
 
-describe('deadlines of exclusive copies', () => {
+describe('deadlines of exclusive replicas', () => {
   it('are enforced while the agent is stopped, and reported when it goes on', async () => {
     bed.boot();
     const agent = (await bed.event('hello')).pid as number;
@@ -194,7 +194,7 @@ describe('deadlines of exclusive copies', () => {
     process.kill(agent, 'SIGSTOP');
     try {
       const endedAt = await victim.ended;
-      // Not before deadline - S, and dead by the deadline (S = 1 s; the clock's hundredth counts against the copy).
+      // Not before deadline - S, and dead by the deadline (S = 1 s; the clock's hundredth counts against the replica).
       expect(endedAt).toBeGreaterThan(deadline + 200 - 1000 - 25);
       expect(endedAt).toBeLessThan(deadline + 200);
     } finally {
@@ -217,7 +217,7 @@ describe('deadlines of exclusive copies', () => {
     expect(await bed.event('killed')).toMatchObject({ copyId: 'exclusive' });
   });
 
-  it('a copy is killed at once when asked, whatever its kind, and stays condemned', async () => {
+  it('a replica is killed at once when asked, whatever its kind, and stays condemned', async () => {
     bed.boot();
     await bed.event('hello');
     const victim = bed.victim();
@@ -229,7 +229,7 @@ describe('deadlines of exclusive copies', () => {
     await victim.ended;
   });
 
-  it('an exclusive copy that never gets a deadline is killed after the grace', async () => {
+  it('an exclusive replica that never gets a deadline is killed after the grace', async () => {
     bed.boot();
     await bed.event('hello');
     const victim = bed.victim();
@@ -265,7 +265,7 @@ describe('deadlines of exclusive copies', () => {
 });
 
 describe('the guard', () => {
-  it('kills exclusive copies by their deadline when boot is killed, and then ends', async () => {
+  it('kills exclusive replicas by their deadline when boot is killed, and then ends', async () => {
     const boot = bed.boot();
     await bed.event('hello');
     const victim = bed.victim();
@@ -302,7 +302,7 @@ describe('the guard', () => {
     expect(await bed.event('killed')).toMatchObject({ copyId: 'exclusive' });
   });
 
-  it('goes on after boot has ended in peace while copies are left, and ends at once when none is', async () => {
+  it('goes on after boot has ended in peace while replicas are left, and ends at once when none is', async () => {
     const boot = bed.boot();
     await bed.event('hello');
     const victim = bed.victim();

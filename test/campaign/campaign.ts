@@ -27,7 +27,7 @@ export interface CampaignOptions extends CampaignSize {
 }
 
 const WHOLE_TIMEOUT_MS = 180_000;
-/** A copy whose last tick is older does not live. */
+/** A replica whose last tick is older does not live. */
 const FRESH_MS = 1_000;
 /** A round that takes longer is worth a look at its logs, though nothing was lost. */
 const SLOW_ROUND_MS = 40_000;

@@ -181,7 +181,7 @@ export class FaultInjector {
     const fromMs = uptimeMs();
     await this.#lab.freeze(host);
     await delay(forMs);
-    // Noted before the thaw: from then on its copies run.
+    // Noted before the thaw: from then on its replicas run.
     this.#freezes.push({ host, fromMs, toMs: uptimeMs() });
     await this.#lab.thaw(host);
     this.#fleet.setReachable([host], true);

@@ -11,11 +11,11 @@ import { type ReplicaLife, endOf, overlapsOf, startOf } from './overlap.ts';
 import { signalPeer } from './fault-injector.ts';
 import { TickFiles, tickCommand, uptimeMs } from './witness.ts';
 
-// Two machines, with and without a witness: who dies, how, and what becomes of the copies of both. The table that people
+// Two machines, with and without a witness: who dies, how, and what becomes of the replicas of both. The table that people
 // read is in src/core/caretaker/README.md; its rows are played here on real hosts.
 
 /**
- * What becomes of a copy while its machine is struck. `stays`: it goes on. `moves`: it ends, and runs on the other machine.
+ * What becomes of a replica while its machine is struck. `stays`: it goes on. `moves`: it ends, and runs on the other machine.
  * `doubles`: it goes on, and another runs as well until the machines meet again. `waits`: it runs nowhere until then.
  */
 export type Fate = 'stays' | 'moves' | 'doubles' | 'waits';
@@ -25,9 +25,9 @@ export interface Row {
   /** Of the two machines that run tasks. With a witness all three vote; `voter` is then the first, `learner` the second. */
   readonly dies: 'voter' | 'learner';
   readonly how: 'power' | 'agent' | 'agent and boot' | 'cut';
-  /** Of the struck machine's copies. */
+  /** Of the struck machine's replicas. */
   readonly struck: { readonly keep: Fate; readonly stop: Fate };
-  /** Of the other machine's copies. */
+  /** Of the other machine's replicas. */
   readonly other: { readonly keep: Fate; readonly stop: Fate };
 }
 
@@ -44,7 +44,7 @@ export const ROWS: readonly Row[] = [
   { ...alone, dies: 'learner', how: 'agent', struck: UNTOUCHED, other: UNTOUCHED },
   { ...alone, dies: 'learner', how: 'agent and boot', struck: GUARDED, other: UNTOUCHED },
   { ...alone, dies: 'learner', how: 'cut', struck: GUARDED, other: BOTH_SIDES },
-  // Without the only vote nothing can be committed: exclusive copies end everywhere, since no lease is renewed.
+  // Without the only vote nothing can be committed: exclusive replicas end everywhere, since no lease is renewed.
   {
     ...alone,
     dies: 'voter',
@@ -76,7 +76,7 @@ export interface RowResult {
   readonly row: Row;
   /** Empty: all was as the table says. */
   readonly wrong: readonly string[];
-  /** From the blow to the first tick of the copies that were to run elsewhere. */
+  /** From the blow to the first tick of the replicas that were to run elsewhere. */
   readonly elsewhereMs: { readonly keep?: number; readonly stop?: number };
 }
 
@@ -91,7 +91,7 @@ export interface FewMachinesOptions {
 /** A lease that is not renewed has run out by then, and a new one could have been granted twice. */
 const WATCHED_MS = 10_000;
 const SETTLE_TIMEOUT_MS = 60_000;
-/** A copy whose last tick is older does not live. */
+/** A replica whose last tick is older does not live. */
 const FRESH_MS = 1_000;
 const KINDS = ['keep', 'stop'] as const;
 type Kind = (typeof KINDS)[number];
@@ -196,7 +196,7 @@ class SmallCluster {
     return { row, wrong, elsewhereMs };
   }
 
-  /** Two copies, one on each machine. */
+  /** Two replicas, one on each machine. */
   async #start(name: string, kind: Kind): Promise<void> {
     const command = tickCommand('container', name);
     await this.#fleet.submit({
@@ -246,14 +246,14 @@ class SmallCluster {
     const awaited = KINDS.filter((kind) => ['moves', 'doubles'].includes(row.struck[kind]));
     const began = (kind: Kind): boolean =>
       this.#lives().some((life) => life.task === names[kind] && life.host !== struck && startOf(life) > atMs);
-    await until('copies run elsewhere', SETTLE_TIMEOUT_MS, () => awaited.every(began)).catch(() => {}); // the verdict names them
+    await until('replicas run elsewhere', SETTLE_TIMEOUT_MS, () => awaited.every(began)).catch(() => {}); // the verdict names them
     await delay(Math.max(0, atMs + WATCHED_MS - uptimeMs()));
   }
 
-  /** Machines that have met again: every slot has one copy, and the peers say so too. */
+  /** Machines that have met again: every slot has one replica, and the peers say so too. */
   async #oneEach(names: Readonly<Record<Kind, string>>): Promise<void> {
     await this.#fleet.untilAlive(this.#lab.size);
-    await until('one copy of each is left', SETTLE_TIMEOUT_MS, async () => {
+    await until('one replica of each is left', SETTLE_TIMEOUT_MS, async () => {
       const slots = KINDS.map((kind) => this.#living(names[kind]).map((life) => life.slot));
       if (!slots.every((some) => some.length === 2 && new Set(some).size === 2)) return false;
       return (await this.#fleet.tasks()).every((task) => task.state === 'running');

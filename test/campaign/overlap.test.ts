@@ -19,7 +19,7 @@ const replica = (generation: string, host: number, ...spans: readonly Span[]): R
   spans,
 });
 
-describe('overlaps of exclusive copies', () => {
+describe('overlaps of exclusive replicas', () => {
   it('are none when one ends before the next begins', () => {
     const lives = [replica('1.1', 1, span(0, 1_000)), replica('1.2', 2, span(1_010, 2_000))];
     expect(overlapsOf(lives, [])).toEqual([]);
@@ -38,7 +38,7 @@ describe('overlaps of exclusive copies', () => {
     );
   });
 
-  it('hide in no silence: a starved copy lives', () => {
+  it('hide in no silence: a starved replica lives', () => {
     const starved = replica('1.1', 1, span(0, 1_000), span(5_000, 6_000));
     expect(totalMs(overlapsOf([starved, replica('1.2', 2, span(2_000, 3_000))], []))).toBe(1_000);
   });
@@ -49,7 +49,7 @@ describe('overlaps of exclusive copies', () => {
       expect(overlapsOf(lives, freezes)).toMatchObject([{ afterThaw: false }]);
   });
 
-  it('of several copies of one slot are all found, and those of other slots are not mixed up', () => {
+  it('of several replicas of one slot are all found, and those of other slots are not mixed up', () => {
     const lives = [1, 2, 3].map((host) => replica(`1.${host}`, host, span(0, 100)));
     expect(overlapsOf(lives, [])).toHaveLength(3);
     expect(overlapsOf([replica('1.1', 1, span(0, 100)), { ...replica('1.2', 2, span(0, 100)), slot: 1 }], [])).toEqual(
@@ -62,12 +62,12 @@ describe('a frozen host', () => {
   const freeze = { host: 1, fromMs: 1_000, toMs: 6_000 };
   const frozen = replica('1.1', 1, span(0, 1_005), span(6_010, 6_300));
 
-  it('runs no copy while it is frozen', () => {
+  it('runs no replica while it is frozen', () => {
     expect(livingSpans(frozen, [freeze])).toEqual([span(0, 1_005), span(6_010, 6_300)]);
     expect(overlapsOf([frozen, replica('1.2', 2, span(5_000, 5_900))], [freeze])).toEqual([]);
   });
 
-  it('is told apart for what its copy does after the thaw', () => {
+  it('is told apart for what its replica does after the thaw', () => {
     const found = overlapsOf([frozen, replica('1.2', 2, span(5_000, 9_000))], [freeze]);
     expect(found).toMatchObject([{ fromMs: 6_010, toMs: 6_300, afterThaw: true }]);
   });
@@ -93,7 +93,7 @@ describe('recoveries', () => {
     expect(recoveriesOf(lives, [{ ...strike, replicasLiveOn: false }])).toEqual([{ slot: 'one[0]', elapsedMs: 5_000 }]);
   });
 
-  it("count from the copy's own end where it outlives the strike", () => {
+  it("count from the replica's own end where it outlives the strike", () => {
     const lives = [replica('1.1', 1, span(0, 4_000)), replica('1.2', 2, span(6_000, 9_000))];
     expect(recoveriesOf(lives, [{ ...strike, replicasLiveOn: true }])).toEqual([{ slot: 'one[0]', elapsedMs: 2_000 }]);
   });

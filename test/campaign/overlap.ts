@@ -1,11 +1,11 @@
-// What the copies' own ticks prove. Pure. Times are boot-time milliseconds of the one kernel that all hosts share.
+// What the replicas' own ticks prove. Pure. Times are boot-time milliseconds of the one kernel that all hosts share.
 
 export interface Span {
   readonly fromMs: number;
   readonly toMs: number;
 }
 
-/** One copy by its own ticks. Between two spans it was silent for long: stopped with its host, or starved of CPU. */
+/** One replica by its own ticks. Between two spans it was silent for long: stopped with its host, or starved of CPU. */
 export interface ReplicaLife {
   readonly task: string;
   readonly slot: number;
@@ -40,7 +40,7 @@ export const endOf = (life: ReplicaLife): number => life.spans.at(-1)?.toMs ?? 0
 export const slotOf = (life: Pick<ReplicaLife, 'task' | 'slot'>): string => `${life.task}[${life.slot}]`;
 
 /**
- * A copy lives from its first tick to its last: a silent one may only have been waiting for the CPU. Only while its host was
+ * A replica lives from its first tick to its last: a silent one may only have been waiting for the CPU. Only while its host was
  * frozen it did not run. (It also lives a moment before its first tick and up to 30 ms after its last one.)
  */
 export function livingSpans(life: ReplicaLife, freezes: readonly Freeze[]): readonly Span[] {
@@ -73,7 +73,7 @@ function bySlot(lives: readonly ReplicaLife[]): ReadonlyMap<string, readonly Rep
   return map;
 }
 
-/** Every time in which two copies of one slot were alive. Give it the copies of exclusive tasks. */
+/** Every time in which two replicas of one slot were alive. Give it the replicas of exclusive tasks. */
 export function overlapsOf(lives: readonly ReplicaLife[], freezes: readonly Freeze[]): readonly Overlap[] {
   const found: Overlap[] = [];
   for (const replicas of bySlot(lives).values()) {
@@ -113,7 +113,7 @@ export const totalMs = (overlaps: readonly Overlap[]): number =>
   overlaps.reduce((sum, one) => sum + one.toMs - one.fromMs, 0);
 
 /**
- * Shortest time from a copy's last tick to the first tick of the next one of its slot on another host. What a thawed copy
+ * Shortest time from a replica's last tick to the first tick of the next one of its slot on another host. What a thawed replica
  * still ticks is left out.
  */
 export function closestHandover(lives: readonly ReplicaLife[], freezes: readonly Freeze[]): number | undefined {
@@ -129,13 +129,13 @@ export function closestHandover(lives: readonly ReplicaLife[], freezes: readonly
   return gaps.length === 0 ? undefined : Math.min(...gaps);
 }
 
-/** Something done to hosts that may end the copies there. */
+/** Something done to hosts that may end the replicas there. */
 export interface Strike {
   readonly hosts: readonly number[];
   readonly atMs: number;
   /** What happens later is another strike's. */
   readonly untilMs: number;
-  /** True: the copies go on at first (agent, boot or engine killed), and are missed from their own end on. */
+  /** True: the replicas go on at first (agent, boot or engine killed), and are missed from their own end on. */
   readonly replicasLiveOn: boolean;
 }
 
@@ -144,7 +144,7 @@ export interface Recovery {
   readonly elapsedMs: number;
 }
 
-/** From a strike to the first tick of the copy that replaces one of a struck host. */
+/** From a strike to the first tick of the replica that replaces one of a struck host. */
 export function recoveriesOf(lives: readonly ReplicaLife[], strikes: readonly Strike[]): readonly Recovery[] {
   const slots = bySlot(lives);
   return strikes.flatMap((strike) =>

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { TickFiles } from './witness.ts';
 
-describe("the copies' files", () => {
+describe("the replicas' files", () => {
   let dir = '';
   let now = 0;
   let files: TickFiles;
@@ -19,7 +19,7 @@ describe("the copies' files", () => {
   });
   afterEach(() => rmSync(dir, { recursive: true, force: true }));
 
-  it('name the copy, and hold when it lived, with its pauses', () => {
+  it('name the replica, and hold when it lived, with its pauses', () => {
     for (const at of [10, 10.02, 10.04, 11, 11.02]) tick(at);
     appendFileSync(join(files.root, 'host-1', 'one,0,1.1,10.00'), '11.0'); // a line cut short by the end
     expect(files.lives()).toEqual([

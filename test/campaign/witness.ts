@@ -12,7 +12,7 @@ import {
 import { join } from 'node:path';
 import type { ReplicaLife, Span } from './overlap.ts';
 
-// Copies that witness themselves. Each appends the machine's boot-time clock to a file of its own, every 20 ms, from its
+// Replicas that witness themselves. Each appends the machine's boot-time clock to a file of its own, every 20 ms, from its
 // first moment until SIGKILL. The files lie outside the hosts' network and disks; what was written outlives host, engine
 // and container, and no peer is asked. All hosts of a lab share the kernel, hence one clock (`/proc/uptime`, 10 ms).
 
@@ -20,11 +20,11 @@ export const TICK_MS = 20;
 const SEEN_INSIDE = '/witness';
 /** A pause this long between two ticks is looked at; shorter ones are the machine's scheduler. */
 const PAUSE_MS = 100;
-/** A copy on a machine short of CPU was seen to be silent for a minute. */
+/** A replica on a machine short of CPU was seen to be silent for a minute. */
 const QUIET_MS = 180_000;
 
 /**
- * What a copy runs: one shell that starts no process per tick (reading an empty pipe with a time limit is its sleep).
+ * What a replica runs: one shell that starts no process per tick (reading an empty pipe with a time limit is its sleep).
  * File name: TASK,SLOT,GENERATION,STARTED. What no peer starts (a reference) has its container for a generation.
  */
 export function tickCommand(where: 'container' | { readonly root: string }, task: string): string[] {
@@ -41,7 +41,7 @@ export function tickCommand(where: 'container' | { readonly root: string }, task
 }
 
 /**
- * The files of a lab's copies, and how containers reach them. A task may not ask for a directory of its host, so the
+ * The files of a lab's replicas, and how containers reach them. A task may not ask for a directory of its host, so the
  * engines' runtime adds it: the wrapper mounts ROOT/HOSTNAME at /witness in every container, whoever orders it.
  */
 export class TickFiles {
@@ -88,7 +88,7 @@ exec runc "$@"
   }
 
   /**
-   * Every copy so far, with what it has written until now. Files that were found quiet for minutes are read again only for
+   * Every replica so far, with what it has written until now. Files that were found quiet for minutes are read again only for
    * `everything`, which a verdict has to rest on.
    */
   lives(options: { readonly everything?: boolean } = {}): readonly ReplicaLife[] {
@@ -105,7 +105,7 @@ exec runc "$@"
   }
 }
 
-/** Boot-time milliseconds, the copies' own clock. */
+/** Boot-time milliseconds, the replicas' own clock. */
 export const uptimeMs = (): number => ticksToMs(readFileSync('/proc/uptime', 'utf8'));
 const ticksToMs = (text: string): number => Math.round(Number.parseFloat(text) * 1000);
 

@@ -11,7 +11,7 @@ import type { KillTarget, LogChunk, Runtime, RuntimeEvent } from '../../src/port
 /** One machine with one runtime; what it runs outlives a Runtime. */
 export interface RuntimeBed {
   open(): Runtime;
-  /** A specification whose copy runs a shell script. */
+  /** A specification whose replica runs a shell script. */
   spec(script: string): TaskSpec;
 }
 
@@ -110,7 +110,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
     const listed = async (runtime: Runtime, replica: DesiredReplica): Promise<ObservedReplica | undefined> =>
       (await runtime.list(SIGNAL())).find((c) => c.replicaId === formatReplicaId(replica));
 
-    test('a copy starts, registered before, is listed, stops by its signal and is gone', async () => {
+    test('a replica starts, registered before, is listed, stops by its signal and is gone', async () => {
       const runtime = make();
       const replica = replicaFrom(bed().spec(LOOP));
       const { observed, targets } = await run(runtime, replica);
@@ -134,7 +134,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       await runtime.kill(observed.replicaId, SIGNAL());
     });
 
-    test('starting twice, in a row and at once, gives the one copy', async () => {
+    test('starting twice, in a row and at once, gives the one replica', async () => {
       const runtime = make();
       const replica = replicaFrom(bed().spec(LOOP));
       const [a, b] = await Promise.all([run(runtime, replica), run(runtime, replica)]);
@@ -143,7 +143,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       expect(await runtime.list(SIGNAL())).toHaveLength(1);
     });
 
-    test('an end is told with its exit code, the copy stays listed as ended, and starts anew', async () => {
+    test('an end is told with its exit code, the replica stays listed as ended, and starts anew', async () => {
       const runtime = make();
       const replica = replicaFrom(bed().spec('exit 7'));
       const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(replica));
@@ -193,7 +193,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       expect(await listed(runtime, replica)).toBeUndefined();
     });
 
-    test('a copy runs when its data is in place, and leaves nothing where that fails', async () => {
+    test('a replica runs when its data is in place, and leaves nothing where that fails', async () => {
       const runtime = make();
       const replica = replicaFrom(bed().spec(LOOP));
       let registered = 0;
@@ -273,7 +273,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       expect(stats.memoryBytes).toBeGreaterThan(0);
     });
 
-    test('commands run in a copy while it is paused again and again: they end, and it goes on', async () => {
+    test('commands run in a replica while it is paused again and again: they end, and it goes on', async () => {
       const runtime = make();
       const volumes = [{ name: 'log', path: '/data', readOnly: false }];
       const replica = replicaFrom({ ...bed().spec('while :; do echo x >>data/log; sleep 0.01; done'), volumes });
@@ -298,7 +298,7 @@ export function runtimeContract(name: string, bed: () => RuntimeBed): void {
       await expect.poll(() => statSync(file).size, { interval: 5, timeout: 20_000 }).toBeGreaterThan(before);
     });
 
-    test('a paused copy writes nothing to its volume until it is resumed, also by the next agent', async () => {
+    test('a paused replica writes nothing to its volume until it is resumed, also by the next agent', async () => {
       const runtime = make();
       const volumes = [{ name: 'log', path: '/data', readOnly: false }];
       const replica = replicaFrom({ ...bed().spec('while :; do echo x >>data/log; done'), volumes });

@@ -185,7 +185,7 @@ else {
         await other.close();
       }));
 
-    test('what was registered before the start kills without the engine, the first copy too', () =>
+    test('what was registered before the start kills without the engine, the first replica too', () =>
       using(async (runtime) => {
         const replica = replicaFrom(spec(LOOP));
         const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(replica));
@@ -197,7 +197,7 @@ else {
         end.close();
       }));
 
-    test('what a copy that lost has written is set aside: stopped, out of the listing, and whole', () =>
+    test('what a replica that lost has written is set aside: stopped, out of the listing, and whole', () =>
       using(async (runtime) => {
         const replica = replicaFrom(spec('echo written > /file; echo ready; sleep 60'));
         const started = (await run(runtime, replica)).observed;
@@ -209,10 +209,10 @@ else {
         expect(kept).toMatchObject({ Name: expect.stringMatching(/^\/taskorg-branch-/), State: { Running: false } });
         const changes = (await api.call('GET', `/containers/${started.handle}/changes`)) as { Path: string }[];
         expect(changes.map((c) => c.Path)).toContain('/file');
-        // The same copy may run here again: nothing of the branch is in its way.
+        // The same replica may run here again: nothing of the branch is in its way.
         const again = (await run(runtime, replica)).observed;
         expect(again.handle).not.toBe(started.handle);
-        // And may lose again: copies are counted anew after each partition.
+        // And may lose again: replicas are counted anew after each partition.
         await runtime.stop(again.replicaId, { stopSignal: 'SIGTERM', graceMs: 100, keep: true }, SIGNAL());
         expect(await runtime.list(SIGNAL())).toEqual([]);
         for (const { handle } of [started, again]) {
@@ -221,7 +221,7 @@ else {
         }
       }));
 
-    test('a copy over its memory limit is told as such', () =>
+    test('a replica over its memory limit is told as such', () =>
       using(async (runtime) => {
         const replica = replicaFrom(spec('x=a; while :; do x=$x$x; done', { memoryBytes: 8 * 2 ** 20 }));
         const end = nextEvent(runtime, (e) => e.type === 'exited' && e.replicaId === formatReplicaId(replica));

@@ -131,7 +131,7 @@ export class Machine {
       enough.abort();
       return found;
     }
-    throw new Error(`the copy ended without a line like ${pattern}: ${text}`);
+    throw new Error(`the replica ended without a line like ${pattern}: ${text}`);
   }
 
   async output(id: ReplicaId, tail = 1000, timestamps = false): Promise<{ stdout: string; stderr: string }> {

@@ -19,7 +19,7 @@ const closed = (child: ChildProcess): Promise<void> =>
   new Promise((resolve) => void child.once('close', () => resolve()));
 const spare = (name: string): string => new URL(`../../src/${name}`, import.meta.url).pathname;
 
-/** An agent of its own process: starts one copy, says `ready` when `until` is reached, and waits to be killed. */
+/** An agent of its own process: starts one replica, says `ready` when `until` is reached, and waits to be killed. */
 async function otherAgent(
   script: string,
   until: 'registering' | 'started',
@@ -45,7 +45,7 @@ async function otherAgent(
   return { child, said: said.trim() };
 }
 
-describe('a copy and its peer', () => {
+describe('a replica and its peer', () => {
   it.skipIf(lacks('root'))('a peer goes before its tasks, and they before nobody', async () => {
     const before = getPriority();
     try {
@@ -59,7 +59,7 @@ describe('a copy and its peer', () => {
     }
   });
 
-  it('what a copy that lost has written is set aside, and the next one starts with a directory of its own', async () => {
+  it('what a replica that lost has written is set aside, and the next one starts with a directory of its own', async () => {
     const replica = await m.start(sh('echo written > file; echo ready; sleep 60'));
     await m.line(replica.replicaId, /ready/);
     await m.runtime.stop(replica.replicaId, { stopSignal: 'SIGTERM', graceMs: 1000, keep: true }, never);
@@ -68,7 +68,7 @@ describe('a copy and its peer', () => {
     const branch = join(m.dataDir, 'branches', replica.replicaId);
     expect(readFileSync(join(branch, 'work', 'file'), 'utf8')).toBe('written\n');
     expect(readFileSync(join(branch, 'logs', 'stdout.log'), 'utf8')).toContain('ready');
-    // Copies are counted anew after each partition: one of the same name may lose again.
+    // Replicas are counted anew after each partition: one of the same name may lose again.
     const again = await m.start(sh('echo anew > file; echo ready; sleep 60'));
     await m.line(again.replicaId, /ready/);
     await m.runtime.stop(again.replicaId, { stopSignal: 'SIGTERM', graceMs: 1000, keep: true }, never);
@@ -86,7 +86,7 @@ describe('a copy and its peer', () => {
 });
 
 describe('after the death of the agent', () => {
-  it('finds a running copy again and tells its exit at once', async () => {
+  it('finds a running replica again and tells its exit at once', async () => {
     const first = await m.start(
       sh('mkfifo f; echo ready; read x <f; exit 9', { ports: [{ container: 80, host: 0, protocol: 'tcp' }] }),
     );
@@ -114,7 +114,7 @@ describe('after the death of the agent', () => {
     void ends;
   });
 
-  it('stops and signals a copy it did not start', async () => {
+  it('stops and signals a replica it did not start', async () => {
     const replica = await m.start(sh(`trap 'exit 8' TERM; echo ready; while :; do sleep 100 & wait; done`));
     await m.line(replica.replicaId, /ready/);
     await m.restart();
@@ -123,7 +123,7 @@ describe('after the death of the agent', () => {
     expect(lives(pidOf(replica.handle))).toBe(false);
   });
 
-  it('sees the death of a copy together with its launcher', async () => {
+  it('sees the death of a replica together with its launcher', async () => {
     const replica = await m.start(sh('echo ready; exec sleep 100'));
     await m.line(replica.replicaId, /ready/);
     await m.restart();
@@ -151,7 +151,7 @@ describe('after the death of the agent', () => {
     expect(lives(pidOf(replica.handle))).toBe(false);
   });
 
-  it('ends and removes a copy whose record is garbage, and says so', async () => {
+  it('ends and removes a replica whose record is garbage, and says so', async () => {
     const replica = await m.start(sh('echo ready; exec sleep 100'));
     await m.line(replica.replicaId, /ready/);
     const path = join(m.dataDir, 'copies', replica.replicaId, 'record.json');
@@ -171,7 +171,7 @@ describe('after the death of the agent', () => {
     await m.line('t1.0.1.1.1', /ready/);
   });
 
-  it('runs nothing of a copy whose agent died while registering it', async () => {
+  it('runs nothing of a replica whose agent died while registering it', async () => {
     const { child, said } = await otherAgent('echo ran >mark; exec sleep 100', 'registering');
     const record = JSON.parse(readFileSync(join(m.dataDir, 'copies', 't1.0.1.1.1', 'record.json'), 'utf8')) as {
       pid: number;
@@ -200,7 +200,7 @@ describe('logs', () => {
     expect(Math.abs(Date.parse(timed.split(' ')[0] ?? '') - Date.now())).toBeLessThan(60_000);
   });
 
-  it('follows until the copy ends, and no longer than its reader wants', async () => {
+  it('follows until the replica ends, and no longer than its reader wants', async () => {
     const replica = await m.start(sh('mkfifo f; echo first; read x <f; echo last; exit 0'));
     const text: string[] = [];
     for await (const { data } of m.runtime.logs(
@@ -256,7 +256,7 @@ describe('logs', () => {
   });
 });
 
-describe('beside the copy', () => {
+describe('beside the replica', () => {
   const spec = sh('echo ready; exec sleep 100', { env: { GREETING: 'hi' } });
 
   it('runs a command in its surroundings', async () => {
@@ -271,7 +271,7 @@ describe('beside the copy', () => {
     });
   });
 
-  it('feeds input, and ends with the copy', async () => {
+  it('feeds input, and ends with the replica', async () => {
     const replica = await m.start(spec);
     const session = await m.runtime.exec(replica.replicaId, execOptions(['cat'], { interactive: true }), never);
     await session.write(Buffer.from('one\n'));
@@ -338,7 +338,7 @@ describe('beside the copy', () => {
     expect(text).toContain('33 77');
   });
 
-  it('counts what the copy uses', async () => {
+  it('counts what the replica uses', async () => {
     const replica = await m.start(sh('echo ready; while :; do :; done'));
     await m.line(replica.replicaId, /ready/);
     await m.runtime.stats(replica.replicaId, never);

@@ -101,7 +101,7 @@ describe('start', () => {
     expect(await m.runtime.list(never)).toEqual([]);
   });
 
-  it('returns a running copy of the same id as it is, and runs an ended one again with its logs kept', async () => {
+  it('returns a running replica of the same id as it is, and runs an ended one again with its logs kept', async () => {
     const spec = sh('echo run; read x <fifo; exit 4');
     const first = await m.start(sh(`rm -f fifo; mkfifo fifo; ${spec.command[2]}`));
     await m.line(first.replicaId, /run/);

@@ -37,7 +37,7 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
       for (const end of ends.splice(0)) await end();
     });
 
-    test('a copy reaches nobody and nobody reaches it, but for the checks of its ports', async () => {
+    test('a replica reaches nobody and nobody reaches it, but for the checks of its ports', async () => {
       const sandbox = await open();
       const port = await freePort();
       const spec = { ...bed().server(port), ports: [{ container: port, host: port, protocol: 'tcp' as const }] };
@@ -57,7 +57,7 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
       expect(await check({ type: 'http', port, path: '/' })).toEqual({ ok: true, output: '' });
       expect(await check({ type: 'http', port, path: '/none' })).toEqual({ ok: false, output: 'HTTP 404' });
       expect(await check({ type: 'tcp', port: port === 1 ? 2 : 1 })).toMatchObject({ ok: false });
-      // Free for whoever wants it on the machine, while the copy has it.
+      // Free for whoever wants it on the machine, while the replica has it.
       expect(await freePort(port)).toBe(port);
       const options = { env: {}, tty: false, interactive: false, user: '', workdir: '', size: null };
       const command = ['sh', '-c', 'cut -d: -f1 /proc/net/dev | tail -n +3'];
@@ -65,7 +65,7 @@ export function sandboxContract(name: string, bed: () => SandboxBed): void {
       expect((await text(inside.output)).trim()).toBe('lo');
     });
 
-    test('its data is its own, and it and the copies of the machine do not see each other', async () => {
+    test('its data is its own, and it and the replicas of the machine do not see each other', async () => {
       const sandbox = await open();
       const machine = bed().machine();
       const replica = replicaFrom({ ...bed().spec(LOOP), volumes: VOLUMES });

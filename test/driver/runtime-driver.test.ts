@@ -107,7 +107,7 @@ describe('a start', () => {
   });
 });
 
-it('a copy whose lease ends during its last backup counts as stopped only after that', async () => {
+it('a replica whose lease ends during its last backup counts as stopped only after that', async () => {
   const posted: string[] = [];
   const [killed, backedUp] = [vi.fn(async () => {}), Promise.withResolvers<void>()];
   const afterStop = vi.fn(async (_replicaId: string, inOrder: boolean) => (inOrder ? backedUp.promise : undefined));

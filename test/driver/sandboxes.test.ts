@@ -48,7 +48,7 @@ function bed() {
   return { sandboxes, seen, registered };
 }
 
-it('one at a time; boot knows each copy by a name of its own, until it is gone', async () => {
+it('one at a time; boot knows each replica by a name of its own, until it is gone', async () => {
   const { sandboxes, seen, registered } = bed();
   const first = sandboxes.use('process', async () => {
     await sandboxes.registrar('d.0.1.1.1', 7 as MonoMs)({ type: 'cgroup', paths: [] });

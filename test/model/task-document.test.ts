@@ -39,7 +39,7 @@ describe('backup', () => {
     ["off, as YAML's older readers take it", { volumes, backup: false }, undefined, 'stop'],
     ['off without volumes', {}, undefined, 'keep'],
     ['of the work directory, on demand', { backup: '5s' }, { ...policy, everyMs: 5000 }, 'stop'],
-    ['with two copies at once', { backup: '1m', onPartition: 'keep' }, { ...policy, everyMs: 60_000 }, 'keep'],
+    ['with two replicas at once', { backup: '1m', onPartition: 'keep' }, { ...policy, everyMs: 60_000 }, 'keep'],
     [
       'in full',
       { backup: { every: '1h', copies: 1, keep: 24, before: "sh -c 'sync; true'", after: ['true'] } },

@@ -62,7 +62,7 @@ function crowd(): { readonly peer: Look['peer']; readonly tasks: readonly TaskRe
 }
 
 describe('task views', () => {
-  it('of 5,000 tasks index the copies once: they are not searched for each', () => {
+  it('of 5,000 tasks index the replicas once: they are not searched for each', () => {
     const { peer, tasks } = crowd();
     let read = 0;
     const counted = [...peer.facts()].map(([id, facts]) => {
@@ -110,14 +110,18 @@ describe('validation of requests', () => {
 });
 
 it('an error crosses a stream with its code and hint', async () => {
-  const bytes = encodeError(new TaskOrgError('not_found', 'no copy', { hint: 'look elsewhere' }));
+  const bytes = encodeError(new TaskOrgError('not_found', 'no replica', { hint: 'look elsewhere' }));
   async function* source() {
     yield bytes.subarray(0, 3);
     yield bytes.subarray(3);
   }
   for await (const frame of decodeFrames(source())) {
     expect(frame.kind).toBe(FRAME.error);
-    expect(errorOfFrame(frame.body)).toMatchObject({ code: 'not_found', message: 'no copy', hint: 'look elsewhere' });
+    expect(errorOfFrame(frame.body)).toMatchObject({
+      code: 'not_found',
+      message: 'no replica',
+      hint: 'look elsewhere',
+    });
   }
   expect(errorOfFrame(new TextEncoder().encode('plain words'))).toMatchObject({
     code: 'runtime_failed',

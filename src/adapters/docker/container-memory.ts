@@ -11,7 +11,7 @@ import { type EngineApi, EngineError } from './engine-api.ts';
 // layer, and so is in the same backup as its files and of the same instant: the container has ended by it.
 //
 // It is never the only way: where it cannot be written, the container is stopped as ever, and where it cannot be taken up, it begins
-// anew with its data. Why is kept in its place, and told where the copy starts.
+// anew with its data. Why is kept in its place, and told where the replica starts.
 
 const NAME = 'task-org';
 const WHY_NOT = 'why-not';
@@ -117,7 +117,7 @@ async function checkpointsOf(api: EngineApi, id: string): Promise<string> {
 
 const programOf = ({ Config, Mounts }: Program): string => {
   const { Entrypoint, Cmd, Env, User, WorkingDir } = Config ?? {};
-  // What a copy is told of itself changes with each.
+  // What a replica is told of itself changes with each.
   const env = (Env ?? []).filter((line) => !line.startsWith('TASKORG_')).sort();
   const mounts = (Mounts ?? []).map((mount) => mount.Destination).sort();
   return hash('sha256', JSON.stringify([Entrypoint, Cmd, env, User, WorkingDir, mounts]));

@@ -43,7 +43,7 @@ export class ContainerPauses {
     await this.#pauses.resume(replicaId, target);
   }
 
-  /** An agent that died while it took a snapshot left its copy paused, one way or the other. */
+  /** An agent that died while it took a snapshot left its replica paused, one way or the other. */
   async resumeLeft(replicaId: ReplicaId, { id, target }: Paused, state: string): Promise<void> {
     if (this.#by.has(replicaId)) return;
     // The engine's unpause would lift a fence, so it needs the supervisor's consent.

@@ -63,7 +63,7 @@ export class ContainerRemovals {
     await attempt.catch(() => this.surely(id)).finally(() => this.#underWay.delete(id));
   }
 
-  /** Of a copy without a process: resolves when its layer, if it has one, is home, and removes the rest later. */
+  /** Of a replica without a process: resolves when its layer, if it has one, is home, and removes the rest later. */
   async later(replicaId: ReplicaId, id: string, ownLayer: boolean): Promise<void> {
     if (ownLayer) await takeLayerBack(this.#api, id);
     this.#underWay.add(id);

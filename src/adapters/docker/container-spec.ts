@@ -12,7 +12,7 @@ import { type ContainerBody, readHealthLabel } from './image-health.ts';
 import { addressLabel, networkHostConfig, networkingConfig, readAddressLabel } from './container-network.ts';
 import { isIngress } from '../../model/task-network.ts';
 
-// A copy's specification as the engine wants it, and its labels read back. container-options.ts adds the optional settings.
+// A replica's specification as the engine wants it, and its labels read back. container-options.ts adds the optional settings.
 
 const PREFIX = 'org.task-org.';
 export const LABEL = {
@@ -23,7 +23,7 @@ export const LABEL = {
   generation: `${PREFIX}generation`,
   specVersion: `${PREFIX}spec-version`,
   replica: `${PREFIX}copy`,
-  /** Cores the copy is pinned to, for the next agent's count. */
+  /** Cores the replica is pinned to, for the next agent's count. */
   cpuset: `${PREFIX}cpuset`,
   /** Ids of the GPUs that it holds. */
   gpus: `${PREFIX}gpus`,
@@ -44,11 +44,11 @@ export interface ImageMount {
 export interface Owner {
   readonly clusterId: ClusterId;
   readonly nodeId: NodeId;
-  /** Of a sandbox: no network but a loopback, no port published, volumes that no other machine's copies have. */
+  /** Of a sandbox: no network but a loopback, no port published, volumes that no other machine's replicas have. */
   readonly isolated?: boolean;
 }
 
-/** `taskorg-NAME-SLOT-SHORT`; SHORT tells copies and machines apart, so a second create of the same copy is refused. */
+/** `taskorg-NAME-SLOT-SHORT`; SHORT tells replicas and machines apart, so a second create of the same replica is refused. */
 export function containerName(owner: Owner, replica: DesiredReplica): string {
   const short = createHash('sha256')
     .update(`${owner.clusterId} ${owner.nodeId} ${formatReplicaId(replica)}`)
@@ -59,8 +59,8 @@ export function containerName(owner: Owner, replica: DesiredReplica): string {
 
 const BRANCH = 'taskorg-branch-';
 /**
- * Of the container of a copy that lost against another of its slot: kept, stopped, for what it wrote. Its id tells it from earlier ones: after
- * each partition a machine may count provisional copies from the start.
+ * Of the container of a replica that lost against another of its slot: kept, stopped, for what it wrote. Its id tells it from earlier ones: after
+ * each partition a machine may count provisional replicas from the start.
  */
 export const branchName = (replicaId: ReplicaId, containerId: string): string =>
   `${BRANCH}${replicaId.replaceAll(/[^A-Za-z0-9_.-]/g, '-')}-${containerId.slice(0, 12)}`;
@@ -124,7 +124,7 @@ export function containerBody(
   };
 }
 
-/** What a copy is told of itself. */
+/** What a replica is told of itself. */
 const replicaEnv = (replica: DesiredReplica): Record<string, string> => ({
   TASKORG_TASK: replica.spec.name,
   TASKORG_SLOT: String(replica.slot),
@@ -147,7 +147,7 @@ function hostConfig(
     bindings.set(key, [...(bindings.get(key) ?? []), { ...address, HostPort: p.host === 0 ? '' : String(p.host) }]);
   }
   return {
-    // Only the agent starts copies.
+    // Only the agent starts replicas.
     RestartPolicy: { Name: 'no' },
     Privileged: false,
     ...(owner.isolated ? { NetworkMode: 'none' } : networkHostConfig(replica)),
@@ -180,7 +180,7 @@ export interface ContainerSummary {
     | null;
 }
 
-/** Undefined when the labels are not those of a copy. */
+/** Undefined when the labels are not those of a replica. */
 export function readSummary(summary: ContainerSummary, startedAt: WallMs | null): ObservedReplica | undefined {
   const name = readLabels(summary.Labels);
   if (!name) return undefined;

@@ -34,7 +34,7 @@ export interface StartDependencies {
   readonly state: ContainerRuntimeState;
   readonly log: Log;
   readonly imageMounts: readonly ImageMount[];
-  /** Resolves when the copy's data is in place. Undefined: it is, and the engine may fill what is empty. */
+  /** Resolves when the replica's data is in place. Undefined: it is, and the engine may fill what is empty. */
   readonly untilReady: (() => Promise<void>) | undefined;
   /** Kills and removes. Rejects only if the engine is gone and the container is proven dead. */
   readonly remove: (containerId: string) => Promise<void>;
@@ -65,7 +65,7 @@ interface Inspection {
 
 /**
  * One create and one start, as with the bare engine; an inspection only where something must be learnt (the engine's cgroup
- * parent, ports chosen by it). A container of the same copy that is over is removed first; named volumes stay. `signal`
+ * parent, ports chosen by it). A container of the same replica that is over is removed first; named volumes stay. `signal`
  * aborted, or an error: the container is killed and removed before this rejects.
  */
 export async function startContainer(
@@ -115,7 +115,7 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
   const { api, engine, owner } = deps;
   const replicaId = formatReplicaId(replica);
   const name = containerName(owner, replica);
-  // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
+  // Which cores the machine's own replicas are pinned to is not known in a sandbox: there a share of all will do.
   const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(replica.spec), replica.spec.cpuset);
   const body = containerBody(owner, replica, pins, deps.untilReady === undefined, deps.imageMounts);
   const create = async (): Promise<Created> => {
@@ -203,7 +203,7 @@ async function learn(
   if (!seen && isRunning(now.State.Status)) {
     const still = await inspect(api, id);
     if (still && isRunning(still.State.Status)) {
-      // An engine in a virtual machine or another cgroup namespace: only it could end the copy.
+      // An engine in a virtual machine or another cgroup namespace: only it could end the replica.
       if (replica.exclusive)
         throw new TaskOrgError(
           'runtime_failed',

@@ -44,7 +44,7 @@ import { stopSignalOf } from './stop-signal.ts';
 import { containerEndpoint } from './container-address.ts';
 import { updateLimits } from './container-limits.ts';
 
-// Copies as containers of the machine's Docker Engine. The engine keeps the truth: everything is read back from labels.
+// Replicas as containers of the machine's Docker Engine. The engine keeps the truth: everything is read back from labels.
 
 /** An engine that has not removed a container by then gets the help of the kernel. */
 const ENGINE_PATIENCE_MS = 500;
@@ -68,7 +68,7 @@ export interface DockerRuntimeDependencies {
   readonly api?: EngineApi;
 }
 
-/** Runs copies as containers (volumes come with them). Nothing is called before the first use, engine or not. */
+/** Runs replicas as containers (volumes come with them). Nothing is called before the first use, engine or not. */
 export function createDockerRuntime(options: DockerRuntimeOptions, deps: DockerRuntimeDependencies = {}): Runtime {
   return new DockerRuntime(options, deps.api ?? new EngineApi(options.socketPath));
 }
@@ -178,7 +178,7 @@ class DockerRuntime implements Runtime {
     }
   }
 
-  /** Killed, and given a name by which it counts as a copy no more. */
+  /** Killed, and given a name by which it counts as a replica no more. */
   async #setAside(id: string, replicaId: ReplicaId, signal: AbortSignal): Promise<void> {
     await passSignal(this.#api, id, 'SIGKILL', signal);
     await untilStopped(this.#api, id, CALL_TIMEOUT_MS, signal);
@@ -203,7 +203,7 @@ class DockerRuntime implements Runtime {
       const id = this.#state.containers.get(replicaId)?.id;
       this.#o.log.warn({ copyId: replicaId }, 'the engine does not answer: the replica was killed by its cgroup');
       if (id !== undefined) void this.#removals.instead(id, byEngine);
-      // The engine may only be slow: then the copy is gone from it, too, when this resolves.
+      // The engine may only be slow: then the replica is gone from it, too, when this resolves.
       await within(
         byEngine.catch(() => {}),
         REMOVAL_PATIENCE_MS,
@@ -255,7 +255,7 @@ class DockerRuntime implements Runtime {
     });
   }
 
-  /** The container of a copy, from memory or by label. */
+  /** The container of a replica, from memory or by label. */
   async #find(replicaId: ReplicaId, signal: AbortSignal): Promise<string | undefined> {
     const known = this.#state.containers.get(replicaId);
     if (known) return known.id;
@@ -308,7 +308,7 @@ class DockerRuntime implements Runtime {
       if (event.type === 'down') this.#engine = undefined;
       onEvent(event);
     };
-    // A late word of an earlier container must not end the copy that was started anew.
+    // A late word of an earlier container must not end the replica that was started anew.
     const isPresent = (replicaId: ReplicaId, id: string): boolean =>
       !this.#ending.has(id) && (this.#state.containers.get(replicaId)?.id ?? id) === id;
     return followEvents(this.#api, this.#o, told, isPresent, AbortSignal.any([signal, this.#closing.signal]));

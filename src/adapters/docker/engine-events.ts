@@ -20,7 +20,7 @@ const WATCHDOG_MS = 10_000;
 /** One event as a line of JSON is far smaller: more without a newline is no event stream. */
 const LINE_LIMIT = 1024 * 1024;
 const NANOS = 1_000_000_000n;
-/** Exit code of SIGKILL: a child may have met the memory limit long before, only a copy that was killed died of it. */
+/** Exit code of SIGKILL: a child may have met the memory limit long before, only a replica that was killed died of it. */
 const KILLED = 137;
 
 interface EngineEvent {
@@ -32,7 +32,7 @@ interface EngineEvent {
 /**
  * Follows the engine's events of our containers until `signal` aborts: ends as they happen. A closed connection is `down`
  * when a ping fails, too; then it is tried again and again, and the stream goes on where it was left (`since`). `isPresent`:
- * whether a container is the one its copy has now and whose end was not asked for; the ends of others are not told.
+ * whether a container is the one its replica has now and whose end was not asked for; the ends of others are not told.
  */
 export async function followEvents(
   api: EngineApi,

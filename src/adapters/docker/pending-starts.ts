@@ -36,7 +36,7 @@ interface Start {
   readonly callOff: AbortController;
 }
 
-/** Starts that have not ended: one of each copy, and no more at the engine than it gets on with. */
+/** Starts that have not ended: one of each replica, and no more at the engine than it gets on with. */
 export class PendingStarts {
   readonly #deps: PendingStartsDependencies;
   readonly #slots = new StartSlots(STARTS_AT_ONCE);
@@ -54,7 +54,7 @@ export class PendingStarts {
     return this.#starts.get(replicaId);
   }
 
-  /** Of a copy whose start is under way: that one. */
+  /** Of a replica whose start is under way: that one. */
   start(
     replica: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,

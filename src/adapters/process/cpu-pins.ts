@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 
-/** Which cores whole-number CPU shares are pinned to: always the cores with the fewest copies on them, lowest first. */
+/** Which cores whole-number CPU shares are pinned to: always the cores with the fewest replicas on them, lowest first. */
 export class CpuPins {
   readonly #load: Map<number, number>;
   readonly #held = new Map<string, readonly number[]>();
@@ -32,7 +32,7 @@ export class CpuPins {
     return chosen.join(',');
   }
 
-  /** What a copy of an earlier agent was pinned to. */
+  /** What a replica of an earlier agent was pinned to. */
   restore(holder: string, pins: string): void {
     this.release(holder);
     this.#hold(holder, parseCores(pins));

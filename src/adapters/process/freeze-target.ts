@@ -5,14 +5,14 @@ import type { KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { cgroupTree } from './cgroup-fs.ts';
 
-// Halts and resumes every process of a copy: by the freezer of its cgroup (v2: cgroup.freeze; v1: freezer.state), or with
+// Halts and resumes every process of a replica: by the freezer of its cgroup (v2: cgroup.freeze; v1: freezer.state), or with
 // SIGSTOP to its process group. Neither can be caught or refused by the processes.
 
 const LOOK_MS = 1;
 /** A process in the kernel (a write to a slow disk) is waited for so long. */
 const FREEZE_TIMEOUT_MS = 1_000;
 
-/** Resolves when nothing of the copy runs. Rejects with `busy`, resumed, when that takes too long. */
+/** Resolves when nothing of the replica runs. Rejects with `busy`, resumed, when that takes too long. */
 export async function freeze(
   target: KillTarget,
   resume: () => Promise<void> | void = () => thaw(target),

@@ -7,14 +7,14 @@ type Protocol = 'tcp' | 'udp';
 const FREE_PORT_TRIES = 16;
 
 /**
- * Which copy has which port of the machine. A process binds its port itself, some time after its start: until then only
- * this keeps two copies apart.
+ * Which replica has which port of the machine. A process binds its port itself, some time after its start: until then only
+ * this keeps two replicas apart.
  */
 export class HostPorts {
   readonly #holders = new Map<string, ReplicaId>();
 
   /**
-   * Host ports of a copy: those asked for, and for 0 a free one, the former one if it still is. Held until released.
+   * Host ports of a replica: those asked for, and for 0 a free one, the former one if it still is. Held until released.
    * Throws port_in_use (retryable). Somebody else may take a port before the task binds it; then the task fails and is
    * restarted.
    */
@@ -40,7 +40,7 @@ export class HostPorts {
     }
   }
 
-  /** Ports of a copy that an earlier agent started. */
+  /** Ports of a replica that an earlier agent started. */
   restore(replicaId: ReplicaId, ports: ObservedReplica['ports']): void {
     for (const { protocol, host } of ports) this.#holders.set(`${protocol} ${host}`, replicaId);
   }

@@ -4,7 +4,7 @@ import type { KillTarget } from '../../model/boot-protocol.ts';
 import { cgroupMounts, cgroupPids, cgroupTree } from './cgroup-fs.ts';
 import { isSameProcess, listProcesses, readProcStat } from './proc-fs.ts';
 
-// Kills a copy with neither agent nor engine: SIGKILL to every process of its cgroup (v2: cgroup.kill; v1: freeze, kill,
+// Kills a replica with neither agent nor engine: SIGKILL to every process of its cgroup (v2: cgroup.kill; v1: freeze, kill,
 // thaw), or of its process group and session. Shared by the runtimes and the supervisor, so it imports next to nothing.
 
 /** Longest time one call tries, ms. A process in uninterruptible sleep can outlast it. */
@@ -20,7 +20,7 @@ const CONTAINER_GROUP = /^(?:[a-z]+-)?([0-9a-f]{64})(?:\.scope)?$/;
 
 /**
  * Kills all processes of `target` and waits until none is left. True = proven dead; false = something was alive, or could
- * not be seen, when the time was over (call again). Never throws. A copy that is being created may appear right after: the
+ * not be seen, when the time was over (call again). Never throws. A replica that is being created may appear right after: the
  * caller repeats until no start is pending.
  */
 export async function killTarget(target: KillTarget, timeoutMs = KILL_TIMEOUT_MS): Promise<boolean> {

@@ -7,8 +7,8 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { usualPriority } from '../host/priority.ts';
 import { listProcesses } from './proc-fs.ts';
 
-// A process copy is a small shell, the launcher, in a session of its own, and the command as its child. The launcher lives
-// on without the agent and notes the exit code. It runs nothing before the gate opens: until then the copy can be put into
+// A process replica is a small shell, the launcher, in a session of its own, and the command as its child. The launcher lives
+// on without the agent and notes the exit code. It runs nothing before the gate opens: until then the replica can be put into
 // its cgroup, recorded and registered, and should the agent die meanwhile, the gate's end of file makes it go.
 
 // A stop signal goes to the whole group: the launcher catches it, waits on, and still notes the exit code; the command, a
@@ -48,7 +48,7 @@ export interface Launched {
 
 export const EXIT_FILE = 'exit';
 
-/** Starts the launcher of a copy, its output appended to `stdout.log` and `stderr.log` in `dir`, waiting at its gate. */
+/** Starts the launcher of a replica, its output appended to `stdout.log` and `stderr.log` in `dir`, waiting at its gate. */
 export async function launchReplica(dir: string, options: LaunchOptions): Promise<Launched> {
   const fds: number[] = [];
   try {
@@ -65,7 +65,7 @@ export async function launchReplica(dir: string, options: LaunchOptions): Promis
   }
 }
 
-/** Starts a further command beside a copy, its output piped, waiting at its gate. */
+/** Starts a further command beside a replica, its output piped, waiting at its gate. */
 export function launchBeside(options: LaunchOptions & { readonly interactive: boolean }): Promise<Launched> {
   return launch(GATE, [options.interactive ? 'pipe' : 'ignore', 'pipe', 'pipe', 'pipe'], options);
 }

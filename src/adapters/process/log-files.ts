@@ -13,7 +13,7 @@ import {
 import { open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 
-// A process copy writes its output to plain files, so that it needs no agent. A file that has grown to LOG_FILE_BYTES is
+// A process replica writes its output to plain files, so that it needs no agent. A file that has grown to LOG_FILE_BYTES is
 // copied to `.1` and emptied in place (the writer appends to an open file, which cannot be taken away from it): what is
 // written in the microseconds between the copy and the cut is lost. Without an agent nothing rotates until one is back.
 // `*.times` holds `MS SIZE` lines: when the file had which size, by samples of a second.
@@ -56,7 +56,7 @@ export function changedMs(path: string): number {
   }
 }
 
-/** Notes times and rotates. To be called about once a second while the copy runs. */
+/** Notes times and rotates. To be called about once a second while the replica runs. */
 export class LogSampler {
   readonly #dir: string;
   readonly #limitBytes: number;

@@ -16,9 +16,9 @@ import { resolveUser } from './users.ts';
 const OUTPUT_CHUNKS = 64;
 
 /**
- * Runs a command beside a copy: same environment, directory, user and cgroup, a session of its own. A terminal is made by
+ * Runs a command beside a replica: same environment, directory, user and cgroup, a session of its own. A terminal is made by
  * util-linux's `script`, since Node has no way to make one. `onEnd` is called when the command is over; `kill` ends it.
- * `isolated`: the copy has a network of its own, and so has the command.
+ * `isolated`: the replica has a network of its own, and so has the command.
  */
 export async function execInReplica(
   record: ReplicaRecord,

@@ -18,7 +18,7 @@ export const KILLED = 137;
 const RETRY_MS = 100;
 const THIS_BOOT = bootId();
 
-/** One run of a process copy: its record, whether it still runs, and what to do when it ends. */
+/** One run of a process replica: its record, whether it still runs, and what to do when it ends. */
 export class ProcessReplica {
   readonly dir: string;
   readonly record: ReplicaRecord;
@@ -62,7 +62,7 @@ export class ProcessReplica {
     return this.record.bootId === THIS_BOOT && isSameProcess(pid, startTicks);
   }
 
-  /** For a copy that is not our child: `onChange` is called when its exit code is noted. */
+  /** For a replica that is not our child: `onChange` is called when its exit code is noted. */
   watchExit(onChange: () => void): void {
     try {
       this.#watcher = watch(join(this.dir, EXIT_FILE), { persistent: false }, () => {
@@ -101,7 +101,7 @@ export class ProcessReplica {
     this.#resolveEnded();
   }
 
-  /** Stops watching; the copy goes on. */
+  /** Stops watching; the replica goes on. */
   leave(): void {
     this.#watcher?.close();
   }

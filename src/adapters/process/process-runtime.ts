@@ -41,34 +41,34 @@ import { endUnrecorded } from './unrecorded.ts';
 import { resolveUser } from './users.ts';
 import { dataParts, prepareEnvironment, setAside } from './work-directory.ts';
 
-// Copies as plain processes: no engine needed. They run in sessions (and where allowed cgroups) of their own, outlive the
+// Replicas as plain processes: no engine needed. They run in sessions (and where allowed cgroups) of their own, outlive the
 // agent, and are taken up again by the next one from the records on disk.
 
-/** How soon the end of a copy that is not our child is seen at the latest. Usually a file event tells at once. */
+/** How soon the end of a replica that is not our child is seen at the latest. Usually a file event tells at once. */
 const LOOK_MS = 250;
 const LOOKS_PER_LOG_SAMPLE = 4;
 const COMMAND_LOOK_MS = 5;
-/** Longest time the ends of former copies hold up the first listing. */
+/** Longest time the ends of former replicas hold up the first listing. */
 const ADOPT_WAIT_MS = 3000;
-/** How long the removal of a copy waits for readers of its output. */
+/** How long the removal of a replica waits for readers of its output. */
 const LAST_READ_MS = 200;
 /** Shortest time over which the use of the CPU is measured. */
 const CPU_SAMPLE_MS = 200;
 const SIGTERM = 15;
 
 export interface ProcessRuntimeOptions {
-  /** Copies, work directories and volumes stand below it. One runtime at a time. */
+  /** Replicas, work directories and volumes stand below it. One runtime at a time. */
   readonly dataDir: string;
   readonly clusterId: ClusterId;
   readonly nodeId: NodeId;
-  /** For a sandbox: each copy has a network of its own. */
+  /** For a sandbox: each replica has a network of its own. */
   readonly isolated?: boolean;
   /** The supervisor, where it fences this runtime's replicas by freezing. */
   readonly arbiter?: PauseArbiter | undefined;
   readonly log: Log;
 }
 
-/** Runs copies as processes of this machine. Owns `copies/`, `work/`, `volumes/` and `branches/` in the data directory. */
+/** Runs replicas as processes of this machine. Owns `copies/`, `work/`, `volumes/` and `branches/` in the data directory. */
 export function createProcessRuntime(options: ProcessRuntimeOptions): Runtime {
   return new ProcessRuntime(options);
 }
@@ -260,7 +260,7 @@ class ProcessRuntime implements Runtime {
     for (const listener of this.#listeners) listener({ type: 'exited', replicaId, exitCode, oomKilled });
   }
 
-  /** The copy once no start of it is under way. */
+  /** The replica once no start of it is under way. */
   async #settled(replicaId: ReplicaId): Promise<ProcessReplica | undefined> {
     await this.#ready;
     await this.#starting.get(replicaId)?.observed.catch(() => {});
@@ -363,7 +363,7 @@ class ProcessRuntime implements Runtime {
     removeParentCgroup(this.#ctx.groupParent);
   }
 
-  /** Takes up what an earlier agent left: running copies, exits it missed, remains of starts it did not finish. */
+  /** Takes up what an earlier agent left: running replicas, exits it missed, remains of starts it did not finish. */
   async #adopt(): Promise<void> {
     const { groupParent, pins, ports, log } = this.#ctx;
     const groups = replicaCgroups(groupParent);
@@ -389,7 +389,7 @@ class ProcessRuntime implements Runtime {
       this.#replicas.set(replicaId, replica);
       if (alive && replica.record.pins !== '') pins.restore(replicaId, replica.record.pins);
       if (alive) ports.restore(replicaId, replica.record.ports);
-      // An agent that died while it took a snapshot left the copy paused.
+      // An agent that died while it took a snapshot left the replica paused.
       if (alive)
         await this.#pauses
           .resume(replicaId, replica.target)

@@ -11,8 +11,8 @@ export interface CpuSample {
 }
 
 /**
- * What the copy uses now: by its cgroup where it has one, else summed over the processes of its session. `cpuCores` is the
- * mean since `last` (or since the start of the copy). The network is the machine's own: not counted.
+ * What the replica uses now: by its cgroup where it has one, else summed over the processes of its session. `cpuCores` is the
+ * mean since `last` (or since the start of the replica). The network is the machine's own: not counted.
  */
 export function processStats(
   record: ReplicaRecord,

@@ -4,13 +4,13 @@ import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { type CgroupMount, cgroupMounts, cgroupsOf, cgroupTree, directoryOf } from './cgroup-fs.ts';
 
-// A cgroup per process copy, v1 or v2, beside the agent's own group: not below it, since a service manager that stops the
-// agent kills everything below its group, and copies outlive agents.
+// A cgroup per process replica, v1 or v2, beside the agent's own group: not below it, since a service manager that stops the
+// agent kills everything below its group, and replicas outlive agents.
 
 const CPU_PERIOD_US = 100_000;
 const V1_WANTED = ['freezer', 'pids', 'memory', 'cpu', 'cpuacct', 'cpuset'];
 const V2_WANTED = ['cpuset', 'cpu', 'memory', 'pids'];
-/** Processes and threads of one copy: above what programs need, below what ends a machine. */
+/** Processes and threads of one replica: above what programs need, below what ends a machine. */
 const PIDS_MAX = 8192;
 const REMOVE_TRIES = 40;
 const REMOVE_PAUSE_MS = 5;
@@ -25,7 +25,7 @@ export interface CgroupLimits {
 }
 
 export interface ReplicaCgroup {
-  /** Every directory made for the copy, over all hierarchies. */
+  /** Every directory made for the replica, over all hierarchies. */
   readonly dirs: readonly string[];
   /** Those that boot kills by: v2 first, then the freezer. */
   readonly killPaths: readonly string[];
@@ -194,7 +194,7 @@ function rmdirQuietly(dir: string): boolean {
   }
 }
 
-/** Removes the group above the copies' own, once it is empty; the next copy makes it again. */
+/** Removes the group above the replicas' own, once it is empty; the next replica makes it again. */
 export function removeParentCgroup(parent: string): void {
   const own = cgroupsOf('self');
   for (const mount of own ? cgroupMounts() : []) {
@@ -212,7 +212,7 @@ const parentOf = (
   return ours === undefined ? undefined : directoryOf(mount, join(dirname(ours), parent));
 };
 
-/** Groups of copies below our parent group, by name: for those that no record knows any more. */
+/** Groups of replicas below our parent group, by name: for those that no record knows any more. */
 export function replicaCgroups(parent: string): Map<string, string[]> {
   const found = new Map<string, string[]>();
   const own = cgroupsOf('self');

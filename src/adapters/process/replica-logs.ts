@@ -5,7 +5,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { LogChunk } from '../../ports/runtime.ts';
 import { changedMs, fileOf, readTimes, STREAMS, type Stream, sizeOf, timeAt, timesOf } from './log-files.ts';
 
-// Reads what a process copy wrote. The time of a line is that of the sample (one a second) at which it was first seen;
+// Reads what a process replica wrote. The time of a line is that of the sample (one a second) at which it was first seen;
 // followed lines have the time they were read.
 
 const BLOCK = 64 * 1024;
@@ -21,7 +21,7 @@ export interface ReadLogsOptions {
 }
 
 /**
- * What the copy wrote, stdout first, then stderr; with `follow` on and on, in the order written as far as two files tell,
+ * What the replica wrote, stdout first, then stderr; with `follow` on and on, in the order written as far as two files tell,
  * until `ended` resolves or `signal` aborts.
  */
 export async function* readReplicaLogs(

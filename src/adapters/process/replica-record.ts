@@ -4,8 +4,8 @@ import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import { PortSpec } from '../../model/task-spec.ts';
 
-// What stands on disk about a process copy: written before the copy's command runs, so that the next agent finds every copy
-// that an earlier one started. Not fsynced: a power cut ends the copy too, and a record lost with it says the same.
+// What stands on disk about a process replica: written before the replica's command runs, so that the next agent finds every replica
+// that an earlier one started. Not fsynced: a power cut ends the replica too, and a record lost with it says the same.
 
 const Count = Type.Integer({ minimum: 0 });
 const ReplicaRecord = Type.Object({
@@ -13,7 +13,7 @@ const ReplicaRecord = Type.Object({
   copyId: Type.String({ minLength: 1, maxLength: 512 }),
   /** Bytes, 0 = no limit. */
   memoryBytes: Count,
-  /** The launcher: leader of the copy's process group and session. */
+  /** The launcher: leader of the replica's process group and session. */
   pid: Count,
   startTicks: Count,
   /** Of the kernel, since pids mean nothing after a reboot. */

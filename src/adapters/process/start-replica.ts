@@ -18,9 +18,9 @@ import { coresToPin } from '../../model/reservations.ts';
 
 export interface StartContext {
   readonly dataDir: string;
-  /** Name of the cgroup above those of the copies. */
+  /** Name of the cgroup above those of the replicas. */
   readonly groupParent: string;
-  /** Each copy has a network of its own: its ports are free there whatever runs on the machine. */
+  /** Each replica has a network of its own: its ports are free there whatever runs on the machine. */
   readonly isolated: boolean;
   readonly pins: CpuPins;
   readonly ports: HostPorts;
@@ -34,7 +34,7 @@ export interface StartedReplica extends Launched {
 }
 
 /**
- * Brings a copy up to its closed gate: directories, ports, cgroup, launcher, record, then `register`. None of the user's
+ * Brings a replica up to its closed gate: directories, ports, cgroup, launcher, record, then `register`. None of the user's
  * code has run when it resolves; the caller opens the gate. When it throws, nothing of it is left running or held.
  */
 export async function startReplica(
@@ -61,7 +61,7 @@ export async function startReplica(
         { copyId: replicaId, user: spec.user },
         'user of the task may not pass through the data directory: only relative paths work',
       );
-    // Which cores the machine's own copies are pinned to is not known in a sandbox: there a share of all will do.
+    // Which cores the machine's own replicas are pinned to is not known in a sandbox: there a share of all will do.
     const pins = ctx.isolated ? undefined : ctx.pins.take(replicaId, coresToPin(spec), spec.cpuset);
     group = createReplicaCgroup(ctx.groupParent, replicaId, { cpus: spec.cpus, pins, memoryBytes: spec.memoryBytes });
     signal.throwIfAborted();

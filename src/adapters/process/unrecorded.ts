@@ -9,8 +9,8 @@ import { listProcesses } from './proc-fs.ts';
 const EXIT_FD = 4;
 
 /**
- * Ends what runs of a copy whose record cannot be read: by its cgroup, and by the launcher that holds the exit file of the
- * copy's directory open.
+ * Ends what runs of a replica whose record cannot be read: by its cgroup, and by the launcher that holds the exit file of the
+ * replica's directory open.
  */
 export async function endUnrecorded(dir: string, cgroupDirs: readonly string[]): Promise<void> {
   if (cgroupDirs.length > 0 && (await killTarget({ type: 'cgroup', paths: cgroupDirs })))

@@ -20,7 +20,7 @@ const INHERITED = ['PATH', 'LANG', 'TZ', 'TMPDIR'];
 const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 
 /**
- * Makes the work directory of the copy's slot (kept over restarts and generations) and its volumes, and the environment
+ * Makes the work directory of the replica's slot (kept over restarts and generations) and its volumes, and the environment
  * that names them. A volume mounted at `/data` is `data` in the work directory and TASKORG_VOLUME_<NAME>.
  */
 export function prepareEnvironment(
@@ -60,7 +60,7 @@ export function prepareEnvironment(
 }
 
 /**
- * A copy that lost against another of its slot: its logs and its slot's work directory become a branch, so that a later copy
+ * A replica that lost against another of its slot: its logs and its slot's work directory become a branch, so that a later replica
  * of the slot here starts with a directory of its own. Volumes stay where they are, under their names.
  */
 export async function setAside(dataDir: string, replicaId: string, replicaDir: string): Promise<void> {
@@ -72,7 +72,7 @@ export async function setAside(dataDir: string, replicaId: string, replicaDir: s
   for (const [from, to] of moves) await moveBeside(from, to);
 }
 
-/** To `to`, or `to-2` and so on where an earlier copy of that name has left something: after each partition they may be counted anew. */
+/** To `to`, or `to-2` and so on where an earlier replica of that name has left something: after each partition they may be counted anew. */
 async function moveBeside(from: string, to: string): Promise<void> {
   for (let n = 1; ; n++)
     try {
@@ -88,7 +88,7 @@ async function moveBeside(from: string, to: string): Promise<void> {
 const volumeDirectory = (dataDir: string, replica: DesiredReplica, name: string): string =>
   join(dataDir, 'volumes', dataSetOf(replica.spec.name, replica.slot), name);
 
-/** Directories that hold the data of the copy's slot, by the names they have on every machine. */
+/** Directories that hold the data of the replica's slot, by the names they have on every machine. */
 export function dataParts(dataDir: string, replica: DesiredReplica): DataPart[] {
   const user = resolveUser(replica.spec.user);
   const parts = [

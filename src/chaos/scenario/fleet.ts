@@ -126,7 +126,7 @@ export class Fleet {
   /** Tries peers in turn with one id until one accepts; throws when one refuses. */
   async submit(document: TaskDocument): Promise<void> {
     const deadline = Date.now() + SUBMIT_TIMEOUT_MS;
-    const id = document.name; // so that witnesses know a copy's task by its name
+    const id = document.name; // so that witnesses know a replica's task by its name
     await until(
       `the task ${document.name} is accepted`,
       SUBMIT_TIMEOUT_MS,

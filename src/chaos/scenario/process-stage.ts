@@ -13,7 +13,7 @@ import type { FaultAction, ScenarioStage, StageFault, StageOptions, Topology } f
 
 /**
  * Peers as processes of this machine, tasks as processes of theirs: no root, no engine. A kill takes boot, agent, guard
- * and copies at once, but the machine's kernel still closes their connections, which a power cut would not; and there is
+ * and replicas at once, but the machine's kernel still closes their connections, which a power cut would not; and there is
  * no network to cut. For those: hosts.
  */
 export function processStage(options: StageOptions): ScenarioStage {

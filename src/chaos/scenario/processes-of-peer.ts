@@ -15,7 +15,7 @@ interface ProcessFacts {
 }
 
 /**
- * Every process of one local peer: boot, agent, guard and copies, whatever session or group they have put themselves
+ * Every process of one local peer: boot, agent, guard and replicas, whatever session or group they have put themselves
  * into. Found by descent from boot, by session, by their place below the data directory, and by the mark in their
  * environment. Zombies do not count.
  */
@@ -59,7 +59,7 @@ function belongs(pid: number, dataDir: string): boolean {
   try {
     if (inside(readlinkSync(`/proc/${pid}/cwd`))) return true;
     if (commandLine(pid).some((word) => word.includes(dataDir))) return true;
-    // A copy keeps no mark, but is told its work directory; its own place says nothing once that disk was unmounted.
+    // A replica keeps no mark, but is told its work directory; its own place says nothing once that disk was unmounted.
     const environ = readFileSync(`/proc/${pid}/environ`, 'latin1').split('\0');
     return environ.some((one) => one === `${STAGE_MARK}=${dataDir}` || one.startsWith(`TASKORG_WORKDIR=${dataDir}/`));
   } catch {

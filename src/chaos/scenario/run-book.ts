@@ -1,6 +1,6 @@
 import type { ReplicaRun } from './types.ts';
 
-/** A copy that shows no sign of life for this long is taken for dead from its last sign on, until it shows another. */
+/** A replica that shows no sign of life for this long is taken for dead from its last sign on, until it shows another. */
 export const SILENCE_MS = 1_000;
 
 interface OpenRun {
@@ -66,7 +66,7 @@ export class RunBook {
     }
   }
 
-  /** Copies believed to live on a node. */
+  /** Replicas believed to live on a node. */
   living(node: number): readonly string[] {
     return [...this.#runs.values()]
       .filter((run) => run.node === node && run.endedAtMs === null)

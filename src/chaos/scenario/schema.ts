@@ -123,7 +123,7 @@ const Expectations = Type.Object(
     tasksLost: Type.Optional(Count),
     /** Jobs of `stress` that did not succeed. Default 0. */
     jobsLost: Type.Optional(Count),
-    /** Slots of which two copies were alive at one instant. */
+    /** Slots of which two replicas were alive at one instant. */
     tasksDoubled: Type.Optional(Count),
     /** Submissions that no peer accepted. */
     tasksRefused: Type.Optional(Count),
@@ -134,7 +134,7 @@ const Expectations = Type.Object(
     recoveries: Type.Optional(Count),
     /** From the last fault until everything runs as ordered, once. */
     settledWithinMs: Type.Optional(Duration),
-    /** True: no copy ended on a machine to which nothing was done. */
+    /** True: no replica ended on a machine to which nothing was done. */
     noHealthyMoved: Type.Optional(Type.Boolean()),
     /** True: every slot has the node, generation and start time it had before the first fault. */
     unchanged: Type.Optional(Type.Boolean()),

@@ -5,9 +5,9 @@ import type { JobView } from '../../features/jobs/model/views.ts';
 
 /** What may be done to a stage. `nodes` are numbers from 1. */
 export type StageFault =
-  /** Power off: agent, boot and every copy at once. */
+  /** Power off: agent, boot and every replica at once. */
   | { readonly do: 'kill'; readonly nodes: readonly number[] }
-  /** Only the agent process; boot and the copies live on. */
+  /** Only the agent process; boot and the replicas live on. */
   | { readonly do: 'kill-agent'; readonly nodes: readonly number[] }
   /** Powers a killed peer on again, on the same disk. */
   | { readonly do: 'start'; readonly nodes: readonly number[] }
@@ -74,7 +74,7 @@ export interface NodeStatus {
 }
 
 /**
- * One copy's life as witnessed from outside, never as the system tells it. Times in the stage's milliseconds. A copy that
+ * One replica's life as witnessed from outside, never as the system tells it. Times in the stage's milliseconds. A replica that
  * was silent for long (a frozen machine) has several spans.
  */
 export interface ReplicaRun {
@@ -124,7 +124,7 @@ export interface ScenarioStage {
   master(): Promise<number | undefined>;
   /** Returns the stage's milliseconds of the fault itself. */
   inject(fault: StageFault): Promise<number>;
-  /** Every copy witnessed so far, in no order. */
+  /** Every replica witnessed so far, in no order. */
   runs(): readonly ReplicaRun[];
   events(): readonly StageEvent[];
   /** Asks whenever something may have changed. The milliseconds at which it first held; undefined after `timeoutMs`. */

@@ -56,7 +56,7 @@ const slotKey = (task: string, slot: number): string => `${task}[${slot}]`;
 const startOf = (run: ReplicaRun): number => run.spans[0]?.fromMs ?? 0;
 const lastOf = (run: ReplicaRun): number => run.spans.at(-1)?.toMs ?? 0;
 
-/** Faults that may end a copy or take it out of reach. */
+/** Faults that may end a replica or take it out of reach. */
 const DISRUPTIVE: ReadonlySet<FaultAction> = new Set([
   'kill',
   'kill-agent',
@@ -67,8 +67,8 @@ const DISRUPTIVE: ReadonlySet<FaultAction> = new Set([
   'freeze',
 ]);
 /**
- * Time without a witnessed copy, for every copy that a fault ended or that was replaced after it. From the fault itself
- * for machines lost or out of reach; from the copy's own end where the fault hit only the agent or the engine.
+ * Time without a witnessed replica, for every replica that a fault ended or that was replaced after it. From the fault itself
+ * for machines lost or out of reach; from the replica's own end where the fault hit only the agent or the engine.
  */
 export function recoveriesOf(runs: readonly ReplicaRun[], faults: readonly DoneFault[]): readonly Recovery[] {
   const found = new Map<string, Recovery>();
@@ -100,10 +100,10 @@ export function recoveriesOf(runs: readonly ReplicaRun[], faults: readonly DoneF
   return [...found.values()];
 }
 
-/** A heartbeat lies up to this far behind the end of a copy that beats ten times a second. */
+/** A heartbeat lies up to this far behind the end of a replica that beats ten times a second. */
 const GRACE_MS = 1_000;
 
-/** Slots of accepted tasks without a living copy. */
+/** Slots of accepted tasks without a living replica. */
 export function lostSlots(accepted: ReadonlyMap<string, number>, runs: readonly ReplicaRun[]): readonly string[] {
   const living = new Set(runs.filter((run) => run.endedAtMs === null).map((run) => slotKey(run.task, run.slot)));
   return [...accepted].flatMap(([task, replicas]) =>
@@ -111,7 +111,7 @@ export function lostSlots(accepted: ReadonlyMap<string, number>, runs: readonly 
   );
 }
 
-/** Slots of which two copies were witnessed alive at the same instant. */
+/** Slots of which two replicas were witnessed alive at the same instant. */
 export function doubledSlots(runs: readonly ReplicaRun[]): readonly string[] {
   const bySlot = new Map<string, ReplicaRun[]>();
   for (const run of runs) {
@@ -132,7 +132,7 @@ export function isSettled(accepted: ReadonlyMap<string, number>, runs: readonly 
   return lostSlots(accepted, running).length === 0 && new Set(slots).size === slots.length;
 }
 
-/** Copies that ended though nothing had been done to their machine since they started. */
+/** Replicas that ended though nothing had been done to their machine since they started. */
 export function movedHealthy(runs: readonly ReplicaRun[], faults: readonly DoneFault[]): readonly string[] {
   return runs
     .filter((run) => run.endedAtMs !== null)

@@ -10,14 +10,14 @@ import { BUSYBOX_IMAGE } from './hosts/image.ts';
 import type { RunBook, RunIdentity } from './run-book.ts';
 import type { TaskDocument } from './types.ts';
 
-// Witnesses stand outside the system under test: they never ask a peer whether a copy runs.
+// Witnesses stand outside the system under test: they never ask a peer whether a replica runs.
 
 const FREEZER_POLL_MS = 100;
 const BEAT_SECONDS = 0.1;
-/** What the process runtime tells a copy about itself. */
+/** What the process runtime tells a replica about itself. */
 const ENV = { generation: 'TASKORG_GENERATION', slot: 'TASKORG_SLOT' } as const;
 
-/** Which copy a container is: one of its labels holds the copy's whole name. Scenario tasks have their name for an id. */
+/** Which replica a container is: one of its labels holds the replica's whole name. Scenario tasks have their name for an id. */
 export function replicaOfContainer(labels: Readonly<Record<string, string>>): ReplicaName | undefined {
   for (const value of Object.values(labels)) {
     const replica = parseReplicaId(value);
@@ -90,7 +90,7 @@ export class FileWitness {
     const inode = statSync(path, { throwIfNoEntry: false })?.ino;
     const known = this.#files.get(path);
     if (inode === undefined || known?.inode === inode) return;
-    known?.stop(); // a new file of the same name: the work directory was emptied between two copies
+    known?.stop(); // a new file of the same name: the work directory was emptied between two replicas
     const task = FILE.exec(basename(path))?.[1] ?? '';
     const place = path
       .split(sep)
@@ -99,7 +99,7 @@ export class FileWitness {
     const stop = followFile(path, (line) => {
       const match = /^(\d{13}) (\S*) (\d+) (\d*)$/.exec(line);
       if (!match) return;
-      // a rebooted host deals out the same pids again, so the generation belongs to the copy's name
+      // a rebooted host deals out the same pids again, so the generation belongs to the replica's name
       const [, at, generation = '', pid, slot] = match;
       if (Number(at) <= (this.#readUntil.get(node) ?? 0)) return;
       const replica = `pid:${pid} of ${generation}`;

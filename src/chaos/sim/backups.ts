@@ -11,7 +11,7 @@ import { HandOverRule } from './hand-over-rule.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
 
-// The data of simulated copies: it lies on its machine, outlives it, grows while a copy runs, and is backed up now and then.
+// The data of simulated replicas: it lies on its machine, outlives it, grows while a replica runs, and is backed up now and then.
 
 interface Held extends DataStamp {
   readonly set: DataSetId;
@@ -21,7 +21,7 @@ interface Held extends DataStamp {
   sequence: number;
 }
 
-/** Copies that say a last word when they end. */
+/** Replicas that say a last word when they end. */
 const LAST_WORDS = 0.5;
 /** Planned moves whose last backup fails. */
 const FAILED_HAND_OVERS = 0.25;
@@ -51,7 +51,7 @@ export class SimBackups {
     const isSame = stays && isSameReplica(replica, epochId, old);
     if (old !== undefined && !stays) this.#commit(machine, old);
     const root = stays ? old.root : (base?.root ?? null);
-    // The same copy once more goes on with what it wrote, whatever was committed beside it.
+    // The same replica once more goes on with what it wrote, whatever was committed beside it.
     if (!isSame) this.#world.invariants.data.begins(machine.id, replica, root, stays);
     const parent = isSame ? old.parent : (base?.root ?? null);
     const held: Held = {
@@ -77,7 +77,7 @@ export class SimBackups {
     if (machine.up && this.#world.faultsOn && this.#rng.next() < LAST_WORDS) this.#take(machine, held);
   }
 
-  /** After a copy has ended. `then`: at once, unless its slot is moved. */
+  /** After a replica has ended. `then`: at once, unless its slot is moved. */
   handOver(machine: Machine, replicaId: ReplicaId, then: () => void): void {
     const { peer } = machine;
     const owed = peer && owedAfter(peer, replicaId);

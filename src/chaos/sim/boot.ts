@@ -6,8 +6,8 @@ import { InvariantViolation } from './invariant-violation.ts';
 import type { RunInterval } from './invariants.ts';
 import type { Machine } from './machine.ts';
 
-// Boot as far as leases go: it knows every exclusive copy's deadline and freezes the copy by then, agent alive or not;
-// a renewal thaws it. Some copies cannot be frozen and are killed. Either takes up to the stop allowance here, so that nothing rests on its being quick.
+// Boot as far as leases go: it knows every exclusive replica's deadline and freezes the replica by then, agent alive or not;
+// a renewal thaws it. Some replicas cannot be frozen and are killed. Either takes up to the stop allowance here, so that nothing rests on its being quick.
 
 export interface RunningReplica {
   readonly desired: DesiredReplica;
@@ -62,7 +62,7 @@ export class SimBoot {
       deadline: monoMs(forever ? this.#machine.now() + 3_600_000 : l.deadline),
     }));
   }
-  /** World time until which copies under `key` may live; undefined: no lease. */
+  /** World time until which replicas under `key` may live; undefined: no lease. */
   until(key: LeaseKey): number | undefined {
     const lease = this.#leases.get(leaseName(key));
     return lease === undefined || lease.expired ? undefined : this.#machine.worldTimeOf(lease.deadline);
@@ -98,7 +98,7 @@ export class SimBoot {
     }
   }
 
-  /** The runtime is about to kill a copy. */
+  /** The runtime is about to kill a replica. */
   beforeKill(replica: RunningReplica): void {
     if (this.#machine.world.has('thaw-before-kill')) this.#thaw(replica.leaseName);
   }
@@ -134,7 +134,7 @@ export class SimBoot {
   }
 
   /**
-   * Until its lease runs out, a copy ends by its stop signal and says a last word: what it wrote since its last backup goes with it to
+   * Until its lease runs out, a replica ends by its stop signal and says a last word: what it wrote since its last backup goes with it to
    * whoever takes the slot. So nothing but the end of the lease may have it killed.
    */
   #endsInOrder(name: string, lease: Lease | undefined): void {
@@ -179,7 +179,7 @@ export class SimBoot {
       });
       if (!world.has('boot-asleep')) this.#fence(name, lease, deadline);
     };
-    // After a thaw the machine's copies may run for a moment before boot's own timer does.
+    // After a thaw the machine's replicas may run for a moment before boot's own timer does.
     const tick = (): void =>
       machine.thawedAt === world.now && killAt() < world.now
         ? machine.after(machine.rng.next() * FIRST_TICK_MS, look)

@@ -72,7 +72,7 @@ export interface CampaignResult {
   readonly committed: number;
   readonly accepted: number;
   readonly exclusiveRuns: number;
-  /** Exclusive copies that ran when their frozen machine thawed, until boot's first tick; and for how long in all. */
+  /** Exclusive replicas that ran when their frozen machine thawed, until boot's first tick; and for how long in all. */
   readonly thawed: number;
   readonly thawedMs: number;
   /** Hash over every event and effect with its time and machine: the same seed gives the same. */

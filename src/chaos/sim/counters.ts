@@ -23,12 +23,12 @@ export const NO_TALLY = {
   fences: 0,
   thaws: 0,
   revivals: 0,
-  /** Times a machine became caretaker of a side without a majority; copies such sides started, and what became of them. */
+  /** Times a machine became caretaker of a side without a majority; replicas such sides started, and what became of them. */
   caretakers: 0,
   provisionalStarts: 0,
   adoptions: 0,
   drops: 0,
-  /** Backups that became the newest, branches, copies that began with a backup, and with the data of their machine. */
+  /** Backups that became the newest, branches, replicas that began with a backup, and with the data of their machine. */
   backups: 0,
   branches: 0,
   restores: 0,

@@ -13,7 +13,7 @@ export class DataHistory {
   readonly #grewFrom = new Map<ChunkId, ChunkId | null>();
   commits = 0;
   branches = 0;
-  /** Copies that began with a backup, and that went on with what lay on their machine. */
+  /** Replicas that began with a backup, and that went on with what lay on their machine. */
   restores = 0;
   resumed = 0;
 
@@ -29,7 +29,7 @@ export class DataHistory {
     return at === from;
   }
 
-  /** A copy starts with this data. `base` was the newest backup when it was assigned. */
+  /** A replica starts with this data. `base` was the newest backup when it was assigned. */
   begins(node: NodeId, replica: DesiredReplica, root: ChunkId | null, isLocal: boolean): void {
     if (isLocal) this.resumed += 1;
     else if (root !== null) this.restores += 1;

@@ -8,7 +8,7 @@ import { EngineFlaws } from './flawed-engine.ts';
 import type { RunInterval } from './invariants.ts';
 import type { Machine } from './machine.ts';
 
-// The runtime of a simulated machine and the copies it runs: starts and stops take time, and the whole of it may die.
+// The runtime of a simulated machine and the replicas it runs: starts and stops take time, and the whole of it may die.
 
 /** Share of kills that are slow, and how slow they may be. */
 const SLOW_KILLS = 0.1;
@@ -152,7 +152,7 @@ export class SimEngine {
     return replica;
   }
 
-  /** The runtime dies and takes its copies with it; nothing starts until it is back. */
+  /** The runtime dies and takes its replicas with it; nothing starts until it is back. */
   kill(): void {
     if (!this.#machine.powered || !this.up) return;
     this.up = false;

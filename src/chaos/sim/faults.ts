@@ -29,7 +29,7 @@ const crashInWrite: Fault = (world, rng, victim) => {
   };
   for (const m of world.machines) if (m.up) write(world, rng, m, 1, 500);
 };
-/** The agent dies while it starts a copy: its own, or one that another machine's death brings. */
+/** The agent dies while it starts a replica: its own, or one that another machine's death brings. */
 const killInStart: Fault = (world, rng, victim) => {
   for (const m of world.machines)
     m.atNextStart = () => {

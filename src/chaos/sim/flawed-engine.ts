@@ -8,9 +8,9 @@ import { isExclusive } from '../../model/task-spec.ts';
 import type { SimEngine } from './engine.ts';
 import type { Machine } from './machine.ts';
 
-// What planted defects make of a runtime: copies that run unasked, that are not where they are said to be, or that stay.
+// What planted defects make of a runtime: replicas that run unasked, that are not where they are said to be, or that stay.
 
-/** Planted: after a machine is known dead, its copies are revived without a commit after this long. */
+/** Planted: after a machine is known dead, its replicas are revived without a commit after this long. */
 const UNASKED_MS = 5000;
 /** Planted: of so many starts one does not happen. */
 const PHANTOM_ONE_IN = 6;

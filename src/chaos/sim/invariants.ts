@@ -11,9 +11,9 @@ import { type Bystander, LogRules } from './log-rules.ts';
 import { DataHistory } from './data-history.ts';
 
 // What must hold after every event, whatever fails. Each check names the rule it stands for. Of logs there is one for each epoch;
-// copies, leases and clients know no epochs: what runs once runs once in all of them together.
+// replicas, leases and clients know no epochs: what runs once runs once in all of them together.
 
-/** One exclusive copy's life on one machine as its processes see it. Times of the world, ms. */
+/** One exclusive replica's life on one machine as its processes see it. Times of the world, ms. */
 export interface RunInterval {
   readonly slot: string;
   readonly node: NodeId;
@@ -46,17 +46,17 @@ export class Invariants implements Bystander {
   readonly #commit = new Map<NodeId, number>();
   readonly #kept = new Set<TaskId>();
   readonly #told: [LogRules, TaskId, string][] = [];
-  /** Live copies of exclusive slots. */
+  /** Live replicas of exclusive slots. */
   readonly #live = new Map<string, Set<RunInterval>>();
   /** Replicas that were frozen when another of their slot started. */
   readonly #overtaken = new WeakSet<RunInterval>();
   /** Told of every command that took effect. */
   onCommitted: (command: Command, state: ClusterState) => void = () => {};
   exclusiveRuns = 0;
-  /** Exclusive copies that ran on for a moment when their frozen machine thawed, and for how long in all. */
+  /** Exclusive replicas that ran on for a moment when their frozen machine thawed, and for how long in all. */
   thawed = 0;
   thawedMs = 0;
-  /** Provisional copies that a master adopted, and that it told to stop. */
+  /** Provisional replicas that a master adopted, and that it told to stop. */
   adoptions = 0;
   drops = 0;
   /** Entries and accepted tasks of all epochs; what a recovery took over counts once. */
@@ -85,7 +85,7 @@ export class Invariants implements Bystander {
     else if (command.type === 'slot.drop') this.drops += 1;
     else if (command.type === 'slot.assign' && command.adopts !== undefined) this.adoptions += 1;
   }
-  /** Nothing is granted while an older copy may run, in whatever epoch. */
+  /** Nothing is granted while an older replica may run, in whatever epoch. */
   assigned(slot: string, generation: Generation): void {
     for (const run of this.#running(slot))
       throw new InvariantViolation(
@@ -135,7 +135,7 @@ export class Invariants implements Bystander {
     for (const id of ids) this.#kept.delete(id);
   }
 
-  // ---- leases and copies -------------------------------------------------------------------------------------------------
+  // ---- leases and replicas -------------------------------------------------------------------------------------------------
 
   /** It does not run, or only since its machine thawed: the documented exception, measured apart. */
   excused(run: RunInterval, now: number): boolean {
@@ -163,7 +163,7 @@ export class Invariants implements Bystander {
     return live === undefined ? [] : [...live].filter((run) => !this.excused(run, this.#world.now));
   }
 
-  /** The holder counts on a lease until `until`: nobody else's copy of the slot may live. */
+  /** The holder counts on a lease until `until`: nobody else's replica of the slot may live. */
   granted(node: NodeId, key: LeaseKey, now: number, until: number): void {
     if (until <= now) return;
     for (const run of this.#running(`${key.taskId}/${key.slot}`)) {
@@ -176,7 +176,7 @@ export class Invariants implements Bystander {
     }
   }
 
-  /** At most one live copy of an exclusive slot, anywhere, and only under a lease. */
+  /** At most one live replica of an exclusive slot, anywhere, and only under a lease. */
   replicaStarted(run: RunInterval): void {
     const late = !(run.until > run.from);
     if (late && !this.excused(run, run.from))
@@ -235,7 +235,7 @@ export class Invariants implements Bystander {
   provisionalStarted(node: NodeId, replica: DesiredReplica): void {
     if (isExclusive(replica.spec))
       throw new InvariantViolation(
-        'provisional copies are of available tasks',
+        'provisional replicas are of available tasks',
         `${node} starts ${replica.taskId}/${replica.slot} as ${formatGeneration(replica.generation)}, and it is exclusive`,
       );
   }

@@ -15,7 +15,7 @@ import type { LogRules } from './log-rules.ts';
 import { MachineEpochs } from './machine-epochs.ts';
 import type { World } from './world.ts';
 
-// One simulated machine: power and clock, and what lives by them: disk, boot, agent, and the runtime with its copies.
+// One simulated machine: power and clock, and what lives by them: disk, boot, agent, and the runtime with its replicas.
 
 export class Machine {
   readonly id: NodeId;
@@ -27,12 +27,12 @@ export class Machine {
   readonly epochs = new MachineEpochs(this);
   readonly boot: SimBoot;
   powered = false;
-  /** Nothing of it runs, boot and its copies neither; its clock goes on, and what comes for it waits. */
+  /** Nothing of it runs, boot and its replicas neither; its clock goes on, and what comes for it waits. */
   frozen = false;
   #frozenFrom = 0;
   thawedAt: number | undefined;
   readonly #asleep: (() => void)[] = [];
-  /** What happens to it at the worst moment: with a batch on its way to the disk, with a copy about to start. */
+  /** What happens to it at the worst moment: with a batch on its way to the disk, with a replica about to start. */
   atNextWrite: (() => void) | undefined;
   atNextStart: (() => void) | undefined;
   /** Number of times it was powered on. */
@@ -141,7 +141,7 @@ export class Machine {
     this.world.network.closeAll(this, true);
   }
 
-  /** The agent alone dies; boot restarts it. The copies go on. */
+  /** The agent alone dies; boot restarts it. The replicas go on. */
   killAgent(restartAfterMs: number): void {
     if (!this.up || this.frozen) return;
     this.world.tally.agentCrashes += 1;

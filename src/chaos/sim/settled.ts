@@ -62,7 +62,7 @@ function notRunning(world: World, peer: Peer): string | undefined {
   }
   let replicas = 0;
   for (const m of world.machines) replicas += m.replicas.size;
-  return replicas === wanted ? undefined : `${replicas} copies for ${wanted} slots`;
+  return replicas === wanted ? undefined : `${replicas} replicas for ${wanted} slots`;
 }
 
 /** All peers' records are what the log gives, and no task is lost or back. Throws otherwise. */

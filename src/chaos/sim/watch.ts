@@ -104,7 +104,7 @@ export class Watch {
     return other === from || (other.powered && network.reaches(from.id, id) && network.reaches(id, from.id));
   }
 
-  /** A provisional copy is ordered where no majority is in reach. The same order may be carried out again later. */
+  /** A provisional replica is ordered where no majority is in reach. The same order may be carried out again later. */
   provisional(machine: Machine, replica: DesiredReplica): void {
     const name = `${replica.taskId}/${replica.slot} ${formatGeneration(replica.generation)}`;
     if (this.#ordered.has(name)) return;
@@ -117,7 +117,7 @@ export class Watch {
     if (leader.epoch !== machine.epoch) return;
     if (quorum(view.membership, (id) => this.#inReach(leader, id) && world.machine(id).up))
       throw new InvariantViolation(
-        'provisional copies are of sides without a majority',
+        'provisional replicas are of sides without a majority',
         `${machine.id} is to start ${name}, and ${leader.id} leads`,
       );
   }

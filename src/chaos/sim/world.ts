@@ -28,7 +28,7 @@ export interface WorldOptions {
   readonly network: NetworkOptions;
   /** fsync duration range, ms. */
   readonly fsyncMs: readonly [number, number];
-  /** Start of a copy, range, ms. */
+  /** Start of a replica, range, ms. */
   readonly startMs: readonly [number, number];
   /** Probability that a machine loses power between two effects of a step. */
   readonly crashBetweenEffects: number;
@@ -219,7 +219,7 @@ export class World {
     this.after(ms, () => this.disturbed());
     this.#stalls.set(machine.id, this.now + ms);
   }
-  /** The whole machine stands still, boot and its copies too. */
+  /** The whole machine stands still, boot and its replicas too. */
   freeze(machine: Machine, ms: number): void {
     if (machine.frozen || !machine.powered) return;
     this.tally.freezes += 1;

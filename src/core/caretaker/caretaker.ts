@@ -24,7 +24,7 @@ export interface Caretaker {
   /** Since when no majority is in reach, this side's caretaker or not. */
   aloneSince(): MonoMs | undefined;
   caretaker(): NodeId | null;
-  /** Why tasks have no copy on this side; empty unless this peer is caretaker. */
+  /** Why tasks have no replica on this side; empty unless this peer is caretaker. */
   waiting(): ReadonlyMap<string, string>;
 }
 

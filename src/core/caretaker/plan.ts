@@ -20,7 +20,7 @@ import {
 import { placeOnCluster } from '../master/place-on-cluster.ts';
 import { taskAt } from '../../model/task-update.ts';
 
-// What this side lacks: every available slot of the records is to have one copy among the machines in reach. Level-triggered and
+// What this side lacks: every available slot of the records is to have one replica among the machines in reach. Level-triggered and
 // rebuilt whole, since a side without a majority is rare and short-lived; the facts of its machines are its only memory.
 
 /** A reason travels with every order. */
@@ -42,7 +42,7 @@ interface Lacking {
   readonly n: number;
 }
 
-/** A copy of a slot on a machine in reach. */
+/** A replica of a slot on a machine in reach. */
 export interface SideReplica {
   readonly node: NodeId;
   readonly fact: ReplicaFact;
@@ -78,7 +78,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
   let waiting = new Map<string, string>();
   let sent = new Map<NodeId, string>();
 
-  /** Copies of available slots by slot, on machines in reach; and, of any machine, the highest number given so far. */
+  /** Replicas of available slots by slot, on machines in reach; and, of any machine, the highest number given so far. */
   function survey(ctx: CaretakerContext, condition: (id: NodeId) => Condition) {
     const replicas = new Map<string, SideReplica[]>();
     const numbers = new Map<string, number>();
@@ -105,7 +105,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
     drops.set(replica.node, list);
   };
 
-  /** Keeps one copy of the slot; the others that are provisional stop. */
+  /** Keeps one replica of the slot; the others that are provisional stop. */
   function keepOne(slot: SlotRecord, text: string, live: readonly SideReplica[]): SideReplica {
     const committed = live.find((c) => c.fact.generation.provisional === undefined);
     const best = longestRunning(live) as SideReplica;

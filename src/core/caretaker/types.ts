@@ -23,7 +23,7 @@ export interface CaretakerConfig {
   readonly planEveryMs: DurationMs;
   /** Orders are said again this often. */
   readonly ordersEveryMs: DurationMs;
-  /** An ordered copy of which nothing is heard for this long is ordered elsewhere. */
+  /** An ordered replica of which nothing is heard for this long is ordered elsewhere. */
   readonly orderTimeoutMs: DurationMs;
   /** Same as membership's: agent silent, boot answering. */
   readonly agentDownMs: DurationMs;
@@ -47,18 +47,18 @@ export interface Bid {
   readonly rank: number;
 }
 
-/** One provisional copy, for the machine that is to run it. */
+/** One provisional replica, for the machine that is to run it. */
 export interface ProvisionalOrder extends ProvisionalKey {
   readonly reason: string;
 }
 
-/** Everything the caretaker wants of one machine. `drops` lost against another copy of their slot. */
+/** Everything the caretaker wants of one machine. `drops` lost against another replica of their slot. */
 export interface Orders {
   readonly starts: readonly ProvisionalOrder[];
   readonly drops: readonly ProvisionalKey[];
 }
 
-/** Copies ordered of one machine, and copies dropped on it, in one message; the rest follow when these are seen to. */
+/** Replicas ordered of one machine, and replicas dropped on it, in one message; the rest follow when these are seen to. */
 export const ORDERS_PER_MACHINE = LIMITS.caretakerOrders;
 
 export interface CaretakerContext {

@@ -58,7 +58,7 @@ export interface LeaseGranter {
   expiresAt(key: LeaseKey, now: MonoMs): MonoMs;
   /** Earliest time at which the slot of a closed key may be granted again; undefined when the key is not closed here. */
   mayGrantAt(key: LeaseKey): MonoMs | undefined;
-  /** The holder said, with boot's proof, that this copy is dead and will not be started again under this generation. */
+  /** The holder said, with boot's proof, that this replica is dead and will not be started again under this generation. */
   isReleased(key: LeaseKey, node: NodeId): boolean;
 }
 
@@ -173,7 +173,7 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     if (!sameGeneration(slot.generation, key.generation)) return false;
     if (slot.state.kind === 'closed') return slot.state.node === from && slot.state.released !== true;
     // `pending` or `closed` at this very generation: it was stopped or is moved. No master grants the slot again without closing the
-    // generation and waiting, so its copy may keep its lease while it stops gracefully.
+    // generation and waiting, so its replica may keep its lease while it stops gracefully.
     return slot.state.kind === 'pending' || (slot.state.kind === 'assigned' && slot.state.node === from);
   };
 

@@ -4,13 +4,13 @@ import { holderLeaseMs, LEASES_PER_RENEWAL, leaseText } from './keys.ts';
 import { asHolder } from './terms.ts';
 import type { HeldLease, LeaseConfig, LeaseKey, RenewAckMessage, RenewMessage } from './types.ts';
 
-// Leases (Gray & Cheriton 1989), holder's side: one renewal message for all exclusive copies of the machine. A deadline
+// Leases (Gray & Cheriton 1989), holder's side: one renewal message for all exclusive replicas of the machine. A deadline
 // counts from the SEND time of the newest acknowledged renewal, so neither the network's nor the master's delay adds to
 // it. README.md beside this file has the argument.
 
 /** Proofs of death repeated in renewals until the master echoes them. */
 const RELEASED_KEPT = 1024;
-/** 'At once' means not sooner than this after the renewal before: a burst of new copies shares a message. */
+/** 'At once' means not sooner than this after the renewal before: a burst of new replicas shares a message. */
 const RENEW_GAP_MS = 20;
 /** A holder whose leases last for this many more renewals can wait for an answer: two may be lost on the way before it matters. */
 const PATIENT_RENEWALS = 3;
@@ -29,7 +29,7 @@ export interface LeaseHolder {
   /** The cluster's terms, from its record. To be told before anything is desired by it. */
   agree(terms: LeaseTerms): void;
   /**
-   * The exclusive copies of this machine, wanted or still running (reconcile's `leaseKeys()`). A key left out is renewed no
+   * The exclusive replicas of this machine, wanted or still running (reconcile's `leaseKeys()`). A key left out is renewed no
    * more; its lease still ends with an `expired` effect at its time.
    */
   desired(keys: readonly LeaseKey[], now: MonoMs): HolderEffect[];
@@ -159,7 +159,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   };
 
   /**
-   * The slot was closed, and the record that says so may still be on its way here. It ends the copy in order, with a last backup of
+   * The slot was closed, and the record that says so may still be on its way here. It ends the replica in order, with a last backup of
    * what it wrote: until then it uses up the lease it has, which the master waits for in any case.
    */
   const applyRefusal = (key: LeaseKey, seqOf: number): void => {
@@ -214,7 +214,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       const effects = expire(now);
       const text = leaseText(key);
       const e = entries.get(text);
-      // A released copy is dead: its lease is of no use, and it must not be renewed beside its own obituary.
+      // A released replica is dead: its lease is of no use, and it must not be renewed beside its own obituary.
       if (e !== undefined) entries.delete(text);
       if (releases.has(text)) return effects;
       releases.set(text, key);

@@ -38,7 +38,7 @@ export interface RenewMessage {
   readonly type: 'lease-renew';
   readonly seq: number;
   readonly leases: readonly LeaseKey[];
-  /** Copies the holder proves dead (boot reaped them): the master need not wait for their lease. */
+  /** Replicas the holder proves dead (boot reaped them): the master need not wait for their lease. */
   readonly released: readonly LeaseKey[];
   /** All of it was granted before and lasts for a while yet: the answer may come with the master's next heartbeat. */
   readonly patient?: true;
@@ -52,7 +52,7 @@ export interface RenewAckMessage {
 }
 export type LeaseMessage = RenewMessage | RenewAckMessage;
 
-/** Holder: a copy may run while now < deadline - S; it is dead by deadline. */
+/** Holder: a replica may run while now < deadline - S; it is dead by deadline. */
 export interface HeldLease {
   readonly key: LeaseKey;
   /** undefined before the first acknowledged renewal: must not start. */

@@ -1,5 +1,5 @@
 // Named wake-up times: a binary heap with lazy deletion, so that setting, moving and finding the next one costs O(log n)
-// however many copies, slots or leases there are. Used by the cores that must say when they want to be called next.
+// however many replicas, slots or leases there are. Used by the cores that must say when they want to be called next.
 
 export interface WakeQueue {
   /** Sets or moves the wake-up of `key`. */

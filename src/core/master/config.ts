@@ -17,7 +17,7 @@ export interface MasterConfig {
   /** A machine that could not run a slot is avoided for it this long, doubled with each failure up to the cap. */
   readonly avoidMs: DurationMs;
   readonly avoidCapMs: DurationMs;
-  /** A drained machine's next copy moves when the last one runs elsewhere, or after this. */
+  /** A drained machine's next replica moves when the last one runs elsewhere, or after this. */
   readonly drainStepMs: DurationMs;
   /** A better ranked voter, or a dead voter, must have been so for this long. */
   readonly stableMs: DurationMs;

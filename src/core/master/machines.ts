@@ -35,7 +35,7 @@ export function evaluateFacts(m: MasterState, ctx: MasterContext, id: NodeId, no
   const provisional = facts.copies.filter((c) => c.generation.provisional !== undefined);
   if (provisional.length > 0) m.provisionals.set(id, provisional);
   else m.provisionals.delete(id);
-  // Whatever else a holder reports of a slot with provisional copies may settle which of them is to stay.
+  // Whatever else a holder reports of a slot with provisional replicas may settle which of them is to stay.
   if (m.provisionals.size > 0)
     for (const list of m.provisionals.values()) for (const c of list) m.dirtyTasks.add(c.taskId);
   for (const c of facts.copies) {
@@ -44,7 +44,7 @@ export function evaluateFacts(m: MasterState, ctx: MasterContext, id: NodeId, no
   for (const [source, move] of m.drains) if (m.fleet.holderOf(move.text) === id) m.dirtyNodes.add(source);
 }
 
-/** One copy at a time leaves a drained machine: the next once the last one runs elsewhere, is gone, or takes too long. */
+/** One replica at a time leaves a drained machine: the next once the last one runs elsewhere, is gone, or takes too long. */
 export function stepDrain(m: MasterState, ctx: MasterContext, source: NodeId, now: MonoMs): void {
   const move = m.drains.get(source);
   if (move === undefined) return;

@@ -29,7 +29,7 @@ export interface InFlightDecision {
   readonly expect: Generation | undefined;
   /** Where it goes, for the reservations. */
   readonly node: NodeId | undefined;
-  /** drop: done once the records say that this provisional copy has lost. */
+  /** drop: done once the records say that this provisional replica has lost. */
   readonly dropped?: Generation;
 }
 
@@ -50,7 +50,7 @@ export class MasterState {
   readonly known = new Map<TaskId, readonly string[]>();
   /** By owner, as last evaluated. */
   readonly groupMembers = new Map<TaskId, readonly TaskId[]>();
-  /** Provisional copies by machine, from its facts. */
+  /** Provisional replicas by machine, from its facts. */
   readonly provisionals = new Map<NodeId, readonly ReplicaFact[]>();
   /** Runtimes that do not answer, by `NODE/RUNTIME`. */
   readonly outages = new Map<string, { readonly since: MonoMs; readonly incarnation: number }>();

@@ -8,19 +8,19 @@ import type { MasterState } from './master-state.ts';
 import type { ProvisionalReplica } from './slots.ts';
 import type { MasterContext } from './types.ts';
 
-// Copies that caretakers started while there was no majority, as their machines report them.
+// Replicas that caretakers started while there was no majority, as their machines report them.
 
 /** A machine that has just come back says within this time what runs on it. */
 export const REPORT_MS = 1000;
 
-/** A copy that runs, or will without further orders. */
+/** A replica that runs, or will without further orders. */
 export const isLive = (c: ReplicaFact): boolean =>
   c.state === 'running' || c.state === 'starting' || c.state === 'preparing' || c.state === 'backoff';
 /** Its run is over; that is the end of the slot's run, once somebody with a majority says so. */
 export const hasEnded = (c: ReplicaFact): boolean =>
   c.state === 'finished' || (c.state === 'failed' && c.startedAt !== null);
 
-/** The copy that has run for longest; those that run before those that do not. */
+/** The replica that has run for longest; those that run before those that do not. */
 export function longestRunning<T extends { readonly fact: ReplicaFact; readonly node: NodeId }>(
   replicas: readonly T[],
 ): T | undefined {
@@ -29,7 +29,7 @@ export function longestRunning<T extends { readonly fact: ReplicaFact; readonly 
   return [...replicas].sort((a, b) => waits(a) - waits(b) || since(a) - since(b) || (a.node < b.node ? -1 : 1))[0];
 }
 
-/** Open provisional copies of a slot on machines that are there and may keep them. */
+/** Open provisional replicas of a slot on machines that are there and may keep them. */
 export function provisionalOf(
   m: MasterState,
   ctx: MasterContext,

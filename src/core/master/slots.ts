@@ -23,7 +23,7 @@ export type Need =
     }
   /**
    * Exclusive: g must be closed and its lease run out before g+1. `only: 'if-placeable'`: not before another machine is
-   * known to take it (drain, blocked): the copy runs on meanwhile.
+   * known to take it (drain, blocked): the replica runs on meanwhile.
    */
   | {
       readonly kind: 'fence';
@@ -35,7 +35,7 @@ export type Need =
       readonly evacuate?: true;
       readonly drain: boolean;
     }
-  /** A provisional copy goes on, as it runs, under g+1. */
+  /** A provisional replica goes on, as it runs, under g+1. */
   | {
       readonly kind: 'adopt';
       readonly replica: ProvisionalReplica;
@@ -43,10 +43,10 @@ export type Need =
       readonly about: NodeId | null;
       readonly close: boolean;
     }
-  /** The committed copy runs: provisional ones up to this stop. */
+  /** The committed replica runs: provisional ones up to this stop. */
   | { readonly kind: 'drop'; readonly generation: Generation; readonly reason: string; readonly about: NodeId };
 
-/** A provisional copy that a caretaker started, on a machine that is there. */
+/** A provisional replica that a caretaker started, on a machine that is there. */
 export interface ProvisionalReplica {
   readonly node: NodeId;
   readonly fact: ReplicaFact;
@@ -72,17 +72,17 @@ export interface SlotView {
   readonly barred: boolean;
   /** Its machine has been there for long enough to have said what runs on it. */
   readonly settled: boolean;
-  /** Exclusive: its holder proved the copy dead and will not start it again. */
+  /** Exclusive: its holder proved the replica dead and will not start it again. */
   readonly released: boolean;
   /** Set once its runtime has been down on its machine for too long. */
   readonly outage?: string | undefined;
-  /** The machine that still has the last copy of a slot with data, and is about to back up what that wrote. */
+  /** The machine that still has the last replica of a slot with data, and is about to back up what that wrote. */
   readonly leaving: NodeId | undefined;
   /** The machine, not lost, that has yet to hand the slot over: until then it goes on there or nowhere. */
   readonly unsaved: NodeId | undefined;
 }
 
-/** The copy's machine says that it cannot run it (not: that its run failed): the words it gives. */
+/** The replica's machine says that it cannot run it (not: that its run failed): the words it gives. */
 export function blockedHere(facts: NodeFacts | undefined, task: TaskRecord, slot: SlotRecord): string | undefined {
   const replica = facts?.copies.find(
     (c) => c.taskId === task.id && c.slot === slot.slot && sameGeneration(c.generation, slot.generation),
@@ -130,7 +130,7 @@ export function needOf(v: SlotView): Need {
 function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Move | undefined): Need {
   const name = v.nameOf(node);
   const condition = v.condition(node);
-  // With data, a copy that could go on ends before the next one begins: that one has all it wrote.
+  // With data, a replica that could go on ends before the next one begins: that one has all it wrote.
   const move = (reason: string, only: 'always' | 'if-placeable', drain = false): Need =>
     exclusive || (v.task.spec.backup !== undefined && only === 'if-placeable')
       ? { kind: 'fence', reason, about: node, close: true, only, drain }
@@ -161,14 +161,14 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
   return NOTHING;
 }
 
-/** On heal the longest-running provisional copy goes on where the committed one does not run. */
+/** On heal the longest-running provisional replica goes on where the committed one does not run. */
 function adopt(v: SlotView, reason: string, about: NodeId | null, close: boolean): Need | undefined {
   const replica = longestRunning(v.provisional);
   if (replica === undefined) return undefined;
   return { kind: 'adopt', replica, reason, about, close };
 }
 
-/** A running copy of the highest committed generation wins; what its machine does not run is taken from it. */
+/** A running replica of the highest committed generation wins; what its machine does not run is taken from it. */
 function settleProvisional(v: SlotView, node: NodeId, name: string): Need {
   const own = v.facts?.copies.find(
     (c) => c.taskId === v.task.id && c.slot === v.slot.slot && sameGeneration(c.generation, v.slot.generation),

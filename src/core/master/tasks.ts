@@ -26,9 +26,9 @@ import { groupMachine } from '../state/groups.ts';
 // From a task's record to what its slots need: commands that can be proposed at once go to `out`, slots that need a machine
 // to `placements`.
 
-/** How soon it is seen that a copy has left its machine. */
+/** How soon it is seen that a replica has left its machine. */
 const LEAVING_LOOK_MS = 20;
-/** Longer than a machine takes to give up a copy's last backup. */
+/** Longer than a machine takes to give up a replica's last backup. */
 const LEAVING_MS = 180_000;
 
 /** Facts of a death or of candidates that are kept with one decision. */
@@ -179,7 +179,7 @@ function isDrainedFrom(ctx: MasterContext, { spec }: TaskRecord, node: NodeId): 
   );
 }
 
-/** Set while the last copy of a slot with data is on its way out of a machine that is there. Bounded: it may never say that it is gone. */
+/** Set while the last replica of a slot with data is on its way out of a machine that is there. Bounded: it may never say that it is gone. */
 function leavingFrom(
   m: MasterState,
   ctx: MasterContext,

@@ -138,7 +138,7 @@ function victimsOn(state: ClusterState, node: NodeId): Victim[] {
   return found.sort((a, b) => a.task.acceptedIndex - b.task.acceptedIndex || a.slot.slot - b.slot.slot);
 }
 
-/** `stuck`: there is a backup, and nobody who is left has it: the copy waits for a machine that does. */
+/** `stuck`: there is a backup, and nobody who is left has it: the replica waits for a machine that does. */
 function dataLeft(
   state: ClusterState,
   { task, slot }: Victim,

@@ -23,7 +23,7 @@ export interface ProvisionalDecision {
 export interface SideView {
   readonly since: MonoMs;
   readonly caretaker: NodeId | null;
-  /** Why slots (`TASKID.SLOT`) have no copy here; empty unless this peer is caretaker. */
+  /** Why slots (`TASKID.SLOT`) have no replica here; empty unless this peer is caretaker. */
   readonly waiting: ReadonlyMap<string, string>;
 }
 

@@ -11,7 +11,7 @@ import type { HostFacts } from './types.ts';
 export const replicaKey = (c: Pick<ReplicaFact, 'taskId' | 'slot' | 'generation'>): string =>
   `${c.taskId}.${c.slot}.${formatGeneration(c.generation)}`;
 
-/** Copies in one delta: a copy fact is at most about 600 bytes, a gossip frame 64 KiB. */
+/** Replicas in one delta: a replica fact is at most about 600 bytes, a gossip frame 64 KiB. */
 const REPLICAS_PER_DELTA = 64;
 
 const newer = (incarnation: number, version: number, than: NodeFacts | undefined): boolean =>
@@ -28,7 +28,7 @@ const sameReplica = (a: ReplicaFact, b: ReplicaFact): boolean =>
   a.handle === b.handle &&
   a.ports.length === b.ports.length;
 
-/** Most news are of the machine, not of its copies. */
+/** Most news are of the machine, not of its replicas. */
 function differences(
   before: readonly ReplicaFact[],
   now: readonly ReplicaFact[],
@@ -66,7 +66,7 @@ export interface FactsStore {
   readonly all: ReadonlyMap<NodeId, NodeFacts>;
   own(): NodeFacts | undefined;
   /**
-   * New head or copies of this peer; the deltas to spread, in order, each small enough for one gossip frame. `quiet`: a head of
+   * New head or replicas of this peer; the deltas to spread, in order, each small enough for one gossip frame. `quiet`: a head of
    * which not everybody is told; whoever missed it can still follow the next delta.
    */
   updateOwn(change: {

@@ -26,7 +26,7 @@ export interface FactsSync {
   /** Returns the peers whose facts moved. */
   receive(from: NodeId, message: FactsMessage, canReply: boolean): readonly NodeId[];
   forget(): void;
-  /** True when copies were spread in this tick. */
+  /** True when replicas were spread in this tick. */
   tick(): boolean;
   nextWake(): MonoMs | undefined;
 }
@@ -144,7 +144,7 @@ export function createFactsSync(
       for (const id of changed) heard.set(id, ctx.now());
       const isHeadOnly =
         message.type === 'facts-delta' && message.delta.changedCopies.length + message.delta.removedCopies.length === 0;
-      if (changed.length > 0 && !isHeadOnly) ctx.emit({ type: 'notify', notice: { type: 'remote-copies-changed' } });
+      if (changed.length > 0 && !isHeadOnly) ctx.emit({ type: 'notify', notice: { type: 'remote-replicas-changed' } });
       return changed;
     },
     forget: () => {
@@ -157,7 +157,7 @@ export function createFactsSync(
       replicasAt = undefined;
       const deltas = book.updateOwn({ copies: deps.replicas() });
       spread(deltas, true);
-      if (deltas.length > 0) ctx.emit({ type: 'notify', notice: { type: 'copies-changed' } });
+      if (deltas.length > 0) ctx.emit({ type: 'notify', notice: { type: 'replicas-changed' } });
       return deltas.length > 0;
     },
     nextWake: () => earlier(replicasAt, compareAt),

@@ -21,7 +21,7 @@ import type { RunReport } from '../../model/commands.ts';
 import { taskAt } from '../../model/task-update.ts';
 
 // What this machine runs: its assignments out of the records, reconciled with what its runtimes report, and the leases that
-// let its exclusive copies live.
+// let its exclusive replicas live.
 
 export type LocalReplicasEffect =
   | { readonly type: 'runtime'; readonly effect: RuntimeEffect }
@@ -51,9 +51,9 @@ export interface LocalReplicas {
   setLeader(leader: NodeId | null, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   runtimeEvent(event: ReconcileEvent, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   onAck(from: NodeId, message: RenewAckMessage, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
-  /** Boot reaped every process of these copies. */
+  /** Boot reaped every process of these replicas. */
   provenDead(keys: readonly LeaseKey[], now: MonoMs, wall: WallMs): LocalReplicasEffect[];
-  /** The caretaker of a side without a majority wants these copies here, and those no longer. */
+  /** The caretaker of a side without a majority wants these replicas here, and those no longer. */
   orders(state: ClusterState, orders: Orders, now: MonoMs, wall: WallMs): LocalReplicasEffect[];
   /** No majority is in reach: what runs meanwhile may have lost when there is one again, and what it wrote is kept then. */
   setAlone(): void;
@@ -96,7 +96,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
   let current = false;
   let wasCurrent = false;
   let adopted = options.adopted;
-  /** Provisional copies this machine is to run, by slot: ordered, or found running after a restart of the agent. */
+  /** Provisional replicas this machine is to run, by slot: ordered, or found running after a restart of the agent. */
   const provisional = createProvisional(self);
   const incidents = new IncidentQueue(self);
   let records: ClusterState | undefined;
@@ -178,8 +178,8 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
       const record = task?.slots.find((s) => s.slot === slot);
       if (!task || !record) continue;
       if (task.desired !== 'running' || record.state.kind !== 'assigned' || record.state.node !== self) continue;
-      // What the records of an earlier life say may have moved on: until they were current once, an available copy is not
-      // started from them (one that runs is left alone). Exclusive copies cannot start without a lease anyway.
+      // What the records of an earlier life say may have moved on: until they were current once, an available replica is not
+      // started from them (one that runs is left alone). Exclusive replicas cannot start without a lease anyway.
       if (!wasCurrent && !isExclusive(task.spec)) continue;
       const { spec, specVersion } = taskAt(task, slot);
       replicas.push({
@@ -197,7 +197,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     return replicas;
   }
 
-  /** Everything this machine is to run, and the copies on it that lost against another of their slot. */
+  /** Everything this machine is to run, and the replicas on it that lost against another of their slot. */
   function wish(state: ClusterState): void {
     records = state;
     holder.agree(termsOf(state.cluster));

@@ -10,7 +10,7 @@ import type { ClusterState } from '../state/types.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { taskAt } from '../../model/task-update.ts';
 
-// The provisional copies of this machine: ordered by a caretaker, or found running after a restart of the agent. Each goes on,
+// The provisional replicas of this machine: ordered by a caretaker, or found running after a restart of the agent. Each goes on,
 // caretaker or not, until a committed record says that it lost, or that it was adopted; or until a caretaker drops it.
 
 interface Held {
@@ -22,7 +22,7 @@ interface Held {
 export interface Provisional {
   /** Takes orders in; true when they changed anything. */
   take(state: ClusterState, orders: Orders): boolean;
-  /** What is to run beside the committed copies, and what on this machine has lost. `current`: the records are. */
+  /** What is to run beside the committed replicas, and what on this machine has lost. `current`: the records are. */
   wish(
     state: ClusterState,
     present: readonly PresentReplica[],
@@ -30,7 +30,7 @@ export interface Provisional {
   ): { readonly replicas: readonly DesiredReplica[]; readonly lost: ReplicaId[] };
 }
 
-/** The task, while the records leave a provisional copy of this slot open. */
+/** The task, while the records leave a provisional replica of this slot open. */
 function openTask(state: ClusterState, held: Held): TaskRecord | undefined {
   const task = state.tasks.get(held.taskId);
   const slot = slotRecord(state, held);
@@ -53,7 +53,7 @@ function isForeign(state: ClusterState, held: Held): boolean {
   );
 }
 
-/** A copy whose slot has gone on to another generation, of a task that is still to run: what it wrote may be wanted. */
+/** A replica whose slot has gone on to another generation, of a task that is still to run: what it wrote may be wanted. */
 export function isSuperseded(state: ClusterState, replica: PresentReplica): boolean {
   const slot = slotRecord(state, replica);
   const task = state.tasks.get(replica.taskId);
@@ -65,7 +65,7 @@ export function isSuperseded(state: ClusterState, replica: PresentReplica): bool
   );
 }
 
-/** Whether this machine was told to go on with the copy under a committed generation. */
+/** Whether this machine was told to go on with the replica under a committed generation. */
 const adoptedBy = (self: NodeId, slot: SlotRecord | undefined, generation: Generation): boolean =>
   slot?.state.kind === 'assigned' &&
   slot.state.node === self &&

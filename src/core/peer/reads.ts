@@ -3,7 +3,7 @@ import { type PeerContext, later } from './context.ts';
 import { clientFailure, type Requests } from './requests.ts';
 
 // Who asked for a ReadIndex round (Ongaro's thesis 6.4): the lease granter, a client, or this peer itself, which must know
-// that its records are current before it stops copies that they no longer name.
+// that its records are current before it stops replicas that they no longer name.
 
 export type ReadPurpose =
   | { readonly kind: 'lease'; readonly id: number; readonly patient: boolean }

@@ -28,7 +28,7 @@ export interface PeerConfig {
   readonly membership: MembershipConfig;
   readonly consensus: ConsensusConfig;
   readonly lease: LeaseConfig;
-  /** Copy facts are gathered this long before they are spread. */
+  /** Replica facts are gathered this long before they are spread. */
   readonly factsDebounceMs: number;
   /** Own load is told every max(factsHeadMs, peers * factsPerPeerMs). */
   readonly factsHeadMs: number;
@@ -97,10 +97,10 @@ export type PeerEvent =
   | { readonly type: 'state-written'; readonly index: LogIndex }
   /** The submission asked to be kept is durable. */
   | { readonly type: 'submission-kept'; readonly id: TaskId }
-  /** What this machine is (everything of NodeFacts but identity, version and copies). */
+  /** What this machine is (everything of NodeFacts but identity, version and replicas). */
   | { readonly type: 'host-facts'; readonly head: HostFacts }
   | { readonly type: 'runtime'; readonly event: ReconcileEvent }
-  /** Boot proves these copies dead (all processes reaped). */
+  /** Boot proves these replicas dead (all processes reaped). */
   | { readonly type: 'proven-dead'; readonly keys: readonly LeaseKey[] }
   | { readonly type: 'prefetch-failed'; readonly slot: SlotKey }
   | { readonly type: 'range-reply'; readonly entries: CommittedEntries }
@@ -153,7 +153,7 @@ export type PeerEffect =
   | { readonly type: 'credentials-changed' }
   | { readonly type: 'incarnation'; readonly incarnation: Incarnation }
   | { readonly type: 'runtime'; readonly effect: RuntimeEffect }
-  /** Tell boot until when this exclusive slot's copies may live; undefined = kill now. */
+  /** Tell boot until when this exclusive slot's replicas may live; undefined = kill now. */
   | { readonly type: 'lease-deadline'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
   | {
       readonly type: 'fetch-entries';
@@ -199,9 +199,9 @@ export type PeerNotice =
   | { readonly type: 'records-changed'; readonly keys: readonly string[] | 'all' }
   /** The slot's newest backup is to be restored on that machine ahead of its start. */
   | { readonly type: 'prefetch'; readonly slot: SlotKey; readonly node: NodeId }
-  | { readonly type: 'copies-changed' }
+  | { readonly type: 'replicas-changed' }
   /** Another machine has reported on its replicas. */
-  | { readonly type: 'remote-copies-changed' }
+  | { readonly type: 'remote-replicas-changed' }
   /** Another recovery of this cluster, or one that left a majority behind, is in reach: an operator must choose. */
   | { readonly type: 'epoch-conflict'; readonly peer: NodeId; readonly epoch: EpochFact; readonly at: WallMs }
   /** This side has no majority in reach (any more); whose word counts on it meanwhile. */
@@ -214,7 +214,7 @@ export type PeerNotice =
       readonly forMs: number;
       readonly at: WallMs;
     }
-  /** This peer, as caretaker, has ordered a copy. */
+  /** This peer, as caretaker, has ordered a replica. */
   | { readonly type: 'provisional'; readonly decision: ProvisionalDecision };
 
 export interface PeerOptions {
@@ -228,7 +228,7 @@ export interface PeerOptions {
   readonly pending: readonly Submission[];
   /** Peers named at admission or remembered from the last run. */
   readonly seeds: readonly KnownPeer[];
-  /** Deadlines of exclusive copies that boot kept over a restart of the agent. */
+  /** Deadlines of exclusive replicas that boot kept over a restart of the agent. */
   readonly adoptedLeases: readonly { readonly key: LeaseKey; readonly deadline: MonoMs }[];
   /** The epoch this peer was recovered into, or told to join; undefined: whatever its records say. */
   readonly epoch?: string;

@@ -2,9 +2,9 @@ import type { LeaseKey } from '../lease/types.ts';
 import { type Replica, mayRun } from './replica.ts';
 import type { ReconcileState } from './reconcile-state.ts';
 
-// The leases that this machine's copies need.
+// The leases that this machine's replicas need.
 
-/** Whether a copy needs its lease: because it is wanted, or until it has stopped. */
+/** Whether a replica needs its lease: because it is wanted, or until it has stopped. */
 function needsLease(ctx: ReconcileState, c: Replica): boolean {
   if (c.exclusive === false || ctx.released.has(c.keyText) || ctx.inherited.has(c.keyText)) return false;
   if (c.exclusive === undefined) return mayRun(c) && ctx.leaseValid(c);

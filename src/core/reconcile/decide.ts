@@ -6,15 +6,15 @@ import type { ReconcileState } from './reconcile-state.ts';
 import { healthCheckOf, isFailureExcused, nextCheckMs, withHealthCheck } from './health.ts';
 import { orderStops, orphanedMembers, waitsForGroup } from './groups.ts';
 
-// What to do about one copy, from what is wanted and what is known of it. Level-triggered: deciding twice does nothing
+// What to do about one replica, from what is wanted and what is known of it. Level-triggered: deciding twice does nothing
 // more the second time.
 
-/** How copies are stopped of which only the labels are known. */
+/** How replicas are stopped of which only the labels are known. */
 const UNKNOWN_STOP = { signal: 'SIGTERM', graceMs: 10_000 };
 /** Gone, SIGKILL, SIGTERM, and what Docker reports after a power cut. */
 const KILLED_EXIT_CODES = [null, 137, 143, 255];
 
-/** Decides upon every touched copy, then starts what may start. */
+/** Decides upon every touched replica, then starts what may start. */
 export function settle(ctx: ReconcileState): void {
   for (const c of ctx.dirty) {
     ctx.dirty.delete(c);
@@ -89,7 +89,7 @@ function killedForLease(ctx: ReconcileState, c: Replica): void {
   ctx.touchSlot(c);
 }
 
-/** The record still names a copy that was released here (it lags, or an earlier life of this agent lost it). */
+/** The record still names a replica that was released here (it lags, or an earlier life of this agent lost it). */
 function repeatRelease(ctx: ReconcileState, c: Replica): void {
   const name = `r${c.keyText}`;
   if (ctx.timers.get(name) !== undefined) return;
@@ -97,7 +97,7 @@ function repeatRelease(ctx: ReconcileState, c: Replica): void {
   ctx.effects.push({ type: 'released', key: c.key });
 }
 
-/** Removes what is left of a copy that does not run. */
+/** Removes what is left of a replica that does not run. */
 function clear(ctx: ReconcileState, c: Replica): void {
   // Before the first listing nobody knows what is there.
   if (!ctx.listed.has(c.runtime)) return;
@@ -141,7 +141,7 @@ export function sendStop(ctx: ReconcileState, c: Replica, graceful: boolean, rea
   });
 }
 
-/** No process of the copy is left, and no start is out. */
+/** No process of the replica is left, and no start is out. */
 export function stopDone(ctx: ReconcileState, c: Replica): void {
   const exit = c.exitOnceStopped;
   c.exitOnceStopped = undefined;
@@ -200,7 +200,7 @@ function onExit(ctx: ReconcileState, c: Replica, exit: Exit): void {
 export function waitFor(ctx: ReconcileState, c: Replica, phase: 'backoff' | 'blocked', pauseMs: number): void {
   c.phase = phase;
   c.startedMono = undefined;
-  // Up to a tenth more, so that copies that fell together do not rise together.
+  // Up to a tenth more, so that replicas that fell together do not rise together.
   ctx.timers.set(`p${c.id}`, Math.ceil(ctx.now + pauseMs * (1 + ctx.rng.next() / 10)));
   ctx.factsDirty = true;
 }
@@ -223,7 +223,7 @@ export function reportEnd(ctx: ReconcileState, c: Replica): void {
   c.endTries++;
 }
 
-/** Why a wanted copy does not start yet; '' when it may. */
+/** Why a wanted replica does not start yet; '' when it may. */
 export function waitsFor(ctx: ReconcileState, c: Replica): string {
   const runtime = ctx.runtimes.get(c.runtime);
   if (runtime === undefined) return `waits for the first listing of the ${c.runtime} runtime`;
@@ -322,7 +322,7 @@ export function healthTimer(ctx: ReconcileState, c: Replica): void {
   ctx.effects.push({ type: 'check-health', replicaId: c.id, replica: withHealthCheck(c.desired, health) });
 }
 
-/** A listing or a late answer shows the copy running. */
+/** A listing or a late answer shows the replica running. */
 export function adopt(ctx: ReconcileState, c: Replica): void {
   if (mayRun(c) && c.phase !== 'lost') return;
   const since = c.phase === 'lost' ? c.startedMono : undefined;
@@ -330,7 +330,7 @@ export function adopt(ctx: ReconcileState, c: Replica): void {
   if (since !== undefined) c.startedMono = since;
 }
 
-/** The copy was seen not to run any more. */
+/** The replica was seen not to run any more. */
 export function ended(ctx: ReconcileState, c: Replica, exit: Exit): void {
   c.exit = exit;
   c.phase = 'exited';

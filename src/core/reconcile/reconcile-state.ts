@@ -7,14 +7,14 @@ import type { ReconcileConfig } from './config.ts';
 import { type Replica, compareReplicas, mayRun } from './replica.ts';
 import type { ReplicaId, ReconcileEffect } from './types.ts';
 
-/** Keys of dead exclusive copies remembered, so that none of them is ever started again under its generation. */
+/** Keys of dead exclusive replicas remembered, so that none of them is ever started again under its generation. */
 const RELEASED_KEPT = 1024;
 
 export type RuntimeKind = 'docker' | 'process';
 
 /**
- * What the parts of this core share: the copies, their timers, the effects of the step under way. Timer names: `p` + id
- * for what the phase waits for, `h` health, `e` end report, `k` how long an ended copy is kept, `l` + lease key, `r` +
+ * What the parts of this core share: the replicas, their timers, the effects of the step under way. Timer names: `p` + id
+ * for what the phase waits for, `h` health, `e` end report, `k` how long an ended replica is kept, `l` + lease key, `r` +
  * lease key.
  */
 export class ReconcileState {
@@ -25,16 +25,16 @@ export class ReconcileState {
   /** Runtimes listed at least once in this life: only then is what was not seen known not to exist. */
   readonly listed = new Set<RuntimeKind>();
   readonly leases = new Map<string, { readonly deadline: MonoMs; readonly slotText: string }>();
-  /** Exclusive keys of the first desired set, until their runtime's first listing shows whether a copy of them exists. */
+  /** Exclusive keys of the first desired set, until their runtime's first listing shows whether a replica of them exists. */
   readonly inherited = new Set<string>();
   /** Keys whose deadline the supervisor holds, expired or not: it fences their replicas. Others without a lease are killed. */
   readonly supervised = new Set<string>();
   readonly released = new Map<string, LeaseKey>();
   readonly timers: WakeQueue = createWakeQueue();
   readonly dirty = new Set<Replica>();
-  /** Wanted copies in phase `waiting`. */
+  /** Wanted replicas in phase `waiting`. */
   readonly waiting = new Set<Replica>();
-  /** Ended copies whose end is committed, oldest first. */
+  /** Ended replicas whose end is committed, oldest first. */
   readonly kept = new Set<Replica>();
   /** Replicas that belong to a group, and the stops of owners that wait for them. */
   readonly members = new Set<Replica>();
@@ -80,11 +80,11 @@ export class ReconcileState {
     if (siblings?.size === 0) this.bySlot.delete(c.slotText);
     for (const prefix of ['p', 'h', 'e', 'k']) this.timers.delete(prefix + c.id);
     this.factsDirty = true;
-    // A newer copy of the slot may have waited for this one.
+    // A newer replica of the slot may have waited for this one.
     for (const s of siblings ?? []) this.touch(s);
   }
 
-  /** The copy is to be decided upon (again) before this step ends, and its fact may have changed. */
+  /** The replica is to be decided upon (again) before this step ends, and its fact may have changed. */
   touch(c: Replica): void {
     this.dirty.add(c);
     this.factsDirty = true;
@@ -108,7 +108,7 @@ export class ReconcileState {
     return lease !== undefined && this.now < lease.deadline - this.config.stopAllowanceMs;
   }
 
-  /** A newer copy of the same slot is wanted on this machine: a committed fact, so this one is superseded for certain. */
+  /** A newer replica of the same slot is wanted on this machine: a committed fact, so this one is superseded for certain. */
   superseded(c: Replica): boolean {
     if (c.desired !== undefined) return false;
     for (const s of this.bySlot.get(c.slotText) ?? []) {
@@ -126,7 +126,7 @@ export class ReconcileState {
     return false;
   }
 
-  /** Says that no copy under this key lives or will live here. For exclusive ones, and those nobody here knows. */
+  /** Says that no replica under this key lives or will live here. For exclusive ones, and those nobody here knows. */
   release(key: LeaseKey, keyText: string): void {
     if (this.released.has(keyText)) return;
     this.released.set(keyText, key);

@@ -35,8 +35,8 @@ import type {
 import { retryAfterPause } from './health.ts';
 
 // Level-triggered reconciliation of one machine, after Kubernetes' kubelet and swarmkit's agent: desired and observed state
-// apart, one small state machine per copy (replica.ts), every decision from the state as it is (decide.ts). What is ours:
-// generations, leases and the rule that no slot ever has two copies on one machine. See README.md beside this file.
+// apart, one small state machine per replica (replica.ts), every decision from the state as it is (decide.ts). What is ours:
+// generations, leases and the rule that no slot ever has two replicas on one machine. See README.md beside this file.
 
 export interface Reconcile {
   /** One event in, effects out in order. `now`: the clock that counts suspend; `wall`: for facts people read. */
@@ -47,7 +47,7 @@ export interface Reconcile {
   facts(): ReplicaFact[];
   /** Another text whenever `leaseKeys` are others: asked after every step, of which most change nothing. */
   claims(): string;
-  /** What the lease holder is to renew: exclusive copies wanted or still there, and not given up. */
+  /** What the lease holder is to renew: exclusive replicas wanted or still there, and not given up. */
   leaseKeys(): LeaseKey[];
   replicaIds(key: LeaseKey): ReplicaId[];
   present(): PresentReplica[];
@@ -144,7 +144,7 @@ function onReplicaEvent(ctx: ReconcileState, c: Replica, event: ReplicaEvent): v
       return;
     case 'exited': {
       const exit = { exitCode: event.exitCode, error: event.error };
-      // A copy may end before its start is answered: remembered until then.
+      // A replica may end before its start is answered: remembered until then.
       if (c.phase === 'starting') c.exit = exit;
       else if (c.phase === 'running' || c.phase === 'lost') ended(ctx, c, exit);
       return;
@@ -176,7 +176,7 @@ function onReplicaEvent(ctx: ReconcileState, c: Replica, event: ReplicaEvent): v
   }
 }
 
-/** `error` empty: stopped. The copy counts as stopped once every stop and the start are answered. */
+/** `error` empty: stopped. The replica counts as stopped once every stop and the start are answered. */
 function onStopAnswered(ctx: ReconcileState, c: Replica, error: string): void {
   c.stopsOut = Math.max(0, c.stopsOut - 1);
   if (c.phase !== 'stopping') return;
@@ -232,7 +232,7 @@ function onDesired(ctx: ReconcileState, event: Extract<ReconcileEvent, { type: '
   if (first) for (const kind of ctx.runtimes.keys()) if (ctx.runtimeUp(kind)) disinherit(ctx, kind);
 }
 
-/** A provisional copy was adopted: it goes on as it is, under the generation that was committed for it. */
+/** A provisional replica was adopted: it goes on as it is, under the generation that was committed for it. */
 function promote(ctx: ReconcileState, c: Replica, d: DesiredReplica): void {
   c.key = { taskId: d.taskId, slot: d.slot, generation: d.generation };
   c.keyText = leaseText(c.key);
@@ -379,7 +379,7 @@ function onTimer(ctx: ReconcileState, name: string): void {
   }
 }
 
-/** Of two copies under one key (an old spec version stopping, the new one waiting) the one that may run is the fact. */
+/** Of two replicas under one key (an old spec version stopping, the new one waiting) the one that may run is the fact. */
 function facts(ctx: ReconcileState): ReplicaFact[] {
   const best = new Map<string, Replica>();
   const weight = (c: Replica): number => (mayRun(c) ? 2 : 0) + (c.desired !== undefined ? 1 : 0);

@@ -9,11 +9,11 @@ export interface ReplicaName {
   readonly specVersion: number;
 }
 
-/** `TASKID.SLOT.GENERATION.SPECVERSION`: the name of a copy in labels, boot's registry and directories. */
+/** `TASKID.SLOT.GENERATION.SPECVERSION`: the name of a replica in labels, boot's registry and directories. */
 export const formatReplicaId = (c: ReplicaName): ReplicaId =>
   `${c.taskId}.${c.slot}.${formatGeneration(c.generation)}.${c.specVersion}`;
 
-/** Inverse of formatCopyId; undefined when the text is not a copy's name. Task ids may hold dots, so it reads from the end. */
+/** Inverse of formatReplicaId; undefined when the text is not a replica's name. Task ids may hold dots, so it reads from the end. */
 export function parseReplicaId(text: string): ReplicaName | undefined {
   const m =
     /^([A-Za-z0-9_.-]{1,64})\.(\d{1,5})\.(\d{1,9}\.\d{1,15}(?:~\d{1,9}@[A-Za-z0-9_.-]{1,128})?)\.(\d{1,15})$/.exec(

@@ -9,17 +9,17 @@ import type { ReplicaId, DesiredReplica, ObservedReplica } from './types.ts';
 
 export { formatReplicaId as replicaIdOf } from './replica-id.ts';
 
-// One copy on this machine: what is wanted of it, what is known of it, and where it stands.
+// One replica on this machine: what is wanted of it, what is known of it, and where it stands.
 
 export type Phase =
-  /** Not running; starts when wanted and nothing stands in its way (lease, older copy, runtime, queue). */
+  /** Not running; starts when wanted and nothing stands in its way (lease, older replica, runtime, queue). */
   | 'waiting'
   /** `start` is out. */
   | 'starting'
   | 'running'
   /** Its runtime does not answer: it may run or not. */
   | 'lost'
-  /** Ran and ended; the restart policy has not been asked yet (it is asked once the copy is wanted). */
+  /** Ran and ended; the restart policy has not been asked yet (it is asked once the replica is wanted). */
   | 'exited'
   /** Exited with 0 for good; its last backup is not recorded yet. */
   | 'backing-up'
@@ -42,21 +42,21 @@ export interface Exit {
 
 export interface Replica {
   readonly id: ReplicaId;
-  /** Its generation may rise while it runs: a provisional copy that is adopted. */
+  /** Its generation may rise while it runs: a provisional replica that is adopted. */
   key: LeaseKey;
   keyText: string;
   readonly slotText: string;
   readonly specVersion: number;
   readonly runtime: 'docker' | 'process';
   desired: DesiredReplica | undefined;
-  /** Kept after the copy is no longer desired: how to stop it. */
+  /** Kept after the replica is no longer desired: how to stop it. */
   spec: TaskSpec | undefined;
   /** undefined: found on the machine and never desired in this life of the agent. */
   exclusive: boolean | undefined;
   phase: Phase;
   /** Something of it may exist in the runtime. */
   present: boolean;
-  /** It lost against another copy of its slot: to be stopped, and what it wrote is to be kept. */
+  /** It lost against another replica of its slot: to be stopped, and what it wrote is to be kept. */
   lost: boolean;
   /** Fenced by the supervisor until its lease is renewed. */
   frozen: boolean;
@@ -95,7 +95,7 @@ export interface Replica {
   readonly order: number;
 }
 
-/** Under the name it bears on this machine: of an adopted copy, the provisional generation it was started under. */
+/** Under the name it bears on this machine: of an adopted replica, the provisional generation it was started under. */
 export function asNamed(d: DesiredReplica): DesiredReplica {
   const { runsAs, ...named } = d;
   return runsAs === undefined ? d : { ...named, generation: runsAs };
@@ -150,11 +150,11 @@ export function createReplica(
   };
 }
 
-/** Whether processes of the copy may exist now. */
+/** Whether processes of the replica may exist now. */
 export const mayRun = (c: Replica): boolean =>
   c.phase === 'starting' || c.phase === 'running' || c.phase === 'lost' || c.phase === 'stopping';
 
-/** Order of two copies of one slot: generation, then spec version. */
+/** Order of two replicas of one slot: generation, then spec version. */
 export const compareReplicas = (
   a: Pick<DesiredReplica, 'generation' | 'specVersion'>,
   b: Pick<DesiredReplica, 'generation' | 'specVersion'>,

@@ -7,19 +7,19 @@ import type { HealthCheck, TaskSpec } from '../../model/task-spec.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import type { RunReport } from '../../model/commands.ts';
 
-// Per-machine reconciliation: desired copies (from the replicated assignments of this node) against observed copies (from
-// the runtimes), copy by copy. Containers carry restart policy `no`: only this core starts anything.
+// Per-machine reconciliation: desired replicas (from the replicated assignments of this node) against observed replicas (from
+// the runtimes), replica by replica. Containers carry restart policy `no`: only this core starts anything.
 
-/** A copy is one (task, slot, generation, spec version) on this machine. */
+/** A replica is one (task, slot, generation, spec version) on this machine. */
 export interface DesiredReplica {
   readonly taskId: TaskId;
   readonly slot: number;
   readonly generation: Generation;
-  /** The name the copy bears on this machine, where that is another: a provisional copy that was adopted as it ran. */
+  /** The name the replica bears on this machine, where that is another: a provisional replica that was adopted as it ran. */
   readonly runsAs?: Generation;
   readonly specVersion: number;
   readonly spec: TaskSpec;
-  /** Exclusive copies start only after their first acknowledged lease renewal. */
+  /** Exclusive replicas start only after their first acknowledged lease renewal. */
   readonly exclusive: boolean;
   /** The backup its data begins with, unless this machine has newer data of it. Absent: no backup, or no data yet. */
   readonly base?: DataBase;
@@ -35,10 +35,10 @@ export interface DesiredReplica {
   readonly gpuIds?: readonly string[];
 }
 
-/** Name of a copy everywhere (labels, boot's registry, directories): `TASKID.SLOT.GENERATION.SPECVERSION`. */
+/** Name of a replica everywhere (labels, boot's registry, directories): `TASKID.SLOT.GENERATION.SPECVERSION`. */
 export type ReplicaId = string;
 
-/** A copy of which something is on this machine, wanted or not. */
+/** A replica of which something is on this machine, wanted or not. */
 export interface PresentReplica {
   readonly replicaId: ReplicaId;
   readonly taskId: TaskId;
@@ -46,7 +46,7 @@ export interface PresentReplica {
   /** Under which it counts now; the name it bears may still hold the provisional one it was started under. */
   readonly generation: Generation;
   readonly wanted: boolean;
-  /** Told to stop as the loser against another copy of its slot. */
+  /** Told to stop as the loser against another replica of its slot. */
   readonly lost: boolean;
 }
 
@@ -74,15 +74,15 @@ export interface ObservedReplica {
 
 export type ReconcileEvent =
   | { readonly type: 'tick' }
-  /** The whole desired set of this node. `current`: the record is known current (ReadIndex), so superseded copies may be stopped. */
+  /** The whole desired set of this node. `current`: the record is known current (ReadIndex), so superseded replicas may be stopped. */
   | {
       readonly type: 'desired';
       readonly replicas: readonly DesiredReplica[];
       readonly current: boolean;
-      /** Copies that lost against another of their slot: they stop now, current or not, and what they wrote is kept. */
+      /** Replicas that lost against another of their slot: they stop now, current or not, and what they wrote is kept. */
       readonly lost?: readonly ReplicaId[];
     }
-  /** Full listing of a runtime: after start of the agent, after an engine came back. Copies of it not listed are gone. */
+  /** Full listing of a runtime: after start of the agent, after an engine came back. Replicas of it not listed are gone. */
   | { readonly type: 'listing'; readonly runtime: 'docker' | 'process'; readonly replicas: readonly ObservedReplica[] }
   | { readonly type: 'runtime-down'; readonly runtime: 'docker' | 'process'; readonly reason: string }
   | { readonly type: 'started'; readonly replica: ObservedReplica }
@@ -109,7 +109,7 @@ export type ReconcileEvent =
       /** A backup had paused the replica, so the check was not run; or paused it during the check. */
       readonly pause?: 'skipped' | 'interrupted';
     }
-  /** Lease of an exclusive copy: deadline moved on, or refused/expired (undefined). */
+  /** Lease of an exclusive replica: deadline moved on, or refused/expired (undefined). */
   | { readonly type: 'lease'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
   /** `data-lost`: the machine restarted since the run, so its last writes may never have reached the disk. */
   | {
@@ -118,7 +118,7 @@ export type ReconcileEvent =
       readonly result: 'recorded' | 'failed' | 'data-lost';
       readonly error: string;
     }
-  /** The master has committed the end of this copy's run: it may be forgotten. */
+  /** The master has committed the end of this replica's run: it may be forgotten. */
   | { readonly type: 'end-committed'; readonly replicaId: ReplicaId };
 
 export type ReconcileEffect =
@@ -140,7 +140,7 @@ export type ReconcileEffect =
   /** Record a backup of what a completed run wrote. Answered by backed-up. */
   | { readonly type: 'back-up'; readonly replicaId: ReplicaId; readonly replica: DesiredReplica }
   | { readonly type: 'incident'; readonly incident: Incident }
-  /** The facts of this machine's copies changed (whole list). */
+  /** The facts of this machine's replicas changed (whole list). */
   | { readonly type: 'facts'; readonly replicas: readonly ReplicaFact[] }
   /** The run of this generation ended for good: ask the master to commit slot.end; repeated until end-committed. */
   | {
@@ -152,7 +152,7 @@ export type ReconcileEffect =
       readonly exitCode: number | null;
       readonly error: string;
     }
-  /** This exclusive copy is proven dead: the next renewal may say `released`. */
+  /** This exclusive replica is proven dead: the next renewal may say `released`. */
   | { readonly type: 'released'; readonly key: LeaseKey };
 
 /** The effects that the machine's runtimes and data layer carry out. */

@@ -28,7 +28,7 @@ export interface PlaceOptions {
 
 /**
  * Places each slot on one of the machines, highest priority first and otherwise in the order given; the answers are in the
- * order of decision. Changes only `used` and `copiesOf` of the candidates, so that each slot sees those before it. Pure.
+ * order of decision. Changes only `used` and `replicasOf` of the candidates, so that each slot sees those before it. Pure.
  */
 export function place(
   requests: readonly PlacementRequest[],
@@ -130,7 +130,7 @@ interface Score {
   readonly id: string;
 }
 
-/** Cores a copy without a reservation counts for, so that a batch of them does not all go to one idle machine. */
+/** Cores a replica without a reservation counts for, so that a batch of them does not all go to one idle machine. */
 const NOMINAL_CORES = 0.1;
 /** Shares nearer than 5 % and loads nearer than 25 % count as equal: load is a moment's noise. */
 const SHARE_STEP = 0.05;

@@ -21,7 +21,7 @@ export interface Candidate {
   readonly canFenceProcesses?: true | undefined;
   /** Reserved by assignments that stand (this batch's included as it goes on). */
   readonly used: { cpus: number; memoryBytes: number; gpus: number; replicas: number; hostPorts: Set<string> };
-  /** Copies of each task already here. */
+  /** Replicas of each task already here. */
   readonly replicasOf: Map<string, number>;
   /** 0..1, from its newest load fact; 0 when unknown. */
   readonly load: number;
@@ -77,8 +77,8 @@ export type Placement =
     };
 
 /*
- * place(requests, candidates): Placement[]    pure; changes only `used` and `copiesOf` of the candidates given.
+ * place(requests, candidates): Placement[]    pure; changes only `used` and `replicasOf` of the candidates given.
  * Filters in order: availability (done by the caller), avoid, target, constraints, runtime, fence, image (of any machine), cpu, memory, gpu, device, host
- * port. Scores: an operator's choice, then no emulation, then fewest copies of the same task, then its data, then image present, then lowest reserved share, then load, then fewest
- * copies, then id.
+ * port. Scores: an operator's choice, then no emulation, then fewest replicas of the same task, then its data, then image present, then lowest reserved share, then load, then fewest
+ * replicas, then id.
  */

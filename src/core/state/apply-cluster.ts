@@ -106,7 +106,7 @@ export function peerUpdate(c: Change, { nodeId, patch }: Of<'peer.update'>): App
   return OK;
 }
 
-/** Strikes a peer from the list and closes what is assigned to it: its copies are no longer its own. */
+/** Strikes a peer from the list and closes what is assigned to it: its replicas are no longer its own. */
 export function peerRemove(c: Change, { nodeId }: Of<'peer.remove'>): ApplyResult {
   const known = c.state.peers.get(nodeId);
   if (known === undefined) return refused('not_found', `no peer ${nodeId}`);

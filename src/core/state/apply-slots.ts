@@ -110,7 +110,7 @@ function previousOf(state: ClusterState, task: TaskRecord, slot: SlotRecord): { 
   return { previous: { node: held.node, generation, ...(held.released && { released: held.released }) } };
 }
 
-/** Only an available slot has provisional copies, and only those that grew from its last committed generation can be adopted. */
+/** Only an available slot has provisional replicas, and only those that grew from its last committed generation can be adopted. */
 function adoptionFault(task: TaskRecord, slot: SlotRecord, adopts: Generation | undefined): string | undefined {
   if (adopts === undefined) return undefined;
   if (isExclusive(task.spec)) return `task ${task.spec.name} is exclusive: it has no provisional replicas`;

@@ -128,7 +128,7 @@ export const wasChanged = ({ specVersion, amended }: TaskRecord): boolean => spe
 
 /**
  * The spec is replaced as a whole; ended slots run again; the highest slots go when fewer are wanted. How its data is backed up and
- * which job it is of are nothing that a copy is made with: a change of these alone leaves them all as they are.
+ * which job it is of are nothing that a replica is made with: a change of these alone leaves them all as they are.
  */
 export function taskUpdate(c: Change, { taskId, spec: proposed }: Of<'task.update'>): ApplyResult {
   const before = c.state.tasks.get(taskId);

@@ -105,7 +105,7 @@ export async function createBackupService(
   });
   const remote = createRemoteData({ ctx, scheduler, drills, transport, current });
   deps.notices.subscribe(({ type }) => {
-    if (type === 'copies-changed' || type === 'tasks-changed') scheduler.replicasChanged();
+    if (type === 'replicas-changed' || type === 'tasks-changed') scheduler.replicasChanged();
   });
   runPrefetches(deps, remote);
   return {

@@ -12,9 +12,9 @@ const PASSES = 4;
 const QUICK_MS = 1_000;
 
 /**
- * Before a move: the slot's data is laid out where it is to go while its copy still runs, which then stands still only for what changed
+ * Before a move: the slot's data is laid out where it is to go while its replica still runs, which then stands still only for what changed
  * last. `to` null: on the machine that would be chosen. Returns where it lies; undefined: the move has to bring all of it.
- * Throws disk_full when there is no room for it here or there: the copy would be stopped for nothing.
+ * Throws disk_full when there is no room for it here or there: the replica would be stopped for nothing.
  */
 export async function prefetchForMove(
   { data, driver, clock, log }: ApiContext,

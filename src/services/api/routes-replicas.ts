@@ -16,7 +16,7 @@ export const EXEC_HEADER = 'x-task-org-exec';
 
 type TaskParams = { Params: { task: string } };
 
-/** Streams of logs and exec, and live stats of copies, wherever they run. */
+/** Streams of logs and exec, and live stats of replicas, wherever they run. */
 export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;
   app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));
@@ -57,7 +57,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
           gone.signal,
         )
         [Symbol.asyncIterator]();
-      // The first chunk is awaited before the header, so that a task without a copy is an ordinary error.
+      // The first chunk is awaited before the header, so that a task without a replica is an ordinary error.
       const first = q.follow === true ? undefined : await chunks.next();
       reply.hijack();
       reply.raw.on('close', () => gone.abort());

@@ -139,7 +139,7 @@ export const ClusterView = Type.Object({
   conflicts: Type.Array(Type.Object({ peer: Type.String(), epoch: Type.Number(), epochId: Type.String() })),
   /** After a recovery by force: voters of the epoch before that may still grant leases. */
   unaccounted: Type.Array(Type.String()),
-  /** Null while a majority is in reach. `waiting`: why slots (`TASKID.SLOT`) have no copy on this side, by its caretaker. */
+  /** Null while a majority is in reach. `waiting`: why slots (`TASKID.SLOT`) have no replica on this side, by its caretaker. */
   side: Nullable(
     Type.Object({
       sinceMs: Type.Number(),

@@ -4,7 +4,7 @@ import type { TaskRecord } from '../../model/records.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 
 const LOOK_MS = 50;
-/** What a copy wrote last is brought elsewhere before it counts as stopped. */
+/** What a replica wrote last is brought elsewhere before it counts as stopped. */
 const LAST_BACKUP_MS = 150_000;
 
 /** So that what a task that is to go has written last is kept whole; one that does not stop is not waited for any longer. */
@@ -16,7 +16,7 @@ export async function stopInOrder(ctx: ApiContext, task: TaskRecord): Promise<vo
   );
 }
 
-/** No machine in reach has a copy any more: what they wrote last is recorded then. */
+/** No machine in reach has a replica any more: what they wrote last is recorded then. */
 export async function untilGone({ driver, clock }: ApiContext, task: TaskRecord): Promise<void> {
   const { peer } = driver;
   const until = clock.mono() + task.spec.stopGraceMs + LAST_BACKUP_MS;

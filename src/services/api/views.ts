@@ -22,7 +22,7 @@ import { stableEndpoints } from '../../model/task-network.ts';
 export type WaitingTasks = ReadonlyMap<TaskId, Pick<Waiting, 'reason'> & Partial<Waiting>>;
 
 /**
- * What the views of one answer share, gathered once: thousands of tasks must not each search the copies of a machine.
+ * What the views of one answer share, gathered once: thousands of tasks must not each search the replicas of a machine.
  * `waiting` is the master's (services/remote/waiting.ts). Good for one answer only.
  */
 export interface Look {
@@ -30,7 +30,7 @@ export interface Look {
   readonly waiting: WaitingTasks;
   replicaOf(node: NodeId, key: string): ReplicaFact | undefined;
   readonly provisional: ReturnType<typeof provisionalReplicas>;
-  /** How the last backup of running copies went. */
+  /** How the last backup of running replicas went. */
   readonly looks: LastLooks;
 }
 

@@ -17,7 +17,7 @@ import type { ByteStream, Transport } from '../../ports/transport.ts';
 import { decodeFrames, encodeError, encodeFrame, errorOfFrame, FRAME, type StreamFrame } from './stream-frames.ts';
 import { taskAt } from '../../model/task-update.ts';
 
-// Logs, exec and stats of a copy wherever it runs: here through the runtime, elsewhere through a stream to its peer.
+// Logs, exec and stats of a replica wherever it runs: here through the runtime, elsewhere through a stream to its peer.
 
 export const METHOD_LOGS = 'copy.logs';
 export const METHOD_EXEC = 'copy.exec';
@@ -89,7 +89,7 @@ export interface ReplicaStatsRow extends ReplicaStats {
 }
 
 export interface RemoteReplicas {
-  /** Throws not_found when the slot has no copy now. */
+  /** Throws not_found when the slot has no replica now. */
   expectReplica(task: TaskRecord, slot: number): void;
   logs(task: TaskRecord, slot: number, options: LogOptions, signal: AbortSignal): AsyncIterable<LogChunk>;
   /** Frames from the caller in, frames to the caller out; ends with an exit or error frame. */
@@ -100,7 +100,7 @@ export interface RemoteReplicas {
     input: AsyncIterable<StreamFrame>,
     signal: AbortSignal,
   ): AsyncIterable<Uint8Array>;
-  /** Stats of every running copy on every reachable node. */
+  /** Stats of every running replica on every reachable node. */
   stats(signal: AbortSignal): Promise<readonly { readonly node: NodeId; readonly rows: readonly ReplicaStatsRow[] }[]>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
   onStream(method: string, payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> | undefined;

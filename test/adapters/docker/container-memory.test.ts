@@ -92,7 +92,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
     const said = await says(there, next, 20);
     expect(said).not.toContain('begins');
     expect(Number(said[0])).toBeGreaterThan(10);
-    // It can be fenced as any copy: what was registered before it went on kills it without the engine.
+    // It can be fenced as any replica: what was registered before it went on kills it without the engine.
     const exited = nextEvent(there, (event) => event.type === 'exited' && event.replicaId === formatReplicaId(next));
     expect(targets[0] && (await killTarget(targets[0]))).toBe(true);
     expect(await exited.event).toMatchObject({ exitCode: 137 });
@@ -165,7 +165,7 @@ describe.skipIf(lacks('soak', 'lab'))("a container's memory", () => {
     },
   );
 
-  test('that cannot be saved: it is stopped as ever, and the next copy says why', async () => {
+  test('that cannot be saved: it is stopped as ever, and the next replica says why', async () => {
     // CRIU leaves connections alone unless the machine's owner says otherwise.
     const busy = counter('busy', `nc -l -p 99 -e sleep 1000 & sleep 0.5; sleep 1000 | nc 127.0.0.1 99 & ${COUNTER}`);
     await here.dataParts(busy, SIGNAL());

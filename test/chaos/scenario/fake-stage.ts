@@ -15,9 +15,9 @@ import type {
 export interface Flaws {
   /** Tasks of a dead node are never started again. */
   readonly loses?: boolean;
-  /** A copy is started elsewhere while the old one runs on after a cut. */
+  /** A replica is started elsewhere while the old one runs on after a cut. */
   readonly doubles?: boolean;
-  /** A kill also moves a copy of a healthy node. */
+  /** A kill also moves a replica of a healthy node. */
   readonly movesHealthy?: boolean;
   readonly refuses?: string;
 }

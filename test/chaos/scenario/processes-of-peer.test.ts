@@ -11,11 +11,11 @@ const dir = mkdtempSync(join(tmpdir(), 'to-peer-'));
 afterAll(() => rmSync(dir, { recursive: true, force: true }));
 
 test.skipIf(lacks('linux'))(
-  'killing a peer takes its copies with it, whatever session they made, and nobody else',
+  'killing a peer takes its replicas with it, whatever session they made, and nobody else',
   async () => {
     const log = join(dir, 'log');
     writeFileSync(log, '');
-    // a boot whose agent has a copy in a session of its own, and an orphaned guard that works in the data directory
+    // a boot whose agent has a replica in a session of its own, and an orphaned guard that works in the data directory
     const replica = `setsid sh -c 'echo copy $$ >>${log}; exec sleep 600' &`;
     const guard = `( cd ${dir}; setsid sh -c 'echo guard $$ >>../${dir.split('/').at(-1)}/log; exec sleep 600' & )`;
     const boot = spawn('sh', ['-c', `${guard}; sh -c "${replica.replaceAll('$', '\\$')} sleep 600" & wait`], {

@@ -10,7 +10,7 @@ const only = (runs: readonly ReplicaRun[]): ReplicaRun => {
 };
 
 describe('the run book', () => {
-  test('a beating copy lives until it is silent, and again when it beats again', () => {
+  test('a beating replica lives until it is silent, and again when it beats again', () => {
     const book = new RunBook();
     book.seen(id(1, 'p1'), 1_000);
     book.seen(id(1, 'p1'), 1_100);
@@ -34,7 +34,7 @@ describe('the run book', () => {
     expect(only(book.list(99_000))).toMatchObject({ endedAtMs: 91_000, spans: [{ fromMs: 1_000, toMs: 91_000 }] });
   });
 
-  test("lines read late do not bring a dead machine's copy back", () => {
+  test("lines read late do not bring a dead machine's replica back", () => {
     const book = new RunBook();
     book.seen(id(1, 'p1'), 1_000);
     book.nodeDied(1, 1_500);
@@ -50,7 +50,7 @@ describe("the verdict's measures", () => {
     endedAtMs: ended ? toMs : null,
   });
 
-  test('two copies are doubled only if they were alive at one instant', () => {
+  test('two replicas are doubled only if they were alive at one instant', () => {
     expect(doubledSlots([run(1, 'a', 0, 100), run(2, 'b', 100, 200)])).toEqual([]);
     expect(doubledSlots([run(1, 'a', 0, 101), run(2, 'b', 100, 200)])).toEqual(['web[0]']);
     const frozen: ReplicaRun = {
@@ -65,7 +65,7 @@ describe("the verdict's measures", () => {
     expect(doubledSlots([frozen, run(2, 'b', 150, 305)])).toEqual(['web[0]']);
   });
 
-  test('a slot without a living copy is lost; two living ones are not settled', () => {
+  test('a slot without a living replica is lost; two living ones are not settled', () => {
     const accepted = new Map([
       ['web', 1],
       ['none', 0],
@@ -78,7 +78,7 @@ describe("the verdict's measures", () => {
     expect(isSettled(accepted, [fenced, run(2, 'b', 200, 300, false)])).toBe(true);
   });
 
-  test("recovery counts from the cut, or from the copy's own end where only its engine was killed", () => {
+  test("recovery counts from the cut, or from the replica's own end where only its engine was killed", () => {
     const kill = { atMs: 1_000, do: 'kill' as const, nodes: [1] };
     expect(
       recoveriesOf([run(1, 'a', 0, 1_005), run(2, 'b', 1_700, 2_000, false)], [kill]).map((one) => one.elapsedMs),

@@ -53,7 +53,7 @@ describe('a side without a majority', () => {
     for (const m of survivors) expect(slotOf(m, AVAILABLE)?.generation).toEqual({ epoch: 1, g: 1 });
   });
 
-  test('a majority that comes back adopts the copy as it runs: no restart, g+1', () => {
+  test('a majority that comes back adopts the replica as it runs: no restart, g+1', () => {
     const world = started('adopt', 5);
     const on = holder(world, AVAILABLE);
     const survivors = world.machines.filter((m) => m !== on).slice(0, 2);
@@ -79,7 +79,7 @@ describe('a side without a majority', () => {
     expect([...keeper.replicas.values()]).toContain(replica);
   });
 
-  test('a copy of the committed generation that still runs wins; the provisional one stops within a second', () => {
+  test('a replica of the committed generation that still runs wins; the provisional one stops within a second', () => {
     const world = started('drop', 5);
     const on = holder(world, AVAILABLE);
     const [a, b] = world.machines.filter((m) => m !== on) as [Machine, Machine];
@@ -120,7 +120,7 @@ describe('a side without a majority', () => {
     expect(whole(world)).toBe(true);
   });
 
-  test('two such sides that meet keep one copy, and one caretaker', () => {
+  test('two such sides that meet keep one replica, and one caretaker', () => {
     const world = started('meet', 7);
     const on = holder(world, AVAILABLE);
     const others = world.machines.filter((m) => m !== on);

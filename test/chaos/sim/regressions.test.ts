@@ -40,8 +40,8 @@ test.skipIf(lacks('soak')).each(['y-21', 'y-31', 'z-1', 'z-11'])('%s', (seed) =>
 });
 
 /**
- * ci-1-32: a provisional copy of a recovery that was left for another one of the same number ran on for ever, beside the committed
- * copy. ci-1-91: a machine was away while another joined and came to lead; it was on no list there, and was never listened to.
+ * ci-1-32: a provisional replica of a recovery that was left for another one of the same number ran on for ever, beside the committed
+ * replica. ci-1-91: a machine was away while another joined and came to lead; it was on no list there, and was never listened to.
  * r7-182: after a recovery the one voter let in four at once, three of which could not vote yet, and died before they heard of it.
  * f20-10-28: a generation that machines of the other epoch had given up was refused its lease for ever. g23-1-11: a machine that read
  * its log again from the beginning wrote a second history under a generation of long ago, and it buried the first.

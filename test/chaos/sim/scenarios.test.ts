@@ -18,7 +18,7 @@ const unmet = async (file: string, seed: string): Promise<string[]> => {
     .map((f) => `${f.what}: expected ${f.expected}, happened ${f.happened}`);
 };
 
-/** Copies that a scenario starts, from which on one seed is enough of it. */
+/** Replicas that a scenario starts, from which on one seed is enough of it. */
 const LARGE = 100;
 
 // The others have faults that need real hosts.

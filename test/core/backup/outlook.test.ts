@@ -69,7 +69,7 @@ describe('trial restores', () => {
     largest = GIB,
   ) => nextTrial(s.state, nodeId(self), (id) => alive.includes(id), now as WallMs, largest)?.id;
 
-  it('are done by one holder, not by the machine that runs the copy where there is another', () => {
+  it('are done by one holder, not by the machine that runs the replica where there is another', () => {
     const s = kept();
     expect(['n1', 'n2', 'n3'].map((id) => next(s, id))).toEqual([undefined, 't1.0', undefined]);
     expect(next(s, 'n3', START, ['n1', 'n3'])).toBe('t1.0');

@@ -28,7 +28,7 @@ const stamp = (generation: Generation, root: string, parent: string | null, task
 const goesOn = (generation: Generation, from: DataBase | undefined, here: DataStamp): boolean =>
   canReuseLocalData({ taskId: taskId('t'), generation, ...(from ? { base: from } : {}) }, `e${generation.epoch}`, here);
 
-describe('a copy goes on with the data on its machine', () => {
+describe('a replica goes on with the data on its machine', () => {
   it.each<[string, Generation, DataBase | undefined, DataStamp]>([
     ['when it is started once more, whatever was recorded since', gen(7), base(gen(6)), stamp(gen(7), 'x', 'later')],
     ['when that ran it last', gen(8), base(gen(7)), stamp(gen(7), 'local', 'base')],

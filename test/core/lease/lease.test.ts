@@ -224,7 +224,7 @@ describe('holder', () => {
     refused: refused.map((g) => key(g)),
   });
 
-  test('renews at once for a new copy, then every renewEveryMs; the deadline counts from the send time', () => {
+  test('renews at once for a new replica, then every renewEveryMs; the deadline counts from the send time', () => {
     const { h, first } = holderOf(5, 1000.7);
     expect(sends(first)).toMatchObject([{ seq: 100, leases: [key(5)] }]);
     expect(leases(h.onAck(B, ack(100, [5]), ms(1300)))).toEqual([[5, 1000 + holderLeaseMs(CONFIG), 'granted']]);
@@ -235,7 +235,7 @@ describe('holder', () => {
     expect(h.onAck(B, ack(100, [5]), ms(1402))).toEqual([]);
   });
 
-  test('patient while every lease lasts for three more renewals; not with a new copy, an answer long due, or an obituary', () => {
+  test('patient while every lease lasts for three more renewals; not with a new replica, an answer long due, or an obituary', () => {
     const { h, first } = holderOf(5, 0);
     const patient = (effects: readonly HolderEffect[]) => sends(effects).map((m) => m.patient === true);
     expect(patient(first)).toEqual([false]);
@@ -260,7 +260,7 @@ describe('holder', () => {
     expect(leases(late.onAck(B, ack(100, [5]), ms(stopAt)))).toEqual([]);
   });
 
-  test('a copy no longer desired is not renewed, but its lease still ends', () => {
+  test('a replica no longer desired is not renewed, but its lease still ends', () => {
     const { h } = holderOf(5, 0);
     h.onAck(B, ack(100, [5]), ms(5));
     h.desired([], ms(10));
@@ -284,7 +284,7 @@ describe('holder', () => {
     expect(leases(h.onAck(C, ack(101, [5]), ms(120)))).toEqual([[5, 4060, 'renewed']]);
   });
 
-  test('a burst of new copies shares a message', () => {
+  test('a burst of new replicas shares a message', () => {
     const h = createLeaseHolder(CONFIG, { firstSeq: 1 });
     h.master(B, ms(0));
     const keys = Array.from({ length: 200 }, (_, i) => key(1, i));

@@ -9,7 +9,7 @@ import { clusterState, gen, key, ms, on, spec, task } from './fixtures.ts';
 
 // The rule under test: the run intervals of two generations of an exclusive slot never overlap, whatever the clocks (rate
 // within r of true time), delays, losses, duplicates, changes of master and restarts of agents. The world below is the
-// worst that the model allows: a copy runs from its first granted lease to the very end of its deadline.
+// worst that the model allows: a replica runs from its first granted lease to the very end of its deadline.
 
 /** How much longer or shorter a machine's own settings have a lease than the cluster's record. */
 const FACTORS = [0.7, 1, 2];
@@ -190,13 +190,13 @@ function world(seed: number) {
       });
       for (const h of peers.values()) after(rng.int(0, 500), () => onHolder(h, h.holder.master(leader, local(h))));
     },
-    /** The machine that runs the copy is cut off, and the slot is moved. */
+    /** The machine that runs the replica is cut off, and the slot is moved. */
     cut: () => {
       if (slot.state.kind !== 'assigned' || slot.state.node === leader) return;
       cutUntil.set(slot.state.node, t + rng.int(2000, 10_000));
       actions.move?.();
     },
-    /** The copy dies, boot proves it, the holder says so. */
+    /** The replica dies, boot proves it, the holder says so. */
     release: () => {
       const p = peer(rng.pick(names) as NodeId);
       const held = p.holder.held()[0];
@@ -205,7 +205,7 @@ function world(seed: number) {
       onHolder(p, p.holder.released(held.key, local(p)));
     },
     restart: () => {
-      // The agent dies and returns with a new life; its copies run on under boot until their deadlines.
+      // The agent dies and returns with a new life; its replicas run on under boot until their deadlines.
       const p = peer(rng.pick(names) as NodeId);
       p.life++;
       const held = p.holder.held();
@@ -266,7 +266,7 @@ test('no two generations of an exclusive slot ever run at once', () => {
     }),
     { numRuns: 150 },
   );
-  // The world must do what it is for: generations move on and copies run.
+  // The world must do what it is for: generations move on and replicas run.
   expect(moved).toBeGreaterThan(300);
   expect(ran).toBeGreaterThan(300);
   expect(gen(1).g).toBe(1);

@@ -6,7 +6,7 @@ import { A, B, C } from '../lease/fixtures.ts';
 import { commit, type Draft, POLICY, taken } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
 
-// Planned moves: with data the old copy ends, and its last backup stands, before the next one is assigned.
+// Planned moves: with data the old replica ends, and its last backup stands, before the next one is assigned.
 
 const D = nodeId('D');
 const said = (draft: Draft): Command => ({ ...draft, by: A, at: wallMs(0) }) as Command;
@@ -108,53 +108,56 @@ describe('a slot with data that an operator moves', () => {
   });
 });
 
-describe.each(['keep', 'stop'] as const)('a slot (%s) whose copy is gone, but was not handed over', (onPartition) => {
-  /** Longer than any lease. */
-  const LATER_MS = 6_000;
-  const gone = (order: Command) => {
-    const h = withData(onPartition);
-    h.apply([order]);
-    expect(h.settle()).toEqual(['close t.0 g2']);
-    h.fact(C, { copies: [] });
-    return h;
-  };
+describe.each(['keep', 'stop'] as const)(
+  'a slot (%s) whose replica is gone, but was not handed over',
+  (onPartition) => {
+    /** Longer than any lease. */
+    const LATER_MS = 6_000;
+    const gone = (order: Command) => {
+      const h = withData(onPartition);
+      h.apply([order]);
+      expect(h.settle()).toEqual(['close t.0 g2']);
+      h.fact(C, { copies: [] });
+      return h;
+    };
 
-  test('goes on where it was', () => {
-    const h = gone(move(D));
-    expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 C']);
-  });
+    test('goes on where it was', () => {
+      const h = gone(move(D));
+      expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 C']);
+    });
 
-  test('waits while its machine is in doubt, and no longer when that is dead', () => {
-    const h = gone(move(D));
-    h.status(C, 'suspect');
-    expect(h.at(h.now + LATER_MS)).toEqual([]);
-    h.status(C, 'dead');
-    expect(h.settle()).toEqual(['assign t.0 g3 D']);
-  });
+    test('waits while its machine is in doubt, and no longer when that is dead', () => {
+      const h = gone(move(D));
+      h.status(C, 'suspect');
+      expect(h.at(h.now + LATER_MS)).toEqual([]);
+      h.status(C, 'dead');
+      expect(h.settle()).toEqual(['assign t.0 g3 D']);
+    });
 
-  test('waits for a drained machine until that hands it over, which it does once', () => {
-    const h = gone(mark('drain'));
-    expect(h.at(h.now + 600_000)).toEqual([]);
-    expect(h.master.waiting().get(taskId('t'))?.reason).toContain('task-org node undrain node-C');
-    expect(h.apply([release, release])).toEqual([true, false]);
-    expect(h.settle()).toEqual(['assign t.0 g3 B']);
-  });
+    test('waits for a drained machine until that hands it over, which it does once', () => {
+      const h = gone(mark('drain'));
+      expect(h.at(h.now + 600_000)).toEqual([]);
+      expect(h.master.waiting().get(taskId('t'))?.reason).toContain('task-org node undrain node-C');
+      expect(h.apply([release, release])).toEqual([true, false]);
+      expect(h.settle()).toEqual(['assign t.0 g3 B']);
+    });
 
-  test('goes nowhere else when the drain is taken back, though its machine cannot take it at once', () => {
-    const h = gone(mark('drain'));
-    h.fact(C, { runtimes: [] });
-    h.apply([mark('active')]);
-    expect(h.at(h.now + LATER_MS)).toEqual([]);
-    h.fact(C, { runtimes: ['process'] });
-    expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 C']);
-  });
+    test('goes nowhere else when the drain is taken back, though its machine cannot take it at once', () => {
+      const h = gone(mark('drain'));
+      h.fact(C, { runtimes: [] });
+      h.apply([mark('active')]);
+      expect(h.at(h.now + LATER_MS)).toEqual([]);
+      h.fact(C, { runtimes: ['process'] });
+      expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 C']);
+    });
 
-  test('moves while a peer is of a version that hands nothing over', () => {
-    const h = gone(move(D));
-    h.fact(B, { wireVersion: KNOWS_HAND_OVER - 1 });
-    expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 D']);
-  });
-});
+    test('moves while a peer is of a version that hands nothing over', () => {
+      const h = gone(move(D));
+      h.fact(B, { wireVersion: KNOWS_HAND_OVER - 1 });
+      expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 D']);
+    });
+  },
+);
 
 test('a drained machine gives up slots with data one after the other, each with its last backup', () => {
   const h = withData();
@@ -165,7 +168,7 @@ test('a drained machine gives up slots with data one after the other, each with 
   expect(h.at(h.now + 50)).toEqual(['assign t.0 g3 B']);
 });
 
-test('without data a moved copy runs there before the old one has ended', () => {
+test('without data a moved replica runs there before the old one has ended', () => {
   const h = harness([A, B, C, D]);
   h.submit({ constraints: [] });
   const [first] = h.settle();

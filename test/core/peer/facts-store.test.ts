@@ -59,7 +59,7 @@ function pair() {
 }
 
 describe('facts book', () => {
-  it('deltas in order rebuild the document, removed copies included', () => {
+  it('deltas in order rebuild the document, removed replicas included', () => {
     const { a, b } = pair();
     a.updateOwn({ head: head(0.1) });
     const own = a.own();

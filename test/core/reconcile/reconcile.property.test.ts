@@ -13,7 +13,7 @@ import { createRng } from '../../../src/model/random.ts';
 import { observed, wanted } from './machine.ts';
 
 // One machine with a runtime that is slow, fails, loses its engine and answers late, under records and leases that change
-// at random and an agent that restarts. After every event: no slot has two copies, and an exclusive copy lives only while
+// at random and an agent that restarts. After every event: no slot has two replicas, and an exclusive replica lives only while
 // its lease does (killing takes up to S, which is what S is for). At the end, with faults gone: what is wanted runs.
 
 const S = 1000;
@@ -161,7 +161,7 @@ function world(seed: number) {
       after(rng.int(10, 2000), engineBack, 0);
     },
     agent: () => {
-      // The agent dies: its timers and answers are void; copies run on; starts under way are abandoned without a trace.
+      // The agent dies: its timers and answers are void; replicas run on; starts under way are abandoned without a trace.
       life++;
       starting.clear();
       core = createReconcile({}, `${seed}/${life}`);
@@ -180,7 +180,7 @@ function world(seed: number) {
     engineUp = true;
     list();
   };
-  /** Boot's own watch: by the deadline the copy is dead, whatever the agent does. */
+  /** Boot's own watch: by the deadline the replica is dead, whatever the agent does. */
   const bootTick = (): void => {
     for (const [id, d] of [...alive]) {
       const deadline = deadlines.get(text(d)) ?? -1;
@@ -226,7 +226,7 @@ function world(seed: number) {
   return { problems, missing, started };
 }
 
-test('no slot has two copies, no exclusive copy runs outside its lease, and in the end what is wanted runs', () => {
+test('no slot has two replicas, no exclusive replica runs outside its lease, and in the end what is wanted runs', () => {
   let started = 0;
   fc.assert(
     fc.property(fc.integer(), (seed) => {

@@ -5,7 +5,7 @@ import { bench, observed, wanted } from './machine.ts';
 const stop = { onPartition: 'stop' } as const;
 const once = { restart: { policy: 'no', maxAttempts: 0, backoffMs: 100, backoffCapMs: 1000 } } as const;
 
-test('copy ids read back', () => {
+test('replica ids read back', () => {
   const d = wanted(7, {}, { task: 'a.b-c', slot: 3, version: 2 });
   expect(parseReplicaId(formatReplicaId(d))).toEqual({
     taskId: 'a.b-c',
@@ -106,7 +106,7 @@ describe('starting', () => {
 });
 
 describe('stopping', () => {
-  test('a copy no longer desired stops gracefully, once the record is current', () => {
+  test('a replica no longer desired stops gracefully, once the record is current', () => {
     const b = bench();
     b.listing([]);
     b.desired([wanted(1)]);
@@ -117,7 +117,7 @@ describe('stopping', () => {
     expect(b.core.facts()).toEqual([]);
   });
 
-  test('unknown copies, and what is left of ended ones, are cleared once the record is current', () => {
+  test('unknown replicas, and what is left of ended ones, are cleared once the record is current', () => {
     const b = bench();
     expect(
       b.listing([observed(wanted(1)), observed(wanted(1, {}, { slot: 1 }), { running: false, exitCode: 0 })]),
@@ -158,7 +158,7 @@ describe('stopping', () => {
   });
 });
 
-describe('exclusive copies', () => {
+describe('exclusive replicas', () => {
   const d = wanted(1, stop);
   const fresh = () => {
     const b = bench();
@@ -251,7 +251,7 @@ describe('exclusive copies', () => {
     expect(b.core.leaseKeys()).toMatchObject([{ generation: { g: 2 } }]);
   });
 
-  test('only leases are given back for good: an available copy starts though one like it was found here and removed', () => {
+  test('only leases are given back for good: an available replica starts though one like it was found here and removed', () => {
     const free = wanted(1, { onPartition: 'keep' });
     const b = bench();
     b.desired([]);
@@ -321,7 +321,7 @@ describe('restart policy', () => {
     expect(b.fact()?.error).toContain('gave up after 6 restarts');
   });
 
-  test('the end is reported until it is committed; then the copy is kept a while for its logs', () => {
+  test('the end is reported until it is committed; then the replica is kept a while for its logs', () => {
     const { b } = run('no', 0);
     const repeats = b.until(b.now + 5000);
     expect(repeats.length).toBeGreaterThanOrEqual(3);
@@ -366,7 +366,7 @@ describe('runtime down', () => {
     expect(b.fact()).toMatchObject({ state: 'running', error: '' });
   });
 
-  test('copies gone with the engine are restarted here, under the same generation', () => {
+  test('replicas gone with the engine are restarted here, under the same generation', () => {
     const b = bench();
     b.listing([]);
     b.desired([wanted(1)]);

@@ -172,17 +172,17 @@ describe('filters', () => {
 describe('scores, in order', () => {
   it.each<[string, Partial<Candidate>, Partial<Candidate>]>([
     [
-      'fewest copies of the same task, before all else',
+      'fewest replicas of the same task, before all else',
       { replicasOf: new Map([['t', 1]]) },
       { ...used({ cpus: 3, replicas: 9 }), load: 1 },
     ],
     ['lowest reserved share, before load', used({ cpus: 2 }), { ...used({ cpus: 1 }), load: 1 }],
-    ['lowest load, before copies', { load: 0.9 }, used({ replicas: 1 })],
-    ['fewest copies', used({ replicas: 1 }), {}],
+    ['lowest load, before replicas', { load: 0.9 }, used({ replicas: 1 })],
+    ['fewest replicas', used({ replicas: 1 }), {}],
   ])('%s', (_name, worse, better) => {
     expect(nodeOf(place([want('t')], [machine('a', worse), machine('b', better)])[0])).toBe('b');
   });
-  it('its data, after copies of the task and before all else', () => {
+  it('its data, after replicas of the task and before all else', () => {
     const others = { ...used({ replicas: 9, cpus: 3 }), load: 1 };
     const machines = () => [
       machine('a'),

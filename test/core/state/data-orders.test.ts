@@ -22,10 +22,10 @@ import {
 } from './fixtures.ts';
 import { G, code, kept, of, reason, roots, stateOf } from './data-story.ts';
 
-// What is ordered and noted about a slot's data (protocols 6), beside the backups that its copies make.
+// What is ordered and noted about a slot's data (protocols 6), beside the backups that its replicas make.
 
 describe('a change of how data is backed up', () => {
-  it('leaves copies as they are, ended ones too; a repeated submission is still known', () => {
+  it('leaves replicas as they are, ended ones too; a repeated submission is still known', () => {
     const s = kept();
     s.run(end('t1', 0, G));
     const before = s.task('t1');
@@ -114,7 +114,7 @@ describe('an operator', () => {
     expect(code(s.run(choose('t1', 0, 'x')))).toBe('not_found');
     expect(code(s.run(choose('t1', 0, 1)))).toBe('ok');
     expect(roots(s)).toEqual({ backups: of(1), branches: of(2) });
-    // The last words of the copy that was stopped do not undo the choice.
+    // The last words of the replica that was stopped do not undo the choice.
     s.run(commit('t1', 0, taken('late', G, 7)));
     expect(roots(s)).toEqual({ backups: of(1), branches: of(2, 'late') });
     s.run(desire('t1', 'running'));

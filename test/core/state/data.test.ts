@@ -67,7 +67,7 @@ describe('a backup', () => {
     s.run(commit('t1', 0, taken('after', G, 12, { source: nodeId('n2') })));
     expect(roots(s)).toEqual({ backups: of(1), branches: of('stray', 'late', 'other', 'after') });
   });
-  it('counts after its copy was closed, stopped or ended, until the next is assigned', () => {
+  it('counts after its replica was closed, stopped or ended, until the next is assigned', () => {
     const s = kept();
     s.run(close('t1', 0, G));
     expect(code(s.run(commit('t1', 0, taken(1, G, 1))))).toBe('ok');
@@ -112,7 +112,7 @@ describe('a backup', () => {
   });
 });
 
-describe('provisional copies', () => {
+describe('provisional replicas', () => {
   const provisional = { epoch: 1, g: G, provisional: { caretaker: nodeId('n2'), n: 1 } };
   const own = taken('own', G, 1, { generation: provisional, parent: rootOf(1), source: nodeId('n2') });
 
@@ -144,7 +144,7 @@ describe('provisional copies', () => {
   });
 });
 
-describe('the next copy', () => {
+describe('the next replica', () => {
   it('begins with the newest backup when it is assigned', () => {
     const s = kept();
     expect(stateOf(s)).not.toHaveProperty('base');
@@ -172,7 +172,7 @@ describe('the next copy', () => {
     expect(roots(s)).toEqual({ backups: of('late'), branches: [] });
     expect(s.state.dataSets.get(dataSetOf('t1', 0))?.taskId).toBe('t2');
   });
-  it('goes on from the newest of what its copies wrote last, whichever machine comes back first', () => {
+  it('goes on from the newest of what its replicas wrote last, whichever machine comes back first', () => {
     const last = [taken('old', G, 2, { parent: rootOf(1) }), taken('new', G + 1, 1, { parent: rootOf(1) })] as const;
     for (const order of [last, last.toReversed()]) {
       const s = kept();

@@ -4,7 +4,7 @@ import type { Applied } from '../../../src/core/state/types.ts';
 import { nodeId, taskId } from '../../../src/model/ids.ts';
 import { admit, assign, close, type Draft, init, story, submit } from './fixtures.ts';
 
-// Recovery by force, and what becomes of copies that ran meanwhile (protocols 5: 'Majority gone for good', 'On heal').
+// Recovery by force, and what becomes of replicas that ran meanwhile (protocols 5: 'Majority gone for good', 'On heal').
 
 const ids = (...names: string[]) => names.map(nodeId);
 const code = ({ result }: Pick<Applied, 'result'>): string => (result.ok ? 'ok' : result.code);
@@ -63,7 +63,7 @@ describe('a new epoch', () => {
   });
 });
 
-describe('provisional copies', () => {
+describe('provisional replicas', () => {
   const provisional = (g: number, n: number) => ({ epoch: 1, g, provisional: { caretaker: nodeId('n3'), n } });
   const adopt = (g: number, from: ReturnType<typeof provisional>): Draft => ({
     ...(assign('t1', 0, g, 'n3') as Extract<Draft, { type: 'slot.assign' }>),
@@ -74,7 +74,7 @@ describe('provisional copies', () => {
     taskId: taskId('t1'),
     slot: 0,
     generation: from,
-    reason: 'the committed copy runs',
+    reason: 'the committed replica runs',
     evidence: [],
   });
   const lost = () => five(assign('t1', 0, 1, 'n2'), close('t1', 0, 1));

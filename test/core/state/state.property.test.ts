@@ -252,7 +252,7 @@ it('generations strictly rise, slots are open once, indexes equal a scan, remove
   );
 });
 
-it('the newest backup never goes back, and every copy begins with it', () => {
+it('the newest backup never goes back, and every replica begins with it', () => {
   let committed = 0;
   let branched = 0;
   fc.assert(

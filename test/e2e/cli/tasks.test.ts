@@ -58,7 +58,7 @@ describe('tasks', () => {
     });
   });
 
-  it('migrate --job: copy by copy, on where one does not move, and says so', async () => {
+  it('migrate --job: replica by replica, on where one does not move, and says so', async () => {
     const run = (...more: string[]): Promise<string> =>
       ok(1, 'run', '--runtime', 'process', '--wait', '--job', 'shop', ...more, '--', 'sleep', '100000');
     await run('--name', 'pinned', '--constraint', 'node.name==n2');

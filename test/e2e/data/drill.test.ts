@@ -93,7 +93,7 @@ describe('a drill', { timeout: 240_000 }, () => {
   afterAll(() => cluster?.dispose());
   const bed: Bed = { cli: (node, args) => cluster.cli(node, args), kill: (node) => cluster.kill(node) };
 
-  it('that fails says so with the last words of the copy, and so does its exit code', async () => {
+  it('that fails says so with the last words of the replica, and so does its exit code', async () => {
     const { ok, task } = wordsAt(1, bed);
     const script = 'case $TASKORG_WORKDIR in */sandbox/*) echo no licence here; exit 3;; esac; exec sleep 100000';
     await ok('run', '--runtime', 'process', '--name', 'fussy', '-v', 'd:/d', '--wait', '--', 'sh', '-c', script);
@@ -114,7 +114,7 @@ describe('a drill', { timeout: 240_000 }, () => {
     await ok('backup', 'now', 'never');
     const trying = bed.cli(1, ['drill', 'never']);
     const replicas = (node: number): string => join(cluster.dataDir(node), 'sandbox', 'process', 'copies');
-    const on = await until('the copy is there', WAIT_MS, () =>
+    const on = await until('the replica is there', WAIT_MS, () =>
       [1, 2, 3, 4].find((n) => existsSync(replicas(n)) && readdirSync(replicas(n)).length > 0),
     );
     cluster.killAgent(on);

@@ -49,7 +49,7 @@ describe('a planned move loses no write', () => {
     expect(acks(name).filter((n, i, all) => all.indexOf(n) < i)).toEqual([]);
   }
 
-  test('of an exclusive copy that ignores its signal, and is killed when its grace ends', async () => {
+  test('of an exclusive replica that ignores its signal, and is killed when its grace ends', async () => {
     const from = await run('deaf', 'stop', ':');
     expect(await cluster.cli(1, ['migrate', 'deaf'])).toMatchObject({ code: 0 });
     expect(await nodeOf('deaf')).not.toBe(from);
@@ -68,7 +68,7 @@ describe('a planned move loses no write', () => {
     await cluster.cli(1, ['rm', '--force', '--volumes', 'scaled']);
   });
 
-  test('when the agent is killed while its copy stops', async () => {
+  test('when the agent is killed while its replica stops', async () => {
     const told = `${acksOf('orphan')}.told`;
     const from = await run('orphan', 'keep', `[ -e ${told} ] && exit; touch ${told}`);
     const moving = cluster.cli(1, ['migrate', 'orphan']);
@@ -116,7 +116,7 @@ describe('a planned move loses no write', () => {
     await cluster.cli(1, ['rm', '--force', 'cache']);
   });
 
-  describe('when there is no room for what the copy wrote last', () => {
+  describe('when there is no room for what the replica wrote last', () => {
     let from: string;
 
     test('it goes on where it was', async () => {

@@ -52,7 +52,7 @@ describe('a task with data', () => {
       expect(moved).toMatchObject({ code: 0, stdout: expect.stringContaining(' -> ') });
       const next = nodeOf(await cluster.untilRunning(1, 'mover'));
       expect(next).not.toBe(node);
-      // What the old copy wrote last stands on its machine until that is tidied up, which may be at any moment.
+      // What the old replica wrote last stands on its machine until that is tidied up, which may be at any moment.
       const last = existsSync(countOn(node, 'mover')) ? stands(node, 'mover') : undefined;
       if (last !== undefined) {
         expect(await firstLine('mover')).toBe(last + 1);
@@ -61,7 +61,7 @@ describe('a task with data', () => {
       node = next;
     }
     expect(await restoreOf('mover')).toMatchObject({ source: 'backup', missingSeconds: 0 });
-    // Most of it was there before the copy stopped.
+    // Most of it was there before the replica stopped.
     expect(cluster.peer(1).text).toContain('data restored ahead of a move');
   });
 

@@ -38,7 +38,7 @@ describe('an agent that is killed', () => {
     const from = Date.now();
     cluster.killAgent(2);
     await until(
-      'the agent is back and says that its copies run',
+      'the agent is back and says that its replicas run',
       WAIT_MS,
       async () => {
         const node = await cluster.node(1, 2);
@@ -52,7 +52,7 @@ describe('an agent that is killed', () => {
     const backMs = Date.now() - from;
     console.log(`agent killed: back, known alive to the others, leases and copies taken over after ${backMs} ms`);
 
-    // Past every deadline its lease had when it was killed (12 s): only renewals keep the exclusive copy alive now.
+    // Past every deadline its lease had when it was killed (12 s): only renewals keep the exclusive replica alive now.
     await until('the old lease would have run out', WAIT_MS, () => Date.now() - from > 13_000);
     expect(await slots()).toEqual(before);
     for (const name of names) expect((await cluster.task(1, name))?.state).toBe('running');

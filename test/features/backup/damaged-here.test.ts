@@ -20,7 +20,7 @@ function damage(path: string): void {
   writeFileSync(path, bytes);
 }
 
-it('a copy starts at once where its data rotted on this disk: what is damaged comes from another holder', async () => {
+it('a replica starts at once where its data rotted on this disk: what is damaged comes from another holder', async () => {
   const names = ['n1', 'n2', 'n3'];
   const [first, second, third] = (await Promise.all(names.map((name) => cluster.ctx(machines.add(name))))) as [
     BackupContext,

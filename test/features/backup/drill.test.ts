@@ -56,7 +56,7 @@ async function drill(script: string, more: Partial<TaskSpec> = {}, holders = ['n
     const sandbox = await openProcessSandbox({ ...own, dataDir });
     const start = sandbox.runtime.start.bind(sandbox.runtime);
     sandbox.runtime.start = (...given) => {
-      // As for any copy: an engine that is not told so fills what was empty from the image.
+      // As for any replica: an engine that is not told so fills what was empty from the image.
       expect(given[3], 'its volumes are said to be in place').toBeDefined();
       return start(...given);
     };

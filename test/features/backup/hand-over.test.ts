@@ -12,12 +12,12 @@ import { never } from '../../fixtures/trees.ts';
 
 vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
 
-// A copy on `source` has a backup, and has written once more since.
+// A replica on `source` has a backup, and has written once more since.
 
 const SOURCE = nodeId('source');
 let cluster: DataCluster;
 let running: BackupContext;
-/** The same machine when no copy is there. */
+/** The same machine when no replica is there. */
 let idle: BackupContext;
 let target: BackupContext;
 let replicaId: string;
@@ -70,14 +70,14 @@ it.each([true, false])(
   },
 );
 
-it('one whose copy has written nothing new is released without a backup', async () => {
+it('one whose replica has written nothing new is released without a backup', async () => {
   const { root } = await cluster.scheduler(running).backUpNow(SET);
   move();
   await stop(running, true);
   expect([isReleased(), cluster.newest?.root]).toEqual([true, root]);
 });
 
-it('a hand-over that failed is tried again, but not while a copy may run there', async () => {
+it('a hand-over that failed is tried again, but not while a replica may run there', async () => {
   move();
   await stopWithoutMaster();
   await handOverOwed(running, never);
@@ -104,7 +104,7 @@ it('without a runtime, an exclusive slot is handed over once its lease has run o
   expect(await foundByNextReplica()).toBe('last');
 });
 
-it('a slot that came back, and is moved again before its copy began, takes along what the one before wrote', async () => {
+it('a slot that came back, and is moved again before its replica began, takes along what the one before wrote', async () => {
   move();
   await stopWithoutMaster();
   cluster.records.assign(cluster.slot, SOURCE);

@@ -10,7 +10,7 @@ import type { Runtime } from '../../../src/ports/runtime.ts';
 
 const replicaId = formatReplicaId({ taskId: taskId('t'), slot: 0, generation: { epoch: 1, g: 1 }, specVersion: 1 });
 
-it('a copy is paused for its memory, and goes on when that was saved and read', async () => {
+it('a replica is paused for its memory, and goes on when that was saved and read', async () => {
   const saved = mkdtempSync(join(tmpdir(), 'memory-'));
   const steps: unknown[][] = [];
   const runtime: Partial<Runtime> = {

@@ -17,7 +17,7 @@ import { SILENT_LOG } from '../../../src/ports/log.ts';
 import type { Runtime, StopOptions } from '../../../src/ports/runtime.ts';
 import { taskSpec } from '../../model/fixtures.ts';
 
-// A runtime that only notes how it is told to stop a copy, and a machine whose records say why.
+// A runtime that only notes how it is told to stop a replica, and a machine whose records say why.
 
 const dir = mkdtempSync(join(tmpdir(), 'tomove-'));
 afterAll(() => rmSync(dir, { recursive: true, force: true }));
@@ -104,7 +104,7 @@ function machine(parts: readonly DataPart[]) {
 }
 const withLayer = ['layer', 'image', 'memory'].map((name) => ({ name, path: join(dir, name) }));
 
-describe('a copy whose memory is to come along', () => {
+describe('a replica whose memory is to come along', () => {
   it.each<[string, boolean, SlotState, number]>([
     ['is stopped with it when an operator moves it', true, { ...closed, move: { to: null } }, 0],
     ['is stopped as ever when it is restarted or stopped instead', false, assigned, 0],

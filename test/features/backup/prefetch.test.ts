@@ -11,7 +11,7 @@ import { type MonoMs, nodeId } from '../../../src/model/ids.ts';
 import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
 import { describeTree, never } from '../../fixtures/trees.ts';
 
-// Data that waits on a machine for a copy that is to come: of a planned move, or of a machine whose lease runs out.
+// Data that waits on a machine for a replica that is to come: of a planned move, or of a machine whose lease runs out.
 
 vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
 
@@ -24,7 +24,7 @@ beforeEach(async () => {
 });
 afterEach(() => cluster.machines.end());
 
-/** No copy of the slot is on that machine. */
+/** No replica of the slot is on that machine. */
 async function bystander(name: string): Promise<BackupContext> {
   const ctx = await cluster.ctx(cluster.machines.add(name));
   return { ...ctx, peer: { ...ctx.peer, replicas: () => [] } };
@@ -33,7 +33,7 @@ async function backUp(text: string, on = 'source'): Promise<void> {
   writeFileSync(join(cluster.volume(on), 'n'), text);
   await cluster.scheduler(await cluster.ctx(cluster.machines.add(on))).backUpNow(SET);
 }
-/** Its copy has gone on to the second machine, and what is recorded since has taken the place of the source's own backups. */
+/** Its replica has gone on to the second machine, and what is recorded since has taken the place of the source's own backups. */
 async function moveAway(): Promise<BackupContext> {
   await backUp('one');
   const ctx = await bystander('source');
@@ -97,7 +97,7 @@ it.each([
   expect(await ctx.local.stamp(SET)).toBeUndefined();
 });
 
-/** An outlived copy has written there what is nowhere else. */
+/** An outlived replica has written there what is nowhere else. */
 async function leaveThere(ctx: BackupContext): Promise<void> {
   const volume = cluster.volume('target');
   mkdirSync(volume, { recursive: true });
@@ -108,7 +108,7 @@ async function leaveThere(ctx: BackupContext): Promise<void> {
   await ctx.local.write({ ...stamp, epochId: 'e1', root: null, parent: null, settled: false });
 }
 
-it('takes the place of what an outlived copy left there, which is kept', async () => {
+it('takes the place of what an outlived replica left there, which is kept', async () => {
   await backUp('one');
   const ctx = await bystander('target');
   await leaveThere(ctx);
@@ -175,7 +175,7 @@ it('does not wait for what else is done to the data, where somebody waits for it
   await backUp('one');
   const ctx = await bystander('target');
   const { locks } = ctx;
-  // The last writes of an older copy, on their way to a machine that has died.
+  // The last writes of an older replica, on their way to a machine that has died.
   const stuck = (signal: AbortSignal): Promise<void> =>
     new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)));
   const before = locks.run(SET, never, stuck).catch(() => 'called off');

@@ -141,7 +141,7 @@ it.each<Fault>(['killed', 'disk full'])(
 );
 
 it.each<Fault>(['killed', 'disk full'])(
-  'the target %s at every step of laying data out ahead of a move: the copy starts with the newest, and nothing is left over',
+  'the target %s at every step of laying data out ahead of a move: the replica starts with the newest, and nothing is left over',
   async (fault) => {
     const { records, machines } = cluster;
     const [source, target] = [cluster.volume('source'), cluster.volume('target')];

@@ -15,7 +15,7 @@ import type { ReplicaId } from '../../../src/core/reconcile/types.ts';
 import { BOOT_PROTOCOL_VERSION } from '../../../src/model/boot-protocol.ts';
 import { bytesOf, FuzzFailure, type FuzzTarget, LIMIT_MS, textOf } from '../target.ts';
 
-// Boot and what stands around it: probes from the network, words of the agent and to it, the lease registry, copy records.
+// Boot and what stands around it: probes from the network, words of the agent and to it, the lease registry, replica records.
 
 const NAMES = { clusterId: 'c1', prober: '12D3Sim001', target: '12D3Sim000' };
 const KEY = Buffer.alloc(32, 9);

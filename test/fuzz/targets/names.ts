@@ -13,7 +13,7 @@ import { decodeToken, encodeToken, type JoinToken } from '../../../src/model/tok
 import { GENERATION, PROVISIONAL } from '../samples.ts';
 import { bytesOf, FuzzFailure, type FuzzTarget, LIMIT_MS, textOf, type Verdict } from '../target.ts';
 
-// Small texts with a form of their own: tokens, generations, copy ids, amounts, command lines, constraints, images, addresses.
+// Small texts with a form of their own: tokens, generations, replica ids, amounts, command lines, constraints, images, addresses.
 
 const must = (holds: boolean, what: string): void => {
   if (!holds) throw new FuzzFailure(what);

@@ -5,7 +5,7 @@ import { note } from '../../../terminal/output.ts';
 
 const POLL_MS = 100;
 
-/** A copy that runs this long did not fail at its start; of one that does, `running` may be seen for an instant. */
+/** A replica that runs this long did not fail at its start; of one that does, `running` may be seen for an instant. */
 const STEADY_MS = 1000;
 
 /** Waits until a master has settled a published task. Throws refused with its reason, or timeout. */
@@ -25,7 +25,7 @@ export async function waitForVerdict(client: ApiClient, { id, name }: SubmitView
   }
 }
 
-/** True once every copy is older than `STEADY_MS`. Where the clocks differ by more than that it is true at once. */
+/** True once every replica is older than `STEADY_MS`. Where the clocks differ by more than that it is true at once. */
 const isSteady = (task: TaskView): boolean =>
   task.slots.every(({ startedAt }) => startedAt === null || Math.abs(Date.now() - startedAt) >= STEADY_MS);
 

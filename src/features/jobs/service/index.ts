@@ -19,7 +19,7 @@ export function createJobService(ctx: FeatureContext): FeatureService {
   const unsubscribe = ctx.notices.subscribe((notice) => {
     const hasNewTasks = notice.type === 'tasks-changed' || (notice.type === 'records-changed' && notice.keys === 'all');
     if (hasNewTasks) archive.onTasksChanged();
-    if (hasNewTasks || notice.type === 'copies-changed') void limits.reconcile();
+    if (hasNewTasks || notice.type === 'replicas-changed') void limits.reconcile();
   });
   archive.onTasksChanged();
   const timer = setInterval(() => {

@@ -86,7 +86,8 @@ export class Reconciler {
 
   onNotice(notice: PeerNotice): void {
     if (notice.type === 'member') this.#floating.announce();
-    if (['member', 'tasks-changed', 'copies-changed', 'remote-copies-changed'].includes(notice.type)) this.#changed();
+    if (['member', 'tasks-changed', 'replicas-changed', 'remote-replicas-changed'].includes(notice.type))
+      this.#changed();
     if (notice.type !== 'records-changed') return;
     if (
       notice.keys === 'all' ||

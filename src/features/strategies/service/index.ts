@@ -34,7 +34,7 @@ export function createStrategyService(ctx: FeatureContext): FeatureService {
     preStart: fillReferences(ctx),
     start: () => {
       unsubscribe = ctx.notices.subscribe(({ type }) => {
-        if (['records-changed', 'copies-changed', 'remote-copies-changed', 'member'].includes(type)) changed();
+        if (['records-changed', 'replicas-changed', 'remote-replicas-changed', 'member'].includes(type)) changed();
       });
       changed();
     },
