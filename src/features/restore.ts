@@ -6,7 +6,7 @@ import type { TaskSpec } from '../model/task-spec.ts';
 
 /** What a feature sees of an export. */
 export interface ExportedState {
-  /** The exported cluster's, newest first. */
+  /** The exported cluster's data keys, newest first. */
   readonly dataKeys: readonly Uint8Array[];
   /** Each value is base64url of dag-cbor. */
   readonly records?: readonly { readonly key: string; readonly value: string }[];
@@ -19,21 +19,23 @@ export interface TaskToRestore {
   readonly seeds?: readonly unknown[];
 }
 
-/** A feature's part in `cluster restore`, where its records cannot be imported as they are. Every step may be repeated. */
+/** A feature's hooks for `cluster restore`, if its records cannot be imported unchanged. All must be idempotent. */
 export interface FeatureRestore {
-  /** It imports this record itself, or leaves it out. */
+  /** Whether the feature imports or skips this record itself. */
   ownsRecord(key: string): boolean;
   /** For a task that the feature creates itself: `data` restores only its volumes and files, and `skip` nothing. */
   actionFor?(task: TaskToRestore): 'data' | 'skip' | undefined;
-  /** Before any task. Imports its records in a state in which its controller does nothing. Returns warnings. */
+  /**
+   * Runs before any task is restored. Imports the records in a state that leaves the controller idle. Returns warnings.
+   */
   importRecords?(): Promise<readonly string[]>;
   /** Fields that replace those of an exported task's document. */
   overridesFor?(task: TaskToRestore): Partial<TaskSpec>;
-  /** After all tasks: what was running, by name, with the call that starts it again. */
+  /** Runs after all tasks. Lists what was running, each with a function that starts it again. */
   starts?(): readonly (readonly [name: string, start: () => Promise<unknown>])[];
 }
 
-/** Changes nothing yet. `only`: the chosen tasks, unless everything is restored. */
+/** Prepares the hooks without changing anything. `only` is the selected tasks, or undefined for a full restore. */
 export type FeatureRestores = (
   client: ApiClient,
   exported: ExportedState,

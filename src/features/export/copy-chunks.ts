@@ -19,13 +19,13 @@ import type { PackedImage } from '../../ports/images.ts';
 import type { Transport } from '../../ports/transport.ts';
 import { chunksIn, listsIn, readList, removeList, writeList } from './export-dir.ts';
 
-// Chunks into an export's directory. To the cluster this is one more machine that fetches a backup or an image: the same requests,
-// passed on by the peer that the client talks to, and the same checks of what comes. All in this program's own thread: nobody else
-// waits for it.
+// Copies chunks into an export directory. To the cluster the client is one more machine that fetches a backup or an
+// image: it sends the same requests, relayed by its peer, and verifies the chunks in the same way. No worker thread is
+// used, because the client has nothing else to do.
 
-/** The other machines' streams, through the peer that the client talks to. */
+/** A transport that reaches other machines through the client's peer. */
 const streamsOver = (client: ApiClient): Pick<Transport, 'openStream' | 'request'> => {
-  const onlyTakes = (): Promise<never> =>
+  const refuseToServe = (): Promise<never> =>
     Promise.reject(new TaskOrgError('internal', 'an export does not serve chunks'));
   return {
     openStream: async (to, method, payload) => {
@@ -34,30 +34,30 @@ const streamsOver = (client: ApiClient): Pick<Transport, 'openStream' | 'request
       const response = await client.stream('POST', `/v1/nodes/${encodeURIComponent(to)}/stream`, headers, body);
       return {
         source: response,
-        write: onlyTakes,
+        write: refuseToServe,
         end: async () => {},
         abort: (error) => void response.destroy(error),
       };
     },
-    request: onlyTakes,
+    request: refuseToServe,
   };
 };
 
-/** Blocks asked for at once, 1 MiB each. */
+/** Blocks per request, 1 MiB each. */
 const BLOCKS_AT_ONCE = 32;
-/** How far an interruption sets it back. Many files are brought onto disk at the price of few. */
+/** The most that an interruption loses. Flushing many files at once costs little more than flushing a few. */
 const FLUSH_BYTES = 256 * 1024 * 1024;
 
 export interface ChunkCopier {
-  /** Everything on this list is there. */
+  /** Whether this chunk list exists, which means that all of its chunks do. */
   has(list: ChunkId): Promise<boolean>;
-  /** Everything below a snapshot's root is there, on disk, when it resolves. Throws not_found when no machine has some of it. */
+  /** Copies all chunks of a snapshot and flushes them. Throws not_found if no machine has one of them. */
   snapshot(root: ChunkId, holders: readonly string[]): Promise<void>;
-  /** An image from the first of the machines that gives it; `whole` names the list of its blocks. */
+  /** Copies an image from the first machine that can supply it. `whole` is the id of its chunk list. */
   image(name: string, nodes: readonly string[]): Promise<PackedImage & { readonly whole: ChunkId }>;
-  /** Removes what none of these lists names. */
+  /** Deletes all other lists, and the chunks that none of these lists contains. */
   keepOnly(lists: ReadonlySet<ChunkId>): Promise<void>;
-  /** In stored form, since the beginning. */
+  /** Bytes copied so far, in stored form. */
   readonly copiedBytes: number;
   close(): void;
 }
@@ -68,7 +68,7 @@ export function openCopier(
   dataKeys: readonly Uint8Array[],
   onBytes: (copied: number) => void,
 ): ChunkCopier {
-  // As much as the disk takes: it is there for this.
+  // No quota or reserve: the export may fill its disk.
   const files = openChunkFiles({
     dir: chunksIn(dir),
     dataKeys,
@@ -90,13 +90,13 @@ export function openCopier(
         copiedBytes += chunks.reduce((sum, { stored }) => sum + stored.length, 0);
         if (copiedBytes - flushedAt > FLUSH_BYTES) flush();
       } catch (error) {
-        // Of this disk, not of the machine that sent them: no other is asked.
+        // A local disk error is not the sender's fault, so abort instead of trying another machine.
         if (toTaskOrgError(error).code !== 'invalid_input') broken.abort(error);
         throw error;
       }
       onBytes(copiedBytes);
     },
-    flush: async () => {}, // see `accept`, and `snapshot`
+    flush: async () => {}, // `accept` and `snapshot` do the flushing.
     raw: async (ids: readonly ChunkId[]) => ids.map((id) => files.raw(id)),
   };
   const transport = streamsOver(client);
@@ -157,7 +157,7 @@ export function openCopier(
       const live = new DigestSet();
       for (const id of lists) {
         const chunks = await readList(dir, id);
-        // Damaged, or found not to be whole. What is left of it may be all there is: nothing goes while an export names it.
+        // The list is damaged or failed verification. Its chunks may be the only copies, so delete nothing at all.
         if (chunks === undefined) return;
         for (const chunk of chunks) live.add(chunkDigest(chunk));
       }

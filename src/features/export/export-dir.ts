@@ -9,16 +9,16 @@ import { checker, Str, Whole } from '../../model/record-schemas.ts';
 import { damaged, decodeManifest, FORMAT_VERSION, laterVersion, type SealedManifest } from './manifest.ts';
 import { newRecoveryKey, recoveryKeyId, seal, unseal } from './recovery-key.ts';
 
-// Where things stand in an export's directory:
-//   export.json      whose it is, and its recovery key, sealed with the cluster's data key: later exports need not be told
-//   manifests/TIME   one for each export
-//   chunks/          as in a peer's chunk store
-//   whole/ID         digests of all chunks below a snapshot, or of an image: all of them are in chunks/
+// The layout of an export directory:
+// - export.json: the cluster id, and the recovery key sealed with the cluster's data key so that later exports have it
+// - manifests/TIME: one file per export
+// - chunks/: the same layout as a peer's chunk store
+// - whole/ID: a chunk list, the digests of all chunks of a snapshot or image; written once they are all in chunks/
 
 const HEADER = 'export.json';
 const HINT = 'restore with: task-org cluster restore --from DIRECTORY --key-file FILE';
-/** What may stand in a directory that is empty to a person: `exporting` is our own lock. */
-const NOTHING = new Set(['exporting', 'lost+found', '.DS_Store']);
+/** Entries that do not make a directory non-empty. `exporting` is the lock file. */
+const IGNORED_NAMES = new Set(['exporting', 'lost+found', '.DS_Store']);
 
 const checkHeader = checker(
   Type.Object({ version: Whole(1), clusterId: Str(128), keyId: Str(64), sealedKey: Str(1024) }),
@@ -27,7 +27,7 @@ const checkHeader = checker(
 export interface Header {
   readonly clusterId: string;
   readonly keyId: string;
-  /** The recovery key, for those who have the cluster's data keys. */
+  /** The recovery key, sealed with the cluster's data key. */
   readonly sealedKey: string;
 }
 
@@ -35,7 +35,7 @@ export const chunksIn = (dir: string): string => join(dir, 'chunks');
 const listPath = (dir: string, id: ChunkId): string => join(dir, 'whole', id);
 const manifestsIn = (dir: string): string => join(dir, 'manifests');
 
-/** What a person should hear when the directory cannot be used. */
+/** Turns a file system error into one that tells the user what to do. Returns other errors unchanged. */
 export function dirError(dir: string, cause: unknown): unknown {
   const code = (cause as { code?: string }).code ?? '';
   const own = cause instanceof TaskOrgError;
@@ -61,7 +61,7 @@ async function optional(path: string): Promise<Uint8Array | undefined> {
   }
 }
 
-/** Undefined when there is none. Throws invalid_input where it cannot be read, wrong_version. */
+/** Undefined if there is no header. Throws invalid_input if it is damaged, or wrong_version. */
 export async function readHeader(dir: string): Promise<Header | undefined> {
   const path = join(dir, HEADER);
   const bytes = await optional(path);
@@ -70,7 +70,7 @@ export async function readHeader(dir: string): Promise<Header | undefined> {
   try {
     value = JSON.parse(new TextDecoder().decode(bytes));
   } catch {
-    throw damaged(path, 'it is no JSON');
+    throw damaged(path, 'it is not JSON');
   }
   const checked = checkHeader(value);
   if (!checked.ok) throw damaged(path, checked.error);
@@ -79,8 +79,8 @@ export async function readHeader(dir: string): Promise<Header | undefined> {
 }
 
 /**
- * The recovery key of the directory; a new one where nothing is exported to it yet: `save` writes it down, once a person has it.
- * `given`: the operator's own. Throws refused for the directory of another cluster, and for one that holds other things.
+ * Returns the directory's recovery key. A new directory gets the operator's key `given` or a new one, and the caller
+ * calls `save` once the user has it. Throws refused for another cluster's directory, or one that holds other files.
  */
 export async function keyFor(
   dir: string,
@@ -89,7 +89,7 @@ export async function keyFor(
   given: Uint8Array | undefined,
 ): Promise<{ readonly key: Uint8Array; readonly save: (() => Promise<void>) | undefined }> {
   const header = await readHeader(dir).catch((error: unknown) => {
-    // Written anew below: nothing else is in it.
+    // With the key given, a damaged header can be rewritten below. It holds nothing else that could be lost.
     if (given !== undefined && (error as TaskOrgError).code === 'invalid_input') return undefined;
     throw error;
   });
@@ -102,16 +102,16 @@ export async function keyFor(
     const sealed = Buffer.from(header.sealedKey, 'base64url');
     const key = dataKeys.map((dataKey) => unseal(dataKey, sealed, about)).find((found) => found !== undefined) ?? given;
     if (key === undefined || recoveryKeyId(key) !== header.keyId)
-      throw damaged(join(dir, HEADER), 'its key is not there');
+      throw damaged(join(dir, HEADER), 'its recovery key cannot be unsealed');
     if (given !== undefined && recoveryKeyId(given) !== header.keyId)
       throw new TaskOrgError('refused', `${dir} has another recovery key than the one given`, {
         hint: 'later exports need none: leave --key-file out',
       });
     return { key, save: undefined };
   }
-  const there = (await readdir(dir).catch(() => [])).filter((name) => !NOTHING.has(name));
+  const there = (await readdir(dir).catch(() => [])).filter((name) => !IGNORED_NAMES.has(name));
   if (there.length > 0 && given === undefined)
-    throw new TaskOrgError('refused', `${dir} is not empty, and no export that can be gone on with`, {
+    throw new TaskOrgError('refused', `${dir} is not empty, and holds no export that can be continued`, {
       hint: `name an empty or new directory; where ${HEADER} was lost, give the recovery key once more (--key-file)`,
     });
   const key = given ?? newRecoveryKey();
@@ -130,7 +130,7 @@ export interface BrokenManifest {
   readonly error: TaskOrgError;
 }
 
-/** Newest first. One that cannot be read is in `broken` with the reason, and hides no other. */
+/** Newest first. An unreadable manifest is listed in `broken` with the reason and does not affect the others. */
 export async function readManifests(
   dir: string,
 ): Promise<{ readonly sound: readonly FoundManifest[]; readonly broken: readonly BrokenManifest[] }> {
@@ -154,11 +154,11 @@ export async function readManifests(
 
 export async function writeManifest(dir: string, at: number, bytes: Uint8Array): Promise<void> {
   await mkdir(manifestsIn(dir), { recursive: true, mode: 0o700 });
-  // Names that every filesystem takes.
+  // Some file systems do not allow colons in names.
   await writeWhole(join(manifestsIn(dir), new Date(at).toISOString().replaceAll(':', '-')), bytes);
 }
 
-/** Ids of the chunks that are there in full. Undefined: not whole, or not there. */
+/** Reads a chunk list. Undefined if it is missing or malformed. */
 export async function readList(dir: string, id: ChunkId): Promise<readonly ChunkId[] | undefined> {
   chunkDigest(id);
   const bytes = await optional(listPath(dir, id));
@@ -168,7 +168,7 @@ export async function readList(dir: string, id: ChunkId): Promise<readonly Chunk
   );
 }
 
-/** After all of its chunks are on disk. */
+/** Call only after all of the chunks have been flushed. */
 export async function writeList(dir: string, id: ChunkId, chunks: readonly ChunkId[]): Promise<void> {
   await mkdir(join(dir, 'whole'), { recursive: true, mode: 0o700 });
   await writeWhole(listPath(dir, id), Buffer.concat(chunks.map(chunkDigest)));

@@ -5,10 +5,10 @@ import { isRunning, nameProcess, type ProcessName } from '../../adapters/process
 import { bootId } from '../../adapters/process/proc-fs.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 
-/** To take the place of a dead one. */
+/** Attempts to take over the lock of a dead process. */
 const ATTEMPTS = 3;
 
-/** One export at a time into a directory, also where machines share it. Returns the release. Throws busy. */
+/** Locks the directory, also against other machines that share it. Returns the release function. Throws busy. */
 export async function lockExport(dir: string): Promise<() => Promise<void>> {
   const path = join(dir, 'exporting');
   const own = { host: hostname(), ...nameProcess(process.pid), boot: bootId() };
@@ -16,7 +16,7 @@ export async function lockExport(dir: string): Promise<() => Promise<void>> {
     try {
       const file = await open(path, 'wx', 0o600);
       const release = (): Promise<void> => rm(path, { force: true });
-      // A full disk takes the name of a file, and nothing into it.
+      // On a full disk the file can be created but not written. Do not leave an empty lock behind.
       await file
         .writeFile(JSON.stringify(own))
         .finally(() => file.close())
@@ -31,16 +31,16 @@ export async function lockExport(dir: string): Promise<() => Promise<void>> {
     const holder = await readHolder(path);
     const isDead = holder !== undefined && holder.host === own.host && !isRunning(holder);
     if (!isDead || attempt === ATTEMPTS)
-      throw new TaskOrgError('busy', `another export is under way into ${dir}, ${wordsFor(holder)}`, {
+      throw new TaskOrgError('busy', `another export is under way into ${dir}, ${describeHolder(holder)}`, {
         retryable: true,
         hint: `wait for it; if it has died there, remove ${path}`,
       });
-    await putAside(path, holder);
+    await removeDeadLock(path, holder);
   }
 }
 
-/** Of several that find the same dead lock one moves it; what it moved is looked at again, lest it was new. */
-async function putAside(path: string, dead: Holder): Promise<void> {
+/** Removes a dead lock. Another process may have just replaced it, so it is moved, checked, and put back if new. */
+async function removeDeadLock(path: string, dead: Holder): Promise<void> {
   const aside = `${path}.${process.pid}`;
   await rename(path, aside).catch(() => {});
   const moved = await readHolder(aside);
@@ -51,7 +51,7 @@ async function putAside(path: string, dead: Holder): Promise<void> {
 
 type Holder = ProcessName & { readonly host: string };
 
-const wordsFor = (holder: Holder | undefined): string =>
+const describeHolder = (holder: Holder | undefined): string =>
   holder === undefined ? 'begun just now' : `by process ${holder.pid} on ${holder.host}`;
 
 async function readHolder(path: string): Promise<Holder | undefined> {

@@ -17,11 +17,11 @@ import { NAME_PATTERN } from '../../model/task-spec.ts';
 import { seal, unseal } from './recovery-key.ts';
 import { SEED_PATTERN } from '../../model/task-mounts.ts';
 
-// One export: what anybody may know of it, and, sealed with the recovery key, what it is made of. dag-cbor of
-// {version, about, sealed}; sealed is zstd of dag-cbor.
+// The manifest of one export: a public summary (`about`) and the contents, sealed with the recovery key. The file is
+// dag-cbor of {version, about, sealed}; `sealed` is the encrypted, zstd-compressed dag-cbor of the contents.
 
 export const FORMAT_VERSION = 1;
-/** LIMITS.tasks documents of LIMITS.taskSpecBytes would be as much; real ones are a hundredth of it. */
+/** Enough for LIMITS.tasks documents of LIMITS.taskSpecBytes. Real manifests are a hundredth of that. */
 const MAX_BYTES = 1024 ** 3;
 const MAX_IMAGES = 20_000;
 
@@ -30,9 +30,9 @@ const AboutSchema = Type.Object(
     at: WallSchema,
     tasks: Whole(),
     images: Whole(),
-    /** Of the data as it is laid out. */
+    /** The size of the data when restored. */
     sizeBytes: Whole(),
-    /** Lists of chunks that all have to be there (`whole/ID`). */
+    /** The chunk lists (`whole/ID`) that this export needs. */
     whole: Type.Array(ChunkIdSchema, { maxItems: LIMITS.dataSets + MAX_IMAGES }),
   },
   CLOSED,
@@ -48,9 +48,9 @@ export type ExportedData = Static<typeof DataSchema>;
 const TaskSchema = Type.Object(
   {
     name: Type.String({ pattern: NAME_PATTERN }),
-    /** A task document: its words are checked by the cluster that takes it. */
+    /** A task document. The cluster that imports it validates the fields. */
     document: Type.Record(Type.String(), Type.Unknown()),
-    /** Full name of its image; empty: it has none, or one named by a digest, which only registries give. */
+    /** The image's full name. Empty if the task has none, or names it by digest, which only a registry can supply. */
     image: Str(512),
     desired: Type.Union([Type.Literal('running'), Type.Literal('stopped')]),
     data: Type.Array(DataSchema, { maxItems: LIMITS.replicasPerTask }),
@@ -68,11 +68,11 @@ export type ExportedTask = Static<typeof TaskSchema>;
 const ImageSchema = Type.Object(
   {
     name: Str(512),
-    /** The engine's, by which an unchanged image is known. */
+    /** The engine's image id, used to recognize an unchanged image. */
     id: Str(128),
     whole: ChunkIdSchema,
     config: Bytes,
-    /** Where containerd kept it. */
+    /** Present if the image came from containerd's image store. */
     manifest: Type.Optional(Bytes),
     layers: Type.Array(
       Type.Object({ diffId: Str(128), sizeBytes: Whole(), blocks: Type.Array(ChunkIdSchema) }, CLOSED),
@@ -113,7 +113,7 @@ export function aboutOf({ tasks, images }: Manifest, at: About['at']): About {
   };
 }
 
-/** `body`: a manifest as dag-cbor. */
+/** `body` is a manifest encoded as dag-cbor. */
 export function sealManifest(body: Uint8Array, about: About, key: Uint8Array): Uint8Array {
   const sealed = seal(key, zstdCompressSync(body), encodeCbor(about));
   return encodeCbor({ version: FORMAT_VERSION, about, sealed });
@@ -121,11 +121,11 @@ export function sealManifest(body: Uint8Array, about: About, key: Uint8Array): U
 
 export interface SealedManifest {
   readonly about: About;
-  /** Throws refused when the key is another one, or anything was changed. */
+  /** Throws refused if the key is wrong or the file was modified. */
   open(key: Uint8Array): Manifest;
 }
 
-/** Throws wrong_version or invalid_input; `name` is for its words. */
+/** Throws wrong_version or invalid_input. `name` appears in the errors. */
 export function decodeManifest(bytes: Uint8Array, name: string): SealedManifest {
   const file = decode(bytes, checkFile, name);
   if (file.version > FORMAT_VERSION) throw laterVersion(name, file.version);

@@ -2,8 +2,8 @@ import { createCipheriv, createDecipheriv, createHmac, randomBytes } from 'node:
 import { crc32 } from 'node:zlib';
 import { TaskOrgError } from '../../model/errors.ts';
 
-// The recovery key opens an export on any machine: `torgkey1_` + base64url(32 random bytes + CRC-32 of them), so that a key that was
-// copied in part is told from a wrong one. What it seals: 12 bytes nonce | AES-256-GCM | 16 bytes tag.
+// The recovery key opens an export on any machine. Its text form is `torgkey1_` + base64url(32 random bytes + their
+// CRC-32); the checksum tells a truncated key from a wrong one. Sealed data: 12-byte nonce | AES-256-GCM | 16-byte tag.
 
 const PREFIX = 'torgkey1_';
 const KEY_BYTES = 32;
@@ -19,7 +19,7 @@ export function formatRecoveryKey(key: Uint8Array): string {
   return PREFIX + bytes.toString('base64url');
 }
 
-/** Blanks and line breaks do not count. Throws invalid_input. */
+/** Ignores whitespace. Throws invalid_input. */
 export function parseRecoveryKey(text: string): Uint8Array {
   const compact = text.replaceAll(/\s+/g, '');
   const bytes = compact.startsWith(PREFIX) ? Buffer.from(compact.slice(PREFIX.length), 'base64url') : Buffer.alloc(0);
@@ -35,18 +35,18 @@ export function parseRecoveryKey(text: string): Uint8Array {
   return new Uint8Array(key);
 }
 
-/** Tells keys apart, and nothing else of them. */
+/** Identifies a key without revealing it. */
 export const recoveryKeyId = (key: Uint8Array): string =>
   createHmac('sha256', key).update('task-org recovery key id v1').digest('hex').slice(0, 16);
 
-/** `about` is not hidden, but cannot be changed either. */
+/** `about` is authenticated but not encrypted. */
 export function seal(key: Uint8Array, plain: Uint8Array, about: Uint8Array): Uint8Array {
   const nonce = randomBytes(NONCE_BYTES);
   const cipher = createCipheriv('aes-256-gcm', key, nonce).setAAD(about);
   return Buffer.concat([nonce, cipher.update(plain), cipher.final(), cipher.getAuthTag()]);
 }
 
-/** Undefined: another key sealed it, or it was changed. */
+/** Undefined if the key is wrong or the data was modified. */
 export function unseal(key: Uint8Array, sealed: Uint8Array, about: Uint8Array): Uint8Array | undefined {
   if (sealed.length < NONCE_BYTES + TAG_BYTES) return undefined;
   const end = sealed.length - TAG_BYTES;

@@ -19,19 +19,20 @@ import { recoveryKeyId } from './recovery-key.ts';
 import type { ProgressReporter } from '../../terminal/progress.ts';
 import type { FeatureRestore, FeatureRestores } from '../restore.ts';
 
-// Order: all is checked that can be; then settings, images, and task by task: taken in without a copy, stopped, given its copies,
-// their data, and only then started. Each step finds out whether it was done before, so that the same command goes on.
+// Restores an export. Every possible check runs first, then settings and images are imported. Each task is submitted
+// with zero replicas, stopped, scaled up, given its data, and only then started. Every step detects whether it has been
+// done already, so repeating the command resumes an interrupted restore.
 
-/** Nothing that another task could do better: the cluster cannot be worked with now. */
-const OF_THE_CLUSTER = new Set(['unreachable', 'timeout', 'busy', 'no_master', 'no_quorum', 'not_master', 'aborted']);
-/** Ids that were given to one task and removed again, lately. */
+/** Errors of the cluster as a whole. They end the restore, because the next task would fail too. */
+const CLUSTER_ERRORS = new Set(['unreachable', 'timeout', 'busy', 'no_master', 'no_quorum', 'not_master', 'aborted']);
+/** The most ids to try for a task that was restored and removed repeatedly. */
 const MAX_REMOVED = 1000;
 
 export interface RestoreOptions {
   readonly dir: string;
-  /** The newest export that is not younger, epoch ms; undefined: the newest. */
+  /** Restore the newest export at or before this time (epoch ms). Undefined for the newest of all. */
   readonly at: number | undefined;
-  /** Empty: all tasks, and the settings. */
+  /** The tasks to restore. Empty for all tasks and the settings. */
   readonly only: readonly string[];
   readonly key: Uint8Array;
 }
@@ -40,7 +41,7 @@ export interface Restored {
   readonly at: number;
   readonly tasks: readonly {
     readonly name: string;
-    /** `there`: an earlier restore has brought it already; it was left alone. */
+    /** `there`: an earlier run restored it, and it was left unchanged. */
     readonly state: 'running' | 'stopped' | 'there' | 'failed';
     readonly sizeBytes: number;
     readonly error: string;
@@ -48,11 +49,11 @@ export interface Restored {
   readonly problems: readonly string[];
 }
 
-/** Throws not_found, refused and wrong_version before anything is changed; what goes wrong with one task is told in the answer. */
+/** Throws not_found, refused or wrong_version before changing anything. A single task's failure is in the result. */
 export async function restoreExport(
   client: ApiClient,
   options: RestoreOptions,
-  teller: ProgressReporter,
+  progress: ProgressReporter,
   featureRestores: FeatureRestores,
 ): Promise<Restored> {
   const { dir, only } = options;
@@ -69,7 +70,7 @@ export async function restoreExport(
     const actionFor = (task: ExportedTask) => features.map((feature) => feature.actionFor?.(task)).find(Boolean);
     const wanted = tasks.filter((task) => actionFor(task) !== 'skip');
     await checkNames(client, manifest.clusterId, wanted);
-    const work: Work = { client, dir, manifest, features, teller, sent: 0 };
+    const work: Work = { client, dir, manifest, features, progress, sent: 0 };
     if (only.length === 0) await restoreSettings(work);
     const problems: string[] = [];
     for (const feature of features) problems.push(...((await feature.importRecords?.()) ?? []));
@@ -80,7 +81,7 @@ export async function restoreExport(
       ({ state }, i) => state === 'failed' && actionFor(wanted[i] as ExportedTask) === 'data',
     );
     for (const [name, start] of features.flatMap((feature) => feature.starts?.() ?? [])) {
-      teller.step(name);
+      progress.step(name);
       if (lacksData) problems.push(`${name} was not started, because data of an architecture is missing`);
       else await start().catch((error: unknown) => problems.push(`${name}: ${problemOf(error)}`));
     }
@@ -95,12 +96,12 @@ interface Work {
   readonly dir: string;
   readonly manifest: Manifest;
   readonly features: readonly FeatureRestore[];
-  readonly teller: ProgressReporter;
+  readonly progress: ProgressReporter;
   sent: number;
 }
 
 async function chooseManifest({ dir, at, key }: RestoreOptions) {
-  // Damaged, it takes nothing from the exports: they say themselves whether the key is theirs.
+  // A damaged header does not block a restore, because opening a manifest checks the key too.
   const header = await readHeader(dir).catch((error: unknown) => {
     if (toTaskOrgError(error).code === 'invalid_input') return undefined;
     throw error;
@@ -115,7 +116,7 @@ async function chooseManifest({ dir, at, key }: RestoreOptions) {
     throw new TaskOrgError('refused', `this is not the recovery key of ${dir}`, {
       hint: 'it was shown at the first export; if its cluster still exists: task-org backup export ... --key-file FILE',
     });
-  // Never an older state than asked for without a word.
+  // If the newest manifest is unreadable, fail instead of silently restoring an older one.
   const later = broken.find(({ path }) => newest === undefined || basename(path) > basename(newest.path));
   if (at === undefined && later !== undefined) throw later.error;
   const chosen = at === undefined ? newest : sound.find(({ about }) => about.at <= at);
@@ -124,12 +125,12 @@ async function chooseManifest({ dir, at, key }: RestoreOptions) {
   return { at: chosen.about.at, manifest: chosen.open(key) };
 }
 
-/** All that the tasks need is there, at least by name. */
+/** Checks that every chunk that the tasks need exists. Does not read the contents. */
 async function checkChunks(dir: string, tasks: readonly ExportedTask[]): Promise<void> {
   const there = new DigestSet();
-  const shelves = await readdir(chunksIn(dir)).catch(() => []);
-  for (const shelf of shelves.filter((name) => name.length === 2))
-    for (const id of await readdir(join(chunksIn(dir), shelf))) if (isChunkName(id)) there.add(chunkDigest(id));
+  const subdirs = await readdir(chunksIn(dir)).catch(() => []);
+  for (const subdir of subdirs.filter((name) => name.length === 2))
+    for (const id of await readdir(join(chunksIn(dir), subdir))) if (isChunkName(id)) there.add(chunkDigest(id));
   const lacking: string[] = [];
   for (const { name, data, seeds = [] } of tasks)
     for (const { name: set, root } of [
@@ -146,7 +147,7 @@ async function checkChunks(dir: string, tasks: readonly ExportedTask[]): Promise
     });
 }
 
-/** The same task of the same cluster has the same id wherever it is restored: an interrupted restore finds what is its own. */
+/** Derived from the cluster and the task name, so that a resumed restore recognizes the tasks that it created. */
 const idPrefix = (clusterId: string, name: string): string =>
   `restored-${hash('sha256', `${clusterId}/${name}`).slice(0, 24)}-`;
 
@@ -162,7 +163,7 @@ async function checkNames(client: ApiClient, clusterId: string, tasks: readonly 
     );
 }
 
-/** One that the cluster has already stays as it is. */
+/** Settings and records that the cluster already has are left unchanged. */
 async function restoreSettings({ client, manifest, features }: Work): Promise<void> {
   const { items } = await client.get<{ items: { key: string }[] }>('/v1/settings');
   const there = new Set(items.map(({ key }) => key));
@@ -173,7 +174,7 @@ async function restoreSettings({ client, manifest, features }: Work): Promise<vo
       await client.json('POST', '/v1/import/records', record);
 }
 
-/** Those that no machine has. A task whose image does not come waits for it. */
+/** Uploads the images that no machine has. If an upload fails, the task is still restored and waits for its image. */
 async function restoreImages(work: Work, tasks: readonly ExportedTask[]): Promise<readonly string[]> {
   const wanted = new Set(tasks.map(({ image }) => image));
   const images = work.manifest.images.filter(({ name }) => wanted.has(name));
@@ -182,7 +183,7 @@ async function restoreImages(work: Work, tasks: readonly ExportedTask[]): Promis
   const problems: string[] = [];
   for (const { name, id: _, whole, ...packed } of images) {
     if (items.some(({ image, nodes }) => image === name && nodes.length > 0)) continue;
-    work.teller.step(`image ${name}`);
+    work.progress.step(`image ${name}`);
     const head: ImageHead = { dataKeys: work.manifest.dataKeys, reference: name, ...packed };
     try {
       await send(work, '/v1/images', head, whole);
@@ -193,10 +194,10 @@ async function restoreImages(work: Work, tasks: readonly ExportedTask[]): Promis
   return problems;
 }
 
-/** Its words. Throws what is none of this task's alone. */
+/** Returns the message of an error that affects one task. Rethrows an error of the whole cluster. */
 function problemOf(error: unknown): string {
   const { code, message, hint } = toTaskOrgError(error);
-  if (OF_THE_CLUSTER.has(code))
+  if (CLUSTER_ERRORS.has(code))
     throw new TaskOrgError(code, message, {
       cause: error,
       retryable: true,
@@ -205,15 +206,15 @@ function problemOf(error: unknown): string {
   return hint === undefined ? message : `${message} (${hint})`;
 }
 
-/** `dataOnly`: the task is removed again, and the next one of its name continues from its volumes. */
+/** With `dataOnly`, the task is removed afterwards, and the next task of its name continues from its volumes. */
 async function restoreTask(work: Work, task: ExportedTask, dataOnly: boolean): Promise<Restored['tasks'][number]> {
   const { name, desired, data } = task;
   const sizeBytes = data.reduce((sum, one) => sum + one.sizeBytes, 0);
-  work.teller.step(name);
+  work.progress.step(name);
   try {
     const overrides = work.features.map((feature) => feature.overridesFor?.(task));
     const ready = { ...task, document: Object.assign({}, task.document, ...overrides) };
-    const wasThere = await bringBack(work, dataOnly ? { ...ready, desired: 'stopped' } : ready);
+    const wasThere = await recreateTask(work, dataOnly ? { ...ready, desired: 'stopped' } : ready);
     if (dataOnly) await work.client.json('DELETE', `/v1/tasks/${name}`);
     return { name, state: wasThere && !dataOnly ? 'there' : desired, sizeBytes, error: '' };
   } catch (error) {
@@ -221,12 +222,12 @@ async function restoreTask(work: Work, task: ExportedTask, dataOnly: boolean): P
   }
 }
 
-/** True when an earlier restore had done it. */
-async function bringBack(work: Work, { name, document, desired, data, seeds = [] }: ExportedTask): Promise<boolean> {
+/** Returns true if an earlier run had already restored the task. */
+async function recreateTask(work: Work, { name, document, desired, data, seeds = [] }: ExportedTask): Promise<boolean> {
   const { client, manifest } = work;
   const id = await freeId(client, idPrefix(manifest.clusterId, name));
   const path = `/v1/tasks/${id}`;
-  // Without copies: nothing runs before its data is there.
+  // Zero replicas, so that nothing runs before its data is imported.
   await client.json('POST', `/v1/tasks?id=${id}`, { ...document, replicas: 0 });
   const [before] = (await client.get<ExportView>(`/v1/export?task=${id}`)).tasks;
   const isComplete = (before?.document as { replicas?: unknown } | undefined)?.replicas !== 0;
@@ -246,7 +247,7 @@ async function bringBack(work: Work, { name, document, desired, data, seeds = []
   return isComplete && desired === 'stopped' && data.every(({ slot }) => isThere(slot));
 }
 
-/** The cluster remembers ids of removed tasks for two days, and takes none of them again. */
+/** The cluster remembers the ids of removed tasks for two days and refuses to reuse them. */
 async function freeId(client: ApiClient, prefix: string): Promise<string> {
   for (let n = 1; n <= MAX_REMOVED; n++) {
     const { verdict } = await client.get<{ verdict: string }>(`/v1/submissions/${prefix}${n}`);
@@ -255,13 +256,13 @@ async function freeId(client: ApiClient, prefix: string): Promise<string> {
   throw new TaskOrgError('refused', `it was restored and removed ${MAX_REMOVED} times within two days`);
 }
 
-/** A frame that says what it is, then its chunks in their order. */
+/** Uploads a header frame, then the chunks of `list` in order. */
 async function send(work: Work, path: string, head: SnapshotHead | ImageHead, list: ChunkId): Promise<void> {
-  const { client, dir, teller } = work;
+  const { client, dir, progress } = work;
   const layout = layoutOf(chunksIn(dir));
   async function* frames(): AsyncGenerator<Uint8Array> {
     const chunks = await readList(dir, list);
-    if (chunks === undefined) throw new TaskOrgError('refused', `${dir} has not all of it`);
+    if (chunks === undefined) throw new TaskOrgError('refused', `${dir} lacks some of its chunks`);
     yield frame(encodeCbor(head));
     for (const id of chunks) {
       const stored = await readFile(pathOf(layout, id));
@@ -271,7 +272,7 @@ async function send(work: Work, path: string, head: SnapshotHead | ImageHead, li
         });
       yield encodeChunk({ id, stored });
       work.sent += stored.length;
-      teller.moved(work.sent);
+      progress.moved(work.sent);
     }
   }
   const answer = await client.stream('PUT', path, { 'content-type': FRAMES_TYPE }, frames());

@@ -33,7 +33,7 @@ interface ExportApiContext extends ApiContext {
 }
 
 export const FRAMES_TYPE = 'application/x-task-org-chunks';
-/** Its description is one frame: 60 bytes for each block of 1 MiB. */
+/** An image's header is a single frame, with about 60 bytes for each 1 MiB block. */
 const MAX_HEAD_BYTES = 8 * LIMITS.rpcFrameBytes;
 
 const ExportedRecord = Type.Object({ key: Type.String(), value: Type.String({ description: 'dag-cbor, base64url' }) });
@@ -90,7 +90,7 @@ const ImageMessage = Type.Object(
     dataKeys: Keys,
     reference: Type.String({ minLength: 1, maxLength: 512 }),
     config: Bytes,
-    /** Where containerd kept it. */
+    /** Present if the image came from containerd's image store. */
     manifest: Type.Optional(Bytes),
     layers: Type.Array(
       Type.Object({ diffId: Type.String(), sizeBytes: Whole(), blocks: Type.Array(ChunkIdSchema) }, CLOSED),
@@ -191,7 +191,7 @@ export function exportRoutes(app: FastifyInstance, ctx: ExportApiContext): void 
     },
   );
 
-  takingRoutes(app, ctx);
+  importRoutes(app, ctx);
   seedImportRoute(app, ctx);
 }
 
@@ -231,8 +231,8 @@ function viewExported({ driver: { peer } }: ExportApiContext, task: TaskRecord):
   };
 }
 
-/** What comes out of an export: first a frame that says what it is, with the keys that open the rest. */
-function takingRoutes(app: FastifyInstance, ctx: ExportApiContext): void {
+/** Imports from an export. Each body starts with a header frame that includes the keys for the chunks after it. */
+function importRoutes(app: FastifyInstance, ctx: ExportApiContext): void {
   const body = bytesOf(FRAMES_TYPE, 'frames: its description, then its chunks');
   app.put<{ Params: { task: string }; Querystring: { slot: number } }>(
     '/tasks/:task/snapshot',
@@ -248,7 +248,7 @@ function takingRoutes(app: FastifyInstance, ctx: ExportApiContext): void {
     (request, reply) =>
       withBody(request, FRAMES_TYPE, async (source) => {
         const signal = whileWaited(reply);
-        // Stopped, or given its copies, a moment ago: this peer may not have heard of it yet.
+        // The task was stopped or scaled up a moment ago, and this peer's records may lag.
         expectOk(await ctx.driver.readCurrent(), 'snapshot');
         const task = findTask(ctx.driver.peer, request.params.task);
         const { slot } = request.query;
@@ -332,7 +332,7 @@ function seedImportRoute(app: FastifyInstance, ctx: ExportApiContext): void {
   );
 }
 
-/** The first frame, and what comes after it. */
+/** Splits off the first frame. */
 async function headOf(source: AsyncIterable<Uint8Array>): Promise<readonly [Uint8Array, AsyncIterable<Frame>]> {
   const frames = splitFrames(source, { prefixBytes: 0, maxBodyBytes: MAX_HEAD_BYTES });
   const first = await frames.next();

@@ -7,20 +7,20 @@ import { chunksIn, dirError, type FoundManifest, readList, removeList } from './
 import type { ProgressReporter } from '../../terminal/progress.ts';
 
 export interface Verified {
-  /** Chunks that are missing, or have not the bytes of their ids. */
+  /** The number of chunks that are missing or do not match their id. */
   readonly damaged: number;
-  /** By the time of an export: how many of its data sets and images are not whole. */
+  /** For each damaged export, by its time: how many of its data sets and images are incomplete. */
   readonly lacking: ReadonlyMap<number, number>;
 }
 
 /**
- * Reads every chunk of these exports again; no key is needed for that. What is damaged is removed where the directory can be written
- * to: the next export copies it once more, if the cluster still has it.
+ * Verifies every chunk of these exports, which needs no key. Deletes damaged chunks if the directory is writable, so
+ * that the next export copies them again if the cluster still has them.
  */
 export async function verifyExports(
   dir: string,
   manifests: readonly FoundManifest[],
-  teller: ProgressReporter,
+  progress: ProgressReporter,
 ): Promise<Verified> {
   const layout = layoutOf(chunksIn(dir));
   const sound = new Map<ChunkId, boolean>();
@@ -31,7 +31,7 @@ export async function verifyExports(
     const path = pathOf(layout, id);
     const stored = await readFile(path).catch(() => undefined);
     if (stored !== undefined && hash('sha256', stored, 'buffer').equals(chunkDigest(id))) {
-      teller.moved((bytes += stored.length));
+      progress.moved((bytes += stored.length));
       return true;
     }
     await rm(path, { force: true }).catch(() => {});
@@ -52,7 +52,7 @@ export async function verifyExports(
   const lacking = new Map<number, number>();
   try {
     for (const { about } of manifests) {
-      teller.step(new Date(about.at).toISOString());
+      progress.step(new Date(about.at).toISOString());
       for (const list of about.whole) if (!whole.has(list)) whole.set(list, await isWhole(list));
       const broken = about.whole.filter((list) => whole.get(list) !== true).length;
       if (broken > 0) lacking.set(about.at, broken);

@@ -22,24 +22,24 @@ import type { ProgressReporter } from '../../terminal/progress.ts';
 import { ownDataVolumes, SEED_PATTERN } from '../../model/task-mounts.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 
-// Order: backups of what runs, chunks, the list of each snapshot's chunks, the manifest, and only then what no manifest needs any
-// more goes. Whatever ends it in between, the exports before are whole, and the next one goes on.
+// Writes an export, in this order: new backups of running tasks, chunks, chunk lists, the manifest, and finally the
+// deletion of what no manifest needs. An interruption at any point leaves earlier exports intact, and the next resumes.
 
-/** Backups asked for at the same time, over all machines. */
+/** Concurrent backup requests, across all machines. */
 const BACKUPS_AT_ONCE = 4;
-/** Times that a backup which gave way to a newer one while it was copied is followed. */
+/** How many backups of a slot to try, if each expires while it is being copied. */
 const ATTEMPTS = 5;
 
 export interface ExportOptions {
   readonly dir: string;
-  /** Undefined: all. */
+  /** Undefined for all tasks. */
   readonly task: string | undefined;
   /** Instead of `task`: all tasks of a stack. */
   readonly stack?: string | undefined;
-  /** Exports kept, this one too. */
+  /** The number of exports to keep, including this one. */
   readonly keep: number;
   readonly images: boolean;
-  /** The operator's own recovery key. */
+  /** A recovery key that the operator supplied. */
   readonly key: Uint8Array | undefined;
 }
 
@@ -48,11 +48,11 @@ export interface Exported {
   readonly tasks: number;
   readonly images: number;
   readonly sizeBytes: number;
-  /** What had to travel. */
+  /** Bytes that were not in the directory yet. */
   readonly copiedBytes: number;
-  /** What is older than asked for, or missing, and why. */
+  /** What is outdated or missing in this export, and why. */
   readonly problems: readonly string[];
-  /** Data that no export takes along, and why. */
+  /** Data that exports never include, and why. */
   readonly leftOut: readonly string[];
 }
 
@@ -62,14 +62,17 @@ type Work = {
   readonly copier: ChunkCopier;
   readonly last: Manifest | undefined;
   readonly problems: string[];
-  readonly teller: ProgressReporter;
+  readonly progress: ProgressReporter;
 };
 
-/** `onKey`: is given the recovery key, before anything is sealed with a new one. Throws busy, refused, disk_full, store_failed and what the peer says. */
+/**
+ * `onKey` receives the recovery key before anything is sealed with a new one. Throws busy, refused, disk_full,
+ * store_failed, or an error from the peer.
+ */
 export async function writeExport(
   client: ApiClient,
   options: ExportOptions,
-  teller: ProgressReporter,
+  progress: ProgressReporter,
   onKey: (key: Uint8Array, isNew: boolean) => Promise<void>,
 ): Promise<Exported> {
   const { dir, task, stack } = options;
@@ -77,7 +80,7 @@ export async function writeExport(
   const before = await client.get<ExportView>(path);
   const dataKeys = before.dataKeys.map((text) => new Uint8Array(Buffer.from(text, 'base64url')));
   try {
-    // Not the directories above it: where they are missing, a disk is not mounted.
+    // Not recursive: a missing parent directory suggests that the disk is not mounted.
     await mkdir(dir, { mode: 0o700 }).catch((cause: NodeJS.ErrnoException) => {
       if (cause.code !== 'EEXIST') throw cause;
     });
@@ -88,19 +91,19 @@ export async function writeExport(
       const last = newest?.open(key);
       await onKey(key, save !== undefined);
       await save?.();
-      const copier = openCopier(client, dir, dataKeys, teller.moved);
+      const copier = openCopier(client, dir, dataKeys, progress.moved);
       try {
-        const work: Work = { client, copier, last, problems: [], teller };
+        const work: Work = { client, copier, last, problems: [], progress };
         await backUpNow(work, before.tasks);
         const now = await client.get<ExportView>(path);
         const manifest = await contentsOf(work, now, dataKeys, options);
-        // A clock that was set back must not make it older than the last one: the oldest go.
+        // Always later than the last export, even if the clock was set back, because the oldest ones are deleted.
         const at = wallMs(Math.max(now.at, (newest?.about.at ?? 0) + 1));
-        const { whole, ...told } = aboutOf(manifest, at);
-        await writeManifest(dir, at, sealManifest(encodeCbor(manifest), { whole, ...told }, key));
-        await retire(dir, options.keep, copier);
+        const { whole, ...summary } = aboutOf(manifest, at);
+        await writeManifest(dir, at, sealManifest(encodeCbor(manifest), { whole, ...summary }, key));
+        await prune(dir, options.keep, copier);
         const { problems } = work;
-        return { ...told, copiedBytes: copier.copiedBytes, problems, leftOut: leftOutOf(now, options) };
+        return { ...summary, copiedBytes: copier.copiedBytes, problems, leftOut: leftOutOf(now, options) };
       } finally {
         copier.close();
       }
@@ -112,13 +115,13 @@ export async function writeExport(
   }
 }
 
-/** The newest exports stay, and what they need. */
-async function retire(dir: string, keep: number, copier: ChunkCopier): Promise<void> {
+/** Deletes all but the newest `keep` exports, and the chunks that only they needed. */
+async function prune(dir: string, keep: number, copier: ChunkCopier): Promise<void> {
   const { sound, broken } = await readManifests(dir);
   const kept = sound.slice(0, keep);
   const oldest = kept.at(-1)?.path ?? '';
   for (const { path } of [...sound, ...broken]) if (path < oldest) await rm(path);
-  // What one needs that cannot be read nobody knows: a later release may have written it.
+  // An unreadable manifest may come from a later release. Its chunks are unknown, so none are deleted while it stays.
   if (broken.every(({ path }) => path < oldest))
     await copier.keepOnly(new Set(kept.flatMap(({ about }) => about.whole)));
 }
@@ -149,7 +152,7 @@ async function contentsOf(
   const names = new Set(fresh.map(({ name }) => name));
   const isReplaced = ({ name, document }: ExportedTask): boolean =>
     names.has(name) || (options.stack !== undefined && (document as { stack?: string }).stack === options.stack);
-  // One task or stack takes its place among those of the last export.
+  // An export of one task or stack carries over the other tasks of the last export.
   const others =
     (options.task ?? options.stack) === undefined ? [] : (work.last?.tasks ?? []).filter((one) => !isReplaced(one));
   const tasks = [...others, ...fresh];
@@ -163,14 +166,14 @@ async function contentsOf(
   };
 }
 
-/** What runs may have written since its last backup. One that cannot be made leaves the last one, and is told. */
-async function backUpNow({ client, problems, teller }: Work, tasks: readonly TaskView[]): Promise<void> {
+/** Backs up the running slots. If a backup fails, the previous one is exported and the problem is reported. */
+async function backUpNow({ client, problems, progress }: Work, tasks: readonly TaskView[]): Promise<void> {
   const running = tasks.flatMap(({ id, name, data }) =>
     data
       .filter((d) => d.runs)
       .map(({ slot }) => ({ set: `${name}.${slot}`, path: `/v1/tasks/${id}/backup?slot=${slot}` })),
   );
-  if (running.length > 0) teller.step(`backing up ${running.length} running`);
+  if (running.length > 0) progress.step(`backing up ${running.length} running`);
   const next = running.values();
   const worker = async (): Promise<void> => {
     for (const { set, path } of next) {
@@ -204,10 +207,10 @@ async function exportTask(work: Work, task: TaskView): Promise<ExportedTask> {
 }
 
 /** A seed never changes, so the last export's copy is as good as the cluster's. */
-async function exportSeeds({ copier, last, problems, teller }: Work, task: TaskView) {
+async function exportSeeds({ copier, last, problems, progress }: Work, task: TaskView) {
   const seeds: NonNullable<ExportedTask['seeds']> = [];
   for (const { name, root, holders } of task.seeds ?? []) {
-    teller.step(`project files of ${task.name}`);
+    progress.step(`project files of ${task.name}`);
     try {
       if (root === null) throw new TaskOrgError('not_found', `${name} is not in the cluster`);
       await copier.snapshot(chunkId(root), holders);
@@ -223,9 +226,9 @@ async function exportSeeds({ copier, last, problems, teller }: Work, task: TaskV
   return seeds;
 }
 
-/** Its newest backup. Where no machine has all of it, what the last export has. */
+/** Exports a slot's newest backup. If its chunks are unavailable, falls back to the data in the last export. */
 async function exportData(
-  { client, copier, last, problems, teller }: Work,
+  { client, copier, last, problems, progress }: Work,
   { id, name }: TaskView,
   { slot, backup }: TaskView['data'][number],
 ): Promise<ExportedData | undefined> {
@@ -234,13 +237,13 @@ async function exportData(
   for (let attempt = 1; wanted !== null; attempt++) {
     const { root, at, files, sizeBytes, holders } = wanted;
     try {
-      teller.step(set);
+      progress.step(set);
       await copier.snapshot(chunkId(root), holders);
       return { slot, root: chunkId(root), at: wallMs(at), files, sizeBytes };
     } catch (error) {
       const { code, message } = toTaskOrgError(error);
       if (code !== 'not_found') throw error;
-      // Its chunks may have gone because a newer backup took its place.
+      // A newer backup may have replaced this one, and its chunks may have been collected.
       const { tasks } = await client.get<ExportView>(`/v1/export?task=${id}`);
       wanted = tasks[0]?.data.find((d) => d.slot === slot)?.backup ?? null;
       if (wanted !== null && wanted.root !== root && attempt < ATTEMPTS) continue;
@@ -253,8 +256,8 @@ async function exportData(
   return undefined;
 }
 
-/** Those of the tasks; what the engine has under the same id as at the last export is there already. */
-async function exportImages({ client, copier, last, problems, teller }: Work, tasks: readonly ExportedTask[]) {
+/** Exports the tasks' images. An image with the same id as in the last export is not copied again. */
+async function exportImages({ client, copier, last, problems, progress }: Work, tasks: readonly ExportedTask[]) {
   const wanted = new Set(tasks.map(({ image }) => image).filter((image) => image !== ''));
   if (wanted.size === 0) return [];
   const { items } = await client.get<{ items: ImageView[] }>('/v1/images');
@@ -262,7 +265,7 @@ async function exportImages({ client, copier, last, problems, teller }: Work, ta
   for (const name of wanted) {
     const row = items.find(({ image }) => image === name);
     const users = new Set(tasks.filter(({ image }) => image === name).map((task) => task.name));
-    // The version that wrote the data, whatever the tag names by now.
+    // Prefer the pinned version, which wrote the data, to whatever the tag refers to now.
     const [pinned, ...others] = row?.pinned?.filter((one) => one.tasks.some((task) => users.has(task))) ?? [];
     for (const other of others.filter(({ platform }) => platform === pinned?.platform))
       problems.push(
@@ -276,11 +279,11 @@ async function exportImages({ client, copier, last, problems, teller }: Work, ta
       continue;
     }
     try {
-      teller.step(`image ${name}`);
+      progress.step(`image ${name}`);
       images.push({
         name,
         id: found?.id ?? '',
-        ...copyOf(await copier.image(pinned?.reference ?? name, found?.nodes ?? [])),
+        ...exportedImageOf(await copier.image(pinned?.reference ?? name, found?.nodes ?? [])),
       });
     } catch (error) {
       const { code, message } = toTaskOrgError(error);
@@ -291,7 +294,7 @@ async function exportImages({ client, copier, last, problems, teller }: Work, ta
   return images;
 }
 
-const copyOf = ({ whole, config, manifest, layers }: Awaited<ReturnType<ChunkCopier['image']>>) => ({
+const exportedImageOf = ({ whole, config, manifest, layers }: Awaited<ReturnType<ChunkCopier['image']>>) => ({
   whole,
   config,
   ...(manifest && { manifest }),

@@ -19,7 +19,9 @@ describe('the recovery key', () => {
     const later = [new Uint8Array(32).fill(8), DATA_KEY];
     expect(await keyFor(made.dir, 'c1', later, undefined)).toEqual({ key: Buffer.from(made.key), save: undefined });
     expect(await keyFor(made.dir, 'c1', later, made.key)).toMatchObject({ save: undefined });
-    await expect(keyFor(made.dir, 'c1', later.slice(0, 1), undefined)).rejects.toThrow(/its key is not there/);
+    await expect(keyFor(made.dir, 'c1', later.slice(0, 1), undefined)).rejects.toThrow(
+      /its recovery key cannot be unsealed/,
+    );
     await expect(keyFor(made.dir, 'c1', later, newRecoveryKey())).rejects.toThrow(/another recovery key/);
     expect(readFileSync(join(made.dir, 'export.json'), 'utf8')).not.toContain(
       Buffer.from(made.key).toString('base64url'),
