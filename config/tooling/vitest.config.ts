@@ -9,7 +9,7 @@ const PURE = ['test/{core,model,chaos/sim,features/compose,features/jobs,feature
 
 /** These have real machines, engines and processes, whose clocks run: one file after another keeps each of them quiet. */
 const MACHINES = ['adapters/docker', 'adapters/host', 'boot', 'campaign', 'contract', 'e2e', 'integration'].map(
-  (room) => `test/${room}/**/*.test.ts`,
+  (folder) => `test/${folder}/**/*.test.ts`,
 );
 
 /** Long runs, only with TASKORG_TEST_SOAK=1. Most wait for lab hosts, so two run at a time; each lab needs its own prefix. */

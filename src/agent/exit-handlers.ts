@@ -58,7 +58,7 @@ export function createExitHandlers(deps: {
     finish = resolve;
   });
 
-  /** Boot starts the next agent, which finds what the epoch file orders. Replicas live on. */
+  /** The supervisor starts the next agent, which acts on the epoch file. Replicas keep running. */
   const again = (): void => {
     log.warn({}, 'starts again in another epoch of the cluster');
     setTimeout(() => finish(EXIT_AGAIN), ANSWER_FIRST_MS);

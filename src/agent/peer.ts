@@ -35,7 +35,7 @@ interface AgentPeerDeps {
   readonly onAvailable: () => void;
 }
 
-/** The peer, as its last life left it, and the replicas that it runs. */
+/** The peer, restored from its store, and the driver that runs its replicas. */
 export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
   const { adapters, exits, notices, log, data, preStart, onAvailable } = deps;
   const { clock, random, store, credentials, transport, runtimes } = adapters;

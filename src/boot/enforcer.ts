@@ -6,7 +6,7 @@ import { type RegistryEntry, mayFreeze, type Registry } from './registry.ts';
 /** Timers stand still while the machine sleeps and boot time does not: so boot looks at least this often. */
 const LONGEST_WAIT_MS = 100;
 const RETRY_MS = 20;
-/** A replica proven dead is looked after until it is forgotten: a start may have been pending in the engine. */
+/** A dead replica is killed again until it is forgotten: a start may have been pending in the engine. */
 const SWEEP_AGAIN_MS = 250;
 /** A thaw is repeated for this long: the guard may still be acting on the deadline from before the renewal. */
 const THAW_AGAIN_MS = 5_000;
@@ -32,7 +32,7 @@ export interface EnforcerDependencies {
  */
 export class Enforcer {
   readonly #deps: EnforcerDependencies;
-  /** Replicas being swept, with the kill in hand. */
+  /** Replicas being killed, each with its latest attempt. */
   readonly #sweeping = new Map<string, Promise<unknown>>();
   readonly #frozen = new Set<string>();
   /** Recently thawed replicas, and until when the thaw is repeated. */
@@ -91,50 +91,49 @@ export class Enforcer {
 
   /** Repeated at every look, in case another program has thawed the cgroup. */
   #freeze(replica: RegistryEntry): boolean {
-    const { copyId: replicaId, deadlineMs } = replica;
+    const { copyId, deadlineMs } = replica;
     if (!mayFreeze(replica) || !replica.targets.every(this.#deps.freeze)) return false;
-    if (!this.#frozen.has(replicaId))
-      this.#deps.log.warn({ copyId: replicaId, deadlineMs }, 'lease expired: replica frozen');
-    this.#frozen.add(replicaId);
+    if (!this.#frozen.has(copyId)) this.#deps.log.warn({ copyId, deadlineMs }, 'lease expired: replica frozen');
+    this.#frozen.add(copyId);
     return true;
   }
 
-  #lift({ copyId: replicaId, deadlineMs }: RegistryEntry, now: number): void {
-    if (deadlineMs !== null && this.#frozen.delete(replicaId)) {
-      this.#deps.log.info({ copyId: replicaId, deadlineMs }, 'lease renewed: replica thawed');
-      this.#thawing.set(replicaId, now + THAW_AGAIN_MS);
+  #lift({ copyId, deadlineMs }: RegistryEntry, now: number): void {
+    if (deadlineMs !== null && this.#frozen.delete(copyId)) {
+      this.#deps.log.info({ copyId, deadlineMs }, 'lease renewed: replica thawed');
+      this.#thawing.set(copyId, now + THAW_AGAIN_MS);
     }
-    const until = this.#thawing.get(replicaId);
+    const until = this.#thawing.get(copyId);
     if (until === undefined) return;
-    if (until <= now) this.#thawing.delete(replicaId);
-    this.thawIfAllowed(replicaId);
+    if (until <= now) this.#thawing.delete(copyId);
+    this.thawIfAllowed(copyId);
   }
 
   async #sweep(due: RegistryEntry): Promise<void> {
     const { registry, kill, log, nowMs } = this.#deps;
-    const { copyId: replicaId } = due;
-    this.#sweeping.set(replicaId, Promise.resolve());
-    registry.update(replicaId, { condemned: true });
-    log.info({ copyId: replicaId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
+    const { copyId } = due;
+    this.#sweeping.set(copyId, Promise.resolve());
+    registry.update(copyId, { condemned: true });
+    log.info({ copyId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
     try {
       for (;;) {
-        const replica = registry.get(replicaId);
+        const replica = registry.get(copyId);
         // Forgotten, or registered anew under the same name: then this sweep is over.
         if (this.#stopped || replica === undefined || !replica.condemned) return;
         const kills = Promise.all(replica.targets.map((target) => kill(target).catch(() => false)));
-        this.#sweeping.set(replicaId, kills);
+        this.#sweeping.set(copyId, kills);
         const gone = await kills;
-        const now = registry.get(replicaId);
+        const now = registry.get(copyId);
         if (now?.condemned === true && gone.every(Boolean) && now.killedAtMs === null) {
           const atMs = nowMs() + BOOT_TIME_ERROR_MS;
-          registry.update(replicaId, { killedAtMs: atMs });
-          log.info({ copyId: replicaId, atMs }, 'a replica is dead');
-          this.#deps.onKilled(replicaId, atMs);
+          registry.update(copyId, { killedAtMs: atMs });
+          log.info({ copyId, atMs }, 'a replica is dead');
+          this.#deps.onKilled(copyId, atMs);
         }
         await new Promise((resolve) => setTimeout(resolve, gone.every(Boolean) ? SWEEP_AGAIN_MS : RETRY_MS).unref());
       }
     } finally {
-      this.#sweeping.delete(replicaId);
+      this.#sweeping.delete(copyId);
       // Registered anew meanwhile: its new deadline counts from here.
       this.look();
     }

@@ -113,7 +113,7 @@ while :; do
 done
 `;
 
-/** Text of the guard's file. Times are rounded against the replicas. */
+/** Text of the guard's file. Times are rounded down, so that no replica is fenced late. */
 export function guardFile(
   replicas: readonly {
     readonly targets: readonly KillTarget[];

@@ -44,7 +44,7 @@ function readStored(dir: string): StoredRegistry | undefined {
   }
 }
 
-/** Undefined: cut short by a full disk, or not what a registry writes. Half a registry would leave replicas without a deadline. */
+/** Undefined if the file is truncated (a full disk) or invalid. Accepting part of it would leave replicas without a deadline. */
 export function parseRegistry(text: string): StoredRegistry | undefined {
   let stored: unknown;
   try {
@@ -53,14 +53,13 @@ export function parseRegistry(text: string): StoredRegistry | undefined {
     return undefined;
   }
   if (typeof stored !== 'object' || stored === null) return undefined;
-  const { bootId, stopAllowanceMs, copies: replicas } = stored as Partial<StoredRegistry>;
+  const { bootId, stopAllowanceMs, copies } = stored as Partial<StoredRegistry>;
   if (typeof bootId !== 'string' || !isStopAllowance(stopAllowanceMs)) return undefined;
-  if (!Array.isArray(replicas) || replicas.length > BOOT_LIMITS.replicas || !replicas.every(isReplica))
-    return undefined;
-  return { bootId, stopAllowanceMs, copies: replicas };
+  if (!Array.isArray(copies) || copies.length > BOOT_LIMITS.replicas || !copies.every(isEntry)) return undefined;
+  return { bootId, stopAllowanceMs, copies };
 }
 
-function isReplica(v: unknown): v is RegistryEntry {
+function isEntry(v: unknown): v is RegistryEntry {
   if (!isRegistration(v)) return false;
   const { registeredAtMs, killedAtMs, condemned } = v as Partial<RegistryEntry>;
   return isTime(registeredAtMs) && (killedAtMs === null || isTime(killedAtMs)) && typeof condemned === 'boolean';
@@ -174,8 +173,8 @@ export class Registry {
   }
 
   async #write(): Promise<void> {
-    const replicas = [...this.#replicas.values()];
-    const json = JSON.stringify({ bootId: this.#bootId, stopAllowanceMs: this.#stopAllowanceMs, copies: replicas });
+    const copies = [...this.#replicas.values()];
+    const json = JSON.stringify({ bootId: this.#bootId, stopAllowanceMs: this.#stopAllowanceMs, copies });
     const watched = this.watched().map((replica) => ({
       copyId: replica.copyId,
       targets: replica.targets,

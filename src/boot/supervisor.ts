@@ -27,14 +27,8 @@ import { killNamed, lockDataDir, readProcessFile } from '../adapters/process/pro
 import { type RegistryEntry, Registry } from './registry.ts';
 import { selfTest } from './self-test.ts';
 
-const toWire = ({
-  copyId: replicaId,
-  exclusive,
-  targets,
-  deadlineMs,
-  killedAtMs,
-}: RegistryEntry): RegisteredReplica => ({
-  copyId: replicaId,
+const toWire = ({ copyId, exclusive, targets, deadlineMs, killedAtMs }: RegistryEntry): RegisteredReplica => ({
+  copyId,
   exclusive,
   targets,
   deadlineMs,
@@ -211,8 +205,7 @@ export class Supervisor {
       case 'attach':
         registry.stopAllowanceMs = message.stopAllowanceMs;
         // A backup's pause ends with the agent that took it.
-        for (const { copyId: replicaId, pausedBy } of registry.all())
-          if (pausedBy === 'freezer') this.#endPause(replicaId);
+        for (const { copyId, pausedBy } of registry.all()) if (pausedBy === 'freezer') this.#endPause(copyId);
         void this.#save();
         void this.#hello();
         return;
@@ -265,14 +258,14 @@ export class Supervisor {
     this.#enforcer.thawIfAllowed(replicaId);
   }
 
-  async #pause({ seq, copyId: replicaId, by }: Extract<AgentToBoot, { type: 'pause' }>): Promise<void> {
-    const replica = this.#registry.get(replicaId);
+  async #pause({ seq, copyId, by }: Extract<AgentToBoot, { type: 'pause' }>): Promise<void> {
+    const replica = this.#registry.get(copyId);
     let error: string | undefined;
-    if (by === null) this.#endPause(replicaId);
+    if (by === null) this.#endPause(copyId);
     else if (by === 'engine' && replica !== undefined && this.#enforcer.isFenced(replica))
       error = 'it is frozen until its lease is renewed';
     else {
-      this.#registry.update(replicaId, { pausedBy: by });
+      this.#registry.update(copyId, { pausedBy: by });
       // The guard must also know that freezing is no fence for now.
       if (by === 'engine') error = await this.#save();
     }
@@ -280,16 +273,16 @@ export class Supervisor {
   }
 
   async #register(message: Extract<AgentToBoot, { type: 'register' }>): Promise<void> {
-    const { seq, copyId: replicaId, exclusive, targets, deadlineMs } = message;
+    const { seq, copyId, exclusive, targets, deadlineMs } = message;
     let error = exclusive && !this.#guard.running ? 'the guard does not run' : undefined;
     error ??= this.#registry.register(
-      { copyId: replicaId, exclusive, targets, deadlineMs, disposable: message.disposable === true },
+      { copyId, exclusive, targets, deadlineMs, disposable: message.disposable === true },
       this.#time.nowMs(),
     );
-    // Killing that had begun under the same name ends before the new replica may come.
-    await this.#enforcer.killing(replicaId);
+    // A kill in progress under the same id must finish before the new replica starts.
+    await this.#enforcer.killing(copyId);
     error ??= await this.#save();
-    if (error !== undefined) this.#registry.forget(replicaId);
+    if (error !== undefined) this.#registry.forget(copyId);
     this.#enforcer.look();
     this.#send({ type: 'registered', seq, error: error ?? null });
   }

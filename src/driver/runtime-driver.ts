@@ -152,7 +152,7 @@ export function createRuntimeDriver(deps: {
           isWhole ? ready : undefined,
         );
       const observed = await (deps.data?.()?.aroundStart?.(replica, runtime, signal, launch) ?? launch());
-      // Of a replica that ran already.
+      // If the replica was already running, the runtime has not waited for this.
       await ready;
       log.debug({ copyId: replicaId }, 'replica started');
       post({ type: 'started', replica: observed });
@@ -186,7 +186,7 @@ export function createRuntimeDriver(deps: {
     if (stopping.get(replicaId) === work) stopping.delete(replicaId);
   }
 
-  /** `inOrder`: the stop that this one cuts short, as a lease has run out. The replica counts as stopped only after that one's last backup. */
+  /** `inOrder`: a graceful stop that this one interrupts because the lease expired. Its last backup is still awaited. */
   async function end(effect: StopEffect, inOrder: Promise<boolean> | undefined): Promise<boolean> {
     const { replicaId } = effect;
     log.debug({ copyId: replicaId, inOrder: effect.graceful, reason: effect.reason }, 'stopping replica');
@@ -195,7 +195,7 @@ export function createRuntimeDriver(deps: {
     try {
       if (runtime) {
         const data = deps.data?.();
-        // A kill waits for nothing: a paused replica dies as well.
+        // A kill does not wait for a snapshot to end: it also works on a paused replica.
         const called = data?.beforeStop(replicaId) ?? Promise.resolve(false);
         const kept = effect.graceful ? await called : false;
         const memory = kept && data?.takesMemory(replicaId) === true;

@@ -15,10 +15,10 @@ type Kind = 'docker' | 'process';
 /** Long enough for an engine that is busy with others. */
 const CLEAR_MS = 60_000;
 const CLEAR_AGAIN_MS = 10_000;
-/** Of throw-away replicas in boot's registry: no name of a task's replica has a colon, so none of its rules is applied to them. */
+/** Prefix of sandbox replicas in the supervisor's registry. Task replicas have no colon in their ids, so their rules never match. */
 const BOOT_PREFIX = 'sandbox:';
 
-/** Throw-away replicas of this machine, one after another. What one leaves, or an agent that died, is removed before the next. */
+/** Runs temporary replicas, one at a time. Leftovers, also those of an agent that died, are removed before the next. */
 export interface Sandboxes {
   /** Everything in it is gone afterwards, however `work` ends. Throws busy while another one is in use. */
   use<T>(kind: Kind, work: (sandbox: Sandbox) => Promise<T>): Promise<T>;

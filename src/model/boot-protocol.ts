@@ -1,5 +1,6 @@
-// Words between a peer's two processes, the agent and its supervisor `boot`, over the IPC channel of the child process. Boot
-// outlives agents: it keeps the registry of replicas and gives it back to the next agent. Both run the same version.
+// Messages between a peer's two processes, the agent and its supervisor `boot`, over the child process's IPC channel. The
+// supervisor outlives agents: it keeps the registry of replicas and hands it to the next agent, which may be of a later release.
+// So `copyId` and `copyIds` (replica ids) keep their names, here and in the registry file.
 
 export const BOOT_PROTOCOL_VERSION = 2;
 

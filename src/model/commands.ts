@@ -125,7 +125,7 @@ export type Command = CommandMeta &
         readonly slot: number;
         readonly generation: Generation;
         readonly reason: string;
-        /** What the replica left (planned move): committed with the release, or neither is. */
+        /** The final backup of a planned move. It is committed atomically with the release. */
         readonly backup?: TakenBackup;
       }
     | {
@@ -146,10 +146,10 @@ export type Command = CommandMeta &
         readonly type: 'backup.commit';
         readonly taskId: TaskId;
         readonly slot: number;
-        /** `NAME.SLOT` as the replica was started: it is found by that when the task is gone. */
+        /** `NAME.SLOT` when the replica was started. It identifies the data set after the task is removed. */
         readonly set: DataSetId;
         readonly backup: TakenBackup;
-        /** An operator laid it in (`volume cp`, `volume import`) while no replica runs: it becomes the newest, as if chosen. */
+        /** An operator imported it (`volume cp`, `volume import`) while no replica runs. It becomes the newest backup. */
         readonly laidIn?: true;
       }
     /** How the last trial restore went. */

@@ -108,5 +108,6 @@ export interface NodeFacts {
   readonly images: readonly string[];
   /** Absent in a cluster that was never recovered. */
   readonly epoch?: EpochFact;
+  /** The replicas on this machine. Released peers read this field name. */
   readonly copies: readonly ReplicaFact[];
 }

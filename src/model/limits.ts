@@ -39,7 +39,7 @@ export const LIMITS = {
   proposalsInFlight: 4096,
   /** Of these, forwarded by one other peer. */
   proposalsPerPeer: 1024,
-  /** Replicas a caretaker orders of one machine, and replicas it drops there, in one message: with reasons, well below a frame. */
+  /** Most replicas to start, and most to drop, in one caretaker message. With their reasons they stay well below a frame. */
   caretakerOrders: 1024,
   /** Data sets known to the cluster, also of tasks that are gone. */
   dataSets: 20_000,

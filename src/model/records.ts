@@ -187,7 +187,7 @@ export interface TaskRecord {
   readonly spec: TaskSpec;
   /** Raised by a restart order and by every update of more than `backup`; a replica of an older version is replaced. */
   readonly specVersion: number;
-  /** The document was changed since it was accepted in a way that raises no version: replicas go on as they are. */
+  /** The document was changed after it was accepted, without a new version, so replicas keep running. */
   readonly amended?: true;
   /** Set when a rollback lowers `specVersion`. */
   readonly highestSpecVersion?: number;

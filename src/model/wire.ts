@@ -49,7 +49,7 @@ export const RPC_KIND = {
 } as const;
 /** Bytes after the length and before the text. */
 export const RPC_HEADER_BYTES = 6;
-/** Room a frame may take beyond its payload. */
+/** Bytes that a frame may take beyond its payload. */
 export const RPC_OVERHEAD_BYTES = 512;
 
 /** Kinds of bulk frame: `u8 kind | u32 length or amount`, big endian, then `length` bytes (none for credit and end). */

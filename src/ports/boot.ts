@@ -5,7 +5,10 @@ import type { KillTarget } from './runtime.ts';
 
 /** The agent's line to its supervisor, which fences exclusive replicas at their deadline whatever happens to the agent. */
 export interface SupervisorLink {
-  /** Resolves when boot holds the replica durably enough to kill it: only then may the replica be created. `disposable`: killed at its deadline, not frozen. */
+  /**
+   * The replica may be created only after this resolves, when the supervisor can kill it. `disposable`: killed at its deadline,
+   * not frozen.
+   */
   register(
     replicaId: ReplicaId,
     exclusive: boolean,

@@ -12,7 +12,7 @@ export type PreStartHook = (
 
 /** Restores a replica's data before it starts and saves it after it stops. */
 export interface DataHooks {
-  /** Before a replica starts: its data as it should be. `tell`: how far that is, where it takes long. Throws when a backup that it needs cannot be had. */
+  /** Restores the replica's data if needed. `tell` reports progress. Throws if a required backup is unavailable. */
   beforeStart(
     replica: DesiredReplica,
     runtime: Runtime,
@@ -21,20 +21,20 @@ export interface DataHooks {
   ): Promise<void>;
   /** Wraps the runtime's start, which may have to wait for a snapshot of volumes that the replica shares. */
   aroundStart?<T>(replica: DesiredReplica, runtime: Runtime, signal: AbortSignal, start: () => Promise<T>): Promise<T>;
-  /** Whether all of a replica's volumes stand in the backup that it begins with. False also where nobody here can tell yet. */
+  /** Whether the backup that the replica starts from contains all of its volumes. False if that is not known yet. */
   bringsAll(replica: DesiredReplica, signal: AbortSignal): Promise<boolean>;
   /**
-   * Before a replica is stopped: a snapshot under way is called off, so that nothing is paused when it resolves. True: its data is
-   * kept here, so nobody else needs to set it aside.
+   * Cancels a snapshot in progress, so that nothing is paused when it resolves. True: the backup service keeps the replica's
+   * data, so the runtime need not set it aside.
    */
   beforeStop(replicaId: ReplicaId): Promise<boolean>;
   /** After a replica has exited with 0 for good: records a backup of all that it wrote, or throws. */
   afterCompletion(replicaId: ReplicaId, replica: DesiredReplica, signal: AbortSignal): Promise<void>;
-  /** Whether a replica that is being stopped is to be stopped with its memory. */
+  /** Whether the memory of a replica that is being stopped must be saved. */
   takesMemory(replicaId: ReplicaId): boolean;
   /**
-   * After the replica is gone. `inOrder`: it ended by itself or by its signal; what it wrote last is backed up. A slot that is
-   * moved is handed over, however its replica ended. Never throws.
+   * `inOrder`: the replica exited by itself or on its stop signal, so a final backup is taken. A slot that is being moved is
+   * handed over however its replica ended. Never throws.
    */
   afterStop(replicaId: ReplicaId, inOrder: boolean): Promise<void>;
 }

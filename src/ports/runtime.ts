@@ -58,13 +58,13 @@ export interface Runtime {
     signal: AbortSignal,
   ): Promise<readonly DataPart[]>;
   /**
-   * Halts every process of a running replica until `resume`, so that its data stands still. An agent that starts resumes what it finds
-   * paused. `forMemory`: `saveMemory` follows.
+   * Halts every process of a running replica until `resume`, so that its data does not change. A starting agent resumes every
+   * paused replica. `forMemory`: `saveMemory` follows.
    */
   pause(replicaId: ReplicaId, signal: AbortSignal, forMemory?: boolean): Promise<void>;
   /**
-   * Writes down what runs in a paused replica, and leaves it paused. Resolves with the directory that holds it, for whoever asked to remove.
-   * Throws refused with the reason. Absent where there is no such thing.
+   * Saves the memory of a paused replica and leaves it paused. Resolves with the checkpoint's directory, which the caller
+   * removes. Throws refused with the reason. Absent if the runtime has no checkpoints.
    */
   saveMemory?(replicaId: ReplicaId, signal: AbortSignal): Promise<string>;
   /** Idempotent; no error when the replica is gone. */
@@ -82,13 +82,13 @@ export interface StopOptions {
   /** 0: killed at once. */
   readonly graceMs: number;
   /**
-   * Its memory is written down beside its data, and the next replica of its slot goes on from there; where that cannot be done it is
-   * stopped as ever, and the next one says why.
+   * Save its memory beside its data, for the slot's next replica to resume from. If that fails, it is stopped normally and the
+   * next replica reports why.
    */
   readonly memory?: boolean;
   /** Called when the grace has passed and the replica is about to be killed. */
   readonly onGraceExpired?: () => void;
-  /** What the replica wrote is set aside on this machine as a branch, where no replica will touch it, instead of removed. */
+  /** Keep the replica's data on this machine as a branch, which no replica uses, instead of removing it. */
   readonly keep?: boolean;
 }
 

@@ -14,7 +14,7 @@ import type { SlotRecord, TaskRecord } from '../model/records.ts';
 export interface PlacedReplica {
   readonly node: NodeId;
   readonly fact: ReplicaFact;
-  /** The generation in the name the replica bears on its machine. */
+  /** The generation in the replica's id on its machine. */
   readonly named: Generation;
 }
 

@@ -10,7 +10,7 @@ export const MOVE_TIMEOUT_S = 300;
 const POLL_MS = 50;
 /** Copying ahead that is done by then is nothing to speak of. */
 const QUIET_MS = 2_000;
-/** So long a machine is looked for before the move is called off: another move may just be taking its room. */
+/** How long to look for a target before the move is cancelled: another move may be holding the capacity for a moment. */
 const PLACING_MS = 3_000;
 /** Longest silence while a move is under way. */
 const PROGRESS_MS = 10_000;
@@ -89,7 +89,7 @@ export async function move(
         throw new TaskOrgError('refused', `${nameOf(task, slot)} did not move: it went on at ${now.node}, ${down}`, {
           hint: `task-org why ${task.name}`,
         });
-      // Why a replica began anew is told with it.
+      // If the memory could not be restored, `error` says why.
       const how = !memory ? '' : now.error === '' ? ', with its memory' : `; ${now.error}`;
       return print(`${nameOf(task, slot)}: ${before?.node} -> ${now.node}, ${down}${how}`);
     }

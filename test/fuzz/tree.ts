@@ -44,19 +44,19 @@ class Writer {
   reset(): void {
     this.#at = 0;
   }
-  #room(count: number): void {
+  #reserve(count: number): void {
     if (this.#at + count <= this.#bytes.length) return;
     const larger = new Uint8Array(Math.max(this.#bytes.length * 2, this.#at + count));
     larger.set(this.#bytes.subarray(0, this.#at));
     this.#bytes = larger;
   }
   put(bytes: Uint8Array): void {
-    this.#room(bytes.length);
+    this.#reserve(bytes.length);
     this.#bytes.set(bytes, this.#at);
     this.#at += bytes.length;
   }
   head(major: number, value: number | bigint): void {
-    this.#room(9);
+    this.#reserve(9);
     const b = this.#bytes;
     const n = Number(value);
     if (n < 24) b[this.#at++] = major | n;
@@ -71,11 +71,11 @@ class Writer {
     }
   }
   byte(value: number): void {
-    this.#room(1);
+    this.#reserve(1);
     this.#bytes[this.#at++] = value;
   }
   float(value: number): void {
-    this.#room(9);
+    this.#reserve(9);
     this.#bytes[this.#at++] = 0xfb;
     new DataView(this.#bytes.buffer).setFloat64(this.#at, value);
     this.#at += 8;
@@ -88,7 +88,7 @@ class Writer {
   }
   /** Short words are most of what is written, and an encoder costs more than they do. */
   #ascii(value: string): boolean {
-    this.#room(value.length + 1);
+    this.#reserve(value.length + 1);
     const start = this.#at;
     this.#bytes[this.#at++] = 0x60 | value.length;
     for (let i = 0; i < value.length; i++) {

@@ -9,7 +9,7 @@ it('a holder that is asked to try a backup looks at the records of now', async (
   const state = createState();
   const id = 'data.0' as DataSetId;
   const given = {
-    room: { peer: { state: () => state }, clock: {} },
+    ctx: { peer: { state: () => state }, clock: {} },
     current: async () => {
       state.dataSets.set(id, { id, backups: [], branches: [] } as unknown as DataSetRecord);
       return true;

@@ -7,7 +7,7 @@ import type { EngineApi } from './engine-api.ts';
 
 // A container's data on this machine: the directories of its named volumes.
 
-/** Makes the replica's volumes where they are missing; their directories are read and written directly, several times as fast as through the engine. */
+/** Creates missing volumes. Their directories are accessed directly, which is several times as fast as through the engine. */
 export async function volumeParts(
   api: EngineApi,
   owner: Owner,

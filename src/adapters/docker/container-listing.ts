@@ -5,11 +5,9 @@ import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 
-// What an engine says of this machine's replicas.
-
 const INSPECTS_AT_ONCE = 16;
 
-/** All containers that are replicas, running or not; `more`: labels that they must have, too. */
+/** All replica containers, running or not. `more`: further labels that they must have. */
 export async function ownContainers(
   api: EngineApi,
   owner: Owner,

@@ -7,11 +7,12 @@ import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 
-// What runs in a container, written down and taken up again (CRIU, through the engine's checkpoints). It stands beside the container's
-// layer, and so is in the same backup as its files and of the same instant: the container has ended by it.
+// Saves and restores a container's memory (CRIU, through the engine's checkpoints). The checkpoint is stored beside the
+// container's layer, so it is in the same backup as the files. Both are of the same instant, because the checkpoint ends the
+// container.
 //
-// It is never the only way: where it cannot be written, the container is stopped as ever, and where it cannot be taken up, it begins
-// anew with its data. Why is kept in its place, and told where the replica starts.
+// If the checkpoint fails, the container is stopped normally. If restoring it fails, the container starts afresh with its data.
+// The reason is stored in place of the checkpoint and reported when the replica starts.
 
 const NAME = 'task-org';
 const WHY_NOT = 'why-not';
@@ -117,7 +118,7 @@ async function checkpointsOf(api: EngineApi, id: string): Promise<string> {
 
 const programOf = ({ Config, Mounts }: Program): string => {
   const { Entrypoint, Cmd, Env, User, WorkingDir } = Config ?? {};
-  // What a replica is told of itself changes with each.
+  // The TASKORG_ variables differ from replica to replica.
   const env = (Env ?? []).filter((line) => !line.startsWith('TASKORG_')).sort();
   const mounts = (Mounts ?? []).map((mount) => mount.Destination).sort();
   return hash('sha256', JSON.stringify([Entrypoint, Cmd, env, User, WorkingDir, mounts]));

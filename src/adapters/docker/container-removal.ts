@@ -63,7 +63,7 @@ export class ContainerRemovals {
     await attempt.catch(() => this.surely(id)).finally(() => this.#underWay.delete(id));
   }
 
-  /** Of a replica without a process: resolves when its layer, if it has one, is home, and removes the rest later. */
+  /** For a replica that has exited. Resolves once its layer, if any, is moved back; the container is removed in the background. */
   async later(replicaId: ReplicaId, id: string, ownLayer: boolean): Promise<void> {
     if (ownLayer) await takeLayerBack(this.#api, id);
     this.#underWay.add(id);
@@ -74,8 +74,8 @@ export class ContainerRemovals {
     this.#ended.set(replicaId, removal);
   }
 
-  /** Until then the engine may hold the name that the next container bears, or a port that it needs. */
-  async makeRoom(replicaId: ReplicaId, { spec }: DesiredReplica): Promise<void> {
+  /** Until a removal ends, the engine may hold the name or a port that the next container needs. */
+  async waitForConflicts(replicaId: ReplicaId, { spec }: DesiredReplica): Promise<void> {
     await (spec.ports.length > 0 ? Promise.all(this.#ended.values()) : this.#ended.get(replicaId));
   }
 }

@@ -22,8 +22,9 @@ export const LABEL = {
   slot: `${PREFIX}slot`,
   generation: `${PREFIX}generation`,
   specVersion: `${PREFIX}spec-version`,
+  /** The replica id, under the label that existing containers carry. */
   replica: `${PREFIX}copy`,
-  /** Cores the replica is pinned to, for the next agent's count. */
+  /** Cores the replica is pinned to, so that a restarted agent knows them. */
   cpuset: `${PREFIX}cpuset`,
   /** Ids of the GPUs that it holds. */
   gpus: `${PREFIX}gpus`,
@@ -59,8 +60,8 @@ export function containerName(owner: Owner, replica: DesiredReplica): string {
 
 const BRANCH = 'taskorg-branch-';
 /**
- * Of the container of a replica that lost against another of its slot: kept, stopped, for what it wrote. Its id tells it from earlier ones: after
- * each partition a machine may count provisional replicas from the start.
+ * Names the container of a replica that lost against another of its slot; it is kept, stopped, for its data. The container id
+ * makes the name unique, because provisional generations may be numbered from the start after each partition.
  */
 export const branchName = (replicaId: ReplicaId, containerId: string): string =>
   `${BRANCH}${replicaId.replaceAll(/[^A-Za-z0-9_.-]/g, '-')}-${containerId.slice(0, 12)}`;
@@ -124,7 +125,6 @@ export function containerBody(
   };
 }
 
-/** What a replica is told of itself. */
 const replicaEnv = (replica: DesiredReplica): Record<string, string> => ({
   TASKORG_TASK: replica.spec.name,
   TASKORG_SLOT: String(replica.slot),

@@ -34,7 +34,7 @@ export interface StartDependencies {
   readonly state: ContainerRuntimeState;
   readonly log: Log;
   readonly imageMounts: readonly ImageMount[];
-  /** Resolves when the replica's data is in place. Undefined: it is, and the engine may fill what is empty. */
+  /** Resolves when the replica's data is in place. Undefined: it already is, and the engine may fill empty volumes. */
   readonly untilReady: (() => Promise<void>) | undefined;
   /** Kills and removes. Rejects only if the engine is gone and the container is proven dead. */
   readonly remove: (containerId: string) => Promise<void>;
@@ -115,7 +115,7 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
   const { api, engine, owner } = deps;
   const replicaId = formatReplicaId(replica);
   const name = containerName(owner, replica);
-  // Which cores the machine's own replicas are pinned to is not known in a sandbox: there a share of all will do.
+  // A sandbox does not know which cores the machine's replicas are pinned to, so it uses a share of all cores.
   const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(replica.spec), replica.spec.cpuset);
   const body = containerBody(owner, replica, pins, deps.untilReady === undefined, deps.imageMounts);
   const create = async (): Promise<Created> => {

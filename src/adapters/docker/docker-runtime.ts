@@ -44,7 +44,7 @@ import { stopSignalOf } from './stop-signal.ts';
 import { containerEndpoint } from './container-address.ts';
 import { updateLimits } from './container-limits.ts';
 
-// Replicas as containers of the machine's Docker Engine. The engine keeps the truth: everything is read back from labels.
+// Replicas as containers of the machine's Docker Engine. The engine is the source of truth: all state is read back from labels.
 
 /** An engine that has not removed a container by then gets the help of the kernel. */
 const ENGINE_PATIENCE_MS = 500;
@@ -68,7 +68,7 @@ export interface DockerRuntimeDependencies {
   readonly api?: EngineApi;
 }
 
-/** Runs replicas as containers (volumes come with them). Nothing is called before the first use, engine or not. */
+/** The engine is not contacted before the first use. */
 export function createDockerRuntime(options: DockerRuntimeOptions, deps: DockerRuntimeDependencies = {}): Runtime {
   return new DockerRuntime(options, deps.api ?? new EngineApi(options.socketPath));
 }
@@ -178,7 +178,7 @@ class DockerRuntime implements Runtime {
     }
   }
 
-  /** Killed, and given a name by which it counts as a replica no more. */
+  /** Kills the container and renames it, so that it is no longer listed as a replica. */
   async #setAside(id: string, replicaId: ReplicaId, signal: AbortSignal): Promise<void> {
     await passSignal(this.#api, id, 'SIGKILL', signal);
     await untilStopped(this.#api, id, CALL_TIMEOUT_MS, signal);
@@ -203,7 +203,7 @@ class DockerRuntime implements Runtime {
       const id = this.#state.containers.get(replicaId)?.id;
       this.#o.log.warn({ copyId: replicaId }, 'the engine does not answer: the replica was killed by its cgroup');
       if (id !== undefined) void this.#removals.instead(id, byEngine);
-      // The engine may only be slow: then the replica is gone from it, too, when this resolves.
+      // The engine may just be slow. Wait a little, so that it has removed the container too when this resolves.
       await within(
         byEngine.catch(() => {}),
         REMOVAL_PATIENCE_MS,
@@ -308,7 +308,7 @@ class DockerRuntime implements Runtime {
       if (event.type === 'down') this.#engine = undefined;
       onEvent(event);
     };
-    // A late word of an earlier container must not end the replica that was started anew.
+    // A late event of an earlier container must not end the replica that was started since.
     const isPresent = (replicaId: ReplicaId, id: string): boolean =>
       !this.#ending.has(id) && (this.#state.containers.get(replicaId)?.id ?? id) === id;
     return followEvents(this.#api, this.#o, told, isPresent, AbortSignal.any([signal, this.#closing.signal]));

@@ -7,7 +7,7 @@ import { createDockerRuntime, type DockerRuntimeOptions } from './docker-runtime
 import { dockerClient } from './docker-client.ts';
 import { EngineApi, runtimeFailed } from './engine-api.ts';
 
-/** Throw-away containers, labelled as of another machine, so that nothing takes them for replicas of this one. */
+/** Temporary containers. They carry another machine's label, so that they are not taken for this machine's replicas. */
 export function openDockerSandbox(options: Omit<DockerRuntimeOptions, 'isolated'>): Sandbox {
   const api = new EngineApi(options.socketPath);
   const own: DockerRuntimeOptions = { ...options, nodeId: nodeId(`${options.nodeId}.sandbox`), isolated: true };

@@ -20,7 +20,7 @@ const WATCHDOG_MS = 10_000;
 /** One event as a line of JSON is far smaller: more without a newline is no event stream. */
 const LINE_LIMIT = 1024 * 1024;
 const NANOS = 1_000_000_000n;
-/** Exit code of SIGKILL: a child may have met the memory limit long before, only a replica that was killed died of it. */
+/** Exit code of SIGKILL. Only then is the memory limit the cause of death: a child process may have hit it long before. */
 const KILLED = 137;
 
 interface EngineEvent {
@@ -30,9 +30,9 @@ interface EngineEvent {
 }
 
 /**
- * Follows the engine's events of our containers until `signal` aborts: ends as they happen. A closed connection is `down`
- * when a ping fails, too; then it is tried again and again, and the stream goes on where it was left (`since`). `isPresent`:
- * whether a container is the one its replica has now and whose end was not asked for; the ends of others are not told.
+ * Reports exits of our containers until `signal` aborts. A closed connection is reported as `down` only if a ping fails too; the
+ * stream is then retried and resumes where it stopped (`since`). `isPresent`: whether a container is its replica's current one
+ * and was not asked to stop. Other exits are not reported.
  */
 export async function followEvents(
   api: EngineApi,

@@ -8,7 +8,7 @@ import type { EngineApi } from './engine-api.ts';
 
 const OPEN_TIMEOUT_MS = 10_000;
 
-/** What the runtime keeps in mind of the engine's containers; all of it can be read back. At most BOOT_LIMITS.replicas. */
+/** A cache of the engine's containers, at most BOOT_LIMITS.replicas. All of it can be read back from the engine. */
 export interface ContainerRuntimeState {
   readonly containers: Map<ReplicaId, { readonly id: string; readonly target: KillTarget }>;
   /** By container id. */

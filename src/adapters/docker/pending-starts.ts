@@ -36,7 +36,7 @@ interface Start {
   readonly callOff: AbortController;
 }
 
-/** Starts that have not ended: one of each replica, and no more at the engine than it gets on with. */
+/** Starts in progress: one for each replica, and at most STARTS_AT_ONCE sent to the engine at a time. */
 export class PendingStarts {
   readonly #deps: PendingStartsDependencies;
   readonly #slots = new StartSlots(STARTS_AT_ONCE);
@@ -54,7 +54,7 @@ export class PendingStarts {
     return this.#starts.get(replicaId);
   }
 
-  /** Of a replica whose start is under way: that one. */
+  /** Joins the replica's start if one is already in progress. */
   start(
     replica: DesiredReplica,
     register: (how: KillTarget) => Promise<void>,
@@ -95,7 +95,7 @@ export class PendingStarts {
           retryable: true,
         });
       leave = await this.#slots.acquire(signal);
-      await unlessAborted(removals.makeRoom(replicaId, replica), signal);
+      await unlessAborted(removals.waitForConflicts(replicaId, replica), signal);
       const imageMounts = await this.#deps.imageVolumes.mounts(replica, signal);
       const remove = (id: string): Promise<void> => {
         ending.add(id);

@@ -11,7 +11,7 @@ export class ChunkQueue {
   #chunks: (Uint8Array | undefined)[] = [];
   #head = 0;
   #bytes = 0;
-  /** The last chunk, when it is a block of ours that has room behind it. */
+  /** The last chunk, if we allocated it and it has free space at its end. */
   #block: Uint8Array | undefined;
   #blockFilled = 0;
 

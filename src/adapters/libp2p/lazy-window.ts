@@ -13,7 +13,7 @@ interface Windowed {
 const ESTABLISHED = 3;
 
 /**
- * Grants new room to send only once half of it is used, as the yamux specification says ('only ... when they have a
+ * Grants more send window only once half of it is used, as the yamux specification says ('only ... when they have a
  * significant delta', and as HashiCorp's does). libp2p's answers every frame of data with one of its own, which costs each
  * message of ours a second packet and the other end a second waking.
  */

@@ -214,8 +214,8 @@ export class PeerLinks {
       {
         onHello,
         accepts: (lane, bytes) => {
-          const room = this.#conduct.spend(pair.peer, 'bytes', bytes);
-          return this.#conduct.spend(pair.peer, lane) && room;
+          const hasBudget = this.#conduct.spend(pair.peer, 'bytes', bytes);
+          return this.#conduct.spend(pair.peer, lane) && hasBudget;
         },
         onMessage: (channel, payload) => this.#hooks.onMessage(pair.peer, channel, payload),
         onRequest: (method, payload, signal) => this.#hooks.onRequest(pair.peer, method, payload, signal),

@@ -11,7 +11,7 @@ import { encryption } from './encryption.ts';
 import { requireInternals } from './internals.ts';
 
 // The one place that builds the libp2p node, with every setting and why it is not the default.
-// There is no identify, no ping, no autodial and no peer discovery service: admission, the redial loop, the gossip room
+// There is no identify, no ping, no autodial and no peer discovery service: admission, the redial loop, the gossip topics
 // and mDNS of this adapter do what of it is needed, and only towards admitted peers.
 
 /** The parts of a node that the public type hides. */

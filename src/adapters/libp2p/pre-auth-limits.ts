@@ -90,7 +90,7 @@ export class PreAuthLimits {
     raw.addEventListener('close', forget);
   }
 
-  /** It speaks the protocols, encrypted: room for admission. */
+  /** The connection is encrypted and negotiated, so it gets the byte allowance for admission. */
   opened(connection: Connection): void {
     const guest = this.#guests.get(addressOf(connection));
     if (guest) guest.left += STRANGER_BYTES - NEGOTIATION_BYTES;

@@ -6,7 +6,7 @@ import type { Counters, TransportLog } from './counters.ts';
 // What a member may cost the others. Each kind of traffic has a budget per peer (a token bucket), many times what an honest
 // peer of the largest cluster comes to. What is over it is dropped, which every protocol here bears, as it bears loss. Who owes
 // as much again is held off: disconnected, and refused for a while. Budgets are per kind, so that a flood of one kind never
-// takes the room of another, and per peer, so that it never takes that of others.
+// uses the budget of another, and per peer, so that it never uses that of others.
 
 export interface Budget {
   readonly perSecond: number;

@@ -8,7 +8,7 @@ import type { Sandbox } from '../../ports/sandbox.ts';
 const program = (): string =>
   fileURLToPath(new URL(import.meta.url.endsWith('.ts') ? '../../port-check.ts' : './port-check.js', import.meta.url));
 
-/** Health checks of throw-away replicas: the same, but ports are looked at from inside the replica's network, as nothing else gets there. */
+/** Health checks of sandbox replicas. Ports are checked from inside the replica's network, which nothing else can reach. */
 export const checkInside =
   (sandbox: Pick<Sandbox, 'inNetworkOf'>): HealthChecker =>
   async (replica, runtime, replicaId, signal) => {

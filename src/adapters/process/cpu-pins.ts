@@ -32,7 +32,7 @@ export class CpuPins {
     return chosen.join(',');
   }
 
-  /** What a replica of an earlier agent was pinned to. */
+  /** Records the cores of a replica that an earlier agent started. */
   restore(holder: string, pins: string): void {
     this.release(holder);
     this.#hold(holder, parseCores(pins));

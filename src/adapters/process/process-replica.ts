@@ -101,7 +101,7 @@ export class ProcessReplica {
     this.#resolveEnded();
   }
 
-  /** Stops watching; the replica goes on. */
+  /** Stops watching; the replica keeps running. */
   leave(): void {
     this.#watcher?.close();
   }

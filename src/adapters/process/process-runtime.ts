@@ -48,7 +48,7 @@ import { dataParts, prepareEnvironment, setAside } from './work-directory.ts';
 const LOOK_MS = 250;
 const LOOKS_PER_LOG_SAMPLE = 4;
 const COMMAND_LOOK_MS = 5;
-/** Longest time the ends of former replicas hold up the first listing. */
+/** How long the first listing waits for an earlier agent's replicas to finish exiting. */
 const ADOPT_WAIT_MS = 3000;
 /** How long the removal of a replica waits for readers of its output. */
 const LAST_READ_MS = 200;
@@ -57,7 +57,7 @@ const CPU_SAMPLE_MS = 200;
 const SIGTERM = 15;
 
 export interface ProcessRuntimeOptions {
-  /** Replicas, work directories and volumes stand below it. One runtime at a time. */
+  /** Holds replicas, work directories and volumes. Only one runtime may use it at a time. */
   readonly dataDir: string;
   readonly clusterId: ClusterId;
   readonly nodeId: NodeId;
@@ -68,7 +68,7 @@ export interface ProcessRuntimeOptions {
   readonly log: Log;
 }
 
-/** Runs replicas as processes of this machine. Owns `copies/`, `work/`, `volumes/` and `branches/` in the data directory. */
+/** Owns `copies/` (one directory for each replica), `work/`, `volumes/` and `branches/` in the data directory. */
 export function createProcessRuntime(options: ProcessRuntimeOptions): Runtime {
   return new ProcessRuntime(options);
 }
@@ -260,7 +260,7 @@ class ProcessRuntime implements Runtime {
     for (const listener of this.#listeners) listener({ type: 'exited', replicaId, exitCode, oomKilled });
   }
 
-  /** The replica once no start of it is under way. */
+  /** Waits for a start in progress, then returns the replica. */
   async #settled(replicaId: ReplicaId): Promise<ProcessReplica | undefined> {
     await this.#ready;
     await this.#starting.get(replicaId)?.observed.catch(() => {});

@@ -10,7 +10,7 @@ import { type CgroupMount, cgroupMounts, cgroupsOf, cgroupTree, directoryOf } fr
 const CPU_PERIOD_US = 100_000;
 const V1_WANTED = ['freezer', 'pids', 'memory', 'cpu', 'cpuacct', 'cpuset'];
 const V2_WANTED = ['cpuset', 'cpu', 'memory', 'pids'];
-/** Processes and threads of one replica: above what programs need, below what ends a machine. */
+/** Limit on a replica's processes and threads: more than programs need, too few to bring the machine down. */
 const PIDS_MAX = 8192;
 const REMOVE_TRIES = 40;
 const REMOVE_PAUSE_MS = 5;
@@ -194,7 +194,7 @@ function rmdirQuietly(dir: string): boolean {
   }
 }
 
-/** Removes the group above the replicas' own, once it is empty; the next replica makes it again. */
+/** Removes the parent group if it is empty; the next replica creates it again. */
 export function removeParentCgroup(parent: string): void {
   const own = cgroupsOf('self');
   for (const mount of own ? cgroupMounts() : []) {
@@ -212,7 +212,7 @@ const parentOf = (
   return ours === undefined ? undefined : directoryOf(mount, join(dirname(ours), parent));
 };
 
-/** Groups of replicas below our parent group, by name: for those that no record knows any more. */
+/** The replica cgroups below our parent group, by name. Finds those that have no record any more. */
 export function replicaCgroups(parent: string): Map<string, string[]> {
   const found = new Map<string, string[]>();
   const own = cgroupsOf('self');

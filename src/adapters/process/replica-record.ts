@@ -4,12 +4,13 @@ import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
 import { PortSpec } from '../../model/task-spec.ts';
 
-// What stands on disk about a process replica: written before the replica's command runs, so that the next agent finds every replica
-// that an earlier one started. Not fsynced: a power cut ends the replica too, and a record lost with it says the same.
+// The record of a process replica. It is written before the command runs, so that a restarted agent finds every replica. It is
+// not fsynced: a power cut also ends the replica, so a lost record is still correct.
 
 const Count = Type.Integer({ minimum: 0 });
 const ReplicaRecord = Type.Object({
   version: Type.Literal(1),
+  /** The replica id, under the name that released agents wrote. */
   copyId: Type.String({ minLength: 1, maxLength: 512 }),
   /** Bytes, 0 = no limit. */
   memoryBytes: Count,

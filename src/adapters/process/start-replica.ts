@@ -61,7 +61,7 @@ export async function startReplica(
         { copyId: replicaId, user: spec.user },
         'user of the task may not pass through the data directory: only relative paths work',
       );
-    // Which cores the machine's own replicas are pinned to is not known in a sandbox: there a share of all will do.
+    // A sandbox does not know which cores the machine's replicas are pinned to, so it uses a share of all cores.
     const pins = ctx.isolated ? undefined : ctx.pins.take(replicaId, coresToPin(spec), spec.cpuset);
     group = createReplicaCgroup(ctx.groupParent, replicaId, { cpus: spec.cpus, pins, memoryBytes: spec.memoryBytes });
     signal.throwIfAborted();

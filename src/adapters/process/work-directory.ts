@@ -72,7 +72,7 @@ export async function setAside(dataDir: string, replicaId: string, replicaDir: s
   for (const [from, to] of moves) await moveBeside(from, to);
 }
 
-/** To `to`, or `to-2` and so on where an earlier replica of that name has left something: after each partition they may be counted anew. */
+/** Moves to `to`, or to `to-2` and so on if that exists: a replica id may be used again after each partition. */
 async function moveBeside(from: string, to: string): Promise<void> {
   for (let n = 1; ; n++)
     try {
@@ -88,7 +88,7 @@ async function moveBeside(from: string, to: string): Promise<void> {
 const volumeDirectory = (dataDir: string, replica: DesiredReplica, name: string): string =>
   join(dataDir, 'volumes', dataSetOf(replica.spec.name, replica.slot), name);
 
-/** Directories that hold the data of the replica's slot, by the names they have on every machine. */
+/** The directories that hold the slot's data. Their part names are the same on every machine. */
 export function dataParts(dataDir: string, replica: DesiredReplica): DataPart[] {
   const user = resolveUser(replica.spec.user);
   const parts = [

@@ -59,7 +59,7 @@ function belongs(pid: number, dataDir: string): boolean {
   try {
     if (inside(readlinkSync(`/proc/${pid}/cwd`))) return true;
     if (commandLine(pid).some((word) => word.includes(dataDir))) return true;
-    // A replica keeps no mark, but is told its work directory; its own place says nothing once that disk was unmounted.
+    // A replica has no stage mark, but has TASKORG_WORKDIR. Its cwd no longer identifies it once the disk is unmounted.
     const environ = readFileSync(`/proc/${pid}/environ`, 'latin1').split('\0');
     return environ.some((one) => one === `${STAGE_MARK}=${dataDir}` || one.startsWith(`TASKORG_WORKDIR=${dataDir}/`));
   } catch {

@@ -66,7 +66,6 @@ export class RunBook {
     }
   }
 
-  /** Replicas believed to live on a node. */
   living(node: number): readonly string[] {
     return [...this.#runs.values()]
       .filter((run) => run.node === node && run.endedAtMs === null)

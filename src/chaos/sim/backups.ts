@@ -21,7 +21,7 @@ interface Held extends DataStamp {
   sequence: number;
 }
 
-/** Replicas that say a last word when they end. */
+/** Share of replicas that write once more as they stop. */
 const LAST_WORDS = 0.5;
 /** Planned moves whose last backup fails. */
 const FAILED_HAND_OVERS = 0.25;

@@ -134,8 +134,8 @@ export class SimBoot {
   }
 
   /**
-   * Until its lease runs out, a replica ends by its stop signal and says a last word: what it wrote since its last backup goes with it to
-   * whoever takes the slot. So nothing but the end of the lease may have it killed.
+   * While its lease is valid, a replica stops on its stop signal, and its writes since the last backup reach its successor. So
+   * only the end of the lease may have it killed.
    */
   #endsInOrder(name: string, lease: Lease | undefined): void {
     const { world, id } = this.#machine;

@@ -13,7 +13,7 @@ export class DataHistory {
   readonly #grewFrom = new Map<ChunkId, ChunkId | null>();
   commits = 0;
   branches = 0;
-  /** Replicas that began with a backup, and that went on with what lay on their machine. */
+  /** Replicas that started from a backup, and those that continued with their machine's local data. */
   restores = 0;
   resumed = 0;
 

@@ -37,7 +37,7 @@ const killInStart: Fault = (world, rng, victim) => {
     };
   crash(world, rng, victim, NO_LIMITS);
 };
-/** The whole room goes dark and comes back, machine by machine. */
+/** All machines lose power, and come back one by one. */
 const blackout: Fault = (world, rng) => {
   for (const m of world.machines) {
     if (!m.powered) continue;

@@ -27,7 +27,7 @@ export class Machine {
   readonly epochs = new MachineEpochs(this);
   readonly boot: SimBoot;
   powered = false;
-  /** Nothing of it runs, boot and its replicas neither; its clock goes on, and what comes for it waits. */
+  /** Nothing runs, not even the supervisor or the replicas. Its clock continues, and incoming messages wait. */
   frozen = false;
   #frozenFrom = 0;
   thawedAt: number | undefined;

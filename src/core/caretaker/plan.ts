@@ -42,7 +42,7 @@ interface Lacking {
   readonly n: number;
 }
 
-/** A replica of a slot on a machine in reach. */
+/** A replica on a reachable machine. */
 export interface SideReplica {
   readonly node: NodeId;
   readonly fact: ReplicaFact;

@@ -58,7 +58,7 @@ export interface Orders {
   readonly drops: readonly ProvisionalKey[];
 }
 
-/** Replicas ordered of one machine, and replicas dropped on it, in one message; the rest follow when these are seen to. */
+/** Most replicas to start, and most to drop, in one message to a machine. The rest follow once these are done. */
 export const ORDERS_PER_MACHINE = LIMITS.caretakerOrders;
 
 export interface CaretakerContext {

@@ -26,12 +26,12 @@ export function onPropose(c: Core, m: Propose): void {
     for (const p of m.proposals) note(c, verdict(p.proposalId, refused ?? 'not-leader'));
     return;
   }
-  let room = c.config.maxProposals - (l.proposals.length - l.head);
-  if (c.log.last - c.applied >= MAX_UNAPPLIED) room = 0;
+  let capacity = c.config.maxProposals - (l.proposals.length - l.head);
+  if (c.log.last - c.applied >= MAX_UNAPPLIED) capacity = 0;
   const payloads: LogEntry['payload'][] = [];
   let index = c.log.last;
   for (const p of m.proposals) {
-    if (payloads.length >= room) {
+    if (payloads.length >= capacity) {
       note(c, verdict(p.proposalId, 'busy'));
       continue;
     }

@@ -1,7 +1,7 @@
 import type { LogEntry } from './types.ts';
 
 // The log in memory (Raft, Figure 2: log[]; section 7: everything up to `base` lives in the snapshot). Indices are plain
-// numbers inside the room; brands are put on at its border.
+// numbers inside the module; brands are put on at its border.
 
 /** Rough cost of an entry on the wire besides its payload, bytes. */
 const ENTRY_OVERHEAD_BYTES = 24;

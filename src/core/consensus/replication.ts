@@ -146,15 +146,15 @@ export function onBeat(c: Core, l: LeaderState): void {
 
 function tellFollowersOfTheTopic(c: Core, l: LeaderState): void {
   const inTurnMs = Math.max(SLOW_HEARTBEAT_MS, (l.progress.size - l.served.length) * TOLD_IN_TURN_MS);
-  let room = TOLD_PER_BEAT;
+  let remaining = TOLD_PER_BEAT;
   for (const p of l.progress.values()) {
     if (p.served) continue;
     const since = c.now - p.lastSent;
     const behind = p.commitSent < c.commit || p.gaps > 0;
     // Of a new leader all hear at once.
     const first = since === Number.POSITIVE_INFINITY;
-    if (!first && (room <= 0 || since < (behind ? SLOW_HEARTBEAT_MS : inTurnMs))) continue;
-    if (!first) room--;
+    if (!first && (remaining <= 0 || since < (behind ? SLOW_HEARTBEAT_MS : inTurnMs))) continue;
+    if (!first) remaining--;
     sendAppend(c, p, c.commit, []);
   }
 }

@@ -214,7 +214,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       const effects = expire(now);
       const text = leaseText(key);
       const e = entries.get(text);
-      // A released replica is dead: its lease is of no use, and it must not be renewed beside its own obituary.
+      // A released replica is dead, so the message that releases its lease must not also renew it.
       if (e !== undefined) entries.delete(text);
       if (releases.has(text)) return effects;
       releases.set(text, key);

@@ -24,7 +24,7 @@ export function updateUnseenNodes(m: MasterState, ctx: MasterContext, now: MonoM
     const isUp = ctx.facts.has(id) && m.condition(ctx, id, now).kind === 'ok';
     if (peer !== undefined && (!isUp || peer.maintenance !== undefined)) continue;
     m.unseenNodes.delete(id);
-    m.roomFreed = true;
+    m.capacityFreed = true;
   }
 }
 

@@ -96,7 +96,7 @@ export interface Fleet {
   /** Slots (as slotText) that stand on this machine by record or by a proposal in flight. */
   slotsOn(node: NodeId): Iterable<string>;
   holderOf(slot: string): NodeId | undefined;
-  /** `placed`: place() has counted it in already. Returns true when room was freed somewhere. */
+  /** `placed`: place() has counted it in already. Returns true when capacity was freed somewhere. */
   hold(slot: string, node: NodeId | undefined, task: TaskRecord | undefined, placed: boolean): boolean;
   /** place() counted something here that will not be proposed. */
   discardReservation(node: NodeId): void;

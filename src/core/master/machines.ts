@@ -21,7 +21,7 @@ export function evaluateNode(m: MasterState, ctx: MasterContext, id: NodeId, now
     m.fleet.forget(id);
     forgetRuntimes(m, id);
   } else m.nodeStates.set(id, state);
-  if (condition.kind === 'ok') m.roomFreed = true;
+  if (condition.kind === 'ok') m.capacityFreed = true;
 }
 
 export function evaluateFacts(m: MasterState, ctx: MasterContext, id: NodeId, now: MonoMs): void {
@@ -29,7 +29,7 @@ export function evaluateFacts(m: MasterState, ctx: MasterContext, id: NodeId, no
   if (facts === undefined) return;
   trackRuntimes(m, facts, now);
   if (m.fleet.headChanged(facts)) {
-    m.roomFreed = true;
+    m.capacityFreed = true;
     m.leadershipDirty = true;
   }
   const provisional = facts.copies.filter((c) => c.generation.provisional !== undefined);

@@ -60,7 +60,7 @@ export class MasterState {
     NodeId,
     { readonly text: string; readonly taskId: TaskId; readonly slot: number; readonly until: number }
   >();
-  /** Where the data of a slot that has to wait is being laid out meanwhile. Told from the election on, before the term begins: not cleared. */
+  /** Where the data of a waiting slot is being prefetched. Reports arrive from the election on, so a new term does not clear it. */
   readonly ahead = new Map<string, NodeId>();
   readonly waiting = new Map<TaskId, { reason: string; rejections: readonly Rejection[]; slots: Set<number> }>();
   /** Machines that no running peer had seen when this term began, until they are back (cold-start.ts). */
@@ -70,8 +70,8 @@ export class MasterState {
   reconnectingUntil = Number.NEGATIVE_INFINITY;
   readonly epochBar = createEpochBar();
   accounted = 0;
-  /** Room was freed, or a machine changed for the better: what waits may be tried again. */
-  roomFreed = false;
+  /** Capacity was freed or a machine's condition improved, so waiting slots may be tried again. */
+  capacityFreed = false;
   retriedAt = Number.NEGATIVE_INFINITY;
   leadershipDirty = false;
   unfinished = false;
@@ -114,7 +114,7 @@ export class MasterState {
     ];
     for (const part of [...all, waiting]) part.clear();
     this.outages.clear();
-    this.roomFreed = false;
+    this.capacityFreed = false;
     this.unfinished = false;
     this.accounted = 0;
   }
@@ -130,7 +130,7 @@ export class MasterState {
 
   /** The slot stands on `node` (undefined: nowhere) from now on. */
   hold(text: string, node: NodeId | undefined, task: TaskRecord | undefined, placed: boolean): void {
-    if (this.fleet.hold(text, node, task, placed)) this.roomFreed = true;
+    if (this.fleet.hold(text, node, task, placed)) this.capacityFreed = true;
   }
 
   /** All tasks with a slot on this machine are to be decided upon. */

@@ -96,14 +96,14 @@ export function createMaster(
     retryWaiting(now);
   }
 
-  /** Room was freed: what waits is looked at again, at most every retryWaitingMs. */
+  /** Retries waiting slots after capacity was freed, at most every retryWaitingMs. */
   function retryWaiting(now: MonoMs): void {
-    if (!m.roomFreed) return;
+    if (!m.capacityFreed) return;
     if (m.waiting.size > 0 && now - m.retriedAt < config.retryWaitingMs) {
       m.wakes.setEarlier('w', m.retriedAt + config.retryWaitingMs);
       return;
     }
-    m.roomFreed = false;
+    m.capacityFreed = false;
     if (m.waiting.size === 0) return;
     m.retriedAt = now;
     for (const id of m.waiting.keys()) m.dirtyTasks.add(id);
@@ -124,7 +124,7 @@ export function createMaster(
     const barred = ctx.state.cluster?.unsettled !== undefined;
     // What waits says for whom.
     const accounted = ctx.state.cluster?.unsettled?.accounted.length ?? 0;
-    if (accounted !== m.accounted) m.roomFreed = true;
+    if (accounted !== m.accounted) m.capacityFreed = true;
     m.accounted = accounted;
     if (!barred || now < accountAt) return [];
     const commands = accountFor(ctx, self);
@@ -145,10 +145,10 @@ export function createMaster(
     m.unfinished = false;
     collect(ctx, now);
     const commands = m.dirtyTasks.size > 0 ? decide(ctx, now) : [];
-    // These decisions may themselves have freed room (a task removed, a slot moved away).
+    // These decisions may themselves have freed capacity (a task removed, a slot moved away).
     retryWaiting(now);
     if (m.dirtyTasks.size > 0 && !m.unfinished) commands.push(...decide(ctx, now));
-    if (m.roomFreed && m.waiting.size > 0)
+    if (m.capacityFreed && m.waiting.size > 0)
       m.wakes.setEarlier('w', Math.max(now + 1, m.retriedAt + config.retryWaitingMs));
     commands.push(...desk.evaluate(ctx, now), ...accounting(ctx, now));
     const effects: MasterEffect[] = commands.length > 0 ? [{ type: 'propose', commands }] : [];

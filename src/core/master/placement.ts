@@ -25,7 +25,7 @@ import { taskAt } from '../../model/task-update.ts';
 
 // All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
 
-/** Half of what consensus takes: clients' proposals need room too. */
+/** Half of what consensus takes: clients' proposals need capacity too. */
 const MAX_IN_FLIGHT = LIMITS.proposalsInFlight / 2;
 
 export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decisions, now: MonoMs): void {
@@ -38,8 +38,8 @@ export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decision
       a.task.acceptedIndex - b.task.acceptedIndex ||
       a.slot.slot - b.slot.slot,
   );
-  const room = Math.min(m.config.placeAtOnce, MAX_IN_FLIGHT - m.inFlight.size);
-  for (const w of placements.splice(Math.max(0, room))) {
+  const capacity = Math.min(m.config.placeAtOnce, MAX_IN_FLIGHT - m.inFlight.size);
+  for (const w of placements.splice(Math.max(0, capacity))) {
     m.dirtyTasks.add(w.task.id);
     m.unfinished = true;
   }

@@ -82,7 +82,7 @@ export interface SlotView {
   readonly unsaved: NodeId | undefined;
 }
 
-/** The replica's machine says that it cannot run it (not: that its run failed): the words it gives. */
+/** The reason why the machine cannot start the replica. A run that started and then failed does not count. */
 export function blockedHere(facts: NodeFacts | undefined, task: TaskRecord, slot: SlotRecord): string | undefined {
   const replica = facts?.copies.find(
     (c) => c.taskId === task.id && c.slot === slot.slot && sameGeneration(c.generation, slot.generation),

@@ -26,7 +26,7 @@ import { groupMachine } from '../state/groups.ts';
 // From a task's record to what its slots need: commands that can be proposed at once go to `out`, slots that need a machine
 // to `placements`.
 
-/** How soon it is seen that a replica has left its machine. */
+/** How often to check whether a replica has left its machine. */
 const LEAVING_LOOK_MS = 20;
 /** Longer than a machine takes to give up a replica's last backup. */
 const LEAVING_MS = 180_000;

@@ -40,7 +40,7 @@ export interface MasterMark {
   readonly facts?: Iterable<NodeId>;
   /** slot.assign and slot.close that were applied and refused by the records' rules: decided again at once. */
   readonly refused?: Iterable<SlotKey>;
-  /** Where a slot's data is being laid out while the slot has to wait; null: it need not wait any more, or that failed. */
+  /** Where a slot's data is being prefetched while the slot has to wait; null: it need not wait any more, or that failed. */
   readonly ahead?: { readonly slot: SlotKey; readonly node: NodeId | null };
   readonly submissions?: boolean;
   readonly all?: boolean;

@@ -94,8 +94,8 @@ const requestOf = (state: ClusterState, { task, slot }: Victim): PlacementReques
 });
 
 /**
- * Where a slot would go on if its machine died now: where a drill proves most, and data is laid out ahead of a move. What would have to
- * wait then (no majority would be left, say) is placed where there is room for it. `on`: there, or nowhere.
+ * Where a slot would restart if its machine died now: the best place for a drill, and for prefetching before a move. A slot that
+ * would have to wait (for a majority, say) is placed wherever it fits. `on`: consider only that machine.
  */
 export function placeElsewhere(
   now: ClusterView,
@@ -138,7 +138,7 @@ function victimsOn(state: ClusterState, node: NodeId): Victim[] {
   return found.sort((a, b) => a.task.acceptedIndex - b.task.acceptedIndex || a.slot.slot - b.slot.slot);
 }
 
-/** `stuck`: there is a backup, and nobody who is left has it: the replica waits for a machine that does. */
+/** `stuck`: no remaining machine holds the backup, so the replica waits for one that does. */
 function dataLeft(
   state: ClusterState,
   { task, slot }: Victim,

@@ -4,7 +4,7 @@ import type { Ring } from './monitors.ts';
 import type { Spread } from './dissemination.ts';
 import type { MemberStatus, MembershipConfig, MembershipEffect, MembershipMessage, MemberView } from './types.ts';
 
-// What the parts of this room share: the members, and the turn under way (its time and its effects).
+// What the parts of this module share: the members, and the turn under way (its time and its effects).
 
 /** Somebody's word that a member is silent to it. Valid for the incarnation it names, and counted while it is repeated. */
 export interface Claim {

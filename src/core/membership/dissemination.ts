@@ -27,12 +27,12 @@ export class Spread {
     return this.#queue.size;
   }
 
-  /** Up to `room` ids; each is handed out `limit` times in all. */
-  take(room: number, limit: number, skip: (id: NodeId) => boolean): NodeId[] {
+  /** Up to `remaining` ids; each is handed out `limit` times in all. */
+  take(remaining: number, limit: number, skip: (id: NodeId) => boolean): NodeId[] {
     const ids: NodeId[] = [];
-    if (this.#queue.size === 0 || room <= 0) return ids;
+    if (this.#queue.size === 0 || remaining <= 0) return ids;
     for (const id of this.#queue.keys()) {
-      if (ids.length >= room) break;
+      if (ids.length >= remaining) break;
       if (!skip(id)) ids.push(id);
     }
     for (const id of ids) {
@@ -87,14 +87,14 @@ export function piggyback(ctx: Context, to: Member): readonly MemberUpdate[] {
 
 /** To every connected peer now (the member itself too: it alone can refute), by gossip where that leaves somebody out. */
 export function announce(ctx: Context, id: NodeId, updates: readonly MemberUpdate[]): void {
-  let room = DIRECT_FANOUT;
+  let remaining = DIRECT_FANOUT;
   for (const to of ctx.members.keys()) {
     if (!ctx.connected.has(to)) continue;
-    if (room-- <= 0) break;
+    if (remaining-- <= 0) break;
     send(ctx, to, { type: 'updates', updates });
   }
   ctx.spread.add(id);
-  if (room < 0 || someoneApart(ctx, id)) ctx.out.push({ type: 'gossip', updates });
+  if (remaining < 0 || someoneApart(ctx, id)) ctx.out.push({ type: 'gossip', updates });
 }
 
 function someoneApart(ctx: Context, about: NodeId): boolean {

@@ -28,7 +28,7 @@ const sameReplica = (a: ReplicaFact, b: ReplicaFact): boolean =>
   a.handle === b.handle &&
   a.ports.length === b.ports.length;
 
-/** Most news are of the machine, not of its replicas. */
+/** Most deltas change only the machine's own facts, not its replicas. */
 function differences(
   before: readonly ReplicaFact[],
   now: readonly ReplicaFact[],

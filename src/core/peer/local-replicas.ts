@@ -69,7 +69,7 @@ export interface LocalReplicas {
   setIncarnation(incarnation: Incarnation): void;
 }
 
-/** Room between the renewal numbers of two lives of a peer (an answer to an earlier life must not fit this one). */
+/** Each incarnation has its own range of renewal numbers, so that an answer to an earlier one never matches. */
 const SEQS_PER_INCARNATION = 2 ** 30;
 
 export interface LocalReplicasOptions {

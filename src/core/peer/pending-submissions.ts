@@ -2,9 +2,9 @@ import type { NodeId, TaskId, WallMs } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { Submission } from '../../model/records.ts';
 
-// Submissions heard and not yet settled. Each is kept durably by every peer that hears it until its verdict is in the log
-// or it expires, so a task published while there is no master is taken up by the next one. Nobody fills the room alone: a
-// neighbour has a share for its own, and another for what it hands on.
+// Submissions heard and not yet settled. Each is kept durably by every peer that hears it until its verdict is in the log or it
+// expires, so a task published while there is no master is taken up by the next one. No neighbour can use up the capacity: each
+// has one quota for its own submissions and another for those it forwards.
 
 export interface PendingSubmissions {
   readonly pending: ReadonlyMap<TaskId, Submission>;

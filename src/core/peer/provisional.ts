@@ -22,7 +22,7 @@ interface Held {
 export interface Provisional {
   /** Takes orders in; true when they changed anything. */
   take(state: ClusterState, orders: Orders): boolean;
-  /** What is to run beside the committed replicas, and what on this machine has lost. `current`: the records are. */
+  /** The provisional replicas to run, and the local replicas that have lost. `current`: the records are known to be up to date. */
   wish(
     state: ClusterState,
     present: readonly PresentReplica[],

@@ -2,8 +2,6 @@ import type { LeaseKey } from '../lease/types.ts';
 import { type Replica, mayRun } from './replica.ts';
 import type { ReconcileState } from './reconcile-state.ts';
 
-// The leases that this machine's replicas need.
-
 /** Whether a replica needs its lease: because it is wanted, or until it has stopped. */
 function needsLease(ctx: ReconcileState, c: Replica): boolean {
   if (c.exclusive === false || ctx.released.has(c.keyText) || ctx.inherited.has(c.keyText)) return false;

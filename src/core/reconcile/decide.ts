@@ -9,7 +9,7 @@ import { orderStops, orphanedMembers, waitsForGroup } from './groups.ts';
 // What to do about one replica, from what is wanted and what is known of it. Level-triggered: deciding twice does nothing
 // more the second time.
 
-/** How replicas are stopped of which only the labels are known. */
+/** How to stop a replica of which only the labels are known. */
 const UNKNOWN_STOP = { signal: 'SIGTERM', graceMs: 10_000 };
 /** Gone, SIGKILL, SIGTERM, and what Docker reports after a power cut. */
 const KILLED_EXIT_CODES = [null, 137, 143, 255];
@@ -141,7 +141,7 @@ export function sendStop(ctx: ReconcileState, c: Replica, graceful: boolean, rea
   });
 }
 
-/** No process of the replica is left, and no start is out. */
+/** No process of the replica is left, and no start is in progress. */
 export function stopDone(ctx: ReconcileState, c: Replica): void {
   const exit = c.exitOnceStopped;
   c.exitOnceStopped = undefined;
@@ -200,7 +200,7 @@ function onExit(ctx: ReconcileState, c: Replica, exit: Exit): void {
 export function waitFor(ctx: ReconcileState, c: Replica, phase: 'backoff' | 'blocked', pauseMs: number): void {
   c.phase = phase;
   c.startedMono = undefined;
-  // Up to a tenth more, so that replicas that fell together do not rise together.
+  // Up to 10 % of jitter, so that replicas that failed together do not restart together.
   ctx.timers.set(`p${c.id}`, Math.ceil(ctx.now + pauseMs * (1 + ctx.rng.next() / 10)));
   ctx.factsDirty = true;
 }

@@ -126,7 +126,7 @@ export class ReconcileState {
     return false;
   }
 
-  /** Says that no replica under this key lives or will live here. For exclusive ones, and those nobody here knows. */
+  /** Reports that no replica runs or will run here under this key. Used for exclusive replicas and for unknown keys. */
   release(key: LeaseKey, keyText: string): void {
     if (this.released.has(keyText)) return;
     this.released.set(keyText, key);

@@ -95,7 +95,7 @@ export interface Replica {
   readonly order: number;
 }
 
-/** Under the name it bears on this machine: of an adopted replica, the provisional generation it was started under. */
+/** With the generation in its local id: for an adopted replica, the provisional one that it was started under. */
 export function asNamed(d: DesiredReplica): DesiredReplica {
   const { runsAs, ...named } = d;
   return runsAs === undefined ? d : { ...named, generation: runsAs };

@@ -15,7 +15,7 @@ export interface DesiredReplica {
   readonly taskId: TaskId;
   readonly slot: number;
   readonly generation: Generation;
-  /** The name the replica bears on this machine, where that is another: a provisional replica that was adopted as it ran. */
+  /** The generation in the replica's local id, if it differs: a provisional replica keeps its id when it is adopted. */
   readonly runsAs?: Generation;
   readonly specVersion: number;
   readonly spec: TaskSpec;
@@ -38,7 +38,7 @@ export interface DesiredReplica {
 /** Name of a replica everywhere (labels, boot's registry, directories): `TASKID.SLOT.GENERATION.SPECVERSION`. */
 export type ReplicaId = string;
 
-/** A replica of which something is on this machine, wanted or not. */
+/** A replica that exists on this machine, wanted or not. */
 export interface PresentReplica {
   readonly replicaId: ReplicaId;
   readonly taskId: TaskId;

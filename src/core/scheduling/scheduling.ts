@@ -100,7 +100,7 @@ function reserve(candidate: Candidate, { spec, taskId }: PlacementRequest): void
 
 // ---- scores ----------------------------------------------------------------------------------------------------------
 
-/** How far the slot's data is: it lies ready, has to be laid out, or has to come from others. */
+/** Whether the slot's data is ready here, must be restored from local chunks, or must be fetched first. */
 type DataScore = 'ready' | 'ahead' | 'held' | 'elsewhere' | 'none';
 const DATA_ORDER = { none: 0, ready: 0, ahead: 1, held: 2, elsewhere: 3 } as const;
 const DATA_WORDS = {

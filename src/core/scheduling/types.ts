@@ -50,7 +50,7 @@ export interface DataPlaces {
   readonly ranLast: NodeId | undefined;
   /** Machines that hold the newest backup. */
   readonly holders: readonly NodeId[];
-  /** Where that is being laid out, or was left by a move, so that the slot can go on there at once. */
+  /** Where that is being prefetched, or was left by a move, so that the slot can go on there at once. */
   readonly ahead?: NodeId;
 }
 

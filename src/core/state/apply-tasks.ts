@@ -46,8 +46,8 @@ export function taskSubmit(c: Change, { submission }: Of<'task.submit'>): ApplyR
     return refuse({ ok: false, code: 'name_in_use', reason: `a task called ${spec.name} exists` });
   if (state.tasks.size >= LIMITS.tasks)
     return refuse({ ok: false, code: 'limit', reason: `the cluster holds ${LIMITS.tasks} tasks already` });
-  const room = checkDataSetLimit(state, spec) ?? (c.isChecked ? undefined : featureRefusal(state, id, spec));
-  if (room !== undefined) return refuse(room);
+  const refusal = checkDataSetLimit(state, spec) ?? (c.isChecked ? undefined : featureRefusal(state, id, spec));
+  if (refusal !== undefined) return refuse(refusal);
   const slots = firstSlots(c, submission);
   const record: TaskRecord = {
     id,
@@ -127,8 +127,8 @@ function twice(c: Change, expiresAt: WallMs): WallMs {
 export const wasChanged = ({ specVersion, amended }: TaskRecord): boolean => specVersion > 1 || amended === true;
 
 /**
- * The spec is replaced as a whole; ended slots run again; the highest slots go when fewer are wanted. How its data is backed up and
- * which job it is of are nothing that a replica is made with: a change of these alone leaves them all as they are.
+ * The spec is replaced as a whole; ended slots run again; the highest slots go when fewer are wanted. A change to only the backup
+ * policy or the owning job leaves the replicas running, because neither affects how they are created.
  */
 export function taskUpdate(c: Change, { taskId, spec: proposed }: Of<'task.update'>): ApplyResult {
   const before = c.state.tasks.get(taskId);

@@ -2,8 +2,6 @@ import { compareGeneration, type Generation, sameBase } from '../../model/genera
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 
-// What the records say of a provisional replica.
-
 /** Whether the records say that a provisional replica is no longer the one to run. */
 export function hasLost(slot: SlotRecord, provisional: Generation): boolean {
   if (!sameBase(slot.generation, provisional)) return compareGeneration(slot.generation, provisional) > 0;

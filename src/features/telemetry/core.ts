@@ -66,11 +66,11 @@ export function mergeSamples(merged: Samples, answer: Samples, from: string, lim
   // Before the end of a truncated answer, some machines would be missing.
   const oldest = Math.max(...[merged, answer].map((one) => (one.truncated ? (one.samples.at(-1)?.at ?? 0) : 0)));
   const samples: Sample[] = [];
-  let room = limit;
+  let remaining = limit;
   for (const sample of [...byKey.values()].sort((a, b) => b.at - a.at || (a.node < b.node ? 1 : -1))) {
     if (sample.at < oldest) break;
-    if (room > 0) samples.push({ ...sample, rows: sample.rows.slice(0, room) });
-    room -= sample.rows.length;
+    if (remaining > 0) samples.push({ ...sample, rows: sample.rows.slice(0, remaining) });
+    remaining -= sample.rows.length;
   }
-  return { samples, truncated: merged.truncated || answer.truncated || room < 0 };
+  return { samples, truncated: merged.truncated || answer.truncated || remaining < 0 };
 }

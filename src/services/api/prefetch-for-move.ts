@@ -12,9 +12,9 @@ const PASSES = 4;
 const QUICK_MS = 1_000;
 
 /**
- * Before a move: the slot's data is laid out where it is to go while its replica still runs, which then stands still only for what changed
- * last. `to` null: on the machine that would be chosen. Returns where it lies; undefined: the move has to bring all of it.
- * Throws disk_full when there is no room for it here or there: the replica would be stopped for nothing.
+ * Restores the slot's data on the target while the replica still runs, so that the downtime covers only the last changes. `to`
+ * null: the machine that placement would choose. Returns the machine that has the data; undefined if the move must transfer all
+ * of it. Throws disk_full if either machine lacks the space, because the replica would be stopped for nothing.
  */
 export async function prefetchForMove(
   { data, driver, clock, log }: ApiContext,

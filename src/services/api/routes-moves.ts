@@ -40,7 +40,7 @@ const MoveBody = Type.Object(
   { additionalProperties: false },
 );
 
-/** A planned move: data is brought while the replica runs; then that ends, what it wrote last is backed up, and the next one goes on. */
+/** A planned move: prefetch the data, stop the replica, take a final backup, and start the next replica from it. */
 export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;
   app.post<{ Params: { task: string }; Body: Static<typeof MoveBody> }>(

@@ -16,7 +16,6 @@ export const EXEC_HEADER = 'x-task-org-exec';
 
 type TaskParams = { Params: { task: string } };
 
-/** Streams of logs and exec, and live stats of replicas, wherever they run. */
 export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;
   app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));

@@ -10,7 +10,7 @@ const HeldView = Type.Object({
   reason: Type.String(),
 });
 
-/** What a task's data is worth if its machine dies now; of several replicas, the one that is worst off. */
+/** What would survive if the task's machine died now. With several replicas, the worst case. */
 export const TaskDataView = Type.Object({
   recoveryPointAt: Nullable(
     Type.Number({ description: 'epoch ms: all that was written before is elsewhere too; null = nothing is' }),

@@ -4,10 +4,10 @@ import type { TaskRecord } from '../../model/records.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 
 const LOOK_MS = 50;
-/** What a replica wrote last is brought elsewhere before it counts as stopped. */
+/** A replica counts as stopped only once its final backup is on other machines. */
 const LAST_BACKUP_MS = 150_000;
 
-/** So that what a task that is to go has written last is kept whole; one that does not stop is not waited for any longer. */
+/** Stops a task before its removal, so that its last writes are backed up. If it does not stop in time, the removal goes ahead. */
 export async function stopInOrder(ctx: ApiContext, task: TaskRecord): Promise<void> {
   if (task.desired === 'running')
     await proposeOrThrow(ctx, 'stop', { type: 'task.desire', taskId: task.id, desired: 'stopped', restart: false });
@@ -16,7 +16,7 @@ export async function stopInOrder(ctx: ApiContext, task: TaskRecord): Promise<vo
   );
 }
 
-/** No machine in reach has a replica any more: what they wrote last is recorded then. */
+/** Waits until no reachable machine has a replica of the task. Their final backups are recorded by then. */
 export async function untilGone({ driver, clock }: ApiContext, task: TaskRecord): Promise<void> {
   const { peer } = driver;
   const until = clock.mono() + task.spec.stopGraceMs + LAST_BACKUP_MS;

@@ -10,7 +10,7 @@ import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
 import type { LastBackup } from '../../ports/task-backups.ts';
 
-// What a slot's data is worth if its machine dies now, out of the records and of what the machines that run replicas said last.
+// What would survive if a slot's machine died now, from the records and the latest reports of the machines that run replicas.
 
 export type LastLooks = ReadonlyMap<DataSetId, LastBackup>;
 type Sight = Pick<Peer, 'self' | 'state' | 'members'>;

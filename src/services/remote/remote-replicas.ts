@@ -17,7 +17,8 @@ import type { ByteStream, Transport } from '../../ports/transport.ts';
 import { decodeFrames, encodeError, encodeFrame, errorOfFrame, FRAME, type StreamFrame } from './stream-frames.ts';
 import { taskAt } from '../../model/task-update.ts';
 
-// Logs, exec and stats of a replica wherever it runs: here through the runtime, elsewhere through a stream to its peer.
+// Logs, exec and stats of a replica, local or on another peer. On the wire the replica id is `copyId`, which released peers
+// expect.
 
 export const METHOD_LOGS = 'copy.logs';
 export const METHOD_EXEC = 'copy.exec';

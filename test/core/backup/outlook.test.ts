@@ -21,7 +21,7 @@ describe('the expected time to be back', () => {
     expect(recoveryMs(false, 'none', GIB, undefined)).toBe(1000);
     expect(recoveryMs(true, 'ready', GIB, undefined)).toBe(5000);
     expect(recoveryMs(true, 'held', 2 * GIB, { verified: trial() })).toBe(42_000);
-    // What is laid out before the lease has run out costs nothing.
+    // What is restored before the lease has run out costs nothing.
     expect(recoveryMs(true, 'held', GIB / 10, undefined)).toBe(5000);
     expect(recoveryMs(false, 'held', GIB / 10, undefined)).toBeGreaterThan(2000);
     const measured = { verified: trial() };

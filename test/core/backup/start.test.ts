@@ -39,7 +39,7 @@ describe('a replica goes on with the data on its machine', () => {
     ['of the task before it, whose data was kept', gen(90), base(gen(7)), stamp(gen(7), 'local', 'base', 'old')],
   ])('%s', (_name, generation, from, here) => expect(goesOn(generation, from, here)).toBe(true));
 
-  it('when its base was laid out ahead of it', () => {
+  it('when its base was restored ahead of it', () => {
     const here = { ...stamp(gen(7), 'base', 'base'), settled: true, partial: true } as const;
     expect(goesOn(gen(8), base(gen(7)), here)).toBe(true);
     // Not where an older one was, even to one of its own number.

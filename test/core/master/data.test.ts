@@ -62,7 +62,7 @@ test('a lost machine is followed by one that holds the newest backup', () => {
   expect(assign && 'reason' in assign && assign.reason).toContain('holds its newest backup');
 });
 
-test('a slot goes where its data was laid out for it, though that made the machine busy', () => {
+test('a slot goes where its data was restored for it, though that made the machine busy', () => {
   const D = nodeId('D');
   const next = (ahead: NodeId | null): string[] => {
     const h = ranOnC();
@@ -77,7 +77,7 @@ test('a slot goes where its data was laid out for it, though that made the machi
   expect(next(D)).toContain('assign t.0 g3 D');
 });
 
-test('a new master that had the data laid out before its term began knows where, and forgets it with its mastery', () => {
+test('a new master that had the data restored before its term began knows where, and forgets it with its mastery', () => {
   const D = nodeId('D');
   const next = (isLostBetween: boolean): string[] => {
     const h = ranOnC();

@@ -9,7 +9,7 @@ const BAD = nodeId('bad');
 const GOOD = nodeId('good');
 const submission = (id: string, from = BAD): Submission => ({ id: taskId(id), from, expiresAt: 1 }) as Submission;
 
-test('nobody fills the room alone, and room that was settled is free again', () => {
+test('no peer can use up the capacity, and settled submissions free theirs', () => {
   const intake = createPendingSubmissions(SELF, []);
   for (let n = 0; n < LIMITS.pendingPerPeer; n++) expect(intake.add(submission(`a${n}`), BAD)).toBe('new');
   expect(intake.add(submission('one more'), BAD)).toBe('full');

@@ -80,18 +80,18 @@ describe('a drill', () => {
   });
 });
 
-describe('data that an operator lays in', () => {
-  const lay = (root: string, parent: string | number): Draft => ({
+describe('data that an operator imports', () => {
+  const importOf = (root: string, parent: string | number): Draft => ({
     ...(commit('t1', 0, taken(root, G, 1, { parent: rootOf(parent) })) as Extract<Draft, { type: 'backup.commit' }>),
     laidIn: true,
   });
   it('is the newest at once, again and again, and outranks what a machine still has', () => {
     const s = kept();
     s.run(commit('t1', 0, taken(1, G, 1)));
-    expect(reason(s.run(lay('a', 1)))).toContain('task-org stop t1');
+    expect(reason(s.run(importOf('a', 1)))).toContain('task-org stop t1');
     s.run(desire('t1', 'stopped'));
-    expect(code(s.run(lay('a', 1)))).toBe('ok');
-    expect(code(s.run(lay('b', 'a')))).toBe('ok');
+    expect(code(s.run(importOf('a', 1)))).toBe('ok');
+    expect(code(s.run(importOf('b', 'a')))).toBe('ok');
     expect(roots(s)).toEqual({ backups: of(1, 'a', 'b'), branches: [] });
     s.run(commit('t1', 0, taken('late', G, 9)));
     expect(roots(s)).toEqual({ backups: of(1, 'a', 'b'), branches: of('late') });

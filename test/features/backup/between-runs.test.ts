@@ -21,7 +21,7 @@ it('a replica that keeps exiting is backed up while it waits for its restart, on
   let now = Date.now();
   /** Runs it once, leaves it in `state`, and returns whether a pass made a backup. */
   const run = async (text: string, state: ReplicaState): Promise<boolean> => {
-    await cluster.layOut(ctx);
+    await cluster.restore(ctx);
     expect(await ctx.local.stamp(SET)).toMatchObject({ settled: false });
     writeFileSync(join(cluster.volume('source'), 'n'), text);
     const before = cluster.newest?.root;

@@ -44,7 +44,7 @@ it('a replica starts at once where its data rotted on this disk: what is damaged
     records.close(cluster.slot);
     records.assign(cluster.slot, nodeId(name));
     const told: string[] = [];
-    await cluster.layOut(ctx, (words) => told.push(words));
+    await cluster.restore(ctx, (words) => told.push(words));
     expect(told).toContain('checking its data, of which a part is damaged here');
     expect(describeTree(cluster.volume(name))).toEqual(written);
   };

@@ -55,7 +55,7 @@ const isReleased = (): boolean => 'released' in cluster.slot.state;
 
 async function foundByNextReplica(): Promise<string> {
   cluster.records.assign(cluster.slot, nodeId('target'));
-  await cluster.layOut(target);
+  await cluster.restore(target);
   return readFileSync(join(cluster.volume('target'), 'n'), 'utf8');
 }
 

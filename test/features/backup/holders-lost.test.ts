@@ -16,7 +16,7 @@ const { machines, records } = cluster;
 afterAll(() => machines.end());
 
 it('two backups at once are one after the other; then holders are lost one by one, and the last one has it all', async () => {
-  const rooms = new Map(
+  const contexts = new Map(
     await Promise.all(NAMES.map(async (name) => [name, await cluster.ctx(machines.add(name))] as const)),
   );
   const volume = cluster.volume('n1');
@@ -24,7 +24,7 @@ it('two backups at once are one after the other; then holders are lost one by on
   mkdirSync(volume);
   records.assign(cluster.slot, nodeId('n1'));
   write(1);
-  const scheduler = cluster.scheduler(rooms.get('n1') as NonNullable<ReturnType<typeof rooms.get>>);
+  const scheduler = cluster.scheduler(contexts.get('n1') as NonNullable<ReturnType<typeof contexts.get>>);
   const first = scheduler.backUpNow(SET);
   write(2);
   const both = await Promise.all([first, scheduler.backUpNow(SET)]);
@@ -35,12 +35,12 @@ it('two backups at once are one after the other; then holders are lost one by on
     const [lost] = cluster.newest?.holders.filter((id) => !machines.down.has(id)) ?? [];
     machines.down.add(lost as NonNullable<typeof lost>);
     if (lost === 'n1') records.close(cluster.slot);
-    for (const ctx of rooms.values()) if (!machines.down.has(ctx.peer.self)) await repairBackups(ctx, never);
+    for (const ctx of contexts.values()) if (!machines.down.has(ctx.peer.self)) await repairBackups(ctx, never);
     const living = cluster.newest?.holders.filter((id) => !machines.down.has(id)) ?? [];
     expect(living).toHaveLength(Math.min(left, COPIES));
   }
   const [last] = NAMES.filter((name) => !machines.down.has(nodeId(name))) as [string];
   records.assign(cluster.slot, nodeId(last));
-  await cluster.layOut(rooms.get(last) as NonNullable<ReturnType<typeof rooms.get>>);
+  await cluster.restore(contexts.get(last) as NonNullable<ReturnType<typeof contexts.get>>);
   expect(describeTree(cluster.volume(last))).toEqual(written);
 });

@@ -62,7 +62,7 @@ it('restores an image volume on a machine that has neither the backup nor an ima
   const name = cluster.newest?.holders.includes(nodeId('target')) ? 'second' : 'target';
   assignTo(name);
   const { ctx, file } = await machine(name, { imageHasVolume: false });
-  await cluster.layOut(ctx);
+  await cluster.restore(ctx);
   expect(readFileSync(file, 'utf8')).toBe('rows');
 });
 
@@ -70,7 +70,7 @@ it("restores into a new task's volume although the machine has the data in the o
   await backUp('rows');
   assignTo('source');
   const { ctx, file } = await machine('source', { dir: 'new-task' });
-  await cluster.layOut(ctx);
+  await cluster.restore(ctx);
   expect(readFileSync(file, 'utf8')).toBe('rows');
 });
 
@@ -81,7 +81,7 @@ it('sets aside an image volume that is in no backup instead of overwriting it', 
   writeFileSync(file, 'only here');
   await backUp('new');
   assignTo('target');
-  await cluster.layOut(ctx);
+  await cluster.restore(ctx);
   expect(readFileSync(file, 'utf8')).toBe('new');
   const kept = (await ctx.local.aside()).flatMap(({ parts }) => parts);
   expect(kept.map(({ path }) => readFileSync(join(path, 'rows'), 'utf8'))).toEqual(['only here']);

@@ -25,7 +25,7 @@ it('a backup is the newest although an earlier one, whose proposal timed out, is
     return direct.propose(command);
   };
   const scheduler = cluster.scheduler({ ...direct, propose });
-  await cluster.layOut(direct);
+  await cluster.restore(direct);
   await expect(scheduler.backUpNow(SET)).rejects.toMatchObject({ code: 'no_quorum' });
 
   writeFileSync(join(cluster.volume('source'), 'rows'), '100');

@@ -40,7 +40,7 @@ async function moveAway(): Promise<BackupContext> {
   cluster.records.release(cluster.slot);
   cluster.records.assign(cluster.slot, nodeId('second'));
   await reconcileOrphanedData(ctx, never);
-  await cluster.layOut(await cluster.ctx(cluster.machines.add('second')));
+  await cluster.restore(await cluster.ctx(cluster.machines.add('second')));
   for (const text of ['two', 'three', 'four']) await backUp(text, 'second');
   const left = (await ctx.local.stamp(SET))?.root as ChunkId;
   expect(backupOf(cluster.records.latest.dataSets.get(SET), left)).toBeUndefined();
@@ -163,12 +163,12 @@ it('is waited for by the start that needs it; other work gives way', async () =>
   const first = run('root1');
   const start = locks.urgent(SET, never, async () => 'started', 'root1');
   expect(called).toEqual([]);
-  ahead.resolve('laid out');
-  expect([await first, await start]).toEqual(['laid out', 'started']);
+  ahead.resolve('restored');
+  expect([await first, await start]).toEqual(['restored', 'started']);
   const other = run('root2');
   await locks.urgent(SET, never, async () => 'started', 'root3');
   expect(called).toEqual(['root2']);
-  expect(await other).toBe('laid out');
+  expect(await other).toBe('restored');
 });
 
 it('does not wait for what else is done to the data, where somebody waits for it; and a start does not wait for it', async () => {

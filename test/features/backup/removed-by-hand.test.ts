@@ -27,7 +27,7 @@ afterEach(() => cluster.machines.end());
 /** The slot starts on the machine that ran it last. */
 async function startAgain(): Promise<void> {
   cluster.records.assign(cluster.slot, nodeId('source'));
-  await cluster.layOut(await cluster.ctx(cluster.machines.add('source')));
+  await cluster.restore(await cluster.ctx(cluster.machines.add('source')));
 }
 
 it('comes back from its backup', async () => {

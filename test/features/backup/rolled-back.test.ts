@@ -64,7 +64,7 @@ describe.each([[['stamps', 'volumes']], [['volumes']]] as const)('with %j rolled
   ])('a replica of %s starts from the newest backup, and the old data becomes a branch', async (_, before) => {
     rollBack(disks);
     before();
-    await cluster.layOut(ctx);
+    await cluster.restore(ctx);
     expect(readFileSync(file(), 'utf8')).toBe('newest');
     await reconcileOrphanedData(ctx, never);
     expect(await contentOf(cluster.newest)).toBe('newest');
@@ -86,7 +86,7 @@ describe.each([[['stamps', 'volumes']], [['volumes']]] as const)('with %j rolled
 it('keeps writes that are newer than the backup as a branch when only the stamps were rolled back', async () => {
   writeFileSync(file(), 'not backed up');
   rollBack(['stamps']);
-  await cluster.layOut(ctx);
+  await cluster.restore(ctx);
   await reconcileOrphanedData(ctx, never);
   expect([readFileSync(file(), 'utf8'), ...(await branches())]).toEqual(['newest', 'not backed up']);
 });
@@ -94,7 +94,7 @@ it('keeps writes that are newer than the backup as a branch when only the stamps
 it("starts from the newest backup when only the volume's own directory was put back", async () => {
   renameSync(cluster.volume('source'), join(cluster.machines.dir, 'replaced'));
   renameSync(join(`${DISKS.volumes()}.snapshot`, '_data'), cluster.volume('source'));
-  await cluster.layOut(ctx);
+  await cluster.restore(ctx);
   await reconcileOrphanedData(ctx, never);
   expect([readFileSync(file(), 'utf8'), ...(await branches())]).toEqual(['newest', 'at the snapshot']);
 });
@@ -102,7 +102,7 @@ it("starts from the newest backup when only the volume's own directory was put b
 it('restores the newest backup when the volume of a restarting replica is gone', async () => {
   rmSync(DISKS.volumes(), { recursive: true });
   mkdirSync(cluster.volume('source'), { recursive: true });
-  await cluster.layOut(ctx);
+  await cluster.restore(ctx);
   expect(readFileSync(file(), 'utf8')).toBe('newest');
 });
 
@@ -114,7 +114,7 @@ it('does not continue with data that the disk failed to store', async () => {
   }));
   await writeAndBackUp('only in memory');
   writeFileSync(file(), 'newest');
-  await cluster.layOut(ctx);
+  await cluster.restore(ctx);
   await reconcileOrphanedData(ctx, never);
   expect([readFileSync(file(), 'utf8'), await contentOf(cluster.newest)]).toEqual(['only in memory', 'only in memory']);
 });
@@ -122,7 +122,7 @@ it('does not continue with data that the disk failed to store', async () => {
 describe('a replica continues with its newer local data', () => {
   const continues = async (context = ctx) => {
     writeFileSync(file(), 'not backed up');
-    await cluster.layOut(context);
+    await cluster.restore(context);
     expect(readFileSync(file(), 'utf8')).toBe('not backed up');
   };
   const stampFile = () => join(DISKS.stamps(), `${SET}.json`);

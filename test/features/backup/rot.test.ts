@@ -21,20 +21,23 @@ const FILES = { small: bytesOf(2000, 1), medium: bytesOf(300_000, 2), large: byt
 let cluster: DataCluster;
 let now: number;
 /** The task starts on `a`; `b` and `c` hold its backups. */
-let rooms: Record<'a' | 'b' | 'c', BackupContext>;
-type Name = keyof typeof rooms;
+let contexts: Record<'a' | 'b' | 'c', BackupContext>;
+type Name = keyof typeof contexts;
 
 const at = (name: Name, file: string): string => join(cluster.volume(name), file);
 const treeOn = (name: Name): string[] => describeTree(cluster.volume(name));
-const idle = (name: Name): BackupContext => ({ ...rooms[name], peer: { ...rooms[name].peer, replicas: () => [] } });
-const backUp = (name: Name): Promise<BackupRecord> => cluster.scheduler(rooms[name]).backUpNow(SET);
+const idle = (name: Name): BackupContext => ({
+  ...contexts[name],
+  peer: { ...contexts[name].peer, replicas: () => [] },
+});
+const backUp = (name: Name): Promise<BackupRecord> => cluster.scheduler(contexts[name]).backUpNow(SET);
 const rotAll = (name: Name): void => {
   for (const file of Object.keys(FILES)) rot(at(name, file), 1000);
 };
 async function startOn(name: Name): Promise<void> {
   cluster.records.close(cluster.slot);
   cluster.records.assign(cluster.slot, nodeId(name));
-  await cluster.layOut(rooms[name]);
+  await cluster.restore(contexts[name]);
 }
 
 beforeEach(async () => {
@@ -44,7 +47,7 @@ beforeEach(async () => {
     const ctx = await cluster.ctx(cluster.machines.add(name));
     return { ...ctx, standbyBytes: 100 * MIB, clock: { ...ctx.clock, mono: () => now as MonoMs } };
   };
-  rooms = { a: await open('a'), b: await open('b'), c: await open('c') };
+  contexts = { a: await open('a'), b: await open('b'), c: await open('c') };
   fs.mkdirSync(cluster.volume('a'), { recursive: true });
   for (const [file, bytes] of Object.entries(FILES)) fs.writeFileSync(at('a', file), bytes);
   cluster.records.assign(cluster.slot, nodeId('a'));
@@ -66,11 +69,13 @@ describe('a rotten standby', () => {
     rotAll('b');
     await startOn('b');
     expect(treeOn('b')).toEqual(treeOn('a'));
-    expect(rooms.b.reuse.counts.repaired_files).toBe(3);
+    expect(contexts.b.reuse.counts.repaired_files).toBe(3);
     fs.writeFileSync(at('b', 'other'), 'new');
     const { root } = await backUp('b');
     for (const [file, bytes] of Object.entries(FILES))
-      expect(Buffer.concat(await all(rooms.c.trees.read(root, `volume/data/${file}`, never))).equals(bytes)).toBe(true);
+      expect(Buffer.concat(await all(contexts.c.trees.read(root, `volume/data/${file}`, never))).equals(bytes)).toBe(
+        true,
+      );
   });
 
   it.each(['at the start', 'in the background'])('is repaired when a newer backup takes its files %s', async (when) => {
@@ -89,7 +94,7 @@ describe('a rotten standby', () => {
     unnoticed(cluster.volume('b'), change);
     await startOn('b');
     expect(treeOn('b')).toEqual(treeOn('a'));
-    expect(await rooms.b.local.aside()).toEqual([]);
+    expect(await contexts.b.local.aside()).toEqual([]);
   });
 
   it('is repaired from another holder when the chunks here rotted too', async () => {
@@ -105,26 +110,26 @@ describe('a rotten standby', () => {
     rot(at('b', 'small'), 0);
     await startOn('b');
     expect(treeOn('b')).toEqual(treeOn('a'));
-    expect(rooms.b.reuse.counts).toMatchObject({ repaired_files: 1, unchecked_files: 1 });
+    expect(contexts.b.reuse.counts).toMatchObject({ repaired_files: 1, unchecked_files: 1 });
   });
 
   it('is still used when no machine has its index', async () => {
     for (const name of ['a', 'b', 'c'] as const) rotChunks(name, cluster.newest?.root);
     await startOn('b');
     expect(treeOn('b')).toEqual(treeOn('a'));
-    expect(rooms.b.reuse.counts.unchecked_files).toBe(1);
+    expect(contexts.b.reuse.counts.unchecked_files).toBe(1);
   });
 
   it('is checked while the lease runs out, and not again for a start that follows at once', async () => {
     rotAll('b');
     await prefetchData(idle('b'), SET, never, 'soon');
     expect(treeOn('b')).toEqual(treeOn('a'));
-    const { checked_bytes } = rooms.b.reuse.counts;
+    const { checked_bytes } = contexts.b.reuse.counts;
     fs.writeFileSync(at('a', 'last'), 'write');
     await backUp('a');
     await startOn('b');
     expect(treeOn('b')).toEqual(treeOn('a'));
-    expect(rooms.b.reuse.counts.checked_bytes).toBe(checked_bytes);
+    expect(contexts.b.reuse.counts.checked_bytes).toBe(checked_bytes);
   });
 
   it('is checked again for a start that follows later', async () => {
@@ -162,7 +167,7 @@ describe('data that a stopped replica left', () => {
   });
   const assign = async (name: Name): Promise<void> => {
     cluster.records.assign(cluster.slot, nodeId(name));
-    await cluster.layOut(rooms[name]);
+    await cluster.restore(contexts[name]);
   };
 
   it("is repaired at the next start there, which keeps an operator's edits", async () => {
@@ -179,9 +184,9 @@ describe('data that a stopped replica left', () => {
     rotAll('a');
     await startOn('a');
     expect(treeOn('a')).toEqual(treeOn('b'));
-    await reconcileOrphanedData(rooms.a, never);
+    await reconcileOrphanedData(contexts.a, never);
     const [branch] = cluster.records.latest.dataSets.get(SET)?.branches ?? [];
-    const added = await all(rooms.a.trees.read(branch?.root as ChunkId, 'volume/data/added', never));
+    const added = await all(contexts.a.trees.read(branch?.root as ChunkId, 'volume/data/added', never));
     expect(Buffer.concat(added).toString()).toBe('by hand');
   });
 });
@@ -189,7 +194,7 @@ describe('data that a stopped replica left', () => {
 describe('a reader of damaged chunks', () => {
   const newest = (): BackupRecord => cluster.newest as BackupRecord;
   const contentsOn = async (name: Name): Promise<Buffer> => {
-    const items = await all(rooms[name].trees.walk(newest().root, '', never));
+    const items = await all(contexts[name].trees.walk(newest().root, '', never));
     return Buffer.concat(items.filter((item) => item instanceof Uint8Array));
   };
 
@@ -201,14 +206,14 @@ describe('a reader of damaged chunks', () => {
     damage();
     expect((await contentsOn('b')).equals(Buffer.concat([FILES.large, FILES.medium, FILES.small]))).toBe(true);
     damage();
-    await rooms.b.trees.restore(newest().root, cluster.parts('b'), never);
+    await contexts.b.trees.restore(newest().root, cluster.parts('b'), never);
     expect(treeOn('b')).toEqual(treeOn('a'));
   });
 
   it('fetches a snapshot whose index is damaged here', async () => {
     rotChunks('b');
-    expect(await fetchSnapshot(rooms.b, newest(), never)).toBeGreaterThan(0);
-    expect(await rooms.b.trees.parts(newest().root, never)).toEqual(['volume/data']);
+    expect(await fetchSnapshot(contexts.b, newest(), never)).toBeGreaterThan(0);
+    expect(await contexts.b.trees.parts(newest().root, never)).toEqual(['volume/data']);
   });
 
   it('fails with the reason and leaves no file when no machine has a chunk', async () => {
@@ -219,7 +224,7 @@ describe('a reader of damaged chunks', () => {
       message: expect.stringContaining('is damaged on this machine and cannot be repaired'),
     };
     await expect(contentsOn('b')).rejects.toMatchObject(failure);
-    await expect(rooms.c.trees.restore(newest().root, cluster.parts('c'), never)).rejects.toMatchObject(failure);
+    await expect(contexts.c.trees.restore(newest().root, cluster.parts('c'), never)).rejects.toMatchObject(failure);
     expect(fs.readdirSync(cluster.volume('c'))).toEqual([]);
   });
 });

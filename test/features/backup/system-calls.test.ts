@@ -53,7 +53,7 @@ async function live(name: string, calls: number, fault: Fault, work: (ctx: Backu
 const always = Number.POSITIVE_INFINITY;
 const backUp = (ctx: BackupContext): Promise<unknown> => cluster.scheduler(ctx).backUpNow(SET);
 
-/** What a holder has of a backup, laid out on a machine that had nothing. */
+/** What a holder has of a backup, restored on a machine that had nothing. */
 async function heldBy(holder: string, root: ChunkId): Promise<readonly string[]> {
   const { machines } = cluster;
   // Of the source what its disk has, whoever was killed there.
@@ -126,10 +126,10 @@ it.each<Fault>(['killed', 'disk full'])(
       writeFileSync(join(volume, 'stale'), 'nowhere else');
       await live('target', always, 'killed', ({ local }) => local.write(old));
 
-      wasHit = await live('target', calls, fault, (ctx) => cluster.layOut(ctx));
+      wasHit = await live('target', calls, fault, (ctx) => cluster.restore(ctx));
       let kept: string[] = [];
       await live('target', always, 'killed', async (ctx) => {
-        if (wasHit) await cluster.layOut(ctx);
+        if (wasHit) await cluster.restore(ctx);
         const aside = (await ctx.local.aside()).flatMap(({ parts }) => parts);
         kept = aside.map(({ path }) => readFileSync(join(path, 'stale'), 'utf8'));
       });
@@ -141,7 +141,7 @@ it.each<Fault>(['killed', 'disk full'])(
 );
 
 it.each<Fault>(['killed', 'disk full'])(
-  'the target %s at every step of laying data out ahead of a move: the replica starts with the newest, and nothing is left over',
+  'the target %s at every step of restoring data ahead of a move: the replica starts with the newest, and nothing is left over',
   async (fault) => {
     const { records, machines } = cluster;
     const [source, target] = [cluster.volume('source'), cluster.volume('target')];
@@ -149,7 +149,7 @@ it.each<Fault>(['killed', 'disk full'])(
     for (let wasHit = true, round = 0; wasHit; calls += strideOf(fault)) {
       write(source, round++);
       await live('source', always, 'killed', backUp);
-      // By turns the fault comes while it is laid out ahead, and while the rest is.
+      // By turns the fault comes while it is restored ahead, and while the rest is.
       const isAhead = round % 2 === 0;
       const hitAhead = await live('target', isAhead ? calls : always, fault, (ctx) => prefetchData(ctx, SET, never));
       write(source, round++);
@@ -157,10 +157,10 @@ it.each<Fault>(['killed', 'disk full'])(
       const saved = describeTree(source);
       records.close(cluster.slot);
       records.assign(cluster.slot, nodeId('target'));
-      const hitLater = await live('target', isAhead ? always : calls, fault, (ctx) => cluster.layOut(ctx));
+      const hitLater = await live('target', isAhead ? always : calls, fault, (ctx) => cluster.restore(ctx));
       wasHit = hitAhead || hitLater;
       await live('target', always, 'killed', async (ctx) => {
-        if (hitLater) await cluster.layOut(ctx);
+        if (hitLater) await cluster.restore(ctx);
         expect(describeTree(target)).toEqual(saved);
         await reconcileOrphanedData(ctx, never);
         expect(await ctx.local.aside()).toEqual([]);

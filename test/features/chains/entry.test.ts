@@ -75,7 +75,7 @@ test('10,000 packets get one result each although answers are lost, late and rep
   });
   const silenced = new Set<number>();
   for (let sent = 0; sent < 10_000 || !bed.entry.isIdle; bed.run(10))
-    while (sent < 10_000 && bed.entry.hasRoom(bed.ctx.spec)) bed.submit(String(++sent));
+    while (sent < 10_000 && bed.entry.hasCapacity(bed.ctx.spec)) bed.submit(String(++sent));
   expect(bed.outcomes.filter(({ sequence, body }) => Buffer.from(body).toString() !== String(sequence))).toEqual([]);
   expect(new Set(bed.outcomes.map(({ sequence }) => sequence)).size).toBe(10_000);
   expect(bed.entry.counts).toMatchObject({ accepted: 10_000, completed: 10_000, failed: 0, dropped: 0 });

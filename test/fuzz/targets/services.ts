@@ -70,7 +70,7 @@ const answers: FuzzTarget = {
     const remote = createRemoteReplicas({ peer, transport, runtimes: () => noRuntime });
     const stats = await remote.stats(new AbortController().signal);
     for (const { rows } of stats)
-      for (const row of rows) if (typeof row.copyId !== 'string') throw new FuzzFailure('a row without a copy');
+      for (const row of rows) if (typeof row.copyId !== 'string') throw new FuzzFailure('a row without a replica id');
     return views.size > 1 || waiting.size > 0 ? 'accepted' : 'refused';
   },
 };

@@ -1,6 +1,6 @@
 /**
  * What pid 1 of a host runs, under `sh`. Arguments: state directory, host name, then the copy-on-write directories.
- * It lays the host's own directories over the machine's, says so on descriptor 3, and then reaps the orphans it inherits
+ * It mounts the host's own directories over the machine's, says so on descriptor 3, and then reaps the orphans it inherits
  * (shims, daemons): a shell that waits for a background child reaps every other child on the way.
  */
 export const INIT_SCRIPT = `

@@ -63,7 +63,6 @@ async function showTop(client: ApiClient): Promise<void> {
   );
 }
 
-/** stats: one look at every running replica of the cluster; top: again and again, machines first. */
 export function statsCommand(program: Command): void {
   const stats = listOptions(program.command('stats').description('show resource usage of tasks on all machines'));
   stats.addHelpText('after', examples('task-org stats', 'task-org stats --filter node=node2'));

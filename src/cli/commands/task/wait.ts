@@ -5,7 +5,7 @@ import { note } from '../../../terminal/output.ts';
 
 const POLL_MS = 100;
 
-/** A replica that runs this long did not fail at its start; of one that does, `running` may be seen for an instant. */
+/** A replica that fails at startup may be reported as `running` for an instant, so it must run this long. */
 const STEADY_MS = 1000;
 
 /** Waits until a master has settled a published task. Throws refused with its reason, or timeout. */

@@ -129,9 +129,9 @@ function narrow(prefixes: Prefix[], width: number, moveCostMs: number): Prefix[]
   }
   const kept: Prefix[] = [];
   for (const front of fronts) {
-    const room = Math.min(width - kept.length, front.length);
-    const stride = room > 1 ? (front.length - 1) / (room - 1) : 0;
-    for (let i = 0; i < room; i++) kept.push(front[Math.round(i * stride)] as Prefix);
+    const count = Math.min(width - kept.length, front.length);
+    const stride = count > 1 ? (front.length - 1) / (count - 1) : 0;
+    for (let i = 0; i < count; i++) kept.push(front[Math.round(i * stride)] as Prefix);
   }
   return kept;
 }

@@ -152,8 +152,8 @@ export function removeChain(change: Change, name: string, force = true): ApplyRe
 /** `putChain`, then starts the default session unless it is active. Repeating it is harmless. */
 export function runChain(change: Change, spec: ChainSpec): ApplyResult {
   const session = sessionOf(change.state, spec.name);
-  const needsRoom = session === undefined && chains.get(change.state, spec.name) !== undefined;
-  const result = (needsRoom ? checkNewSession(change.state, spec.name) : undefined) ?? putChain(change, spec);
+  const needsSession = session === undefined && chains.get(change.state, spec.name) !== undefined;
+  const result = (needsSession ? checkNewSession(change.state, spec.name) : undefined) ?? putChain(change, spec);
   return !result.ok || (session && isActive(session)) ? result : startSession(change, spec.name);
 }
 

@@ -91,7 +91,7 @@ export class Entry {
   }
 
   /** In retry mode, submit only while this holds. In drop mode, old packets make room. */
-  hasRoom({ queue }: EntryContext['spec']): boolean {
+  hasCapacity({ queue }: EntryContext['spec']): boolean {
     return this.#waiting.length < queue && this.#heldBytes < MAX_HELD_BYTES;
   }
 

@@ -148,7 +148,9 @@ function optionsOf({ chain, machines, running, avoid }: Setting, handler: Handle
     const needed = Math.max(1, Math.ceil((rate * time.timeMs) / 1000 / variant.concurrency / MAX_UTILIZATION - 1e-9));
     const free = freeOf(candidate);
     const each = demandOf(variant, candidate, 1);
-    const room = Math.min(...each.map((one, kind) => (one === 0 ? 1e9 : Math.floor((free[kind] ?? 0) / one + 1e-9))));
+    const fitting = Math.min(
+      ...each.map((one, kind) => (one === 0 ? 1e9 : Math.floor((free[kind] ?? 0) / one + 1e-9))),
+    );
     const option = (replicas: number): Option => {
       const isRunning = (stage: Stage) =>
         stage.variant === variant.name && stage.node === candidate.id && stage.replicas === replicas;
@@ -165,13 +167,13 @@ function optionsOf({ chain, machines, running, avoid }: Setting, handler: Handle
     };
     const allowed = pin.replicas ?? handler.maxReplicas;
     const replicas = pin.replicas ?? needed;
-    if (needed <= allowed && replicas <= room) options.push(option(replicas));
+    if (needed <= allowed && replicas <= fitting) options.push(option(replicas));
     else {
       const limit = `${pin.replicas === undefined ? 'maxReplicas' : 'replicas'} is ${allowed}`;
       const need = needed > allowed ? `a rate of ${rate}/s needs ${needed} replicas, but ${limit}` : undefined;
-      reasons.push([candidate.name, need ?? `has room for ${room} of the ${replicas} replicas needed`]);
+      reasons.push([candidate.name, need ?? `has room for ${fitting} of the ${replicas} replicas needed`]);
     }
-    if (pin.replicas === undefined || pin.replicas <= room) undersized.push(option(pin.replicas ?? 1));
+    if (pin.replicas === undefined || pin.replicas <= fitting) undersized.push(option(pin.replicas ?? 1));
   }
   const nowhere = pin.node === undefined ? 'no machine is available' : `its machine ${pin.node} is not available`;
   const obstacles = summarize(reasons) || nowhere;

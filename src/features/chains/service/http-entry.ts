@@ -108,7 +108,7 @@ export async function serveStream(open: () => SessionEntry, request: IncomingMes
       // In drop mode, holding the client back would only make its packets stale where nobody counts them.
       const limit = entry.spec.delivery === 'drop' ? 4096 : entry.spec.queue;
       if (unwritten.length >= limit || response.writableNeedDrain) await unwritten[0];
-      while (!entry.hasRoom) await entry.waitForRoom(signal);
+      while (!entry.hasCapacity) await entry.waitForCapacity(signal);
       const outcome = entry.submit({ body, type }, Math.max(size, body.length));
       last = last.then(async () => {
         const { body: result, spans: _, waitMs: __, ...rest } = await outcome;

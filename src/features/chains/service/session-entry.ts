@@ -45,17 +45,17 @@ export class SessionEntry {
     return this.#view.spec;
   }
 
-  get hasRoom(): boolean {
-    return this.spec.delivery === 'drop' || this.core.hasRoom(this.spec);
+  get hasCapacity(): boolean {
+    return this.spec.delivery === 'drop' || this.core.hasCapacity(this.spec);
   }
 
-  async waitForRoom(signal: AbortSignal): Promise<void> {
-    while (!this.hasRoom) await delay(5, undefined, { signal });
+  async waitForCapacity(signal: AbortSignal): Promise<void> {
+    while (!this.hasCapacity) await delay(5, undefined, { signal });
   }
 
   /** `size`: of a packet whose body was too large to keep. Throws busy if there is no room. */
   submit(packet: Packet, size = packet.body.length): Promise<Outcome> {
-    if (!this.hasRoom)
+    if (!this.hasCapacity)
       throw new TaskOrgError('busy', `the queue of chain ${sessionLabel(this.#name)} is full`, {
         retryable: true,
         hint: 'send fewer packets at a time, or raise queue',

@@ -77,12 +77,12 @@ export class PhaseMonitor {
 
   write(name: 'stdout' | 'stderr' | 'files', data: Uint8Array): void {
     const stream = this.#streams[name];
-    const room = (name === 'files' ? CODE_LIMITS.unpackedBytes : this.#phase.outputBytes) - stream.bytes;
-    if (room > 0) stream.parts.push(data.subarray(0, room));
+    const freeBytes = (name === 'files' ? CODE_LIMITS.unpackedBytes : this.#phase.outputBytes) - stream.bytes;
+    if (freeBytes > 0) stream.parts.push(data.subarray(0, freeBytes));
     // Output written byte by byte must not cost an object per byte.
     if (stream.parts.length > 10_000) stream.parts = [Buffer.concat(stream.parts)];
     stream.bytes += data.length;
-    if (data.length > room) this.#exceed(name === 'files' ? 'disk' : 'output');
+    if (data.length > freeBytes) this.#exceed(name === 'files' ? 'disk' : 'output');
   }
 
   kernelLimit(diskFull: boolean): PhaseResult['limit'] {

@@ -154,7 +154,7 @@ export function deploymentCommands(
   const staged: TaskSpec[][] = [];
   let specs: TaskSpec[] = [];
   let sizeBytes = 0;
-  const makeRoomFor = (value: unknown): void => {
+  const reserveBytes = (value: unknown): void => {
     const { length } = encodeCbor(value);
     if (specs.length > 0 && sizeBytes + length > LIMITS.taskSpecBytes) {
       staged.push(specs);
@@ -164,10 +164,10 @@ export function deploymentCommands(
     sizeBytes += length;
   };
   for (const spec of deployment.specs) {
-    makeRoomFor(spec);
+    reserveBytes(spec);
     specs.push(spec);
   }
-  makeRoomFor(head);
+  reserveBytes(head);
   return [
     ...staged.map((batch, part) => stagePart.create(meta, { id, part, specs: batch })),
     deployStack.create(meta, { ...head, parts: staged.length, specs }),

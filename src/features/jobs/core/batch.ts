@@ -89,8 +89,8 @@ const byTurn =
 const bySize = (a: Cursor, b: Cursor): number =>
   b.cpus - a.cpus || b.memoryBytes - a.memoryBytes || byArrival(a.job, b.job);
 
-/** Keeps room for `tasks` on the emptiest machines that could hold them once jobs have ended. */
-function holdRoom(tasks: readonly Prepared[], bins: readonly Bin[], withoutJobs: readonly Bin[]): void {
+/** Keeps capacity for `tasks` on the emptiest machines that could hold them once jobs have ended. */
+function reserveCapacity(tasks: readonly Prepared[], bins: readonly Bin[], withoutJobs: readonly Bin[]): void {
   const actual = new Map(withoutJobs.map((bin, i) => [bin, bins[i] as Bin]));
   const emptiestFirst = withoutJobs.toSorted((a, b) => tightestFirst(actual.get(b) as Bin, actual.get(a) as Bin));
   for (const held of pack(tasks, emptiestFirst, 'first') ?? []) {
@@ -100,7 +100,7 @@ function holdRoom(tasks: readonly Prepared[], bins: readonly Bin[], withoutJobs:
 }
 
 /** Services that wait for a machine come before every job. */
-function holdRoomForServices({ state, isAlive }: ClusterView, bins: readonly Bin[], withoutJobs: readonly Bin[]): void {
+function reserveForServices({ state, isAlive }: ClusterView, bins: readonly Bin[], withoutJobs: readonly Bin[]): void {
   const stranded = [...state.assignments]
     .flatMap(([node, slots]) => (isAlive(node) ? [] : [...slots.values()]))
     .filter(({ taskId }) => state.tasks.get(taskId)?.spec.onNodeLoss !== 'wait');
@@ -109,7 +109,7 @@ function holdRoomForServices({ state, isAlive }: ClusterView, bins: readonly Bin
     BACKFILL_DEPTH,
   )) {
     const task = state.tasks.get(taskId);
-    if (task) holdRoom(prepareTasks([task]), bins, withoutJobs);
+    if (task) reserveCapacity(prepareTasks([task]), bins, withoutJobs);
   }
 }
 
@@ -124,7 +124,7 @@ export function planBatch(view: ClusterView, memory: BatchMemory, time: BatchTim
   const cursors = openCursors(state, memory, time).sort(byTurn(settings));
   if (cursors.length === 0) return [];
   const [bins, withoutJobs] = [binsOf(view), binsWithoutJobs(view)];
-  holdRoomForServices(view, bins, withoutJobs);
+  reserveForServices(view, bins, withoutJobs);
   const tasksOf = ({ spec, job }: Cursor): Prepared[] => prepareTasks(spec.tasks, job.avoid);
   const isPossible = (cursor: Cursor): boolean => {
     if (pack(tasksOf(cursor), withoutJobs, 'best')) return true;
@@ -142,11 +142,11 @@ export function planBatch(view: ClusterView, memory: BatchMemory, time: BatchTim
   cursors.sort(order);
 
   const starts: Start[] = [];
-  let taskRoom = LIMITS.tasks - state.tasks.size;
+  let tasksRemaining = LIMITS.tasks - state.tasks.size;
   let misses = 0;
   while (starts.length < STARTS_PER_BATCH && misses < BACKFILL_DEPTH) {
     const cursor = cursors.shift();
-    if (cursor === undefined || cursor.spec.tasks.length > taskRoom) break;
+    if (cursor === undefined || cursor.spec.tasks.length > tasksRemaining) break;
     const assignments = pack(
       tasksOf(cursor),
       bins,
@@ -154,13 +154,13 @@ export function planBatch(view: ClusterView, memory: BatchMemory, time: BatchTim
       decreasing,
     );
     if (assignments === undefined) {
-      if (cursor.job === overdue) holdRoom(tasksOf(cursor), bins, binsWithoutJobs(view));
+      if (cursor.job === overdue) reserveCapacity(tasksOf(cursor), bins, binsWithoutJobs(view));
       else if (isPossible(cursor)) misses++;
       continue;
     }
     for (const assignment of assignments) reserve(assignment);
     starts.push({ job: cursor.job, assignments });
-    taskRoom -= assignments.length;
+    tasksRemaining -= assignments.length;
     if (!advance(state, cursor, time)) continue;
     const next = cursors.findIndex((other) => order(cursor, other) < 0);
     cursors.splice(next < 0 ? cursors.length : next, 0, cursor);

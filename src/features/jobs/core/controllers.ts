@@ -26,7 +26,7 @@ function cancelHopeless({ state, self, wall }: ControllerContext): Command[] {
   return commands;
 }
 
-/** New jobs are admitted every `waitTimeMs`. Those of earlier batches start as soon as there is room. */
+/** New jobs are admitted every `waitTimeMs`. Those of earlier batches start as soon as there is capacity. */
 export const scheduler: LeaderController = {
   name: 'job-scheduler',
   isActive: (state) => indexOf(state).queued > 0,

@@ -18,8 +18,8 @@ export const followTasks: ApplyHook = {
   },
   run(c, command) {
     if (jobs.all(c.state).size === 0) return;
-    // Room is made first, so that a job task that the master assigned finds free cores.
-    if (command.type === 'slot.assign') yieldRoom(c, command.node, command.taskId);
+    // Jobs yield first, so that a job task that the master assigned finds free cores.
+    if (command.type === 'slot.assign') yieldCapacity(c, command.node, command.taskId);
     for (const id of [...c.tasks]) {
       const job = indexOf(c.state).byTask.get(id);
       if (job) follow(c, job, id, command);
@@ -82,7 +82,7 @@ function repin(c: Change, task: TaskRecord, node: NodeId, requested: number[] | 
 const RACE_MS = 5000;
 
 /** The master may assign a task while the start of a job is in the log but not applied. If both do not fit, the job gives way. */
-function yieldRoom(c: Change, node: NodeId, assigned: TaskId): void {
+function yieldCapacity(c: Change, node: NodeId, assigned: TaskId): void {
   const { byTask } = indexOf(c.state);
   const newestFirst = tasksOn(c.state, node, assigned)
     .filter((task) => byTask.has(task.id) && c.at - task.acceptedAt < RACE_MS)

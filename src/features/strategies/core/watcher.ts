@@ -190,7 +190,7 @@ function deploySuccessor(view: View, to: string): Step | undefined {
   const { clusterView, strategy } = view;
   if (whyUnfit(clusterView, to) === undefined) return run(view, to, 'deploy');
   const fit = fitOf(clusterView, strategy, to);
-  // It waits for the room of an instance that is being undeployed.
+  // It waits for the capacity that an instance being undeployed still holds.
   if ('stopFirst' in fit && !fit.stopFirst) return undefined;
   return {
     action: 'abandon',

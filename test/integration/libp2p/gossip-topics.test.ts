@@ -12,14 +12,14 @@ import { CLUSTER, never } from './harness.ts';
 
 interface Member {
   readonly node: BuiltNode;
-  readonly room: GossipService;
+  readonly gossip: GossipService;
   readonly counters: Counters;
   readonly id: NodeId;
   readonly known: Set<NodeId>;
   heard: () => void;
 }
 
-describe('gossip room', () => {
+describe('gossip topics', () => {
   const stops: (() => Promise<void>)[] = [];
   afterEach(async () => {
     for (const stop of stops.splice(0)) await stop();
@@ -36,7 +36,7 @@ describe('gossip room', () => {
       known,
       id: nodeId(node.libp2p.peerId.toString()),
       heard: () => {},
-      room: new GossipService(
+      gossip: new GossipService(
         node.components,
         { clusterId: CLUSTER, gossipFrameBytes: LIMITS.gossipFrameBytes },
         {
@@ -51,9 +51,9 @@ describe('gossip room', () => {
       ),
     };
     await startNode(node, listen);
-    await self.room.start();
+    await self.gossip.start();
     stops.push(async () => {
-      await self.room.stop();
+      await self.gossip.stop();
       await node.libp2p.stop();
     });
     return self;
@@ -61,7 +61,7 @@ describe('gossip room', () => {
   const delivered = async (from: Member, to: Member): Promise<void> => {
     const heard = Promise.withResolvers<void>();
     to.heard = () => heard.resolve();
-    const repeat = setInterval(() => void from.room.publish('log', Uint8Array.of(1)), 50);
+    const repeat = setInterval(() => void from.gossip.publish('log', Uint8Array.of(1)), 50);
     await heard.promise.finally(() => clearInterval(repeat));
   };
 
@@ -76,8 +76,8 @@ describe('gossip room', () => {
       multiaddr(b.node.libp2p.getMultiaddrs()[0]?.toString()),
       { signal: never },
     );
-    a.room.peerUp(b.id, connection);
-    b.room.peerUp(a.id, await inbound);
+    a.gossip.peerUp(b.id, connection);
+    b.gossip.peerUp(a.id, await inbound);
     return { a, b, connection };
   }
 
@@ -102,7 +102,7 @@ describe('gossip room', () => {
       leaked = true;
     };
     const before = b.counters.get('gossip_refused_signer');
-    await a.room.publish('tasks', Uint8Array.of(9));
+    await a.gossip.publish('tasks', Uint8Array.of(9));
     // A second message, allowed again, shows that the first has been through.
     while (b.counters.get('gossip_refused_signer') === before) await new Promise(setImmediate);
     expect(leaked).toBe(false);
@@ -125,7 +125,7 @@ describe('gossip room', () => {
       most = Math.max(most, ++inThisTurn);
       if (++heard === FLOOD) done.resolve();
     };
-    await Promise.all(Array.from({ length: FLOOD }, (_, i) => a.room.publish('log', Uint8Array.of(i >> 8, i))));
+    await Promise.all(Array.from({ length: FLOOD }, (_, i) => a.gossip.publish('log', Uint8Array.of(i >> 8, i))));
     await done.promise;
     expect(most).toBeLessThan(50);
   });
