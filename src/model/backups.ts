@@ -69,7 +69,6 @@ export interface BranchRecord extends BackupRecord {
 export interface VerifiedRestore {
   readonly root: ChunkId;
   readonly at: WallMs;
-  /** The machine that ran the trial. */
   readonly by: NodeId;
   readonly sizeBytes: number;
   /** Duration of the restore, excluding the comparison. */
@@ -82,7 +81,6 @@ export interface VerifiedRestore {
 export interface Drill {
   readonly root: ChunkId;
   readonly at: WallMs;
-  /** The machine that ran the drill. */
   readonly by: NodeId;
   readonly sizeBytes: number;
   /** Time to fetch and restore the data. */
@@ -154,6 +152,5 @@ export interface DataPart {
   readonly path: string;
 }
 
-/** Finds the backup or branch with this root. */
 export const backupOf = (set: DataSetRecord | undefined, root: ChunkId): BackupRecord | undefined =>
   set?.backups.find((b) => b.root === root) ?? set?.branches.find((b) => b.root === root);

@@ -30,7 +30,6 @@ export function owesHandOver(
   return held.node;
 }
 
-/** One machine's view of the cluster. */
 interface LocalView {
   readonly self: NodeId;
   state(): ClusterState;
@@ -43,7 +42,6 @@ export interface OwedSlot {
   readonly slot: SlotRecord;
 }
 
-/** The slot, if this machine must still hand it over. */
 export function owedHere(view: LocalView, key: SlotKey): OwedSlot | undefined {
   const task = view.state().tasks.get(key.taskId);
   const slot = task?.slots[key.slot];

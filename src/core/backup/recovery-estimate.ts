@@ -7,7 +7,6 @@ import type { ClusterState } from '../state/types.ts';
 /** Copies to keep of data whose task was removed or no longer has a backup policy. */
 export const DEFAULT_COPIES = 2;
 
-/** The machine that the data set's slot is assigned to. */
 export function runsOn(state: Pick<ClusterState, 'tasks'>, { id, taskId }: DataSetRecord): NodeId | null {
   const held = state.tasks.get(taskId)?.slots[partsOfDataSet(id).slot]?.state;
   return held?.kind === 'assigned' ? held.node : null;
@@ -34,7 +33,6 @@ const MEASURABLE_BYTES = 16 * 1024 * 1024;
 /** The data as the target machine sees it: none, already restored, chunks stored locally, or chunks remote. */
 export type DataDistance = 'none' | 'ready' | 'held' | 'elsewhere';
 
-/** The last trial restore and the last drill of a data set. */
 export type Measured = Pick<DataSetRecord, 'verified' | 'drilled'>;
 
 /** Restore throughput in bytes per millisecond, from the latest successful trial or drill that was large enough. */

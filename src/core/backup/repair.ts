@@ -4,7 +4,6 @@ import type { ClusterState } from '../state/types.ts';
 
 export interface Repair {
   readonly root: ChunkId;
-  /** The number of copies to make. */
   readonly missing: number;
   /** Healthy machines that have every chunk. If empty, the backup is unavailable until one of its holders returns. */
   readonly from: readonly NodeId[];
@@ -30,7 +29,6 @@ export function repairNeeded(
   });
 }
 
-/** Backups and branches that list the machine as a holder. */
 export const backupsHeldBy = (state: Pick<ClusterState, 'dataSets' | 'heldData'>, node: NodeId): BackupRecord[] =>
   [...(state.heldData.get(node) ?? [])].flatMap((id) => {
     const set = state.dataSets.get(id);

@@ -263,7 +263,6 @@ const branchesFull = (set: DataSetRecord): Refusal | undefined =>
     ? undefined
     : refused('limit', `${set.id} has ${LIMITS.branchesPerSet} branches already; discard some of them first`);
 
-/** Records which machines hold every chunk of a backup, after a repair. */
 export function backupHolders(c: Change, { set, root, holders }: Of<'backup.holders'>): ApplyResult {
   const known = c.state.dataSets.get(set);
   if (known === undefined || find(known, root) === undefined) return noSuch(set, root);
@@ -352,7 +351,6 @@ function recordImport(c: Change, set: DataSetId, taskId: TaskRecord['id'], backu
   return done;
 }
 
-/** Records the result of a trial restore. */
 export function backupVerify(c: Change, { set, verified }: Of<'backup.verify'>): ApplyResult {
   const known = c.state.dataSets.get(set);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
@@ -361,7 +359,6 @@ export function backupVerify(c: Change, { set, verified }: Of<'backup.verify'>):
   return OK;
 }
 
-/** Records the result of a drill. */
 export function backupDrill(c: Change, { set, drilled }: Of<'backup.drill'>): ApplyResult {
   const known = c.state.dataSets.get(set);
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);

@@ -23,7 +23,6 @@ import { chunksIn, listsIn, readList, removeList, writeList } from './export-dir
 // image: it sends the same requests, relayed by its peer, and verifies the chunks in the same way. No worker thread is
 // used, because the client has nothing else to do.
 
-/** A transport that reaches other machines through the client's peer. */
 const streamsOver = (client: ApiClient): Pick<Transport, 'openStream' | 'request'> => {
   const refuseToServe = (): Promise<never> =>
     Promise.reject(new TaskOrgError('internal', 'an export does not serve chunks'));

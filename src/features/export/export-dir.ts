@@ -27,7 +27,6 @@ const checkHeader = checker(
 export interface Header {
   readonly clusterId: string;
   readonly keyId: string;
-  /** The recovery key, sealed with the cluster's data key. */
   readonly sealedKey: string;
 }
 

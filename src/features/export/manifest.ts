@@ -113,7 +113,6 @@ export function aboutOf({ tasks, images }: Manifest, at: About['at']): About {
   };
 }
 
-/** `body` is a manifest encoded as dag-cbor. */
 export function sealManifest(body: Uint8Array, about: About, key: Uint8Array): Uint8Array {
   const sealed = seal(key, zstdCompressSync(body), encodeCbor(about));
   return encodeCbor({ version: FORMAT_VERSION, about, sealed });

@@ -256,7 +256,6 @@ async function freeId(client: ApiClient, prefix: string): Promise<string> {
   throw new TaskOrgError('refused', `it was restored and removed ${MAX_REMOVED} times within two days`);
 }
 
-/** Uploads a header frame, then the chunks of `list` in order. */
 async function send(work: Work, path: string, head: SnapshotHead | ImageHead, list: ChunkId): Promise<void> {
   const { client, dir, progress } = work;
   const layout = layoutOf(chunksIn(dir));

@@ -332,7 +332,6 @@ function seedImportRoute(app: FastifyInstance, ctx: ExportApiContext): void {
   );
 }
 
-/** Splits off the first frame. */
 async function headOf(source: AsyncIterable<Uint8Array>): Promise<readonly [Uint8Array, AsyncIterable<Frame>]> {
   const frames = splitFrames(source, { prefixBytes: 0, maxBodyBytes: MAX_HEAD_BYTES });
   const first = await frames.next();

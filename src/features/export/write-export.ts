@@ -65,10 +65,7 @@ type Work = {
   readonly progress: ProgressReporter;
 };
 
-/**
- * `onKey` receives the recovery key before anything is sealed with a new one. Throws busy, refused, disk_full,
- * store_failed, or an error from the peer.
- */
+/** `onKey` gets the key before its first use. Throws busy, refused, disk_full, store_failed or a peer error. */
 export async function writeExport(
   client: ApiClient,
   options: ExportOptions,

@@ -30,7 +30,6 @@ import { DATA_KEY, SimTrees } from './snapshots.ts';
 import type { Actor, Turns } from './turns.ts';
 import type { Endpoint, SimNetwork } from './network.ts';
 
-/** The simulated world as an agent sees it. */
 export interface Environment {
   readonly turns: Turns;
   readonly network: SimNetwork;
@@ -64,7 +63,6 @@ export class Agent implements Endpoint {
   readonly scheduler: BackupScheduler;
   readonly maintain: ReturnType<typeof createRounds>;
   readonly #timers = new Set<{ readonly at: number; readonly fire: () => void }>();
-  /** A maintenance round is in progress. */
   isMaintaining = false;
 
   /** Throws if the power fails during start-up. */
@@ -122,7 +120,6 @@ export class Agent implements Endpoint {
     this.scheduler.replicasChanged();
   }
 
-  /** Fires the timers that are due. */
   timePassed(): void {
     for (const timer of [...this.#timers]) {
       if (timer.at > this.#world.now() || !this.#timers.delete(timer)) continue;
@@ -149,7 +146,6 @@ export class Agent implements Endpoint {
     };
   }
 
-  /** The subset of `Peer` that the backup service uses. */
   #peer(view: (state: ClusterState) => ClusterState): Peer {
     const machine = this.#machine;
     const asked: Pick<Peer, 'self' | 'state' | 'members' | 'facts' | 'replicas' | 'rollbacks'> = {

@@ -70,7 +70,6 @@ export async function simulateChunks({ runs, seed, workers }: ChunkSettings): Pr
   return broken.length + never.length === 0 ? 0 : 1;
 }
 
-/** Runs one seed and prints its trace. */
 export async function replayChunks(seed: string): Promise<number> {
   try {
     await runInterleaving(seed, undefined, (line) => void process.stdout.write(`${line}\n`));
@@ -81,7 +80,6 @@ export async function replayChunks(seed: string): Promise<number> {
   }
 }
 
-/** Searches for the planted defects and prints a table of the results. */
 export async function findChunkDefects(names: readonly string[]): Promise<number> {
   let survived = 0;
   process.stdout.write('| Defect | What it does | Interleavings | Found by |\n| --- | --- | --: | --- |\n');

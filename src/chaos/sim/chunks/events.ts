@@ -58,7 +58,6 @@ function move(world: World, machine: SimMachine): void {
   void world.stop(machine, replica);
 }
 
-/** An operator discards an older backup or a branch. */
 function discard({ rng, records, counts }: World): void {
   const set = rng.pick([...records.latest.dataSets.values()]);
   const old = rng.pick([...(set?.backups.slice(0, -1) ?? []), ...(set?.branches ?? [])]);

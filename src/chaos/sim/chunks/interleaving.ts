@@ -44,11 +44,10 @@ export async function runInterleaving(
   return counts;
 }
 
-/** Runs turns until no work is waiting. */
 async function drain({ turns, watch, records, machines }: World): Promise<void> {
   await settled();
   for (let taken = 0; !turns.isEmpty; taken++) {
-    if (taken > MOST_TURNS) throw new ChunkLost('work goes on and on, though nothing happens');
+    if (taken > MOST_TURNS) throw new ChunkLost('work does not finish although no new event occurs');
     turns.takeOne();
     await settled();
     watch.look(records.latest, machines);
@@ -110,11 +109,11 @@ function whatIsWrong(world: World, living: readonly SimMachine[]): string {
   for (const set of latest.dataSets.values())
     for (const { root } of repairNeeded(set, healthy, copies, null))
       if ([...set.backups, ...set.branches].some((backup) => backup.root === root && whole.includes(backup)))
-        return `${set.id} has too few copies of a backup, and nobody makes more`;
+        return `${set.id} has too few copies of a backup, and repair adds none`;
   for (const machine of living) {
     const damaged = watch.damagedOn(machine);
     if (damaged.some((id) => whole.some((b) => b.holders.includes(machine.id) && chunksBelow(b.root).includes(id))))
-      return `${machine.id} is named as holder of chunks that rotted there, and nobody mends them`;
+      return `${machine.id} holds corrupt chunks that are never replaced`;
     // Collection does not run if a damaged index may hide live chunks, or if the cluster has no data sets.
     if (damaged.length > 0 || latest.dataSets.size === 0) continue;
     const garbage = garbageOn(machine, latest);

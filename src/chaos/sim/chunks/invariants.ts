@@ -7,7 +7,6 @@ import { STORE_DIR } from './agent.ts';
 import type { SimMachine } from './machine.ts';
 import { chunksBelow, storedForm } from './snapshots.ts';
 
-/** An invariant was violated. */
 export class ChunkLost extends Error {}
 
 const layout = layoutOf(STORE_DIR);
@@ -16,7 +15,6 @@ export const isIntact = ({ disk }: SimMachine, id: ChunkId): boolean => {
   return stored !== undefined && disk.look(pathOf(layout, id))?.equals(stored) === true;
 };
 
-/** All chunks in a machine's store. */
 export const chunksOn = ({ disk }: SimMachine): ChunkId[] =>
   disk
     .names(STORE_DIR)

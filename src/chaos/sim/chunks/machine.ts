@@ -23,7 +23,6 @@ export class SimMachine {
   agent: Agent | undefined;
   /** The machine never returns. */
   isLost = false;
-  /** The machine is disconnected from the network. */
   isCut = false;
   /** The last log entry that it has applied. */
   seen = 0;
@@ -46,7 +45,6 @@ export class SimMachine {
   records(): ClusterState {
     return this.#recordsAt(this.seen);
   }
-  /** Its agent is running and reachable. */
   get isReachable(): boolean {
     return this.agent !== undefined && !this.isCut;
   }

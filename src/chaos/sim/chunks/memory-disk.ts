@@ -51,7 +51,6 @@ export class MemoryDisk {
   isFull = false;
   /** Counts the operations that may have removed or corrupted a file. */
   changes = 0;
-  /** A planted defect: fsync does nothing. */
   liesAboutSync = false;
   /** Called before every system call. May end the process. */
   onCall: () => void = () => {};

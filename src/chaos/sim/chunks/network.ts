@@ -5,7 +5,6 @@ import type { NodeId } from '../../../model/ids.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';
 import type { Actor, Turns } from './turns.ts';
 
-/** An agent on the simulated network. */
 export interface Endpoint {
   readonly id: NodeId;
   readonly agent: Actor;

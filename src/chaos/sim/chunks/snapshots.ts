@@ -47,7 +47,6 @@ export function chunksBelow(root: ChunkId): readonly ChunkId[] {
   return ids;
 }
 
-/** Contents of the files of one data set. */
 export type Files = readonly string[];
 /** The files of a snapshot, looked up without reading any machine's store. */
 export const filesOf = (root: ChunkId): Files =>

@@ -87,7 +87,6 @@ export class World implements Environment {
   facts(): ReturnType<Peer['facts']> {
     return this.#facts as ReturnType<Peer['facts']>;
   }
-  /** The other machines as `of` sees them. */
   members(of: SimMachine): ReturnType<Peer['members']> {
     const seen = this.machines
       .filter((m) => m !== of)
@@ -98,7 +97,6 @@ export class World implements Environment {
     return new Map(seen) as unknown as ReadonlyMap<NodeId, MemberView> as ReturnType<Peer['members']>;
   }
 
-  /** Whether the machine can reach a majority. */
   hasQuorum(machine: SimMachine): boolean {
     return machine.isReachable && this.machines.filter((m) => m.isReachable).length > this.machines.length / 2;
   }

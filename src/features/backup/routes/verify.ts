@@ -31,7 +31,6 @@ export async function verifySet(ctx: BackupApiContext, set: DataSetRecord): Prom
   return { ...view, live: { ...live, backup: live.root, node: nodeName(peer, live.by) } };
 }
 
-/** The result of the comparison, or the reason why it could not be made. */
 async function compare(ctx: BackupApiContext, set: DataSetRecord): Promise<LiveCheck | string> {
   const { peer } = ctx.driver;
   const on = runsOn(peer.state(), set);

@@ -123,7 +123,6 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   changeRoutes(app, ctx);
 }
 
-/** Routes that take a manual backup or change the backup policy. */
 function policyRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   app.post<TaskParams & { Querystring: BackupNowOptions & { slot?: number } }>(
@@ -209,7 +208,6 @@ function policyOf(ctx: BackupApiContext, spec: TaskSpec, body: unknown): TaskSpe
   throw new TaskOrgError('invalid_input', 'the backup policy is not as expected', { details: parsed.issues });
 }
 
-/** Routes that restore, verify, release or delete backups. */
 function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
   const { peer } = ctx.driver;
   app.post<VolumeParams & { Body: { backup?: string; stop?: boolean } }>(

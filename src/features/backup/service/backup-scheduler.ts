@@ -82,7 +82,6 @@ interface Entry {
   capture?: LastCapture;
   needsRescan?: boolean;
   dueAt: MonoMs;
-  /** The backup in progress. */
   work: { readonly done: Promise<BackupRecord>; readonly cancel: AbortController } | undefined;
 }
 

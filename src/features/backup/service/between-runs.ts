@@ -8,7 +8,6 @@ import type { BackupContext } from './context.ts';
 // A replica that exits soon after each start, such as a periodic script or a crashing server, never runs until its next backup is
 // due. Its data is backed up while it waits to be restarted. The restart takes the data set's lock, which cancels such a backup.
 
-/** One pass over this machine's data. */
 export async function backUpBetweenRuns(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   const { peer, local, locks, log } = ctx;
   if (!peer.replicas().some(({ state }) => state === 'backoff')) return;

@@ -20,7 +20,6 @@ export interface ChunkUser {
   liveChunks(): readonly ChunkId[];
 }
 
-/** The dependencies and shared state of the backup service. */
 export interface BackupContext {
   readonly peer: Peer;
   readonly propose: (command: Command) => Promise<ClientResult>;
@@ -35,9 +34,7 @@ export interface BackupContext {
   readonly newcomers: InitialTransfers;
   /** The last backup of each data set that was proposed here and is not known to be recorded. It may still be committed. */
   readonly unconfirmed: Map<DataSetId, TakenBackup>;
-  /** Trial restores in progress on this machine. */
   readonly trials: Map<DataSetId, Promise<VerifiedRestore>>;
-  /** Parent directory of temporary restores. */
   readonly scratchDir: string;
   /** The largest data set that is kept restored here as a standby. */
   readonly standbyBytes: number;

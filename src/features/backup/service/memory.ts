@@ -8,7 +8,6 @@ import { pausesOf } from '../../../driver/pause-watch.ts';
 /** The longest pause for saving memory. After that the replica resumes and only its data is backed up. */
 const MAX_MEMORY_PAUSE_MS = 20_000;
 
-/** A replica whose memory is to be captured. */
 export interface MemoryCapture {
   readonly replicaId: ReplicaId;
   readonly runtime: Runtime;

@@ -13,7 +13,6 @@ import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 // last backup, and data that was set aside for a restore. It is backed up, as the newest backup or a branch, and is
 // deleted once it is no longer useful.
 
-/** One sequential pass over all orphaned data. */
 export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   const { local, locks, log } = ctx;
   for (const stamp of await local.stamps()) {

@@ -61,7 +61,6 @@ export interface RemoteData extends TaskBackups {
   tryRestore(set: DataSetRecord, signal: AbortSignal): Promise<VerifiedRestore>;
   /** Compares the last backup with the live volumes, on the machine that runs the replica. */
   compareLive(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<LiveCheck>;
-  /** Runs a drill on the machine `on`. */
   drill(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<Drill>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
 }
@@ -95,7 +94,6 @@ export function createRemoteData(deps: {
     return checked?.ok ? checked.value : [];
   }
 
-  /** Live machines that are assigned a task with a backup policy. */
   function machinesWithBackups(): Set<NodeId> {
     const found = new Set<NodeId>();
     for (const [node, slots] of peer.state().assignments)

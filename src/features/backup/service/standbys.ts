@@ -17,7 +17,6 @@ const FIRST_SCRUB_MS = 300_000;
 /** The share of the free disk space that one standby may use. */
 const SHARE = 0.1;
 
-/** Returns a function that makes one pass over all standbys. */
 export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => Promise<void> {
   const { peer, clock, store, log } = ctx;
   const idleUntil = new Map<DataSetId, MonoMs>();

@@ -14,7 +14,6 @@ interface Options {
   readonly to: string;
   readonly keep: number;
   readonly keyFile?: string;
-  /** Commander's form of --without-images. */
   readonly withoutImages?: boolean;
   readonly format: string;
 }

@@ -32,7 +32,6 @@ export function bringCommands(image: Command): void {
   );
 }
 
-/** Sets exit code 1 if any machine failed to get the image. */
 async function bring(client: ApiClient, body: { image: string; nodes?: string[] }, options: Options): Promise<void> {
   const headers = { 'content-type': 'application/json' };
   const text = async function* (): AsyncGenerator<Uint8Array> {

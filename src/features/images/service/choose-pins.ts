@@ -3,7 +3,6 @@ import { type ImagePin, type ImageVersion, MAX_PLATFORMS } from '../../../model/
 
 // Decides which image a tag refers to when machines disagree. Pure.
 
-/** The image that the tag refers to on one machine. */
 export interface TaggedImage extends ImageVersion {
   readonly node: NodeId;
 }

@@ -210,7 +210,6 @@ export function createImageExchange(deps: {
   };
 }
 
-/** See `ImageExchange.describe`. */
 export async function describeImage(
   transport: Pick<Transport, 'openStream'>,
   reference: string,
@@ -253,7 +252,6 @@ export async function describeImage(
   return { image: { config, manifest, layers: counted }, blocks, others: others.map(nodeId) };
 }
 
-/** Waits for the last block id and returns the complete description. */
 export async function wholeImage({ image, blocks }: DescribedImage, signal: AbortSignal): Promise<PackedImage> {
   for await (const _ of blocks.from(0, signal));
   let at = 0;

@@ -27,7 +27,6 @@ import { emulatedPlatforms } from '../../../adapters/host/emulation.ts';
 
 // Fetches images from the machines that have them. README.md describes the steps.
 
-/** Timeout of a transfer, whatever the image's size. */
 const TRANSFER_MS = 3_600_000;
 /** Minimum time between progress reports, which may be forwarded to another machine. */
 const PROGRESS_MS = 250;
@@ -41,10 +40,7 @@ export type OnProgress = (words: string, percent: number) => void;
 
 export interface ImageFetcher {
   readonly exchange: ImageExchange;
-  /**
-   * Resolves when the image is in the local engine. Concurrent callers share one transfer, which is cancelled when the
-   * last of them aborts. Throws image_missing.
-   */
+  /** Callers share one transfer, which is cancelled when the last of them aborts. Throws image_missing. */
   bring(reference: string, signal: AbortSignal, onProgress?: OnProgress): Promise<void>;
   stop(): Promise<void>;
 }

@@ -72,7 +72,6 @@ function mayTake(view: Pick<Peer, 'state'>, facts: NodeFacts, sizeBytes: number)
   );
 }
 
-/** Starts the periodic replication, which copies one image at a time. */
 export function startImageReplication(deps: {
   readonly peer: Peer;
   readonly imageStore: ImageStore;

@@ -46,7 +46,6 @@ interface Dependencies {
   readonly transport: Pick<Transport, 'connected' | 'request'>;
   readonly catalog: ImageCatalog;
   readonly operations: Pick<ImageOperations, 'bring'>;
-  /** Called when this machine's list of images has changed. */
   readonly onChanged: () => void;
 }
 

@@ -31,7 +31,6 @@ interface Dependencies {
   readonly catalog: ImageCatalog;
   readonly tags: Pick<ImageTags, 'resolveHere' | 'survey'>;
   readonly fetcher: Pick<ImageFetcher, 'bring'>;
-  /** This machine's architecture. */
   readonly arch: string;
   readonly emulates: () => readonly string[];
   readonly mayPull: boolean;

@@ -30,7 +30,6 @@ async function requestBackup(client: ApiClient, task: string, memory: boolean): 
   }
 }
 
-/** Backs up the tasks in turn and prints a line for each backup. */
 export async function backUpNow(client: ApiClient, tasks: readonly string[], memory: boolean): Promise<void> {
   for (const task of tasks) {
     const { items, warnings = [] } = await requestBackup(client, task, memory);

@@ -10,7 +10,6 @@ import { restoreFrom } from '../backup/restore.ts';
 
 const MARKS = { added: '+', removed: '-', changed: '~' } as const;
 
-/** Commands that list, compare, promote and discard branches. */
 export function branchCommands(volume: Command): void {
   const branches = listOptions(
     volume.command('branches [task]').description('list branches: data set aside by a failover or a restore'),
