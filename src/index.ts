@@ -8,12 +8,18 @@ import { architectureClient, strategyClient } from './features/strategies/client
 import type { FileName } from './features/code/model.ts';
 import type { RunPage, RunRequest, RunView, SearchQuery } from './features/code/schemas.ts';
 import type { ComposeText, DeployView, StackChange, StackDetail, StackView } from './features/compose/schemas.ts';
-import type { JobDocument } from './features/jobs/model/document-schema.ts';
-import type { SchedulerSettings } from './features/jobs/model/job.ts';
-import type { SwarmDocument } from './features/jobs/model/restful-swarm.ts';
-import type { JobAccepted, JobDetail, JobPage, JobView, SchedulerView } from './features/jobs/model/views.ts';
-import type { RevisionView, RollbackView } from './features/rollout/routes.ts';
-import type { SecretView } from './features/secrets/routes.ts';
+import type {
+  JobAccepted,
+  JobDetail,
+  JobDocument,
+  JobPage,
+  JobView,
+  SchedulerView,
+  SwarmDocument,
+} from './features/jobs/schemas.ts';
+import type { SchedulerSettings } from './features/jobs/model.ts';
+import type { RevisionView, RollbackView } from './features/rollout/schemas.ts';
+import type { SecretView } from './features/secrets/model.ts';
 import type { ProcInfo, SysInfo, TelemetryPage, TelemetryQuery } from './features/telemetry/schemas.ts';
 import type { TaskDocument } from './model/task-document-schema.ts';
 import type {

@@ -75,7 +75,10 @@ describe('house rules', () => {
   });
 
   it("a feature's model and core import only models and cores", () => {
-    const isPure = (file: string) => isPureFeatureFile(file) || ['model', 'core'].includes(layerOf(file));
+    const isPure = (file: string): boolean =>
+      isPureFeatureFile(file) ||
+      ['model', 'core'].includes(layerOf(file)) ||
+      (file.endsWith('/schemas.ts') && localImports(file).every(isPure));
     const wrong = sources.filter(isPureFeatureFile).flatMap((file) =>
       localImports(file)
         .filter((target) => !isPure(target))

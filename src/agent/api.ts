@@ -12,7 +12,7 @@ import type { PeerServices } from './peer-services.ts';
 import type { AgentPeer } from './peer.ts';
 import type { LoadedSettings } from './settings.ts';
 import type { FeatureServices } from '../features/services.ts';
-import { admitSpec } from '../features/secrets/admission.ts';
+import { admitSpec } from '../features/secrets/service.ts';
 
 /** Starts the features' services, then the client API. */
 export async function openApi(deps: {

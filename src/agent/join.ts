@@ -15,6 +15,7 @@ import { beginClusterChange, closeJoinRequest, joinRequest } from '../adapters/d
 import { createCatalog } from '../core/state/catalog.ts';
 import { applyEntry, restoreState } from '../core/state/state.ts';
 import { FEATURE_CORES } from '../features/cores.ts';
+import { removeAbandonedNetwork } from '../features/network/service.ts';
 import { whyNotEmpty } from '../features/pairing/core.ts';
 import type { StoreContents } from '../ports/store.ts';
 import { peerIdFromPrivateKey } from '@libp2p/peer-id';
@@ -100,7 +101,6 @@ async function enterWithToken(options: EntryOptions, text: string): Promise<Entr
   await (kept ? beginClusterChange : saveCredentials)(dataDir, entry.credentials);
   log.info({ clusterId: token.clusterId, peers: entry.credentials.seeds.length }, 'admitted');
   if (!kept) return entry;
-  const { removeAbandonedNetwork } = await import('../features/network/service/abandoned.ts');
   await removeAbandonedNetwork(kept.clusterId).catch((error: unknown) =>
     log.warn({ error: String(error) }, "the former cluster's network was not removed"),
   );

@@ -9,7 +9,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     [
       'compose',
       'run a Compose project on the cluster',
-      async () => (await import('../features/compose/cli/index.ts')).composeCommands,
+      async () => (await import('../features/compose/cli.ts')).composeCommands,
     ],
     ['run', 'run a container or a process as a task', async () => (await import('./commands/task/run.ts')).runCommand],
     [
@@ -33,25 +33,21 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ['stop', 'stop tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
     ['start', 'start stopped tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
     ['restart', 'restart tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
-    [
-      'scale',
-      'set the number of replicas',
-      async () => (await import('../features/rollout/cli/index.ts')).scaleCommand,
-    ],
+    ['scale', 'set the number of replicas', async () => (await import('../features/rollout/cli.ts')).scaleCommand],
     [
       'history',
       'list the revisions of a task',
-      async () => (await import('../features/rollout/cli/index.ts')).historyCommand,
+      async () => (await import('../features/rollout/cli.ts')).historyCommand,
     ],
     [
       'rollback',
       'return a task to an earlier revision',
-      async () => (await import('../features/rollout/cli/index.ts')).rollbackCommand,
+      async () => (await import('../features/rollout/cli.ts')).rollbackCommand,
     ],
     [
       'update',
       'change cores and memory of running tasks',
-      async () => (await import('../features/jobs/cli/update.ts')).updateCommand,
+      async () => (await import('../features/jobs/cli.ts')).loadUpdateCommand(),
     ],
     ['rm', 'remove tasks', async () => (await import('./commands/task/change.ts')).changeCommands],
     [
@@ -73,33 +69,29 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     ],
   ],
   Jobs: [
-    ['job', 'manage batch jobs', async () => (await import('../features/jobs/cli/job.ts')).jobCommands],
+    ['job', 'manage batch jobs', async () => (await import('../features/jobs/cli.ts')).loadJobCommands()],
     [
       'scheduler',
       'show or change how jobs are scheduled',
-      async () => (await import('../features/jobs/cli/scheduler.ts')).schedulerCommands,
+      async () => (await import('../features/jobs/cli.ts')).loadSchedulerCommands(),
     ],
     [
       'stress',
       'submit a repeatable load of jobs',
-      async () => (await import('../features/jobs/cli/stress.ts')).stressCommand,
+      async () => (await import('../features/jobs/cli.ts')).loadStressCommand(),
     ],
   ],
   'Chains and strategies': [
-    [
-      'chain',
-      'run a pipeline of HTTP handlers',
-      async () => (await import('../features/chains/cli/chain.ts')).chainCommands,
-    ],
+    ['chain', 'run a pipeline of HTTP handlers', async () => (await import('../features/chains/cli.ts')).chainCommands],
     [
       'architecture',
       'manage the architectures that strategies deploy',
-      async () => (await import('../features/strategies/cli/architecture.ts')).architectureCommands,
+      async () => (await import('../features/strategies/cli.ts')).loadArchitectureCommands(),
     ],
     [
       'strategy',
       'keep a service up with fallback architectures',
-      async () => (await import('../features/strategies/cli/strategy.ts')).strategyCommands,
+      async () => (await import('../features/strategies/cli.ts')).loadStrategyCommands(),
     ],
   ],
   'Data and images': [
@@ -149,7 +141,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     [
       'network',
       'manage networks between tasks',
-      async () => (await import('../features/network/cli/index.ts')).networkCommands,
+      async () => (await import('../features/network/cli.ts')).networkCommands,
     ],
     ['token', 'create a join token', async () => (await import('./commands/cluster/token.ts')).tokenCommand],
     ['events', 'show cluster events', async () => (await import('./commands/cluster/events.ts')).eventsCommand],
@@ -169,22 +161,22 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     [
       'context',
       'manage connections to remote clusters',
-      async () => (await import('../features/access/cli-contexts.ts')).contextCommands,
+      async () => (await import('../features/access/cli.ts')).loadContextCommands(),
     ],
     [
       'api-token',
       'manage tokens for the network API',
-      async () => (await import('../features/access/cli-tokens.ts')).apiTokenCommands,
+      async () => (await import('../features/access/cli.ts')).loadApiTokenCommands(),
     ],
     [
       'ca',
       "print the cluster's CA certificate",
-      async () => (await import('../features/access/cli-tokens.ts')).caCommand,
+      async () => (await import('../features/access/cli.ts')).loadCaCommand(),
     ],
     [
       'audit',
       'show who changed what over the network',
-      async () => (await import('../features/access/cli-tokens.ts')).auditCommand,
+      async () => (await import('../features/access/cli.ts')).loadAuditCommand(),
     ],
     [
       'telemetry',

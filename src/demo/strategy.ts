@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { until } from '../chaos/scenario/until.ts';
-import { describeEntry } from '../features/strategies/model/history.ts';
+import { describeEntry } from '../features/strategies/model.ts';
 import { freePort, type LocalCluster, type Print } from './local-cluster.ts';
 import { HANDLERS, makeFrame, peerFlags, STRONG_NODE, type Variant } from './vision.ts';
 

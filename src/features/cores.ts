@@ -2,15 +2,15 @@ import type { FeatureCore } from '../core/peer/feature.ts';
 import { accessCore } from './access/core.ts';
 import { backupCore } from './backup/core.ts';
 import { codeCore } from './code/core/index.ts';
-import { composeCore, stackSecretsCore } from './compose/core/index.ts';
-import { networkCore } from './network/core/commands.ts';
+import { composeCore, stackSecretsCore } from './compose/core.ts';
+import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';
-import { rolloutCore } from './rollout/core/index.ts';
+import { rolloutCore } from './rollout/core.ts';
 import { hostAccessCore } from './host-access/core.ts';
 import { secretsCore } from './secrets/core.ts';
-import { jobsCore } from './jobs/core/index.ts';
-import { chainsCore } from './chains/core/index.ts';
-import { strategiesCore } from './strategies/core/index.ts';
+import { jobsCore } from './jobs/core.ts';
+import { chainsCore } from './chains/core.ts';
+import { strategiesCore } from './strategies/core.ts';
 import { webhooksCore } from './webhooks/core.ts';
 
 /** Every feature's records, commands and leader controllers. Apply hooks run in this order, so append only. */

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { memoryOf } from '../../src/chaos/scenario/hosts/processes.ts';
-import { buildZone } from '../../src/features/dns/core-zone.ts';
+import { buildZone } from '../../src/features/dns/core.ts';
 import { SidecarLink } from '../../src/features/sidecar/link.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';
 import { freePort } from '../fixtures/free-port.ts';

@@ -8,7 +8,7 @@ import { BUSYBOX_IMAGE, buildImage, busyboxImage } from '../../src/chaos/scenari
 import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { fetchJobs } from '../../src/features/jobs/cli/requests.ts';
-import type { JobDetail, SchedulerView } from '../../src/features/jobs/model/views.ts';
+import type { JobDetail, SchedulerView } from '../../src/features/jobs/schemas.ts';
 import { swarmJob } from '../features/jobs/sample.ts';
 import { cli } from '../fixtures/cluster.ts';
 import { lacks } from '../fixtures/prerequisites.ts';

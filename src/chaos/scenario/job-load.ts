@@ -1,8 +1,7 @@
-import { fetchJobs } from '../../features/jobs/cli/requests.ts';
-import { isFinished } from '../../features/jobs/model/job.ts';
-import { buildReport } from '../../features/jobs/model/report.ts';
-import { type Arrival, planStress, type Range, STRESS_DEFAULTS } from '../../features/jobs/model/stress.ts';
-import type { JobView } from '../../features/jobs/model/views.ts';
+import { fetchJobs } from '../../features/jobs/cli.ts';
+import { isFinished } from '../../features/jobs/model.ts';
+import { type Arrival, buildReport, planStress, type Range, STRESS_DEFAULTS } from '../../features/jobs/client.ts';
+import type { JobView } from '../../features/jobs/schemas.ts';
 import type { Fleet } from './fleet.ts';
 import { BUSYBOX_IMAGE } from './hosts/image.ts';
 import { durationMs, type ScenarioDocument } from './schema.ts';

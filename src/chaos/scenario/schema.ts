@@ -4,8 +4,8 @@ import { DURATION_PATTERN, parseDurationMs } from '../../model/human-units.ts';
 import { checkValue } from '../../model/schema-check.ts';
 import { readSource } from '../../model/yaml-source.ts';
 import { TaskDocument } from '../../model/task-document-schema.ts';
-import { JOB_LIMITS, STRATEGIES } from '../../features/jobs/model/job.ts';
-import { STRESS_PATTERNS } from '../../features/jobs/model/stress.ts';
+import { JOB_LIMITS, STRATEGIES } from '../../features/jobs/model.ts';
+import { STRESS_PATTERNS } from '../../features/jobs/client.ts';
 
 // The scenario format: what people write in scenarios/*.yaml.
 

@@ -1,13 +1,10 @@
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import type { CommandDescriptor } from '../../core/state/descriptors.ts';
-import { configureScheduler, submitJob } from '../../features/jobs/core/commands.ts';
-import { shortage, tasksOn } from '../../features/jobs/core/cores.ts';
-import { jobs } from '../../features/jobs/core/records.ts';
-import { createJobViewer } from '../../features/jobs/core/views.ts';
-import { parseJobDocument } from '../../features/jobs/model/document.ts';
-import { isFinished, type Strategy } from '../../features/jobs/model/job.ts';
-import type { JobView } from '../../features/jobs/model/views.ts';
+import { configureScheduler, createJobViewer, jobs, shortage, submitJob, tasksOn } from '../../features/jobs/core.ts';
+import { parseJobDocument } from '../../features/jobs/document.ts';
+import { isFinished, type Strategy } from '../../features/jobs/model.ts';
+import type { JobView } from '../../features/jobs/schemas.ts';
 import type { Rng } from '../../model/random.ts';
 import type { StageJobs } from '../scenario/types.ts';
 import { InvariantViolation } from './invariant-violation.ts';

@@ -12,8 +12,8 @@ import {
   checkPorts,
   checkTools,
   hasDelegatedCgroup,
-} from '../../features/install/checks.ts';
-import { error, type Finding, judgeFencing, judgePlatform, ok, warning } from '../../features/install/findings.ts';
+} from '../../features/install/service.ts';
+import { error, type Finding, judgeFencing, judgePlatform, ok, warning } from '../../features/install/model.ts';
 import type { ClusterView, NodeView } from '../../services/api/schemas.ts';
 import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
 import { print } from '../../terminal/output.ts';

@@ -6,13 +6,13 @@ import { type InstalledService, installedService, isRoot } from '../../client/lo
 import {
   hasSystemd,
   installService,
+  renderUnit,
   serviceDataDir,
   serviceStatus,
   startService,
   uninstallService,
-} from '../../features/install/peer-service.ts';
-import { renderUnit } from '../../features/install/unit.ts';
-import { readClusterKey } from '../../features/pairing/keys.ts';
+} from '../../features/install/client.ts';
+import { readClusterKey } from '../../features/pairing/client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
 import { note, print } from '../../terminal/output.ts';

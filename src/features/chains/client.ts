@@ -4,8 +4,8 @@ import { queryString } from '../../client/query-string.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { TelemetryPage } from '../telemetry/schemas.ts';
 import { encodeFrame, PACKETS_TYPE, readFrames } from './frames.ts';
-import { CHAIN_LIMITS, DEFAULT_SESSION } from './model/chain.ts';
-import type { ChainDocument } from './model/document-schema.ts';
+import { CHAIN_LIMITS, DEFAULT_SESSION } from './model.ts';
+import type { ChainDocument } from './schemas.ts';
 import { DEFAULT_MEDIA_TYPE, type Packet, type PacketResult } from './model/messages.ts';
 import type * as Views from './model/views.ts';
 

@@ -2,7 +2,7 @@ import type { ApiClient } from '../../client/api-client.ts';
 import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf } from '../restore.ts';
 import { chainClient } from './client.ts';
 import { sessions } from './core/records.ts';
-import { CHAIN_LABEL, isActive, type SessionRecord, sessionLabel } from './model/chain.ts';
+import { CHAIN_LABEL, isActive, type SessionRecord, sessionLabel } from './model.ts';
 
 /** A session's plan names machines of the exported cluster, so it is started anew. Handlers have no data. */
 export function chainRestore(

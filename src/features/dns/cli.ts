@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
 import { examples, listOptions, withClient } from '../../terminal/command.ts';
 import { type ListOptions, printList } from '../../terminal/output.ts';
-import type { ResolveView } from './routes.ts';
+import type { ResolveView } from './service.ts';
 
 export function resolveCommand(program: Command): void {
   const command = listOptions(

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
-import type { ServiceStatus } from '../install/peer-service.ts';
+import type { ServiceStatus } from '../install/client.ts';
 
 // `cluster up`, `down` and `upgrade`. They keep no state: each run starts from what the hosts report.
 

@@ -1,7 +1,7 @@
 import { machine, type } from 'node:os';
 import type { Readable } from 'node:stream';
 import { TaskOrgError } from '../../model/errors.ts';
-import type { ServiceStatus } from '../install/peer-service.ts';
+import type { ServiceStatus } from '../install/client.ts';
 import type { Host } from './model.ts';
 import type { Machine } from './operations.ts';
 import type { Release } from './release.ts';

@@ -4,7 +4,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { SecretKind } from '../../model/task-secrets.ts';
 import { collect, examples, listOptions, pairs, withClient } from '../../terminal/command.ts';
 import { age, type Listing, type ListOptions, note, print, printError, printList } from '../../terminal/output.ts';
-import type { SecretView } from './routes.ts';
+import type { SecretView } from './model.ts';
 
 interface CreateOptions {
   readonly label: string[];

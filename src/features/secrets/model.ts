@@ -32,6 +32,13 @@ export const SecretRecord = Type.Object(
 );
 export type SecretRecord = Static<typeof SecretRecord>;
 
+export const SecretView = Type.Object({
+  ...SECRET_METADATA,
+  createdAt: Type.Number(),
+  tasks: Type.Array(Type.String()),
+});
+export type SecretView = Static<typeof SecretView>;
+
 export const SECRET_TABLES = {
   secret: defineRecord({ prefix: 'secret', schema: SecretRecord, since: 8, exported: true }),
   config: defineRecord({ prefix: 'config', schema: SecretRecord, since: 8, exported: true }),

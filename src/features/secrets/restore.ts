@@ -5,6 +5,8 @@ import { type ExportedState, type FeatureRestore, isRecordOf, recordsOf, type Ta
 import { decrypt, openEnv } from './cipher.ts';
 import { SECRET_TABLES } from './model.ts';
 
+export { decrypt, encrypt, openEnv, sealEnv } from './cipher.ts';
+
 // An export holds values encrypted with the old cluster's key. They are decrypted in memory and submitted like new ones.
 
 export const secretRestore = (

@@ -9,7 +9,7 @@ import { listOf } from '../../services/api/schemas.ts';
 import { knowledge, oldestFactMs } from '../../services/api/views.ts';
 import { encrypt, fingerprint } from './cipher.ts';
 import { createSecret, isSameSecret, removeSecret } from './core.ts';
-import { SECRET_LIMITS, SECRET_METADATA, SECRET_TABLES, type SecretRecord, usersOf } from './model.ts';
+import { SECRET_LIMITS, SECRET_METADATA, SECRET_TABLES, type SecretRecord, SecretView, usersOf } from './model.ts';
 import { parseLogin } from './values.ts';
 
 const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
@@ -24,8 +24,6 @@ const CreateBody = Type.Object(
   },
   CLOSED,
 );
-const SecretView = Type.Object({ ...SECRET_METADATA, createdAt: Type.Number(), tasks: Type.Array(Type.String()) });
-export type SecretView = Static<typeof SecretView>;
 const Changed = Type.Object({ name: Type.String(), changed: Type.Boolean() });
 
 function decodeValue(data: unknown): Buffer {

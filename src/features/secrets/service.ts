@@ -10,6 +10,11 @@ import { registrySecret } from './model.ts';
 import { secretRoutes } from './routes.ts';
 import { parseLogin, secretValue } from './values.ts';
 
+export { admitSpec, checkAllowed, sealSpec } from './admission.ts';
+export { decrypt, encrypt, openEnv, sealEnv } from './cipher.ts';
+export { storeSecret } from './routes.ts';
+export { secretValue } from './values.ts';
+
 const SWEEP_EVERY_MS = 10_000;
 
 export interface SecretService extends FeatureService {

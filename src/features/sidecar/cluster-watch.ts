@@ -5,12 +5,11 @@ import { type Endpoint, isLoopback } from '../../model/endpoint.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import { isIngress, networkMode } from '../../model/task-network.ts';
 import type { Clock } from '../../ports/clock.ts';
-import type { Directory, MachineEntry, TaskEntry } from '../dns/core-zone.ts';
+import type { Directory, MachineEntry, TaskEntry } from '../dns/core.ts';
 import { DNS_PORT, type DnsConfig } from '../dns/model.ts';
-import { type Service, serviceDirectory } from '../network/core/directory.ts';
-import { configOf, domainOf, machines, subnetOf } from '../network/core/records.ts';
+import { configOf, domainOf, machines, type Service, serviceDirectory, subnetOf } from '../network/core.ts';
 import type { ProxyRoute } from '../proxy/model.ts';
-import { hasStableNames, stableNames, type Target } from '../strategies/core/stable-names.ts';
+import { hasStableNames, stableNames, type Target } from '../strategies/core.ts';
 
 /** `master` keeps its address for this long without a leader, so that no lookup fails during an election. */
 const ELECTION_GRACE_MS = 10_000;

@@ -4,10 +4,8 @@ import { createInterface } from 'node:readline';
 import { readProcStat } from '../../adapters/process/proc-fs.ts';
 import { VERSION } from '../../model/version.ts';
 import { createListenerSet } from '../../services/listeners.ts';
-import { Resolver } from '../dns/resolver.ts';
-import { listenDns } from '../dns/server.ts';
-import type { ProxyRoute } from '../proxy/model.ts';
-import { listenProxy } from '../proxy/tcp-proxy.ts';
+import { listenDns, Resolver } from '../dns/sidecar.ts';
+import { listenOnRoute } from '../proxy/sidecar.ts';
 import type { SidecarRequest, SidecarStatus } from './model.ts';
 
 // The sidecar's program: `sidecar.js SOCKET`. See README.md.
@@ -27,9 +25,7 @@ let resolver: Resolver;
 let queue = Promise.resolve();
 let supervisedAt = performance.now();
 const syncDns = createListenerSet(({ listen }) => listenDns(listen, resolver));
-const syncProxy = createListenerSet(async (route: ProxyRoute) =>
-  route.http ? (await import('../proxy/http-proxy.ts')).listenHttpProxy(route) : listenProxy(route),
-);
+const syncProxy = createListenerSet(listenOnRoute);
 
 function reconcile(): void {
   queue = queue.then(async () => {

@@ -3,11 +3,10 @@ import { type Endpoint, formatEndpoint, isLoopback, type ListenerStatus } from '
 import { TaskOrgError } from '../../model/errors.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import { buildZone } from '../dns/core-zone.ts';
+import { buildZone } from '../dns/core.ts';
 import { DNS_PORT } from '../dns/model.ts';
-import { dnsRoutes } from '../dns/routes.ts';
-import { parseDnsSettings } from '../dns/settings.ts';
-import { vipOf } from '../network/core/records.ts';
+import { dnsRoutes, parseDnsSettings } from '../dns/service.ts';
+import { vipOf } from '../network/core.ts';
 import { proxyRoutes, withFreePorts } from '../proxy/core.ts';
 import { type ChainEntry, ClusterWatch } from './cluster-watch.ts';
 import { SidecarLink } from './link.ts';

@@ -8,6 +8,8 @@ import { telemetryRoutes } from './routes.ts';
 import { Sampler } from './sampler.ts';
 import { TelemetryStore } from './store.ts';
 
+export { viewRows } from './routes.ts';
+
 const FLUSH_MS = 30_000;
 
 export interface TelemetryService extends FeatureService {

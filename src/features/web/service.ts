@@ -7,6 +7,9 @@ import { registerPage } from './page.ts';
 import { terminalRoutes } from './terminals.ts';
 import { ClusterWatch } from './watch.ts';
 
+export type { Failover } from './failover.ts';
+export type { WatchUpdate } from './watch.ts';
+
 const NDJSON = 'application/x-ndjson';
 const schema = {
   summary: 'Follow machines, tasks and the latest failover',

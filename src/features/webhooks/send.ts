@@ -2,7 +2,7 @@ import { createHmac } from 'node:crypto';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { nodeName } from '../../services/api/views.ts';
-import { decrypt, encrypt } from '../secrets/cipher.ts';
+import { decrypt, encrypt } from '../secrets/service.ts';
 import type { Alert, AlertStatus, NewWebhook, Webhook } from './model.ts';
 
 const TIMEOUT_MS = 10_000;

@@ -1,6 +1,6 @@
 import { useMemo } from 'preact/hooks';
-import { buildReport, METRICS, type StrategyReport } from '../../features/jobs/model/report.ts';
-import type { JobDetail, JobPage, JobView, SchedulerView, ScheduleView } from '../../features/jobs/model/views.ts';
+import { buildReport, METRICS, type StrategyReport } from '../../features/jobs/client.ts';
+import type { JobDetail, JobPage, JobView, SchedulerView, ScheduleView } from '../../features/jobs/schemas.ts';
 import { Chart } from '../components/chart.tsx';
 import { Action, Choice, Search } from '../components/forms.tsx';
 import { Badge, Card, Facts, Heading, Link, Loaded, Stat } from '../components/layout.tsx';

@@ -1,4 +1,4 @@
-import { describeEntry } from '../../features/strategies/model/history.ts';
+import { describeEntry } from '../../features/strategies/model.ts';
 import type { ArchitectureView, StrategyDetail, StrategyView } from '../../features/strategies/schemas.ts';
 import { Action } from '../components/forms.tsx';
 import { Badge, Card, Empty, Heading, Link, Loaded, Notice, Stat, type Tone, toneOf } from '../components/layout.tsx';

@@ -1,4 +1,4 @@
-import type { RevisionView } from '../../features/rollout/routes.ts';
+import type { RevisionView } from '../../features/rollout/schemas.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import type { BackupView } from '../../services/api/schemas-data.ts';
 import { Exposure } from '../components/exposure.tsx';

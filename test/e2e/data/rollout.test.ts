@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { RevisionView } from '../../../src/features/rollout/routes.ts';
+import type { RevisionView } from '../../../src/features/rollout/schemas.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 
 // Updates of a task with data, and commands on its whole stack. Each test continues from the one before.

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { until } from '../../../src/chaos/scenario/until.ts';
-import type { JobAccepted, JobDetail, JobPage } from '../../../src/features/jobs/model/views.ts';
+import type { JobAccepted, JobDetail, JobPage } from '../../../src/features/jobs/schemas.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 
 let cluster: TestCluster;

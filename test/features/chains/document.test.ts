@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { ChainSpec } from '../../../src/features/chains/model/chain.ts';
-import { parseChainDocument, parseChainFile } from '../../../src/features/chains/model/document.ts';
+import { ChainSpec } from '../../../src/features/chains/model.ts';
+import { parseChainDocument, parseChainFile } from '../../../src/features/chains/document.ts';
 import { checker } from '../../../src/model/record-schemas.ts';
 
 const FILE = `name: camera

@@ -13,7 +13,7 @@ import {
 } from '../../../src/features/chains/core/commands.ts';
 import { sessionOf } from '../../../src/features/chains/core/records.ts';
 import { canPlaceChain, chainStatus } from '../../../src/features/chains/core/status.ts';
-import { parseChainDocument } from '../../../src/features/chains/model/document.ts';
+import { parseChainDocument } from '../../../src/features/chains/document.ts';
 import { clusterView } from '../../../src/features/chains/service/cluster.ts';
 
 // Five machines of 64 cores. Only the last can run the accurate variant. A handler whose command is `bad` keeps exiting.

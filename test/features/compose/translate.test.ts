@@ -3,7 +3,7 @@ import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { buildArguments } from '../../../src/features/compose/cli/build.ts';
 import { translateProject } from '../../../src/features/compose/translate/stack.ts';
-import { stackFromText } from '../../../src/features/compose/translate/text.ts';
+import { stackFromText } from '../../../src/features/compose/document.ts';
 import { errorsOf, load, web } from './project.ts';
 
 it.each([

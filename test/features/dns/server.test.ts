@@ -2,12 +2,12 @@ import { connect } from 'node:net';
 import dnsPacket, { type Packet, type RecordType } from 'dns-packet';
 import fc from 'fast-check';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { buildZone, type Directory, type TaskEntry } from '../../../src/features/dns/core-zone.ts';
+import { buildZone, type Directory, type TaskEntry } from '../../../src/features/dns/core.ts';
 import { exchange, parseResolvConf } from '../../../src/features/dns/forwarder.ts';
 import { frame, type Protocol, RCODE, readFrames } from '../../../src/features/dns/message.ts';
 import { type DnsConfig, reverseName } from '../../../src/features/dns/model.ts';
 import { Resolver } from '../../../src/features/dns/resolver.ts';
-import { listenDns } from '../../../src/features/dns/server.ts';
+import { listenDns } from '../../../src/features/dns/sidecar.ts';
 import { parseDnsSettings } from '../../../src/features/dns/settings.ts';
 import type { Endpoint } from '../../../src/model/endpoint.ts';
 

@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { namedDataDir } from '../../../src/cli/peer-data-dir.ts';
-import { checkDisk, checkPorts, checkTools } from '../../../src/features/install/checks.ts';
-import { judgeEngine } from '../../../src/features/install/findings.ts';
+import { checkDisk, checkPorts, checkTools } from '../../../src/features/install/service.ts';
+import { judgeEngine } from '../../../src/features/install/model.ts';
 import { renderUnit, UNIT } from '../../../src/features/install/unit.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 

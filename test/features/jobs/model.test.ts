@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { nextFiring } from '../../../src/features/jobs/model/cron.ts';
-import { parseJobDocument } from '../../../src/features/jobs/model/document.ts';
+import { parseJobDocument } from '../../../src/features/jobs/document.ts';
 import { reportHtml } from '../../../src/features/jobs/model/report-html.ts';
 import { buildReport, reportCsv } from '../../../src/features/jobs/model/report.ts';
 import { planStress, STRESS_DEFAULTS, type StressOptions } from '../../../src/features/jobs/model/stress.ts';

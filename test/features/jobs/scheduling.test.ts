@@ -6,7 +6,7 @@ import { cancelJob, configureScheduler, removeJob } from '../../../src/features/
 import { separateCores, tasksOn } from '../../../src/features/jobs/core/cores.ts';
 import { indexOf, jobs } from '../../../src/features/jobs/core/records.ts';
 import { resizeTask } from '../../../src/features/jobs/core/resize.ts';
-import { STRATEGIES } from '../../../src/features/jobs/model/job.ts';
+import { STRATEGIES } from '../../../src/features/jobs/model.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import { nodeId, taskId } from '../../../src/model/ids.ts';
 import { assign, close, submit } from '../../core/state/fixtures.ts';

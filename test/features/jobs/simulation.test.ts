@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
 import { SimJobs } from '../../../src/chaos/sim/jobs.ts';
-import { isFinished, STRATEGIES } from '../../../src/features/jobs/model/job.ts';
+import { isFinished, STRATEGIES } from '../../../src/features/jobs/model.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 const JOBS = lacks('soak') ? 100 : 2000;

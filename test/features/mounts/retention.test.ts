@@ -3,7 +3,7 @@ import { liveRoots } from '../../../src/core/backup/repair.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { apply, createState } from '../../../src/core/state/state.ts';
 import { mountsCore } from '../../../src/features/mounts/core.ts';
-import { rolloutCore } from '../../../src/features/rollout/core/index.ts';
+import { rolloutCore } from '../../../src/features/rollout/core.ts';
 import { rollBack } from '../../../src/features/rollout/rollback.ts';
 import { secretsCore } from '../../../src/features/secrets/core.ts';
 import { hasSecret, SECRET_LIMITS, SECRET_TABLES } from '../../../src/features/secrets/model.ts';

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import type { ServiceStatus } from '../../../src/features/install/peer-service.ts';
+import type { ServiceStatus } from '../../../src/features/install/client.ts';
 import { parseHosts } from '../../../src/features/provision/model.ts';
 import { type HostResult, type Machine, up, upgrade } from '../../../src/features/provision/operations.ts';
 import { RUNTIME_PACKAGES } from '../../../src/features/provision/release.ts';

@@ -4,7 +4,7 @@ import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { apply, createState, dumpState } from '../../../src/core/state/state.ts';
 import { rolloutController } from '../../../src/features/rollout/core/controller.ts';
 import { historyOf } from '../../../src/features/rollout/core/history.ts';
-import { rolloutCore } from '../../../src/features/rollout/core/index.ts';
+import { rolloutCore } from '../../../src/features/rollout/core.ts';
 import { REVISIONS_KEPT } from '../../../src/features/rollout/model.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import type { Command } from '../../../src/model/commands.ts';

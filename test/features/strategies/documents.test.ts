@@ -1,7 +1,7 @@
 import { globSync, readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { parseAllDocuments } from 'yaml';
-import { parseChainFile } from '../../../src/features/chains/model/document.ts';
+import { parseChainFile } from '../../../src/features/chains/document.ts';
 import { configureDraft, readArchitecture } from '../../../src/features/strategies/configure/architecture.ts';
 import { readStrategy } from '../../../src/features/strategies/configure/strategy.ts';
 import { judge, sampleOf } from '../../../src/features/strategies/core/quality.ts';

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { makeSpec } from '../../../src/chaos/sim/campaign.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { applyChainCommand } from '../../../src/features/chains/core/commands.ts';
-import { parseChainDocument } from '../../../src/features/chains/model/document.ts';
+import { parseChainDocument } from '../../../src/features/chains/document.ts';
 import { instances } from '../../../src/features/strategies/model/records.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { architecture, onNode, simulatedCluster } from './bed.ts';

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
-import type { MoveView } from '../../../features/rollout/routes.ts';
+import type { MoveView } from '../../../features/rollout/schemas.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { examples, formatOption, whole, withClient } from '../../../terminal/command.ts';

@@ -7,8 +7,7 @@ import { restoreCommand } from '../../../features/export/cli.ts';
 import { configureCommand } from './configure.ts';
 import { quorumText, voterNotes } from './quorum-text.ts';
 import { rebalanceCommand } from './rebalance.ts';
-import { printNetworkSummary } from '../../../features/network/cli/status.ts';
-import type { NetworkStatus } from '../../../features/network/views.ts';
+import { type NetworkStatus, printNetworkSummary } from '../../../features/network/client.ts';
 import { provisionCommands } from '../../../features/provision/cli.ts';
 
 export function clusterCommands(program: Command): void {

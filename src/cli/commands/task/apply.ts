@@ -4,8 +4,8 @@ import { examples, whole, withClient } from '../../../terminal/command.ts';
 import { type Listing, print, printWarnings } from '../../../terminal/output.ts';
 import { readDocuments, readInput } from './documents.ts';
 import { waitForTask } from './wait.ts';
-import { applyCompose, isComposeText } from '../../../features/compose/cli/apply.ts';
-import { waitForUpdate } from '../../../features/rollout/cli/wait.ts';
+import { applyCompose, isComposeText } from '../../../features/compose/client.ts';
+import { waitForUpdate } from '../../../features/rollout/client.ts';
 
 export function applyCommand(program: Command): void {
   const command = program

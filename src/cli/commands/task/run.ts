@@ -7,7 +7,7 @@ import { waitForTask } from './wait.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
 import { resolveEnvironment } from '../../../terminal/environment.ts';
 import { addContainerOptions, containerDocument } from './container-options.ts';
-import { addNetworkOptions, type NetworkOptions, networkDocument } from '../../../features/network/cli/run-options.ts';
+import { addNetworkOptions, type NetworkOptions, networkDocument } from './network-options.ts';
 
 interface RunOptions extends NetworkOptions, HealthOptions {
   name?: string;

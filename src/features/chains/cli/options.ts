@@ -1,6 +1,6 @@
 import { InvalidArgumentError, Option } from 'commander';
 import { checkValue } from '../../../model/schema-check.ts';
-import { SessionName } from '../model/chain.ts';
+import { SessionName } from '../model.ts';
 
 export interface SessionOptions {
   readonly session?: string;

@@ -11,7 +11,7 @@ import { formatOption, whole, withClient } from '../../../terminal/command.ts';
 import { bytes, note, print, printList, printWarnings } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
 import { chainClient } from '../client.ts';
-import { CHAIN_LIMITS } from '../model/chain.ts';
+import { CHAIN_LIMITS } from '../model.ts';
 import { MediaType, type Packet, type PacketResult } from '../model/messages.ts';
 import { milliseconds, type SessionOptions, sessionOption } from './options.ts';
 

@@ -19,7 +19,7 @@ import {
   SessionName,
   type SessionRecord,
   sessionLabel,
-} from '../model/chain.ts';
+} from '../model.ts';
 import { otherPortOwner } from './ports.ts';
 import { chains, links, sessionKey, sessionOf, sessions, sessionsOf, variantDigest } from './records.ts';
 import { deployPlan, endSession, putSession, removeStages } from './stages.ts';

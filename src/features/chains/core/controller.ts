@@ -5,7 +5,7 @@ import type { Command } from '../../../model/commands.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../../model/ids.ts';
 import { hashText } from '../../../model/rendezvous.ts';
-import { CHAIN_LIMITS, type ChainRecord, isActive, type SessionRecord, type Stage } from '../model/chain.ts';
+import { CHAIN_LIMITS, type ChainRecord, isActive, type SessionRecord, type Stage } from '../model.ts';
 import { QUICK_STEPS } from './allocator.ts';
 import { deleteSessionCommand } from './commands.ts';
 import { MachineHistory } from './machine-history.ts';

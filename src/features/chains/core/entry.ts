@@ -1,6 +1,6 @@
 import type { NodeId } from '../../../model/ids.ts';
 import type { Span } from '../../telemetry/model.ts';
-import type { ChainSpec } from '../model/chain.ts';
+import type { ChainSpec } from '../model.ts';
 import type { Failure, Packet, PacketResult, Route } from '../model/messages.ts';
 import type { Counts } from '../model/views.ts';
 

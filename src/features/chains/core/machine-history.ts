@@ -1,6 +1,6 @@
 import type { ControllerContext } from '../../../core/peer/controllers.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import type { Stage } from '../model/chain.ts';
+import type { Stage } from '../model.ts';
 
 // What a master remembers in order not to flap: which machines were lost lately, and where a variant failed to start.
 

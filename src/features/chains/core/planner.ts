@@ -1,4 +1,4 @@
-import type { Choice, Plan } from '../model/chain.ts';
+import type { Choice, Plan } from '../model.ts';
 import { allocate, linkMs, type Option, type Problem, type Solution } from './allocator.ts';
 import type { PlanInput } from './problem.ts';
 

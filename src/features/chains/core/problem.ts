@@ -16,7 +16,7 @@ import {
   type SessionRecord,
   type Stage,
   type Variant,
-} from '../model/chain.ts';
+} from '../model.ts';
 import type { Option, Problem } from './allocator.ts';
 import { links, sessions, tasksOfSession } from './records.ts';
 import { reusableStages } from './stages.ts';

@@ -1,4 +1,4 @@
-import type { Plan } from '../model/chain.ts';
+import type { Plan } from '../model.ts';
 import { allocate, type Option, QUICK_STEPS, type Solution } from './allocator.ts';
 import { toPlan } from './planner.ts';
 import type { PlanInput } from './problem.ts';

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../../model/ids.ts';
-import type { ChainRecord, Plan, SessionRecord } from '../model/chain.ts';
+import type { ChainRecord, Plan, SessionRecord } from '../model.ts';
 import type { PlanResult } from './planner.ts';
 import { type ClusterView, candidatesOf, demandOf, freeOf } from './problem.ts';
 import { isSameChoice, reusableStages, type Step, variantOf } from './stages.ts';

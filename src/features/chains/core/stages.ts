@@ -23,7 +23,7 @@ import {
   type Stage,
   sessionLabel,
   type Variant,
-} from '../model/chain.ts';
+} from '../model.ts';
 import { chains, sessionKey, sessionOf, sessions, variantDigest } from './records.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 

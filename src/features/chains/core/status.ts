@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { type NodeId, type TaskId, wallMs } from '../../../model/ids.ts';
-import { type ChainSpec, isActive, type SessionRecord, type SessionState, type Stage } from '../model/chain.ts';
+import { type ChainSpec, isActive, type SessionRecord, type SessionState, type Stage } from '../model.ts';
 import { QUICK_STEPS } from './allocator.ts';
 import { measurementsFor } from './commands.ts';
 import { makePlan } from './planner.ts';

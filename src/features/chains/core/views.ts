@@ -1,5 +1,5 @@
 import type { ClusterState } from '../../../core/state/types.ts';
-import type { ChainRecord, Plan, SessionRecord } from '../model/chain.ts';
+import type { ChainRecord, Plan, SessionRecord } from '../model.ts';
 import type { ChainView, PlanView, SessionView } from '../model/views.ts';
 import type { ClusterView } from './problem.ts';
 import { sessionsOf } from './records.ts';

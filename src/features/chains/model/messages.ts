@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { CLOSED, NodeIdSchema, Str, Whole } from '../../../model/record-schemas.ts';
 import { Spans } from '../../telemetry/model.ts';
-import { CHAIN_LIMITS, ChainName, SessionName } from './chain.ts';
+import { CHAIN_LIMITS, ChainName, SessionName } from '../model.ts';
 
 // What peers send each other for a packet. Each header is followed by a body, which may be empty.
 

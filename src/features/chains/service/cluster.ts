@@ -7,7 +7,7 @@ import type { Transport } from '../../../ports/transport.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import type { ClusterView } from '../core/problem.ts';
 import { chains } from '../core/records.ts';
-import type { ChainRecord } from '../model/chain.ts';
+import type { ChainRecord } from '../model.ts';
 
 export const METHOD_PREFIX = 'chain.';
 export const METHODS = {

@@ -3,7 +3,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { TelemetryService } from '../../telemetry/service.ts';
 import { sessionKey, sessionOf, sessions } from '../core/records.ts';
-import { DEFAULT_SESSION, isActive, sessionLabel } from '../model/chain.ts';
+import { DEFAULT_SESSION, isActive, sessionLabel } from '../model.ts';
 import type { Message } from '../model/messages.ts';
 import type { Counts } from '../model/views.ts';
 import { findChain } from './cluster.ts';

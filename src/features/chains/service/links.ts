@@ -4,7 +4,7 @@ import { expectOk } from '../../../services/api/context.ts';
 import { isThere } from '../../../services/api/task-data.ts';
 import type { FeatureContext } from '../../context.ts';
 import { recordLinks } from '../core/commands.ts';
-import { CHAIN_LIMITS, type Links } from '../model/chain.ts';
+import { CHAIN_LIMITS, type Links } from '../model.ts';
 import { METHODS } from './cluster.ts';
 
 const PINGS = 5;

@@ -2,7 +2,7 @@ import { nodeName } from '../../../services/api/views.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { Span } from '../../telemetry/model.ts';
 import { chains, sessionOf } from '../core/records.ts';
-import type { Stage } from '../model/chain.ts';
+import type { Stage } from '../model.ts';
 import { type Failure, MAX_ERROR_LENGTH, type Work } from '../model/messages.ts';
 import { preciseNow } from './cluster.ts';
 import { joinPackets } from './handler-call.ts';

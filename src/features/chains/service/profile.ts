@@ -9,7 +9,7 @@ import { sessionOf, variantDigest } from '../core/records.ts';
 import { variantOf } from '../core/stages.ts';
 import { chainStatus } from '../core/status.ts';
 import { quantile } from '../core/trace.ts';
-import type { ChainRecord, Measurement, Plan } from '../model/chain.ts';
+import type { ChainRecord, Measurement, Plan } from '../model.ts';
 import type { Packet } from '../model/messages.ts';
 import type { ProfileEvent, ProfileRow } from '../model/views.ts';
 import { askPeers, clusterView, findChain, METHODS } from './cluster.ts';

@@ -15,9 +15,9 @@ import {
 } from '../core/commands.ts';
 import { chains, sessionOf } from '../core/records.ts';
 import { viewChain, viewPlan, viewSession } from '../core/views.ts';
-import { type ChainSpec, isActive, SessionName } from '../model/chain.ts';
-import { ChainDocument } from '../model/document-schema.ts';
-import { parseChainDocument } from '../model/document.ts';
+import { type ChainSpec, isActive, SessionName } from '../model.ts';
+import { ChainDocument } from '../schemas.ts';
+import { parseChainDocument } from '../document.ts';
 import { ChainView, PlanView, SessionView } from '../model/views.ts';
 import { clusterView, findChain } from './cluster.ts';
 import type { ChainRuntime } from './runtime.ts';

@@ -5,7 +5,7 @@ import type { ApiContext } from '../../../services/api/context.ts';
 import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
 import { streamOf, whileWaited } from '../../../services/api/streaming.ts';
 import { PACKETS_TYPE } from '../frames.ts';
-import { CHAIN_LIMITS } from '../model/chain.ts';
+import { CHAIN_LIMITS } from '../model.ts';
 import type { ProfileEvent } from '../model/views.ts';
 import { findChain } from './cluster.ts';
 import { readPacket, servePacket, serveStream } from './http-entry.ts';

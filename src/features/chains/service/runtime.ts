@@ -12,7 +12,7 @@ import { chains, links, sessions } from '../core/records.ts';
 import { adoptStep } from '../core/replan.ts';
 import { advanceSession } from '../core/stages.ts';
 import { chainStatus } from '../core/status.ts';
-import type { ChainRecord, SessionRecord } from '../model/chain.ts';
+import type { ChainRecord, SessionRecord } from '../model.ts';
 import { Counts } from '../model/views.ts';
 import type { PlannerMethods } from '../planner-worker.ts';
 import { askPeers, clusterView, METHODS } from './cluster.ts';

@@ -6,7 +6,7 @@ import type { TelemetryService } from '../../telemetry/service.ts';
 import { Entry, type EntryContext, type EntryEffect, type EntryEvent, type Outcome } from '../core/entry.ts';
 import { chains, sessionOf } from '../core/records.ts';
 import { chainStatus, servingStage } from '../core/status.ts';
-import { type ChainSpec, isActive, sessionLabel } from '../model/chain.ts';
+import { type ChainSpec, isActive, sessionLabel } from '../model.ts';
 import type { Packet } from '../model/messages.ts';
 import { clusterView, preciseNow } from './cluster.ts';
 import { mediaType } from './handler-call.ts';

@@ -4,7 +4,7 @@ import type { ReplicaFact } from '../../../model/facts.ts';
 import type { FeatureContext } from '../../context.ts';
 import { isStale } from '../core/entry.ts';
 import { isReady } from '../core/status.ts';
-import type { ChainSpec, Stage } from '../model/chain.ts';
+import type { ChainSpec, Stage } from '../model.ts';
 import type { Failure, Packet, Work } from '../model/messages.ts';
 import { preciseNow } from './cluster.ts';
 import { callHandler, type HandlerAnswer } from './handler-call.ts';

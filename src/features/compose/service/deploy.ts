@@ -3,7 +3,7 @@ import type { Command } from '../../../model/commands.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import { checkAllowed } from '../../secrets/admission.ts';
+import { checkAllowed } from '../../secrets/service.ts';
 import { deploymentCommands } from '../core/commands.ts';
 import { planDeployment } from '../core/plan.ts';
 import { stackTasks } from '../model.ts';

@@ -92,7 +92,7 @@ function deployRoutes(app: FastifyInstance, api: ApiContext, backups: BackupCont
     { schema: { summary: 'Deploy the text of a Compose file that needs no other files', body: ComposeText, response } },
     async ({ body }, reply): Promise<DeployView> => {
       const { name, tasks, services, values, warnings, mounts, holdings } = (
-        await import('../translate/text.ts')
+        await import('../document.ts')
       ).stackFromText(body);
       const request = {
         ...body,

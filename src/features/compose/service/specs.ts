@@ -2,9 +2,7 @@ import { referencesOf, SECRET_KINDS } from '../../../model/task-secrets.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { parseTask } from '../../../services/api/routes-tasks.ts';
-import { sealSpec } from '../../secrets/admission.ts';
-import { storeSecret } from '../../secrets/routes.ts';
-import { secretValue } from '../../secrets/values.ts';
+import { sealSpec, secretValue, storeSecret } from '../../secrets/service.ts';
 import type { DeployRequest } from '../schemas.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 

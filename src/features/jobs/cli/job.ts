@@ -14,7 +14,7 @@ import {
   printList,
   time,
 } from '../../../terminal/output.ts';
-import type { JobDetail, JobView, ScheduleView } from '../model/views.ts';
+import type { JobDetail, JobView, ScheduleView } from '../schemas.ts';
 import { logsCommand } from './logs.ts';
 import { duration } from './options.ts';
 import { reportCommand } from './report.ts';

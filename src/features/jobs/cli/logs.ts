@@ -5,7 +5,7 @@ import { decodeFrames, errorOfFrame, FRAME } from '../../../services/remote/stre
 import { examples, whole, withClient } from '../../../terminal/command.ts';
 import { logWriter } from '../../../terminal/log-output.ts';
 import { printError } from '../../../terminal/output.ts';
-import type { JobDetail } from '../model/views.ts';
+import type { JobDetail } from '../schemas.ts';
 import { fetchJobs, jobPath } from './requests.ts';
 
 interface Options {

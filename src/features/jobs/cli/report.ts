@@ -7,7 +7,7 @@ import { note, print } from '../../../terminal/output.ts';
 import { formatTable } from '../../../terminal/table.ts';
 import { reportHtml, summaryTable } from '../model/report-html.ts';
 import { buildReport, type Report, reportCsv } from '../model/report.ts';
-import type { SchedulerView } from '../model/views.ts';
+import type { SchedulerView } from '../schemas.ts';
 import { duration } from './options.ts';
 import { fetchJobs } from './requests.ts';
 

@@ -3,8 +3,8 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { note } from '../../../terminal/output.ts';
-import { isFinished } from '../model/job.ts';
-import type { JobAccepted, JobDetail, JobPage, JobView } from '../model/views.ts';
+import { isFinished } from '../model.ts';
+import type { JobAccepted, JobDetail, JobPage, JobView } from '../schemas.ts';
 
 const SUBMIT_TRIES = 4;
 const PROGRESS_MS = 5000;

@@ -4,8 +4,8 @@ import { formatDuration } from '../../../model/human-units.ts';
 import { examples, formatOption, whole, withClient } from '../../../terminal/command.ts';
 import { bytes, print, printTable } from '../../../terminal/output.ts';
 import { formatTable } from '../../../terminal/table.ts';
-import { STRATEGIES } from '../model/job.ts';
-import type { SchedulerView } from '../model/views.ts';
+import { STRATEGIES } from '../model.ts';
+import type { SchedulerView } from '../schemas.ts';
 import { duration } from './options.ts';
 
 function printScheduler(view: SchedulerView, format: string): void {

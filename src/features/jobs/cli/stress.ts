@@ -3,7 +3,7 @@ import { Argument, type Command, Option } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { examples, formatOption, whole, withClient } from '../../../terminal/command.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
-import { JOB_LIMITS } from '../model/job.ts';
+import { JOB_LIMITS } from '../model.ts';
 import {
   type Arrival,
   MAX_STRESS_JOBS,

@@ -7,7 +7,7 @@ import { isRecord, MAX_ISSUES } from '../../../model/schema-check.ts';
 import { readSource } from '../../../model/yaml-source.ts';
 import { note, print, printWarnings, time } from '../../../terminal/output.ts';
 import { JobDocument } from '../model/document-schema.ts';
-import { parseJobDocument } from '../model/document.ts';
+import { parseJobDocument } from '../document.ts';
 import { SwarmDocument } from '../model/restful-swarm.ts';
 import { describeJob, exitCodeOf, postJob, waitForJob } from './requests.ts';
 

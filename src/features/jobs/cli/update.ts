@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { examples, withClient } from '../../../terminal/command.ts';
 import { print, printWarnings } from '../../../terminal/output.ts';
-import type { LimitsView } from '../model/views.ts';
+import type { LimitsView } from '../schemas.ts';
 
 export function updateCommand(program: Command): void {
   const command = program

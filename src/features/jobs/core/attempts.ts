@@ -13,7 +13,7 @@ import {
   type Strategy,
   type TaskRun,
   taskNameOf,
-} from '../model/job.ts';
+} from '../model.ts';
 import { hostVariables, networkFields } from './network.ts';
 import { putJob, specOf } from './records.ts';
 

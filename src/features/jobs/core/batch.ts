@@ -1,7 +1,7 @@
 import type { Prepared } from '../../../core/scheduling/filters.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { LIMITS } from '../../../model/limits.ts';
-import type { JobRecord, JobSpec, SchedulerSettings } from '../model/job.ts';
+import type { JobRecord, JobSpec, SchedulerSettings } from '../model.ts';
 import { takenName } from './attempts.ts';
 import {
   type Assignment,

@@ -22,7 +22,7 @@ import {
   SchedulerSettings,
   Strategy,
   weightOf,
-} from '../model/job.ts';
+} from '../model.ts';
 import { endAttempt, startAttempt, type TaskPlacement, takenName } from './attempts.ts';
 import { type Demand, shortage, tasksOn } from './cores.ts';
 import {

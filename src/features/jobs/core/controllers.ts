@@ -2,7 +2,7 @@ import type { ControllerContext, LeaderController } from '../../../core/peer/con
 import type { Command } from '../../../model/commands.ts';
 import { monoMs } from '../../../model/ids.ts';
 import { nextFiring } from '../model/cron.ts';
-import { JOB_LIMITS, type JobRecord, type Timetable, weightOf } from '../model/job.ts';
+import { JOB_LIMITS, type JobRecord, type Timetable, weightOf } from '../model.ts';
 import { type BatchMemory, planBatch } from './batch.ts';
 import { abortJob, fireSchedule, removeJob, startJob, versionOf } from './commands.ts';
 import { indexOf, jobs, schedules, settingsOf, specOf, submissions, unmetDependency } from './records.ts';

@@ -3,7 +3,7 @@ import type { ApplyHook } from '../../../core/state/descriptors.ts';
 import type { Command, RunReport } from '../../../model/commands.ts';
 import { type NodeId, type TaskId, wallMs } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
-import type { JobRecord, TaskRun } from '../model/job.ts';
+import type { JobRecord, TaskRun } from '../model.ts';
 import { endAttempt } from './attempts.ts';
 import { freeCores, pinnedCores, shortage, tasksOn } from './cores.ts';
 import { indexOf, jobs, putJob, specOf } from './records.ts';

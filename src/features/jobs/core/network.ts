@@ -2,7 +2,7 @@ import type { ClusterState } from '../../../core/state/types.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { networkMode } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import type { JobRecord, JobSpec } from '../model/job.ts';
+import type { JobRecord, JobSpec } from '../model.ts';
 
 // How the tasks of a job find each other.
 

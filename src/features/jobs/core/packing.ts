@@ -5,7 +5,7 @@ import type { Candidate } from '../../../core/scheduling/types.ts';
 import { reservedGpus } from '../../../model/devices.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { JOB_LIMITS } from '../model/job.ts';
+import { JOB_LIMITS } from '../model.ts';
 import { freeCores, isPinnable } from './cores.ts';
 import { indexOf } from './records.ts';
 

@@ -11,7 +11,7 @@ import {
   ScheduleRecord,
   SchedulerSettings,
   weightOf,
-} from '../model/job.ts';
+} from '../model.ts';
 
 // The tables, and an index that is derived from them so that no command or batch reads the whole queue.
 

@@ -6,7 +6,7 @@ import { Cpuset } from '../../../model/cpuset.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import { CLOSED, TaskIdSchema, Whole } from '../../../model/record-schemas.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { Capacity } from '../model/job.ts';
+import { Capacity } from '../model.ts';
 import { freeCores, isPinnable, pinnedCores, shortage, tasksOn } from './cores.ts';
 import { indexOf } from './records.ts';
 

@@ -1,6 +1,6 @@
-import type { JobRecord, JobSpec } from '../model/job.ts';
-import { taskNameOf } from '../model/job.ts';
-import type { JobView } from '../model/views.ts';
+import type { JobRecord, JobSpec } from '../model.ts';
+import { taskNameOf } from '../model.ts';
+import type { JobView } from '../schemas.ts';
 import { takenName } from './attempts.ts';
 import { isNodePinned } from './batch.ts';
 import { type Bin, binsOf, binsWithoutJobs, type ClusterView, prepareTasks, whyUnfit } from './packing.ts';

@@ -4,7 +4,7 @@ import type { ReplicaFact } from '../../../model/facts.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../../model/ids.ts';
-import { JOB_LIMITS, type JobRecord, type TaskRun } from '../model/job.ts';
+import { JOB_LIMITS, type JobRecord, type TaskRun } from '../model.ts';
 import { isStateful } from './attempts.ts';
 import { abortJob, versionOf } from './commands.ts';
 import { binsWithoutJobs, pack, prepareTasks } from './packing.ts';

@@ -1,5 +1,5 @@
 import { Cron } from 'croner';
-import type { Timetable } from './job.ts';
+import type { Timetable } from '../model.ts';
 
 /** The first firing after `afterMs`; null if there is none. Throws for an invalid pattern or time zone. */
 export function nextFiring({ cron, timezone }: Pick<Timetable, 'cron' | 'timezone'>, afterMs: number): number | null {

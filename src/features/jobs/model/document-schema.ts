@@ -1,7 +1,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
 import { Duration, TaskDocument } from '../../../model/task-document-schema.ts';
-import { JOB_LIMITS, YEAR_MS } from './job.ts';
+import { JOB_LIMITS, YEAR_MS } from '../model.ts';
 
 // The job document as people write it.
 

@@ -10,7 +10,7 @@ import { decodeFrames, encodeFrame, FRAME, type StreamFrame } from '../../../ser
 import type { FeatureContext } from '../../context.ts';
 import { taskIdPrefix } from '../core/attempts.ts';
 import { indexOf, jobs } from '../core/records.ts';
-import { JOB_LIMITS } from '../model/job.ts';
+import { JOB_LIMITS } from '../model.ts';
 import { type LocalReplica, localReplicas } from './local-replicas.ts';
 
 /** Beyond the stop grace. */

@@ -13,7 +13,7 @@ import type { ApiContext } from '../../../services/api/context.ts';
 import { documentBody, errors, TaskParam } from '../../../services/api/openapi.ts';
 import { findTask, nodeName } from '../../../services/api/views.ts';
 import { resizeTask } from '../core/resize.ts';
-import { LimitsView } from '../model/views.ts';
+import { LimitsView } from '../schemas.ts';
 import { commit } from './api.ts';
 import { askMachine, METHOD_LIMITS } from './rpc.ts';
 

@@ -5,7 +5,7 @@ import { errors } from '../../../services/api/openapi.ts';
 import { configureScheduler, SettingsPatch } from '../core/commands.ts';
 import { binsOf } from '../core/packing.ts';
 import { indexOf, jobs, schedules, settingsOf } from '../core/records.ts';
-import { SchedulerView, ScheduleView } from '../model/views.ts';
+import { SchedulerView, ScheduleView } from '../schemas.ts';
 import { clusterView, commit } from './api.ts';
 
 function viewScheduler(api: ApiContext): SchedulerView {

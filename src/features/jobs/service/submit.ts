@@ -4,8 +4,8 @@ import type { ApiContext } from '../../../services/api/context.ts';
 import { addSchedule, submitJob } from '../core/commands.ts';
 import { whyNever } from '../core/views.ts';
 import { nextFiring } from '../model/cron.ts';
-import { parseJobDocument } from '../model/document.ts';
-import type { JobAccepted } from '../model/views.ts';
+import { parseJobDocument } from '../document.ts';
+import type { JobAccepted } from '../schemas.ts';
 import { clusterView, commit } from './api.ts';
 
 export async function submitDocument(api: ApiContext, document: unknown, id: string | undefined): Promise<JobAccepted> {

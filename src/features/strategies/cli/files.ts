@@ -4,7 +4,7 @@ import { readTextFile, readTextStream } from '../../../adapters/host/text-file.t
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isRecord } from '../../../model/schema-check.ts';
 import { readSource, type SourceDocument } from '../../../model/yaml-source.ts';
-import { ChainDocument } from '../../chains/model/document-schema.ts';
+import { ChainDocument } from '../../chains/schemas.ts';
 
 export interface FileDocument extends SourceDocument {
   readonly file: string;

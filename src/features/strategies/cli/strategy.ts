@@ -15,7 +15,7 @@ import {
 } from '../../../terminal/output.ts';
 import { strategyClient } from '../client.ts';
 import { StrategyDocument } from '../model/documents.ts';
-import { describeEntry } from '../model/history.ts';
+import { describeEntry } from '../model.ts';
 import type { StrategyDetail, StrategyView } from '../schemas.ts';
 import { located, readDocument } from './files.ts';
 import { type WaitOptions, waitFor, waitOptions } from './waiting.ts';

@@ -6,11 +6,10 @@ import { coerceValue } from '../../../model/schema-coerce.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import type { ChainSpec } from '../../chains/model/chain.ts';
-import { parseChainDocument } from '../../chains/model/document.ts';
+import type { ChainSpec } from '../../chains/model.ts';
+import { parseChainDocument } from '../../chains/document.ts';
 import type { StackValue } from '../../compose/schemas.ts';
-import { taskNameOf } from '../../compose/translate/names.ts';
-import { stackFromText } from '../../compose/translate/text.ts';
+import { stackFromText, taskNameOf } from '../../compose/document.ts';
 import { mapVariants, OWN_CONSTRAINTS } from '../core/mapping.ts';
 import {
   type ArchitectureDocument,

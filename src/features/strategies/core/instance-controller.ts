@@ -5,7 +5,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 import { stackTasks } from '../../compose/model.ts';
-import { machines } from '../../network/core/records.ts';
+import { machines } from '../../network/core.ts';
 import { configurations, type Instance, instances, isUp, type Reference } from '../model/records.ts';
 import { referenceKey } from '../model/template.ts';
 import { readyReplicas } from './health.ts';

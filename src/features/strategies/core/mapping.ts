@@ -9,11 +9,9 @@ import { formatBytes } from '../../../model/human-units.ts';
 import type { MonoMs, NodeId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { checkChain } from '../../chains/core/commands.ts';
-import { sessionOf, tasksOfSession } from '../../chains/core/records.ts';
-import { canPlaceChain } from '../../chains/core/status.ts';
-import type { ChainSpec } from '../../chains/model/chain.ts';
-import { planDeployment } from '../../compose/core/plan.ts';
+import { canPlaceChain, checkChain, sessionOf, tasksOfSession } from '../../chains/core.ts';
+import type { ChainSpec } from '../../chains/model.ts';
+import { planDeployment } from '../../compose/core.ts';
 import { stackTasks } from '../../compose/model.ts';
 import {
   type Configuration,

@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { chainStatus } from '../../chains/core/status.ts';
-import type { Service, ServiceReplica } from '../../network/core/directory.ts';
+import { chainStatus } from '../../chains/core.ts';
+import type { Service, ServiceReplica } from '../../network/core.ts';
 import { hasTasks, type Strategy, sorted, strategies } from '../model/records.ts';
 import { machinePort } from './instance-controller.ts';
 import { configurationOf, instanceOf } from './mapping.ts';

@@ -5,7 +5,7 @@ import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { CLOSED, Null } from '../../../model/record-schemas.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { chains } from '../../chains/core/records.ts';
+import { chains } from '../../chains/core.ts';
 import { Constraints, Name } from '../model/documents.ts';
 import { STRATEGY_LIMITS as LIMITS } from '../model/limits.ts';
 import {

@@ -5,7 +5,7 @@ import { OK, refused } from '../../../core/state/results.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
 import { CLOSED, Whole } from '../../../model/record-schemas.ts';
 import { InstanceName, Name } from '../model/documents.ts';
-import { describeEntry } from '../model/history.ts';
+import { describeEntry } from '../model.ts';
 import { clip, STRATEGY_LIMITS as LIMITS } from '../model/limits.ts';
 import {
   Evidence,

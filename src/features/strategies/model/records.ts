@@ -3,7 +3,7 @@ import { defineRecord } from '../../../core/state/descriptors.ts';
 import { Bytes, CLOSED, Null, Str, Whole } from '../../../model/record-schemas.ts';
 import { SEED_PATTERN } from '../../../model/task-mounts.ts';
 import { TaskSpec } from '../../../model/task-spec.ts';
-import { ChainSpec } from '../../chains/model/chain.ts';
+import { ChainSpec } from '../../chains/model.ts';
 import { Constraints, InstanceName, Name } from './documents.ts';
 import { STRATEGY_LIMITS as LIMITS } from './limits.ts';
 

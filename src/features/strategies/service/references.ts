@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { PreStartHook } from '../../../ports/replica-hooks.ts';
 import type { FeatureContext } from '../../context.ts';
-import { openEnv, sealEnv } from '../../secrets/cipher.ts';
+import { openEnv, sealEnv } from '../../secrets/service.ts';
 import { configurations, instances } from '../model/records.ts';
 import { mapTexts, referenceKey, resolvePlaceholders } from '../model/template.ts';
 

@@ -8,7 +8,7 @@ import { monoMs } from '../../../model/ids.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
 import { knowledge, oldestFactMs } from '../../../services/api/views.ts';
-import { removeStack } from '../../compose/core/commands.ts';
+import { removeStack } from '../../compose/core.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { SECRET_TABLES } from '../../secrets/model.ts';
 import { type ClusterView, clusterViewOf } from '../core/mapping.ts';

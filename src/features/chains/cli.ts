@@ -1,0 +1,211 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Command } from 'commander';
+import { readTextFile, readTextStream } from '../../adapters/host/text-file.ts';
+import type { ApiClient } from '../../client/api-client.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { examples, formatOption, listOptions, withClient } from '../../terminal/command.ts';
+import { type ListOptions, print, printList, printTable } from '../../terminal/output.ts';
+import { showProgress } from '../../terminal/progress.ts';
+import { chainClient } from './client.ts';
+import { DEFAULT_SESSION, sessionLabel } from './model.ts';
+import type { ChainDocument } from './schemas.ts';
+import { parseChainFile } from './document.ts';
+import type { ChainView, PlanView, SessionView } from './model/views.ts';
+import { milliseconds, type SessionOptions, sessionOption } from './cli/options.ts';
+import { profileCommand, sendCommand } from './cli/packets.ts';
+import { traceCommand } from './cli/trace.ts';
+
+const POLL_MS = 100;
+
+async function readChainFile(path: string): Promise<ChainDocument> {
+  const shown = path === '-' ? 'standard input' : path;
+  const parsed = parseChainFile(path === '-' ? await readTextStream(process.stdin, shown) : readTextFile(path), shown);
+  if (parsed.ok) return parsed.document;
+  throw new TaskOrgError('invalid_input', `${shown} is not as expected; nothing was changed`, {
+    details: parsed.issues,
+  });
+}
+
+function printPlan({ choices, accuracy, latencyMs, explanation }: PlanView): void {
+  if (choices.length > 0) {
+    printTable(
+      [
+        { title: 'HANDLER', value: (one) => one.handler },
+        { title: 'VARIANT', value: (one) => one.variant },
+        { title: 'MACHINE', value: (one) => one.node },
+        { title: 'REPLICAS', value: (one) => String(one.replicas) },
+        { title: 'ACCURACY', value: (one) => String(one.accuracy) },
+        { title: 'LINK', value: (one) => milliseconds(one.linkMs) },
+        { title: 'TIME', value: (one) => `${milliseconds(one.timeMs)} (${one.timeSource})` },
+      ],
+      choices,
+    );
+    print(`\nAccuracy ${accuracy}, latency ${milliseconds(latencyMs)}`);
+  }
+  for (const line of explanation) print(`- ${line}`);
+}
+
+async function untilStarted(client: ApiClient, started: SessionView, quiet: boolean): Promise<SessionView> {
+  const progress = showProgress(quiet);
+  let session: SessionView | undefined = started;
+  for (let shown = ''; session?.state === 'starting'; ) {
+    const waiting = session.stages.filter(({ ready, replicas }) => ready < replicas).map(({ handler }) => handler);
+    const text = `Waiting for ${waiting.join(', ')}`;
+    if (waiting.length > 0 && text !== shown) progress.step(text);
+    shown = text;
+    await delay(POLL_MS);
+    session = (await chainClient(client).get(started.chain)).sessions.find(({ name }) => name === started.name);
+  }
+  progress.end();
+  if (session?.state === 'running') return session;
+  throw new TaskOrgError(
+    'refused',
+    `chain ${sessionLabel(started)} was not started: ${session?.message || 'it was stopped'}`,
+  );
+}
+
+function listRows(chain: ChainView) {
+  const { sessions, ...shared } = chain;
+  const unstarted = { name: '', state: 'created', ready: false, healthy: false, message: '', plan: null, stages: [] };
+  return (sessions.length > 0 ? sessions : [unstarted]).map(
+    ({ name, state, ready, healthy, message, plan, stages }) => ({
+      ...shared,
+      ...{ session: name, state, ready, healthy, message, plan, stages },
+    }),
+  );
+}
+
+function listCommand(chain: Command): void {
+  const ls = listOptions(chain.command('ls [chain]').alias('list').description('list chains and their sessions'));
+  ls.action(
+    withClient(ls, async (client, name: string | undefined, options: ListOptions) => {
+      const api = chainClient(client);
+      const items = (name === undefined ? await api.list() : [await api.get(name)]).flatMap(listRows);
+      const place = ({ handler, variant, node, replicas }: SessionView['stages'][number]) =>
+        `${handler}${variant === 'default' ? '' : `:${variant}`}@${node}${replicas > 1 ? ` x${replicas}` : ''}`;
+      printList(
+        {
+          items:
+            options.quiet && !options.filter?.length
+              ? [...new Map(items.map((row) => [row.name, row])).values()]
+              : items,
+        },
+        [
+          { title: 'CHAIN', value: (row) => row.name },
+          { title: 'SESSION', value: (row) => row.session || '-' },
+          { title: 'STATE', value: (row) => (row.state === 'running' && !row.healthy ? 'degraded' : row.state) },
+          { title: 'DELIVERY', value: (row) => row.delivery },
+          { title: 'ACCURACY', value: (row) => String(row.plan?.accuracy ?? '-') },
+          {
+            title: 'HANDLERS',
+            width: 70,
+            value: ({ stages, handlers }) =>
+              (stages.length > 0
+                ? stages.filter((one) => !one.retiring).map(place)
+                : handlers.map((one) => one.name)
+              ).join(', '),
+          },
+          { title: 'MESSAGE', width: 70, value: (row) => row.message },
+        ],
+        (row) => row.name,
+        options,
+      );
+    }),
+  );
+}
+
+function definitionCommands(chain: Command): void {
+  const apply = chain
+    .command('apply')
+    .description('create or update a chain from a file')
+    .requiredOption('-f, --file <path>', 'YAML or JSON; - for standard input')
+    .addOption(formatOption('table, or json'));
+  apply.action(
+    withClient(apply, async (client, { file, format }: { file: string; format: string }) => {
+      const view = await chainClient(client).apply(await readChainFile(file));
+      print(format === 'json' ? JSON.stringify(view) : view.name);
+    }),
+  );
+
+  const plan = chain
+    .command('plan [chain]')
+    .description('show the best plan and why, or which bound cannot be met (exit code 1)')
+    .option('-f, --file <path>', 'plan a file instead of a stored chain')
+    .addOption(sessionOption())
+    .addOption(formatOption('table, or json'));
+  plan.action(
+    withClient(plan, async (client, name: string | undefined, options: SessionOptions & { file?: string }) => {
+      if ((name === undefined) === (options.file === undefined))
+        throw new TaskOrgError('invalid_input', "expected either a chain's name or --file");
+      const view = await chainClient(client).plan(name ?? (await readChainFile(options.file ?? '')), options.session);
+      if (options.format === 'json') print(JSON.stringify(view));
+      else printPlan(view);
+      if (!view.feasible) process.exitCode = 1;
+    }),
+  );
+}
+
+function sessionCommands(chain: Command): void {
+  const verb = (usage: string, description: string) =>
+    chain.command(usage).description(description).addOption(sessionOption());
+
+  const init = verb('init <chain>', 'create a session without starting it');
+  init.action(
+    withClient(init, async (client, name: string, { session }: SessionOptions) => {
+      print(sessionLabel(await chainClient(client).init(name, session)));
+    }),
+  );
+
+  const start = verb('start <chain>', 'plan a session and start its handlers, all or none')
+    .option('-d, --detach', 'do not wait until the handlers are ready')
+    .addOption(formatOption('table, or json'));
+  start.action(
+    withClient(start, async (client, name: string, { session, detach, format }: SessionOptions & { detach?: true }) => {
+      const started = await chainClient(client).start(name, session);
+      const view = detach ? started : await untilStarted(client, started, format === 'json');
+      if (format === 'json') print(JSON.stringify(view));
+      else if (view.plan) printPlan(view.plan);
+    }),
+  );
+
+  const stop = verb('stop <chain>', "remove a session's tasks");
+  stop.action(
+    withClient(stop, async (client, name: string, { session }: SessionOptions) => {
+      print(sessionLabel(await chainClient(client).stop(name, session)));
+    }),
+  );
+
+  const rm = chain
+    .command('rm <chain>')
+    .description('remove a chain with its sessions')
+    .option('-s, --session <name>', 'delete only this session')
+    .option('-f, --force', 'stop what runs');
+  rm.action(
+    withClient(rm, async (client, name: string, { session, force }: SessionOptions & { force?: true }) => {
+      await chainClient(client).remove(name, { session, force });
+      print(sessionLabel({ chain: name, name: session ?? DEFAULT_SESSION }));
+    }),
+  );
+}
+
+export function chainCommands(program: Command): void {
+  const chain = program
+    .command('chain')
+    .description('run a pipeline of HTTP handlers')
+    .addHelpText(
+      'after',
+      examples(
+        'task-org chain apply -f camera.yaml',
+        'task-org chain profile camera sample.jpg',
+        'task-org chain start camera',
+        'task-org chain send camera frames/*.jpg',
+        'task-org chain trace camera',
+      ),
+    );
+  definitionCommands(chain);
+  profileCommand(chain);
+  sessionCommands(chain);
+  sendCommand(chain);
+  listCommand(chain);
+  traceCommand(chain);
+}

@@ -1,0 +1,37 @@
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import {
+  applyChainCommand,
+  deleteSessionCommand,
+  initSessionCommand,
+  recordLinks,
+  recordMeasurements,
+  removeChainCommand,
+  startSessionCommand,
+  stopSessionCommand,
+} from './core/commands.ts';
+import { sessionController } from './core/controller.ts';
+import { chainPorts } from './core/ports.ts';
+import { chains, links, sessions } from './core/records.ts';
+import { advanceSession, removeOrphans } from './core/stages.ts';
+
+export { checkChain, removeChain, runChain, stopSession } from './core/commands.ts';
+export { chains, sessionOf, tasksOfSession } from './core/records.ts';
+export { canPlaceChain, chainStatus } from './core/status.ts';
+
+export const chainsCore: FeatureCore = {
+  records: [chains, sessions, links],
+  commands: [
+    applyChainCommand,
+    removeChainCommand,
+    initSessionCommand,
+    startSessionCommand,
+    stopSessionCommand,
+    deleteSessionCommand,
+    recordMeasurements,
+    recordLinks,
+    advanceSession,
+    removeOrphans,
+  ],
+  afterApply: chainPorts,
+  controllers: [sessionController],
+};

@@ -1,0 +1,187 @@
+import type { FieldIssue } from '../../model/errors.ts';
+import { parseBytes, parseDurationMs } from '../../model/human-units.ts';
+import { checkValue, MAX_ISSUES } from '../../model/schema-check.ts';
+import { coerceValue } from '../../model/schema-coerce.ts';
+import { didYouMean } from '../../model/suggest.ts';
+import { parseTaskDocument } from '../../model/task-document.ts';
+import { readSource } from '../../model/yaml-source.ts';
+import { ANY_NODE_TYPE, CHAIN_LIMITS, type ChainSpec, type Handler, type Variant } from './model.ts';
+import { ChainDocument, type HandlerDocument, TASK_FIELDS, type VariantDocument } from './schemas.ts';
+
+type Refused = { readonly ok: false; readonly issues: readonly FieldIssue[] };
+export type ChainDocumentResult = { readonly ok: true; readonly spec: ChainSpec } | Refused;
+
+const DEFAULT_PORT = 8080;
+const ONLY_VARIANT = 'default';
+
+/** Reads one chain document, already parsed from YAML or JSON. Never throws. */
+export function parseChainDocument(document: unknown): ChainDocumentResult {
+  const input = coerceValue(ChainDocument, document);
+  const issues = checkValue(ChainDocument, input);
+  if (issues.length > 0) return { ok: false, issues };
+  const doc = input as ChainDocument;
+  const entries = Object.entries(doc.handlers);
+  if (entries.length === 0 || entries.length > CHAIN_LIMITS.handlers)
+    return refuse('handlers', `expected 1 to ${CHAIN_LIMITS.handlers} handlers, found ${entries.length}`);
+  const handlers = sortHandlers(
+    entries.map(([name, handler]) => readHandler(name, handler, issues)),
+    issues,
+  );
+  if (issues.length > 0) return { ok: false, issues: issues.slice(0, MAX_ISSUES) };
+  const delivery = doc.delivery ?? 'retry';
+  const spec: ChainSpec = {
+    name: doc.name,
+    rate: doc.rate ?? 0,
+    latencyMs: parseDurationMs(doc.latency) ?? 0,
+    delivery,
+    queue: doc.queue ?? 64,
+    maxPacketBytes: parseBytes(doc.maxPacket) ?? 4 * 1024 * 1024,
+    timeoutMs: parseDurationMs(doc.timeout) ?? (delivery === 'retry' ? 60_000 : 2000),
+    startTimeoutMs: parseDurationMs(doc.startTimeout) ?? 120_000,
+    replanAfterMs: parseDurationMs(doc.replanAfter) ?? 10_000,
+    ...(doc.port !== undefined && { port: doc.port }),
+    ...(doc.source !== undefined && { source: doc.source }),
+    handlers,
+  };
+  if (new TextEncoder().encode(JSON.stringify(spec)).length <= CHAIN_LIMITS.specBytes) return { ok: true, spec };
+  return refuse('handlers', `exceed ${CHAIN_LIMITS.specBytes / 1024} KiB; move long values into configs or images`);
+}
+
+/** Reads a file that holds one chain. Messages end with `source` and the line. */
+export function parseChainFile(
+  text: string,
+  source: string,
+): { readonly ok: true; readonly spec: ChainSpec; readonly document: ChainDocument } | Refused {
+  const read = readSource(text, 'yaml', ChainDocument);
+  if (!read.ok)
+    return { ok: false, issues: read.errors.map((e) => ({ path: '', message: `${e.message} (${source}:${e.line})` })) };
+  const [first, ...others] = read.documents;
+  if (first === undefined || others.length > 0)
+    return refuse('', `expected one chain, found ${read.documents.length} documents (${source})`);
+  const result = parseChainDocument(first.value);
+  if (result.ok) return { ...result, document: first.value as ChainDocument };
+  const issues = result.issues.map(({ path, message }) => ({
+    path,
+    message: `${message} (${source}:${first.lineOf(path)})`,
+  }));
+  return { ok: false, issues };
+}
+
+const refuse = (path: string, message: string): Refused => ({ ok: false, issues: [{ path, message }] });
+
+function readHandler(name: string, doc: HandlerDocument, issues: FieldIssue[]): Handler {
+  const path = `handlers.${name}`;
+  const { after = [], variants, variant, node, replicas, maxReplicas = 8, ...defaults } = doc;
+  const entries = Object.entries(variants ?? { [ONLY_VARIANT]: {} });
+  if (entries.length === 0 || entries.length > CHAIN_LIMITS.variants)
+    issues.push({
+      path: `${path}.variants`,
+      message: `expected 1 to ${CHAIN_LIMITS.variants} variants, found ${entries.length}`,
+    });
+  const names = entries.map(([key]) => key);
+  if (variant !== undefined && !names.includes(variant))
+    issues.push({ path: `${path}.variant`, message: `expected one of ${names.join(', ')}, found '${variant}'` });
+  const read = ([key, own]: [string, VariantDocument]): Variant[] => {
+    const pathOf = (field: string): string => {
+      const [top = ''] = field.split(/[.[]/);
+      const isInherited = variants === undefined || (top in defaults && !(top in own));
+      return [path, ...(isInherited ? [] : ['variants', key]), field].filter(Boolean).join('.');
+    };
+    const merged = { ...defaults, ...own, env: mergeEnv(defaults.env, own.env) };
+    return readVariant(key, merged, (issue) => {
+      const located = { path: pathOf(issue.path), message: issue.message };
+      if (!issues.some((one) => one.path === located.path && one.message === located.message)) issues.push(located);
+    });
+  };
+  return {
+    name,
+    after: [after].flat(),
+    variants: entries.slice(0, CHAIN_LIMITS.variants).flatMap(read),
+    maxReplicas,
+    pin: {
+      ...(variant !== undefined && { variant }),
+      ...(node !== undefined && { node }),
+      ...(replicas !== undefined && { replicas }),
+    },
+  };
+}
+
+type Env = NonNullable<VariantDocument['env']>;
+
+/** A variant adds to its handler's environment. */
+function mergeEnv(base: Env | undefined, own: Env | undefined): Env {
+  if (base === undefined || own === undefined) return own ?? base ?? {};
+  const entries = (env: Env) => (Array.isArray(env) ? env.map((line) => line.split(/=(.*)/s, 2)) : Object.entries(env));
+  return Object.fromEntries([...entries(base), ...entries(own)]);
+}
+
+/** Empty if it has issues. */
+function readVariant(name: string, doc: VariantDocument, report: (issue: FieldIssue) => void): Variant[] {
+  const { accuracy = 1, time = {}, output, port = DEFAULT_PORT, path = '/', concurrency = 1 } = doc;
+  const isContainer = doc.image !== undefined && doc.runtime !== 'process';
+  const parsed = parseTaskDocument({
+    name: 'handler',
+    healthCheck: { tcp: port, interval: '2s', startInterval: '100ms', startPeriod: '1h' },
+    stopGrace: '2s',
+    ...Object.fromEntries(Object.entries(doc).filter(([field]) => Object.hasOwn(TASK_FIELDS, field))),
+    // Only the peer on the same machine calls a handler.
+    ports: [isContainer ? `127.0.0.1::${port}` : port],
+    restart: { backoffCap: '1s' },
+    backup: 'off',
+    onPartition: 'keep',
+  });
+  const times = Object.entries(typeof time === 'object' ? time : { [ANY_NODE_TYPE]: time });
+  if (times.length > CHAIN_LIMITS.nodeTypes)
+    report({ path: 'time', message: `expected at most ${CHAIN_LIMITS.nodeTypes} node types` });
+  if (!parsed.ok) {
+    parsed.issues.forEach(report);
+    return [];
+  }
+  const task = isContainer ? { ...parsed.spec, env: { PORT: String(port), ...parsed.spec.env } } : parsed.spec;
+  return [
+    {
+      name,
+      accuracy,
+      times: times.map(([nodeType, value]) => ({ nodeType: nodeType.toLowerCase(), ms: parseDurationMs(value) ?? 0 })),
+      outputBytes: parseBytes(output) ?? 0,
+      port,
+      path,
+      concurrency,
+      task,
+    },
+  ];
+}
+
+/** Topological order by depth-first search. Reports unknown inputs, cycles, and more than one last handler. */
+function sortHandlers(handlers: readonly Handler[], issues: FieldIssue[]): Handler[] {
+  const byName = new Map(handlers.map((handler) => [handler.name, handler]));
+  const sorted = new Set<Handler>();
+  const issuesBefore = issues.length;
+  const visit = (handler: Handler, trail: readonly string[]): void => {
+    if (sorted.has(handler)) return;
+    const report = (message: string) => issues.push({ path: `handlers.${handler.name}.after`, message });
+    const path = [...trail, handler.name];
+    for (const [i, name] of handler.after.entries()) {
+      const input = byName.get(name);
+      if (handler.after.indexOf(name) < i) report(`names ${name} twice; remove one`);
+      else if (input === undefined)
+        report(`there is no handler '${name}'${didYouMean(name, byName.keys()) || '; define it under handlers'}`);
+      else if (path.includes(name))
+        report(
+          `makes a cycle: ${[...path.slice(path.indexOf(name)), name].join(' after ')}; remove one of these links`,
+        );
+      else visit(input, path);
+    }
+    sorted.add(handler);
+  };
+  for (const handler of handlers) visit(handler, []);
+  const last = handlers
+    .filter(({ name }) => !handlers.some(({ after }) => after.includes(name)))
+    .map(({ name }) => name);
+  if (last.length > 1 && issues.length === issuesBefore)
+    issues.push({
+      path: 'handlers',
+      message: `expected one last handler, but nothing comes after ${last.join(' and ')}; connect them with after`,
+    });
+  return [...sorted];
+}

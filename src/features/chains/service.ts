@@ -1,0 +1,74 @@
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { Endpoint } from '../../model/endpoint.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import type { ImageService } from '../images/start.ts';
+import type { TelemetryService } from '../telemetry/service.ts';
+import { chains } from './core/records.ts';
+import type { Packet, PacketResult } from './model/messages.ts';
+import { METHOD_PREFIX, METHODS } from './service/cluster.ts';
+import { chainRoutes } from './service/routes-chains.ts';
+import { packetRoutes } from './service/routes-packets.ts';
+import { traceRoutes } from './service/routes-traces.ts';
+import type { ChainRuntime } from './service/runtime.ts';
+
+/** The entries are those of a chain's default session. */
+export interface ChainService extends FeatureService {
+  /** Rejects if the chain is not started or its queue is full. A packet that fails is a result. */
+  send(chain: string, packet: Packet): Promise<PacketResult>;
+  /** Answers as the chain's `port` does. */
+  serveHttp(chain: string, request: IncomingMessage, response: ServerResponse): Promise<void>;
+  /** A loopback port that answers likewise, until the chain is removed or the agent ends. */
+  localEntry(chain: string): Promise<Endpoint>;
+}
+
+export function createChainService(
+  ctx: FeatureContext,
+  { telemetry }: { readonly telemetry: TelemetryService; readonly images: ImageService },
+): ChainService {
+  let loading: Promise<ChainRuntime> | undefined;
+  let runtime: ChainRuntime | undefined;
+  let isStopped = false;
+
+  function load(): Promise<ChainRuntime> {
+    loading ??= import('./service/runtime.ts').then((module) => {
+      runtime = new module.ChainRuntime(ctx, telemetry);
+      return runtime;
+    });
+    return loading;
+  }
+
+  function onRecordsChanged(): void {
+    if (runtime === undefined && chains.all(ctx.driver.peer.state()).size === 0) return;
+    load()
+      .then((loaded) => isStopped || loaded.maintain())
+      .catch((error: unknown) => ctx.log.error({ error: String(error) }, 'chains not maintained'));
+  }
+
+  return {
+    send: async (chain, packet) => await (await load()).dataPlane.entry(chain).submit(packet),
+    serveHttp: async (chain, request, response) => (await load()).serveHttp(chain, request, response),
+    localEntry: async (chain) => await (await load()).listeners.local(chain),
+    routes: (app, api) => {
+      chainRoutes(app, api, load);
+      packetRoutes(app, api, load);
+      traceRoutes(app, api, load, telemetry);
+    },
+    onRequest: (method, payload) =>
+      method.startsWith(METHOD_PREFIX) ? load().then((loaded) => loaded.answer(method, payload)) : undefined,
+    onStream: (from, method, _payload, stream) =>
+      method === METHODS.packets ? load().then(({ dataPlane }) => dataPlane.streams.serve(from, stream)) : undefined,
+    problems: () => runtime?.listeners.problems ?? [],
+    start: () => {
+      ctx.notices.subscribe((notice) => {
+        if (notice.type !== 'records-changed') return;
+        if (notice.keys === 'all' || notice.keys.some((key) => key.startsWith('chain'))) onRecordsChanged();
+      });
+      onRecordsChanged();
+    },
+    stop: async () => {
+      isStopped = true;
+      await (await loading)?.close();
+    },
+  };
+}

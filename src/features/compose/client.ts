@@ -1,0 +1,26 @@
+import type { ApiClient } from '../../client/api-client.ts';
+import { readTaggedSource } from '../../model/yaml-source.ts';
+import { isRecord } from '../../model/schema-check.ts';
+
+/** No task document has `services` or `include`. */
+export function isComposeText(text: string): boolean {
+  if (!/\b(services|include)["']?\s*:/.test(text)) return false;
+  const parsed = readTaggedSource(text, ['!reset', '!override']);
+  const first = parsed.ok ? parsed.documents[0]?.value : undefined;
+  return isRecord(first) && ('services' in first || 'include' in first);
+}
+
+/** `apply -f FILE` is `compose -f FILE up -d`. */
+export async function applyCompose(
+  client: ApiClient,
+  text: string,
+  { file, wait, waitTimeout }: { file: string; wait?: boolean; waitTimeout: number },
+): Promise<void> {
+  const [{ up }, { localOptions }] = await Promise.all([import('./cli/up.ts'), import('./cli/project.ts')]);
+  await up(
+    client,
+    localOptions({ file: [file] }, { [file]: text }),
+    [],
+    wait ? { wait, waitTimeout } : { detach: true },
+  );
+}

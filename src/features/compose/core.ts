@@ -1,0 +1,26 @@
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import { removeStackSecrets } from '../secrets/core.ts';
+import { stacks, stagedParts } from './model.ts';
+import { deployStack, removeStack, stagePart } from './core/commands.ts';
+import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask } from './core/global-mode.ts';
+
+export { deployStack, removeStack } from './core/commands.ts';
+export { planDeployment } from './core/plan.ts';
+
+export const composeCore: FeatureCore = {
+  records: [stacks, stagedParts, globalTasks],
+  commands: [stagePart, deployStack, removeStack, resizeGlobalTask],
+  afterApply: indexGlobalTasks,
+  controllers: [globalModeController],
+};
+
+/** Runs after the hook of rollouts, which drops the revisions that would keep a removed stack's secrets in use. */
+export const stackSecretsCore: FeatureCore = {
+  afterApply: {
+    since: 8,
+    run: (change, command) => {
+      if (command.type === 'feature' && command.name === removeStack.name)
+        removeStackSecrets(change, (command.body as { readonly name: string }).name);
+    },
+  },
+};

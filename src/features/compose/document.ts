@@ -1,0 +1,43 @@
+import { resolve } from 'node:path';
+import { loadProject } from './loader/load-project.ts';
+import type { ComposeText, StackValue } from './schemas.ts';
+import { type StackDraft, translateProject } from './translate/stack.ts';
+import { projectValues } from './translate/values.ts';
+
+export { taskNameOf } from './translate/names.ts';
+
+/** Keeps the work short enough for an agent's event loop. */
+const MAX_EXPANDED_SIZE = 1024 * 1024;
+
+export interface TextStack extends StackDraft {
+  readonly name: string;
+  readonly services: string[];
+  readonly values: StackValue[];
+  readonly warnings: string[];
+}
+
+/** A stack from Compose text alone. Pure: it reads neither this machine's files nor its environment. Throws invalid_input. */
+export function stackFromText({ compose, env, name, profiles }: ComposeText): TextStack {
+  const files = new Map([
+    ['/compose.yaml', compose],
+    ['/.env', env],
+  ]);
+  const readFile = (path: string): string | undefined => files.get(resolve(path));
+  const project = loadProject({ cwd: '/', environment: {}, readFile, name, profiles, maxSize: MAX_EXPANDED_SIZE });
+  const { diagnostics } = project;
+  const message = 'needs the project directory; run task-org compose up there';
+  for (const service of project.services.values()) {
+    if (service.build) diagnostics[service.image ? 'warn' : 'error'](diagnostics.locate(service, 'build'), message);
+    for (const mount of service.volumes ?? [])
+      if (project.relativePaths.has(mount.source ?? '')) diagnostics.error(diagnostics.locate(mount), message);
+  }
+  const draft = translateProject(project);
+  const values = projectValues(project, readFile, 'error');
+  return {
+    ...draft,
+    name: project.name,
+    services: [...project.allServices.keys()],
+    values,
+    warnings: [...diagnostics.warnings],
+  };
+}

@@ -1,0 +1,196 @@
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { closeSync, existsSync, mkdirSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { isDeepStrictEqual, promisify } from 'node:util';
+import { hasLeft, joinFailure, requestJoin } from '../../adapters/data-dir/cluster-change.ts';
+import { prepareDataDir } from '../../adapters/data-dir/data-dir.ts';
+import { ApiClient } from '../../client/api-client.ts';
+import {
+  configDir,
+  homeDataDir,
+  type InstalledService,
+  installedService,
+  isRoot,
+  serviceFile,
+  supervisorPid,
+} from '../../client/local-peer.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { decodeToken } from '../../model/token.ts';
+import type { ClusterView } from '../../services/api/schemas.ts';
+import { note } from '../../terminal/output.ts';
+import type { PairingView } from '../pairing/schemas.ts';
+import { renderUnit, UNIT } from './unit.ts';
+
+export { renderUnit } from './unit.ts';
+
+const SYSTEM_DATA_DIR = '/var/lib/task-org';
+const POLL_MS = 200;
+/** Longer than a join may take. */
+const START_TIMEOUT_MS = 120_000;
+const LAUNCH_TIMEOUT_MS = 15_000;
+const STOP_TIMEOUT_MS = 620_000;
+
+export interface ServiceStatus {
+  readonly installed: boolean;
+  readonly manager: InstalledService['manager'] | null;
+  readonly program: string | null;
+  readonly dataDir: string;
+  readonly running: boolean;
+  /** The data directory belongs to a cluster. */
+  readonly initialized: boolean;
+  readonly empty: boolean;
+  /** Null unless the peer answers. */
+  readonly cluster: ClusterView | null;
+}
+
+const run = promisify(execFile);
+const unitFile = (): string => join(configDir(), 'systemd', isRoot() ? 'system' : 'user', UNIT);
+const logFile = (dataDir: string): string => join(dataDir, 'peer.log');
+const clientOf = (dataDir: string): ApiClient => new ApiClient({ host: `unix:${join(dataDir, 'api.sock')}` });
+const isInitialized = (dataDir: string): boolean => existsSync(join(dataDir, 'cluster.json')) && !hasLeft(dataDir);
+
+async function systemctl(...args: string[]): Promise<void> {
+  await run('systemctl', [...(isRoot() ? [] : ['--user']), ...args], { timeout: STOP_TIMEOUT_MS }).catch(
+    (cause: Error) => {
+      throw new TaskOrgError('refused', cause.message.trim(), { cause });
+    },
+  );
+}
+
+export const hasSystemd = (): Promise<boolean> =>
+  systemctl('show-environment').then(
+    () => existsSync('/run/systemd/system'),
+    () => false,
+  );
+
+/** A peer that was first run by hand keeps its cluster. */
+export function serviceDataDir(): string {
+  const useHome = !isRoot() || (isInitialized(homeDataDir()) && !isInitialized(SYSTEM_DATA_DIR));
+  return installedService()?.dataDir ?? (useHome ? homeDataDir() : SYSTEM_DATA_DIR);
+}
+
+export async function serviceStatus(dataDir: string): Promise<ServiceStatus> {
+  const service = installedService();
+  const client = clientOf(dataDir);
+  return {
+    installed: service !== undefined,
+    manager: service?.manager ?? null,
+    program: service?.command[1] ?? null,
+    dataDir,
+    running: supervisorPid(dataDir) !== undefined,
+    initialized: isInitialized(dataDir),
+    empty: await client.get<PairingView>('/v1/pairing').then(
+      ({ empty }) => empty,
+      () => false,
+    ),
+    cluster: await client.get<ClusterView>('/v1/cluster').catch(() => null),
+  };
+}
+
+function replaceFile(path: string, text: string): void {
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(`${path}.tmp`, text, { mode: 0o644, flush: true });
+  renameSync(`${path}.tmp`, path);
+}
+
+/** SIGTERM leaves the tasks in place; SIGUSR2 stops them and backs them up. */
+async function stopPeer(dataDir: string, signal: 'SIGTERM' | 'SIGUSR2'): Promise<void> {
+  const pid = supervisorPid(dataDir);
+  if (pid === undefined) return;
+  note(signal === 'SIGTERM' ? 'stopping the peer; its tasks stay' : 'stopping and backing up the tasks');
+  process.kill(pid, signal);
+  for (const timeout = AbortSignal.timeout(STOP_TIMEOUT_MS); supervisorPid(dataDir) === pid; await sleep(POLL_MS))
+    if (timeout.aborted) throw new TaskOrgError('timeout', `the peer (process ${pid}) did not stop`);
+}
+
+async function launch({ manager, command: [node = '', ...args], dataDir, env }: InstalledService): Promise<void> {
+  if (manager === 'systemd') return await systemctl('restart', UNIT);
+  if (existsSync(logFile(dataDir))) renameSync(logFile(dataDir), `${logFile(dataDir)}.1`);
+  const log = openSync(logFile(dataDir), 'a', 0o600);
+  const { PATH, HOME } = process.env;
+  const child = spawn(node, args, {
+    detached: true,
+    cwd: '/',
+    stdio: ['ignore', log, log],
+    env: { PATH, HOME, ...env },
+  });
+  child.unref();
+  await once(child, 'spawn').finally(() => closeSync(log));
+}
+
+async function startFailure({ manager, dataDir }: InstalledService): Promise<TaskOrgError> {
+  const [program = '', ...args] =
+    manager === 'systemd'
+      ? ['journalctl', isRoot() ? '--unit' : '--user-unit', UNIT, '-o', 'cat']
+      : ['tail', logFile(dataDir)];
+  const { stdout } = await run(program, ['-n', '20', ...args]).catch(() => ({ stdout: '' }));
+  const reason = [...stdout.matchAll(/^task-org-peer(: .*)$/gm)].at(-1)?.[1] ?? '';
+  return new TaskOrgError('unreachable', `the peer did not start${reason}`, {
+    hint: `read its log: ${program} ${args.join(' ')}`,
+  });
+}
+
+/** Resolves once the peer answers, as a member of the token's cluster if there is one. */
+export async function startService(service: InstalledService, token?: string): Promise<void> {
+  const { dataDir } = service;
+  const wanted = token === undefined ? undefined : decodeToken(token).clusterId;
+  const current = () =>
+    clientOf(dataDir)
+      .get<{ clusterId: string }>('/v1/version')
+      .then(
+        ({ clusterId }) => clusterId,
+        () => undefined,
+      );
+  if (token !== undefined && (await current()) !== wanted) {
+    await stopPeer(dataDir, 'SIGTERM');
+    await requestJoin(dataDir, token);
+  }
+  if (supervisorPid(dataDir) === undefined) await launch(service);
+  for (const startedAt = performance.now(); ; await sleep(POLL_MS)) {
+    const clusterId = await current();
+    if (clusterId !== undefined && clusterId === (wanted ?? clusterId)) return;
+    if (clusterId !== undefined)
+      throw new TaskOrgError('refused', `the peer runs, but did not join: ${await joinFailure(dataDir)}`);
+    const limitMs = supervisorPid(dataDir) === undefined ? LAUNCH_TIMEOUT_MS : START_TIMEOUT_MS;
+    if (performance.now() - startedAt > limitMs) throw await startFailure(service);
+  }
+}
+
+/** Restarts a running peer only if its command or environment changed. */
+export async function installService(service: InstalledService, token?: string): Promise<void> {
+  const before = installedService();
+  if (before && before.dataDir !== service.dataDir)
+    throw new TaskOrgError('refused', `the installed service uses ${before.dataDir}`, {
+      hint: 'run task-org service uninstall first',
+    });
+  if (token !== undefined) decodeToken(token);
+  await prepareDataDir(service.dataDir);
+  if (service.manager === 'systemd') {
+    replaceFile(unitFile(), renderUnit(service, isRoot()));
+    await systemctl('daemon-reload');
+    await systemctl('enable', UNIT);
+    if (!isRoot())
+      await run('loginctl', ['--no-ask-password', 'enable-linger']).catch(() =>
+        note('warning: the peer stops when you log out; to prevent that, run: sudo loginctl enable-linger $USER'),
+      );
+  } else note('warning: without systemd, run task-org service start after each reboot');
+  if (!isDeepStrictEqual(before, service)) await stopPeer(service.dataDir, 'SIGTERM');
+  replaceFile(serviceFile(), `${JSON.stringify(service, null, 2)}\n`);
+  await startService(service, token);
+}
+
+export async function uninstallService({ dataDir, manager }: InstalledService): Promise<void> {
+  if (supervisorPid(dataDir) === undefined)
+    note('warning: the peer is not running, so any tasks that it left behind are not stopped');
+  await stopPeer(dataDir, 'SIGUSR2');
+  if (manager === 'systemd' && existsSync(unitFile())) {
+    await systemctl('disable', '--now', UNIT);
+    rmSync(unitFile());
+    await systemctl('daemon-reload');
+  }
+  // The sidecar exits when its socket is gone.
+  rmSync(join(dataDir, 'net.sock'), { force: true });
+  rmSync(serviceFile());
+}

@@ -1,0 +1,145 @@
+import { execFile } from 'node:child_process';
+import { createSocket } from 'node:dgram';
+import { once } from 'node:events';
+import { accessSync, constants, existsSync, statfsSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { dirname, join } from 'node:path';
+import { promisify } from 'node:util';
+import { dockerClient } from '../../adapters/docker/docker-client.ts';
+import { EngineApi } from '../../adapters/docker/engine-api.ts';
+import { cgroupMounts, cgroupsOf, directoryOf } from '../../adapters/process/cgroup-fs.ts';
+import { findCommand } from '../../adapters/process/command-path.ts';
+import { bytes } from '../../terminal/output.ts';
+import { error, type Finding, judgeEngine, ok, warning } from './model.ts';
+
+const TIMEOUT_MS = 5000;
+const DISK_BYTES = { error: 256 * 2 ** 20, warning: 2 * 2 ** 30 };
+const MAX_SOCKET_PATH_BYTES = 107;
+const NFS_MAGIC = 0x6969;
+const TMPFS_MAGIC = 0x01021994;
+const TOOLS = [
+  ['ip', 'iproute2', 'the service network'],
+  ['nft', 'nftables', 'the service network'],
+  ['conntrack', 'conntrack', 'resetting connections after a failover'],
+  ['wg', 'wireguard-tools', 'encrypted container traffic'],
+  ['arping', 'iputils-arping', 'floating addresses'],
+  ['bwrap', 'bubblewrap', 'task-org code without Docker'],
+] as const;
+
+function isWritable(path: string): boolean {
+  try {
+    accessSync(path, constants.W_OK);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** Replicas get cgroups next to the peer's own, so its parent has to be writable. */
+export function hasDelegatedCgroup(pid: number | 'self'): boolean {
+  const own = cgroupsOf(pid)?.get('v2');
+  const mount = cgroupMounts().find(({ v2 }) => v2);
+  const parent = own && mount && directoryOf(mount, dirname(own));
+  return (
+    !!parent &&
+    isWritable(parent) &&
+    isWritable(join(parent, 'cgroup.procs')) &&
+    existsSync(join(parent, 'cgroup.kill'))
+  );
+}
+
+export async function inspectEngine(): Promise<Finding> {
+  const docker = dockerClient(new EngineApi(), { timeoutMs: TIMEOUT_MS });
+  return judgeEngine({ ...(await docker.info()), ...(await docker.version()) }, process.env.DOCKER_HOST);
+}
+
+export const checkEngine = (): Promise<Finding> =>
+  inspectEngine().catch(({ message }: Error) =>
+    warning(
+      'engine',
+      `only process tasks can run: ${message}`,
+      message.includes('EACCES')
+        ? 'run as root, or join the docker group'
+        : 'install and start Docker, or set DOCKER_HOST',
+    ),
+  );
+
+export function checkTools(path: string): Finding[] {
+  const missing = TOOLS.filter(([name]) => findCommand(name, path, '/') === undefined);
+  if (missing.length === 0) return [ok('tools', TOOLS.map(([name]) => name).join(', '))];
+  return missing.map(([name, from, use]) =>
+    warning('tools', `${name} is missing; it is needed for ${use}`, `install the package ${from}`),
+  );
+}
+
+async function bindError(host: string, port: number): Promise<string | undefined> {
+  const server = createServer((socket) => socket.destroy()).listen({ host, port });
+  const code = await once(server, 'listening').then(
+    () => undefined,
+    (cause: NodeJS.ErrnoException) => cause.code,
+  );
+  await new Promise((resolve) => server.close(resolve));
+  return code;
+}
+
+/** For a peer that is not running. */
+export async function checkPorts(listen: readonly string[], mdns: boolean): Promise<Finding[]> {
+  const findings: Finding[] = [];
+  const remedy = 'stop the program that uses it (ss -lntup), or choose another with --listen';
+  for (const address of listen) {
+    const [, , host = '', , text] = address.split('/');
+    const port = Number(text);
+    if (!(port > 0 && port < 65_534) || (host === '::' && listen.length > 1)) continue;
+    for (const next of [port, port + 1, port + 2]) {
+      const code = await bindError(host, next);
+      if (code)
+        findings.push((next === port ? error : warning)('ports', `cannot listen on ${host}:${next} (${code})`, remedy));
+    }
+  }
+  if (mdns) {
+    const socket = createSocket({ type: 'udp4', reuseAddr: true });
+    await once(socket.bind(5353), 'listening').catch(() =>
+      findings.push(
+        warning(
+          'ports',
+          'another program has 5353/udp to itself',
+          'join with a token, or let that program share the port',
+        ),
+      ),
+    );
+    socket.close();
+  }
+  return findings.length > 0 ? findings : [ok('ports', 'free; firewalls between machines are not tested')];
+}
+
+export async function checkClock(): Promise<Finding> {
+  const args = ['show', '--property=NTPSynchronized', '--value'];
+  const { stdout } = await promisify(execFile)('timedatectl', args, { timeout: TIMEOUT_MS }).catch(() => ({
+    stdout: '',
+  }));
+  if (stdout.trim() === 'yes') return ok('clock', 'synchronized');
+  const state = stdout === '' ? 'cannot tell whether it is synchronized' : 'not synchronized';
+  return warning(
+    'clock',
+    `${state}; tokens, certificates and schedules rely on it`,
+    'enable NTP: timedatectl set-ntp true',
+  );
+}
+
+export function checkDisk(dataDir: string): Finding {
+  const elsewhere = 'choose another directory with --data-dir';
+  let dir = dataDir;
+  while (!existsSync(dir)) dir = dirname(dir);
+  if (!isWritable(`${dir}/`))
+    return error('disk', `${dir} is not a writable directory`, `run as its owner, or ${elsewhere}`);
+  if (Buffer.byteLength(join(dataDir, 'api.sock')) > MAX_SOCKET_PATH_BYTES)
+    return error('disk', `${dataDir} is too long a path for a socket`, elsewhere);
+  const { bavail, bsize, type } = statfsSync(dir);
+  const free = bavail * bsize;
+  const detail = `${bytes(free)} free for ${dataDir}`;
+  if (free < DISK_BYTES.warning)
+    return (free < DISK_BYTES.error ? error : warning)('disk', `only ${detail}`, `free some space, or ${elsewhere}`);
+  return type === NFS_MAGIC || type === TMPFS_MAGIC
+    ? warning('disk', `${dataDir} is not on a local disk`, elsewhere)
+    : ok('disk', detail);
+}

@@ -1,0 +1,38 @@
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import {
+  abortJob,
+  addSchedule,
+  cancelJob,
+  configureScheduler,
+  fireSchedule,
+  removeJob,
+  startJob,
+  submitJob,
+} from './core/commands.ts';
+import { cron, retention, scheduler } from './core/controllers.ts';
+import { followTasks } from './core/follow-tasks.ts';
+import { jobs, schedules, settings, submissions } from './core/records.ts';
+import { resizeTask } from './core/resize.ts';
+import { watchdog } from './core/watchdog.ts';
+
+export { configureScheduler, submitJob } from './core/commands.ts';
+export { shortage, tasksOn } from './core/cores.ts';
+export { jobs } from './core/records.ts';
+export { createJobViewer } from './core/views.ts';
+
+export const jobsCore: FeatureCore = {
+  records: [jobs, submissions, schedules, settings],
+  commands: [
+    submitJob,
+    startJob,
+    abortJob,
+    cancelJob,
+    removeJob,
+    addSchedule,
+    fireSchedule,
+    configureScheduler,
+    resizeTask,
+  ],
+  afterApply: followTasks,
+  controllers: [scheduler, watchdog, cron, retention],
+};

@@ -1,0 +1,131 @@
+import type { FieldIssue } from '../../model/errors.ts';
+import { parseDurationMs } from '../../model/human-units.ts';
+import { checkValue, isRecord, MAX_ISSUES } from '../../model/schema-check.ts';
+import { coerceValue } from '../../model/schema-coerce.ts';
+import { taskWarnings } from '../../model/task-document-warnings.ts';
+import { parseTaskDocument } from '../../model/task-document.ts';
+import { nextFiring } from './model/cron.ts';
+import { JobDocument, type JobFields, TASK_FIELDS } from './model/document-schema.ts';
+import { firingName, JOB_LIMITS, type JobSpec, MAIN_TASK, overlongName, type Timetable } from './model.ts';
+import { originalIssue, SwarmDocument, translateSwarm } from './model/restful-swarm.ts';
+
+export type ParsedJob =
+  | {
+      readonly ok: true;
+      readonly spec: JobSpec;
+      readonly timetable: Timetable | undefined;
+      readonly warnings: readonly FieldIssue[];
+    }
+  | { readonly ok: false; readonly issues: readonly FieldIssue[] };
+
+/** Reads a job document of either form. Never throws. */
+export function parseJobDocument(document: unknown, defaultName: string): ParsedJob {
+  if (!isRecord(document) || !('job_info' in document || 'job_name' in document))
+    return parseOwnForm(document, defaultName);
+  const input = coerceValue(SwarmDocument, document) as SwarmDocument;
+  const issues = checkValue(SwarmDocument, input);
+  if (issues.length > 0) return { ok: false, issues };
+  const parsed = parseOwnForm(translateSwarm(input), defaultName);
+  if (!parsed.ok) return { ok: false, issues: parsed.issues.map((issue) => originalIssue(input, issue)) };
+  const warnings = parsed.warnings.map((issue) => originalIssue(input, issue));
+  if (input.job_info.network?.subnet)
+    warnings.push({ path: 'job_info.network.subnet', message: "is not used: addresses come from the cluster's range" });
+  return { ...parsed, warnings };
+}
+
+function parseOwnForm(document: unknown, defaultName: string): ParsedJob {
+  const doc = coerceValue(JobDocument, document) as JobFields;
+  const issues = checkValue(JobDocument, doc);
+  if (issues.length > 0) return { ok: false, issues };
+  const warnings: FieldIssue[] = [];
+  const tasks = readTasks(doc, issues, warnings);
+  const containers = tasks.filter(({ spec }) => spec.runtime === 'docker').length;
+  const spec: JobSpec = {
+    name: doc.name ?? defaultName,
+    tasks,
+    network: containers > 0 && (doc.network ?? containers > 1),
+    priority: doc.priority ?? 0,
+    retries: doc.retries ?? 0,
+    lossRetries: doc.lossRetries ?? 10,
+    retryDelayMs: parseDurationMs(doc.retryDelay ?? '1s') ?? 0,
+    timeLimitMs: parseDurationMs(doc.timeLimit ?? 0) ?? 0,
+    array: readArray(doc, issues),
+    dependsOn: (doc.dependsOn ?? []).map((one) => ({
+      condition: 'succeeded',
+      ...(typeof one === 'string' ? { job: one } : one),
+    })),
+  };
+  const timetable = readTimetable(doc, issues);
+  const overlong = overlongName(timetable ? { ...spec, name: firingName(spec.name, 0) } : spec);
+  if (overlong !== undefined)
+    issues.push({ path: 'name', message: `makes the task name ${overlong} longer than 63 characters; shorten it` });
+  if (new TextEncoder().encode(JSON.stringify(spec)).length > JOB_LIMITS.specBytes)
+    issues.push({
+      path: '',
+      message: `is larger than ${JOB_LIMITS.specBytes / 1024} KiB; put data into the image or a volume`,
+    });
+  return issues.length > 0
+    ? { ok: false, issues: issues.slice(0, MAX_ISSUES) }
+    : { ok: true, spec, timetable, warnings };
+}
+
+function readTasks(doc: JobFields, issues: FieldIssue[], warnings: FieldIssue[]): JobSpec['tasks'] {
+  const defaults = Object.fromEntries(Object.entries(doc).filter(([key]) => Object.hasOwn(TASK_FIELDS, key)));
+  const tasks: JobSpec['tasks'] = [];
+  for (const [i, own] of (doc.tasks ?? [{ name: MAIN_TASK }]).entries()) {
+    const locate = ({ path, message }: FieldIssue): FieldIssue => ({
+      path: doc.tasks ? `tasks[${i}]${path && `.${path}`}` : path,
+      message,
+    });
+    const { node, sidecar, ...fields }: Record<string, unknown> = { ...defaults, ...own };
+    if (node) fields.constraints = [...((fields.constraints as string[] | undefined) ?? []), `node.name==${node}`];
+    if (!fields.cpuset) fields.cpus ??= 1;
+    const parsed = parseTaskDocument({ ...fields, restart: 'no' });
+    if (tasks.some(({ spec }) => spec.name === own.name))
+      issues.push(locate({ path: 'name', message: 'is used by another task of the job' }));
+    if (parsed.ok) {
+      tasks.push({ spec: parsed.spec, sidecar: sidecar === true });
+      warnings.push(...taskWarnings(fields, parsed.spec).map(locate));
+    } else issues.push(...parsed.issues.map(locate));
+  }
+  if (issues.length === 0 && tasks.every(({ sidecar }) => sidecar))
+    issues.push({ path: 'tasks', message: 'expected at least one task that is not a sidecar' });
+  return tasks;
+}
+
+function readArray({ array, tasks }: JobFields, issues: FieldIssue[]): JobSpec['array'] {
+  if (array === undefined) return null;
+  const [from = 0, to] = String(array).split('-').map(Number);
+  const range = to === undefined ? { first: 0, count: from } : { first: from, count: to - from + 1 };
+  const most = Math.floor(JOB_LIMITS.arrayTasks / (tasks?.length ?? 1));
+  if (range.count < 1 || range.count > most)
+    issues.push({ path: 'array', message: `expected 1 to ${most} jobs, in ascending order` });
+  return range;
+}
+
+function readTimetable(doc: JobFields, issues: FieldIssue[]): Timetable | undefined {
+  if (doc.schedule === undefined) {
+    for (const path of ['timezone', 'overlap'] as const)
+      if (doc[path] !== undefined) issues.push({ path, message: 'needs a schedule' });
+    return undefined;
+  }
+  if (doc.dependsOn?.length) issues.push({ path: 'dependsOn', message: 'cannot be combined with a schedule' });
+  const timetable = { cron: doc.schedule, timezone: doc.timezone || 'UTC', overlap: doc.overlap ?? 'allow' };
+  try {
+    nextFiring({ ...timetable, timezone: 'UTC' }, 0);
+  } catch (error) {
+    issues.push({
+      path: 'schedule',
+      message: `expected a cron pattern such as '30 2 * * *' (${(error as Error).message})`,
+    });
+  }
+  try {
+    nextFiring({ ...timetable, cron: '* * * * *' }, 0);
+  } catch {
+    issues.push({
+      path: 'timezone',
+      message: `expected a time zone such as Europe/Paris, found '${timetable.timezone}'`,
+    });
+  }
+  return timetable;
+}

@@ -1,0 +1,198 @@
+import { type Static, Type } from 'typebox';
+import {
+  CLOSED,
+  ExitCode,
+  NodeIdSchema,
+  Null,
+  Str,
+  TaskIdSchema,
+  WallSchema,
+  Whole,
+} from '../../model/record-schemas.ts';
+import { TaskSpec } from '../../model/task-spec.ts';
+
+// The replicated records of batch jobs.
+
+export const JOB_LIMITS = {
+  tasksPerJob: 32,
+  /** Jobs of an array times tasks per job. */
+  arrayTasks: 10_000,
+  dependencies: 64,
+  retries: 100,
+  /** One job as JSON, defaults included. */
+  specBytes: 48 * 1024,
+  /** All kept jobs, by `weightOf`. Finished ones are pruned early from three quarters of it. */
+  storedBytes: 64 * 1024 ** 2,
+  schedules: 256,
+  /** Bounds tasks that reserve no CPU. */
+  tasksPerCore: 16,
+  /** Machines tried for a job that cannot be started. */
+  startMachines: 3,
+  history: 5,
+  reasonChars: 512,
+  logBytes: 1024 ** 2,
+  logBytesPerMachine: 1024 ** 3,
+} as const;
+
+export const YEAR_MS = 365 * 86_400_000;
+/** Name of the task of a job that was written without `tasks`. */
+export const MAIN_TASK = 'main';
+
+export const STRATEGIES = [
+  'first-fit',
+  'best-fit',
+  'first-fit-decreasing',
+  'best-fit-decreasing',
+  'node-pinned',
+  'priority',
+] as const;
+export const Strategy = Type.Enum(STRATEGIES);
+export type Strategy = Static<typeof Strategy>;
+
+export const SchedulerSettings = Type.Object(
+  {
+    strategy: Strategy,
+    waitTimeMs: Whole(0, 3_600_000),
+    /** Waiting this long adds one to a job's priority. */
+    ageingMs: Whole(1, YEAR_MS),
+    /** How long others may overtake the job at the head of the queue. */
+    reserveAfterMs: Whole(0, YEAR_MS),
+    maxQueued: Whole(1, 50_000),
+    retentionMs: Whole(1000, YEAR_MS),
+    maxFinished: Whole(1, 50_000),
+  },
+  CLOSED,
+);
+export type SchedulerSettings = Static<typeof SchedulerSettings>;
+
+export const DEFAULT_SETTINGS: SchedulerSettings = {
+  strategy: 'best-fit',
+  waitTimeMs: 100,
+  ageingMs: 10_000,
+  reserveAfterMs: 10_000,
+  maxQueued: 20_000,
+  retentionMs: 86_400_000,
+  maxFinished: 20_000,
+};
+
+export const JobName = Type.String({ pattern: '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}$' });
+export const JobReason = Str(JOB_LIMITS.reasonChars);
+
+/** `spec.name` is the task's name within the job. */
+const JobTask = Type.Object({ spec: TaskSpec, sidecar: Type.Boolean() }, CLOSED);
+
+export const JobSpec = Type.Object(
+  {
+    name: JobName,
+    tasks: Type.Array(JobTask, { minItems: 1, maxItems: JOB_LIMITS.tasksPerJob }),
+    network: Type.Boolean(),
+    priority: Whole(-1000, 1000),
+    retries: Whole(0, JOB_LIMITS.retries),
+    lossRetries: Whole(0, JOB_LIMITS.retries),
+    retryDelayMs: Whole(0, YEAR_MS),
+    /** 0: none. */
+    timeLimitMs: Whole(0, YEAR_MS),
+    array: Null(Type.Object({ first: Whole(0, 999_999), count: Whole(1, JOB_LIMITS.arrayTasks) }, CLOSED)),
+    dependsOn: Type.Array(Type.Object({ job: JobName, condition: Type.Enum(['succeeded', 'finished']) }, CLOSED), {
+      maxItems: JOB_LIMITS.dependencies,
+    }),
+  },
+  CLOSED,
+);
+export type JobSpec = Static<typeof JobSpec>;
+
+/** What was submitted: stored once, also for an array. */
+export const JobSubmission = Type.Object({ spec: JobSpec, requestId: Str(64) }, CLOSED);
+export type JobSubmission = Static<typeof JobSubmission>;
+
+export const OUTCOMES = ['succeeded', 'failed', 'timed-out', 'lost', 'cancelled'] as const;
+export type Outcome = (typeof OUTCOMES)[number];
+export const JobState = Type.Enum(['queued', 'running', ...OUTCOMES]);
+
+export const Capacity = Type.Object(
+  { cpus: Type.Number({ minimum: 0 }), memoryBytes: Type.Number({ minimum: 0 }) },
+  CLOSED,
+);
+export type Capacity = Static<typeof Capacity>;
+
+const TaskRun = Type.Object(
+  {
+    id: TaskIdSchema,
+    node: NodeIdSchema,
+    /** Of the machine when the job was placed. Dropped once the task moves or ends. */
+    capacity: Type.Optional(Capacity),
+    cpus: Type.Number(),
+    cpuset: Type.Array(Whole()),
+    memoryBytes: Whole(),
+    state: Type.Enum(['running', 'succeeded', 'failed', 'stopped']),
+    exitCode: ExitCode,
+    endedAt: Null(WallSchema),
+  },
+  CLOSED,
+);
+export type TaskRun = Static<typeof TaskRun>;
+
+export const PastAttempt = Type.Object(
+  { attempt: Whole(), outcome: Str(32), reason: JobReason, at: WallSchema },
+  CLOSED,
+);
+
+export const JobRecord = Type.Object(
+  {
+    name: JobName,
+    submission: JobName,
+    /** Log index of the submission. With `arrayIndex`, the order of the queue. */
+    index: Whole(),
+    arrayIndex: Whole(),
+    state: JobState,
+    reason: JobReason,
+    /** Attempts started. */
+    attempt: Whole(),
+    failures: Whole(),
+    losses: Whole(),
+    /** Machines that could not start it. */
+    avoid: Type.Array(NodeIdSchema),
+    submittedAt: WallSchema,
+    notBefore: Whole(),
+    /** These describe the latest attempt. */
+    strategy: Null(Strategy),
+    placedAt: Null(WallSchema),
+    startedAt: Null(WallSchema),
+    runs: Type.Array(TaskRun),
+    finishedAt: Null(WallSchema),
+    history: Type.Array(PastAttempt),
+  },
+  CLOSED,
+);
+export type JobRecord = Static<typeof JobRecord>;
+
+export const Timetable = Type.Object(
+  { cron: Str(128), timezone: Str(64), overlap: Type.Enum(['allow', 'skip']) },
+  CLOSED,
+);
+export type Timetable = Static<typeof Timetable>;
+
+export const ScheduleRecord = Type.Object(
+  { ...JobSubmission.properties, timetable: Timetable, nextAt: Null(Whole()), lastJob: Null(JobName), note: JobReason },
+  CLOSED,
+);
+export type ScheduleRecord = Static<typeof ScheduleRecord>;
+
+export const isFinished = ({ state }: { readonly state: string }): boolean => state !== 'queued' && state !== 'running';
+
+/** The name that `task-org ps` shows. */
+export const taskNameOf = (job: string, task: string): string => (task === MAIN_TASK ? job : `${job}_${task}`);
+
+/** Name of the job that a schedule starts at `atMs`: NAME-YYMMDDhhmmss, in UTC. */
+export const firingName = (schedule: string, atMs: number): string =>
+  `${schedule}-${new Date(Math.min(atMs, 8e15)).toISOString().replace(/\D/g, '').slice(2, 14)}`;
+
+/** The first task name that would not fit in 63 characters. */
+export function overlongName({ name, array, tasks }: JobSpec): string | undefined {
+  const last = array === null ? name : `${name}.${array.first + array.count - 1}`;
+  return tasks.map(({ spec }) => taskNameOf(last, spec.name)).find((full) => full.length > 63);
+}
+
+/** Estimated bytes that a submission and its results take in the records. */
+export const weightOf = (spec: JobSpec): number =>
+  JSON.stringify(spec).length + (spec.array?.count ?? 1) * 250 * (1 + spec.tasks.length);

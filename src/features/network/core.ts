@@ -1,0 +1,3 @@
+export { networkCore } from './core/commands.ts';
+export { type Service, serviceDirectory, type ServiceReplica } from './core/directory.ts';
+export { configOf, domainOf, machines, subnetOf, vipOf } from './core/records.ts';

@@ -1,0 +1,78 @@
+import { clusterSupports } from '../../model/cluster-version.ts';
+import type { PeerSettings } from '../../model/config-schema.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import { configure } from './core/commands.ts';
+import { type Service, serviceDirectory } from './core/directory.ts';
+import { configOf } from './core/records.ts';
+import { initialConfig, PROBLEM_PREFIX } from './model.ts';
+import { networkRoutes } from './routes.ts';
+import { coalesce } from './service/coalesce.ts';
+
+const MAX_PROBLEMS = 16;
+
+export interface NetworkService extends FeatureService {
+  /** Where every task can be reached now. */
+  directory(): Service[];
+}
+
+/** Why this peer leaves its machine's network alone, if it does. */
+function whyDisabled({ network, listen, witness }: PeerSettings): string | undefined {
+  if (!network.enabled) return 'network.enabled is false';
+  if (listen.every((address) => /^\/(ip4\/127\.|ip6\/::1\/)/.test(address))) return 'it listens only on loopback';
+  return witness ? 'it is a witness' : undefined;
+}
+
+export async function createNetworkService(ctx: FeatureContext): Promise<NetworkService> {
+  const { peer } = ctx.driver;
+  const disabled = whyDisabled(ctx.settings);
+  const reconciler = disabled ? undefined : await (await import('./service/reconciler.ts')).openReconciler(ctx);
+  const directory = (): Service[] =>
+    reconciler?.directory() ?? serviceDirectory({ state: peer.state(), facts: peer.facts(), members: peer.members() });
+  const values = initialConfig(ctx.settings);
+  const refusals: string[] = [];
+  let unsubscribe = (): void => {};
+
+  const proposeSettings = coalesce(async () => {
+    const isMissing = Object.keys(values).some((key) => !(key in configOf(peer.state())));
+    if (!isMissing || refusals.length > 0 || !clusterSupports(peer.state(), 8)) return;
+    const answer = await ctx.driver.propose(
+      configure.create({ by: peer.self, at: ctx.clock.wall() }, { values, overwrite: false }),
+    );
+    if (!answer.ok || answer.result.ok) return;
+    refusals.push(`network.${answer.result.reason}`);
+    ctx.log.error({ reason: answer.result.reason }, 'network settings refused');
+  });
+
+  return {
+    directory,
+    routes: (app, api) => networkRoutes(app, api, directory),
+    problems: () =>
+      [...refusals, ...(reconciler?.problems ?? [])].slice(0, MAX_PROBLEMS).map((problem) => PROBLEM_PREFIX + problem),
+    preStart: async (replica, { signal }) => {
+      if (reconciler !== undefined) return reconciler.attach(replica, signal);
+      if (replica.spec.address === undefined) return replica;
+      throw new TaskOrgError(
+        'runtime_failed',
+        `a floating address needs the service network, which is off on this peer: ${disabled}`,
+      );
+    },
+    start: () => {
+      unsubscribe = ctx.notices.subscribe((notice) => {
+        if (notice.type === 'records-changed' || notice.type === 'role') void proposeSettings();
+        reconciler?.onNotice(notice);
+      });
+      void proposeSettings();
+      reconciler?.start();
+    },
+    stop: async () => {
+      unsubscribe();
+      await reconciler?.stop();
+    },
+    onRemoved: async () => reconciler?.remove(),
+  };
+}
+
+export const removeAbandonedNetwork = async (clusterId: string): Promise<void> =>
+  (await import('./service/abandoned.ts')).removeAbandonedNetwork(clusterId);

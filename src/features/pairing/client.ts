@@ -1,0 +1,1 @@
+export { readClusterKey } from './keys.ts';

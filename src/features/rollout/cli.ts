@@ -1,0 +1,95 @@
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../model/errors.ts';
+import { LIMITS } from '../../model/limits.ts';
+import { examples, listOptions, whole, withClient } from '../../terminal/command.ts';
+import { confirm } from '../../terminal/confirm.ts';
+import { age, type Column, type Listing, type ListOptions, note, print, printList } from '../../terminal/output.ts';
+import type { RevisionView, RollbackView } from './schemas.ts';
+import { waitForUpdate } from './client.ts';
+
+const pathOf = (task: string): string => `/v1/tasks/${encodeURIComponent(task)}`;
+
+function parseScale(text: string): { task: string; replicas: number } {
+  const [, task, count] = /^([^=]+)=(\d+)$/.exec(text) ?? [];
+  if (task === undefined || Number(count) > LIMITS.replicasPerTask)
+    throw new TaskOrgError(
+      'invalid_input',
+      `${text}: expected TASK=REPLICAS, with 0 to ${LIMITS.replicasPerTask} replicas`,
+      {
+        hint: 'task-org scale web=3',
+      },
+    );
+  return { task, replicas: Number(count) };
+}
+
+export function scaleCommand(program: Command): void {
+  const command = program
+    .command('scale <task=replicas...>')
+    .description('set the number of replicas; the others keep running');
+  command.addHelpText('after', examples('task-org scale web=5', 'task-org scale web=2 worker=0'));
+  command.action(
+    withClient(command, async (client, texts: string[]) => {
+      const orders = texts.map(parseScale);
+      // A mistyped name changes nothing.
+      for (const { task } of orders) await client.get(pathOf(task));
+      for (const { task, replicas } of orders) {
+        await client.json('POST', `${pathOf(task)}/scale`, { replicas });
+        print(`${task} scaled to ${replicas}`);
+      }
+    }),
+  );
+}
+
+const COLUMNS: readonly Column<RevisionView>[] = [
+  { title: 'REVISION', value: (one) => String(one.revision) },
+  { title: 'CREATED', value: (one) => age(one.at) },
+  { title: 'STATUS', value: (one) => one.status },
+  { title: 'IMAGE', value: (one) => one.image, width: 36 },
+  { title: 'CHANGE', value: (one) => one.change, width: 36 },
+  { title: 'KEPT BACKUP', value: (one) => age(one.backups[0]?.at ?? null) },
+  { title: 'MESSAGE', value: (one) => one.message, width: 80 },
+];
+
+export function historyCommand(program: Command): void {
+  const command = listOptions(program.command('history <task>').description('list the revisions of a task'));
+  command.addHelpText('after', examples('task-org history web', 'task-org history web --format json'));
+  command.action(
+    withClient(command, async (client, task: string, options: ListOptions) => {
+      const listing = await client.get<Listing<RevisionView>>(`${pathOf(task)}/history`);
+      printList(listing, COLUMNS, (one) => String(one.revision), options);
+    }),
+  );
+}
+
+interface RollbackOptions {
+  readonly to?: number;
+  readonly withData?: boolean;
+  readonly yes?: boolean;
+  readonly detach?: boolean;
+}
+
+export function rollbackCommand(program: Command): void {
+  const command = program
+    .command('rollback <task>')
+    .description('return a task to an earlier revision')
+    .option('--to <revision>', 'which one (default: the last that was rolled out completely)', whole(1))
+    .option('--with-data', 'also restore its data from before the update; newer data is kept as a branch')
+    .option('-y, --yes', 'do not ask before restoring data')
+    .option('-d, --detach', 'do not wait for the rollout');
+  command.addHelpText('after', examples('task-org rollback web', 'task-org rollback db --to 3 --with-data'));
+  command.action(
+    withClient(command, async (client, task: string, { to, withData, yes, detach }: RollbackOptions) => {
+      if (withData) await confirm(`Stop ${task} and restore its data from before the update?`, yes);
+      const { revision, changed } = await client.json<RollbackView>('POST', `${pathOf(task)}/rollback`, {
+        to,
+        withData,
+      });
+      if (!changed) return print(`${task} already has the settings of revision ${revision}`);
+      if (!detach && !withData) await waitForUpdate(client, task, Number.POSITIVE_INFINITY);
+      print(
+        `${task} ${detach ? 'is rolling' : 'rolled'} back to revision ${revision}${withData ? ', with its data' : ''}`,
+      );
+      if (withData) note('newer data is kept as a branch: see task-org volume branches');
+    }),
+  );
+}

@@ -1,0 +1,12 @@
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import { histories, revisionSpecs, rollouts } from './model.ts';
+import { advanceRollout, reportBackup, reportImage, rollBackTask, scaleTask } from './core/commands.ts';
+import { rolloutController } from './core/controller.ts';
+import { rolloutHook } from './core/transitions.ts';
+
+export const rolloutCore: FeatureCore = {
+  records: [rollouts, histories, revisionSpecs],
+  commands: [advanceRollout, reportImage, reportBackup, rollBackTask, scaleTask],
+  afterApply: rolloutHook,
+  controllers: [rolloutController],
+};
