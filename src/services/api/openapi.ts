@@ -9,6 +9,23 @@ import { ErrorView } from './schemas.ts';
 /** A body that its route checks itself (task documents, streams): described here, not validated. */
 const CHECKED_BY_ROUTE = 'x-checked-by-route';
 
+/** The groups of the OpenAPI document, each with the first path segments below /v1 that belong to it. */
+export const TAGS = {
+  Tasks: ['tasks', 'publish', 'submissions', 'terminals', 'stats'],
+  Stacks: ['stacks', 'mounts'],
+  Data: ['backups', 'volumes', 'images', 'export', 'import'],
+  Secrets: ['secrets', 'configs'],
+  Jobs: ['jobs', 'job-schedules', 'scheduler', 'code'],
+  Chains: ['chains', 'chain-plans'],
+  Strategies: ['strategies', 'architectures', 'architecture-instances'],
+  Network: ['network', 'networks', 'resolve'],
+  Cluster: ['version', 'cluster', 'config', 'settings', 'nodes', 'tokens', 'pending-nodes', 'pairing', 'leave'],
+  Access: ['api-tokens', 'session', 'sign-in-links', 'endpoints', 'ca', 'audit'],
+  Monitoring: ['events', 'watch', 'telemetry', 'webhooks'],
+};
+export const tagsOf = (url: string): string[] =>
+  Object.entries(TAGS).flatMap(([tag, segments]) => (segments.includes(url.split('/')[2] ?? '') ? tag : []));
+
 export const errors = { '4xx': ErrorView, '5xx': ErrorView };
 export const TaskParam = Type.Object({
   task: Type.String({ description: 'name, id, or a unique start or end of the id (6 characters or more)' }),

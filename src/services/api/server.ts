@@ -5,7 +5,7 @@ import { type ErrorCode, TaskOrgError, toTaskOrgError } from '../../model/errors
 import { LIMITS } from '../../model/limits.ts';
 import type { ApiContext } from './context.ts';
 import { registerJsonParser } from './json-body.ts';
-import { compileSerializer, compileValidator } from './openapi.ts';
+import { compileSerializer, compileValidator, TAGS, tagsOf } from './openapi.ts';
 import { clusterRoutes } from './routes-cluster.ts';
 import { replicaRoutes } from './routes-replicas.ts';
 import { settingRoutes } from './routes-settings.ts';
@@ -55,7 +55,9 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
       info: { title: 'task-org peer API', version: ctx.version, license: { name: 'Apache-2.0' } },
       components: { securitySchemes: { token: { type: 'http', scheme: 'bearer' } } },
       servers: [{ url: 'http://localhost' }],
+      tags: Object.keys(TAGS).map((name) => ({ name })),
     },
+    transform: ({ schema, url }) => ({ schema: { ...schema, tags: tagsOf(url) }, url }),
   });
   registerJsonParser(app);
   app.setValidatorCompiler(compileValidator);
