@@ -23,6 +23,17 @@ export function createMetrics(deps: {
         },
       });
     };
+    const labelled = (name: string, help: string, label: string, read: () => Iterable<[string, number]>): void => {
+      new Gauge({
+        name,
+        help,
+        labelNames: [label],
+        registers: [r],
+        collect() {
+          for (const [value, n] of read()) this.set({ [label]: value }, n);
+        },
+      });
+    };
     gauge('taskorg_term', 'Raft term', () => peer.consensus().term);
     gauge('taskorg_commit_index', 'newest committed entry', () => peer.consensus().commit);
     gauge('taskorg_applied_index', 'newest applied entry', () => peer.state().applied);
@@ -47,33 +58,13 @@ export function createMetrics(deps: {
       'members that sent more than they may within the last hour',
       () => deps.transport.misconduct().length,
     );
-    new Gauge({
-      name: 'taskorg_transport',
-      help: 'counters of the transport',
-      labelNames: ['counter'],
-      registers: [r],
-      collect() {
-        for (const [counter, n] of Object.entries(deps.transport.counters())) this.set({ counter }, n);
-      },
-    });
-    new Gauge({
-      name: 'taskorg_data_checks',
-      help: 'comparisons of standbys and other reused data with their backups',
-      labelNames: ['counter'],
-      registers: [r],
-      collect() {
-        for (const [counter, n] of Object.entries(deps.dataChecks)) this.set({ counter }, n);
-      },
-    });
-    new Gauge({
-      name: 'taskorg_rejected_input',
-      help: 'peer input rejected, by reason',
-      labelNames: ['reason'],
-      registers: [r],
-      collect() {
-        for (const [reason, n] of deps.driver.rejects) this.set({ reason }, n);
-      },
-    });
+    labelled('taskorg_transport', 'counters of the transport', 'counter', () =>
+      Object.entries(deps.transport.counters()),
+    );
+    labelled('taskorg_data_checks', 'comparisons of standbys and other reused data with their backups', 'counter', () =>
+      Object.entries(deps.dataChecks),
+    );
+    labelled('taskorg_rejected_input', 'peer input rejected, by reason', 'reason', () => deps.driver.rejects);
     return r;
   };
   return () => {
