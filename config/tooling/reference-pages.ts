@@ -1,6 +1,8 @@
 import { PeerConfigSchema } from '../../src/model/config-schema.ts';
 import { formatBytes, formatDuration } from '../../src/model/human-units.ts';
 import { TaskDocument } from '../../src/model/task-document-schema.ts';
+import { cliPage } from './cli-page.ts';
+import { prose, table } from './markdown.ts';
 
 /** The parts of JSON Schema that the references show. */
 interface Schema {
@@ -54,13 +56,6 @@ function typeOf(schema: Schema): string {
   return `${name}, ${format(minimum)} to ${format(maximum)}`;
 }
 
-const prose = (text = ''): string => text.replaceAll(/[<*~]/g, '\\$&');
-
-const table = (head: readonly string[], rows: readonly (readonly string[])[]): string =>
-  [head, head.map(() => '---'), ...rows]
-    .map((row) => `| ${row.map((cell) => cell.replaceAll('|', '\\|')).join(' | ')} |`)
-    .join('\n');
-
 function taskPage(): string {
   const rows = fieldsOf(TaskDocument as Schema).map(({ path, schema, required }) => [
     `\`${path}\`${required ? ' (required)' : ''}`,
@@ -97,7 +92,8 @@ ${table(['Key', 'Value', 'Default', 'Meaning'], rows)}
 }
 
 /** The generated pages, by path from the repository's root. */
-export const referencePages = (): Record<string, string> => ({
+export const referencePages = async (): Promise<Record<string, string>> => ({
   'docs/task-reference.md': taskPage(),
   'docs/configuration.md': configurationPage(),
+  'docs/cli.md': await cliPage(),
 });

@@ -1,31 +1,12 @@
 #!/usr/bin/env node
-import { Command, CommanderError } from 'commander';
-import { VERSION } from '../model/version.ts';
-import { endWithReader, examples } from '../terminal/help.ts';
+import { CommanderError } from 'commander';
+import { endWithReader } from '../terminal/help.ts';
+import { createProgram } from './program.ts';
 import { VERBS } from './verbs.ts';
-import { escapeText } from '../model/terminal-text.ts';
 
 endWithReader();
 
-const program = new Command('task-org')
-  .description('Runs tasks on a cluster of peers, and brings them back elsewhere when a machine dies.')
-  .version(VERSION)
-  .option('--host <host>', 'peer to talk to: unix:/path/api.sock or http(s)://host:port (TASKORG_HOST)')
-  .option('--context <name>', 'saved connection to use (TASKORG_CONTEXT)')
-  .option('--data-dir <dir>', "data directory of this machine's peer (TASKORG_DATA_DIR; default ~/.task-org)")
-  .enablePositionalOptions()
-  .configureOutput({ outputError: (text, write) => write(escapeText(text).replace(/^error: /, 'Error: ')) })
-  .exitOverride()
-  .addHelpText(
-    'after',
-    examples(
-      'task-org run --name web -p 8080:80 nginx:1',
-      'task-org ps',
-      'task-org logs -f web',
-      'task-org why web',
-      'task-org token    # to join another machine',
-    ),
-  );
+const program = createProgram();
 
 /** The first argument that is neither a global option, the value of one, nor `help`. */
 function typedVerb(args: readonly string[]): string | undefined {
