@@ -1,6 +1,6 @@
 name: agent-crash
 description: |
-  The agent of a machine is killed; boot brings it back, and nothing moves or restarts: same start, no new generation.
+  The agent of a machine is killed; the supervisor brings it back, and nothing moves or restarts: same start, no new generation.
 topology: { peers: 3, runtime: docker }
 load:
   - { at: 0s, run: { name: web, onPartition: keep }, count: 3 }

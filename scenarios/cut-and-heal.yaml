@@ -1,6 +1,6 @@
 name: cut-and-heal
 description: |
-  A machine with exclusive tasks is cut off: they stop there before they start elsewhere, and nothing doubles on heal.
+  A machine with exclusive tasks is cut off: they stop there before they start elsewhere, and nothing runs twice after the heal.
 topology: { peers: 5, runtime: docker }
 load:
   - { at: 0s, run: { name: ledger, onPartition: stop }, count: 5 }

@@ -1,6 +1,6 @@
 name: kill-master
 description: |
-  The master loses power while it holds tasks, exclusive ones too; the next master revives them, each at most once.
+  The master loses power while it holds tasks, exclusive ones too; the next master restarts them, each at most once.
 topology: { peers: 5, runtime: docker }
 load:
   - { at: 0s, run: { name: web, onPartition: keep, replicas: 5 } }

@@ -1,6 +1,6 @@
 name: steady-under-load
 description: |
-  Half an hour of work and no fault: nothing may be moved, restarted or doubled, whatever the load.
+  Half an hour of work and no fault: nothing may be moved, restarted or run twice, whatever the load.
 topology: { peers: 5, runtime: docker }
 load:
   - { at: 0s, run: { name: web, onPartition: keep }, count: 10 }

@@ -2,6 +2,7 @@ import { existsSync, globSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, it } from 'vitest';
 import { referencePages } from '../config/tooling/reference-pages.ts';
+import { checkTools } from '../src/features/install/checks.ts';
 
 const pages = globSync(['*.md', '{config,docs,examples,scenarios,src,test}/**/*.md']);
 const withoutCodeBlocks = (page: string): string => readFileSync(page, 'utf8').replaceAll(/```.*?```/gs, '');
@@ -29,7 +30,7 @@ function resolves(page: string, link: string): boolean {
   return existsSync(target) && (anchor === undefined || anchorsOf(target).includes(anchor));
 }
 
-it.each(Object.entries(referencePages()))('%s matches its schema', (path, text) => {
+it.each(Object.entries(await referencePages()))('%s matches its source', (path, text) => {
   expect(readFileSync(path, 'utf8'), 'run: npm run docs').toBe(text);
 });
 
@@ -42,4 +43,23 @@ it('relative links and their anchors resolve', () => {
 it('the README links to every page of the manual', () => {
   const linked = linksOf('README.md');
   expect(globSync('docs/*.md').filter((page) => !linked.includes(page))).toEqual([]);
+});
+
+it('the pages for users link only to files that the package ships', () => {
+  const { files } = JSON.parse(readFileSync('package.json', 'utf8')) as { files: string[] };
+  const isShipped = (path: string): boolean => files.includes(path.split('/')[0] ?? '');
+  const forDevelopers = ['CONTRIBUTING.md', 'docs/architecture.md', 'docs/testing.md'];
+  const links = pages
+    .filter((page) => isShipped(page) && !forDevelopers.includes(page))
+    .flatMap((page) => linksOf(page).map((link) => ({ page, target: join(dirname(page), link.split('#')[0] ?? '') })));
+  expect(links.length).toBeGreaterThan(0);
+  expect(links.filter(({ page, target }) => target !== dirname(page) && !isShipped(target))).toEqual([]);
+});
+
+it.each(['README.md', 'docs/network.md'])('%s installs the packages that doctor asks for', (page) => {
+  const installed = /^apt-get install (.+)$/m.exec(readFileSync(page, 'utf8'))?.[1]?.split(' ');
+  const asked = checkTools('/nonexistent').map(({ remedy }) => remedy?.split(' ').at(-1));
+  expect(asked).toContain('nftables');
+  // Only `task-org code` uses bubblewrap.
+  expect(asked.filter((name) => name !== 'bubblewrap' && !installed?.includes(name ?? ''))).toEqual([]);
 });

@@ -1,6 +1,7 @@
-import { statSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { lacks } from '../../fixtures/prerequisites.ts';
 import { type CliCluster, clusterForTests } from './cluster.ts';
 
 const { cluster } = clusterForTests();
@@ -36,6 +37,30 @@ describe('the API', () => {
         );
       }
     expect((await cluster().http(1, 'GET', '/metrics')).body).toMatch(/^taskorg_is_master [01]$/m);
+  });
+
+  it('gives every operation one declared tag, and declares no other', async () => {
+    const { tags, paths } = JSON.parse((await cluster().http(1, 'GET', '/v1/openapi.json')).body) as {
+      tags: { name: string }[];
+      paths: Record<string, Record<string, { tags?: string[] }>>;
+    };
+    const operations = Object.entries(paths).flatMap(([path, methods]) =>
+      Object.entries(methods).map(([method, { tags = [] }]) => ({ route: `${method} ${path}`, tags })),
+    );
+    expect(
+      operations.filter((one) => one.tags.length !== 1),
+      'add the path to TAGS in openapi.ts',
+    ).toEqual([]);
+    expect(new Set(operations.flatMap((one) => one.tags))).toEqual(new Set(tags.map(({ name }) => name)));
+  });
+
+  it.skipIf(lacks('linux'))('exposes the metrics that the manual lists, and no others', async () => {
+    const { body } = await cluster().http(1, 'GET', '/metrics');
+    const exposed = [...body.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name);
+    const firstColumn = readFileSync('docs/metrics.md', 'utf8').match(/^\| `[^|]+/gm) ?? [];
+    const listed = firstColumn.flatMap((cell) => cell.match(/\w+/g) ?? []);
+    expect(exposed).toContain('taskorg_term');
+    expect(listed.sort()).toEqual(exposed.sort());
   });
 
   it('checks what it is given and drops no field of its answers', async () => {
