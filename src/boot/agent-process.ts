@@ -1,5 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { join } from 'node:path';
+import { backoffMs } from '../model/backoff.ts';
 import { EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
 import type { Log } from '../ports/log.ts';
 import type { BootOptions } from './options.ts';
@@ -29,7 +30,7 @@ export const QUICK_RESTARTS = 5;
 export class AgentProcess {
   readonly #deps: AgentProcessDependencies;
   #child: ChildProcess | undefined;
-  #delayMs = FIRST_RESTART_MS;
+  #delayedRestarts = 0;
   #startedAt = 0;
   #spoke = false;
   #quick = 0;
@@ -106,15 +107,14 @@ export class AgentProcess {
       return;
     }
     if (upMs >= HEALTHY_AFTER_MS) {
-      this.#delayMs = FIRST_RESTART_MS;
+      this.#delayedRestarts = 0;
       this.#quick = 0;
     }
     const quick = this.#spoke && this.#quick < QUICK_RESTARTS;
     if (quick) this.#quick += 1;
-    const restartInMs = quick ? 0 : this.#delayMs;
+    const restartInMs = quick ? 0 : backoffMs(FIRST_RESTART_MS, LONGEST_RESTART_MS, this.#delayedRestarts++);
     log.warn({ code, signal, upMs, restartInMs }, 'agent died; it is started again');
     this.#timer = setTimeout(() => this.start(), restartInMs);
-    if (!quick) this.#delayMs = Math.min(2 * this.#delayMs, LONGEST_RESTART_MS);
   }
 
   /** It hangs: what follows is as after any death. */

@@ -1,3 +1,4 @@
+import { backoffMs } from '../../model/backoff.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { Channel, Misconduct } from '../../ports/transport.ts';
@@ -149,8 +150,7 @@ export class RateLimiter {
 
   #holdOff(peer: NodeId, account: Account, now: number): void {
     if (now - account.heldUntil > FORGIVEN_MS) account.holds = 0;
-    account.heldUntil = now + Math.min(LONGEST_HOLD_MS, FIRST_HOLD_MS * 2 ** account.holds);
-    account.holds++;
+    account.heldUntil = now + backoffMs(FIRST_HOLD_MS, LONGEST_HOLD_MS, account.holds++);
     // It comes back with nothing owed.
     account.buckets.clear();
     this.#counters.add('held_off');

@@ -1,3 +1,4 @@
+import { backoffMs } from '../../model/backoff.ts';
 import type { NodeId } from '../../model/ids.ts';
 
 // Keeps the wanted connections, for ever. Of a pair, the peer with the lower PeerId dials first and the other gives it a
@@ -23,7 +24,7 @@ export interface RedialHooks {
 }
 
 interface Target {
-  delayMs: number;
+  retries: number;
   timer: NodeJS.Timeout | null;
   busy: boolean;
   /** An announcement came while an attempt was under way. */
@@ -54,7 +55,7 @@ export class Redialer {
     }
     for (const peer of wanted) {
       if (this.#targets.has(peer)) continue;
-      const target: Target = { delayMs: REDIAL.afterLossMs, timer: null, busy: false, again: false };
+      const target: Target = { retries: 0, timer: null, busy: false, again: false };
       this.#targets.set(peer, target);
       this.#schedule(peer, target, this.#headStart(peer));
     }
@@ -64,7 +65,7 @@ export class Redialer {
   lost(peer: NodeId): void {
     const target = this.#targets.get(peer);
     if (!target) return;
-    target.delayMs = REDIAL.afterLossMs;
+    target.retries = 0;
     this.#schedule(peer, target, REDIAL.afterLossMs + this.#headStart(peer));
   }
 
@@ -72,7 +73,7 @@ export class Redialer {
   announced(peer: NodeId): void {
     const target = this.#targets.get(peer);
     if (!target || this.#hooks.connected(peer)) return;
-    target.delayMs = REDIAL.afterLossMs;
+    target.retries = 0;
     if (target.busy) target.again = true;
     else this.#schedule(peer, target, this.#headStart(peer));
   }
@@ -128,7 +129,7 @@ export class Redialer {
       return;
     }
     const spread = 1 + REDIAL.jitter * (2 * this.#hooks.random() - 1);
-    this.#schedule(peer, target, target.delayMs * spread);
-    target.delayMs = Math.min(REDIAL.mostMs, target.delayMs * REDIAL.factor);
+    const delayMs = backoffMs(REDIAL.afterLossMs, REDIAL.mostMs, target.retries++, REDIAL.factor);
+    this.#schedule(peer, target, delayMs * spread);
   }
 }

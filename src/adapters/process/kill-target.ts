@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
+import { backoffMs } from '../../model/backoff.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import { cgroupMounts, cgroupPids, cgroupTree } from './cgroup-fs.ts';
 import { isSameProcess, listProcesses, readProcStat } from './proc-fs.ts';
@@ -41,16 +42,14 @@ export function isAlive(target: KillTarget): boolean | undefined {
 }
 
 async function killCgroups(paths: readonly string[], deadline: number): Promise<boolean> {
-  let pauseMs = FIRST_PAUSE_MS;
-  for (;;) {
+  for (let retries = 0; ; retries++) {
     const dirs = existing(paths);
     if (dirs === undefined) return false;
     if (dirs.flatMap(cgroupPids).length === 0) return true;
     for (const dir of dirs) if (!writeQuietly(join(dir, 'cgroup.kill'), '1')) await freezeAndKill(dir);
     if (dirs.flatMap(cgroupPids).length === 0) return true;
     if (performance.now() > deadline) return false;
-    await pause(pauseMs);
-    pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS);
+    await pause(backoffMs(FIRST_PAUSE_MS, LONGEST_PAUSE_MS, retries));
   }
 }
 
@@ -107,15 +106,13 @@ function subdirectories(dir: string): string[] {
 async function killGroup(pgid: number, startTicks: number, deadline: number): Promise<boolean> {
   // 0 and 1 would mean our own group and everything we may signal.
   if (!Number.isInteger(pgid) || pgid <= 1) return false;
-  let pauseMs = FIRST_PAUSE_MS;
-  for (;;) {
+  for (let retries = 0; ; retries++) {
     const left = members(pgid, startTicks);
     if (left.length === 0) return true;
     if (performance.now() > deadline) return false;
     if (left.includes(-pgid)) signal(-pgid);
     for (const pid of left) if (pid > 0) signal(pid);
-    await pause(pauseMs);
-    pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS);
+    await pause(backoffMs(FIRST_PAUSE_MS, LONGEST_PAUSE_MS, retries));
   }
 }
 

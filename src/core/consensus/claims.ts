@@ -1,3 +1,4 @@
+import { backoffMs } from '../../model/backoff.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { type Core, isElector, LONG_AGO } from './core.ts';
@@ -72,7 +73,7 @@ export function heedsTerm(c: Core, from: NodeId, claimed: number): boolean {
   if (led && !known) return disregard(c, from);
   const since = c.now - claims.at;
   if (since >= FORGIVEN_MS) claims.strikes = 0;
-  const strikeWait = claims.strikes === 0 ? 0 : Math.min(LONGEST_WAIT_MS, FIRST_WAIT_MS * 2 ** (claims.strikes - 1));
+  const strikeWait = claims.strikes === 0 ? 0 : backoffMs(FIRST_WAIT_MS, LONGEST_WAIT_MS, claims.strikes - 1);
   if (since < (led ? strikeWait : known ? 0 : STRANGER_WAIT_MS)) return disregard(c, from);
   claims.at = c.now;
   if (led) claims.strikes++;

@@ -1,3 +1,4 @@
+import { backoffMs } from '../../model/backoff.ts';
 import { logIndex, type MonoMs, type NodeId } from '../../model/ids.ts';
 import { type Core, isElector, NEVER, note, send } from './core.ts';
 
@@ -13,15 +14,15 @@ export function resetElection(c: Core): void {
   c.electionAt = (c.now + min + c.rng.next() * (max - min)) as MonoMs;
 }
 
-/** How often a campaign's patience doubles, at most. */
-const MOST_DOUBLINGS = 3;
+const MAX_PATIENCE_HEARTBEATS = 8;
 
 /**
  * A campaign's own patience, and that of a peer that stands back for another: 0.4 to 0.8 heartbeats. It doubles with every
  * campaign that came to nothing: where answers take longer than the first patience, nobody would ever win.
  */
 export function resetCampaign(c: Core): void {
-  const patience = c.config.heartbeatMs * 2 ** Math.min(MOST_DOUBLINGS, Math.max(0, c.attempts - 2));
+  const { heartbeatMs } = c.config;
+  const patience = backoffMs(heartbeatMs, MAX_PATIENCE_HEARTBEATS * heartbeatMs, Math.max(0, c.attempts - 2));
   c.electionAt = isElector(c) ? ((c.now + patience * (0.4 + c.rng.next() * 0.4)) as MonoMs) : NEVER;
 }
 

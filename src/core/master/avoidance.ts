@@ -1,3 +1,4 @@
+import { backoffMs } from '../../model/backoff.ts';
 import { type Generation, sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { MasterConfig } from './config.ts';
@@ -16,7 +17,7 @@ export interface Avoidance {
 interface Entry {
   readonly reason: string;
   readonly until: number;
-  readonly pauseMs: number;
+  readonly retries: number;
   readonly generation: Generation;
 }
 
@@ -29,8 +30,9 @@ export function createAvoidance(config: MasterConfig): Avoidance {
       const nodes = slots.get(slot) ?? new Map<NodeId, Entry>();
       const old = nodes.get(node);
       if (old !== undefined && sameGeneration(old.generation, generation)) return;
-      const pauseMs = Math.min(config.avoidCapMs, old === undefined ? config.avoidMs : old.pauseMs * 2);
-      nodes.set(node, { reason: `could not run it: ${reason}`, until: now + pauseMs, pauseMs, generation });
+      const retries = old === undefined ? 0 : old.retries + 1;
+      const until = now + backoffMs(config.avoidMs, config.avoidCapMs, retries);
+      nodes.set(node, { reason: `could not run it: ${reason}`, until, retries, generation });
       slots.set(slot, nodes);
     },
     of(slot, now) {

@@ -1,3 +1,4 @@
+import { backoffMs } from '../../model/backoff.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { PeerRecord } from '../../model/records.ts';
@@ -54,7 +55,10 @@ export function createLeadership(config: MasterConfig): Leadership {
   let better: { readonly id: NodeId; readonly since: MonoMs } | undefined;
   let handOverAt = Number.NEGATIVE_INFINITY;
   /** Outlives a term: peers that were handed mastery and did not keep it wait longer each time. */
-  const pauses = new Map<NodeId, { until: number; pauseMs: number }>();
+  const pauses = new Map<NodeId, { until: number; retries: number }>();
+  const pauseTransfers = (to: NodeId, retries: number, now: number): void => {
+    pauses.set(to, { until: now + backoffMs(config.transferPauseMs, config.transferPauseCapMs, retries), retries });
+  };
   let lastTransfer: NodeId | undefined;
 
   const wake = (at: number): void => {
@@ -147,10 +151,7 @@ export function createLeadership(config: MasterConfig): Leadership {
       wake(at);
       return [];
     }
-    pauses.set(top, {
-      until: now + (pause?.pauseMs ?? config.transferPauseMs),
-      pauseMs: pause?.pauseMs ?? config.transferPauseMs,
-    });
+    pauseTransfers(top, pause?.retries ?? 0, now);
     for (const id of pauses.keys()) if (!ctx.state.peers.has(id)) pauses.delete(id);
     lastTransfer = top;
     better = undefined;
@@ -166,11 +167,7 @@ export function createLeadership(config: MasterConfig): Leadership {
       better = undefined;
       if (lastTransfer === undefined || lastTransfer === self) return;
       // Mastery came back from the peer it was given to: that one has to prove itself for longer.
-      const pauseMs = Math.min(
-        config.transferPauseCapMs,
-        2 * (pauses.get(lastTransfer)?.pauseMs ?? config.transferPauseMs),
-      );
-      pauses.set(lastTransfer, { until: now + pauseMs, pauseMs });
+      pauseTransfers(lastTransfer, (pauses.get(lastTransfer)?.retries ?? 0) + 1, now);
       lastTransfer = undefined;
     },
     evaluate(ctx, self, now) {

@@ -1,5 +1,6 @@
+import { backoffMs } from '../../model/backoff.ts';
 import { assertNever, monoMs } from '../../model/ids.ts';
-import { afterExit, asNamed, backoffMs, type Replica, type Exit, mayRun } from './replica.ts';
+import { afterExit, asNamed, type Replica, type Exit, mayRun } from './replica.ts';
 import { beginFinalBackup, mayHaveData } from './final-backup.ts';
 import { setFrozen } from './freezing.ts';
 import type { ReconcileState } from './reconcile-state.ts';

@@ -1,6 +1,7 @@
+import { backoffMs } from '../../model/backoff.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { ReconcileState } from './reconcile-state.ts';
-import { asNamed, backoffMs, type Replica } from './replica.ts';
+import { asNamed, type Replica } from './replica.ts';
 import type { ReconcileEvent } from './types.ts';
 
 // A run that exits with 0 is not reported as finished until its data is in a recorded backup. Until then its slot stays assigned,

@@ -160,9 +160,6 @@ export const compareReplicas = (
   b: Pick<DesiredReplica, 'generation' | 'specVersion'>,
 ): number => compareGeneration(a.generation, b.generation) || a.specVersion - b.specVersion;
 
-/** base * 2^n, capped. */
-export const backoffMs = (base: number, cap: number, n: number): number => Math.min(cap, base * 2 ** Math.min(n, 30));
-
 export type AfterExit =
   | { readonly restart: true }
   | { readonly restart: false; readonly outcome: 'finished' | 'failed'; readonly error: string };

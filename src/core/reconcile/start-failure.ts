@@ -1,5 +1,6 @@
+import { backoffMs } from '../../model/backoff.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
-import { backoffMs, type Replica } from './replica.ts';
+import type { Replica } from './replica.ts';
 import { stopDone, waitFor } from './decide.ts';
 import type { ReconcileState } from './reconcile-state.ts';
 import type { ReconcileEvent } from './types.ts';

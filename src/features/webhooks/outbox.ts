@@ -1,3 +1,4 @@
+import { backoffMs } from '../../model/backoff.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { quorumOf } from '../../services/api/quorum.ts';
@@ -50,7 +51,7 @@ export class Outbox {
           await driver.propose(recordDelivery.create({ by: self, at: clock.wall() }, { name, ...delivery }));
     } catch (error) {
       this.error = toTaskOrgError(error).message;
-      this.#retryAt = clock.mono() + Math.min(MAX_BACKOFF_MS, 1000 * 2 ** this.#failures++);
+      this.#retryAt = clock.mono() + backoffMs(1000, MAX_BACKOFF_MS, this.#failures++);
       log.warn({ error: this.error }, 'alert not delivered');
     } finally {
       this.#isBusy = false;

@@ -1,5 +1,6 @@
 import { realpath } from 'node:fs/promises';
 import type { LocalStamp } from '../../../core/backup/start.ts';
+import { backoffMs } from '../../../model/backoff.ts';
 import { BACKUP_CHECKS_VERSION, checkFailure, type LiveCheck, mayBeDamaged } from '../../../model/backup-checks.ts';
 import { type DataSetId, newestBackup } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
@@ -155,7 +156,7 @@ export function startLiveChecks(
       if (scheduler.lastCapture(set) === undefined || clock.mono() < dueAt) continue;
       const check = await attempt(set, (signal) => checkLive(ctx, scheduler, set, signal, true));
       const hasPassed = check !== undefined && check.compared > 0 && checkFailure(check) === '';
-      const waitMs = hasPassed ? AGAIN_MS : Math.min(AGAIN_MS, RETRY_MS * 2 ** retries);
+      const waitMs = hasPassed ? AGAIN_MS : backoffMs(RETRY_MS, AGAIN_MS, retries);
       schedule.set(set, { dueAt: clock.mono() + waitMs, retries: hasPassed ? 0 : retries + 1 });
     }
   }

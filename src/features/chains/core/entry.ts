@@ -1,3 +1,4 @@
+import { backoffMs } from '../../../model/backoff.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { Span } from '../../telemetry/model.ts';
 import type { ChainSpec } from '../model.ts';
@@ -177,7 +178,7 @@ export class Entry {
 
   #retry(pending: Pending, now: number): void {
     pending.route = undefined;
-    pending.notBefore = now + Math.min(MAX_BACKOFF_MS, FIRST_BACKOFF_MS * 2 ** (pending.ids.length - 1));
+    pending.notBefore = now + backoffMs(FIRST_BACKOFF_MS, MAX_BACKOFF_MS, pending.ids.length - 1);
     this.#due.add(pending);
   }
 

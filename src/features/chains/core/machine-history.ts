@@ -1,4 +1,5 @@
 import type { ControllerContext } from '../../../core/peer/controllers.ts';
+import { backoffMs } from '../../../model/backoff.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { Stage } from '../model.ts';
 
@@ -18,7 +19,7 @@ interface Presence {
 interface Failure {
   readonly reason: string;
   readonly until: number;
-  readonly waitMs: number;
+  readonly retries: number;
 }
 
 export class MachineHistory {
@@ -42,7 +43,7 @@ export class MachineHistory {
   /** Whether the machine has been up for `waitMs`, doubled for each recent loss after the first. */
   isStable(id: NodeId, waitMs: number, now: number): boolean {
     const { upSince, losses = 0 } = this.#presence.get(id) ?? {};
-    const needed = Math.max(waitMs, Math.min(MAX_WAIT_MS, waitMs * 2 ** Math.max(0, losses - 1)));
+    const needed = Math.max(waitMs, backoffMs(waitMs, MAX_WAIT_MS, Math.max(0, losses - 1)));
     return upSince !== undefined && now - upSince >= needed;
   }
 
@@ -50,8 +51,8 @@ export class MachineHistory {
     const key = `${chain} ${handler} ${variant} ${node}`;
     const earlier = this.#failures.get(key);
     if (earlier && now < earlier.until) return;
-    const waitMs = earlier ? Math.min(MAX_WAIT_MS, earlier.waitMs * 2) : FIRST_RETRY_MS;
-    this.#failures.set(key, { reason, waitMs, until: now + waitMs });
+    const retries = earlier ? earlier.retries + 1 : 0;
+    this.#failures.set(key, { reason, retries, until: now + backoffMs(FIRST_RETRY_MS, MAX_WAIT_MS, retries) });
   }
 
   failureOf(chain: string, handler: string, variant: string, node: NodeId, now: number): string | undefined {

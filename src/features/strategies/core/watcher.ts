@@ -1,3 +1,4 @@
+import { backoffMs } from '../../../model/backoff.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import { clip, STRATEGY_LIMITS } from '../model/limits.ts';
 import { hasTasks, isUp, type Member, type Phase, type Strategy, type WatcherEvent } from '../model/records.ts';
@@ -28,7 +29,7 @@ const describe = (instance: string, problems: readonly Problem[]): string[] =>
 export function backoffOf(strategy: Strategy, instance: string, wall: number) {
   const { count, at } = strategy.failures[instance] ?? { count: 0, at: 0 };
   if (count === 0 || wall - at >= failureMemoryMs(strategy)) return { count: 0, delayMs: 0, remainingMs: 0 };
-  const delayMs = Math.min(strategy.watch.backoffMs * 2 ** (count - 1), strategy.watch.backoffCapMs);
+  const delayMs = backoffMs(strategy.watch.backoffMs, strategy.watch.backoffCapMs, count - 1);
   return { count, delayMs, remainingMs: Math.max(0, Math.min(delayMs, at + delayMs - wall)) };
 }
 

@@ -1,0 +1,6 @@
+/** Beyond any cap in use. It keeps the power finite, because 0 times Infinity is NaN. */
+const MAX_EXPONENT = 30;
+
+/** Exponential back-off: `firstMs` when `retries` is 0, times `factor` for each retry, at most `capMs`. Callers add their own jitter. */
+export const backoffMs = (firstMs: number, capMs: number, retries: number, factor = 2): number =>
+  Math.min(capMs, firstMs * factor ** Math.min(retries, MAX_EXPONENT));
