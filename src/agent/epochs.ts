@@ -5,7 +5,6 @@ import { beginningOf, isEmptyLog, NEWCOMER } from '../core/peer/epoch-log.ts';
 import type { Peer } from '../core/peer/peer.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { type NodeId, nodeId } from '../model/ids.ts';
-import { KNOWS_PROVISIONAL } from '../model/wire.ts';
 import type { Log } from '../ports/log.ts';
 import type { Store, StoreContents } from '../ports/store.ts';
 import { FEATURE_CORES } from '../features/cores.ts';
@@ -96,11 +95,6 @@ export function recoveryOrder(
       hint: `run the same on ${name}: what only it knows would be lost from here`,
     });
   }
-  const old = [...peer.facts().values()].find((facts) => facts.wireVersion < KNOWS_PROVISIONAL);
-  if (old !== undefined)
-    throw new TaskOrgError('refused', `${old.name} runs version ${old.agentVersion}, which knows no recovery`, {
-      hint: `upgrade ${old.name}, or remove it: task-org node rm ${old.name}`,
-    });
   return { step: 'recover', id: epochId, number: cluster.epoch + 1, dead: [...dead] };
 }
 

@@ -1,3 +1,4 @@
+import { clusterVersion, FIRST_RELEASED_VERSION } from '../model/cluster-version.ts';
 import type { Log } from '../ports/log.ts';
 import type { Transport } from '../ports/transport.ts';
 import type { NoticeBus } from '../services/api/context.ts';
@@ -51,6 +52,11 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
     random,
   });
   credentials.refresh(driver.peer.state());
+  notices.subscribe(({ type }) => {
+    if (type !== 'remote-copies-changed' || clusterVersion(peer.state()) > FIRST_RELEASED_VERSION) return;
+    const outdated = [...peer.facts().values()].filter((facts) => facts.wireVersion < FIRST_RELEASED_VERSION);
+    transport.setOutdated(new Map(outdated.map((facts) => [facts.nodeId, facts.wireVersion])));
+  });
   await transport.start(
     {
       onConnected: (id) => driver.post({ type: 'connected', peer: id }),

@@ -6,24 +6,11 @@ import type { ErrorCode } from './errors.ts';
 export const WIRE_VERSION = 1;
 
 /**
- * Which records and orders a peer knows, as its facts say (`wireVersion`). Peers of neighbouring versions work together: what
- * the oldest of them does not know is not used until it is gone. 2: provisional replicas and epochs. 3: backups. 4: drills
- * and jobs. 5: patient renewals. 6: votes that say when a leader was last answered. 7: slots that are handed over.
- * Released: 7 as 0.1.0 and 8 as 0.2.0. Never use this constant as a `since` or in `clusterSupports`: it moves.
+ * The newest version of the log, the records and the messages that this release supports. A peer reports it at admission and in
+ * its facts (`wireVersion`); what the cluster uses is the cluster version (cluster-version.ts). Released: 7 as 0.1.0, 8 as 0.2.0.
+ * Never use this constant as a `since` or in `clusterSupports`: it rises with later releases.
  */
 export const RECORDS_VERSION = 9;
-/** First version that knows provisional replicas (slot.drop, adoption) and epochs (cluster.recover). */
-export const KNOWS_PROVISIONAL = 2;
-/** First version that knows tasks with `backup`, data sets and their commands. */
-export const KNOWS_BACKUPS = 3;
-/** First version that knows `backup.drill` and tasks with a `job`. */
-export const KNOWS_DRILLS_AND_JOBS = 4;
-/** First version that reads `patient` in a renewal of leases. */
-export const KNOWS_PATIENT_RENEWALS = 5;
-/** First version that reads `quietMs` in a vote. */
-export const KNOWS_QUIET_VOTES = 6;
-/** First version in which a planned move ends with `slot.release`, and a closed slot stays closed by it. */
-export const KNOWS_HAND_OVER = 7;
 /** First version that reads `rolledBack` in an append. */
 export const KNOWS_ROLLBACKS = 9;
 

@@ -22,6 +22,7 @@ export class MemberChecks {
   readonly #accepted = new Map<Connection, { readonly peer: NodeId; readonly info: PeerInfo }>();
   readonly #rejected = new Map<string, RejectedPeer & { readonly until: number }>();
   #clusterVersion = FIRST_RELEASED_VERSION;
+  #outdated: ReadonlyMap<NodeId, number> = new Map();
 
   /** `responds` pings a peer over its current link; undefined where there is none. */
   constructor(responds: (peer: NodeId) => Promise<boolean> | undefined, log: TransportLog) {
@@ -32,16 +33,23 @@ export class MemberChecks {
   /** Disconnects older peers at once, before anything of the new version is sent. */
   setClusterVersion(version: number): void {
     this.#clusterVersion = version;
-    for (const [connection, { info }] of [...this.#accepted]) if (info.version < version) this.#close(connection);
+    for (const [connection, { peer, info }] of [...this.#accepted])
+      if (this.#versionOf(peer, info) < version) this.#close(connection);
+  }
+
+  setOutdated(versions: ReadonlyMap<NodeId, number>): void {
+    this.#outdated = versions;
+    this.setClusterVersion(this.#clusterVersion);
   }
 
   /** The error to answer with if the peer is too old. */
   checkVersion(connection: Connection, peer: NodeId, info: PeerInfo): TaskOrgError | undefined {
-    if (info.version >= this.#clusterVersion) {
+    const version = this.#versionOf(peer, info);
+    if (version >= this.#clusterVersion) {
       this.#rejected.delete(`${peer} wrong_version`);
       return undefined;
     }
-    const reason = `upgrade this peer: it supports records version ${info.version}, and the cluster is at ${this.#clusterVersion}`;
+    const reason = `upgrade this peer: it supports records version ${version}, and the cluster is at ${this.#clusterVersion}`;
     return this.#reject(connection, peer, new TaskOrgError('wrong_version', reason));
   }
 
@@ -74,6 +82,11 @@ export class MemberChecks {
     return [...this.#rejected.values()]
       .filter(({ until }) => until > performance.now())
       .map(({ until: _, ...rest }) => rest);
+  }
+
+  /** Version 7 and the builds before it report no version at admission. Only their facts tell them apart. */
+  #versionOf(peer: NodeId, info: PeerInfo): number {
+    return info.version > FIRST_RELEASED_VERSION ? info.version : (this.#outdated.get(peer) ?? info.version);
   }
 
   #close(connection: Connection): void {

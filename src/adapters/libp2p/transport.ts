@@ -40,6 +40,8 @@ const DUPLICATE_PROBE_MS = 2_000;
 export interface Libp2pTransport extends Transport {
   /** Peers that do not support this records version are disconnected and refused. */
   setClusterVersion(version: number): void;
+  /** So are these, whose facts report a records version from before the first release. */
+  setOutdated(versions: ReadonlyMap<NodeId, number>): void;
   /** Peers refused within the last hour as too old or as duplicates. */
   rejected(): readonly RejectedPeer[];
   setSecrets(secrets: ClusterSecrets): void;
@@ -268,6 +270,10 @@ class Libp2pTransportImpl implements Libp2pTransport {
 
   setClusterVersion(version: number): void {
     this.#checks.setClusterVersion(version);
+  }
+
+  setOutdated(versions: ReadonlyMap<NodeId, number>): void {
+    this.#checks.setOutdated(versions);
   }
 
   rejected(): readonly RejectedPeer[] {

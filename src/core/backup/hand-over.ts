@@ -1,9 +1,7 @@
 import { type DataSetId, dataSetOf } from '../../model/backups.ts';
-import type { NodeFacts } from '../../model/facts.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
-import { KNOWS_HAND_OVER } from '../../model/wire.ts';
 import type { SlotKey } from '../lease/types.ts';
 import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { ReplicaId } from '../reconcile/types.ts';
@@ -16,24 +14,16 @@ import { type DataStamp, canReuseLocalData } from './start.ts';
 // that holds both the final backup and `slot.release`. A stopped replica is not enough, because its final backup may
 // have failed.
 
-/** The machine that must still hand the slot over. Undefined while any peer's version lacks hand-overs. */
-export function owesHandOver(
-  state: ClusterState,
-  facts: ReadonlyMap<NodeId, NodeFacts>,
-  task: TaskRecord,
-  { state: held }: SlotRecord,
-): NodeId | undefined {
+/** The machine that must still hand the slot over. */
+export function owesHandOver(task: TaskRecord, { state: held }: SlotRecord): NodeId | undefined {
   if (task.spec.backup === undefined || held.kind !== 'closed' || held.move === undefined || held.released)
     return undefined;
-  for (const { nodeId, wireVersion } of facts.values())
-    if (wireVersion < KNOWS_HAND_OVER && state.peers.has(nodeId)) return undefined;
   return held.node;
 }
 
 interface LocalView {
   readonly self: NodeId;
   state(): ClusterState;
-  facts(): ReadonlyMap<NodeId, NodeFacts>;
 }
 
 export interface OwedSlot {
@@ -46,7 +36,7 @@ export function owedHere(view: LocalView, key: SlotKey): OwedSlot | undefined {
   const task = view.state().tasks.get(key.taskId);
   const slot = task?.slots[key.slot];
   if (task === undefined || slot === undefined) return undefined;
-  const isOwed = owesHandOver(view.state(), view.facts(), task, slot) === view.self;
+  const isOwed = owesHandOver(task, slot) === view.self;
   return isOwed ? { set: dataSetOf(task.spec.name, key.slot), task, slot } : undefined;
 }
 

@@ -2,7 +2,6 @@ import type { DataSetId } from '../../model/backups.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { hashText, rendezvousScore } from '../../model/rendezvous.ts';
-import { KNOWS_BACKUPS } from '../../model/wire.ts';
 import type { ClusterState } from '../state/types.ts';
 
 // Chooses the holders of a data set by weighted rendezvous hashing (Thaler & Ravishankar 1996; weights by the
@@ -61,7 +60,7 @@ export function holdersFor(
 
 const zoneOf = (id: NodeId, zone: string | undefined): string => (zone === undefined ? `node ${id}` : `zone ${zone}`);
 
-/** Machines that may hold backups: healthy members, including witnesses, that are not drained and support backups. */
+/** Machines that may hold backups: healthy members, including witnesses, that are not drained. */
 export function storeCandidates(
   state: Pick<ClusterState, 'peers'>,
   facts: ReadonlyMap<NodeId, NodeFacts>,
@@ -70,8 +69,7 @@ export function storeCandidates(
   const found: StoreCandidate[] = [];
   for (const peer of state.peers.values()) {
     const f = facts.get(peer.nodeId);
-    if (f === undefined || peer.availability === 'drain' || f.wireVersion < KNOWS_BACKUPS || !healthy(peer.nodeId))
-      continue;
+    if (f === undefined || peer.availability === 'drain' || !healthy(peer.nodeId)) continue;
     const freeBytes = Math.max(0, f.resources.diskBytes - f.load.diskUsedBytes);
     found.push({ id: peer.nodeId, freeBytes, zone: peer.labels.zone ?? f.labels.zone });
   }

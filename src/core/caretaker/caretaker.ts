@@ -1,5 +1,4 @@
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
-import { KNOWS_PROVISIONAL } from '../../model/wire.ts';
 import { createPlan } from './plan.ts';
 import {
   type Bid,
@@ -48,12 +47,6 @@ export function majorityInReach(ctx: Pick<CaretakerContext, 'consensus' | 'membe
     return count > voters.length / 2;
   };
   return reached(membership.voters) && (membership.outgoing === null || reached(membership.outgoing));
-}
-
-/** During a rolling upgrade nothing is started that the older peers would not understand. */
-function allKnowProvisional(ctx: Pick<CaretakerContext, 'facts'>): boolean {
-  for (const facts of ctx.facts.values()) if (facts.wireVersion < KNOWS_PROVISIONAL) return false;
-  return true;
 }
 
 export function createCaretaker(self: NodeId, rank: number, options: Partial<CaretakerConfig> = {}): Caretaker {
@@ -153,7 +146,7 @@ export function createCaretaker(self: NodeId, rank: number, options: Partial<Car
         for (const to of others) out.push({ type: 'bid', to, bid: own });
       }
       wake(bidAt);
-      const best = allKnowProvisional(ctx) ? choose(ctx, own, others, now) : null;
+      const best = choose(ctx, own, others, now);
       if (best !== null && best !== chosen) {
         chosen = best;
         plan.clear();

@@ -227,7 +227,7 @@ export function unsavedOn(
   slot: SlotRecord,
   now: MonoMs,
 ): NodeId | undefined {
-  const node = owesHandOver(ctx.state, ctx.facts, task, slot);
+  const node = owesHandOver(task, slot);
   if (node !== undefined && slot.state.kind === 'closed' && slot.state.evacuate) {
     // A faulty machine may never manage it. What it holds then becomes a branch, as after its death.
     const leftMs = slot.state.at + task.spec.stopGraceMs + LEAVING_MS - ctx.wall;

@@ -1,6 +1,5 @@
 import type { MonoMs, NodeId, WallMs } from '../../model/ids.ts';
-import type { LeaseMessage, RenewMessage } from '../lease/types.ts';
-import { renewalFor } from './earlier-versions.ts';
+import type { LeaseMessage } from '../lease/types.ts';
 import type { FactsSync } from './facts-sync.ts';
 import type { PeerContext } from './context.ts';
 import type { LeaderRole, LeaderRoleEffect } from './leader.ts';
@@ -49,10 +48,6 @@ export function createEffectDispatch(
     else ctx.emit({ type: 'send', to, afterPersist: false, channel: 'lease', message });
   }
 
-  function renew(to: NodeId, message: RenewMessage): void {
-    leaseTo(to, renewalFor(parts().facts.all.get(to)?.wireVersion, message));
-  }
-
   function lease(from: NodeId, message: LeaseMessage): void {
     if (epochs.abstains() || (from === ctx.self && epochs.unconfirmed())) return;
     if (message.type === 'lease-renew') leaderRole(parts().leaderRole.onRenew(from, message, now()));
@@ -63,7 +58,7 @@ export function createEffectDispatch(
     const { proposals, facts } = parts();
     for (const effect of effects) {
       if (effect.type === 'runtime') ctx.emit({ type: 'runtime', effect: effect.effect });
-      else if (effect.type === 'renew') renew(ctx.leader() ?? ctx.self, effect.message);
+      else if (effect.type === 'renew') leaseTo(ctx.leader() ?? ctx.self, effect.message);
       else if (effect.type === 'deadline')
         ctx.emit({ type: 'lease-deadline', key: effect.key, deadline: effect.deadline });
       else if (effect.type === 'facts') facts.replicasChanged();

@@ -71,21 +71,6 @@ export function createNoticeBus(): NoticeBus {
   };
 }
 
-/** During a rolling upgrade: what an older peer could not read in its log waits until that one is upgraded too. */
-export function expectAllKnow(
-  { driver }: Pick<ApiContext, 'driver'>,
-  since: number,
-  what: string,
-  otherwise = '',
-): void {
-  const { peer } = driver;
-  for (const { nodeId, name, agentVersion, wireVersion } of peer.facts().values())
-    if (wireVersion < since && peer.state().peers.has(nodeId))
-      throw new TaskOrgError('refused', `${name} runs version ${agentVersion}, which knows no ${what}`, {
-        hint: `upgrade ${name}${otherwise}`,
-      });
-}
-
 const NAME_HINT = 'choose another name, change the one that is there (task-org apply), or remove it first';
 
 /** Turns a client result into its index, or throws the error a person should see. */

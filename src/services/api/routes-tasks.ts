@@ -10,8 +10,7 @@ import type { Submission, TaskRecord } from '../../model/records.ts';
 import { submissionId } from '../../model/submission-id.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
-import { KNOWS_BACKUPS, KNOWS_DRILLS_AND_JOBS } from '../../model/wire.ts';
-import { type ApiContext, expectAllKnow, expectOk, proposeOrThrow } from './context.ts';
+import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { withDefaultRetention } from './default-retention.ts';
 import { isThere } from './task-data.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
@@ -34,7 +33,6 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string): Task
       details: parsed.issues,
       hint: 'nothing was changed; fix the fields and submit again',
     });
-  expectKnown(ctx, parsed.spec);
   const state = ctx.driver.peer.state();
   const released = withoutExplicitSignal(parsed.spec);
   if (!clusterSupports(state, 8)) return released;
@@ -42,11 +40,6 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string): Task
   const earlier = id === undefined ? undefined : state.tasks.get(taskId(id));
   if (earlier !== undefined && sameValue(withoutPins(earlier.spec), released)) return released;
   return withDefaultRetention(state, admitted, document);
-}
-
-function expectKnown(ctx: ApiContext, spec: TaskSpec): void {
-  if (spec.backup !== undefined) expectAllKnow(ctx, KNOWS_BACKUPS, 'backups', ', or run the task with backup: off');
-  if (spec.job !== undefined) expectAllKnow(ctx, KNOWS_DRILLS_AND_JOBS, 'jobs', ', or leave the job out');
 }
 
 function makeSubmission(ctx: ApiContext, spec: TaskSpec, id: string | undefined): Submission {

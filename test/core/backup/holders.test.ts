@@ -5,7 +5,6 @@ import { createState } from '../../../src/core/state/state.ts';
 import { type DataSetId, dataSetOf } from '../../../src/model/backups.ts';
 import { type NodeId, nodeId } from '../../../src/model/ids.ts';
 import type { PeerRecord } from '../../../src/model/records.ts';
-import { KNOWS_BACKUPS } from '../../../src/model/wire.ts';
 import { nodeFacts } from '../master/harness.ts';
 
 const GIB = 2 ** 30;
@@ -94,7 +93,7 @@ describe('holders of a data set', () => {
     }
   });
 
-  it('may be witnesses; not drained machines, nor older peers, nor those that are not there', () => {
+  it('may be witnesses; not drained machines, nor those that are not there', () => {
     const state = createState();
     const put = (id: string, fields: Partial<PeerRecord> = {}) =>
       state.peers.set(nodeId(id), {
@@ -107,13 +106,12 @@ describe('holders of a data set', () => {
     put('ok', { labels: { zone: 'attic' } });
     put('witness', { witness: true });
     put('drained', { availability: 'drain' });
-    put('old');
     put('dead');
     put('unheard');
     const facts = new Map(
-      ['ok', 'witness', 'drained', 'old', 'dead', 'stranger'].map((name) => {
+      ['ok', 'witness', 'drained', 'dead', 'stranger'].map((name) => {
         const id = nodeId(name);
-        return [id, nodeFacts(id, { wireVersion: name === 'old' ? 2 : KNOWS_BACKUPS, labels: { zone: 'x' } })] as const;
+        return [id, nodeFacts(id, { labels: { zone: 'x' } })] as const;
       }),
     );
     const found = storeCandidates(state, facts, (id) => id !== nodeId('dead'));

@@ -1,7 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import type { Command } from '../../../src/model/commands.ts';
 import { type NodeId, nodeId, taskId, wallMs } from '../../../src/model/ids.ts';
-import { KNOWS_HAND_OVER } from '../../../src/model/wire.ts';
 import { A, B, C } from '../lease/fixtures.ts';
 import { commit, type Draft, POLICY, taken } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
@@ -24,7 +23,6 @@ const mark = (availability: 'drain' | 'active'): Command =>
 /** Runs on C as generation 2, its newest backup on B. */
 function withData(onPartition: 'keep' | 'stop' = 'keep') {
   const h = harness([A, B, C, D]);
-  for (const id of [A, B, C, D]) h.fact(id, { wireVersion: KNOWS_HAND_OVER });
   for (const id of [A, B, D]) h.fact(id, { runtimes: [] });
   h.submit({ backup: POLICY, onPartition });
   h.settle();
@@ -149,12 +147,6 @@ describe.each(['keep', 'stop'] as const)(
       expect(h.at(h.now + LATER_MS)).toEqual([]);
       h.fact(C, { runtimes: ['process'] });
       expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 C']);
-    });
-
-    test('moves while a peer is of a version that hands nothing over', () => {
-      const h = gone(move(D));
-      h.fact(B, { wireVersion: KNOWS_HAND_OVER - 1 });
-      expect(h.at(h.now + LATER_MS)).toEqual(['assign t.0 g3 D']);
     });
   },
 );

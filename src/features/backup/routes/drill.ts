@@ -6,8 +6,6 @@ import { newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
-import { KNOWS_DRILLS_AND_JOBS } from '../../../model/wire.ts';
-import { expectAllKnow } from '../../../services/api/context.ts';
 import { errors } from '../../../services/api/openapi.ts';
 import { VolumeParam, type VolumeParams } from './volumes.ts';
 import { DrillView } from '../../../services/api/schemas-data.ts';
@@ -35,7 +33,6 @@ export function drillRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       },
     },
     async (request) => {
-      expectAllKnow(ctx, KNOWS_DRILLS_AND_JOBS, 'drills');
       const { id, task, slot, set } = findSlot(peer, request.params.volume);
       const record = task?.slots[slot];
       if (task === undefined || record === undefined)
