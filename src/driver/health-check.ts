@@ -1,15 +1,13 @@
-import { request } from 'node:http';
 import { connect } from 'node:net';
 import type { ReplicaId, DesiredReplica, ReconcileEvent } from '../core/reconcile/types.ts';
+import { firstCharacters, httpProbe, LOOPBACK, runInReplica, withProbeTimeout } from './probe.ts';
 import type { HealthChecker } from './runtime-driver.ts';
 import { toTaskOrgError } from '../model/errors.ts';
-import { unlessAborted } from '../model/unless-aborted.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import { pausesOf } from './pause-watch.ts';
 
 /** Longest output of a check that is kept, characters. */
 const OUTPUT_LIMIT = 512;
-const LOOPBACK = '127.0.0.1';
 
 /** Runs one check unless a backup has paused the replica. Always answers within `timeoutMs`, and never throws. */
 export async function healthEvent(
@@ -21,13 +19,13 @@ export async function healthEvent(
 ): Promise<ReconcileEvent> {
   const pauses = pausesOf(runtime);
   if (pauses.isPaused(replicaId)) return { type: 'health', replicaId, ok: false, output: '', pause: 'skipped' };
-  const timeout = AbortSignal.timeout(timeoutMs);
-  const signal = AbortSignal.any([closing, timeout]);
   const { result, interrupted } = await pauses.during(replicaId, () =>
-    unlessAborted(check(replica, runtime, replicaId, signal), signal).catch((error: unknown) => ({
-      ok: false,
-      output: timeout.aborted ? `no answer in ${timeoutMs} ms` : toTaskOrgError(error).message,
-    })),
+    withProbeTimeout(timeoutMs, closing, (signal) => check(replica, runtime, replicaId, signal)).catch(
+      (error: unknown) => ({
+        ok: false,
+        output: toTaskOrgError(error).message,
+      }),
+    ),
   );
   return { type: 'health', replicaId, ...result, ...(interrupted ? { pause: 'interrupted' } : {}) };
 }
@@ -37,22 +35,15 @@ export const runHealthCheck: HealthChecker = async (replica, runtime, replicaId,
   const check = replica.spec.healthCheck?.check;
   if (!check) return { ok: true, output: '' };
   if (check.type === 'command') {
-    const session = await runtime.exec(
+    const { exitCode, output } = await runInReplica(
+      runtime,
       replicaId,
-      { command: check.command, env: {}, tty: false, interactive: false, user: '', workdir: '', size: null },
+      check.command,
+      firstCharacters(OUTPUT_LIMIT),
       signal,
     );
-    let output = '';
-    for await (const chunk of session.output)
-      if (output.length < OUTPUT_LIMIT) output += new TextDecoder().decode(chunk.data);
-    const exitCode = await session.exitCode;
-    return {
-      ok: exitCode === 0,
-      output:
-        exitCode === 0
-          ? ''
-          : [`exit code ${exitCode}`, output.slice(0, OUTPUT_LIMIT).trim()].filter(Boolean).join(': '),
-    };
+    if (exitCode === 0) return { ok: true, output: '' };
+    return { ok: false, output: [`exit code ${exitCode}`, output.trim()].filter(Boolean).join(': ') };
   }
   const { host, port } = (await runtime.endpoint?.(replicaId, check.port, signal)) ?? {
     host: LOOPBACK,
@@ -96,21 +87,12 @@ function tcpCheck(host: string, port: number, signal: AbortSignal): Promise<{ ok
   });
 }
 
-function httpCheck(
-  host: string,
-  port: number,
-  path: string,
-  signal: AbortSignal,
-): Promise<{ ok: boolean; output: string }> {
-  return new Promise((resolve) => {
-    // Servers with a list of allowed hosts do not know the container's address.
-    const headers = { host: `${LOOPBACK}:${port}` };
-    const req = request({ host, port, path, headers, signal, agent: false }, (response) => {
-      response.resume();
-      const status = response.statusCode ?? 0;
-      resolve({ ok: status >= 200 && status < 400, output: status >= 200 && status < 400 ? '' : `HTTP ${status}` });
-    });
-    req.on('error', (error) => resolve({ ok: false, output: error.message }));
-    req.end();
-  });
+async function httpCheck(host: string, port: number, path: string, signal: AbortSignal) {
+  try {
+    const { status, body } = await httpProbe({ host, port }, path, signal);
+    body.resume();
+    return status >= 200 && status < 400 ? { ok: true, output: '' } : { ok: false, output: `HTTP ${status}` };
+  } catch (error) {
+    return { ok: false, output: (error as Error).message };
+  }
 }

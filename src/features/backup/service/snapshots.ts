@@ -1,6 +1,7 @@
 import { realpath } from 'node:fs/promises';
 import type { LocalStamp } from '../../../core/backup/start.ts';
 import type { ReplicaId } from '../../../core/reconcile/types.ts';
+import { firstCharacters, runInReplica } from '../../../driver/probe.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { BackupPolicy } from '../../../model/task-spec.ts';
 import type { Capture, DataPart, DataTrees } from '../../../ports/data-trees.ts';
@@ -85,13 +86,9 @@ async function runHook(
   signal: AbortSignal,
 ): Promise<void> {
   if (command.length === 0) return;
-  const options = { command, env: {}, tty: false, interactive: false, user: '', workdir: '', size: null };
   const both = AbortSignal.any([signal, AbortSignal.timeout(HOOK_TIMEOUT_MS)]);
-  const session = await runtime.exec(replicaId, options, both);
-  let output = '';
-  for await (const { data } of session.output)
-    if (output.length < HOOK_OUTPUT_CHARACTERS) output += new TextDecoder().decode(data.subarray(0, 1024));
-  const exitCode = await session.exitCode;
+  const read = firstCharacters(HOOK_OUTPUT_CHARACTERS);
+  const { exitCode, output } = await runInReplica(runtime, replicaId, command, read, both);
   if (exitCode !== 0)
     throw new TaskOrgError('refused', `the backup's ${name} command exited with ${exitCode}: ${output.trim()}`, {
       retryable: true,

@@ -1,8 +1,6 @@
-import { once } from 'node:events';
-import { get, type IncomingMessage } from 'node:http';
 import type { ReplicaId } from '../../../core/reconcile/types.ts';
+import { httpProbe, LOOPBACK, runInReplica, withProbeTimeout } from '../../../driver/probe.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
-import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { LogChunk, Runtime } from '../../../ports/runtime.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import type { Check } from '../model/records.ts';
@@ -15,7 +13,6 @@ export interface LocalReplica {
   readonly fact: ReplicaFact;
 }
 
-const LOOPBACK = '127.0.0.1';
 const OUTPUT_LINES = 100;
 
 /** Keeps the end of a longer answer, so that a slow or large page can still be timed. */
@@ -29,51 +26,32 @@ async function* stdoutOf(chunks: AsyncIterable<LogChunk>): AsyncGenerator<Uint8A
   for await (const { stream, data } of chunks) if (stream === 'stdout') yield data;
 }
 
-async function runCommand({ runtime, id }: LocalReplica, command: readonly string[], signal: AbortSignal) {
-  const options = { command, env: {}, tty: false, interactive: false, user: '', workdir: '', size: null };
-  const session = await runtime.exec(id, options, signal);
-  const output = await readTail(stdoutOf(session.output));
-  const exitCode = await session.exitCode;
-  if (exitCode !== 0) throw new Error(`exit code ${exitCode}`);
-  return output;
-}
-
-async function fetchText(target: { host: string; port: number }, path: string, signal: AbortSignal): Promise<string> {
-  // Servers with a list of allowed hosts do not know the container's address.
-  const request = get({ ...target, path, headers: { host: `${LOOPBACK}:${target.port}` }, signal, agent: false });
-  const [response] = (await once(
-    request.on('error', () => {}),
-    'response',
-  )) as [IncomingMessage];
-  const text = await readTail(response);
-  if ((response.statusCode ?? 0) >= 400) throw new Error(`HTTP ${response.statusCode}`);
-  return text;
-}
+const readStdout = (chunks: AsyncIterable<LogChunk>): Promise<string> => readTail(stdoutOf(chunks));
 
 /** The replica's answer, and how long it took. Throws if it fails or takes longer than `timeoutMs`. */
 export async function ask(
-  replica: LocalReplica,
+  { runtime, id, fact }: LocalReplica,
   check: Check | 'stdout',
   timeoutMs: number,
   closing: AbortSignal,
 ): Promise<{ answer: string; tookMs: number }> {
-  const timeout = AbortSignal.timeout(timeoutMs);
-  const signal = AbortSignal.any([closing, timeout]);
-  const { runtime, id, fact } = replica;
   let startedAt = performance.now();
-  const run = async (): Promise<string> => {
+  const answer = await withProbeTimeout(timeoutMs, closing, async (signal) => {
     if (check === 'stdout')
-      return readTail(stdoutOf(runtime.logs(id, { follow: false, tail: OUTPUT_LINES, timestamps: false }, signal)));
-    if ('command' in check) return runCommand(replica, check.command, signal);
+      return readStdout(runtime.logs(id, { follow: false, tail: OUTPUT_LINES, timestamps: false }, signal));
+    if ('command' in check) {
+      const { exitCode, output } = await runInReplica(runtime, id, check.command, readStdout, signal);
+      if (exitCode !== 0) throw new Error(`exit code ${exitCode}`);
+      return output;
+    }
     const port = fact.ports.find(({ container }) => container === check.port)?.host;
     const target = (await runtime.endpoint?.(id, check.port, signal)) ?? (port && { host: LOOPBACK, port });
     if (!target) throw new Error(`the replica has no port ${check.port}`);
     startedAt = performance.now();
-    return fetchText(target, check.path, signal);
-  };
-  try {
-    return { answer: await unlessAborted(run(), signal), tookMs: performance.now() - startedAt };
-  } catch (error) {
-    throw timeout.aborted ? new Error(`no answer in ${timeoutMs} ms`) : error;
-  }
+    const { status, body } = await httpProbe(target, check.path, signal);
+    const text = await readTail(body);
+    if (status >= 400) throw new Error(`HTTP ${status}`);
+    return text;
+  });
+  return { answer, tookMs: performance.now() - startedAt };
 }
