@@ -53,7 +53,7 @@ export async function startPeerServices(deps: PeerServicesDeps): Promise<PeerSer
   });
   credentials.refresh(driver.peer.state());
   notices.subscribe(({ type }) => {
-    if (type !== 'remote-copies-changed' || clusterVersion(peer.state()) > FIRST_RELEASED_VERSION) return;
+    if (type !== 'remote-replicas-changed' || clusterVersion(peer.state()) > FIRST_RELEASED_VERSION) return;
     const outdated = [...peer.facts().values()].filter((facts) => facts.wireVersion < FIRST_RELEASED_VERSION);
     transport.setOutdated(new Map(outdated.map((facts) => [facts.nodeId, facts.wireVersion])));
   });

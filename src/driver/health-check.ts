@@ -19,13 +19,9 @@ export async function healthEvent(
 ): Promise<ReconcileEvent> {
   const pauses = pausesOf(runtime);
   if (pauses.isPaused(replicaId)) return { type: 'health', replicaId, ok: false, output: '', pause: 'skipped' };
+  const run = (signal: AbortSignal) => check(replica, runtime, replicaId, signal);
   const { result, interrupted } = await pauses.during(replicaId, () =>
-    withProbeTimeout(timeoutMs, closing, (signal) => check(replica, runtime, replicaId, signal)).catch(
-      (error: unknown) => ({
-        ok: false,
-        output: toTaskOrgError(error).message,
-      }),
-    ),
+    withProbeTimeout(timeoutMs, closing, run).catch((error) => ({ ok: false, output: toTaskOrgError(error).message })),
   );
   return { type: 'health', replicaId, ...result, ...(interrupted ? { pause: 'interrupted' } : {}) };
 }
@@ -35,13 +31,8 @@ export const runHealthCheck: HealthChecker = async (replica, runtime, replicaId,
   const check = replica.spec.healthCheck?.check;
   if (!check) return { ok: true, output: '' };
   if (check.type === 'command') {
-    const { exitCode, output } = await runInReplica(
-      runtime,
-      replicaId,
-      check.command,
-      firstCharacters(OUTPUT_LIMIT),
-      signal,
-    );
+    const read = firstCharacters(OUTPUT_LIMIT);
+    const { exitCode, output } = await runInReplica(runtime, replicaId, check.command, read, signal);
     if (exitCode === 0) return { ok: true, output: '' };
     return { ok: false, output: [`exit code ${exitCode}`, output.trim()].filter(Boolean).join(': ') };
   }

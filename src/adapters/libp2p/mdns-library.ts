@@ -1,12 +1,12 @@
 import { readFileSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
-import type { PeerInfo } from '@libp2p/interface';
+import type { PeerDiscovery, PeerInfo, Startable } from '@libp2p/interface';
 import { type MulticastDNSComponents, mdns } from '@libp2p/mdns';
 import { isPrivateIp } from '@libp2p/utils';
-import { type Multiaddr, multiaddr } from '@multiformats/multiaddr';
 import type { MulticastDNS } from 'multicast-dns';
 import { requireInternals } from './internals.ts';
 import { isContainerNetwork } from './listen-addresses.ts';
+import type { MdnsSocket } from './mdns-service.ts';
 import { quietLogger } from './node.ts';
 
 /** Linux's default limit of multicast memberships per socket. The library takes one per interface. */
@@ -35,47 +35,27 @@ function readRoutes(): string {
   }
 }
 
-export interface LibraryDiscovery {
-  readonly socket: MulticastDNS;
-  announce(addresses: readonly string[]): void;
-  stop(): Promise<void>;
-}
-
-interface Internals {
-  readonly mdns: MulticastDNS & { update(): void };
-  _onMdnsQuery(query: object): void;
-  stop(): Promise<void>;
-}
-
-/** Starts @libp2p/mdns. The caller times queries and answers: the library has neither back-off nor a rate limit. */
-export function startLibraryDiscovery(
+/**
+ * Starts @libp2p/mdns, which opens the socket and reads the answers. Its own answers are turned off and its queries end after the
+ * first, because it has neither a rate limit nor back-off.
+ */
+export function openLibrarySocket(
   init: { readonly serviceTag: string; readonly peerName: string; readonly port?: number },
   onPeer: (peer: PeerInfo) => void,
-): LibraryDiscovery {
-  let announced: Multiaddr[] = [];
-  const components = { logger: quietLogger, addressManager: { getAddresses: () => announced } };
-  const discovery = mdns({ ...init, interval: LONGEST_TIMER_MS })(components as MulticastDNSComponents);
+): MdnsSocket {
+  const components = { logger: quietLogger, addressManager: { getAddresses: (): unknown[] => [] } };
+  const options = { ...init, broadcast: false, interval: LONGEST_TIMER_MS };
+  const discovery = mdns(options)(components as MulticastDNSComponents) as PeerDiscovery & Startable;
   discovery.addEventListener('peer', ({ detail }) => onPeer(detail));
-  void requireInternals<{ start(): Promise<void> }>('@libp2p/mdns', discovery, { start: 'function' }).start();
-  const library = requireInternals<Internals>('@libp2p/mdns', discovery, {
+  void discovery.start();
+  const socket = requireInternals<{ mdns: MulticastDNS & { update(): void } }>('@libp2p/mdns', discovery, {
     'mdns.update': 'function',
-    _onMdnsQuery: 'function',
-    stop: 'function',
-  });
-  const socket = library.mdns;
-  socket.removeAllListeners('query');
+  }).mdns;
   // Join the group once. Joining on each new container network blocks the event loop on the kernel's network lock.
   const join = socket.update;
   socket.update = () => {
     socket.update = () => {};
     join();
   };
-  return {
-    socket,
-    announce: (addresses) => {
-      announced = addresses.map((address) => multiaddr(address));
-      library._onMdnsQuery({ questions: [{ name: init.serviceTag, type: 'PTR' }] });
-    },
-    stop: () => library.stop(),
-  };
+  return { mdns: socket, close: async () => discovery.stop() };
 }

@@ -1,15 +1,16 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { networkInterfaces } from 'node:os';
 import { peerIdFromString } from '@libp2p/peer-id';
-import multicastDns from 'multicast-dns';
+import type { Answer } from 'dns-packet';
 import { type ClusterId, type NodeId, nodeId } from '../../model/ids.ts';
 import { ipOf, isLoopback, peerIdOf, withoutPeerId } from './address-book.ts';
 import type { Counters, TransportLog } from './counters.ts';
 import { isContainerNetwork } from './listen-addresses.ts';
-import { type LibraryDiscovery, libraryAddress, startLibraryDiscovery } from './mdns-library.ts';
+import { libraryAddress, openLibrarySocket } from './mdns-library.ts';
+import { MdnsService, type MdnsSocket, openMdnsSocket } from './mdns-service.ts';
 
-// mDNS (RFC 6762) in libp2p's wire form (PTR query for the service tag; PTR plus TXT `dnsaddr=<multiaddr>` in answer).
-// @libp2p/mdns serves the interface it can (mdns-library.ts); every other IPv4 interface gets a socket of ours.
+// Peer discovery in libp2p's mDNS format: a PTR query for the service tag; PTR plus TXT `dnsaddr=<multiaddr>` in answer.
+// @libp2p/mdns listens on the interface that it can serve (mdns-library.ts); every other IPv4 interface gets a plain socket.
 // The service tag is a hash of the cluster id, so clusters on one LAN do not see each other. Nothing heard here is
 // trusted: it is an address to try, and admission follows.
 
@@ -22,12 +23,8 @@ const QUERY_STEPS = [
   { untilMs: 70_000, everyMs: 10_000 },
 ] as const;
 const QUERY_SLOWEST_MS = 60_000;
-/**
- * RFC 6762 section 6: a record is not multicast again within a second, however many ask. A few may follow at once, for
- * peers that start one after the other; then one a second, and an answer held back is sent when its second is over.
- */
+/** For peers that start one after the other. */
 const ANSWER_BURST = 4;
-const ANSWER_GAP_MS = 1_000;
 const TTL_S = 120;
 const MAX_TXT_BYTES = 255;
 const MAX_ANSWER_ADDRESSES = 8;
@@ -46,24 +43,6 @@ export interface MdnsOptions {
   readonly port?: number;
 }
 
-interface Socket {
-  readonly address: string;
-  readonly mdns: ReturnType<typeof multicastDns>;
-  /** Set where @libp2p/mdns owns the socket, and writes and reads the answers. */
-  readonly library: LibraryDiscovery | undefined;
-  /** Answers that may be sent now; refilled by one each ANSWER_GAP_MS. */
-  answers: number;
-  refilledAt: number;
-  heldBack: NodeJS.Timeout | null;
-  broken: boolean;
-}
-
-interface DnsRecord {
-  readonly type: string;
-  readonly name: string;
-  readonly data?: unknown;
-}
-
 export class Mdns {
   readonly #options: MdnsOptions;
   readonly #tag: string;
@@ -71,7 +50,10 @@ export class Mdns {
   readonly #onPeer: (peer: NodeId, addresses: readonly string[]) => void;
   readonly #counters: Counters;
   readonly #log: TransportLog;
-  readonly #sockets = new Map<string, Socket>();
+  readonly #service: MdnsService;
+  /** The PTR record from the service tag to this peer. */
+  readonly #pointer: Answer & { readonly data: string };
+  #libraryAddress: string | undefined;
   #startedAt = 0;
   /** When anybody's query for our tag was last heard: it asks for us too. */
   #lastQueryHeardAt = Number.NEGATIVE_INFINITY;
@@ -89,6 +71,20 @@ export class Mdns {
     this.#onPeer = onPeer;
     this.#counters = counters;
     this.#log = log;
+    this.#pointer = { name: this.#tag, type: 'PTR', class: 'IN', ttl: TTL_S, data: `${this.#name}.${this.#tag}` };
+    this.#service = new MdnsService({
+      name: this.#tag,
+      burst: ANSWER_BURST,
+      open: (address) => this.#open(address),
+      records: (address) => this.#records(address),
+      onQuery: ({ answers = [] }) => {
+        // Our own, returned by multicast loopback.
+        if (answers.some((answer) => answer.type === 'PTR' && answer.data === this.#pointer.data)) return false;
+        counters.add('mdns_queries_in');
+        this.#lastQueryHeardAt = performance.now();
+        return true;
+      },
+    });
   }
 
   start(): void {
@@ -101,9 +97,7 @@ export class Mdns {
   async stop(): Promise<void> {
     if (this.#queryTimer) clearTimeout(this.#queryTimer);
     if (this.#scanTimer) clearInterval(this.#scanTimer);
-    const closing = [...this.#sockets.values()].map((socket) => destroy(socket));
-    this.#sockets.clear();
-    await Promise.all(closing);
+    await this.#service.useInterfaces([]);
   }
 
   #scheduleQuery(): void {
@@ -113,7 +107,7 @@ export class Mdns {
     this.#queryTimer = setTimeout(
       () => {
         if (everyMs <= 1_000 || performance.now() - this.#lastQueryHeardAt > everyMs / 2)
-          this.#query([...this.#sockets.values()]);
+          this.#query(this.#service.addresses);
         this.#scheduleQuery();
       },
       everyMs * (0.9 + 0.2 * Math.random()),
@@ -122,116 +116,68 @@ export class Mdns {
 
   /** Sockets follow the interfaces: new ones ask and announce at once, those gone or broken are closed. */
   #scan(): void {
-    const wanted = new Set(interfaceAddresses(this.#options.addresses()));
     const served = libraryAddress();
-    for (const [address, socket] of this.#sockets) {
-      if (wanted.has(address) && !socket.broken && (address === served) === (socket.library !== undefined)) continue;
-      this.#sockets.delete(address);
-      void destroy(socket);
+    if (served !== this.#libraryAddress) {
+      // These two addresses need the other kind of socket now.
+      const changed = [served, this.#libraryAddress];
+      void this.#service.useInterfaces(this.#service.addresses.filter((address) => !changed.includes(address)));
+      this.#libraryAddress = served;
     }
-    for (const address of wanted) if (!this.#sockets.has(address)) this.#open(address, address === served);
+    void this.#service.useInterfaces(interfaceAddresses(this.#options.addresses()));
   }
 
-  #open(address: string, useLibrary: boolean): void {
-    const port = this.#options.port === undefined ? {} : { port: this.#options.port };
-    const library = useLibrary
-      ? startLibraryDiscovery({ serviceTag: this.#tag, peerName: this.#name, ...port }, ({ id, multiaddrs }) =>
-          this.#found(
-            id.toString(),
-            multiaddrs.flatMap((found) => withoutPeerId(found.toString()) ?? []),
-          ),
-        )
-      : undefined;
-    const mdns =
-      library?.socket ??
-      multicastDns({ interface: address, bind: '0.0.0.0', ttl: 255, loopback: true, reuseAddr: true, ...port });
-    this.#counters.add(library ? 'mdns_library_sockets' : 'mdns_own_sockets');
-    const socket: Socket = {
-      address,
-      mdns,
-      library,
-      answers: ANSWER_BURST,
-      refilledAt: performance.now(),
-      heldBack: null,
-      broken: false,
-    };
+  #open(address: string): MdnsSocket {
+    const { port } = this.#options;
+    const useLibrary = address === this.#libraryAddress;
+    const init = { serviceTag: this.#tag, peerName: this.#name, ...(port === undefined ? {} : { port }) };
+    const socket = useLibrary
+      ? openLibrarySocket(init, ({ id, multiaddrs }) => {
+          const addresses = multiaddrs.flatMap((found) => withoutPeerId(found.toString()) ?? []);
+          this.#found(id.toString(), addresses);
+        })
+      : openMdnsSocket(
+          address,
+          ({ answers = [], additionals = [] }) => this.#onResponse([...answers, ...additionals]),
+          port,
+        );
+    this.#counters.add(useLibrary ? 'mdns_library_sockets' : 'mdns_own_sockets');
     const trouble = (cause: unknown): void => {
       this.#counters.add('mdns_errors');
       this.#log.debug({ address, detail: String(cause) }, 'mdns trouble on an interface');
     };
-    mdns.on('warning', trouble);
-    mdns.on('error', (cause) => {
-      socket.broken = true;
-      trouble(cause);
+    socket.mdns.on('warning', trouble);
+    socket.mdns.on('error', trouble);
+    socket.mdns.on('ready', () => {
+      this.#query([address]);
+      this.#service.answer(address);
     });
-    mdns.on('query', (packet) => {
-      if (!packet.questions?.some((question) => question.name === this.#tag)) return;
-      // Our own, come back by multicast loopback.
-      if ((packet.answers as DnsRecord[] | undefined)?.some((answer) => answer.data === `${this.#name}.${this.#tag}`))
-        return;
-      this.#counters.add('mdns_queries_in');
-      this.#lastQueryHeardAt = performance.now();
-      this.#answer(socket);
-    });
-    if (!library)
-      mdns.on('response', (packet) =>
-        this.#onResponse([...(packet.answers ?? []), ...(packet.additionals ?? [])] as DnsRecord[]),
-      );
-    mdns.on('ready', () => {
-      this.#query([socket]);
-      this.#answer(socket);
-    });
-    this.#sockets.set(address, socket);
+    return socket;
   }
 
-  #query(sockets: readonly Socket[]): void {
-    for (const socket of sockets) {
-      this.#counters.add('mdns_queries_out');
-      socket.mdns.query({
-        questions: [{ name: this.#tag, type: 'PTR' }],
-        // The known answer (RFC 6762, 7.1): it asks for others than itself.
-        answers: [{ name: this.#tag, type: 'PTR', class: 'IN', ttl: TTL_S, data: `${this.#name}.${this.#tag}` }],
-      });
-    }
+  #query(addresses: string[]): void {
+    this.#counters.add('mdns_queries_out', addresses.length);
+    // The known answer (RFC 6762, 7.1): it asks for others than itself.
+    this.#service.query([this.#pointer], addresses);
   }
 
-  #answer(socket: Socket): void {
-    if (!this.#options.announce || socket.heldBack) return;
-    const earned = Math.floor((performance.now() - socket.refilledAt) / ANSWER_GAP_MS);
-    socket.refilledAt += earned * ANSWER_GAP_MS;
-    socket.answers = Math.min(ANSWER_BURST, socket.answers + earned);
-    if (socket.answers < 1) {
-      socket.heldBack = setTimeout(() => {
-        socket.heldBack = null;
-        this.#answer(socket);
-      }, ANSWER_GAP_MS);
-      return;
-    }
-    // Only what can be reached through this interface; an address of another one would be tried in vain.
-    const addresses = this.#options.addresses().filter((address) => ipOf(address) === socket.address);
-    const name = `${this.#name}.${this.#tag}`;
-    const texts = addresses
+  #records(interfaceAddress: string): Answer[] {
+    if (!this.#options.announce) return [];
+    const texts = this.#options
+      .addresses()
+      // An address of another interface would be tried in vain.
+      .filter((address) => ipOf(address) === interfaceAddress)
       .slice(0, MAX_ANSWER_ADDRESSES)
       .map((address) => `dnsaddr=${withoutPeerId(address)}/p2p/${this.#options.self}`)
       .filter((text) => text.length <= MAX_TXT_BYTES);
-    if (texts.length === 0) return;
-    socket.answers--;
+    if (texts.length === 0) return [];
     this.#counters.add('mdns_answers_out');
-    if (socket.library) {
-      socket.library.announce(texts.map((text) => text.slice('dnsaddr='.length)));
-      return;
-    }
-    socket.mdns.respond({
-      answers: [
-        { name: this.#tag, type: 'PTR', class: 'IN', ttl: TTL_S, data: name },
-        ...texts.map((data) => ({ name, type: 'TXT' as const, class: 'IN' as const, ttl: TTL_S, data })),
-      ],
-    });
+    const name = this.#pointer.data;
+    return [this.#pointer, ...texts.map((data): Answer => ({ name, type: 'TXT', class: 'IN', ttl: TTL_S, data }))];
   }
 
-  #onResponse(records: readonly DnsRecord[]): void {
+  #onResponse(records: readonly Answer[]): void {
     const pointer = records.find((record) => record.type === 'PTR' && record.name === this.#tag);
-    if (!pointer || (typeof pointer.data === 'string' && pointer.data.startsWith(this.#name))) return;
+    if (pointer?.type !== 'PTR' || pointer.data.startsWith(this.#name)) return;
     const byPeer = new Map<string, string[]>();
     for (const record of records.slice(0, 64)) {
       if (record.type !== 'TXT' || !record.name.endsWith(this.#tag)) continue;
@@ -279,16 +225,4 @@ function isPeerId(text: string): boolean {
   } catch {
     return false;
   }
-}
-
-function destroy(socket: Socket): Promise<void> {
-  if (socket.heldBack) clearTimeout(socket.heldBack);
-  if (socket.library) return socket.library.stop().catch(() => {});
-  return new Promise((resolve) => {
-    try {
-      socket.mdns.destroy(() => resolve());
-    } catch {
-      resolve();
-    }
-  });
 }

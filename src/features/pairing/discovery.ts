@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Answer } from 'dns-packet';
-import multicastDns from 'multicast-dns';
+import { MdnsService, openMdnsSocket } from '../../adapters/libp2p/mdns-service.ts';
 import type { Announcement, Neighbour } from './core.ts';
 
 // Finds peers of any cluster over mDNS (RFC 6762). Nothing is sent unless somebody asks.
@@ -8,8 +8,6 @@ import type { Announcement, Neighbour } from './core.ts';
 const SERVICE = '_task-org._tcp.local';
 const QUERIES = 3;
 const QUERY_GAP_MS = 500;
-/** RFC 6762, section 6. */
-const ANSWER_GAP_MS = 1000;
 const TTL_S = 10;
 const MAX_NEIGHBOURS = 1024;
 
@@ -34,34 +32,26 @@ export function decodeAnnouncement(records: readonly Answer[]): Announcement | u
 }
 
 export class Discovery {
-  readonly #self: string;
-  readonly #announce: () => Announcement | undefined;
-  readonly #sockets = new Map<string, multicastDns.MulticastDNS>();
+  readonly service: MdnsService;
   readonly #heard = new Map<string, Neighbour>();
   #browsing: Promise<Neighbour[]> | undefined;
-  #answerTimer: NodeJS.Timeout | undefined;
-  #answeredAt = Number.NEGATIVE_INFINITY;
 
   constructor(self: string, announce: () => Announcement | undefined) {
-    this.#self = self;
-    this.#announce = announce;
-  }
-
-  /** Keeps one socket for each IPv4 address, and closes the others. */
-  useInterfaces(addresses: readonly string[]): void {
-    for (const address of this.#sockets.keys()) if (!addresses.includes(address)) this.#close(address);
-    for (const address of addresses.filter((one) => !this.#sockets.has(one))) {
-      const socket = multicastDns({ interface: address, bind: '0.0.0.0' });
-      this.#sockets.set(address, socket);
-      socket.on('error', () => this.#close(address));
-      socket.on('query', ({ questions = [] }) => {
-        if (questions.some(({ name }) => name === SERVICE)) this.#answerSoon();
-      });
-      socket.on('response', ({ answers = [] }, from) => {
-        const found = this.#browsing && this.#heard.size < MAX_NEIGHBOURS && decodeAnnouncement(answers);
-        if (found && found.id !== this.#self) this.#heard.set(found.id, { ...found, address: from.address });
-      });
-    }
+    this.service = new MdnsService({
+      name: SERVICE,
+      burst: 1,
+      // RFC 6762, section 6: machines that answer the same query do not all answer at once.
+      delayMs: () => 20 + 100 * Math.random(),
+      records: () => {
+        const announcement = announce();
+        return announcement ? encodeAnnouncement(announcement) : [];
+      },
+      open: (address) =>
+        openMdnsSocket(address, ({ answers = [] }, from) => {
+          const found = this.#browsing && this.#heard.size < MAX_NEIGHBOURS && decodeAnnouncement(answers);
+          if (found && found.id !== self) this.#heard.set(found.id, { ...found, address: from.address });
+        }),
+    });
   }
 
   /** Everybody who answers within 1.5 s. Concurrent callers share one search. */
@@ -69,27 +59,12 @@ export class Discovery {
     this.#browsing ??= (async () => {
       this.#heard.clear();
       for (let i = 0; i < QUERIES; i++) {
-        for (const socket of this.#sockets.values()) socket.query(SERVICE, 'PTR');
+        this.service.query();
         await sleep(QUERY_GAP_MS);
       }
       this.#browsing = undefined;
       return [...this.#heard.values()].sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
     })();
     return this.#browsing;
-  }
-
-  #answerSoon(): void {
-    const delayMs = Math.max(20 + 100 * Math.random(), this.#answeredAt + ANSWER_GAP_MS - performance.now());
-    this.#answerTimer ??= setTimeout(() => {
-      this.#answerTimer = undefined;
-      this.#answeredAt = performance.now();
-      const announcement = this.#announce();
-      if (announcement) for (const socket of this.#sockets.values()) socket.respond(encodeAnnouncement(announcement));
-    }, delayMs).unref();
-  }
-
-  #close(address: string): void {
-    this.#sockets.get(address)?.destroy();
-    this.#sockets.delete(address);
   }
 }

@@ -69,7 +69,7 @@ export class Pairing {
   stop(): void {
     this.#stopped = true;
     this.#server?.close();
-    this.#discovery.useInterfaces([]);
+    void this.#discovery.service.useInterfaces([]);
   }
 
   view(): PairingView {
@@ -158,7 +158,8 @@ export class Pairing {
   async #updateListeners(): Promise<void> {
     const { transport, settings, name } = this.#ctx;
     const own = transport.addresses();
-    this.#discovery.useInterfaces(interfaceAddresses(own).filter((ip) => own.some((one) => ipOf(one) === ip)));
+    const interfaces = interfaceAddresses(own).filter((ip) => own.some((one) => ipOf(one) === ip));
+    void this.#discovery.service.useInterfaces(interfaces);
     if (!this.#isPending()) this.#code = undefined;
     else if (!this.#code) {
       const text = newCode();
