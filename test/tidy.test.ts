@@ -138,8 +138,8 @@ describe('house rules', () => {
   });
 
   it('the source of every pipe() has an error listener, since pipe() passes no errors on', () => {
-    // These are given sockets and requests that have their listeners.
-    const handledByCaller = ['src/features/proxy/sockets.ts', 'src/features/proxy/http-proxy.ts'];
+    // It is given requests that have their listeners.
+    const handledByCaller = ['src/features/proxy/http-proxy.ts'];
     const wrong = sources
       .filter((file) => !handledByCaller.includes(file))
       .flatMap((file) =>

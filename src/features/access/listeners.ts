@@ -1,5 +1,4 @@
 import { X509Certificate } from 'node:crypto';
-import { once } from 'node:events';
 import { readFile, writeFile } from 'node:fs/promises';
 import { createServer, type RequestListener, type Server } from 'node:http';
 import { Server as TlsServer } from 'node:https';
@@ -9,6 +8,7 @@ import { join } from 'node:path';
 import { createSecureContext } from 'node:tls';
 import { isServiceInterface } from '../../adapters/libp2p/listen-addresses.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { listen } from '../../services/listeners.ts';
 import type { FeatureContext } from '../context.ts';
 import { ACCESS_LIMITS } from './model.ts';
 
@@ -38,11 +38,6 @@ const lanAddresses = (): string[] =>
     .flatMap(([name, list = []]) => (isServiceInterface(name) || /^(docker|br-|veth)/.test(name) ? [] : list))
     .filter(({ internal, address }) => !internal && !address.startsWith('fe80:'))
     .map(({ address }) => address);
-
-async function listen(server: Server, host: string, port: number): Promise<void> {
-  server.maxConnections = ACCESS_LIMITS.connections;
-  await once(server.listen(port, host), 'listening');
-}
 
 /** HTTP on loopback, and HTTPS on `api.listen`. A listener that fails is reported and retried: tasks do not depend on it. */
 export class Listeners {
@@ -119,7 +114,8 @@ export class Listeners {
     if (!this.#plain.listening) await this.#listenOnLoopback().catch(report('api.port'));
     if (this.#secure.length > 0) await this.#loadCertificate().catch(report('api.certFile and api.keyFile'));
     for (const { server, host, port } of this.#secure)
-      if (this.#certificate && !server.listening) await listen(server, host, port).catch(report('api.listen'));
+      if (this.#certificate && !server.listening)
+        await listen(server, { host, port }, ACCESS_LIMITS.connections).catch(report('api.listen'));
     if (problems.join() === this.problems.join()) return;
     this.problems = problems;
     if (problems.length > 0) this.#ctx.log.error({ problems }, 'network API is impaired');
@@ -129,13 +125,12 @@ export class Listeners {
   /** An automatic port is remembered, so that open pages and contexts survive a restart. */
   async #listenOnLoopback(): Promise<void> {
     const { settings, dataDir } = this.#ctx;
-    const bind = (port: number) => listen(this.#plain, '127.0.0.1', port);
-    if (settings.api.port !== 0) return bind(settings.api.port);
+    const bind = (port: number) => listen(this.#plain, { host: '127.0.0.1', port }, ACCESS_LIMITS.connections);
+    if (settings.api.port !== 0) return void (await bind(settings.api.port));
     const file = join(dataDir, 'api.port');
     const last = Number(await readFile(file, 'utf8').catch(() => ''));
     const isLocalPeer = settings.listen.every((address) => address.startsWith('/ip4/127.'));
-    await bind(last || (isLocalPeer ? 0 : HTTP_PORT)).catch(() => bind(0));
-    const { port } = this.#plain.address() as AddressInfo;
+    const port = await bind(last || (isLocalPeer ? 0 : HTTP_PORT)).catch(() => bind(0));
     if (port !== last) await writeFile(file, `${port}\n`, { mode: 0o600 }).catch(() => {});
   }
 

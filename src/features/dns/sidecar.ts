@@ -1,8 +1,8 @@
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 import type { Endpoint } from '../../model/endpoint.ts';
-import type { Listener } from '../../services/listeners.ts';
+import { type Listener, listen } from '../../services/listeners.ts';
 import { frame, headerOnly, type Protocol, RCODE, readFrames } from './message.ts';
 import type { Resolver } from './resolver.ts';
 
@@ -35,8 +35,7 @@ export async function listenDns({ host, port }: Endpoint, resolver: Pick<Resolve
         .catch(() => {})
         .finally(() => socket.destroy()),
   );
-  tcp.maxConnections = MAX_CONNECTIONS;
-  await once(tcp.on('error', () => {}).listen(port, host), 'listening');
+  const boundPort = await listen(tcp, { host, port }, MAX_CONNECTIONS);
   const udp = createSocket(host.includes(':') ? 'udp6' : 'udp4').on('error', () => {});
   udp.on('message', (query, from) => {
     respond(query, from.address, 'udp')
@@ -45,7 +44,7 @@ export async function listenDns({ host, port }: Endpoint, resolver: Pick<Resolve
       .catch(() => {});
   });
   const listener = {
-    port: (tcp.address() as AddressInfo).port,
+    port: boundPort,
     close: () => {
       tcp.close();
       udp.close();

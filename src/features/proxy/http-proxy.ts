@@ -1,11 +1,11 @@
-import { once } from 'node:events';
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http';
-import type { AddressInfo, Socket } from 'node:net';
+import type { Socket } from 'node:net';
 import { pipeline } from 'node:stream';
 import { formatEndpoint } from '../../model/endpoint.ts';
-import type { Listener } from '../../services/listeners.ts';
+import { type Listener, listen } from '../../services/listeners.ts';
+import { relay, reset } from '../../services/relay.ts';
 import type { ProxyRoute } from './model.ts';
-import { BACKEND_WAIT_MS, connectToBackend, MAX_CONNECTIONS, relay, reset } from './sockets.ts';
+import { BACKEND_WAIT_MS, connectToBackend, MAX_CONNECTIONS } from './sockets.ts';
 
 /** Longer than clients keep an idle connection, so that they close it first. */
 const KEEP_ALIVE_MS = 75_000;
@@ -85,17 +85,13 @@ export async function listenHttpProxy(initial: ProxyRoute): Promise<Listener<Pro
     const fields = rawHeaders.map((text, i) => (i % 2 === 0 ? `${text}: ` : `${text}\r\n`)).join('');
     upstream.write(Buffer.concat([Buffer.from(`${method} ${url} HTTP/1.1\r\n${fields}\r\n`, 'latin1'), head]));
     relay(client, upstream);
-    relay(upstream, client);
   }
 
   const options = { keepAliveTimeout: KEEP_ALIVE_MS, noDelay: true, keepAlive: true };
-  const server = createServer(options, (incoming, response) => void serve(incoming, response))
-    .on('upgrade', (incoming, client, head) => void upgrade(incoming, client as Socket, head))
-    .on('error', () => {});
-  server.maxConnections = MAX_CONNECTIONS;
-  await once(server.listen(route.listen), 'listening');
+  const server = createServer(options, (incoming, response) => void serve(incoming, response));
+  server.on('upgrade', (incoming, client, head) => void upgrade(incoming, client as Socket, head));
   return {
-    port: (server.address() as AddressInfo).port,
+    port: await listen(server, route.listen, MAX_CONNECTIONS),
     update: (changed) => {
       route = changed;
       const live = new Set([...route.backends, ...route.draining].map(formatEndpoint));

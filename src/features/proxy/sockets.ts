@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import { type Endpoint, formatEndpoint } from '../../model/endpoint.ts';
+import { reset } from '../../services/relay.ts';
 import type { ProxyRoute } from './model.ts';
 
 export const MAX_CONNECTIONS = 4096;
@@ -38,18 +39,4 @@ async function dial(backend: Endpoint): Promise<Socket | undefined> {
     socket.destroy();
     return undefined;
   }
-}
-
-/** Passes on a half-close as a half-close and an abort as an abort, so that a cut stream never looks complete. */
-export function relay(from: Socket, to: Socket): void {
-  from.pipe(to);
-  from.once('close', () => {
-    if (!from.readableEnded || !from.writableFinished) reset(to);
-  });
-}
-
-export function reset(socket: Socket): void {
-  // libuv refuses to reset a socket that is shutting down.
-  if (socket.destroyed || socket.writableEnded) socket.destroy();
-  else socket.resetAndDestroy();
 }

@@ -1,9 +1,9 @@
-import { once } from 'node:events';
-import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 import { formatEndpoint } from '../../model/endpoint.ts';
-import type { Listener } from '../../services/listeners.ts';
+import { type Listener, listen } from '../../services/listeners.ts';
+import { relay, reset } from '../../services/relay.ts';
 import type { ProxyRoute } from './model.ts';
-import { connectToBackend, MAX_CONNECTIONS, relay, reset, SOCKET_OPTIONS } from './sockets.ts';
+import { connectToBackend, MAX_CONNECTIONS, SOCKET_OPTIONS } from './sockets.ts';
 
 /** Balances the connections to one port over a task's replicas, round robin. Bytes are never sent twice. */
 export async function listenProxy(initial: ProxyRoute): Promise<Listener<ProxyRoute>> {
@@ -19,14 +19,11 @@ export async function listenProxy(initial: ProxyRoute): Promise<Listener<ProxyRo
     if (connection === undefined) return reset(client);
     clients.set(client, connection.backend);
     relay(client, connection.upstream);
-    relay(connection.upstream, client);
   }
 
-  const server = createServer(SOCKET_OPTIONS, (client) => void serve(client)).on('error', () => {});
-  server.maxConnections = MAX_CONNECTIONS;
-  await once(server.listen(route.listen), 'listening');
+  const server = createServer(SOCKET_OPTIONS, (client) => void serve(client));
   return {
-    port: (server.address() as AddressInfo).port,
+    port: await listen(server, route.listen, MAX_CONNECTIONS),
     update: (changed) => {
       route = changed;
       const live = new Set([...route.backends, ...route.draining].map(formatEndpoint));

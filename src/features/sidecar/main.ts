@@ -3,7 +3,7 @@ import { createServer, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { readProcStat } from '../../adapters/process/proc-fs.ts';
 import { VERSION } from '../../model/version.ts';
-import { createListenerSet } from '../../services/listeners.ts';
+import { createListenerSet, endpointKey, statusOf } from '../../services/listeners.ts';
 import { listenDns, Resolver } from '../dns/sidecar.ts';
 import { listenOnRoute } from '../proxy/sidecar.ts';
 import type { SidecarRequest, SidecarStatus } from './model.ts';
@@ -24,15 +24,15 @@ let status: SidecarStatus | undefined;
 let resolver: Resolver;
 let queue = Promise.resolve();
 let supervisedAt = performance.now();
-const syncDns = createListenerSet(({ listen }) => listenDns(listen, resolver));
-const syncProxy = createListenerSet(listenOnRoute);
+const syncDns = createListenerSet(endpointKey, ({ listen }) => listenDns(listen, resolver));
+const syncProxy = createListenerSet(endpointKey, listenOnRoute);
 
 function reconcile(): void {
   queue = queue.then(async () => {
     if (request === undefined) return;
     const { id, config } = request;
-    const dns = await syncDns(config.dns.listen.map((listen) => ({ listen })));
-    const next = { id, pid: process.pid, dns, proxy: await syncProxy(config.proxy) };
+    const dns = (await syncDns(config.dns.listen.map((listen) => ({ listen })))).map(statusOf);
+    const next = { id, pid: process.pid, dns, proxy: (await syncProxy(config.proxy)).map(statusOf) };
     if (JSON.stringify(next) !== JSON.stringify(status)) agent?.write(`${JSON.stringify(next)}\n`);
     status = next;
   });

@@ -2,9 +2,10 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import type { ProxyRoute } from '../../../src/features/proxy/model.ts';
 import { listenProxy } from '../../../src/features/proxy/tcp-proxy.ts';
 import type { Endpoint } from '../../../src/model/endpoint.ts';
-import { createListenerSet } from '../../../src/services/listeners.ts';
+import { createListenerSet, endpointKey, statusOf } from '../../../src/services/listeners.ts';
 
 const host = '127.0.0.1';
 const route = (backends: Endpoint[], draining: Endpoint[] = []) => ({
@@ -67,11 +68,11 @@ describe('TCP proxy', () => {
 
   it('reports a taken port, and binds it once it is free', async () => {
     const { port, close } = await backend('other');
-    const sync = createListenerSet(listenProxy);
+    const sync = createListenerSet<ProxyRoute>(endpointKey, listenProxy);
     const routes = [{ ...route([]), listen: { host, port } }];
-    expect((await sync(routes))[0]?.error).toContain('in use');
+    expect((await sync(routes)).map(statusOf)[0]?.error).toContain('in use');
     close();
-    expect(await sync(routes)).toEqual([{ host, port }]);
+    expect((await sync(routes)).map(statusOf)).toEqual([{ host, port }]);
     await sync([]);
   });
 });

@@ -59,7 +59,7 @@ export class ChainRuntime {
     const state = driver.peer.state();
     const postpone = (error: unknown) => log.debug({ error: String(error) }, 'maintenance of chains postponed');
     this.dataPlane.sweep();
-    this.listeners.reconcile();
+    this.listeners.reconcile().catch(postpone);
     clearTimeout(this.#timer);
     if (chains.all(state).size === 0) return;
     this.#timer = setTimeout(() => this.maintain(), MAINTENANCE_MS);
