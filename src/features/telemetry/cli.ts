@@ -1,9 +1,9 @@
 import { Argument, type Command, Option } from 'commander';
 import { queryString } from '../../client/query-string.ts';
+import { toCsv } from '../../model/csv.ts';
 import { examples, whole, withClient } from '../../terminal/command.ts';
 import { bytes, printList, printWarnings, time } from '../../terminal/output.ts';
 import { pastTime } from '../../terminal/time-options.ts';
-import { toCsv } from './csv.ts';
 import { MAX_ROWS, TABLES, type Table, type TelemetryPage, type TelemetryQuery } from './schemas.ts';
 
 type Row = Record<string, string | number | null>;

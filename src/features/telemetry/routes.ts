@@ -1,11 +1,11 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
+import { toCsv } from '../../model/csv.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { errors } from '../../services/api/openapi.ts';
 import { findNode, findTask, nodeName } from '../../services/api/views.ts';
 import { resolutionFor } from './core.ts';
-import { toCsv } from './csv.ts';
 import type { TelemetryExchange } from './exchange.ts';
 import type { Sample, Selection } from './model.ts';
 import { MAX_ROWS, PROC_METRICS, pageOf, SYS_METRICS, TABLES, type Table, TelemetryQuery } from './schemas.ts';

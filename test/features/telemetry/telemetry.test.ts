@@ -3,7 +3,6 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { mergeSamples } from '../../../src/features/telemetry/core.ts';
-import { toCsv } from '../../../src/features/telemetry/csv.ts';
 import { parsePmon } from '../../../src/features/telemetry/gpu.ts';
 import type { Resolution, Sample } from '../../../src/features/telemetry/model.ts';
 import { TelemetryStore } from '../../../src/features/telemetry/store.ts';
@@ -49,18 +48,6 @@ it('merges copies without duplicates, and says when rows are left out', () => {
   const own = { samples: [sample(2, 7), sample(1, 7)], truncated: false };
   expect(mergeSamples(copy, own, 'a', 2)).toEqual({ samples: [sample(3, 0), sample(2, 7)], truncated: true });
   expect(mergeSamples(own, copy, 'b', 3)).toEqual({ samples: [sample(3, 0), ...own.samples], truncated: false });
-});
-
-it('keeps text as text in CSV', () => {
-  expect(
-    toCsv(
-      ['a', 'b'],
-      [
-        { a: '=1+1', b: -1 },
-        { a: 'x,"y"\n', b: null },
-      ],
-    ),
-  ).toBe('a,b\r\n\'=1+1,-1\r\n"x,""y""\n",\r\n');
 });
 
 it('reads GPU processes by heading', () => {

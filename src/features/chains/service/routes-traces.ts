@@ -1,11 +1,11 @@
 import type { FastifyInstance, FastifyReply } from 'fastify';
 import { type TObject, Type } from 'typebox';
+import { toCsv } from '../../../model/csv.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { errors, query } from '../../../services/api/openapi.ts';
 import { nodeName } from '../../../services/api/views.ts';
 import { resolutionFor } from '../../telemetry/core.ts';
-import { toCsv } from '../../telemetry/csv.ts';
 import type { Selection } from '../../telemetry/model.ts';
 import { type TelemetryService, viewRows } from '../../telemetry/service.ts';
 import { MAX_ROWS, pageOf, TelemetryQuery } from '../../telemetry/schemas.ts';

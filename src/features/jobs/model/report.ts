@@ -1,3 +1,4 @@
+import { toCsv } from '../../../model/csv.ts';
 import type { JobView } from '../schemas.ts';
 
 // Statistics of finished jobs. A job that was retried counts with its last attempt; earlier ones are part of its wait.
@@ -137,14 +138,4 @@ const CSV_COLUMNS = [
   'reason',
 ] as const;
 
-/** RFC 4180. Text that a spreadsheet would run as a formula gets a leading apostrophe. */
-function csvCell(value: string | number | null): string {
-  if (typeof value !== 'string') return String(value ?? '');
-  const text = /^\s*[=+\-@]/.test(value) ? `'${value}` : value;
-  return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
-}
-
-export const reportCsv = ({ jobs }: Report): string =>
-  [CSV_COLUMNS, ...jobs.map((row) => CSV_COLUMNS.map((column) => csvCell(row[column])))]
-    .map((cells) => `${cells.join(',')}\r\n`)
-    .join('');
+export const reportCsv = ({ jobs }: Report): string => toCsv(CSV_COLUMNS, jobs);
