@@ -1,8 +1,9 @@
-import { TaskOrgError } from '../model/errors.ts';
-import type { SlotView, TaskDetail, TaskView } from '../services/api/schemas.ts';
 import type { ApiClient } from '../client/api-client.ts';
-import { note, print, printError } from './output.ts';
+import { TaskOrgError } from '../model/errors.ts';
 import type { TaskSpec } from '../model/task-spec.ts';
+import type { SlotView, TaskDetail, TaskView } from '../services/api/schemas.ts';
+import { note, print, printError } from './output.ts';
+import { Poll } from './poll.ts';
 
 // Planned moves, ordered and followed to their end: for `migrate` and `node drain`.
 
@@ -75,10 +76,9 @@ export async function move(
     clearTimeout(told);
     clearInterval(copying);
   });
-  const begun = Date.now();
-  let progressAt = begun + PLACING_MS;
+  let progressAt = PLACING_MS;
   let downSince: number | undefined;
-  for (;;) {
+  for (const poll = new Poll(POLL_MS, timeout * 1000); ; await poll.pause()) {
     const task = await client.get<TaskDetail>(path);
     const now = task.slots[slot];
     const isOld = now?.generation === before?.generation;
@@ -99,12 +99,12 @@ export async function move(
         hint: `task-org why ${task.name}`,
       });
     const hasLeft = !isOld || now.state === 'moving' || now.state === 'pending';
-    if (!hasLeft && Date.now() - begun > PLACING_MS) await callOff(client, path, slot, task);
-    if (Date.now() > progressAt) {
+    if (!hasLeft && poll.elapsedMs > PLACING_MS) await callOff(client, path, slot, task);
+    if (poll.elapsedMs > progressAt) {
       progress(`${now.state}${now.node === null ? '' : ` on ${now.node}`}${now.error && `: ${now.error}`}`);
-      progressAt = Date.now() + PROGRESS_MS;
+      progressAt = poll.elapsedMs + PROGRESS_MS;
     }
-    if (Date.now() - begun > timeout * 1000)
+    if (poll.isOverdue)
       throw new TaskOrgError(
         'timeout',
         `${task.name} does not run again after ${timeout} s: ${now?.error || now?.state}`,
@@ -112,7 +112,6 @@ export async function move(
           hint: `task-org why ${task.name}`,
         },
       );
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 

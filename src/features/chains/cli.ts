@@ -1,4 +1,4 @@
-import { setTimeout as delay } from 'node:timers/promises';
+import { Poll } from '../../terminal/poll.ts';
 import type { Command } from 'commander';
 import { readTextFile, readTextStream } from '../../adapters/host/text-file.ts';
 import type { ApiClient } from '../../client/api-client.ts';
@@ -48,12 +48,11 @@ function printPlan({ choices, accuracy, latencyMs, explanation }: PlanView): voi
 async function untilStarted(client: ApiClient, started: SessionView, quiet: boolean): Promise<SessionView> {
   const progress = showProgress(quiet);
   let session: SessionView | undefined = started;
-  for (let shown = ''; session?.state === 'starting'; ) {
+  for (const poll = new Poll(POLL_MS); session?.state === 'starting'; ) {
     const waiting = session.stages.filter(({ ready, replicas }) => ready < replicas).map(({ handler }) => handler);
     const text = `Waiting for ${waiting.join(', ')}`;
-    if (waiting.length > 0 && text !== shown) progress.step(text);
-    shown = text;
-    await delay(POLL_MS);
+    if (poll.isNew(text) && waiting.length > 0) progress.step(text);
+    await poll.pause();
     session = (await chainClient(client).get(started.chain)).sessions.find(({ name }) => name === started.name);
   }
   progress.end();

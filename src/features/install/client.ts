@@ -2,7 +2,6 @@ import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, existsSync, mkdirSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual, promisify } from 'node:util';
 import { hasLeft, joinFailure, requestJoin } from '../../adapters/data-dir/cluster-change.ts';
 import { prepareDataDir } from '../../adapters/data-dir/data-dir.ts';
@@ -20,6 +19,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { decodeToken } from '../../model/token.ts';
 import type { ClusterView } from '../../services/api/schemas.ts';
 import { note } from '../../terminal/output.ts';
+import { Poll } from '../../terminal/poll.ts';
 import type { PairingView } from '../pairing/schemas.ts';
 import { renderUnit, UNIT } from './unit.ts';
 
@@ -101,8 +101,8 @@ async function stopPeer(dataDir: string, signal: 'SIGTERM' | 'SIGUSR2'): Promise
   if (pid === undefined) return;
   note(signal === 'SIGTERM' ? 'stopping the peer; its tasks stay' : 'stopping and backing up the tasks');
   process.kill(pid, signal);
-  for (const timeout = AbortSignal.timeout(STOP_TIMEOUT_MS); supervisorPid(dataDir) === pid; await sleep(POLL_MS))
-    if (timeout.aborted) throw new TaskOrgError('timeout', `the peer (process ${pid}) did not stop`);
+  for (const poll = new Poll(POLL_MS, STOP_TIMEOUT_MS); supervisorPid(dataDir) === pid; await poll.pause())
+    if (poll.isOverdue) throw new TaskOrgError('timeout', `the peer (process ${pid}) did not stop`);
 }
 
 async function launch({ manager, command: [node = '', ...args], dataDir, env }: InstalledService): Promise<void> {
@@ -148,13 +148,13 @@ export async function startService(service: InstalledService, token?: string): P
     await requestJoin(dataDir, token);
   }
   if (supervisorPid(dataDir) === undefined) await launch(service);
-  for (const startedAt = performance.now(); ; await sleep(POLL_MS)) {
+  for (const poll = new Poll(POLL_MS); ; await poll.pause()) {
     const clusterId = await current();
     if (clusterId !== undefined && clusterId === (wanted ?? clusterId)) return;
     if (clusterId !== undefined)
       throw new TaskOrgError('refused', `the peer runs, but did not join: ${await joinFailure(dataDir)}`);
     const limitMs = supervisorPid(dataDir) === undefined ? LAUNCH_TIMEOUT_MS : START_TIMEOUT_MS;
-    if (performance.now() - startedAt > limitMs) throw await startFailure(service);
+    if (poll.elapsedMs > limitMs) throw await startFailure(service);
   }
 }
 

@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises';
+import { Poll } from '../../terminal/poll.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { ServiceStatus } from '../install/client.ts';
 
@@ -81,11 +81,11 @@ function whyNotReady({ cluster }: ServiceStatus, everyMember: boolean): string |
 }
 
 async function untilReady(machine: Machine, timeoutMs: number, everyMember = false): Promise<ServiceStatus> {
-  for (const deadline = performance.now() + timeoutMs; ; await sleep(POLL_MS)) {
+  for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
     const status = await machine.status();
     const reason = whyNotReady(status, everyMember);
     if (reason === undefined) return status;
-    if (performance.now() >= deadline) throw new TaskOrgError('timeout', reason, { hint: 'run task-org doctor on it' });
+    if (poll.isOverdue) throw new TaskOrgError('timeout', reason, { hint: 'run task-org doctor on it' });
   }
 }
 

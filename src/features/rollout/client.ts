@@ -1,4 +1,4 @@
-import { setTimeout as delay } from 'node:timers/promises';
+import { Poll } from '../../terminal/poll.ts';
 import type { ApiClient } from '../../client/api-client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
@@ -8,9 +8,7 @@ const POLL_MS = 200;
 
 /** Follows a task's latest update to its end. Throws if it failed, or made no progress for `timeoutMs`. */
 export async function waitForUpdate(client: ApiClient, id: string, timeoutMs: number): Promise<void> {
-  let shown = '';
-  let deadline = 0;
-  for (;;) {
+  for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
     const task = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(id)}`).catch((error: unknown) => {
       // It may have removed itself.
       if (error instanceof TaskOrgError && error.code === 'not_found') return undefined;
@@ -24,15 +22,13 @@ export async function waitForUpdate(client: ApiClient, id: string, timeoutMs: nu
         hint,
       });
     const progress = `${task.name}: ${status.replace('-', ' ')}, ${updated} of ${task.slots.length} replicas`;
-    if (progress !== shown) {
+    if (poll.isNew(progress)) {
       note(progress);
-      shown = progress;
-      deadline = Date.now() + timeoutMs;
+      poll.restart();
     }
-    if (Date.now() > deadline)
+    if (poll.isOverdue)
       throw new TaskOrgError('timeout', `${progress}: no progress for ${timeoutMs / 1000} s; the update continues`, {
         hint,
       });
-    await delay(POLL_MS);
   }
 }

@@ -1,12 +1,12 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import type { MoveView } from '../../../features/rollout/schemas.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { examples, formatOption, whole, withClient } from '../../../terminal/command.ts';
-import { type Column, type Listing, note, printList } from '../../../terminal/output.ts';
 import { MOVE_TIMEOUT_S, move } from '../../../terminal/move.ts';
+import { type Column, type Listing, note, printList } from '../../../terminal/output.ts';
+import { Poll } from '../../../terminal/poll.ts';
 
 const POLL_MS = 200;
 
@@ -38,7 +38,7 @@ export function rebalanceCommand(cluster: Command): void {
 }
 
 async function untilHealthy(client: ApiClient, { task, slot, to }: MoveView, seconds: number): Promise<void> {
-  for (const deadline = Date.now() + seconds * 1000; Date.now() < deadline; await delay(POLL_MS)) {
+  for (const poll = new Poll(POLL_MS, seconds * 1000); !poll.isOverdue; await poll.pause()) {
     const now = (await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(task)}`)).slots[slot];
     if (now?.state === 'running' && ['none', 'healthy'].includes(now.health)) return;
   }

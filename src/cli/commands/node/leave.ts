@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { AdmittedNode } from '../../../features/pairing/schemas.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
@@ -6,6 +5,7 @@ import { examples, whole, withClient } from '../../../terminal/command.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { MOVE_TIMEOUT_S } from '../../../terminal/move.ts';
 import { note, print } from '../../../terminal/output.ts';
+import { Poll } from '../../../terminal/poll.ts';
 import { moveData } from './drain.ts';
 
 export function leaveCommand(node: Command): void {
@@ -26,13 +26,11 @@ export function leaveCommand(node: Command): void {
           await moveData(client, id, timeout);
           await client.json('POST', `/v1/nodes/${id}/drain`);
         }
-        const deadline = performance.now() + timeout * 1000;
-        for (let last = ''; ; await sleep(1000)) {
+        for (const poll = new Poll(1000, timeout * 1000); ; await poll.pause()) {
           const error = await client.json('POST', '/v1/leave', { force }).then(() => undefined, toTaskOrgError);
           if (error === undefined) return print(name);
-          if (error.code !== 'busy' || performance.now() > deadline) throw error;
-          if (error.message !== last) note(`waiting: ${error.message}`);
-          last = error.message;
+          if (error.code !== 'busy' || poll.isOverdue) throw error;
+          if (poll.isNew(error.message)) note(`waiting: ${error.message}`);
         }
       },
     ),

@@ -1,7 +1,8 @@
+import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { SubmitView, TaskView, VerdictView } from '../../../services/api/schemas.ts';
-import type { ApiClient } from '../../../client/api-client.ts';
 import { note } from '../../../terminal/output.ts';
+import { Poll } from '../../../terminal/poll.ts';
 
 const POLL_MS = 100;
 
@@ -10,18 +11,16 @@ const STEADY_MS = 1000;
 
 /** Waits until a master has settled a published task. Throws refused with its reason, or timeout. */
 export async function waitForVerdict(client: ApiClient, { id, name }: SubmitView, timeoutMs: number): Promise<void> {
-  const until = Date.now() + timeoutMs;
-  for (;;) {
+  for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
     const { verdict, reason } = await client.get<VerdictView>(`/v1/submissions/${encodeURIComponent(id)}`);
     // A removal with a reason is automatic: the task was accepted and has already run.
     if (verdict === 'accepted' || (verdict === 'removed' && reason !== '')) return;
     if (verdict === 'refused' || verdict === 'removed')
       throw new TaskOrgError('refused', `task ${name} was ${verdict}${reason ? `: ${reason}` : ''}`);
-    if (Date.now() > until)
+    if (poll.isOverdue)
       throw new TaskOrgError('timeout', `task ${name} is kept, but no master has taken it up yet`, {
         hint: 'task-org cluster status',
       });
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
@@ -41,10 +40,8 @@ async function finishedAndRemoved(client: ApiClient, id: string): Promise<boolea
 
 /** Waits until the task runs steadily (or has ended well), saying what it waits for when that changes. */
 export async function waitForTask(client: ApiClient, id: string, timeoutMs: number): Promise<TaskView | undefined> {
-  const until = Date.now() + timeoutMs;
-  let said = '';
   let failure: { readonly generations: string; readonly since: number } | undefined;
-  for (;;) {
+  for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
     const task = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(id)}`).catch((error: unknown) => {
       // Accepted by the master, not yet applied on the peer asked.
       if (error instanceof TaskOrgError && error.code === 'not_found') return undefined;
@@ -62,14 +59,12 @@ export async function waitForTask(client: ApiClient, id: string, timeoutMs: numb
         hint: `task-org logs ${task.name}`,
       });
     const words = task ? `${task.state}${task.error ? `: ${task.error}` : ''}` : 'waiting for the record';
-    if (words !== said && process.stderr.isTTY) note(`${task?.name ?? id}: ${words}`);
-    said = words;
-    if (Date.now() > until)
+    if (poll.isNew(words) && process.stderr.isTTY) note(`${task?.name ?? id}: ${words}`);
+    if (poll.isOverdue)
       throw new TaskOrgError(
         'timeout',
         `task ${task?.name ?? id} does not run after ${Math.round(timeoutMs / 1000)} s (${words})`,
         { hint: `task-org why ${task?.name ?? id}` },
       );
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }

@@ -1,8 +1,8 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
 import { note } from '../../../terminal/output.ts';
+import { Poll } from '../../../terminal/poll.ts';
 import type { DeployView, ServiceView, StackDetail } from '../schemas.ts';
 import { stackRoute } from './project.ts';
 
@@ -46,15 +46,12 @@ export async function waitForStack(
   names: readonly string[],
   { healthy = false, timeoutMs, steps = [] }: WaitOptions = {},
 ): Promise<void> {
-  const startedAt = performance.now();
-  const shown = new Map<string, string>();
   const stuckSince = new Map<string, number>();
-  for (; ; await delay(POLL_MS)) {
+  for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
     const tasks = (await client.get<StackDetail>(stackRoute(stack))).tasks.filter(({ name }) => names.includes(name));
-    const now = performance.now();
+    const now = poll.elapsedMs;
     for (const task of tasks) {
-      if (shown.get(task.name) !== describe(task)) note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
-      shown.set(task.name, describe(task));
+      if (poll.isNew(describe(task), task.name)) note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
       checkUpdate(task, steps);
     }
     const open = tasks.filter(({ progress }) => progress !== 'ready' && (healthy || progress !== 'started'));
@@ -67,7 +64,7 @@ export async function waitForStack(
       stuckSince.set(task.name, since);
       if (timeoutMs === undefined && task.progress !== 'ready' && now - since > STUCK_MS) throw notUp('timeout', task);
     }
-    if (timeoutMs !== undefined && now - startedAt > timeoutMs) throw notUp('timeout', first);
+    if (poll.isOverdue) throw notUp('timeout', first);
   }
 }
 

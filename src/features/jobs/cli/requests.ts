@@ -1,3 +1,4 @@
+import { Poll } from '../../../terminal/poll.ts';
 import { randomUUID } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
@@ -8,6 +9,7 @@ import type { JobAccepted, JobDetail, JobPage, JobView } from '../schemas.ts';
 
 const SUBMIT_TRIES = 4;
 const PROGRESS_MS = 5000;
+const RECONNECT_EVERY_MS = 500;
 const RECONNECT_MS = 30_000;
 
 export const jobPath = (name: string): string => `/v1/jobs/${encodeURIComponent(name)}`;
@@ -50,9 +52,8 @@ export function describeJob(name: string, job: JobDetail): string {
 /** Reports progress on standard error, and outlasts a restart of the agent. `deadline`: milliseconds since the epoch. */
 export async function waitForJob(client: ApiClient, name: string, deadline = Infinity): Promise<JobDetail> {
   let job = await client.get<JobDetail>(jobPath(name));
-  let answeredAt = Date.now();
-  let shown = '';
-  while (!isFinished(job)) {
+  // The agent holds each request, so this pauses only while the agent is away.
+  for (const poll = new Poll(RECONNECT_EVERY_MS, RECONNECT_MS); !isFinished(job); ) {
     const waitMs = Math.min(PROGRESS_MS, deadline - Date.now());
     if (waitMs <= 0)
       throw new TaskOrgError('timeout', `stopped waiting for ${describeJob(name, job)}`, {
@@ -60,13 +61,12 @@ export async function waitForJob(client: ApiClient, name: string, deadline = Inf
       });
     try {
       job = await client.get<JobDetail>(`${jobPath(name)}?waitMs=${waitMs}`);
-      answeredAt = Date.now();
+      poll.restart();
     } catch (error) {
-      if (!hasCode(error, 'unreachable') || Date.now() - answeredAt > RECONNECT_MS) throw error;
-      await delay(500);
+      if (!hasCode(error, 'unreachable') || poll.isOverdue) throw error;
+      await poll.pause();
     }
-    if (!isFinished(job) && shown !== describeJob(name, job)) note(describeJob(name, job));
-    shown = describeJob(name, job);
+    if (!isFinished(job) && poll.isNew(describeJob(name, job))) note(describeJob(name, job));
   }
   return job;
 }

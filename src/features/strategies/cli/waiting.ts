@@ -1,7 +1,7 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { whole } from '../../../terminal/command.ts';
+import { Poll } from '../../../terminal/poll.ts';
 import { showProgress } from '../../../terminal/progress.ts';
 
 const POLL_MS = 100;
@@ -24,16 +24,14 @@ export async function waitFor(
 ): Promise<void> {
   if (detach) return;
   const progress = showProgress(false);
-  const deadline = performance.now() + waitTimeout * 1000;
   try {
-    for (let shown = ''; ; await delay(POLL_MS)) {
+    for (const poll = new Poll(POLL_MS, waitTimeout * 1000); ; await poll.pause()) {
       const status = await pending();
       if (status === undefined) return;
       if (status.failed) throw new TaskOrgError('runtime_failed', status.text, { hint });
-      if (performance.now() > deadline)
+      if (poll.isOverdue)
         throw new TaskOrgError('timeout', `not done after ${waitTimeout} s: ${status.text}`, { hint });
-      if (status.text !== shown) progress.step(status.text);
-      shown = status.text;
+      if (poll.isNew(status.text)) progress.step(status.text);
     }
   } finally {
     progress.end();
