@@ -4,7 +4,7 @@ import type { FieldIssue } from './errors.ts';
 import { formatBytes, formatDuration, parseBytes, parseDurationMs } from './human-units.ts';
 import { checkValue, describeValue, isRecord, joinPath } from './schema-check.ts';
 import { didYouMean } from './suggest.ts';
-import { readSource, type SourceDocument } from './yaml-source.ts';
+import { formatOf, readSource, type SourceDocument } from './yaml-source.ts';
 
 // The peer's config: flags before environment (TASKORG_*) before file before defaults. Every wrong or unknown key is an
 // error, all are said at once, each with where it stands.
@@ -87,21 +87,16 @@ type Values = Map<string, { readonly value: unknown; readonly origin: ConfigOrig
 
 function readFile(file: ConfigSources['file'], values: Values, issues: ConfigIssue[]): void {
   if (file === undefined) return;
-  const read = readSource(file.text, file.path.endsWith('.json') ? 'json' : 'yaml', PeerConfigSchema);
+  const read = readSource(file.text, { file: file.path, format: formatOf(file.path), schema: PeerConfigSchema });
   if (!read.ok) {
-    for (const e of read.errors)
-      issues.push({
-        path: '',
-        origin: `${file.path}:${e.line}`,
-        message: `${e.message} (${file.path}:${e.line}, column ${e.column})`,
-      });
+    for (const { line, ...issue } of read.issues) issues.push({ ...issue, origin: `${file.path}:${line}` });
     return;
   }
   const [document, second] = read.documents;
   if (second !== undefined)
     issues.push({ path: '', origin: file.path, message: `holds more than one document (${file.path})` });
   if (document === undefined) return;
-  const at = (path: string): string => `${file.path}:${document.lineOf(path)}`;
+  const at = document.placeOf;
   const wrong = checkValue(PeerConfigSchema, document.value).filter((i) => !isMissing(i, document.value));
   for (const issue of wrong)
     issues.push({

@@ -1,56 +1,87 @@
 import type { TSchema } from 'typebox';
 import { type Document, isMap, isScalar, isSeq, LineCounter } from 'yaml';
+import type { FieldIssue } from './errors.ts';
 import { coerceValue, MAX_DEPTH } from './schema-coerce.ts';
 import { parseBounded, YamlInputError, YamlValueReader } from './yaml-bounded.ts';
 
 // YAML (and JSON, which is YAML) read with the line of everything kept, so that a message can say where.
 
+export interface LocatedIssue extends FieldIssue {
+  /** Line of the file, from 1. The message ends with it already. */
+  readonly line: number;
+}
+
 export interface SourceDocument {
   readonly value: unknown;
   /** Line, from 1, of the value at a path such as `ports[0].container`, or of the nearest thing around it. */
   lineOf(path: string): number;
+  /** `FILE:LINE` of a path. */
+  placeOf(path: string): string;
+  /** Adds the place of the issue's path to its message. */
+  locate(issue: FieldIssue): FieldIssue;
 }
 
-export interface SourceError {
+interface SourceError {
   readonly line: number;
   readonly column: number;
   readonly message: string;
 }
 
-export type SourceResult =
-  | { readonly ok: true; readonly documents: readonly SourceDocument[] }
-  | { readonly ok: false; readonly errors: readonly SourceError[] };
+export interface SourceOptions {
+  /** The name that messages give the text. */
+  readonly file?: string | undefined;
+  /** JSON is checked strictly first. */
+  readonly format?: 'yaml' | 'json';
+  /** Decides the types of scalars (see coerceValue), and is not checked. Without it, numbers and booleans are SourceScalars. */
+  readonly schema?: TSchema;
+  /** Values with one of these tags become TaggedValues. */
+  readonly tags?: readonly string[];
+}
+
+/** `issues` are the `errors` with their place in the message. */
+interface Failure {
+  readonly ok: false;
+  readonly errors: readonly SourceError[];
+  readonly issues: readonly LocatedIssue[];
+}
+
+type SourceResult = { readonly ok: true; readonly documents: readonly SourceDocument[] } | Failure;
 
 /** Longest text read, characters. */
 export const MAX_SOURCE_CHARS = 4 * 1024 * 1024;
 const MAX_ERRORS = 20;
 
-/** `schema` decides the types of scalars (see coerceValue); it is not checked here. Empty documents are left out. */
-export function readSource(source: string, format: 'yaml' | 'json', schema: TSchema = {}): SourceResult {
-  const reader = new YamlValueReader();
-  return readDocuments(source, format, (document) => coerceValue(schema, reader.read(document)));
-}
+export const formatOf = (path: string): 'yaml' | 'json' => (path.endsWith('.json') ? 'json' : 'yaml');
 
-/** Leaves numbers and booleans as SourceScalars, and values with one of `tags` as TaggedValues. */
-export function readTaggedSource(source: string, tags: readonly string[]): SourceResult {
-  const reader = new YamlValueReader(tags);
-  return readDocuments(source, 'yaml', (document) => reader.read(document));
-}
+export const place = (file: string | undefined, line: number): string =>
+  file === undefined ? `line ${line}` : `${file}:${line}`;
 
-function readDocuments(
+/** For a text that must hold exactly one document. */
+export function readSingleSource(
   source: string,
-  format: 'yaml' | 'json',
-  read: (document: Document.Parsed) => unknown,
-): SourceResult {
-  if (source.length > MAX_SOURCE_CHARS) return failure(1, 1, `is longer than ${MAX_SOURCE_CHARS / 1024 / 1024} MiB`);
+  options: SourceOptions,
+): ({ readonly ok: true } & SourceDocument) | Failure {
+  const read = readSource(source, options);
+  if (!read.ok) return read;
+  const [first, second] = read.documents;
+  if (first !== undefined && second === undefined) return { ok: true, ...first };
+  const message = `expected one document, found ${read.documents.length || 'none'}`;
+  return failure(options.file, [{ line: second?.lineOf('') ?? 1, column: 1, message }]);
+}
+
+/** Empty documents are left out. Never throws. */
+export function readSource(source: string, { file, format, schema, tags }: SourceOptions): SourceResult {
+  if (source.length > MAX_SOURCE_CHARS)
+    return failure(file, [{ line: 1, column: 1, message: `is longer than ${MAX_SOURCE_CHARS / 1024 / 1024} MiB` }]);
   const text = source.replace(/^\ufeff/, '');
   if (format === 'json') {
     try {
       JSON.parse(text);
     } catch (error) {
-      return jsonFailure(text, error instanceof Error ? error.message : String(error));
+      return failure(file, [jsonError(text, error instanceof Error ? error.message : String(error))]);
     }
   }
+  const reader = new YamlValueReader(tags);
   const lines = new LineCounter();
   const locate = (offset: number, message: string): SourceError => {
     const { line, col } = lines.linePos(offset);
@@ -68,9 +99,13 @@ function readDocuments(
       errors.push(...document.errors.slice(0, MAX_ERRORS - errors.length).map((e) => locate(e.pos[0], e.message)));
       if (errors.length === MAX_ERRORS) break;
       if (errors.length > 0 || isEmpty(document)) continue;
+      const value = reader.read(document);
+      const placeOf = (path: string): string => place(file, lineOf(document, lines, path));
       documents.push({
-        value: read(document),
+        value: schema ? coerceValue(schema, value) : value,
         lineOf: (path) => lineOf(document, lines, path),
+        placeOf,
+        locate: ({ path, message }) => ({ path, message: `${message} (${placeOf(path)})` }),
       });
     }
   } catch (error) {
@@ -81,20 +116,25 @@ function readDocuments(
       ),
     );
   }
-  return errors.length > 0 ? { ok: false, errors } : { ok: true, documents };
+  return errors.length > 0 ? failure(file, errors) : { ok: true, documents };
 }
 
-function failure(line: number, column: number, message: string): SourceResult {
-  return { ok: false, errors: [{ line, column, message }] };
+function failure(file: string | undefined, errors: readonly SourceError[]): Failure {
+  const issues = errors.map(({ line, column, message }) => ({
+    path: '',
+    line,
+    message: `${message} (${place(file, line)}, column ${column})`,
+  }));
+  return { ok: false, errors, issues };
 }
 
-function jsonFailure(text: string, message: string): SourceResult {
+function jsonError(text: string, message: string): SourceError {
   const before = text.slice(0, jsonErrorAt(text, message));
-  return failure(
-    before.split('\n').length,
-    before.length - before.lastIndexOf('\n'),
-    message.replace(/ \(line \d+ column \d+\)$/, ''),
-  );
+  return {
+    line: before.split('\n').length,
+    column: before.length - before.lastIndexOf('\n'),
+    message: message.replace(/ \(line \d+ column \d+\)$/, ''),
+  };
 }
 
 /** V8 names the position, or quotes up to ten characters on either side of the one it did not expect. */

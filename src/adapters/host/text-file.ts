@@ -44,6 +44,13 @@ export async function readTextStream(stream: AsyncIterable<Uint8Array>, name: st
   return decode(Buffer.concat(chunks), name);
 }
 
+/** What messages call a path that was given on the command line. */
+export const inputName = (path: string): string => (path === '-' ? 'standard input' : path);
+
+/** A file, or standard input for `-`. */
+export const readInput = async (path: string): Promise<string> =>
+  path === '-' ? readTextStream(process.stdin, inputName(path)) : readTextFile(path);
+
 function decode(bytes: Buffer, name: string): string {
   if (bytes.length > MAX_FILE_BYTES)
     throw new TaskOrgError('invalid_input', `${name} is larger than ${MAX_FILE_BYTES / 1024 ** 2} MiB`);

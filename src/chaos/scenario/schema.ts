@@ -1,11 +1,11 @@
 import { type Static, type TSchema, Type } from 'typebox';
+import { STRESS_PATTERNS } from '../../features/jobs/client.ts';
+import { JOB_LIMITS, STRATEGIES } from '../../features/jobs/model.ts';
 import { type FieldIssue, TaskOrgError } from '../../model/errors.ts';
 import { DURATION_PATTERN, parseDurationMs } from '../../model/human-units.ts';
 import { checkValue } from '../../model/schema-check.ts';
-import { readSource } from '../../model/yaml-source.ts';
 import { TaskDocument } from '../../model/task-document-schema.ts';
-import { JOB_LIMITS, STRATEGIES } from '../../features/jobs/model.ts';
-import { STRESS_PATTERNS } from '../../features/jobs/client.ts';
+import { readSingleSource } from '../../model/yaml-source.ts';
 
 // The scenario format: what people write in scenarios/*.yaml.
 
@@ -181,18 +181,11 @@ const ScenarioWithTasks = Type.Object({
 
 /** Throws TaskOrgError('invalid_input') with the path and line of every wrong field. */
 export function parseScenario(text: string, file: string): ScenarioDocument {
-  const source = readSource(text, 'yaml', ScenarioWithTasks);
-  if (!source.ok)
+  const document = readSingleSource(text, { schema: ScenarioWithTasks });
+  if (!document.ok)
     throw invalid(
       file,
-      source.errors.map((error) => ({ path: `line ${error.line}`, message: error.message })),
-      () => '',
-    );
-  const [document, ...more] = source.documents;
-  if (!document || more.length > 0)
-    throw invalid(
-      file,
-      [{ path: '', message: `expected one document, found ${more.length === 0 ? 'none' : more.length + 1}` }],
+      document.errors.map((error) => ({ path: `line ${error.line}`, message: error.message })),
       () => '',
     );
   let issues = checkValue(ScenarioSchema, document.value);

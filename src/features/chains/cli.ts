@@ -1,6 +1,6 @@
 import { Poll } from '../../terminal/poll.ts';
 import type { Command } from 'commander';
-import { readTextFile, readTextStream } from '../../adapters/host/text-file.ts';
+import { inputName, readInput } from '../../adapters/host/text-file.ts';
 import type { ApiClient } from '../../client/api-client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { examples, formatOption, listOptions, withClient } from '../../terminal/command.ts';
@@ -18,8 +18,8 @@ import { traceCommand } from './cli/trace.ts';
 const POLL_MS = 100;
 
 async function readChainFile(path: string): Promise<ChainDocument> {
-  const shown = path === '-' ? 'standard input' : path;
-  const parsed = parseChainFile(path === '-' ? await readTextStream(process.stdin, shown) : readTextFile(path), shown);
+  const shown = inputName(path);
+  const parsed = parseChainFile(await readInput(path), shown);
   if (parsed.ok) return parsed.document;
   throw new TaskOrgError('invalid_input', `${shown} is not as expected; nothing was changed`, {
     details: parsed.issues,

@@ -4,7 +4,7 @@ import { checkValue, MAX_ISSUES } from '../../model/schema-check.ts';
 import { coerceValue } from '../../model/schema-coerce.ts';
 import { didYouMean } from '../../model/suggest.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
-import { readSource } from '../../model/yaml-source.ts';
+import { readSingleSource } from '../../model/yaml-source.ts';
 import { ANY_NODE_TYPE, CHAIN_LIMITS, type ChainSpec, type Handler, type Variant } from './model.ts';
 import { ChainDocument, type HandlerDocument, TASK_FIELDS, type VariantDocument } from './schemas.ts';
 
@@ -52,19 +52,12 @@ export function parseChainFile(
   text: string,
   source: string,
 ): { readonly ok: true; readonly spec: ChainSpec; readonly document: ChainDocument } | Refused {
-  const read = readSource(text, 'yaml', ChainDocument);
-  if (!read.ok)
-    return { ok: false, issues: read.errors.map((e) => ({ path: '', message: `${e.message} (${source}:${e.line})` })) };
-  const [first, ...others] = read.documents;
-  if (first === undefined || others.length > 0)
-    return refuse('', `expected one chain, found ${read.documents.length} documents (${source})`);
-  const result = parseChainDocument(first.value);
-  if (result.ok) return { ...result, document: first.value as ChainDocument };
-  const issues = result.issues.map(({ path, message }) => ({
-    path,
-    message: `${message} (${source}:${first.lineOf(path)})`,
-  }));
-  return { ok: false, issues };
+  const read = readSingleSource(text, { file: source, schema: ChainDocument });
+  if (!read.ok) return { ok: false, issues: read.issues };
+  const result = parseChainDocument(read.value);
+  return result.ok
+    ? { ...result, document: read.value as ChainDocument }
+    : { ok: false, issues: result.issues.map(read.locate) };
 }
 
 const refuse = (path: string, message: string): Refused => ({ ok: false, issues: [{ path, message }] });

@@ -1,11 +1,11 @@
 import type { ApiClient } from '../../client/api-client.ts';
-import { readTaggedSource } from '../../model/yaml-source.ts';
+import { readSource } from '../../model/yaml-source.ts';
 import { isRecord } from '../../model/schema-check.ts';
 
 /** No task document has `services` or `include`. */
 export function isComposeText(text: string): boolean {
   if (!/\b(services|include)["']?\s*:/.test(text)) return false;
-  const parsed = readTaggedSource(text, ['!reset', '!override']);
+  const parsed = readSource(text, { tags: ['!reset', '!override'] });
   const first = parsed.ok ? parsed.documents[0]?.value : undefined;
   return isRecord(first) && ('services' in first || 'include' in first);
 }

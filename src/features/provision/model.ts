@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { type FieldIssue, TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { checkValue } from '../../model/schema-check.ts';
-import { readSource } from '../../model/yaml-source.ts';
+import { readSingleSource } from '../../model/yaml-source.ts';
 
 const CLOSED = { additionalProperties: false };
 const text = (pattern: string, expected: string) => Type.String({ pattern, expected, maxLength: 4096 });
@@ -54,16 +54,10 @@ export function parseHosts(source: string, file: string): Host[] {
       details,
       hint: 'the smallest one is: hosts: [{ host: node1 }]',
     });
-  const read = readSource(source, 'yaml', HostsFile);
-  if (!read.ok)
-    throw invalid(read.errors.map(({ line, message }) => ({ path: '', message: `${message} (${file}:${line})` })));
-  const [document, another] = read.documents;
-  if (document === undefined || another) throw invalid([{ path: '', message: 'expected exactly one YAML document' }]);
+  const document = readSingleSource(source, { file, schema: HostsFile });
+  if (!document.ok) throw invalid(document.issues);
   const reject = (issues: readonly FieldIssue[]): void => {
-    if (issues.length > 0)
-      throw invalid(
-        issues.map(({ path, message }) => ({ path, message: `${message} (${file}:${document.lineOf(path)})` })),
-      );
+    if (issues.length > 0) throw invalid(issues.map(document.locate));
   };
   reject(checkValue(HostsFile, document.value));
   const { hosts: listed, ...defaults } = document.value as Static<typeof HostsFile>;

@@ -1,8 +1,11 @@
 import type { Command } from 'commander';
+import { readInput } from '../../../adapters/host/text-file.ts';
+import { applyCompose, isComposeText } from '../../../features/compose/cli/apply.ts';
+import { waitForUpdate } from '../../../features/rollout/cli/wait.ts';
 import type { ChangeView, SubmitView, TaskView } from '../../../services/api/schemas.ts';
 import { examples, whole, withClient } from '../../../terminal/command.ts';
 import { type Listing, print, printWarnings } from '../../../terminal/output.ts';
-import { readDocuments, readInput } from './documents.ts';
+import { readDocuments } from './documents.ts';
 import { waitForTask } from './wait.ts';
 import { applyCompose, isComposeText } from '../../../features/compose/client.ts';
 import { waitForUpdate } from '../../../features/rollout/client.ts';

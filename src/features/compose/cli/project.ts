@@ -1,7 +1,7 @@
 import { existsSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
-import { readTextFile, readTextStream } from '../../../adapters/host/text-file.ts';
+import { readInput, readTextFile } from '../../../adapters/host/text-file.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { didYouMean } from '../../../model/suggest.ts';
@@ -37,10 +37,7 @@ export function localOptions(flags: ProjectFlags, texts: Readonly<Record<string,
 
 export async function loadOptions(compose: Command): Promise<LoadOptions> {
   const flags = compose.opts<ProjectFlags>();
-  return localOptions(
-    flags,
-    flags.file.includes('-') ? { '-': await readTextStream(process.stdin, 'standard input') } : {},
-  );
+  return localOptions(flags, flags.file.includes('-') ? { '-': await readInput('-') } : {});
 }
 
 export const projectName = async (compose: Command): Promise<string> => findProjectName(await loadOptions(compose));

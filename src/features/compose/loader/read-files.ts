@@ -2,7 +2,7 @@ import { dirname, join } from 'node:path';
 import { sameValue } from '../../../core/state/stable.ts';
 import { joinPath } from '../../../model/schema-check.ts';
 import { TaggedValue } from '../../../model/yaml-bounded.ts';
-import { readTaggedSource, type SourceDocument } from '../../../model/yaml-source.ts';
+import { readSource, type SourceDocument } from '../../../model/yaml-source.ts';
 import type { Diagnostics, Location } from './diagnostics.ts';
 import { parseEnvFile } from './env-file.ts';
 import { type ComposeFile, composeFile, RESOURCE_KINDS, type Service } from './file-schema.ts';
@@ -66,7 +66,7 @@ export class ProjectReader {
   documents(file: string, requiredBy: Location): readonly SourceDocument[] {
     const known = this.#parsed.get(file);
     if (known !== undefined) return known;
-    const parsed = readTaggedSource(this.#text(file, requiredBy), ['!reset', '!override']);
+    const parsed = readSource(this.#text(file, requiredBy), { tags: ['!reset', '!override'] });
     for (const { line, message } of parsed.ok ? [] : parsed.errors)
       this.diagnostics.error(() => `${this.diagnostics.fileName(file)}:${line}`, message);
     const documents = parsed.ok ? parsed.documents : [];

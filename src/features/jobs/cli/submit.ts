@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
 import { Type } from 'typebox';
-import { readTextFile, readTextStream } from '../../../adapters/host/text-file.ts';
+import { inputName, readInput } from '../../../adapters/host/text-file.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
 import { isRecord, MAX_ISSUES } from '../../../model/schema-check.ts';
-import { readSource } from '../../../model/yaml-source.ts';
+import { formatOf, readSource } from '../../../model/yaml-source.ts';
 import { note, print, printWarnings, time } from '../../../terminal/output.ts';
 import { JobDocument } from '../model/document-schema.ts';
 import { parseJobDocument } from '../document.ts';
@@ -15,19 +15,13 @@ const EitherForm = Type.Object({ ...JobDocument.properties, ...SwarmDocument.pro
 
 /** Every job of a file, checked before any is submitted. */
 async function readJobFile(path: string, overrides: Record<string, unknown>): Promise<unknown[]> {
-  const shown = path === '-' ? 'standard input' : path;
-  const text = path === '-' ? await readTextStream(process.stdin, shown) : readTextFile(path);
-  const source = readSource(
-    text,
-    path.endsWith('.json') ? 'json' : 'yaml',
-    Type.Union([EitherForm, Type.Array(EitherForm)]),
-  );
-  const details: FieldIssue[] = source.ok
-    ? []
-    : source.errors.map(({ line, message }) => ({ path: `line ${line}`, message }));
+  const shown = inputName(path);
+  const schema = Type.Union([EitherForm, Type.Array(EitherForm)]);
+  const source = readSource(await readInput(path), { file: shown, format: formatOf(path), schema });
+  const details: FieldIssue[] = source.ok ? [] : [...source.issues];
   const documents: unknown[] = [];
   const names = new Set<string>();
-  for (const { value, lineOf } of source.ok ? source.documents : [])
+  for (const { value, placeOf } of source.ok ? source.documents : [])
     for (const [i, one] of (Array.isArray(value) ? value : [value]).entries()) {
       if (details.length >= MAX_ISSUES) break;
       const document = isRecord(one) ? { ...one, ...overrides } : one;
@@ -41,7 +35,7 @@ async function readJobFile(path: string, overrides: Record<string, unknown>): Pr
       for (const issue of issues)
         details.push({
           ...issue,
-          message: `${issue.message} (${shown}:${lineOf(Array.isArray(value) ? `[${i}].${issue.path}` : issue.path)})`,
+          message: `${issue.message} (${placeOf(Array.isArray(value) ? `[${i}].${issue.path}` : issue.path)})`,
         });
     }
   if (details.length + documents.length === 0) details.push({ path: '', message: 'holds no job' });

@@ -1,6 +1,6 @@
 import { dirname, resolve } from 'node:path';
 import type { TSchema } from 'typebox';
-import { readTextFile, readTextStream } from '../../../adapters/host/text-file.ts';
+import { inputName, readInput, readTextFile } from '../../../adapters/host/text-file.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { isRecord } from '../../../model/schema-check.ts';
 import { readSource, type SourceDocument } from '../../../model/yaml-source.ts';
@@ -12,16 +12,9 @@ export interface FileDocument extends SourceDocument {
 
 /** The documents of a file (`-`: standard input), for the peer to check. */
 export async function readDocuments(path: string, schema: TSchema): Promise<FileDocument[]> {
-  const file = path === '-' ? 'standard input' : path;
-  const read = readSource(
-    path === '-' ? await readTextStream(process.stdin, file) : readTextFile(path),
-    'yaml',
-    schema,
-  );
-  if (!read.ok)
-    throw new TaskOrgError('invalid_input', `${file} is not valid YAML or JSON`, {
-      details: read.errors.map(({ line, column, message }) => ({ path: `${file}:${line}:${column}`, message })),
-    });
+  const file = inputName(path);
+  const read = readSource(await readInput(path), { file, schema });
+  if (!read.ok) throw new TaskOrgError('invalid_input', `${file} is not valid YAML or JSON`, { details: read.issues });
   if (read.documents.length === 0) throw new TaskOrgError('invalid_input', `${file} is empty`);
   return read.documents.map((document) => ({ ...document, file }));
 }
@@ -48,11 +41,10 @@ export async function withIncludes({ value, file }: FileDocument): Promise<unkno
 }
 
 /** Adds the file and line to each field that the peer refuses. */
-export function located(error: unknown, { file, lineOf }: FileDocument, isOwn = (_path: string) => true): never {
+export function located(error: unknown, { locate }: FileDocument, isOwn = (_path: string) => true): never {
   if (!(error instanceof TaskOrgError) || error.details.length === 0) throw error;
-  const details = error.details.map(({ path, message }) => ({
-    path,
-    message: isOwn(path) && !path.startsWith('compose (') ? `${message} (${file}:${lineOf(path)})` : message,
-  }));
+  const details = error.details.map((one) =>
+    isOwn(one.path) && !one.path.startsWith('compose (') ? locate(one) : one,
+  );
   throw new TaskOrgError(error.code, error.message, { details, ...(error.hint && { hint: error.hint }) });
 }
