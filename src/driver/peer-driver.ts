@@ -1,3 +1,4 @@
+import type { ClusterView } from '../core/master/cluster-view.ts';
 import { createPeer, type Peer, type PeerOptions } from '../core/peer/peer.ts';
 import type {
   ClientProposal,
@@ -19,8 +20,8 @@ import type { Clock } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
 import type { Store } from '../ports/store.ts';
 import type { Channel, Topic, Transport } from '../ports/transport.ts';
-import { type CatchUp, createCatchUp } from './catch-up.ts';
 import { createBatcher } from './batcher.ts';
+import { type CatchUp, createCatchUp } from './catch-up.ts';
 import { createPersistence, type Persistence } from './persistence.ts';
 import type { RuntimeDriver } from './runtime-driver.ts';
 
@@ -47,6 +48,7 @@ export interface PeerDriver {
   readonly peer: Peer;
   /** This life's incarnation is durable: a later one will be higher. Nothing may be said to others before. */
   readonly ready: Promise<void>;
+  clusterView(): ClusterView;
   post(event: PeerEvent): void;
   submit(submission: Submission): Promise<ClientResult>;
   propose(command: Command): Promise<ClientResult>;
@@ -257,6 +259,7 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
 
   return {
     peer,
+    clusterView: () => peer.clusterView(clock.mono(), clock.wall()),
     ready,
     post,
     catchUp,

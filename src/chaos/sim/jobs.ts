@@ -5,6 +5,7 @@ import { configureScheduler, createJobViewer, jobs, shortage, submitJob, tasksOn
 import { parseJobDocument } from '../../features/jobs/document.ts';
 import { isFinished, type Strategy } from '../../features/jobs/model.ts';
 import type { JobView } from '../../features/jobs/schemas.ts';
+import { wallMs } from '../../model/ids.ts';
 import type { Rng } from '../../model/random.ts';
 import type { StageJobs } from '../scenario/types.ts';
 import { InvariantViolation } from './invariant-violation.ts';
@@ -56,10 +57,11 @@ export class SimJobs implements StageJobs {
   }
 
   async list(): Promise<JobView[]> {
-    const peer = this.#world.leader()?.peer;
+    const leader = this.#world.leader();
+    const peer = leader?.peer;
     if (!peer) return [];
     const view = createJobViewer(
-      { state: peer.state(), facts: peer.facts(), isAlive: (id) => this.#world.machine(id).up },
+      { ...peer.clusterView(leader.now(), wallMs(this.#world.wallNow())), isAlive: (id) => this.#world.machine(id).up },
       this.#world.wallNow(),
     );
     return Array.from(jobs.all(peer.state()).values(), view);

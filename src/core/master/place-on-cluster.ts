@@ -1,31 +1,30 @@
-import type { NodeId } from '../../model/ids.ts';
+import type { NodeId, TaskId } from '../../model/ids.ts';
 import { slotText } from '../lease/keys.ts';
 import { place } from '../scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
+import { withHostPins } from '../state/host-pins.ts';
 import type { ClusterState } from '../state/types.ts';
 import { createFleet, type Fleet } from './fleet.ts';
-import type { MasterContext } from './types.ts';
 import { withGroups } from './groups.ts';
-import { withHostPins } from '../state/host-pins.ts';
+import type { MasterContext } from './types.ts';
 
-/** The reservations that the records hold. */
-export function fleetOf(state: ClusterState): Fleet {
+/** The reservations that the records hold, of the tasks that `counts` accepts. */
+export function fleetOf(state: ClusterState, counts: (task: TaskId) => boolean = () => true): Fleet {
   const fleet = createFleet();
   for (const [node, slots] of state.assignments)
-    for (const ref of slots.values()) fleet.hold(slotText(ref), node, state.tasks.get(ref.taskId), false);
+    for (const ref of slots.values())
+      if (counts(ref.taskId)) fleet.hold(slotText(ref), node, state.tasks.get(ref.taskId), false);
   return fleet;
 }
 
-/**
- * Placement for the master, the caretaker and what-if alike. Returns the results by `TASK.SLOT`, and reserves them in `fleet`.
- * A reachable machine that takes no tasks, or is not `only`, still supplies its images.
- */
-export function placeOnCluster(
-  ctx: Pick<MasterContext, 'state' | 'facts'>,
-  requests: readonly PlacementRequest[],
-  on: { readonly fleet: Fleet; readonly isReachable: (id: NodeId) => boolean; readonly only?: NodeId | undefined },
-  schedule: (...args: Required<Parameters<typeof place>>) => readonly Placement[] = place,
-): Map<string, Placement> {
+interface Scope {
+  readonly fleet: Fleet;
+  readonly isReachable: (id: NodeId) => boolean;
+  readonly only?: NodeId | undefined;
+}
+
+/** The machines that take tasks. A reachable machine that takes none, or is not `only`, still supplies its images. */
+export function placeable(ctx: Pick<MasterContext, 'state' | 'facts'>, on: Scope) {
   const candidates: Candidate[] = [];
   const imagesElsewhere: string[] = [];
   for (const id of ctx.state.peers.keys()) {
@@ -34,6 +33,24 @@ export function placeOnCluster(
     if (candidate !== undefined) candidates.push(candidate);
     else imagesElsewhere.push(...(ctx.facts.get(id)?.images ?? []));
   }
+  return { candidates, imagesElsewhere };
+}
+
+/** What is not reserved. Negative on a machine that has shrunk or is overcommitted. */
+export const freeOn = ({ cpus, memoryBytes, gpus, used }: Candidate) => ({
+  cpus: cpus - used.cpus,
+  memoryBytes: memoryBytes - used.memoryBytes,
+  gpus: gpus - used.gpus,
+});
+
+/** Placement for the master, the caretaker and what-if alike. Returns the results by `TASK.SLOT`, and reserves them in `fleet`. */
+export function placeOnCluster(
+  ctx: Pick<MasterContext, 'state' | 'facts'>,
+  requests: readonly PlacementRequest[],
+  on: Scope,
+  schedule: (...args: Required<Parameters<typeof place>>) => readonly Placement[] = place,
+): Map<string, Placement> {
+  const { candidates, imagesElsewhere } = placeable(ctx, on);
   const grouped = withHostPins(ctx.state, withGroups(ctx.state, requests));
   return new Map(
     schedule(grouped, candidates, { imagesElsewhere }).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),

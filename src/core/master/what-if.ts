@@ -1,14 +1,14 @@
-import { unprotectedPaths } from '../../model/image-volumes.ts';
-import { copiesHeld, type DataDistance, recoveryMs } from '../backup/recovery-estimate.ts';
-import { dataOf } from '../backup/data-locations.ts';
 import { type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
-import type { NodeFacts } from '../../model/facts.ts';
 import type { DurationMs, NodeId } from '../../model/ids.ts';
+import { unprotectedPaths } from '../../model/image-volumes.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
+import { dataOf } from '../backup/data-locations.ts';
+import { copiesHeld, type DataDistance, recoveryMs } from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
 import type { Placement, PlacementRequest, Rejection } from '../scheduling/types.ts';
 import type { ClusterState } from '../state/types.ts';
+import type { ClusterView } from './cluster-view.ts';
 import { createFleet } from './fleet.ts';
 import { fleetOf, placeOnCluster } from './place-on-cluster.ts';
 
@@ -36,10 +36,7 @@ export interface WhatIf {
   readonly onlyThere: readonly DataSetId[];
 }
 
-export interface ClusterView {
-  readonly state: ClusterState;
-  readonly facts: ReadonlyMap<NodeId, NodeFacts>;
-  readonly isAlive: (id: NodeId) => boolean;
+export interface WhatIfView extends Pick<ClusterView, 'state' | 'facts' | 'isAlive'> {
   readonly voters: readonly NodeId[];
   /** From a caller that also knows of changes under way and of voters that cannot vote. Otherwise `voters` are counted. */
   readonly hasMajorityWithout?: (node: NodeId) => boolean;
@@ -50,7 +47,7 @@ interface Victim {
   readonly slot: SlotRecord;
 }
 
-export function whatIf(now: ClusterView, node: NodeId): WhatIf {
+export function whatIf(now: WhatIfView, node: NodeId): WhatIf {
   const { state, voters } = now;
   const isLeft = (id: NodeId): boolean => id !== node && now.isAlive(id);
   const left = voters.filter(isLeft).length;
@@ -97,12 +94,7 @@ const requestOf = (state: ClusterState, { task, slot }: Victim): PlacementReques
  * Where a slot would restart if its machine died now: the best place for a drill, and for prefetching before a move. A slot that
  * would have to wait (for a majority, say) is placed wherever it fits. `on`: consider only that machine.
  */
-export function placeElsewhere(
-  now: ClusterView,
-  task: TaskRecord,
-  slot: SlotRecord,
-  on: NodeId | undefined,
-): Placement {
+export function placeElsewhere(now: WhatIfView, task: TaskRecord, slot: SlotRecord, on: NodeId | undefined): Placement {
   const runsOn = slot.state.kind === 'assigned' ? slot.state.node : undefined;
   const isOther = (id: NodeId): boolean => id !== runsOn && now.isAlive(id);
   const losses = runsOn === undefined ? [] : whatIf(now, runsOn).losses;

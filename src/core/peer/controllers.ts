@@ -1,24 +1,19 @@
 import type { Command } from '../../model/commands.ts';
-import type { NodeFacts } from '../../model/facts.ts';
-import { type MonoMs, monoMs, type NodeId, type Term, type WallMs } from '../../model/ids.ts';
+import { type MonoMs, monoMs, type NodeId, type Term } from '../../model/ids.ts';
+import type { ConsensusView } from '../consensus/types.ts';
+import type { SlotKey } from '../lease/types.ts';
+import type { ClusterView } from '../master/cluster-view.ts';
 import type { MemberView } from '../membership/types.ts';
 import type { ClusterState } from '../state/types.ts';
 import { earlier, type PeerContext } from './context.ts';
-import type { ConsensusView } from '../consensus/types.ts';
-import type { SlotKey } from '../lease/types.ts';
 
 // Leader controllers: pure, level-triggered functions from the records and observed facts to commands. They run on the established
 // leader only, in the agent and in the simulator alike.
 
-export interface ControllerContext {
+export interface ControllerContext extends ClusterView {
   readonly self: NodeId;
-  readonly state: ClusterState;
   readonly members: ReadonlyMap<NodeId, MemberView>;
-  readonly facts: ReadonlyMap<NodeId, NodeFacts>;
   readonly consensus: ConsensusView;
-  readonly wall: WallMs;
-  /** True for this peer too. */
-  isAlive(id: NodeId): boolean;
 }
 
 /** Restore a slot's data on a machine, which placement then prefers. Null withdraws the preference. */
@@ -71,10 +66,15 @@ export interface Controllers {
 export function createControllers(
   ctx: PeerContext,
   controllers: readonly LeaderController[],
-  deps: { context(): ControllerContext; propose(commands: readonly Command[]): void; prefetch(order: Prefetch): void },
+  deps: {
+    context(leaderSince: MonoMs): ControllerContext;
+    propose(commands: readonly Command[]): void;
+    prefetch(order: Prefetch): void;
+  },
 ): Controllers {
   let running: readonly Running[] = [];
   let term: Term | undefined;
+  let leaderSince = monoMs(0);
   let seenIndex = -1;
 
   const isWaiting = (one: Running): boolean => one.awaits > ctx.state().applied;
@@ -85,7 +85,7 @@ export function createControllers(
   }
 
   function run(one: Running): void {
-    const { commands = [], prefetch = [], wakeAt } = one.step(deps.context(), ctx.now());
+    const { commands = [], prefetch = [], wakeAt } = one.step(deps.context(leaderSince), ctx.now());
     for (const order of prefetch) deps.prefetch(order);
     one.notBefore = ctx.now() + MIN_INTERVAL_MS;
     one.dueAt = wakeAt === undefined ? undefined : monoMs(Math.max(wakeAt, one.notBefore));
@@ -102,6 +102,7 @@ export function createControllers(
     const led = view?.role === 'leader' && view.established ? view.term : undefined;
     if (led === term) return;
     term = led;
+    leaderSince = ctx.now();
     seenIndex = -1;
     running = (led === undefined ? [] : controllers).map((controller) => ({
       controller,

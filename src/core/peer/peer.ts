@@ -2,36 +2,37 @@ import type { LogIndex, MonoMs, NodeId, TaskId, Term, WallMs } from '../../model
 import { createRng } from '../../model/random.ts';
 import { createConsensus } from '../consensus/consensus.ts';
 import type { ConsensusEffect, ConsensusEvent, ConsensusView, LogEntry, Membership } from '../consensus/types.ts';
+import { type ClusterView, createClusterView } from '../master/cluster-view.ts';
 import { createMembership } from '../membership/membership.ts';
 import type { MemberChange, MembershipEvent, MemberView } from '../membership/types.ts';
+import { createCatalog } from '../state/catalog.ts';
 import { restoreState } from '../state/state.ts';
 import type { ClusterState } from '../state/types.ts';
 import { createCaretaking } from './caretaking.ts';
+import type { PeerContext } from './context.ts';
+import { createControllers } from './controllers.ts';
 import { createDeparture } from './departure.ts';
 import { raftMessageFor } from './earlier-versions.ts';
-import { createMemberSync } from './member-sync.ts';
-import { createEpochs } from './epochs.ts';
 import { createEffectDispatch, type EffectDispatch } from './effect-dispatch.ts';
+import { createEpochs } from './epochs.ts';
+import { createEventRouter } from './event-router.ts';
 import { createFactsSync } from './facts-sync.ts';
-import type { PeerContext } from './context.ts';
 import { createInOrder } from './in-order.ts';
+import { createLeaderRole, type LeaderRoleContext } from './leader.ts';
+import { createLeaderSearch } from './leader-search.ts';
+import { createLocalReplicas } from './local-replicas.ts';
+import { createLogApplier } from './log-applier.ts';
 import { publishCommitted } from './log-topic.ts';
 import { applyMembershipEffect } from './member-effects.ts';
-import { createLeaderRole, type LeaderRoleContext } from './leader.ts';
+import { createMemberSync } from './member-sync.ts';
 import { createProposals } from './proposals.ts';
 import { createReads } from './reads.ts';
-import { createEventRouter } from './event-router.ts';
-import { createLogApplier } from './log-applier.ts';
 import { createRequests } from './requests.ts';
 import { createRollbackDetector, firstFactsVersion } from './rollback.ts';
-import { createLeaderSearch } from './leader-search.ts';
 import { createSubmissions } from './submissions.ts';
 import { createTopology } from './topology.ts';
 import type { PeerEffect, PeerEvent, PeerOptions } from './types.ts';
-import { createLocalReplicas } from './local-replicas.ts';
-import { createControllers } from './controllers.ts';
 import { versionController } from './version-gate.ts';
-import { createCatalog } from '../state/catalog.ts';
 
 export type { PeerOptions } from './types.ts';
 
@@ -149,12 +150,20 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     alone: localReplicas.setAlone,
   });
 
+  const { agentDownMs } = config.membership;
+  const clusterView = (since: MonoMs, now: MonoMs, wall: WallMs): ClusterView =>
+    createClusterView(
+      self,
+      { state, facts: facts.all, members: membership.members() },
+      { since, now, wall, agentDownMs },
+    );
+
   const controllers = createControllers(ctx, [versionController, ...features.flatMap((one) => one.controllers ?? [])], {
     prefetch: ({ slot, node }) => {
       leaderRole.mark({ ahead: { slot, node } });
       if (node !== null) ctx.emit({ type: 'notify', notice: { type: 'prefetch', slot, node } });
     },
-    context: () => ({ ...known(), self, isAlive: (id) => id === self || membership.view(id)?.status === 'alive' }),
+    context: (since) => ({ ...known(), ...clusterView(since, now, wall), self }),
     propose: (commands) => proposals.propose(commands, { kind: 'master' }),
   });
 
@@ -375,6 +384,8 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     nextWake: (): MonoMs | undefined => (records.halted() ? undefined : eventRouter.nextWake()),
     state: (): ClusterState => state,
     members: (): ReadonlyMap<NodeId, MemberView> => membership.members(),
+    /** For readers outside a step. A machine that this peer has never heard of counts as lost. */
+    clusterView: (at: MonoMs, wallNow: WallMs) => clusterView(Number.NEGATIVE_INFINITY as MonoMs, at, wallNow),
     consensus: (): ConsensusView => consensus.view(),
     logEntries: (from: LogIndex, to: LogIndex): readonly LogEntry[] => consensus.entries(from, to),
     termAt: (index: LogIndex): Term | undefined => consensus.termAt(index) as Term | undefined,

@@ -6,7 +6,6 @@ import { CLOSED, Whole } from '../../model/record-schemas.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
 import { errors, TaskParam } from '../../services/api/openapi.ts';
 import { ChangeView } from '../../services/api/schemas.ts';
-import { clusterViewOf } from '../../services/api/task-data.ts';
 import { findTask, nodeName } from '../../services/api/views.ts';
 import { scaleTask } from './core/commands.ts';
 import { historyOf, specOf } from './core/history.ts';
@@ -82,7 +81,7 @@ export function rolloutRoutes(app: FastifyInstance, ctx: ApiContext, hasSecret: 
   );
 
   app.get('/cluster/rebalance', { schema: SCHEMAS.rebalance }, () => ({
-    items: planRebalance(clusterViewOf(peer)).map(
+    items: planRebalance(ctx.driver.clusterView()).map(
       ({ task, slot, from, to }): MoveView => ({
         task: task.spec.name,
         slot,

@@ -143,13 +143,15 @@ export class ClusterWatch {
       return known.get(target.chain) ?? [];
     };
     const isAlive = (node: NodeId): boolean => peer.members().get(node)?.status !== 'dead';
-    return stableNames({ state: peer.state(), facts: peer.facts(), isAlive }, services).map((one) => ({
-      task: one.name,
-      port: one.port,
-      http: one.protocol === 'http',
-      backends: one.ready.flatMap(endpointOf),
-      draining: one.draining.flatMap(endpointOf),
-    }));
+    return stableNames({ ...peer.clusterView(this.#clock.mono(), this.#clock.wall()), isAlive }, services).map(
+      (one) => ({
+        task: one.name,
+        port: one.port,
+        http: one.protocol === 'http',
+        backends: one.ready.flatMap(endpointOf),
+        draining: one.draining.flatMap(endpointOf),
+      }),
+    );
   }
 
   /** After a failure, the next change tries again. */

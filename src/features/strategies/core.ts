@@ -2,7 +2,6 @@ import type { LeaderController } from '../../core/peer/controllers.ts';
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import type { Command } from '../../model/commands.ts';
 import type { MonoMs } from '../../model/ids.ts';
-import { architectures, configurations, dataSets, hasTasks, instances, sorted, strategies } from './model/records.ts';
 import { addArchitecture, addData, removeArchitecture, removeData } from './core/architecture-commands.ts';
 import {
   associateInstance,
@@ -15,11 +14,11 @@ import {
   windDown,
 } from './core/instance-commands.ts';
 import { instanceStep } from './core/instance-controller.ts';
-import { clusterViewOf } from './core/mapping.ts';
 import { checkTask, controlStrategy, defineStrategy, portOwner } from './core/strategy-commands.ts';
 import { advanceStrategy } from './core/switch-commands.ts';
 import { createTimers } from './core/timers.ts';
 import { nextStep } from './core/watcher.ts';
+import { architectures, configurations, dataSets, hasTasks, instances, sorted, strategies } from './model/records.ts';
 
 export { hasStableNames, stableNames, type Target } from './core/stable-names.ts';
 
@@ -31,11 +30,8 @@ const controller: LeaderController = {
       [...strategies.all(state).values()].some((strategy) => strategy.state !== 'defined')),
   create: () => {
     let started = new Map<string, MonoMs>();
-    let since: MonoMs | undefined;
     const lastTried = new Map<string, Map<string, number>>();
     return (ctx, now) => {
-      since ??= now;
-      const clusterView = clusterViewOf(ctx, since, now);
       const timers = createTimers(started, now);
       const meta = { by: ctx.self, at: ctx.wall };
       const commands: Command[] = [];
@@ -44,16 +40,14 @@ const controller: LeaderController = {
         const { name, revision, active } = strategy;
         const tried = lastTried.get(name) ?? new Map<string, number>();
         lastTried.set(name, tried);
-        const step = nextStep(clusterView, strategy, timers.of(`strategy ${name} ${active}`), tried, now);
+        const step = nextStep(ctx, strategy, timers.of(`strategy ${name} ${active}`), tried, now);
         if (step !== undefined) commands.push(advanceStrategy.create(meta, { name, revision, step }));
       }
       for (const instance of sorted(instances.all(ctx.state)).filter(hasTasks))
-        commands.push(
-          ...instanceStep(clusterView, instance, timers.of(`${instance.name} ${instance.deployment}`), meta),
-        );
+        commands.push(...instanceStep(ctx, instance, timers.of(`${instance.name} ${instance.deployment}`), meta));
       // A silent machine becomes lost by the passing of time alone.
       for (const node of ctx.state.peers.keys()) {
-        const condition = clusterView.condition(node);
+        const condition = ctx.condition(node);
         if (condition.kind === 'unsure' && condition.until !== undefined) timers.of('').wakeIn(condition.until - now);
       }
       started = timers.started;

@@ -5,7 +5,7 @@ import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { ApiContext } from './context.ts';
-import { clusterViewOf } from './task-data.ts';
+import { whatIfView } from './task-data.ts';
 
 /** The last pass brings what was written during the one before: no more are made once one was as quick as that. */
 const PASSES = 4;
@@ -24,7 +24,7 @@ export async function prefetchForMove(
 ): Promise<NodeId | undefined> {
   const { slot, state } = record;
   if (task.spec.backup === undefined || state.kind !== 'assigned') return undefined;
-  const placement = placeElsewhere(clusterViewOf(driver.peer), task, record, to ?? undefined);
+  const placement = placeElsewhere(whatIfView(driver), task, record, to ?? undefined);
   if (!placement.ok) return undefined;
   const set = dataSetOf(task.spec.name, slot);
   const signal = AbortSignal.timeout(LIMITS.dataWorkMs);

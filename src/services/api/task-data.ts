@@ -1,14 +1,15 @@
 import { copiesHeld, DEFAULT_COPIES, expectedRecoveryMs, runsOn } from '../../core/backup/recovery-estimate.ts';
-import type { ClusterView } from '../../core/master/what-if.ts';
+import type { WhatIfView } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
+import type { PeerDriver } from '../../driver/peer-driver.ts';
 import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
+import type { LastBackup } from '../../ports/task-backups.ts';
 import { hasMajorityWithout } from './quorum.ts';
 import type { TaskDataView } from './schemas-data.ts';
-import type { LastBackup } from '../../ports/task-backups.ts';
 
 // What would survive if a slot's machine died now, from the records and the latest reports of the machines that run replicas.
 
@@ -20,13 +21,10 @@ export const isThere =
   (id: NodeId): boolean =>
     id === peer.self || peer.members().get(id)?.status === 'alive';
 
-/** What a look ahead at placements needs. */
-export const clusterViewOf = (peer: Peer): ClusterView => ({
-  state: peer.state(),
-  facts: peer.facts(),
-  isAlive: isThere(peer),
-  voters: peer.consensus().membership.voters,
-  hasMajorityWithout: (node) => hasMajorityWithout(peer, node),
+export const whatIfView = (driver: PeerDriver): WhatIfView => ({
+  ...driver.clusterView(),
+  voters: driver.peer.consensus().membership.voters,
+  hasMajorityWithout: (node) => hasMajorityWithout(driver.peer, node),
 });
 
 const checksOf = (comparedAt: number | null, comparedError: string, held: NonNullable<TaskDataView['held']>) => ({

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { DEFAULT_PEER_CONFIG, formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
@@ -14,12 +14,13 @@ import {
 import { sessionOf } from '../../../src/features/chains/core/records.ts';
 import { canPlaceChain, chainStatus } from '../../../src/features/chains/core/status.ts';
 import { parseChainDocument } from '../../../src/features/chains/document.ts';
-import { clusterView } from '../../../src/features/chains/service/cluster.ts';
+import { wallMs } from '../../../src/model/ids.ts';
+import { withAgentDown } from '../../fixtures/peer-config.ts';
 
 // Five machines of 64 cores. Only the last can run the accurate variant. A handler whose command is `bad` keeps exiting.
 
-function simulation(seed: string) {
-  const world = makeWorld(`chains-${seed}`, 5, { traced: false });
+function simulation(seed: string, config = DEFAULT_PEER_CONFIG) {
+  const world = makeWorld(`chains-${seed}`, 5, { traced: false, config });
   formCluster(world);
   const wait = (ms: number) => world.run(world.now + ms);
   wait(12_000);
@@ -27,6 +28,7 @@ function simulation(seed: string) {
   const alive = () => world.machines.filter(({ powered }) => powered);
   const entry = () => alive().find((machine) => machine !== strong) as Machine;
   const peer = () => entry().peer as Peer;
+  const clusterView = () => peer().clusterView(entry().now(), wallMs(world.wallNow()));
   const starts: string[] = [];
   world.observers.add({
     onReplicaRuns: (machine, replica) => {
@@ -68,9 +70,9 @@ function simulation(seed: string) {
     for (const end = world.now + 60_000; !holds(); wait(2)) expect(world.now).toBeLessThan(end);
   };
   return {
-    ...{ world, wait, until, strong, peer, starts, spec, propose, session },
+    ...{ world, wait, until, strong, peer, starts, spec, propose, session, clusterView },
     run: (...given: Parameters<typeof spec>) => propose(applyChainCommand, { spec: spec(...given), start: true }),
-    status: () => chainStatus(clusterView(peer()), 'cam'),
+    status: () => chainStatus(clusterView(), 'cam'),
     running: () =>
       alive()
         .flatMap(({ replicas }) => [...replicas.values()].map(({ desired }) => desired.spec.command[0]))
@@ -96,6 +98,35 @@ test('falls back when the strong machine dies, and returns later each time it do
   expect(waits[0]).toBeGreaterThan(10);
   expect(waits[1]).toBeGreaterThan(20);
   expect(starts.filter((word) => word === 'decode')).toHaveLength(1);
+});
+
+test.each([1000, 20_000])('a handler whose agent is down is replaced after membership.agentDown of %i ms', (ms) => {
+  const { run, wait, until, strong, session, world } = simulation('agent-down', withAgentDown(ms));
+  run();
+  wait(5000);
+  const from = world.now;
+  strong.killAgent(600_000);
+  until(() => session()?.stages.every(({ node }) => node !== strong.id));
+  expect(world.now - from).toBeGreaterThanOrEqual(ms);
+  expect(world.now - from).toBeLessThan(ms + 2000);
+});
+
+test('a handler stays if its agent returns within membership.agentDown, even after the start timeout', () => {
+  const { run, wait, strong, starts, status } = simulation('agent-back', withAgentDown(20_000));
+  expect(run({ startTimeout: '3s' })).toBe('');
+  wait(5000);
+  strong.killAgent(10_000);
+  wait(30_000);
+  expect([starts.toSorted(), status().healthy]).toEqual([['accurate', 'decode'], true]);
+});
+
+test('nothing is planned onto a machine whose agent is down', () => {
+  const { run, wait, strong, running } = simulation('agent-away', withAgentDown(20_000));
+  strong.killAgent(600_000);
+  wait(1000);
+  run();
+  wait(8000);
+  expect(running()).toEqual(['decode', 'fast']);
 });
 
 test.each(['requested', 'planned', 'replaced', 'retiring'])('a new master continues once a plan is %s', (step) => {
@@ -150,8 +181,8 @@ test('a handler that fills its machine makes room for its successor', () => {
 });
 
 test('replicas follow the rate, and a bound that cannot be met is named', () => {
-  const { run, wait, spec, peer, session, strong, status, running, propose } = simulation('bounds');
-  const reason = (...given: Parameters<typeof spec>) => canPlaceChain(clusterView(peer()), spec(...given));
+  const { run, wait, spec, clusterView, session, strong, status, running, propose } = simulation('bounds');
+  const reason = (...given: Parameters<typeof spec>) => canPlaceChain(clusterView(), spec(...given));
   expect(reason({ latency: '10ms' })).toMatchObject({
     reason: expect.stringMatching(/bound of 10 ms.*detect takes 20 ms/),
   });

@@ -1,12 +1,13 @@
+import { createClusterView } from '../../../src/core/master/cluster-view.ts';
 import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import type { CommandDescriptor } from '../../../src/core/state/descriptors.ts';
 import { apply, createState } from '../../../src/core/state/state.ts';
 import { FEATURE_CORES } from '../../../src/features/cores.ts';
 import { configureScheduler, submitJob } from '../../../src/features/jobs/core/commands.ts';
-import { jobsCore } from '../../../src/features/jobs/core.ts';
 import { jobs } from '../../../src/features/jobs/core/records.ts';
 import { createJobViewer } from '../../../src/features/jobs/core/views.ts';
+import { jobsCore } from '../../../src/features/jobs/core.ts';
 import { parseJobDocument } from '../../../src/features/jobs/document.ts';
 import type { JobRecord, SchedulerSettings } from '../../../src/features/jobs/model.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
@@ -25,10 +26,11 @@ export function parsed(document: object) {
 /** The state machine and the job controllers, on machines n1, n2, ... with these numbers of cores. */
 export class Bed {
   readonly state = createState(createCatalog(FEATURE_CORES));
-  readonly members = new Map<string, { status: string }>();
+  readonly members = new Map<string, { status: string; since?: number }>();
   readonly facts = new Map<string, Record<string, unknown>>();
   readonly #steps = (jobsCore.controllers ?? []).map((controller) => controller.create());
   now = 0;
+  agentDownMs = 5000;
 
   constructor(cores: readonly number[], settings: Partial<SchedulerSettings> = {}) {
     for (const [i, cpus] of cores.entries()) {
@@ -43,9 +45,10 @@ export class Bed {
   }
 
   get context(): ControllerContext {
-    const { state, members, facts } = this;
-    const isAlive = (id: string) => members.get(id)?.status === 'alive';
-    return { self: 'leader', state, members, facts, wall: START + this.now, isAlive } as unknown as ControllerContext;
+    const self = nodeId('leader');
+    const known = { self, state: this.state, members: this.members, facts: this.facts } as unknown as ControllerContext;
+    const time = { since: monoMs(0), now: monoMs(this.now), wall: wallMs(START + this.now) };
+    return { ...known, ...createClusterView(self, known, { ...time, agentDownMs: this.agentDownMs }) };
   }
 
   run(draft: Draft) {

@@ -39,6 +39,18 @@ test('a dead or rebooted machine is a loss, and the result of a lost attempt is 
   expect(bed.view('a')).toMatchObject({ state: 'lost', history: [{ outcome: 'lost', reason: 'n1 is dead' }] });
 });
 
+test('a machine whose agent is down is a loss after membership.agentDown', () => {
+  const bed = new Bed([1, 1]);
+  bed.agentDownMs = 20_000;
+  bed.submit('a', { lossRetries: 0 });
+  bed.tick();
+  bed.members.set('n1', { status: 'agent-down', since: bed.now });
+  bed.tick(19_000);
+  expect(bed.view('a').state).toBe('running');
+  bed.tick(1000);
+  expect(bed.view('a')).toMatchObject({ state: 'lost', reason: 'n1 has had no agent for 20 s' });
+});
+
 test('the time limit counts from the start, not from the placement', () => {
   const bed = new Bed([1]);
   bed.submit('a', { timeLimit: '1s' });

@@ -1,5 +1,5 @@
 import { expect } from 'vitest';
-import { formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
+import { DEFAULT_PEER_CONFIG, formCluster, makeWorld } from '../../../src/chaos/sim/campaign.ts';
 import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
@@ -11,11 +11,11 @@ import { readStrategy } from '../../../src/features/strategies/configure/strateg
 import { addArchitecture } from '../../../src/features/strategies/core/architecture-commands.ts';
 import { probedEntity, readyReplicas, startOf } from '../../../src/features/strategies/core/health.ts';
 import { reportQuality } from '../../../src/features/strategies/core/instance-commands.ts';
-import { configurationOf, instanceOf, clusterViewOf } from '../../../src/features/strategies/core/mapping.ts';
+import { configurationOf, instanceOf } from '../../../src/features/strategies/core/mapping.ts';
 import { controlStrategy, defineStrategy } from '../../../src/features/strategies/core/strategy-commands.ts';
 import { type Configuration, type Strategy, strategies } from '../../../src/features/strategies/model/records.ts';
 import { viewStrategyDetail } from '../../../src/features/strategies/service/views.ts';
-import { monoMs, wallMs } from '../../../src/model/ids.ts';
+import { wallMs } from '../../../src/model/ids.ts';
 
 export const onNode = (n: number) => ({ constraints: [`node.name==node${n}`] });
 
@@ -45,8 +45,8 @@ export const configurationFrom = ({ values: _v, warnings: _w, entities, ...draft
 });
 
 /** Five simulated machines with these architectures. */
-export function simulatedCluster(seed: string, documents: readonly object[]) {
-  const world = makeWorld(`strategy-${seed}`, 5, { traced: false });
+export function simulatedCluster(seed: string, documents: readonly object[], config = DEFAULT_PEER_CONFIG) {
+  const world = makeWorld(`strategy-${seed}`, 5, { traced: false, config });
   formCluster(world);
   const alive = () => world.machines.filter((machine) => machine.powered);
   const entry = () => world.leader() ?? (alive()[0] as Machine);
@@ -80,11 +80,7 @@ export function simulatedCluster(seed: string, documents: readonly object[]) {
   const repository = repositoryOf(documents);
   for (const name of repository.architectures)
     propose(addArchitecture, { name, description: '', kind: 'tasks', parameters: [], sealed: new Uint8Array(1) });
-  const clusterView = () => {
-    const { self } = peer();
-    const ctx = { self, state: peer().state(), facts: peer().facts(), members: peer().members() };
-    return clusterViewOf({ ...ctx, wall: wallMs(world.wallNow()) }, monoMs(0), entry().now());
-  };
+  const clusterView = () => peer().clusterView(entry().now(), wallMs(world.wallNow()));
   const strategy = () => strategies.get(peer().state(), 'web') as Strategy;
   const control = (call: 'start' | 'serve' | 'stop' | 'remove') =>
     propose(controlStrategy, { name: 'web', call, constraints: [], data: null });

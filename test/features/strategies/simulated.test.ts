@@ -4,6 +4,7 @@ import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { applyChainCommand } from '../../../src/features/chains/core/commands.ts';
 import { parseChainDocument } from '../../../src/features/chains/document.ts';
 import { instances } from '../../../src/features/strategies/model/records.ts';
+import { withAgentDown } from '../../fixtures/peer-config.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { architecture, onNode, simulatedCluster } from './bed.ts';
 
@@ -34,6 +35,26 @@ test('a power cut brings the replacement, and the main one returns before the re
     'needs-replacement switched web-light',
     'main-ready switched web-strong',
   ]);
+});
+
+test.each([1000, 20_000])('an agent that is down brings the replacement after membership.agentDown of %i ms', (ms) => {
+  const bed = simulatedCluster('agent-down', [STRONG, LIGHT], withAgentDown(ms));
+  bed.serve(PAIR);
+  bed.untilActive('web-strong');
+  bed.node(5).killAgent(600_000);
+  const elapsedMs = bed.untilActive('web-light');
+  expect(elapsedMs).toBeGreaterThanOrEqual(ms);
+  expect(elapsedMs).toBeLessThan(ms + 3000);
+  expect(bed.strategy().history[1]?.evidence[0]).toContain(`node5, which has had no agent for ${ms / 1000} s`);
+});
+
+test('nothing is deployed onto a machine whose agent is down', () => {
+  const bed = simulatedCluster('agent-away', [STRONG, LIGHT], withAgentDown(20_000));
+  bed.node(5).killAgent(600_000);
+  bed.wait(3000);
+  bed.serve(PAIR);
+  bed.untilActive('web-light');
+  expect(bed.running()).toEqual(['web-light-api']);
 });
 
 test('an architecture that the scheduler can move is not replaced', () => {

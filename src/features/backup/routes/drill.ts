@@ -1,19 +1,19 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { placeElsewhere } from '../../../core/master/what-if.ts';
-import type { Peer } from '../../../core/peer/peer.ts';
+import type { PeerDriver } from '../../../driver/peer-driver.ts';
 import { newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import { errors } from '../../../services/api/openapi.ts';
-import { VolumeParam, type VolumeParams } from './volumes.ts';
 import { DrillView } from '../../../services/api/schemas-data.ts';
-import { isThere, clusterViewOf } from '../../../services/api/task-data.ts';
+import { isThere, whatIfView } from '../../../services/api/task-data.ts';
 import { findNode, named, nodeName } from '../../../services/api/views.ts';
 import { findSlot, viewDrill } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
+import { VolumeParam, type VolumeParams } from './volumes.ts';
 
 const NEVER = new AbortController().signal;
 
@@ -46,12 +46,13 @@ export function drillRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
           hint: backup === undefined ? `task-org backup policy ${name} --every 10s` : `task-org backup now ${name}`,
         });
       const on = request.body.on === undefined ? undefined : findNode(peer, request.body.on);
-      return viewDrill(peer, id, await ctx.data.drill(id, placeFor(peer, task, record, on), NEVER));
+      return viewDrill(peer, id, await ctx.data.drill(id, placeFor(ctx.driver, task, record, on), NEVER));
     },
   );
 }
 
-function placeFor(peer: Peer, task: TaskRecord, slot: SlotRecord, on: NodeId | undefined): NodeId {
+function placeFor(driver: PeerDriver, task: TaskRecord, slot: SlotRecord, on: NodeId | undefined): NodeId {
+  const { peer } = driver;
   const { name } = task.spec;
   if (on !== undefined && slot.state.kind === 'assigned' && slot.state.node === on)
     throw new TaskOrgError(
@@ -63,7 +64,7 @@ function placeFor(peer: Peer, task: TaskRecord, slot: SlotRecord, on: NodeId | u
     );
   if (on !== undefined && !isThere(peer)(on))
     throw new TaskOrgError('unreachable', `${nodeName(peer, on)} is not in reach`, { hint: 'task-org node ls' });
-  const placement = placeElsewhere(clusterViewOf(peer), task, slot, on);
+  const placement = placeElsewhere(whatIfView(driver), task, slot, on);
   if (placement.ok) return placement.node;
   throw new TaskOrgError('refused', `no other machine can run ${name}: ${named(peer, placement.reason)}`, {
     details: placement.rejections.map((r) => ({ path: nodeName(peer, r.node), message: named(peer, r.reason) })),

@@ -5,14 +5,13 @@ import { newestBackup } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { volumesOf } from '../../../model/image-volumes.ts';
 import { SlotNumber } from '../../../model/record-schemas.ts';
-import { backupDocumentOf } from '../../../model/task-document-backup.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
+import { backupDocumentOf } from '../../../model/task-document-backup.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { type BackupNowOptions, backUpSlot } from './backup-now.ts';
 import { proposeOrThrow } from '../../../services/api/context.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { errors, NodeParam, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
-import { restoreSlot } from './restore-slot.ts';
+import { ChangeView, listOf } from '../../../services/api/schemas.ts';
 import {
   BackupView,
   RestoreView,
@@ -21,8 +20,7 @@ import {
   VolumeView,
   WhatIfView,
 } from '../../../services/api/schemas-data.ts';
-import { ChangeView, listOf } from '../../../services/api/schemas.ts';
-import { clusterViewOf } from '../../../services/api/task-data.ts';
+import { whatIfView } from '../../../services/api/task-data.ts';
 import { findNode, findTask, knowledge, nodeName, oldestFactMs } from '../../../services/api/views.ts';
 import {
   allSlotData,
@@ -34,10 +32,12 @@ import {
   viewVolume,
   viewWhatIf,
 } from '../../../services/api/views-data.ts';
+import { releaseHolds } from '../core-checks.ts';
+import { type BackupNowOptions, backUpSlot } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
+import { restoreSlot } from './restore-slot.ts';
 import { verifySet } from './verify.ts';
-import { releaseHolds } from '../core-checks.ts';
 
 export const VolumeParam = Type.Object({
   volume: Type.String({ description: 'TASK.SLOT, or a task with one replica (name, id, or a part of the id)' }),
@@ -114,7 +114,7 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
     async (request) => {
       const node = findNode(peer, request.params.node);
-      const found = whatIf(clusterViewOf(peer), node);
+      const found = whatIf(whatIfView(ctx.driver), node);
       return viewWhatIf(peer, await ctx.data.looks(), nodeName(peer, node), found);
     },
   );

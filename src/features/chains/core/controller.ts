@@ -1,6 +1,5 @@
-import { conditionOf } from '../../../core/master/fleet.ts';
-import { DEFAULT_MEMBERSHIP_CONFIG } from '../../../core/membership/types.ts';
 import type { ControllerContext, ControllerResult, LeaderController } from '../../../core/peer/controllers.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 import type { Command } from '../../../model/commands.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../../model/ids.ts';
@@ -15,7 +14,6 @@ import { chains, sessions, variantDigest } from './records.ts';
 import { adoptStep, deployStep } from './replan.ts';
 import { advanceSession, isOrphan, removeOrphans, type Step } from './stages.ts';
 import { machineName, readyCount, replicasOf } from './status.ts';
-import { taskNamed } from '../../../core/state/task-named.ts';
 
 // Takes each active session from its plan to running tasks, and plans again when machines come or go. It decides from the records
 // and facts alone, so a new master continues where the last one stopped; only its timers start again.
@@ -30,6 +28,8 @@ const SWEEP_EVERY_MS = 30_000;
 const DRAIN_MS = 2000;
 /** Without an answer from the worker thread by then, the controller's own plan is used. */
 const SEARCH_WAIT_MS = 5000;
+/** A new master waits this long at most for the facts of live machines before it plans. */
+const FACTS_WAIT_MS = 5000;
 const MAX_RESTARTS_AT_START = 3;
 
 /** Timers of one version of a session. */
@@ -62,9 +62,12 @@ class SessionController {
     for (const [key, session] of all) {
       const target = { chain: session.chain, session: session.name };
       const chain = chains.get(ctx.state, session.chain);
-      for (const stage of session.stages)
-        if (readyCount(ctx, stage) < (stage.started ? 1 : stage.replicas))
-          unreadySince.set(stage.task, this.#unreadySince.get(stage.task) ?? now);
+      for (const stage of session.stages) {
+        if (readyCount(ctx, stage) >= (stage.started ? 1 : stage.replicas)) continue;
+        // A machine in doubt reports nothing, which does not count against the start timeout of a stage that was running.
+        const isInDoubt = stage.started && ctx.condition(stage.node).kind === 'unsure';
+        unreadySince.set(stage.task, isInDoubt ? now : (this.#unreadySince.get(stage.task) ?? now));
+      }
       if (session.expiresAt !== undefined && session.expiresAt <= ctx.wall)
         commands.push(deleteSessionCommand.create(meta, { ...target, force: true }));
       else if (chain && isActive(session)) {
@@ -115,15 +118,11 @@ class SessionController {
     return this.#review(ctx, chain, session, key, now);
   }
 
-  #condition(ctx: ControllerContext, node: NodeId, now: MonoMs) {
-    return conditionOf(node, ctx.self, ctx, this.#masterSince ?? now, now, DEFAULT_MEMBERSHIP_CONFIG.agentDownMs);
-  }
-
   /** A plan made while one of the session's machines is in doubt would move handlers for nothing. */
   #knowsMachines(ctx: ControllerContext, session: SessionRecord, now: MonoMs): boolean {
-    const isNewMaster = now - (this.#masterSince ?? now) < DEFAULT_MEMBERSHIP_CONFIG.agentDownMs;
+    const isNewMaster = now - (this.#masterSince ?? now) < FACTS_WAIT_MS;
     if (isNewMaster && [...ctx.state.peers.keys()].some((id) => ctx.isAlive(id) && !ctx.facts.has(id))) return false;
-    return session.stages.every(({ node }) => this.#condition(ctx, node, now).kind !== 'unsure');
+    return session.stages.every(({ node }) => ctx.condition(node).kind !== 'unsure');
   }
 
   /** Why a stage must be replaced. */
@@ -135,7 +134,7 @@ class SessionController {
     now: MonoMs,
   ): string | undefined {
     const machine = machineName(ctx.state, stage.node);
-    const condition = this.#condition(ctx, stage.node, now);
+    const condition = ctx.condition(stage.node);
     if (condition.kind === 'lost') return `machine ${machine} of handler ${stage.handler} ${condition.why}`;
     const peer = ctx.state.peers.get(stage.node);
     if (peer?.availability === 'drain' || peer?.maintenance === 'shutdown')

@@ -1,8 +1,9 @@
 import { slotText } from '../../../core/lease/keys.ts';
-import { fleetOf } from '../../../core/master/place-on-cluster.ts';
-import type { ControllerContext } from '../../../core/peer/controllers.ts';
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { fleetOf, freeOn, placeable } from '../../../core/master/place-on-cluster.ts';
 import { FILTERS, type Machine, prepare, prepareMachines } from '../../../core/scheduling/filters.ts';
 import type { Candidate } from '../../../core/scheduling/types.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { platformOf } from '../../../model/platform.ts';
@@ -20,11 +21,8 @@ import {
 import type { Option, Problem } from './allocator.ts';
 import { links, sessions, tasksOfSession } from './records.ts';
 import { reusableStages } from './stages.ts';
-import { taskNamed } from '../../../core/state/task-named.ts';
 
 // Turns a chain and the cluster into the allocator's input. The scheduler's own filters decide which machine can run a variant.
-
-export type ClusterView = Pick<ControllerContext, 'state' | 'facts' | 'isAlive'>;
 
 /** Replicas are planned to be busy at most this share of the time, which keeps queues short. */
 const MAX_UTILIZATION = 0.8;
@@ -69,25 +67,25 @@ const nodeTypeOf = ({ labels, arch }: Candidate): string =>
   (labels[NODE_TYPE_LABEL] ?? platformOf(arch).slice('linux/'.length)).toLowerCase().slice(0, 64);
 
 /** Live machines that take tasks, sorted by name. Stages count as placed even before the scheduler has assigned them. */
-export function candidatesOf(ctx: ClusterView, without: readonly TaskId[]): Candidate[] {
+export function machinesOf(ctx: ClusterView, without: readonly TaskId[] = []): ReturnType<typeof placeable> {
   const { state } = ctx;
-  const fleet = fleetOf(state);
+  const fleet = fleetOf(state, (id) => !without.includes(id));
   for (const session of sessions.all(state).values())
     for (const stage of session.stages) {
       const task = taskNamed(state, stage.task);
-      if (task?.desired !== 'running') continue;
+      if (task?.desired !== 'running' || without.includes(task.id)) continue;
       for (const { slot } of task.slots) fleet.hold(slotText({ taskId: task.id, slot }), stage.node, task, false);
     }
-  for (const taskId of without)
-    for (const { slot } of state.tasks.get(taskId)?.slots ?? [])
-      fleet.hold(slotText({ taskId, slot }), undefined, undefined, false);
-  return [...state.peers.keys()]
-    .flatMap((id) => (ctx.isAlive(id) && fleet.candidate(ctx, id)) || [])
-    .sort((a, b) => (a.name < b.name ? -1 : 1));
+  const machines = placeable(ctx, { fleet, isReachable: ctx.isAlive });
+  machines.candidates.sort((a, b) => (a.name < b.name ? -1 : 1));
+  return machines;
 }
 
-export const freeOf = ({ cpus, memoryBytes, gpus, used }: Candidate): number[] =>
-  [cpus - used.cpus, memoryBytes - used.memoryBytes, gpus - used.gpus].map((free) => Math.max(0, free));
+/** In the order of `demandOf`. */
+export function freeOf(machine: Candidate): number[] {
+  const { cpus, memoryBytes, gpus } = freeOn(machine);
+  return [cpus, memoryBytes, gpus].map((free) => Math.max(0, free));
+}
 
 export function demandOf({ task }: Variant, machine: Candidate, replicas: number): number[] {
   const { cpus, memoryBytes } = reserved(task);
@@ -205,10 +203,10 @@ function linkTables(state: ClusterState, machines: readonly Candidate[]) {
 export function planInput(ctx: ClusterView, chain: ChainRecord, options: PlanOptions = {}): PlanInput {
   const { spec, measured, revision } = chain;
   const { session, without = [], avoid } = options;
-  const candidates = candidatesOf(ctx, [...without, ...tasksOfSession(ctx.state, session).map(({ id }) => id)]);
-  const images = [...ctx.facts.values()].flatMap((facts) => (ctx.isAlive(facts.nodeId) ? facts.images : []));
+  const ownTasks = tasksOfSession(ctx.state, session).map(({ id }) => id);
+  const { candidates, imagesElsewhere } = machinesOf(ctx, [...without, ...ownTasks]);
   const running = session ? reusableStages(ctx.state, spec, session) : [];
-  const setting = { chain, machines: prepareMachines(candidates, images), running, avoid };
+  const setting = { chain, machines: prepareMachines(candidates, imagesElsewhere), running, avoid };
   const perVariant = spec.handlers.map((handler) => handler.variants.map((one) => optionsOf(setting, handler, one)));
   const { hasMeasuredLinks, ...tables } = linkTables(ctx.state, candidates);
   const source = candidates.findIndex((machine) => isNamed(machine, spec.source ?? ''));

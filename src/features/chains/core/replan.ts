@@ -1,7 +1,8 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { ChainRecord, Plan, SessionRecord } from '../model.ts';
 import type { PlanResult } from './planner.ts';
-import { type ClusterView, candidatesOf, demandOf, freeOf } from './problem.ts';
+import { demandOf, freeOf, machinesOf } from './problem.ts';
 import { isSameChoice, reusableStages, type Step, variantOf } from './stages.ts';
 
 // What to do with a plan. Shared by the controller and by the master's worker thread.
@@ -14,7 +15,7 @@ function evictions(ctx: ClusterView, { spec }: ChainRecord, session: SessionReco
   const reusable = reusableStages(ctx.state, spec, session);
   const added = plan.choices.filter((choice) => !reusable.some((stage) => isSameChoice(stage, choice)));
   const crowded = new Set<NodeId>();
-  for (const machine of candidatesOf(ctx, [])) {
+  for (const machine of machinesOf(ctx).candidates) {
     let free = freeOf(machine);
     for (const choice of added.filter(({ node }) => node === machine.id)) {
       const variant = variantOf(spec, choice);

@@ -1,3 +1,5 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { type NodeId, type TaskId, wallMs } from '../../../model/ids.ts';
@@ -5,9 +7,8 @@ import { type ChainSpec, isActive, type SessionRecord, type SessionState, type S
 import { QUICK_STEPS } from './allocator.ts';
 import { measurementsFor } from './commands.ts';
 import { makePlan } from './planner.ts';
-import { type ClusterView, planInput } from './problem.ts';
+import { planInput } from './problem.ts';
 import { sessionOf } from './records.ts';
-import { taskNamed } from '../../../core/state/task-named.ts';
 
 export const machineName = (state: ClusterState, id: NodeId): string => state.peers.get(id)?.name ?? id;
 

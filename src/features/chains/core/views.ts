@@ -1,7 +1,7 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
-import type { ChainRecord, Plan, SessionRecord } from '../model.ts';
 import type { ChainView, PlanView, SessionView } from '../model/views.ts';
-import type { ClusterView } from './problem.ts';
+import type { ChainRecord, Plan, SessionRecord } from '../model.ts';
 import { sessionsOf } from './records.ts';
 import { chainStatus, machineName, readyCount } from './status.ts';
 

@@ -5,7 +5,6 @@ import type { NodeId } from '../../../model/ids.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import type { Transport } from '../../../ports/transport.ts';
 import { isThere } from '../../../services/api/task-data.ts';
-import type { ClusterView } from '../core/problem.ts';
 import { chains } from '../core/records.ts';
 import type { ChainRecord } from '../model.ts';
 
@@ -21,12 +20,6 @@ const DIAL_MS = 3000;
 
 /** Epoch milliseconds with a fraction, which never step backwards. */
 export const preciseNow = (): number => performance.timeOrigin + performance.now();
-
-export const clusterView = (peer: Peer): ClusterView => ({
-  state: peer.state(),
-  facts: peer.facts(),
-  isAlive: isThere(peer),
-});
 
 export function findChain(state: ClusterState, name: string): ChainRecord {
   const chain = chains.get(state, name);

@@ -9,10 +9,10 @@ import { sessionOf, variantDigest } from '../core/records.ts';
 import { variantOf } from '../core/stages.ts';
 import { chainStatus } from '../core/status.ts';
 import { quantile } from '../core/trace.ts';
-import type { ChainRecord, Measurement, Plan } from '../model.ts';
 import type { Packet } from '../model/messages.ts';
 import type { ProfileEvent, ProfileRow } from '../model/views.ts';
-import { askPeers, clusterView, findChain, METHODS } from './cluster.ts';
+import type { ChainRecord, Measurement, Plan } from '../model.ts';
+import { askPeers, findChain, METHODS } from './cluster.ts';
 import { measureLinks } from './links.ts';
 import type { ChainRuntime } from './runtime.ts';
 
@@ -48,7 +48,7 @@ async function runRound(runtime: ChainRuntime, { spec }: ChainRecord, plan: Plan
   const expiresAt = wallMs(Math.round(clock.wall() + spec.startTimeoutMs + 2 * ROUND_MS));
   await runtime.commit(startSessionCommand, { chain, session, plan, expiresAt }, chain);
   try {
-    while (!chainStatus(clusterView(driver.peer), chain, session).ready) {
+    while (!chainStatus(driver.clusterView(), chain, session).ready) {
       const record = sessionOf(driver.peer.state(), chain, session);
       if (record?.state !== 'starting' && record?.state !== 'running')
         throw new Error(record?.message || 'it was stopped');
@@ -71,7 +71,7 @@ export async function* profile(runtime: ChainRuntime, request: ProfileRequest): 
   const { ctx } = runtime;
   const { peer } = ctx.driver;
   const chain = unconstrained(findChain(peer.state(), request.chain));
-  const input = planInput(clusterView(peer), chain);
+  const input = planInput(ctx.driver.clusterView(), chain);
   const { problem } = await runtime.planner.call('plan', input, request.signal);
   if (problem) throw new TaskOrgError('refused', `chain ${request.chain} cannot be profiled: ${problem}`);
   yield { progress: 'Measuring links' };

@@ -15,11 +15,11 @@ import {
 } from '../core/commands.ts';
 import { chains, sessionOf } from '../core/records.ts';
 import { viewChain, viewPlan, viewSession } from '../core/views.ts';
-import { type ChainSpec, isActive, SessionName } from '../model.ts';
-import { ChainDocument } from '../schemas.ts';
 import { parseChainDocument } from '../document.ts';
 import { ChainView, PlanView, SessionView } from '../model/views.ts';
-import { clusterView, findChain } from './cluster.ts';
+import { type ChainSpec, isActive, SessionName } from '../model.ts';
+import { ChainDocument } from '../schemas.ts';
+import { findChain } from './cluster.ts';
 import type { ChainRuntime } from './runtime.ts';
 
 export type LoadRuntime = () => Promise<ChainRuntime>;
@@ -70,7 +70,7 @@ function unknownMachines({ driver }: ApiContext, { source, handlers }: ChainSpec
 
 export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRuntime): void {
   const { peer } = api.driver;
-  const show = (name: string) => viewChain(clusterView(peer), findChain(peer.state(), name));
+  const show = (name: string) => viewChain(api.driver.clusterView(), findChain(peer.state(), name));
   const route = (summary: string, answer: object, rest: object = {}) => ({
     summary,
     ...rest,
@@ -153,7 +153,7 @@ export function chainRoutes(app: FastifyInstance, api: ApiContext, load: LoadRun
         const record = sessionOf(peer.state(), chain, session);
         if (record === undefined)
           throw new TaskOrgError('timeout', 'the change is committed, but this peer lags behind');
-        return viewSession(clusterView(peer), record);
+        return viewSession(api.driver.clusterView(), record);
       },
     );
 

@@ -12,10 +12,10 @@ import { chains, links, sessions } from '../core/records.ts';
 import { adoptStep } from '../core/replan.ts';
 import { advanceSession } from '../core/stages.ts';
 import { chainStatus } from '../core/status.ts';
-import type { ChainRecord, SessionRecord } from '../model.ts';
 import { Counts } from '../model/views.ts';
+import type { ChainRecord, SessionRecord } from '../model.ts';
 import type { PlannerMethods } from '../planner-worker.ts';
-import { askPeers, clusterView, METHODS } from './cluster.ts';
+import { askPeers, METHODS } from './cluster.ts';
 import { DataPlane } from './data-plane.ts';
 import { sendError, servePacket } from './http-entry.ts';
 import { measureLinks } from './links.ts';
@@ -72,7 +72,7 @@ export class ChainRuntime {
 
   /** Searches in the worker thread. */
   plan(chain: ChainRecord, session: SessionRecord | undefined): Promise<PlanResult> {
-    const input = planInput(clusterView(this.ctx.driver.peer), chain, { session });
+    const input = planInput(this.ctx.driver.clusterView(), chain, { session });
     return this.planner.call('plan', input, AbortSignal.timeout(PLAN_MS));
   }
 
@@ -91,7 +91,7 @@ export class ChainRuntime {
       sendError(response, 405, new TaskOrgError('invalid_input', 'expected a POST with the packet as its body'));
       return;
     }
-    const { state, ready, healthy } = chainStatus(clusterView(this.ctx.driver.peer), chain);
+    const { state, ready, healthy } = chainStatus(this.ctx.driver.clusterView(), chain);
     response.writeHead(ready ? 200 : 503, { 'content-type': 'application/json' });
     response.end(JSON.stringify({ state, ready, healthy }));
   }
@@ -131,7 +131,10 @@ export class ChainRuntime {
     this.#isSearching = true;
     try {
       const result = await this.plan(chain, session);
-      const step = adoptStep(clusterView(peer), chain, session, result) ?? { type: 'search', needed: false };
+      const step = adoptStep(this.ctx.driver.clusterView(), chain, session, result) ?? {
+        type: 'search',
+        needed: false,
+      };
       const body = { chain: session.chain, session: session.name, version: session.version, step } as const;
       await this.commit(advanceSession, body, session.chain);
     } finally {

@@ -6,9 +6,9 @@ import type { TelemetryService } from '../../telemetry/service.ts';
 import { Entry, type EntryContext, type EntryEffect, type EntryEvent, type Outcome } from '../core/entry.ts';
 import { chains, sessionOf } from '../core/records.ts';
 import { chainStatus, servingStage } from '../core/status.ts';
-import { type ChainSpec, isActive, sessionLabel } from '../model.ts';
 import type { Packet } from '../model/messages.ts';
-import { clusterView, preciseNow } from './cluster.ts';
+import { type ChainSpec, isActive, sessionLabel } from '../model.ts';
+import { preciseNow } from './cluster.ts';
 import { mediaType } from './handler-call.ts';
 import type { PeerStreams } from './peer-streams.ts';
 
@@ -93,7 +93,7 @@ export class SessionEntry {
   #refresh(now: number): void {
     if (now - this.#viewAt < TICK_MS) return;
     const { peer } = this.#parts.ctx.driver;
-    const cluster = clusterView(peer);
+    const cluster = this.#parts.ctx.driver.clusterView();
     const { chain, name } = this.#name;
     const session = sessionOf(cluster.state, chain, name);
     const spec = chains.get(cluster.state, chain)?.spec ?? this.#view.spec;

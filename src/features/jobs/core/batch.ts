@@ -1,3 +1,4 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import type { Prepared } from '../../../core/scheduling/filters.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { LIMITS } from '../../../model/limits.ts';
@@ -8,7 +9,6 @@ import {
   type Bin,
   binsOf,
   binsWithoutJobs,
-  type ClusterView,
   pack,
   prepareTasks,
   reserve,

@@ -1,5 +1,5 @@
-import { createFleet } from '../../../core/master/fleet.ts';
-import type { ControllerContext } from '../../../core/peer/controllers.ts';
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { fleetOf, freeOn, placeable } from '../../../core/master/place-on-cluster.ts';
 import { FILTERS, type Machine, type Prepared, prepare, prepareMachines } from '../../../core/scheduling/filters.ts';
 import type { Candidate } from '../../../core/scheduling/types.ts';
 import { reservedGpus } from '../../../model/devices.ts';
@@ -12,7 +12,6 @@ import { indexOf } from './records.ts';
 // Bin packing (Johnson et al. 1974), by cores first and memory second. Departure: the tasks of a job go in together or not at
 // all, so a greedy choice that leaves one of them out is revised.
 
-export type ClusterView = Pick<ControllerContext, 'state' | 'facts' | 'isAlive'>;
 export type Fit = 'first' | 'best';
 
 export interface Bin extends Machine {
@@ -32,21 +31,13 @@ const SEARCH_STEPS = 256;
 /** The machines that take tasks, by name, holding the tasks that `counts` accepts. */
 export function binsOf(view: ClusterView, counts: (task: TaskId) => boolean = () => true): Bin[] {
   const { state } = view;
-  const fleet = createFleet();
-  const candidates: Candidate[] = [];
-  const imagesElsewhere: string[] = [];
-  const slotsOn = (node: NodeId) => [...(state.assignments.get(node) ?? [])].filter(([, { taskId }]) => counts(taskId));
-  for (const node of state.peers.keys()) {
-    if (!view.isAlive(node)) continue;
-    for (const [slot, { taskId }] of slotsOn(node)) fleet.hold(slot, node, state.tasks.get(taskId), false);
-    const candidate = fleet.candidate(view, node);
-    if (candidate) candidates.push(candidate);
-    else imagesElsewhere.push(...(view.facts.get(node)?.images ?? []));
-  }
+  const { candidates, imagesElsewhere } = placeable(view, { fleet: fleetOf(state, counts), isReachable: view.isAlive });
   const sortKey = ({ name }: Candidate): string => name.replace(/\d+/g, (digits) => digits.padStart(10, '0'));
   candidates.sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1));
   return prepareMachines(candidates, imagesElsewhere).map((machine) => {
-    const ids = slotsOn(machine.candidate.id).map(([, { taskId }]) => taskId);
+    const ids = [...(state.assignments.get(machine.candidate.id)?.values() ?? [])]
+      .map(({ taskId }) => taskId)
+      .filter(counts);
     return {
       ...machine,
       pinned: new Set(ids.flatMap((id) => state.tasks.get(id)?.spec.cpuset ?? [])),
@@ -66,8 +57,8 @@ export function prepareTasks(
   return tasks.map(({ spec }) => prepare({ taskId: spec.name, slot: 0, spec, avoid }));
 }
 
-const freeCpus = ({ candidate }: Bin): number => candidate.cpus - candidate.used.cpus;
-const freeMemory = ({ candidate }: Bin): number => candidate.memoryBytes - candidate.used.memoryBytes;
+const freeCpus = ({ candidate }: Bin): number => freeOn(candidate).cpus;
+const freeMemory = ({ candidate }: Bin): number => freeOn(candidate).memoryBytes;
 export const tightestFirst = (a: Bin, b: Bin): number => freeCpus(a) - freeCpus(b) || freeMemory(a) - freeMemory(b);
 
 function jobObstacle({ spec }: Prepared, { candidate, pinned, jobTasks }: Bin): string | undefined {

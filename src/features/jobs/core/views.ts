@@ -1,9 +1,10 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import type { JobRecord, JobSpec } from '../model.ts';
 import { taskNameOf } from '../model.ts';
 import type { JobView } from '../schemas.ts';
 import { takenName } from './attempts.ts';
 import { isNodePinned } from './batch.ts';
-import { type Bin, binsOf, binsWithoutJobs, type ClusterView, prepareTasks, whyUnfit } from './packing.ts';
+import { type Bin, binsOf, binsWithoutJobs, prepareTasks, whyUnfit } from './packing.ts';
 import { demandOf, settingsOf, specOf, unmetDependency } from './records.ts';
 import { replicaOf } from './watchdog.ts';
 

@@ -1,4 +1,3 @@
-import { conditionOf } from '../../../core/master/fleet.ts';
 import type { ControllerContext, LeaderController } from '../../../core/peer/controllers.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { sameGeneration } from '../../../model/generation.ts';
@@ -12,7 +11,6 @@ import { indexOf, specOf } from './records.ts';
 
 const CHECK_EVERY_MS = 100;
 const ABORTS_PER_CHECK = 256;
-const AGENT_DOWN_MS = 5000;
 const RUNTIME_DOWN_MS = 10_000;
 /** How long a start may keep failing for a reason that could pass. */
 const START_RETRY_MS = 30_000;
@@ -46,19 +44,12 @@ function startFailed(ctx: ControllerContext, job: JobRecord, node: NodeId, reaso
   return hasAlternative ? { outcome: 'requeued', reason, avoid } : { outcome: 'failed', reason };
 }
 
-function checkTask(
-  ctx: ControllerContext,
-  job: JobRecord,
-  run: TaskRun,
-  seen: Seen,
-  since: MonoMs,
-  now: MonoMs,
-): Verdict | undefined {
+function checkTask(ctx: ControllerContext, job: JobRecord, run: TaskRun, seen: Seen, now: MonoMs): Verdict | undefined {
   const spec = ctx.state.tasks.get(run.id)?.spec;
   if (spec === undefined || run.state !== 'running') return undefined;
   const peer = ctx.state.peers.get(run.node);
   const machine = peer?.name ?? run.node;
-  const condition = conditionOf(run.node, ctx.self, ctx, since, now, AGENT_DOWN_MS);
+  const condition = ctx.condition(run.node);
   if (!isStateful(spec)) {
     if (peer?.maintenance === 'shutdown') return { outcome: 'requeued', reason: `${machine} shuts down` };
     if (condition.kind === 'lost') return { outcome: 'lost', reason: `${machine} ${condition.why}` };
@@ -88,14 +79,12 @@ export const watchdog: LeaderController = {
   isActive: (state) => indexOf(state).running.size > 0,
   create: () => {
     const sightings = new WeakMap<TaskRun, Seen>();
-    let since: MonoMs | undefined;
     let wakeAt = monoMs(0);
     function check(ctx: ControllerContext, job: JobRecord, now: MonoMs): Verdict | undefined {
-      since ??= now;
       for (const run of job.runs) {
         const seen = sightings.get(run) ?? {};
         sightings.set(run, seen);
-        const verdict = checkTask(ctx, job, run, seen, since, now);
+        const verdict = checkTask(ctx, job, run, seen, now);
         if (verdict) return { ...verdict, reason: verdict.reason.slice(0, JOB_LIMITS.reasonChars) };
       }
       return undefined;

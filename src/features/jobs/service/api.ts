@@ -1,15 +1,6 @@
 import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import type { ClusterView } from '../core/packing.ts';
-
-// What the routes have in common.
-
-export const clusterView = ({ driver: { peer } }: ApiContext): ClusterView => ({
-  state: peer.state(),
-  facts: peer.facts(),
-  isAlive: (id) => id === peer.self || peer.members().get(id)?.status === 'alive',
-});
 
 /** Commits a command, or throws the error that a person should see. */
 export async function commit<T>(api: ApiContext, what: string, command: CommandDescriptor<T>, body: T) {

@@ -15,10 +15,10 @@ import { cancelJob, removeJob } from '../core/commands.ts';
 import { byArrival, indexOf, jobs, jobsNamed, schedules, specOf } from '../core/records.ts';
 import { createJobViewer } from '../core/views.ts';
 import { JobDocument } from '../model/document-schema.ts';
-import { isFinished, JobName, type JobRecord, JobState } from '../model.ts';
 import { SwarmDocument } from '../model/restful-swarm.ts';
+import { isFinished, JobName, type JobRecord, JobState } from '../model.ts';
 import { JobAccepted, JobDetail, JobPage } from '../schemas.ts';
-import { clusterView, commit } from './api.ts';
+import { commit } from './api.ts';
 import { askMachine, METHOD_LOGS } from './rpc.ts';
 import { submitDocument } from './submit.ts';
 
@@ -39,7 +39,7 @@ function listJobs(
   api: ApiContext,
   { state, prefix = '', limit = PAGE_SIZE, after = '0-0' }: Static<typeof ListQuery>,
 ): JobPage {
-  const view = clusterView(api);
+  const view = api.driver.clusterView();
   const [index = 0, arrayIndex = 0] = after.split('-').map(Number);
   const matches = [...jobs.all(view.state).values()].filter(
     (job) => job.name.startsWith(prefix) && job.state === (state ?? job.state),
@@ -96,7 +96,7 @@ async function inspectJob(api: ApiContext, name: string, waitMs: number, signal:
   const shown =
     (byState.get('running') ?? byState.get('queued'))?.[0] ?? all.find((job) => job.state !== 'succeeded') ?? all[0];
   return {
-    ...createJobViewer(clusterView(api), api.clock.wall())(shown),
+    ...createJobViewer(api.driver.clusterView(), api.clock.wall())(shown),
     counts: Object.fromEntries([...byState].map(([state, some]) => [state, some.length])),
     spec: specOf(peer.state(), shown),
   };
@@ -126,7 +126,7 @@ async function openLogs(
   const run = jobs.get(peer.state(), name)?.runs[position];
   if (run === undefined)
     throw new TaskOrgError('not_found', `job ${name} has not run`, { hint: `task-org job inspect ${name} says why` });
-  if (!clusterView(api).isAlive(run.node))
+  if (!api.driver.clusterView().isAlive(run.node))
     throw new TaskOrgError(
       'unreachable',
       `the output is on ${peer.state().peers.get(run.node)?.name ?? run.node}, which does not answer`,

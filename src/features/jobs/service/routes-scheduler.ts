@@ -6,10 +6,10 @@ import { configureScheduler, SettingsPatch } from '../core/commands.ts';
 import { binsOf } from '../core/packing.ts';
 import { indexOf, jobs, schedules, settingsOf } from '../core/records.ts';
 import { SchedulerView, ScheduleView } from '../schemas.ts';
-import { clusterView, commit } from './api.ts';
+import { commit } from './api.ts';
 
 function viewScheduler(api: ApiContext): SchedulerView {
-  const view = clusterView(api);
+  const view = api.driver.clusterView();
   const { queued, running } = indexOf(view.state);
   return {
     ...settingsOf(view.state),

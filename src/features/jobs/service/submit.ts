@@ -3,10 +3,10 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { addSchedule, submitJob } from '../core/commands.ts';
 import { whyNever } from '../core/views.ts';
-import { nextFiring } from '../model/cron.ts';
 import { parseJobDocument } from '../document.ts';
+import { nextFiring } from '../model/cron.ts';
 import type { JobAccepted } from '../schemas.ts';
-import { clusterView, commit } from './api.ts';
+import { commit } from './api.ts';
 
 export async function submitDocument(api: ApiContext, document: unknown, id: string | undefined): Promise<JobAccepted> {
   const requestId = id ?? Buffer.from(api.random.bytes(12)).toString('hex');
@@ -32,6 +32,6 @@ export async function submitDocument(api: ApiContext, document: unknown, id: str
   }
   const warnings = parsed.warnings
     .map(({ path, message }) => `${path}: ${message}`)
-    .concat(whyNever(clusterView(api), spec) ?? []);
+    .concat(whyNever(api.driver.clusterView(), spec) ?? []);
   return { name: spec.name, jobs: timetable ? 0 : (spec.array?.count ?? 1), nextAt, warnings };
 }

@@ -1,7 +1,7 @@
 import { slotText } from '../../../core/lease/keys.ts';
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { withMembers } from '../../../core/master/groups.ts';
-import { fleetOf, placeOnCluster } from '../../../core/master/place-on-cluster.ts';
-import type { ClusterView } from '../../../core/master/what-if.ts';
+import { fleetOf, placeable, placeOnCluster } from '../../../core/master/place-on-cluster.ts';
 import { whyBoundToMachine } from '../../../core/scheduling/machine-bound.ts';
 import { membersOf } from '../../../core/state/groups.ts';
 import { type NodeId, taskId } from '../../../model/ids.ts';
@@ -34,11 +34,8 @@ function isMovable(task: TaskRecord): boolean {
 export function planRebalance(now: ClusterView): PlannedMove[] {
   const { state } = now;
   const fleet = fleetOf(state);
-  const machines = () =>
-    [...state.peers.keys()]
-      .filter(now.isAlive)
-      .sort()
-      .flatMap((id) => fleet.candidate(now, id) ?? []);
+  const scope = { fleet, isReachable: now.isAlive };
+  const machines = () => placeable(now, scope).candidates.sort((a, b) => (a.id < b.id ? -1 : 1));
   const replicas = [...state.tasks.values()]
     .filter((task) => task.spec.group === undefined && [task, ...membersOf(state, task.spec.name)].every(isMovable))
     .sort((a, b) => Number(!!a.spec.backup) - Number(!!b.spec.backup) || a.acceptedIndex - b.acceptedIndex)
@@ -66,9 +63,7 @@ export function planRebalance(now: ClusterView): PlannedMove[] {
         .sort((a, b) => siblings(a) - siblings(b) || loadAfter(a) - loadAfter(b))
         .find(({ id }) => {
           attempts++;
-          return [
-            ...placeOnCluster(now, requests.slice(0, 1), { fleet, isReachable: now.isAlive, only: id }).values(),
-          ].every(({ ok }) => ok);
+          return [...placeOnCluster(now, requests.slice(0, 1), { ...scope, only: id }).values()].every(({ ok }) => ok);
         });
       if (target === undefined) continue;
       for (const request of requests) {

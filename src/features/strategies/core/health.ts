@@ -1,3 +1,5 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import type { NodeId } from '../../../model/ids.ts';
@@ -5,8 +7,7 @@ import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import { chainStatus, sessionOf } from '../../chains/core.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import type { Configuration, Entity, Instance } from '../model/records.ts';
-import { configurationOf, instanceOf, nodeName, type ClusterView, tasksOf, tryPlacing, whyUnfit } from './mapping.ts';
-import { taskNamed } from '../../../core/state/task-named.ts';
+import { configurationOf, instanceOf, nodeName, tasksOf, tryPlacing, whyUnfit } from './mapping.ts';
 
 // The status check of an instance: its health from the replicas' facts, and its quality from the probes' reports.
 

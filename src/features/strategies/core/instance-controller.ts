@@ -1,4 +1,5 @@
 import { termsOf } from '../../../core/lease/terms.ts';
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { lastHolder } from '../../../core/state/state.ts';
 import type { Command, CommandMeta } from '../../../model/commands.ts';
 import type { NodeId } from '../../../model/ids.ts';
@@ -10,7 +11,7 @@ import { configurations, type Instance, instances, isUp, type Reference } from '
 import { referenceKey } from '../model/template.ts';
 import { readyReplicas } from './health.ts';
 import { bindValues, windDown } from './instance-commands.ts';
-import { configurationOf, type ClusterView } from './mapping.ts';
+import { configurationOf } from './mapping.ts';
 import type { Timers } from './timers.ts';
 
 // What the master does for every instance: it resolves references while the instance is deployed, and carries out its undeployment.

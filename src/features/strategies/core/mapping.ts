@@ -1,12 +1,9 @@
-import { createFleet, conditionOf, type Condition } from '../../../core/master/fleet.ts';
-import { placeOnCluster } from '../../../core/master/place-on-cluster.ts';
-import { slotText } from '../../../core/lease/keys.ts';
-import type { ControllerContext } from '../../../core/peer/controllers.ts';
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { fleetOf, placeOnCluster } from '../../../core/master/place-on-cluster.ts';
 import type { PlacementRequest } from '../../../core/scheduling/types.ts';
-import { DEFAULT_MEMBERSHIP_CONFIG } from '../../../core/membership/types.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { formatBytes } from '../../../model/human-units.ts';
-import type { MonoMs, NodeId } from '../../../model/ids.ts';
+import type { NodeId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { canPlaceChain, checkChain, sessionOf, tasksOfSession } from '../../chains/core.ts';
@@ -24,23 +21,6 @@ import {
 } from '../model/records.ts';
 
 // Dry runs of the cluster's scheduler: whether an architecture fits, and where.
-
-/** The cluster as one peer sees it. */
-export interface ClusterView extends Pick<ControllerContext, 'state' | 'facts' | 'wall'> {
-  condition(node: NodeId): Condition;
-}
-
-/** `since`: when this peer began to watch. A machine that it has not heard of counts as lost some time after that. */
-export const clusterViewOf = (
-  ctx: Pick<ControllerContext, 'self' | 'state' | 'facts' | 'members' | 'wall'>,
-  since: MonoMs,
-  now: MonoMs,
-): ClusterView => ({
-  state: ctx.state,
-  facts: ctx.facts,
-  wall: ctx.wall,
-  condition: (node) => conditionOf(node, ctx.self, ctx, since, now, DEFAULT_MEMBERSHIP_CONFIG.agentDownMs),
-});
 
 export const nodeName = (state: ClusterState, node: NodeId): string => state.peers.get(node)?.name ?? node;
 
@@ -134,19 +114,15 @@ export function tryPlacing(
   without: readonly string[] = [],
 ): Placed[] {
   const { state } = clusterView;
-  const fleet = createFleet();
   const gone = new Set(without.flatMap((name) => tasksOf(state, name)).map(({ id }) => id));
-  for (const [node, slots] of state.assignments)
-    for (const ref of slots.values())
-      if (!gone.has(ref.taskId)) fleet.hold(slotText(ref), node, state.tasks.get(ref.taskId), false);
+  const fleet = fleetOf(state, (id) => !gone.has(id));
   const owners = new Set(replicas.map(({ spec }) => spec.group));
   const requests = replicas.map(({ spec, slot }): PlacementRequest => {
     const group = spec.group ?? (owners.has(spec.name) ? spec.name : undefined);
     const taskId = state.taskNames.get(spec.name) ?? spec.name;
     return { taskId, slot, spec, avoid: new Map(), ...(group && { group: { id: group, colocate: true } }) };
   });
-  const isReachable = (node: NodeId): boolean => clusterView.condition(node).kind === 'ok';
-  const placed = placeOnCluster(clusterView, requests, { fleet, isReachable });
+  const placed = placeOnCluster(clusterView, requests, { fleet, isReachable: clusterView.isAlive });
   return replicas.map(({ entity, slot }, i) => {
     const placement = placed.get(`${requests[i]?.taskId}.${slot}`);
     return { entity, slot, node: placement?.ok ? placement.node : null, reason: placement?.reason ?? '' };
@@ -154,9 +130,8 @@ export function tryPlacing(
 }
 
 function placeChain(clusterView: ClusterView, spec: ChainSpec, without: readonly string[]): Placed[] {
-  const isAlive = (node: NodeId): boolean => clusterView.condition(node).kind === 'ok';
   const gone = without.flatMap((name) => tasksOf(clusterView.state, name)).map(({ id }) => id);
-  const plan = canPlaceChain({ ...clusterView, isAlive }, spec, gone);
+  const plan = canPlaceChain(clusterView, spec, gone);
   if (!plan.ok) return [{ entity: WHOLE_CHAIN, slot: 0, node: null, reason: plan.reason }];
   return spec.handlers.map(({ name }, i) => ({ entity: name, slot: 0, node: plan.nodes[i] ?? null, reason: '' }));
 }
@@ -171,12 +146,8 @@ export function planMapping(clusterView: ClusterView, name: string, without: rea
     const spec = placedSpec(entity, instanceOf(state, name), storage);
     return Array.from({ length: spec.replicas }, (_, slot) => ({ entity: entity.name, slot, spec }));
   });
-  const most = Math.max(
-    0,
-    ...[...state.peers.keys()].map((node) =>
-      clusterView.condition(node).kind === 'ok' ? freeBytes(clusterView, node) : 0,
-    ),
-  );
+  const live = [...state.peers.keys()].filter(clusterView.isAlive);
+  const most = Math.max(0, ...live.map((node) => freeBytes(clusterView, node)));
   const constrained = (spec: TaskSpec) => placedSpec({ name: WHOLE_CHAIN, spec }, instanceOf(state, name), storage);
   const all = chain
     ? placeChain(clusterView, mapVariants(chain.spec, constrained), without)

@@ -1,10 +1,11 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { backoffMs } from '../../../model/backoff.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import { clip, STRATEGY_LIMITS } from '../model/limits.ts';
 import { hasTasks, isUp, type Member, type Phase, type Strategy, type WatcherEvent } from '../model/records.ts';
 import { type Problem, problemsOf, qualityOf } from './health.ts';
 import { missingData } from './lifecycle.ts';
-import { instanceOf, nodeName, type ClusterView, planMapping, storageConstraints, whyUnfit } from './mapping.ts';
+import { instanceOf, nodeName, planMapping, storageConstraints, whyUnfit } from './mapping.ts';
 import { failureMemoryMs, type Step } from './switch-commands.ts';
 import type { Timers } from './timers.ts';
 

@@ -26,9 +26,8 @@ import {
   findInstance,
   listing,
   OPERATOR,
-  currentClusterView,
-  readConstraints,
   Removed,
+  readConstraints,
   removeStoredValues,
   VIEWER,
 } from './requests.ts';
@@ -121,7 +120,7 @@ async function start(api: ApiContext, name: string, phase: Phase, request: Phase
   if (refusal !== undefined)
     throw new TaskOrgError(refusal.code === 'not_found' ? 'not_found' : 'refused', refusal.reason);
   const data = request.data ?? instanceOf(state, name).data;
-  const clusterView = currentClusterView(api);
+  const clusterView = api.driver.clusterView();
   const [problem] = phase === 'serve' ? problemsOf(clusterView, name) : [];
   const obstacle = missingData(state, name, data, [phase]) ?? problem?.text ?? whyUnfit(clusterView, name);
   if (obstacle !== undefined)
@@ -138,7 +137,7 @@ async function start(api: ApiContext, name: string, phase: Phase, request: Phase
 
 export function instanceRoutes(app: FastifyInstance, api: ApiContext): void {
   const view = (name: string): InstanceView =>
-    viewInstance(currentClusterView(api), findInstance(api.driver.peer.state(), name).name);
+    viewInstance(api.driver.clusterView(), findInstance(api.driver.peer.state(), name).name);
   const params = Type.Object({ name: InstanceName });
   const response = { 200: InstanceView, ...errors };
   const route = '/architecture-instances/:name';

@@ -1,19 +1,19 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { FeatureContext } from '../../context.ts';
 import { type LiveReplica, probedEntity, readyReplicas, replicaOf, startedEntities, startOf } from '../core/health.ts';
 import { reportOutput, reportQuality } from '../core/instance-commands.ts';
-import { configurationOf, type ClusterView } from '../core/mapping.ts';
+import { configurationOf } from '../core/mapping.ts';
 import { extract, judge, type Sample, sampleOf } from '../core/quality.ts';
 import { clip, STRATEGY_LIMITS } from '../model/limits.ts';
 import { type Entity, type Instance, instances, isUp, type Probe } from '../model/records.ts';
 import { ask, type LocalReplica } from './checks.ts';
 import { sealOutput } from './references.ts';
-import { currentClusterView } from './requests.ts';
-import { taskNamed } from '../../../core/state/task-named.ts';
 
 // Each machine probes its own replicas and reads their outputs. Only changes of a verdict are urgent enough for the log.
 
@@ -34,7 +34,7 @@ export class Prober {
   }
 
   sync(): void {
-    const clusterView = currentClusterView(this.#ctx);
+    const clusterView = this.#ctx.driver.clusterView();
     const wanted = new Map(
       [...instances.all(clusterView.state).values()]
         .filter(isUp)

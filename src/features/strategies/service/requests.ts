@@ -4,14 +4,12 @@ import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { parseConstraint } from '../../../model/constraint.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { monoMs } from '../../../model/ids.ts';
 import { didYouMean } from '../../../model/suggest.ts';
 import { type ApiContext, expectOk } from '../../../services/api/context.ts';
 import { knowledge, oldestFactMs } from '../../../services/api/views.ts';
 import { removeStack } from '../../compose/core.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { SECRET_TABLES } from '../../secrets/model.ts';
-import { type ClusterView, clusterViewOf } from '../core/mapping.ts';
 import { architectures, instances, strategies } from '../model/records.ts';
 
 // What the routes share.
@@ -42,17 +40,6 @@ export async function commit<T>(api: ApiContext, what: string, command: CommandD
 export async function current({ driver }: ApiContext): Promise<ClusterState> {
   expectOk(await driver.readCurrent(), 'reading the records');
   return driver.peer.state();
-}
-
-export function currentClusterView({ driver: { peer }, clock }: Pick<ApiContext, 'driver' | 'clock'>): ClusterView {
-  const ctx = {
-    self: peer.self,
-    state: peer.state(),
-    facts: peer.facts(),
-    members: peer.members(),
-    wall: clock.wall(),
-  };
-  return clusterViewOf(ctx, monoMs(Number.NEGATIVE_INFINITY), clock.mono());
 }
 
 function find<T>(all: ReadonlyMap<string, T>, kind: string, name: string, hint: string): T {

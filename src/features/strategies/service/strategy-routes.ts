@@ -13,9 +13,8 @@ import {
   findStrategy,
   listing,
   OPERATOR,
-  currentClusterView,
-  readConstraints,
   Removed,
+  readConstraints,
   removeStoredValues,
   VIEWER,
 } from './requests.ts';
@@ -26,7 +25,7 @@ type Named = { Params: { name: string } };
 export function strategyRoutes(app: FastifyInstance, api: ApiContext): void {
   const { peer } = api.driver;
   const view = (name: string): StrategyDetail =>
-    viewStrategyDetail(currentClusterView(api), findStrategy(peer.state(), name));
+    viewStrategyDetail(api.driver.clusterView(), findStrategy(peer.state(), name));
   const control = async (name: string, call: 'start' | 'serve' | 'stop' | 'remove', body: StartRequest = {}) => {
     findStrategy(await current(api), name);
     const order = { name, call, constraints: readConstraints(body.constraints), data: body.data ?? null };
@@ -40,7 +39,7 @@ export function strategyRoutes(app: FastifyInstance, api: ApiContext): void {
     () =>
       listing(
         api,
-        sorted(strategies.all(peer.state())).map((strategy) => viewStrategy(currentClusterView(api), strategy)),
+        sorted(strategies.all(peer.state())).map((strategy) => viewStrategy(api.driver.clusterView(), strategy)),
       ),
   );
   app.get<Named>(

@@ -1,3 +1,4 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { formatDuration } from '../../../model/human-units.ts';
@@ -6,7 +7,7 @@ import { sessionOf } from '../../chains/core.ts';
 import { domainOf } from '../../network/core.ts';
 import { dataSetsOf, instancesOf } from '../core/architecture-commands.ts';
 import { problemsOf, qualityOf, replicaOf } from '../core/health.ts';
-import { configurationOf, instanceOf, nodeName, type ClusterView, planMapping, tasksOf } from '../core/mapping.ts';
+import { configurationOf, instanceOf, nodeName, planMapping, tasksOf } from '../core/mapping.ts';
 import { backoffOf, fitOf } from '../core/watcher.ts';
 import { type Architecture, type DataSet, isRunning, isUp, membersOf, type Strategy } from '../model/records.ts';
 import type { ArchitectureView, DataSetView, InstanceView, StrategyDetail, StrategyView } from '../schemas.ts';
