@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import { TaskOrgError } from '../model/errors.ts';
 import { ApiClient, resolveTarget } from '../client/api-client.ts';
+import { TaskOrgError } from '../model/errors.ts';
 import { printError } from './output.ts';
 
 /** Options every command understands. */
@@ -10,18 +10,18 @@ export interface GlobalOptions {
   readonly context?: string;
 }
 
-/** Runs an action with a client for the peer the flags name; errors become words and an exit code. */
-export function withClient<A extends unknown[]>(
+/** Sets the command's action, which gets a client for the peer that the flags name. Errors become a message and an exit code. */
+export function clientAction<A extends unknown[]>(
   command: Command,
   action: (client: ApiClient, ...args: A) => Promise<void>,
-): (...args: A) => Promise<void> {
-  return async (...args) => {
+): Command {
+  return command.action(async (...args) => {
     try {
-      await action(new ApiClient(resolveTarget(command.optsWithGlobals<GlobalOptions>())), ...args);
+      await action(new ApiClient(resolveTarget(command.optsWithGlobals<GlobalOptions>())), ...(args as A));
     } catch (error) {
       process.exitCode = printError(error);
     }
-  };
+  });
 }
 
 export const formatOption = (description: string): Option =>

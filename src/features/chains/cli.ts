@@ -1,19 +1,19 @@
-import { Poll } from '../../terminal/poll.ts';
 import type { Command } from 'commander';
 import { inputName, readInput } from '../../adapters/host/text-file.ts';
 import type { ApiClient } from '../../client/api-client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { examples, formatOption, listOptions, withClient } from '../../terminal/command.ts';
+import { clientAction, examples, formatOption, listOptions } from '../../terminal/command.ts';
 import { type ListOptions, print, printList, printTable } from '../../terminal/output.ts';
+import { Poll } from '../../terminal/poll.ts';
 import { showProgress } from '../../terminal/progress.ts';
-import { chainClient } from './client.ts';
-import { DEFAULT_SESSION, sessionLabel } from './model.ts';
-import type { ChainDocument } from './schemas.ts';
-import { parseChainFile } from './document.ts';
-import type { ChainView, PlanView, SessionView } from './model/views.ts';
 import { milliseconds, type SessionOptions, sessionOption } from './cli/options.ts';
 import { profileCommand, sendCommand } from './cli/packets.ts';
 import { traceCommand } from './cli/trace.ts';
+import { chainClient } from './client.ts';
+import { parseChainFile } from './document.ts';
+import type { ChainView, PlanView, SessionView } from './model/views.ts';
+import { DEFAULT_SESSION, sessionLabel } from './model.ts';
+import type { ChainDocument } from './schemas.ts';
 
 const POLL_MS = 100;
 
@@ -76,41 +76,37 @@ function listRows(chain: ChainView) {
 
 function listCommand(chain: Command): void {
   const ls = listOptions(chain.command('ls [chain]').alias('list').description('list chains and their sessions'));
-  ls.action(
-    withClient(ls, async (client, name: string | undefined, options: ListOptions) => {
-      const api = chainClient(client);
-      const items = (name === undefined ? await api.list() : [await api.get(name)]).flatMap(listRows);
-      const place = ({ handler, variant, node, replicas }: SessionView['stages'][number]) =>
-        `${handler}${variant === 'default' ? '' : `:${variant}`}@${node}${replicas > 1 ? ` x${replicas}` : ''}`;
-      printList(
+  clientAction(ls, async (client, name: string | undefined, options: ListOptions) => {
+    const api = chainClient(client);
+    const items = (name === undefined ? await api.list() : [await api.get(name)]).flatMap(listRows);
+    const place = ({ handler, variant, node, replicas }: SessionView['stages'][number]) =>
+      `${handler}${variant === 'default' ? '' : `:${variant}`}@${node}${replicas > 1 ? ` x${replicas}` : ''}`;
+    printList(
+      {
+        items:
+          options.quiet && !options.filter?.length ? [...new Map(items.map((row) => [row.name, row])).values()] : items,
+      },
+      [
+        { title: 'CHAIN', value: (row) => row.name },
+        { title: 'SESSION', value: (row) => row.session || '-' },
+        { title: 'STATE', value: (row) => (row.state === 'running' && !row.healthy ? 'degraded' : row.state) },
+        { title: 'DELIVERY', value: (row) => row.delivery },
+        { title: 'ACCURACY', value: (row) => String(row.plan?.accuracy ?? '-') },
         {
-          items:
-            options.quiet && !options.filter?.length
-              ? [...new Map(items.map((row) => [row.name, row])).values()]
-              : items,
+          title: 'HANDLERS',
+          width: 70,
+          value: ({ stages, handlers }) =>
+            (stages.length > 0
+              ? stages.filter((one) => !one.retiring).map(place)
+              : handlers.map((one) => one.name)
+            ).join(', '),
         },
-        [
-          { title: 'CHAIN', value: (row) => row.name },
-          { title: 'SESSION', value: (row) => row.session || '-' },
-          { title: 'STATE', value: (row) => (row.state === 'running' && !row.healthy ? 'degraded' : row.state) },
-          { title: 'DELIVERY', value: (row) => row.delivery },
-          { title: 'ACCURACY', value: (row) => String(row.plan?.accuracy ?? '-') },
-          {
-            title: 'HANDLERS',
-            width: 70,
-            value: ({ stages, handlers }) =>
-              (stages.length > 0
-                ? stages.filter((one) => !one.retiring).map(place)
-                : handlers.map((one) => one.name)
-              ).join(', '),
-          },
-          { title: 'MESSAGE', width: 70, value: (row) => row.message },
-        ],
-        (row) => row.name,
-        options,
-      );
-    }),
-  );
+        { title: 'MESSAGE', width: 70, value: (row) => row.message },
+      ],
+      (row) => row.name,
+      options,
+    );
+  });
 }
 
 function definitionCommands(chain: Command): void {
@@ -119,12 +115,10 @@ function definitionCommands(chain: Command): void {
     .description('create or update a chain from a file')
     .requiredOption('-f, --file <path>', 'YAML or JSON; - for standard input')
     .addOption(formatOption('table, or json'));
-  apply.action(
-    withClient(apply, async (client, { file, format }: { file: string; format: string }) => {
-      const view = await chainClient(client).apply(await readChainFile(file));
-      print(format === 'json' ? JSON.stringify(view) : view.name);
-    }),
-  );
+  clientAction(apply, async (client, { file, format }: { file: string; format: string }) => {
+    const view = await chainClient(client).apply(await readChainFile(file));
+    print(format === 'json' ? JSON.stringify(view) : view.name);
+  });
 
   const plan = chain
     .command('plan [chain]')
@@ -132,16 +126,14 @@ function definitionCommands(chain: Command): void {
     .option('-f, --file <path>', 'plan a file instead of a stored chain')
     .addOption(sessionOption())
     .addOption(formatOption('table, or json'));
-  plan.action(
-    withClient(plan, async (client, name: string | undefined, options: SessionOptions & { file?: string }) => {
-      if ((name === undefined) === (options.file === undefined))
-        throw new TaskOrgError('invalid_input', "expected either a chain's name or --file");
-      const view = await chainClient(client).plan(name ?? (await readChainFile(options.file ?? '')), options.session);
-      if (options.format === 'json') print(JSON.stringify(view));
-      else printPlan(view);
-      if (!view.feasible) process.exitCode = 1;
-    }),
-  );
+  clientAction(plan, async (client, name: string | undefined, options: SessionOptions & { file?: string }) => {
+    if ((name === undefined) === (options.file === undefined))
+      throw new TaskOrgError('invalid_input', "expected either a chain's name or --file");
+    const view = await chainClient(client).plan(name ?? (await readChainFile(options.file ?? '')), options.session);
+    if (options.format === 'json') print(JSON.stringify(view));
+    else printPlan(view);
+    if (!view.feasible) process.exitCode = 1;
+  });
 }
 
 function sessionCommands(chain: Command): void {
@@ -149,42 +141,34 @@ function sessionCommands(chain: Command): void {
     chain.command(usage).description(description).addOption(sessionOption());
 
   const init = verb('init <chain>', 'create a session without starting it');
-  init.action(
-    withClient(init, async (client, name: string, { session }: SessionOptions) => {
-      print(sessionLabel(await chainClient(client).init(name, session)));
-    }),
-  );
+  clientAction(init, async (client, name: string, { session }: SessionOptions) => {
+    print(sessionLabel(await chainClient(client).init(name, session)));
+  });
 
   const start = verb('start <chain>', 'plan a session and start its handlers, all or none')
     .option('-d, --detach', 'do not wait until the handlers are ready')
     .addOption(formatOption('table, or json'));
-  start.action(
-    withClient(start, async (client, name: string, { session, detach, format }: SessionOptions & { detach?: true }) => {
-      const started = await chainClient(client).start(name, session);
-      const view = detach ? started : await untilStarted(client, started, format === 'json');
-      if (format === 'json') print(JSON.stringify(view));
-      else if (view.plan) printPlan(view.plan);
-    }),
-  );
+  clientAction(start, async (client, name: string, { session, detach, format }: SessionOptions & { detach?: true }) => {
+    const started = await chainClient(client).start(name, session);
+    const view = detach ? started : await untilStarted(client, started, format === 'json');
+    if (format === 'json') print(JSON.stringify(view));
+    else if (view.plan) printPlan(view.plan);
+  });
 
   const stop = verb('stop <chain>', "remove a session's tasks");
-  stop.action(
-    withClient(stop, async (client, name: string, { session }: SessionOptions) => {
-      print(sessionLabel(await chainClient(client).stop(name, session)));
-    }),
-  );
+  clientAction(stop, async (client, name: string, { session }: SessionOptions) => {
+    print(sessionLabel(await chainClient(client).stop(name, session)));
+  });
 
   const rm = chain
     .command('rm <chain>')
     .description('remove a chain with its sessions')
     .option('-s, --session <name>', 'delete only this session')
     .option('-f, --force', 'stop what runs');
-  rm.action(
-    withClient(rm, async (client, name: string, { session, force }: SessionOptions & { force?: true }) => {
-      await chainClient(client).remove(name, { session, force });
-      print(sessionLabel({ chain: name, name: session ?? DEFAULT_SESSION }));
-    }),
-  );
+  clientAction(rm, async (client, name: string, { session, force }: SessionOptions & { force?: true }) => {
+    await chainClient(client).remove(name, { session, force });
+    print(sessionLabel({ chain: name, name: session ?? DEFAULT_SESSION }));
+  });
 }
 
 export function chainCommands(program: Command): void {

@@ -1,10 +1,8 @@
 import type { Command } from 'commander';
 import { LIMITS } from '../../model/limits.ts';
-import { collect, examples, formatOption, whole, withClient } from '../../terminal/command.ts';
+import { clientAction, collect, examples, formatOption, whole } from '../../terminal/command.ts';
 import { type ExecFlags, execInTask } from '../../terminal/exec.ts';
 import { print } from '../../terminal/output.ts';
-import { loadProject } from './loader/load-project.ts';
-import type { StackChange } from './schemas.ts';
 import { buildImages } from './cli/build.ts';
 import { configCommand } from './cli/config.ts';
 import type { DownFlags } from './cli/down.ts';
@@ -13,6 +11,8 @@ import { type LogFlags, showLogs } from './cli/logs.ts';
 import { fetchServices, loadOptions, projectName, stackRoute } from './cli/project.ts';
 import type { UpFlags } from './cli/up.ts';
 import { waitForStack } from './cli/wait.ts';
+import { loadProject } from './loader/load-project.ts';
+import type { StackChange } from './schemas.ts';
 
 export function composeCommands(program: Command): void {
   const compose = program
@@ -64,10 +64,8 @@ function upCommand(compose: Command): void {
     .option('--import-volumes', "fill new volumes from the local engine's volumes of this project")
     .option('-y, --yes', "do not ask when a bind's data would no longer be mounted")
     .addOption(formatOption('table, or json'));
-  command.action(
-    withClient(command, async (client, services: string[], flags: UpFlags) =>
-      (await import('./cli/up.ts')).up(client, await loadOptions(compose), services, flags),
-    ),
+  clientAction(command, async (client, services: string[], flags: UpFlags) =>
+    (await import('./cli/up.ts')).up(client, await loadOptions(compose), services, flags),
   );
 }
 
@@ -78,24 +76,20 @@ function downCommand(compose: Command): void {
     .option('-v, --volumes', 'also delete their data and backups')
     .option('-y, --yes', 'do not ask before -v deletes the data of binds and external volumes')
     .option('--remove-orphans', 'accepted for compatibility: orphans are always removed');
-  command.action(
-    withClient(command, async (client, flags: DownFlags) =>
-      (await import('./cli/down.ts')).down(client, await loadOptions(compose), flags),
-    ),
+  clientAction(command, async (client, flags: DownFlags) =>
+    (await import('./cli/down.ts')).down(client, await loadOptions(compose), flags),
   );
 }
 
 function stateCommands(compose: Command): void {
   for (const verb of ['restart', 'stop', 'start']) {
     const command = compose.command(`${verb} [service...]`).description(`${verb} services in dependency order`);
-    command.action(
-      withClient(command, async (client, services: string[]) => {
-        const name = await projectName(compose);
-        const { tasks } = await client.json<StackChange>('POST', `${stackRoute(name)}/${verb}`, { services });
-        if (verb !== 'stop') await waitForStack(client, name, tasks);
-        for (const task of tasks) print(task);
-      }),
-    );
+    clientAction(command, async (client, services: string[]) => {
+      const name = await projectName(compose);
+      const { tasks } = await client.json<StackChange>('POST', `${stackRoute(name)}/${verb}`, { services });
+      if (verb !== 'stop') await waitForStack(client, name, tasks);
+      for (const task of tasks) print(task);
+    });
   }
 }
 
@@ -109,10 +103,8 @@ function logsCommand(compose: Command): void {
     )
     .option('-t, --timestamps', 'show timestamps')
     .option('--no-log-prefix', 'leave out the service name');
-  command.action(
-    withClient(command, async (client, services: string[], flags: LogFlags) =>
-      showLogs(client, await projectName(compose), services, flags),
-    ),
+  clientAction(command, async (client, services: string[], flags: LogFlags) =>
+    showLogs(client, await projectName(compose), services, flags),
   );
 }
 
@@ -128,12 +120,10 @@ function execCommand(compose: Command): void {
     .option('-u, --user <user>', 'as this user')
     .option('-w, --workdir <dir>', 'in this directory')
     .option('--index <n>', 'which replica, from 1', whole(1), 1);
-  command.action(
-    withClient(command, async (client, service: string, words: string[], flags: ExecFlags & { index: number }) => {
-      const [task] = await fetchServices(client, await projectName(compose), [service]);
-      if (task) await execInTask(client, task.id, words, { ...flags, envFile: [], slot: flags.index - 1 });
-    }),
-  );
+  clientAction(command, async (client, service: string, words: string[], flags: ExecFlags & { index: number }) => {
+    const [task] = await fetchServices(client, await projectName(compose), [service]);
+    if (task) await execInTask(client, task.id, words, { ...flags, envFile: [], slot: flags.index - 1 });
+  });
 }
 
 function buildCommand(compose: Command): void {

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
-import { examples, listOptions, withClient } from '../../terminal/command.ts';
+import { clientAction, examples, listOptions } from '../../terminal/command.ts';
 import { type ListOptions, printList } from '../../terminal/output.ts';
 import type { ResolveView } from './service.ts';
 
@@ -13,24 +13,22 @@ export function resolveCommand(program: Command): void {
       'after',
       examples('task-org resolve master', 'task-org resolve -q db', 'task-org resolve --type SRV db'),
     );
-  command.action(
-    withClient(command, async (client, name: string, options: ListOptions & { type?: string }) => {
-      const query = new URLSearchParams({ name, ...(options.type === undefined ? {} : { type: options.type }) });
-      const result = await client.get<ResolveView>(`/v1/resolve?${query}`);
-      if (result.items.length === 0) throw noAnswer(result);
-      printList(
-        result,
-        [
-          { title: 'NAME', value: (record) => record.name },
-          { title: 'TYPE', value: (record) => record.type },
-          { title: 'VALUE', value: (record) => record.value },
-          { title: 'SERVER', value: () => result.server },
-        ],
-        (record) => record.value,
-        options,
-      );
-    }),
-  );
+  clientAction(command, async (client, name: string, options: ListOptions & { type?: string }) => {
+    const query = new URLSearchParams({ name, ...(options.type === undefined ? {} : { type: options.type }) });
+    const result = await client.get<ResolveView>(`/v1/resolve?${query}`);
+    if (result.items.length === 0) throw noAnswer(result);
+    printList(
+      result,
+      [
+        { title: 'NAME', value: (record) => record.name },
+        { title: 'TYPE', value: (record) => record.type },
+        { title: 'VALUE', value: (record) => record.value },
+        { title: 'SERVER', value: () => result.server },
+      ],
+      (record) => record.value,
+      options,
+    );
+  });
 }
 
 function noAnswer({ name, type, status }: ResolveView): TaskOrgError {

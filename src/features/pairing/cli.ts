@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../client/api-client.ts';
 import { TaskOrgError } from '../../model/errors.ts';
-import { examples, withClient } from '../../terminal/command.ts';
+import { clientAction, examples } from '../../terminal/command.ts';
 import { type ListOptions, note, print, printList, shortId } from '../../terminal/output.ts';
 import type { AdmittedNode, PairingView, PendingNodes } from './schemas.ts';
 
@@ -30,23 +30,19 @@ export function pairingCommands(node: Command): void {
     .description('add a pending machine to this cluster')
     .requiredOption('--code <code>', 'the pairing code that the machine printed')
     .addHelpText('after', examples('task-org node ls --pending', 'task-org node admit node2 --code 7K2M-Q9XD-4TBW'));
-  admit.action(
-    withClient(admit, async (client, name: string, { code }: { code: string }) => {
-      note(`pairing with ${name}`);
-      print(
-        (await client.json<AdmittedNode>('POST', `/v1/pending-nodes/${encodeURIComponent(name)}/admit`, { code })).name,
-      );
-    }),
-  );
+  clientAction(admit, async (client, name: string, { code }: { code: string }) => {
+    note(`pairing with ${name}`);
+    print(
+      (await client.json<AdmittedNode>('POST', `/v1/pending-nodes/${encodeURIComponent(name)}/admit`, { code })).name,
+    );
+  });
   const show = node
     .command('code')
     .description("print this machine's pairing code")
     .addHelpText('after', examples('task-org node code'));
-  show.action(
-    withClient(show, async (client) => {
-      const { name, code, reason } = await client.get<PairingView>('/v1/pairing');
-      if (code === undefined) throw new TaskOrgError('refused', `${name} has no pairing code: ${reason}`);
-      print(code);
-    }),
-  );
+  clientAction(show, async (client) => {
+    const { name, code, reason } = await client.get<PairingView>('/v1/pairing');
+    if (code === undefined) throw new TaskOrgError('refused', `${name} has no pairing code: ${reason}`);
+    print(code);
+  });
 }

@@ -1,11 +1,11 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
-import { examples, listOptions, whole, withClient } from '../../terminal/command.ts';
+import { clientAction, examples, listOptions, whole } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
 import { age, type Column, type Listing, type ListOptions, note, print, printList } from '../../terminal/output.ts';
-import type { RevisionView, RollbackView } from './schemas.ts';
 import { waitForUpdate } from './client.ts';
+import type { RevisionView, RollbackView } from './schemas.ts';
 
 const pathOf = (task: string): string => `/v1/tasks/${encodeURIComponent(task)}`;
 
@@ -27,17 +27,15 @@ export function scaleCommand(program: Command): void {
     .command('scale <task=replicas...>')
     .description('set the number of replicas; the others keep running');
   command.addHelpText('after', examples('task-org scale web=5', 'task-org scale web=2 worker=0'));
-  command.action(
-    withClient(command, async (client, texts: string[]) => {
-      const orders = texts.map(parseScale);
-      // A mistyped name changes nothing.
-      for (const { task } of orders) await client.get(pathOf(task));
-      for (const { task, replicas } of orders) {
-        await client.json('POST', `${pathOf(task)}/scale`, { replicas });
-        print(`${task} scaled to ${replicas}`);
-      }
-    }),
-  );
+  clientAction(command, async (client, texts: string[]) => {
+    const orders = texts.map(parseScale);
+    // A mistyped name changes nothing.
+    for (const { task } of orders) await client.get(pathOf(task));
+    for (const { task, replicas } of orders) {
+      await client.json('POST', `${pathOf(task)}/scale`, { replicas });
+      print(`${task} scaled to ${replicas}`);
+    }
+  });
 }
 
 const COLUMNS: readonly Column<RevisionView>[] = [
@@ -53,12 +51,10 @@ const COLUMNS: readonly Column<RevisionView>[] = [
 export function historyCommand(program: Command): void {
   const command = listOptions(program.command('history <task>').description('list the revisions of a task'));
   command.addHelpText('after', examples('task-org history web', 'task-org history web --format json'));
-  command.action(
-    withClient(command, async (client, task: string, options: ListOptions) => {
-      const listing = await client.get<Listing<RevisionView>>(`${pathOf(task)}/history`);
-      printList(listing, COLUMNS, (one) => String(one.revision), options);
-    }),
-  );
+  clientAction(command, async (client, task: string, options: ListOptions) => {
+    const listing = await client.get<Listing<RevisionView>>(`${pathOf(task)}/history`);
+    printList(listing, COLUMNS, (one) => String(one.revision), options);
+  });
 }
 
 interface RollbackOptions {
@@ -77,19 +73,17 @@ export function rollbackCommand(program: Command): void {
     .option('-y, --yes', 'do not ask before restoring data')
     .option('-d, --detach', 'do not wait for the rollout');
   command.addHelpText('after', examples('task-org rollback web', 'task-org rollback db --to 3 --with-data'));
-  command.action(
-    withClient(command, async (client, task: string, { to, withData, yes, detach }: RollbackOptions) => {
-      if (withData) await confirm(`Stop ${task} and restore its data from before the update?`, yes);
-      const { revision, changed } = await client.json<RollbackView>('POST', `${pathOf(task)}/rollback`, {
-        to,
-        withData,
-      });
-      if (!changed) return print(`${task} already has the settings of revision ${revision}`);
-      if (!detach && !withData) await waitForUpdate(client, task, Number.POSITIVE_INFINITY);
-      print(
-        `${task} ${detach ? 'is rolling' : 'rolled'} back to revision ${revision}${withData ? ', with its data' : ''}`,
-      );
-      if (withData) note('newer data is kept as a branch: see task-org volume branches');
-    }),
-  );
+  clientAction(command, async (client, task: string, { to, withData, yes, detach }: RollbackOptions) => {
+    if (withData) await confirm(`Stop ${task} and restore its data from before the update?`, yes);
+    const { revision, changed } = await client.json<RollbackView>('POST', `${pathOf(task)}/rollback`, {
+      to,
+      withData,
+    });
+    if (!changed) return print(`${task} already has the settings of revision ${revision}`);
+    if (!detach && !withData) await waitForUpdate(client, task, Number.POSITIVE_INFINITY);
+    print(
+      `${task} ${detach ? 'is rolling' : 'rolled'} back to revision ${revision}${withData ? ', with its data' : ''}`,
+    );
+    if (withData) note('newer data is kept as a branch: see task-org volume branches');
+  });
 }

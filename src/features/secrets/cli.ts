@@ -2,7 +2,7 @@ import { createReadStream } from 'node:fs';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { SecretKind } from '../../model/task-secrets.ts';
-import { collect, examples, listOptions, pairs, withClient } from '../../terminal/command.ts';
+import { clientAction, collect, examples, listOptions, pairs } from '../../terminal/command.ts';
 import { age, type Listing, type ListOptions, note, print, printError, printList } from '../../terminal/output.ts';
 import type { SecretView } from './model.ts';
 
@@ -55,52 +55,46 @@ export function addValueCommands(parent: Command, kind: SecretKind): void {
     .option('--replace', 'change an existing value; replicas get it at their next start')
     .addHelpText('after', examples(`task-org ${kind} create site ./site.${kind === 'secret' ? 'key' : 'conf'}`));
   if (kind === 'secret') create.option('--registry <host>', 'the value is USER:PASSWORD for pulls from this registry');
-  create.action(
-    withClient(create, async (client, name: string, file: string, { label, replace, registry }: CreateOptions) => {
-      const labels = label.length > 0 ? pairs('--label', label) : undefined;
-      const data = (await readValue(file)).toString('base64');
-      await client.json('POST', path, { name, data, labels, replace, registry: registry && registryHost(registry) });
-      print(name);
-    }),
-  );
+  clientAction(create, async (client, name: string, file: string, { label, replace, registry }: CreateOptions) => {
+    const labels = label.length > 0 ? pairs('--label', label) : undefined;
+    const data = (await readValue(file)).toString('base64');
+    await client.json('POST', path, { name, data, labels, replace, registry: registry && registryHost(registry) });
+    print(name);
+  });
 
   const ls = listOptions(parent.command('ls').description(`list ${kind}s and the tasks that use them`));
   ls.addHelpText('after', examples(`task-org ${kind} ls --format json`));
-  ls.action(
-    withClient(ls, async (client, options: ListOptions) => {
-      printList(
-        await client.get<Listing<SecretView>>(path),
-        [
-          { title: 'NAME', value: (s) => s.name, width: 64 },
-          { title: 'CREATED', value: (s) => age(s.createdAt) },
-          {
-            title: 'USED BY',
-            value: (s) => [...s.tasks, ...(s.registry ? [`pulls from ${s.registry}`] : [])].join(', '),
-            width: 60,
-          },
-        ],
-        (s) => s.name,
-        options,
-      );
-    }),
-  );
+  clientAction(ls, async (client, options: ListOptions) => {
+    printList(
+      await client.get<Listing<SecretView>>(path),
+      [
+        { title: 'NAME', value: (s) => s.name, width: 64 },
+        { title: 'CREATED', value: (s) => age(s.createdAt) },
+        {
+          title: 'USED BY',
+          value: (s) => [...s.tasks, ...(s.registry ? [`pulls from ${s.registry}`] : [])].join(', '),
+          width: 60,
+        },
+      ],
+      (s) => s.name,
+      options,
+    );
+  });
 
   const rm = parent
     .command('rm')
     .description(`remove ${kind}s that no task uses`)
     .argument('<names...>', `names of ${kind}s`);
   rm.addHelpText('after', examples(`task-org ${kind} rm site`));
-  rm.action(
-    withClient(rm, async (client, names: string[]) => {
-      for (const name of names)
-        try {
-          await client.json('DELETE', `${path}/${encodeURIComponent(name)}`);
-          print(name);
-        } catch (error) {
-          process.exitCode = printError(error);
-        }
-    }),
-  );
+  clientAction(rm, async (client, names: string[]) => {
+    for (const name of names)
+      try {
+        await client.json('DELETE', `${path}/${encodeURIComponent(name)}`);
+        print(name);
+      } catch (error) {
+        process.exitCode = printError(error);
+      }
+  });
 }
 
 export const secretCommands = (program: Command): void =>

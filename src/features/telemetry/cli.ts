@@ -1,7 +1,7 @@
 import { Argument, type Command, Option } from 'commander';
 import { queryString } from '../../client/query-string.ts';
 import { toCsv } from '../../model/csv.ts';
-import { examples, whole, withClient } from '../../terminal/command.ts';
+import { clientAction, examples, whole } from '../../terminal/command.ts';
 import { bytes, printList, printWarnings, time } from '../../terminal/output.ts';
 import { pastTime } from '../../terminal/time-options.ts';
 import { MAX_ROWS, TABLES, type Table, type TelemetryPage, type TelemetryQuery } from './schemas.ts';
@@ -31,28 +31,26 @@ export function telemetryCommand(program: Command): void {
       'after',
       examples('task-org telemetry --node node2', 'task-org telemetry --task web --since 6h --format csv'),
     );
-  command.action(
-    withClient(
-      command,
-      async (client, named: Table | undefined, options: Omit<TelemetryQuery, 'format'> & { format: string }) => {
-        const { node, task, since, until, resolution, limit, format } = options;
-        const table = named ?? (task === undefined ? 'sys_info' : 'proc_info');
-        const page = await client.get<TelemetryPage<Row>>(
-          `/v1/telemetry/${table}${queryString({ node, task, since, until, resolution, limit })}`,
-        );
-        const all = Object.keys(TABLES[table].properties);
-        // The table leaves out ids, and sensors that no machine has.
-        const columns = [...new Set([...LEADING, ...all.filter((name) => !name.endsWith('_ID'))])]
-          .filter(
-            (name) => all.includes(name) && (LEADING.includes(name) || page.items.some((row) => row[name] !== null)),
-          )
-          .map((name) => ({ title: name.toUpperCase(), value: (row: Row) => show(name, row[name]) }));
-        if (format === 'csv') process.stdout.write(toCsv(all, page.items));
-        else printList(page, columns, (row) => String(row.timestamp), { format });
-        printWarnings(page.unreachable.map((name) => `${name} does not answer; its rows come from a second copy`));
-        if (page.truncated && page.items.length !== limit)
-          printWarnings(['older rows were left out; use --until, --node or --resolution']);
-      },
-    ),
+  clientAction(
+    command,
+    async (client, named: Table | undefined, options: Omit<TelemetryQuery, 'format'> & { format: string }) => {
+      const { node, task, since, until, resolution, limit, format } = options;
+      const table = named ?? (task === undefined ? 'sys_info' : 'proc_info');
+      const page = await client.get<TelemetryPage<Row>>(
+        `/v1/telemetry/${table}${queryString({ node, task, since, until, resolution, limit })}`,
+      );
+      const all = Object.keys(TABLES[table].properties);
+      // The table leaves out ids, and sensors that no machine has.
+      const columns = [...new Set([...LEADING, ...all.filter((name) => !name.endsWith('_ID'))])]
+        .filter(
+          (name) => all.includes(name) && (LEADING.includes(name) || page.items.some((row) => row[name] !== null)),
+        )
+        .map((name) => ({ title: name.toUpperCase(), value: (row: Row) => show(name, row[name]) }));
+      if (format === 'csv') process.stdout.write(toCsv(all, page.items));
+      else printList(page, columns, (row) => String(row.timestamp), { format });
+      printWarnings(page.unreachable.map((name) => `${name} does not answer; its rows come from a second copy`));
+      if (page.truncated && page.items.length !== limit)
+        printWarnings(['older rows were left out; use --until, --node or --resolution']);
+    },
   );
 }

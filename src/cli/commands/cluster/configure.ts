@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import { examples, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { note } from '../../../terminal/output.ts';
 
 export function configureCommand(cluster: Command): void {
@@ -15,10 +15,8 @@ export function configureCommand(cluster: Command): void {
         .makeOptionMandatory(),
     );
   command.addHelpText('after', examples('task-org cluster configure --shrink-voters on'));
-  command.action(
-    withClient(command, async (client, { shrinkVoters }: { shrinkVoters: string }) => {
-      await client.json('PUT', '/v1/cluster/settings', { shrinkVoters: shrinkVoters === 'on' });
-      note(`shrink-voters is ${shrinkVoters}`);
-    }),
-  );
+  clientAction(command, async (client, { shrinkVoters }: { shrinkVoters: string }) => {
+    await client.json('PUT', '/v1/cluster/settings', { shrinkVoters: shrinkVoters === 'on' });
+    note(`shrink-voters is ${shrinkVoters}`);
+  });
 }

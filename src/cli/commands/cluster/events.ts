@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { parseDurationMs } from '../../../model/human-units.ts';
 import type { EventView } from '../../../services/api/schemas.ts';
-import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
 import { print, time } from '../../../terminal/output.ts';
 
 /** `--since`: a duration back from now ('10m') or a date. */
@@ -25,22 +25,19 @@ export function eventsCommand(program: Command): void {
     .option('--since <when>', 'only events since this age or date')
     .addOption(formatOption('table, or json (one object a line)'));
   command.addHelpText('after', examples('task-org events -f', 'task-org events --since 10m'));
-  command.action(
-    withClient(command, async (client, options: { follow?: boolean; since?: string; format?: string }) => {
-      const show = (e: EventView): void =>
-        print(
-          options.format === 'json'
-            ? JSON.stringify(e)
-            : `${time(e.at)}  ${e.type.padEnd(16)} ${e.subject}  ${e.message}`,
-        );
-      const path = `/v1/events?since=${since(options.since)}`;
-      if (!options.follow) {
-        for (const e of (await client.get<{ items: EventView[] }>(path)).items) show(e);
-        return;
-      }
-      const response = await client.stream('GET', `${path}&follow=true`);
-      for await (const line of createInterface({ input: response }))
-        if (line !== '') show(JSON.parse(line) as EventView);
-    }),
-  );
+  clientAction(command, async (client, options: { follow?: boolean; since?: string; format?: string }) => {
+    const show = (e: EventView): void =>
+      print(
+        options.format === 'json'
+          ? JSON.stringify(e)
+          : `${time(e.at)}  ${e.type.padEnd(16)} ${e.subject}  ${e.message}`,
+      );
+    const path = `/v1/events?since=${since(options.since)}`;
+    if (!options.follow) {
+      for (const e of (await client.get<{ items: EventView[] }>(path)).items) show(e);
+      return;
+    }
+    const response = await client.stream('GET', `${path}&follow=true`);
+    for await (const line of createInterface({ input: response })) if (line !== '') show(JSON.parse(line) as EventView);
+  });
 }

@@ -3,7 +3,7 @@ import type { ApiClient } from '../../../client/api-client.ts';
 import type { MoveView } from '../../../features/rollout/schemas.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
-import { examples, formatOption, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption, whole } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, move } from '../../../terminal/move.ts';
 import { type Column, type Listing, note, printList } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
@@ -24,17 +24,15 @@ export function rebalanceCommand(cluster: Command): void {
     .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S)
     .addOption(formatOption('with --dry-run: table, or json (one object a line)'));
   command.addHelpText('after', examples('task-org cluster rebalance --dry-run', 'task-org cluster rebalance'));
-  command.action(
-    withClient(command, async (client, options: { dryRun?: boolean; timeout: number; format: string }) => {
-      const plan = await client.get<Listing<MoveView>>('/v1/cluster/rebalance');
-      if (plan.items.length === 0) return note('no move would improve the balance');
-      if (options.dryRun) return printList(plan, COLUMNS, ({ task }) => task, options);
-      for (const one of plan.items) {
-        await move(client, one.task, one.slot, { to: one.to, timeout: options.timeout });
-        await untilHealthy(client, one, options.timeout);
-      }
-    }),
-  );
+  clientAction(command, async (client, options: { dryRun?: boolean; timeout: number; format: string }) => {
+    const plan = await client.get<Listing<MoveView>>('/v1/cluster/rebalance');
+    if (plan.items.length === 0) return note('no move would improve the balance');
+    if (options.dryRun) return printList(plan, COLUMNS, ({ task }) => task, options);
+    for (const one of plan.items) {
+      await move(client, one.task, one.slot, { to: one.to, timeout: options.timeout });
+      await untilHealthy(client, one, options.timeout);
+    }
+  });
 }
 
 async function untilHealthy(client: ApiClient, { task, slot, to }: MoveView, seconds: number): Promise<void> {

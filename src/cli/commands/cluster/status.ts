@@ -1,14 +1,14 @@
 import type { Command } from 'commander';
-import type { ClusterView } from '../../../services/api/schemas.ts';
-import { examples, formatOption, withClient } from '../../../terminal/command.ts';
-import { print, printTable } from '../../../terminal/output.ts';
-import { recoveryCommands } from './recover.ts';
 import { restoreCommand } from '../../../features/export/cli.ts';
+import { type NetworkStatus, printNetworkSummary } from '../../../features/network/client.ts';
+import { provisionCommands } from '../../../features/provision/cli.ts';
+import type { ClusterView } from '../../../services/api/schemas.ts';
+import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
+import { print, printTable } from '../../../terminal/output.ts';
 import { configureCommand } from './configure.ts';
 import { quorumText, voterNotes } from './quorum-text.ts';
 import { rebalanceCommand } from './rebalance.ts';
-import { type NetworkStatus, printNetworkSummary } from '../../../features/network/client.ts';
-import { provisionCommands } from '../../../features/provision/cli.ts';
+import { recoveryCommands } from './recover.ts';
 
 export function clusterCommands(program: Command): void {
   const cluster = program.command('cluster').description('manage the cluster');
@@ -22,58 +22,56 @@ export function clusterCommands(program: Command): void {
     .description('show the master, term, quorum and connectivity between peers')
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org cluster status', 'task-org cluster status --format json'));
-  command.action(
-    withClient(command, async (client, options: { format?: string }) => {
-      const c = await client.get<ClusterView>('/v1/cluster');
-      if (options.format === 'json') return print(JSON.stringify(c));
-      const alive = c.peers.filter((p) => p.status === 'alive').length;
-      print(`cluster   ${c.clusterId}${c.name ? ` (${c.name})` : ''}, epoch ${c.epoch}`);
-      print(`master    ${c.masterName ?? 'none known here'}, term ${c.term}`);
-      print(`quorum    ${quorumText(c)}`);
-      for (const line of voterNotes(c)) print(`voters    ${line}`);
-      printVersion(c);
-      // A peer of the first release has neither a version nor this route.
-      if (c.version !== undefined) printNetworkSummary(await client.get<NetworkStatus>('/v1/network'));
-      if (c.side && !c.quorum.ok)
-        print(
-          `side      no master with a majority for ${(c.side.sinceMs / 1000).toFixed(0)} s; ${
-            c.side.caretaker === null
-              ? 'this side is choosing a caretaker'
-              : `${c.side.caretaker} is caretaker: it revives available tasks, exclusive ones wait for a majority`
-          }`,
-        );
-      for (const other of c.conflicts)
-        print(
-          `conflict  ${other.peer} is of epoch ${other.epoch} (${other.epochId}), this peer of ${c.epoch} (${c.epochId}): on those to be given up, task-org cluster rejoin --epoch ID`,
-        );
-      if (c.unaccounted.length > 0)
-        print(
-          `recovered exclusive tasks wait: ${c.unaccounted.join(', ')} may still run them; name the dead with task-org cluster recover --force --dead NODE`,
-        );
-      for (const m of c.misconduct)
-        print(
-          `throttled ${m.peer} ${m.what}: ${m.dropped} dropped${m.heldOffMs > 0 ? `, kept away for ${Math.ceil(m.heldOffMs / 1000)} s more` : ''}; if it continues: task-org node rm --force ${m.peer}`,
-        );
+  clientAction(command, async (client, options: { format?: string }) => {
+    const c = await client.get<ClusterView>('/v1/cluster');
+    if (options.format === 'json') return print(JSON.stringify(c));
+    const alive = c.peers.filter((p) => p.status === 'alive').length;
+    print(`cluster   ${c.clusterId}${c.name ? ` (${c.name})` : ''}, epoch ${c.epoch}`);
+    print(`master    ${c.masterName ?? 'none known here'}, term ${c.term}`);
+    print(`quorum    ${quorumText(c)}`);
+    for (const line of voterNotes(c)) print(`voters    ${line}`);
+    printVersion(c);
+    // A peer of the first release has neither a version nor this route.
+    if (c.version !== undefined) printNetworkSummary(await client.get<NetworkStatus>('/v1/network'));
+    if (c.side && !c.quorum.ok)
       print(
-        `records   applied ${c.applied} of ${c.commit} committed; ${c.pendingSubmissions} submissions wait for a master`,
+        `side      no master with a majority for ${(c.side.sinceMs / 1000).toFixed(0)} s; ${
+          c.side.caretaker === null
+            ? 'this side is choosing a caretaker'
+            : `${c.side.caretaker} is caretaker: it revives available tasks, exclusive ones wait for a majority`
+        }`,
       );
+    for (const other of c.conflicts)
       print(
-        `peers     ${alive} of ${c.peers.length} alive as seen here; oldest fact ${(c.oldestFactMs / 1000).toFixed(1)} s`,
+        `conflict  ${other.peer} is of epoch ${other.epoch} (${other.epochId}), this peer of ${c.epoch} (${c.epochId}): on those to be given up, task-org cluster rejoin --epoch ID`,
       );
-      print('');
-      printTable(
-        [
-          { title: 'PEER', value: (p: ClusterView['peers'][number]) => p.name },
-          { title: 'STATUS', value: (p) => p.status },
-          {
-            title: 'SEEN ALIVE BY',
-            value: (p) => seenBy(p, c.peers),
-          },
-        ],
-        c.peers,
+    if (c.unaccounted.length > 0)
+      print(
+        `recovered exclusive tasks wait: ${c.unaccounted.join(', ')} may still run them; name the dead with task-org cluster recover --force --dead NODE`,
       );
-    }),
-  );
+    for (const m of c.misconduct)
+      print(
+        `throttled ${m.peer} ${m.what}: ${m.dropped} dropped${m.heldOffMs > 0 ? `, kept away for ${Math.ceil(m.heldOffMs / 1000)} s more` : ''}; if it continues: task-org node rm --force ${m.peer}`,
+      );
+    print(
+      `records   applied ${c.applied} of ${c.commit} committed; ${c.pendingSubmissions} submissions wait for a master`,
+    );
+    print(
+      `peers     ${alive} of ${c.peers.length} alive as seen here; oldest fact ${(c.oldestFactMs / 1000).toFixed(1)} s`,
+    );
+    print('');
+    printTable(
+      [
+        { title: 'PEER', value: (p: ClusterView['peers'][number]) => p.name },
+        { title: 'STATUS', value: (p) => p.status },
+        {
+          title: 'SEEN ALIVE BY',
+          value: (p) => seenBy(p, c.peers),
+        },
+      ],
+      c.peers,
+    );
+  });
 }
 
 /** A peer of the first release reports neither field. */

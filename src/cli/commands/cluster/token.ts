@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { parseDurationMs } from '../../../model/human-units.ts';
-import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { note, print } from '../../../terminal/output.ts';
 
 export function tokenCommand(program: Command): void {
@@ -18,14 +18,12 @@ export function tokenCommand(program: Command): void {
       'ssh node1 task-org token | task-org-peer --join -',
     ),
   );
-  command.action(
-    withClient(command, async (client, options: { expires: string; uses: number }) => {
-      const expiresMs = parseDurationMs(options.expires);
-      if (expiresMs === undefined)
-        throw new TaskOrgError('invalid_input', `--expires ${options.expires}: expected a duration such as 10m or 1h`);
-      const { token } = await client.json<{ token: string }>('POST', '/v1/tokens', { expiresMs, uses: options.uses });
-      print(token);
-      if (process.stdout.isTTY) note(`on the other machine: task-org-peer --join ${token}`);
-    }),
-  );
+  clientAction(command, async (client, options: { expires: string; uses: number }) => {
+    const expiresMs = parseDurationMs(options.expires);
+    if (expiresMs === undefined)
+      throw new TaskOrgError('invalid_input', `--expires ${options.expires}: expected a duration such as 10m or 1h`);
+    const { token } = await client.json<{ token: string }>('POST', '/v1/tokens', { expiresMs, uses: options.uses });
+    print(token);
+    if (process.stdout.isTTY) note(`on the other machine: task-org-peer --join ${token}`);
+  });
 }

@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
+import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { NodeView, TaskDetail, TaskView } from '../../../services/api/schemas.ts';
-import type { ApiClient } from '../../../client/api-client.ts';
-import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, moveAll, type RunningReplica, runningReplicas } from '../../../terminal/move.ts';
 import { type Listing, print } from '../../../terminal/output.ts';
 
@@ -16,27 +16,23 @@ export function drainCommand(node: Command): void {
     .option('-d, --detach', 'do not wait, and copy no data ahead: the master moves what can be moved')
     .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S)
     .addHelpText('after', examples('task-org node drain node2', 'task-org node drain --detach node2 node3'));
-  drain.action(
-    withClient(drain, async (client, nodes: string[], options: { detach?: boolean; timeout: number }) => {
-      for (const name of nodes) {
-        if (options.detach !== true) await moveData(client, name, options.timeout);
-        await client.json('POST', `${pathOf(name)}/drain`);
-        print(name);
-      }
-    }),
-  );
+  clientAction(drain, async (client, nodes: string[], options: { detach?: boolean; timeout: number }) => {
+    for (const name of nodes) {
+      if (options.detach !== true) await moveData(client, name, options.timeout);
+      await client.json('POST', `${pathOf(name)}/drain`);
+      print(name);
+    }
+  });
   const undrain = node
     .command('undrain <node...>')
     .description('resume scheduling on a machine')
     .addHelpText('after', examples('task-org node undrain node2'));
-  undrain.action(
-    withClient(undrain, async (client, nodes: string[]) => {
-      for (const name of nodes) {
-        await client.json('POST', `${pathOf(name)}/undrain`);
-        print(name);
-      }
-    }),
-  );
+  clientAction(undrain, async (client, nodes: string[]) => {
+    for (const name of nodes) {
+      await client.json('POST', `${pathOf(name)}/undrain`);
+      print(name);
+    }
+  });
 }
 
 /** Backed up or not. */

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { AdmittedNode } from '../../../features/pairing/schemas.ts';
 import { toTaskOrgError } from '../../../model/errors.ts';
-import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { MOVE_TIMEOUT_S } from '../../../terminal/move.ts';
 import { note, print } from '../../../terminal/output.ts';
@@ -16,23 +16,21 @@ export function leaveCommand(node: Command): void {
     .option('-y, --yes', 'do not ask for confirmation')
     .option('--timeout <seconds>', 'maximum wait for each move', whole(1), MOVE_TIMEOUT_S)
     .addHelpText('after', examples('task-org node leave'));
-  command.action(
-    withClient(
-      command,
-      async (client, { force, yes, timeout }: { force?: boolean; yes?: boolean; timeout: number }) => {
-        const { id, name } = await client.json<AdmittedNode>('POST', '/v1/leave', { dryRun: true });
-        await confirm(`Remove ${name} from its cluster?`, yes);
-        if (!force) {
-          await moveData(client, id, timeout);
-          await client.json('POST', `/v1/nodes/${id}/drain`);
-        }
-        for (const poll = new Poll(1000, timeout * 1000); ; await poll.pause()) {
-          const error = await client.json('POST', '/v1/leave', { force }).then(() => undefined, toTaskOrgError);
-          if (error === undefined) return print(name);
-          if (error.code !== 'busy' || poll.isOverdue) throw error;
-          if (poll.isNew(error.message)) note(`waiting: ${error.message}`);
-        }
-      },
-    ),
+  clientAction(
+    command,
+    async (client, { force, yes, timeout }: { force?: boolean; yes?: boolean; timeout: number }) => {
+      const { id, name } = await client.json<AdmittedNode>('POST', '/v1/leave', { dryRun: true });
+      await confirm(`Remove ${name} from its cluster?`, yes);
+      if (!force) {
+        await moveData(client, id, timeout);
+        await client.json('POST', `/v1/nodes/${id}/drain`);
+      }
+      for (const poll = new Poll(1000, timeout * 1000); ; await poll.pause()) {
+        const error = await client.json('POST', '/v1/leave', { force }).then(() => undefined, toTaskOrgError);
+        if (error === undefined) return print(name);
+        if (error.code !== 'busy' || poll.isOverdue) throw error;
+        if (poll.isNew(error.message)) note(`waiting: ${error.message}`);
+      }
+    },
   );
 }

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { examples, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { print } from '../../../terminal/output.ts';
 
 export function rmCommand(node: Command): void {
@@ -8,12 +8,10 @@ export function rmCommand(node: Command): void {
     .description('remove machines and rotate the cluster secret')
     .option('--force', 'remove a machine even if it is alive');
   command.addHelpText('after', examples('task-org node rm node2', 'task-org node rm --force node2'));
-  command.action(
-    withClient(command, async (client, nodes: string[], options: { force?: boolean }) => {
-      for (const n of nodes) {
-        await client.json('DELETE', `/v1/nodes/${encodeURIComponent(n)}${options.force ? '?force=true' : ''}`);
-        print(n);
-      }
-    }),
-  );
+  clientAction(command, async (client, nodes: string[], options: { force?: boolean }) => {
+    for (const n of nodes) {
+      await client.json('DELETE', `/v1/nodes/${encodeURIComponent(n)}${options.force ? '?force=true' : ''}`);
+      print(n);
+    }
+  });
 }

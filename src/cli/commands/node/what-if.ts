@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
-import type { LossView, WhatIfView } from '../../../services/api/schemas-data.ts';
-import { examples, formatOption, withClient } from '../../../terminal/command.ts';
-import { age, type Listing, print, printTable } from '../../../terminal/output.ts';
 import { tasksOfStack } from '../../../client/stack-tasks.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeView } from '../../../services/api/schemas.ts';
+import type { LossView, WhatIfView } from '../../../services/api/schemas-data.ts';
+import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
+import { age, type Listing, print, printTable } from '../../../terminal/output.ts';
 
 const DATA: Readonly<Record<string, string>> = {
   none: 'has none',
@@ -28,27 +28,24 @@ export function whatIfCommand(program: Command): void {
     .option('--stack <name>', 'only this stack; without a node, for each machine in turn')
     .addOption(formatOption('table, or json'));
   command.addHelpText('after', examples('task-org what-if node2', 'task-org what-if node2 --format json'));
-  command.action(
-    withClient(command, async (client, node: string | undefined, options: Options) => {
-      if (node === undefined && options.stack === undefined)
-        throw new TaskOrgError('invalid_input', 'expected a node, --stack, or both', {
-          hint: 'task-org what-if --help',
-        });
-      const tasks = options.stack === undefined ? undefined : await tasksOfStack(client, options.stack);
-      const isChosen = (task: string): boolean => tasks?.some((one) => one.name === task) ?? true;
-      const nodes =
-        node === undefined
-          ? (await client.get<Listing<NodeView>>('/v1/nodes')).items.map((one) => one.name).sort()
-          : [node];
-      for (const one of nodes) {
-        const found = await client.get<WhatIfView>(`/v1/nodes/${encodeURIComponent(one)}/what-if`);
-        if (node === undefined && options.format !== 'json')
-          print(`${one === nodes[0] ? '' : '\n'}If ${one} were lost:`);
-        const onlyThere = found.onlyThere.filter((set) => isChosen(set.slice(0, set.lastIndexOf('.'))));
-        printLosses({ ...found, items: found.items.filter(({ task }) => isChosen(task)), onlyThere }, options);
-      }
-    }),
-  );
+  clientAction(command, async (client, node: string | undefined, options: Options) => {
+    if (node === undefined && options.stack === undefined)
+      throw new TaskOrgError('invalid_input', 'expected a node, --stack, or both', {
+        hint: 'task-org what-if --help',
+      });
+    const tasks = options.stack === undefined ? undefined : await tasksOfStack(client, options.stack);
+    const isChosen = (task: string): boolean => tasks?.some((one) => one.name === task) ?? true;
+    const nodes =
+      node === undefined
+        ? (await client.get<Listing<NodeView>>('/v1/nodes')).items.map((one) => one.name).sort()
+        : [node];
+    for (const one of nodes) {
+      const found = await client.get<WhatIfView>(`/v1/nodes/${encodeURIComponent(one)}/what-if`);
+      if (node === undefined && options.format !== 'json') print(`${one === nodes[0] ? '' : '\n'}If ${one} were lost:`);
+      const onlyThere = found.onlyThere.filter((set) => isChosen(set.slice(0, set.lastIndexOf('.'))));
+      printLosses({ ...found, items: found.items.filter(({ task }) => isChosen(task)), onlyThere }, options);
+    }
+  });
 }
 
 function printLosses(found: WhatIfView, { format, stack }: Options): void {

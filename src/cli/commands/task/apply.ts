@@ -1,14 +1,12 @@
 import type { Command } from 'commander';
 import { readInput } from '../../../adapters/host/text-file.ts';
-import { applyCompose, isComposeText } from '../../../features/compose/cli/apply.ts';
-import { waitForUpdate } from '../../../features/rollout/cli/wait.ts';
+import { applyCompose, isComposeText } from '../../../features/compose/client.ts';
+import { waitForUpdate } from '../../../features/rollout/client.ts';
 import type { ChangeView, SubmitView, TaskView } from '../../../services/api/schemas.ts';
-import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { type Listing, print, printWarnings } from '../../../terminal/output.ts';
 import { readDocuments } from './documents.ts';
 import { waitForTask } from './wait.ts';
-import { applyCompose, isComposeText } from '../../../features/compose/client.ts';
-import { waitForUpdate } from '../../../features/rollout/client.ts';
 
 export function applyCommand(program: Command): void {
   const command = program
@@ -21,38 +19,35 @@ export function applyCommand(program: Command): void {
     'after',
     examples('task-org apply -f web.yaml --wait', 'cat web.yaml db.yaml | task-org apply -f -'),
   );
-  command.action(
-    withClient(command, async (client, options: { file: string; wait?: boolean; waitTimeout: number }) => {
-      const ids: string[] = [];
-      const updated: string[] = [];
-      const text = await readInput(options.file);
-      if (isComposeText(text)) return applyCompose(client, text, options);
-      const documents = await readDocuments(options.file, text);
-      // GET /v1/tasks/NAME also matches ids, and could return an unrelated task.
-      const { items } = await client.get<Listing<TaskView>>('/v1/tasks?all=true');
-      const byName = new Map(items.map((task) => [task.name, task]));
-      for (const document of documents) {
-        const name = (document as { name?: string }).name ?? '';
-        const existing = byName.get(name);
-        let done = 'created';
-        if (existing) {
-          const change = await client.json<ChangeView>('PUT', `/v1/tasks/${existing.id}`, document);
-          printWarnings(change.warnings ?? []);
-          done = change.changed ? 'updated' : 'unchanged';
-          const { update } = done === 'updated' ? await client.get<TaskView>(`/v1/tasks/${existing.id}`) : existing;
-          if (update?.status === 'updating' || update?.revision !== existing.update?.revision)
-            updated.push(existing.id);
-          if (existing.desired === 'stopped') {
-            await client.json('POST', `/v1/tasks/${existing.id}/start`);
-            done = done === 'updated' ? 'updated and started' : 'started';
-          }
+  clientAction(command, async (client, options: { file: string; wait?: boolean; waitTimeout: number }) => {
+    const ids: string[] = [];
+    const updated: string[] = [];
+    const text = await readInput(options.file);
+    if (isComposeText(text)) return applyCompose(client, text, options);
+    const documents = await readDocuments(options.file, text);
+    // GET /v1/tasks/NAME also matches ids, and could return an unrelated task.
+    const { items } = await client.get<Listing<TaskView>>('/v1/tasks?all=true');
+    const byName = new Map(items.map((task) => [task.name, task]));
+    for (const document of documents) {
+      const name = (document as { name?: string }).name ?? '';
+      const existing = byName.get(name);
+      let done = 'created';
+      if (existing) {
+        const change = await client.json<ChangeView>('PUT', `/v1/tasks/${existing.id}`, document);
+        printWarnings(change.warnings ?? []);
+        done = change.changed ? 'updated' : 'unchanged';
+        const { update } = done === 'updated' ? await client.get<TaskView>(`/v1/tasks/${existing.id}`) : existing;
+        if (update?.status === 'updating' || update?.revision !== existing.update?.revision) updated.push(existing.id);
+        if (existing.desired === 'stopped') {
+          await client.json('POST', `/v1/tasks/${existing.id}/start`);
+          done = done === 'updated' ? 'updated and started' : 'started';
         }
-        const id = existing?.id ?? (await client.json<SubmitView>('POST', '/v1/tasks', document)).id;
-        ids.push(id);
-        print(`${name} ${done}`);
       }
-      if (options.wait) for (const id of updated) await waitForUpdate(client, id, options.waitTimeout * 1000);
-      if (options.wait) for (const id of ids) await waitForTask(client, id, options.waitTimeout * 1000);
-    }),
-  );
+      const id = existing?.id ?? (await client.json<SubmitView>('POST', '/v1/tasks', document)).id;
+      ids.push(id);
+      print(`${name} ${done}`);
+    }
+    if (options.wait) for (const id of updated) await waitForUpdate(client, id, options.waitTimeout * 1000);
+    if (options.wait) for (const id of ids) await waitForTask(client, id, options.waitTimeout * 1000);
+  });
 }

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
+import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
-import type { ApiClient } from '../../../client/api-client.ts';
-import { examples, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { note, print, printError } from '../../../terminal/output.ts';
 
 /** stop, start, restart, rm: each takes several tasks, goes on after an error, and says with its exit code. */
@@ -15,10 +15,8 @@ export function changeCommands(program: Command): void {
   for (const [verb, what] of verbs) {
     const command = program.command(`${verb} <task...>`).description(what);
     command.addHelpText('after', examples(`task-org ${verb} web`));
-    command.action(
-      withClient(command, (client, tasks: string[]) =>
-        each(client, tasks, (t) => client.json('POST', `/v1/tasks/${encodeURIComponent(t)}/${verb}`)),
-      ),
+    clientAction(command, (client, tasks: string[]) =>
+      each(client, tasks, (t) => client.json('POST', `/v1/tasks/${encodeURIComponent(t)}/${verb}`)),
     );
   }
   const rm = program
@@ -30,18 +28,16 @@ export function changeCommands(program: Command): void {
     'after',
     examples('task-org rm web', 'task-org rm -f --volumes web', 'task-org rm -f $(task-org ps -aq)'),
   );
-  rm.action(
-    withClient(rm, (client, tasks: string[], options: { force?: boolean; volumes?: boolean }) =>
-      each(client, tasks, async (t) => {
-        const { name, data } = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(t)}`);
-        const query = new URLSearchParams();
-        if (options.force) query.set('force', 'true');
-        if (options.volumes) query.set('volumes', 'true');
-        await client.json('DELETE', `/v1/tasks/${encodeURIComponent(t)}?${query}`);
-        if (data !== null && options.volumes !== true)
-          note(`the data of ${name} is kept; to remove it too: task-org volume rm ${name}`);
-      }),
-    ),
+  clientAction(rm, (client, tasks: string[], options: { force?: boolean; volumes?: boolean }) =>
+    each(client, tasks, async (t) => {
+      const { name, data } = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(t)}`);
+      const query = new URLSearchParams();
+      if (options.force) query.set('force', 'true');
+      if (options.volumes) query.set('volumes', 'true');
+      await client.json('DELETE', `/v1/tasks/${encodeURIComponent(t)}?${query}`);
+      if (data !== null && options.volumes !== true)
+        note(`the data of ${name} is kept; to remove it too: task-org volume rm ${name}`);
+    }),
   );
 }
 

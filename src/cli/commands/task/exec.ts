@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { collect, examples, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, collect, examples, whole } from '../../../terminal/command.ts';
 import { execInTask } from '../../../terminal/exec.ts';
 
 export function execCommand(program: Command): void {
@@ -17,5 +17,5 @@ export function execCommand(program: Command): void {
     .option('-w, --workdir <dir>', 'in this directory')
     .option('--slot <n>', 'which replica', whole(0), 0);
   command.addHelpText('after', examples('task-org exec -it web sh', 'task-org exec db redis-cli ping'));
-  command.action(withClient(command, execInTask));
+  clientAction(command, execInTask);
 }

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { LIMITS } from '../../../model/limits.ts';
 import { decodeFrames, errorOfFrame, FRAME } from '../../../services/remote/stream-frames.ts';
-import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { logWriter } from '../../../terminal/log-output.ts';
 
 export function logsCommand(program: Command): void {
@@ -16,26 +16,24 @@ export function logsCommand(program: Command): void {
     .option('--raw', 'do not escape control characters on a terminal')
     .option('--slot <n>', 'which replica', whole(0), 0);
   command.addHelpText('after', examples('task-org logs web', 'task-org logs -f --tail 20 web'));
-  command.action(
-    withClient(
-      command,
-      async (
-        client,
-        task: string,
-        options: { follow?: boolean; tail?: number; timestamps?: boolean; raw?: boolean; slot: number },
-      ) => {
-        const query = new URLSearchParams({ slot: String(options.slot) });
-        if (options.follow) query.set('follow', 'true');
-        if (options.timestamps) query.set('timestamps', 'true');
-        if (options.tail !== undefined) query.set('tail', String(options.tail));
-        const response = await client.stream('GET', `/v1/tasks/${encodeURIComponent(task)}/logs?${query}`);
-        const stdout = logWriter(process.stdout, options.raw === true);
-        const stderr = logWriter(process.stderr, options.raw === true);
-        for await (const frame of decodeFrames(response)) {
-          if (frame.kind === FRAME.error) throw errorOfFrame(frame.body);
-          (frame.kind === FRAME.stderr ? stderr : stdout)(frame.body);
-        }
-      },
-    ),
+  clientAction(
+    command,
+    async (
+      client,
+      task: string,
+      options: { follow?: boolean; tail?: number; timestamps?: boolean; raw?: boolean; slot: number },
+    ) => {
+      const query = new URLSearchParams({ slot: String(options.slot) });
+      if (options.follow) query.set('follow', 'true');
+      if (options.timestamps) query.set('timestamps', 'true');
+      if (options.tail !== undefined) query.set('tail', String(options.tail));
+      const response = await client.stream('GET', `/v1/tasks/${encodeURIComponent(task)}/logs?${query}`);
+      const stdout = logWriter(process.stdout, options.raw === true);
+      const stderr = logWriter(process.stderr, options.raw === true);
+      for await (const frame of decodeFrames(response)) {
+        if (frame.kind === FRAME.error) throw errorOfFrame(frame.body);
+        (frame.kind === FRAME.stderr ? stderr : stdout)(frame.body);
+      }
+    },
   );
 }

@@ -1,11 +1,11 @@
 import type { Command } from 'commander';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { tasksOfStack } from '../../../client/stack-tasks.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeView, TaskView } from '../../../services/api/schemas.ts';
-import type { ApiClient } from '../../../client/api-client.ts';
-import { examples, whole, withClient } from '../../../terminal/command.ts';
-import { MOVE_TIMEOUT_S, move, moveAll, type MoveOptions, nameOf, runningReplicas } from '../../../terminal/move.ts';
+import { clientAction, examples, whole } from '../../../terminal/command.ts';
+import { MOVE_TIMEOUT_S, type MoveOptions, move, moveAll, nameOf, runningReplicas } from '../../../terminal/move.ts';
 import { type Listing, note, print } from '../../../terminal/output.ts';
-import { tasksOfStack } from '../../../client/stack-tasks.ts';
 
 interface Options extends MoveOptions {
   readonly slot?: number;
@@ -33,21 +33,19 @@ export function migrateCommand(program: Command): void {
       'task-org migrate --job shop --to node3',
     ),
   );
-  command.action(
-    withClient(command, async (client, tasks: string[], options: Options) => {
-      const { job, stack, slot } = options;
-      if (
-        [job, stack, tasks[0]].filter((one) => one !== undefined).length !== 1 ||
-        (tasks.length === 0 && slot !== undefined)
-      )
-        throw new TaskOrgError('invalid_input', 'expected either tasks (and --slot), or --job, or --stack', {
-          hint: 'task-org migrate --help',
-        });
-      if (stack !== undefined) await migrateAll(client, `stack ${stack}`, await tasksOfStack(client, stack), options);
-      else if (job === undefined) for (const task of tasks) await move(client, task, slot ?? 0, options);
-      else await migrateJob(client, job, options);
-    }),
-  );
+  clientAction(command, async (client, tasks: string[], options: Options) => {
+    const { job, stack, slot } = options;
+    if (
+      [job, stack, tasks[0]].filter((one) => one !== undefined).length !== 1 ||
+      (tasks.length === 0 && slot !== undefined)
+    )
+      throw new TaskOrgError('invalid_input', 'expected either tasks (and --slot), or --job, or --stack', {
+        hint: 'task-org migrate --help',
+      });
+    if (stack !== undefined) await migrateAll(client, `stack ${stack}`, await tasksOfStack(client, stack), options);
+    else if (job === undefined) for (const task of tasks) await move(client, task, slot ?? 0, options);
+    else await migrateJob(client, job, options);
+  });
 }
 
 async function migrateJob(client: ApiClient, job: string, options: Options): Promise<void> {

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { TaskView } from '../../../services/api/schemas.ts';
-import { examples, listOptions, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
 import {
   age,
   applyFilters,
@@ -72,37 +72,35 @@ export function psCommand(program: Command): void {
       'task-org ps --format json',
     ),
   );
-  command.action(
-    withClient(command, async (client, options: ListOptions & { all?: boolean }) => {
-      const listing = await client.get<Listing<TaskView>>(`/v1/tasks?all=${options.all === true}`);
-      printList(
-        listing,
-        [
-          { title: 'ID', value: (t) => (options.trunc === false ? t.id : shortId(t.id)) },
-          { title: 'NAME', value: (t) => t.name, width: 32 },
-          { title: 'IMAGE OR COMMAND', value: (t) => t.image || t.command.join(' '), width: 36 },
-          { title: 'NODE', value: (t) => t.node, width: 28 },
-          {
-            title: 'STATE',
-            value: (t) =>
-              t.slots.length > 1
-                ? `${t.state} ${t.slots.filter((s) => s.state === 'running').length}/${t.slots.length}`
-                : t.state,
-          },
-          { title: 'STARTED', value: (t) => age(t.startedAt) },
-          { title: 'GENERATION', value: (t) => t.generation },
-          ...(listing.items.some(updateOf) ? [{ title: 'UPDATE', value: updateOf }] : []),
-          ...(listing.items.some((t) => t.data !== null) ? DATA_COLUMNS : []),
-          ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
-          ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),
-          { title: 'PORTS', value: ports, width: 30 },
-          { title: 'ERROR', value: (t) => t.error, width: 48 },
-        ],
-        (t) => t.id,
-        options,
-      );
-      if (!options.quiet && options.format !== 'json') warnOfBackups(applyFilters(listing.items, options.filter));
-      if (!options.quiet && options.format !== 'json') warnOfBranches(applyFilters(listing.items, options.filter));
-    }),
-  );
+  clientAction(command, async (client, options: ListOptions & { all?: boolean }) => {
+    const listing = await client.get<Listing<TaskView>>(`/v1/tasks?all=${options.all === true}`);
+    printList(
+      listing,
+      [
+        { title: 'ID', value: (t) => (options.trunc === false ? t.id : shortId(t.id)) },
+        { title: 'NAME', value: (t) => t.name, width: 32 },
+        { title: 'IMAGE OR COMMAND', value: (t) => t.image || t.command.join(' '), width: 36 },
+        { title: 'NODE', value: (t) => t.node, width: 28 },
+        {
+          title: 'STATE',
+          value: (t) =>
+            t.slots.length > 1
+              ? `${t.state} ${t.slots.filter((s) => s.state === 'running').length}/${t.slots.length}`
+              : t.state,
+        },
+        { title: 'STARTED', value: (t) => age(t.startedAt) },
+        { title: 'GENERATION', value: (t) => t.generation },
+        ...(listing.items.some(updateOf) ? [{ title: 'UPDATE', value: updateOf }] : []),
+        ...(listing.items.some((t) => t.data !== null) ? DATA_COLUMNS : []),
+        ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
+        ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),
+        { title: 'PORTS', value: ports, width: 30 },
+        { title: 'ERROR', value: (t) => t.error, width: 48 },
+      ],
+      (t) => t.id,
+      options,
+    );
+    if (!options.quiet && options.format !== 'json') warnOfBackups(applyFilters(listing.items, options.filter));
+    if (!options.quiet && options.format !== 'json') warnOfBranches(applyFilters(listing.items, options.filter));
+  });
 }

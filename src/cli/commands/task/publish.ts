@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { SubmitView } from '../../../services/api/schemas.ts';
-import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { print } from '../../../terminal/output.ts';
 import { readDocuments } from './documents.ts';
 import { waitForVerdict } from './wait.ts';
@@ -13,16 +13,14 @@ export function publishCommand(program: Command): void {
     .option('--wait', 'return when a master has accepted it')
     .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60);
   command.addHelpText('after', examples('task-org publish -f task.yaml', 'task-org publish --wait -f task.yaml'));
-  command.action(
-    withClient(command, async (client, options: { file: string; wait?: boolean; waitTimeout: number }) => {
-      const published: SubmitView[] = [];
-      for (const document of await readDocuments(options.file)) {
-        const submitted = await client.json<SubmitView>('POST', '/v1/publish', document);
-        published.push(submitted);
-        print(submitted.id);
-      }
-      if (options.wait)
-        for (const submitted of published) await waitForVerdict(client, submitted, options.waitTimeout * 1000);
-    }),
-  );
+  clientAction(command, async (client, options: { file: string; wait?: boolean; waitTimeout: number }) => {
+    const published: SubmitView[] = [];
+    for (const document of await readDocuments(options.file)) {
+      const submitted = await client.json<SubmitView>('POST', '/v1/publish', document);
+      published.push(submitted);
+      print(submitted.id);
+    }
+    if (options.wait)
+      for (const submitted of published) await waitForVerdict(client, submitted, options.waitTimeout * 1000);
+  });
 }

@@ -1,13 +1,13 @@
 import type { Command } from 'commander';
 import type { SubmitView } from '../../../services/api/schemas.ts';
-import { collect, examples, pairs, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, collect, examples, pairs, whole } from '../../../terminal/command.ts';
+import { resolveEnvironment } from '../../../terminal/environment.ts';
 import { note, print } from '../../../terminal/output.ts';
+import { addContainerOptions, containerDocument } from './container-options.ts';
+import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
+import { addNetworkOptions, type NetworkOptions, networkDocument } from './network-options.ts';
 import { noteImageVolumes } from './volume-notes.ts';
 import { waitForTask } from './wait.ts';
-import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
-import { resolveEnvironment } from '../../../terminal/environment.ts';
-import { addContainerOptions, containerDocument } from './container-options.ts';
-import { addNetworkOptions, type NetworkOptions, networkDocument } from './network-options.ts';
 
 interface RunOptions extends NetworkOptions, HealthOptions {
   name?: string;
@@ -165,16 +165,14 @@ export function runCommand(program: Command): void {
       'task-org run --runtime process --name ticker -- sh -c "while :; do date; sleep 1; done"',
     ),
   );
-  command.action(
-    withClient(command, async (client, words: string[], options: RunOptions) => {
-      const submitted = await client.json<SubmitView>(
-        'POST',
-        `/v1/tasks${options.id === undefined ? '' : `?id=${encodeURIComponent(options.id)}`}`,
-        documentOf(words, options),
-      );
-      print(submitted.id);
-      for (const warning of submitted.warnings ?? []) note(`warning: ${warning}`);
-      if (options.wait) noteImageVolumes(await waitForTask(client, submitted.id, options.waitTimeout * 1000));
-    }),
-  );
+  clientAction(command, async (client, words: string[], options: RunOptions) => {
+    const submitted = await client.json<SubmitView>(
+      'POST',
+      `/v1/tasks${options.id === undefined ? '' : `?id=${encodeURIComponent(options.id)}`}`,
+      documentOf(words, options),
+    );
+    print(submitted.id);
+    for (const warning of submitted.warnings ?? []) note(`warning: ${warning}`);
+    if (options.wait) noteImageVolumes(await waitForTask(client, submitted.id, options.waitTimeout * 1000));
+  });
 }

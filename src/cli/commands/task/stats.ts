@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
-import type { NodeView, StatsView } from '../../../services/api/schemas.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { examples, listOptions, whole, withClient } from '../../../terminal/command.ts';
+import type { NodeView, StatsView } from '../../../services/api/schemas.ts';
+import { clientAction, examples, listOptions, whole } from '../../../terminal/command.ts';
 import {
   bytes,
   type Column,
@@ -66,10 +66,8 @@ async function showTop(client: ApiClient): Promise<void> {
 export function statsCommand(program: Command): void {
   const stats = listOptions(program.command('stats').description('show resource usage of tasks on all machines'));
   stats.addHelpText('after', examples('task-org stats', 'task-org stats --filter node=node2'));
-  stats.action(
-    withClient(stats, async (client, options: ListOptions) =>
-      printList(await client.get<Listing<StatsView>>('/v1/stats'), COLUMNS, (s) => s.task, options),
-    ),
+  clientAction(stats, async (client, options: ListOptions) =>
+    printList(await client.get<Listing<StatsView>>('/v1/stats'), COLUMNS, (s) => s.task, options),
   );
 
   const top = program
@@ -77,14 +75,12 @@ export function statsCommand(program: Command): void {
     .description('show live resource usage of machines and tasks')
     .option('-n, --iterations <n>', 'exit after this many refreshes', whole(1));
   top.addHelpText('after', examples('task-org top', 'task-org top -n 1'));
-  top.action(
-    withClient(top, async (client, options: { iterations?: number }) => {
-      const rounds = options.iterations ?? (process.stdout.isTTY ? Number.POSITIVE_INFINITY : 1);
-      for (let i = 0; i < rounds; i++) {
-        if (i > 0) await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
-        if (process.stdout.isTTY && rounds > 1) process.stdout.write('\u001b[H\u001b[2J');
-        await showTop(client);
-      }
-    }),
-  );
+  clientAction(top, async (client, options: { iterations?: number }) => {
+    const rounds = options.iterations ?? (process.stdout.isTTY ? Number.POSITIVE_INFINITY : 1);
+    for (let i = 0; i < rounds; i++) {
+      if (i > 0) await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
+      if (process.stdout.isTTY && rounds > 1) process.stdout.write('\u001b[H\u001b[2J');
+      await showTop(client);
+    }
+  });
 }

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import { queryString } from '../../../client/query-string.ts';
-import { examples, listOptions, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
 import { age, type Column, type ListOptions, note, print, printList, time } from '../../../terminal/output.ts';
 import { lifetimeMs, pastTime } from '../../../terminal/time-options.ts';
 import { type ApiTokenView, type AuditEntry, type IssuedToken, ROLES } from '../model.ts';
@@ -29,48 +29,40 @@ export function apiTokenCommands(program: Command): void {
     .addOption(new Option('--role <role>', 'what it may do').choices(ROLES).default('viewer'))
     .option('--expires <duration>', 'its lifetime (default: until it is revoked)', lifetimeMs)
     .addHelpText('after', examples('task-org api-token create ci --role operator --expires 90d'));
-  create.action(
-    withClient(create, async (client, name: string, { role, expires }: { role: string; expires?: number }) => {
-      print((await client.json<IssuedToken>('POST', '/v1/api-tokens', { name, role, expiresMs: expires })).token);
-      if (process.stdout.isTTY) note('Save it now: it cannot be shown again.');
-    }),
-  );
+  clientAction(create, async (client, name: string, { role, expires }: { role: string; expires?: number }) => {
+    print((await client.json<IssuedToken>('POST', '/v1/api-tokens', { name, role, expiresMs: expires })).token);
+    if (process.stdout.isTTY) note('Save it now: it cannot be shown again.');
+  });
   const ls = listOptions(group.command('ls').description('list tokens and sessions')).addHelpText(
     'after',
     examples('task-org api-token ls'),
   );
-  ls.action(
-    withClient(ls, async (client, options: ListOptions) =>
-      printList<ApiTokenView>(await client.get('/v1/api-tokens'), TOKEN_COLUMNS, ({ id }) => id, options),
-    ),
+  clientAction(ls, async (client, options: ListOptions) =>
+    printList<ApiTokenView>(await client.get('/v1/api-tokens'), TOKEN_COLUMNS, ({ id }) => id, options),
   );
   const revoke = group
     .command('revoke <name...>')
     .alias('rm')
     .description('revoke tokens by name or id, with their sessions')
     .addHelpText('after', examples('task-org api-token revoke ci'));
-  revoke.action(
-    withClient(revoke, async (client, names: string[]) => {
-      for (const name of names) {
-        await client.json('DELETE', `/v1/api-tokens/${encodeURIComponent(name)}`);
-        print(name);
-      }
-    }),
-  );
+  clientAction(revoke, async (client, names: string[]) => {
+    for (const name of names) {
+      await client.json('DELETE', `/v1/api-tokens/${encodeURIComponent(name)}`);
+      print(name);
+    }
+  });
 }
 
 export function auditCommand(program: Command): void {
   const command = listOptions(program.command('audit').description('show who changed what over the network'))
     .option('--since <when>', 'an age or a date', pastTime)
     .addHelpText('after', examples('task-org audit --since 1d --filter user=ci'));
-  command.action(
-    withClient(command, async (client, options: ListOptions & { since?: number }) =>
-      printList<AuditEntry>(
-        await client.get(`/v1/audit${queryString({ since: options.since })}`),
-        AUDIT_COLUMNS,
-        ({ id }) => id,
-        options,
-      ),
+  clientAction(command, async (client, options: ListOptions & { since?: number }) =>
+    printList<AuditEntry>(
+      await client.get(`/v1/audit${queryString({ since: options.since })}`),
+      AUDIT_COLUMNS,
+      ({ id }) => id,
+      options,
     ),
   );
 }
@@ -80,5 +72,5 @@ export function caCommand(program: Command): void {
     .command('ca')
     .description("print the cluster's CA certificate")
     .addHelpText('after', examples('task-org ca > ca.pem'));
-  command.action(withClient(command, async (client) => print((await client.get<{ pem: string }>('/v1/ca')).pem)));
+  clientAction(command, async (client) => print((await client.get<{ pem: string }>('/v1/ca')).pem));
 }

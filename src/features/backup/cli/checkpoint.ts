@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { examples, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { backUpNow } from './backup/now.ts';
 
 export function checkpointCommand(program: Command): void {
@@ -14,5 +14,5 @@ export function checkpointCommand(program: Command): void {
         'task-org backup policy game --what memory   # every backup is one, and a failover resumes from it',
       ),
     );
-  command.action(withClient(command, (client, tasks: string[]) => backUpNow(client, tasks, true)));
+  clientAction(command, (client, tasks: string[]) => backUpNow(client, tasks, true));
 }

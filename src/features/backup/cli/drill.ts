@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { tasksOfStack } from '../../../client/stack-tasks.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { DrillView, VolumeView } from '../../../services/api/schemas-data.ts';
-import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
 import { bytes, type Column, type Listing, note, printList } from '../../../terminal/output.ts';
-import { tasksOfStack } from '../../../client/stack-tasks.ts';
-import type { ApiClient } from '../../../client/api-client.ts';
 
 const seconds = (ms: number): string => (ms === 0 ? '-' : `${(ms / 1000).toFixed(1)} s`);
 
@@ -54,31 +54,28 @@ port, and all of it is removed afterwards. It passes when its health check does;
 for 3 seconds, or, where restart is "no", to end with exit code 0.
 ${examples('task-org drill db', 'task-org drill db --on node3', 'task-org drill web.1 --format json')}`,
   );
-  command.action(
-    withClient(
-      command,
-      async (
-        client,
-        task: string | undefined,
-        { on, format, stack }: { on?: string; format?: string; stack?: string },
-      ) => {
-        const items = await setsToDrill(client, task, stack);
-        const done: DrillView[] = [];
-        try {
-          for (const { id } of items)
-            done.push(
-              await client.json('POST', `/v1/volumes/${encodeURIComponent(id)}/drill`, on === undefined ? {} : { on }),
-            );
-        } finally {
-          if (done.length > 0)
-            printList({ items: done }, COLUMNS, (d) => d.set, format === undefined ? {} : { format });
-        }
-        const failed = done.filter((d) => !d.ok).length;
-        if (failed > 0)
-          throw new TaskOrgError('refused', `${failed} of ${done.length} would not have come back`, {
-            hint: `task-org backup verify ${task ?? 'TASK'} says whether it is the data`,
-          });
-      },
-    ),
+  clientAction(
+    command,
+    async (
+      client,
+      task: string | undefined,
+      { on, format, stack }: { on?: string; format?: string; stack?: string },
+    ) => {
+      const items = await setsToDrill(client, task, stack);
+      const done: DrillView[] = [];
+      try {
+        for (const { id } of items)
+          done.push(
+            await client.json('POST', `/v1/volumes/${encodeURIComponent(id)}/drill`, on === undefined ? {} : { on }),
+          );
+      } finally {
+        if (done.length > 0) printList({ items: done }, COLUMNS, (d) => d.set, format === undefined ? {} : { format });
+      }
+      const failed = done.filter((d) => !d.ok).length;
+      if (failed > 0)
+        throw new TaskOrgError('refused', `${failed} of ${done.length} would not have come back`, {
+          hint: `task-org backup verify ${task ?? 'TASK'} says whether it is the data`,
+        });
+    },
   );
 }

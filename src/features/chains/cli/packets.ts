@@ -7,12 +7,12 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { checkValue } from '../../../model/schema-check.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
-import { formatOption, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, formatOption, whole } from '../../../terminal/command.ts';
 import { bytes, note, print, printList, printWarnings } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
 import { chainClient } from '../client.ts';
-import { CHAIN_LIMITS } from '../model.ts';
 import { MediaType, type Packet, type PacketResult } from '../model/messages.ts';
+import { CHAIN_LIMITS } from '../model.ts';
 import { milliseconds, type SessionOptions, sessionOption } from './options.ts';
 
 const MEDIA_TYPES = new Map([
@@ -123,32 +123,30 @@ export function sendCommand(chain: Command): void {
     .option('-o, --output <directory>', 'write each result to a file')
     .option('-q, --quiet', 'print only failures and counts')
     .addOption(formatOption('table, or json (one object a line)'));
-  send.action(
-    withClient(send, async (client, name: string, files: string[], options: SendOptions) => {
-      checkFiles(files);
-      if (options.output) mkdirSync(options.output, { recursive: true });
-      const names: string[] = [];
-      const packets = packetsOf(files.length > 0 ? files : ['-'], options, names);
-      const counts = { ok: 0, failed: 0, dropped: 0 };
-      const startedAt = performance.now();
-      const summary = () =>
-        `${counts.ok} ok, ${counts.failed} failed, ${counts.dropped} dropped in ${milliseconds(performance.now() - startedAt)}`;
-      const isSilent = options.format !== 'json' && (options.quiet || options.output);
-      const progress = isSilent ? setInterval(() => note(summary()), PROGRESS_EVERY_MS) : undefined;
-      let index = 0;
-      try {
-        for await (const result of chainClient(client).stream(name, packets, options.session)) {
-          counts[result.status]++;
-          printResult(names.shift() ?? '', ++index, result, options);
-        }
-      } finally {
-        clearInterval(progress);
-        if (files.length === 0 || files.includes('-')) process.stdin.destroy();
+  clientAction(send, async (client, name: string, files: string[], options: SendOptions) => {
+    checkFiles(files);
+    if (options.output) mkdirSync(options.output, { recursive: true });
+    const names: string[] = [];
+    const packets = packetsOf(files.length > 0 ? files : ['-'], options, names);
+    const counts = { ok: 0, failed: 0, dropped: 0 };
+    const startedAt = performance.now();
+    const summary = () =>
+      `${counts.ok} ok, ${counts.failed} failed, ${counts.dropped} dropped in ${milliseconds(performance.now() - startedAt)}`;
+    const isSilent = options.format !== 'json' && (options.quiet || options.output);
+    const progress = isSilent ? setInterval(() => note(summary()), PROGRESS_EVERY_MS) : undefined;
+    let index = 0;
+    try {
+      for await (const result of chainClient(client).stream(name, packets, options.session)) {
+        counts[result.status]++;
+        printResult(names.shift() ?? '', ++index, result, options);
       }
-      if (index > 1 || isSilent) note(summary());
-      if (counts.failed > 0 || (index > 0 && counts.ok === 0)) process.exitCode = 1;
-    }),
-  );
+    } finally {
+      clearInterval(progress);
+      if (files.length === 0 || files.includes('-')) process.stdin.destroy();
+    }
+    if (index > 1 || isSilent) note(summary());
+    if (counts.failed > 0 || (index > 0 && counts.ok === 0)) process.exitCode = 1;
+  });
 }
 
 export function profileCommand(chain: Command): void {
@@ -158,36 +156,34 @@ export function profileCommand(chain: Command): void {
     .addOption(typeOption())
     .option('-n, --count <packets>', 'packets per measurement (default: 10)', whole(1, 1000))
     .addOption(formatOption('table, or json (one object a line)'));
-  profile.action(
-    withClient(
-      profile,
-      async (client, name: string, sample: string, options: { type?: string; count?: number; format: string }) => {
-        checkFiles([sample]);
-        const progress = showProgress(false);
-        const items = await chainClient(client)
-          .profile(name, await readPacket(sample, options.type), {
-            count: options.count,
-            onEvent: ({ progress: step, warning }) => {
-              progress.end();
-              if (step) progress.step(step);
-              if (warning) printWarnings([warning]);
-            },
-          })
-          .finally(progress.end);
-        printList(
-          { items },
-          [
-            { title: 'HANDLER', value: (row) => row.handler },
-            { title: 'VARIANT', value: (row) => row.variant },
-            { title: 'NODE TYPE', value: (row) => row.nodeType },
-            { title: 'MACHINE', value: (row) => row.node },
-            { title: 'TIME', value: (row) => milliseconds(row.ms) },
-            { title: 'OUTPUT', value: (row) => bytes(row.outputBytes) },
-          ],
-          (row) => row.handler,
-          options,
-        );
-      },
-    ),
+  clientAction(
+    profile,
+    async (client, name: string, sample: string, options: { type?: string; count?: number; format: string }) => {
+      checkFiles([sample]);
+      const progress = showProgress(false);
+      const items = await chainClient(client)
+        .profile(name, await readPacket(sample, options.type), {
+          count: options.count,
+          onEvent: ({ progress: step, warning }) => {
+            progress.end();
+            if (step) progress.step(step);
+            if (warning) printWarnings([warning]);
+          },
+        })
+        .finally(progress.end);
+      printList(
+        { items },
+        [
+          { title: 'HANDLER', value: (row) => row.handler },
+          { title: 'VARIANT', value: (row) => row.variant },
+          { title: 'NODE TYPE', value: (row) => row.nodeType },
+          { title: 'MACHINE', value: (row) => row.node },
+          { title: 'TIME', value: (row) => milliseconds(row.ms) },
+          { title: 'OUTPUT', value: (row) => bytes(row.outputBytes) },
+        ],
+        (row) => row.handler,
+        options,
+      );
+    },
   );
 }

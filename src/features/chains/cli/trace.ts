@@ -2,7 +2,7 @@ import { Argument, type Command, Option } from 'commander';
 import { toCsv } from '../../../model/csv.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
-import { whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, whole } from '../../../terminal/command.ts';
 import { print, printList, printTable, printWarnings } from '../../../terminal/output.ts';
 import { pastTime } from '../../../terminal/time-options.ts';
 import { chainClient } from '../client.ts';
@@ -81,46 +81,40 @@ export function traceCommand(chain: Command): void {
     .option('--handler <name>', 'with a table: only this handler')
     .option('--since <when>', 'with a table: an age or a date', pastTime)
     .addOption(new Option('--format <format>', 'csv needs a table').choices(['table', 'json', 'csv']).default('table'));
-  trace.action(
-    withClient(
-      trace,
-      async (
-        client,
-        name: string,
-        table: keyof typeof TABLES | undefined,
-        options: RecordsQuery & { format: string },
-      ) => {
-        const { session, sequence, limit, handler, since, format } = options;
-        const api = chainClient(client);
-        const warn = (names: readonly string[]) =>
-          printWarnings(names.map((node) => `${node} does not answer; its records come from a second copy`));
-        if (table === undefined) {
-          if (format === 'csv' || handler !== undefined || since !== undefined)
-            throw new TaskOrgError(
-              'invalid_input',
-              '--handler, --since and --format csv need packet_info or proc_info',
-            );
-          const view = await api.trace(name, { session, sequence, limit });
-          if (format === 'json') print(JSON.stringify(view));
-          else printTrace(view, sequence !== undefined);
-          return warn(view.unreachable);
-        }
-        if (table === 'proc_info' && sequence !== undefined)
-          throw new TaskOrgError('invalid_input', '--sequence: only packet_info has sequence numbers');
-        const query = { session, sequence, limit, handler, since };
-        const page = await (table === 'packet_info' ? api.packetInfo(name, query) : api.procInfo(name, query));
-        const items: readonly Record<string, unknown>[] = page.items;
-        const names = Object.keys(TABLES[table].properties);
-        const columns = names.map((key) => ({
-          title: key.toUpperCase(),
-          value: (row: (typeof items)[number]) => String(row[key] ?? '-'),
-        }));
-        if (format === 'csv') process.stdout.write(toCsv(names, items));
-        else printList({ items }, columns, () => '', { format });
-        warn(page.unreachable);
-        if (page.truncated && limit === undefined)
-          printWarnings(['older rows were left out; use --limit or --handler']);
-      },
-    ),
+  clientAction(
+    trace,
+    async (
+      client,
+      name: string,
+      table: keyof typeof TABLES | undefined,
+      options: RecordsQuery & { format: string },
+    ) => {
+      const { session, sequence, limit, handler, since, format } = options;
+      const api = chainClient(client);
+      const warn = (names: readonly string[]) =>
+        printWarnings(names.map((node) => `${node} does not answer; its records come from a second copy`));
+      if (table === undefined) {
+        if (format === 'csv' || handler !== undefined || since !== undefined)
+          throw new TaskOrgError('invalid_input', '--handler, --since and --format csv need packet_info or proc_info');
+        const view = await api.trace(name, { session, sequence, limit });
+        if (format === 'json') print(JSON.stringify(view));
+        else printTrace(view, sequence !== undefined);
+        return warn(view.unreachable);
+      }
+      if (table === 'proc_info' && sequence !== undefined)
+        throw new TaskOrgError('invalid_input', '--sequence: only packet_info has sequence numbers');
+      const query = { session, sequence, limit, handler, since };
+      const page = await (table === 'packet_info' ? api.packetInfo(name, query) : api.procInfo(name, query));
+      const items: readonly Record<string, unknown>[] = page.items;
+      const names = Object.keys(TABLES[table].properties);
+      const columns = names.map((key) => ({
+        title: key.toUpperCase(),
+        value: (row: (typeof items)[number]) => String(row[key] ?? '-'),
+      }));
+      if (format === 'csv') process.stdout.write(toCsv(names, items));
+      else printList({ items }, columns, () => '', { format });
+      warn(page.unreachable);
+      if (page.truncated && limit === undefined) printWarnings(['older rows were left out; use --limit or --handler']);
+    },
   );
 }

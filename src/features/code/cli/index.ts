@@ -1,6 +1,6 @@
 import { writeFile } from 'node:fs/promises';
 import { Argument, type Command, Option } from 'commander';
-import { examples, formatOption, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption, whole } from '../../../terminal/command.ts';
 import { type Column, note, print, printError, printList, time } from '../../../terminal/output.ts';
 import { FILE_NAMES, STATUSES } from '../model.ts';
 import { invalid, PHASE_DEFAULTS, type RunPage, type RunView } from '../schemas.ts';
@@ -49,22 +49,20 @@ function runCommand(code: Command): void {
     .addHelpText('after', examples("task-org code run main.c --compile 'gcc main.c' --execute ./a.out --wait"));
   const execute = phaseOptions(command, 'execute');
   const compile = phaseOptions(command, 'compile');
-  command.action(
-    withClient(command, async (client, source: string, options: Options) => {
-      const run = await client.json<RunView>('POST', '/v1/code', {
-        source: await readUpload('source', source),
-        stdin: options.stdin && (await readUpload('stdin', options.stdin)),
-        data: options.data && (await readUpload('data', options.data)),
-        compile: compile(options),
-        execute: execute(options),
-        image: options.image,
-        user: options.user ?? process.env.USER,
-      });
-      if (run.message.startsWith('no machine')) note(`${run.id} is pending: ${run.message}`);
-      if (options.wait) await waitForRun(client, run.id, options.format === 'json');
-      else print(options.format === 'json' ? JSON.stringify(run) : run.id);
-    }),
-  );
+  clientAction(command, async (client, source: string, options: Options) => {
+    const run = await client.json<RunView>('POST', '/v1/code', {
+      source: await readUpload('source', source),
+      stdin: options.stdin && (await readUpload('stdin', options.stdin)),
+      data: options.data && (await readUpload('data', options.data)),
+      compile: compile(options),
+      execute: execute(options),
+      image: options.image,
+      user: options.user ?? process.env.USER,
+    });
+    if (run.message.startsWith('no machine')) note(`${run.id} is pending: ${run.message}`);
+    if (options.wait) await waitForRun(client, run.id, options.format === 'json');
+    else print(options.format === 'json' ? JSON.stringify(run) : run.id);
+  });
 }
 
 const COLUMNS: readonly Column<RunView>[] = [
@@ -91,16 +89,14 @@ function searchCommand(code: Command): void {
     .option('-q, --quiet', 'only ids')
     .addOption(formatOption('table, or json (one object a line)'))
     .addHelpText('after', examples('task-org code search --status run-failed --since 1h'));
-  command.action(
-    withClient(command, async (client, options: Options) => {
-      const query = new URLSearchParams();
-      for (const key of ['id', 'user', 'status', 'since', 'until', 'order', 'limit', 'page'])
-        if (options[key] !== undefined) query.set(key, options[key]);
-      const found = await client.get<RunPage>(`/v1/code?${query}`);
-      printList(found, COLUMNS, (run) => run.id, options);
-      if (found.pages > 1) note(`page ${found.page} of ${found.pages} (${found.total} runs); see --page`);
-    }),
-  );
+  clientAction(command, async (client, options: Options) => {
+    const query = new URLSearchParams();
+    for (const key of ['id', 'user', 'status', 'since', 'until', 'order', 'limit', 'page'])
+      if (options[key] !== undefined) query.set(key, options[key]);
+    const found = await client.get<RunPage>(`/v1/code?${query}`);
+    printList(found, COLUMNS, (run) => run.id, options);
+    if (found.pages > 1) note(`page ${found.page} of ${found.pages} (${found.total} runs); see --page`);
+  });
 }
 
 export function codeCommands(program: Command): void {
@@ -114,29 +110,25 @@ export function codeCommands(program: Command): void {
     .option('--wait', WAIT_HELP)
     .addOption(formatOption('table, or json'))
     .addHelpText('after', examples('task-org code get 3f9a'));
-  get.action(
-    withClient(get, async (client, id: string, { wait, format }: Options) => {
-      if (wait) return waitForRun(client, id, format === 'json');
-      const run = await client.get<RunView>(runPath(id));
-      return format === 'json' ? print(JSON.stringify(run)) : printRun(run);
-    }),
-  );
+  clientAction(get, async (client, id: string, { wait, format }: Options) => {
+    if (wait) return waitForRun(client, id, format === 'json');
+    const run = await client.get<RunView>(runPath(id));
+    return format === 'json' ? print(JSON.stringify(run)) : printRun(run);
+  });
 
   const cancel = code
     .command('cancel <id...>')
     .description('cancel runs')
     .addHelpText('after', examples('task-org code cancel 3f9a'));
-  cancel.action(
-    withClient(cancel, async (client, ids: string[]) => {
-      for (const id of ids) {
-        try {
-          print((await client.json<RunView>('POST', `${runPath(id)}/cancel`)).id);
-        } catch (error) {
-          process.exitCode = printError(error);
-        }
+  clientAction(cancel, async (client, ids: string[]) => {
+    for (const id of ids) {
+      try {
+        print((await client.json<RunView>('POST', `${runPath(id)}/cancel`)).id);
+      } catch (error) {
+        process.exitCode = printError(error);
       }
-    }),
-  );
+    }
+  });
 
   const save = code
     .command('download <id>')
@@ -144,11 +136,9 @@ export function codeCommands(program: Command): void {
     .addArgument(new Argument('[file]', 'which file').choices(FILE_NAMES).default('stdout'))
     .option('-o, --output <path>', 'write to a file instead of standard output')
     .addHelpText('after', examples('task-org code download 3f9a stderr -o errors.txt'));
-  save.action(
-    withClient(save, async (client, id: string, file: string, { output }: Options) => {
-      const content = await download(client, id, file);
-      if (output === undefined) await writeOutput(process.stdout, content);
-      else await writeFile(output, content).catch((error: Error) => Promise.reject(invalid('--output', error.message)));
-    }),
-  );
+  clientAction(save, async (client, id: string, file: string, { output }: Options) => {
+    const content = await download(client, id, file);
+    if (output === undefined) await writeOutput(process.stdout, content);
+    else await writeFile(output, content).catch((error: Error) => Promise.reject(invalid('--output', error.message)));
+  });
 }

@@ -1,8 +1,8 @@
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
-import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { examples, formatOption, listOptions, whole, withClient } from '../../../terminal/command.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { clientAction, examples, formatOption, listOptions, whole } from '../../../terminal/command.ts';
 import { age, bytes, type ListOptions, note, print, printList } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
 
@@ -41,7 +41,7 @@ export function exportCommands(backup: Command): void {
       'task-org cluster restore --from /mnt/usb/cluster --key-file ~/cluster.key',
     ),
   );
-  command.action(withClient(command, exportTasks));
+  clientAction(command, exportTasks);
   exportsCommand(backup);
 }
 
@@ -102,42 +102,40 @@ function exportsCommand(backup: Command): void {
     'after',
     examples('task-org backup exports /mnt/usb/cluster', 'task-org backup exports /mnt/usb/cluster --verify'),
   );
-  command.action(
-    withClient(command, async (_client, dir: string, options: ListOptions & { readonly verify?: boolean }) => {
-      const { readManifests, dirError } = await import('../export-dir.ts');
-      const path = resolve(dir);
-      const { sound, broken } = await readManifests(path).catch((error: unknown) => {
-        throw dirError(path, error);
-      });
-      if (sound.length + broken.length === 0) throw new TaskOrgError('not_found', `${dir} holds no export`);
-      const progress = showProgress(options.format === 'json' || options.quiet === true);
-      const { verifyExports } = await import('../verify-export.ts');
-      const verified = options.verify ? await verifyExports(path, sound, progress).finally(progress.end) : undefined;
-      const stateOf = (at: number): string => {
-        const lacking = verified?.lacking.get(at);
-        return lacking === undefined ? (verified === undefined ? '' : 'sound') : `DAMAGED: ${lacking} not whole`;
-      };
-      const items = sound.map(
-        ({ about: { whole: _whole, ...about } }): ExportRow => ({ ...about, state: stateOf(about.at) }),
-      );
-      printList(
-        { items },
-        [
-          { title: 'EXPORT', value: (row) => new Date(row.at).toISOString() },
-          { title: 'AGE', value: (row) => age(row.at) },
-          { title: 'TASKS', value: (row) => String(row.tasks) },
-          { title: 'IMAGES', value: (row) => String(row.images) },
-          { title: 'SIZE', value: (row) => bytes(row.sizeBytes) },
-          { title: 'STATE', value: (row) => row.state },
-        ],
-        (row) => new Date(row.at).toISOString(),
-        options,
-      );
-      if (broken.length === 0 && (verified?.lacking.size ?? 0) === 0) return;
-      throw new TaskOrgError('refused', `not all of ${dir} can be restored`, {
-        details: broken.map(({ path: file, error }) => ({ path: file, message: error.message })),
-        hint: 'the next export copies what the cluster still has; older ones stay as they are',
-      });
-    }),
-  );
+  clientAction(command, async (_client, dir: string, options: ListOptions & { readonly verify?: boolean }) => {
+    const { readManifests, dirError } = await import('../export-dir.ts');
+    const path = resolve(dir);
+    const { sound, broken } = await readManifests(path).catch((error: unknown) => {
+      throw dirError(path, error);
+    });
+    if (sound.length + broken.length === 0) throw new TaskOrgError('not_found', `${dir} holds no export`);
+    const progress = showProgress(options.format === 'json' || options.quiet === true);
+    const { verifyExports } = await import('../verify-export.ts');
+    const verified = options.verify ? await verifyExports(path, sound, progress).finally(progress.end) : undefined;
+    const stateOf = (at: number): string => {
+      const lacking = verified?.lacking.get(at);
+      return lacking === undefined ? (verified === undefined ? '' : 'sound') : `DAMAGED: ${lacking} not whole`;
+    };
+    const items = sound.map(
+      ({ about: { whole: _whole, ...about } }): ExportRow => ({ ...about, state: stateOf(about.at) }),
+    );
+    printList(
+      { items },
+      [
+        { title: 'EXPORT', value: (row) => new Date(row.at).toISOString() },
+        { title: 'AGE', value: (row) => age(row.at) },
+        { title: 'TASKS', value: (row) => String(row.tasks) },
+        { title: 'IMAGES', value: (row) => String(row.images) },
+        { title: 'SIZE', value: (row) => bytes(row.sizeBytes) },
+        { title: 'STATE', value: (row) => row.state },
+      ],
+      (row) => new Date(row.at).toISOString(),
+      options,
+    );
+    if (broken.length === 0 && (verified?.lacking.size ?? 0) === 0) return;
+    throw new TaskOrgError('refused', `not all of ${dir} can be restored`, {
+      details: broken.map(({ path: file, error }) => ({ path: file, message: error.message })),
+      hint: 'the next export copies what the cluster still has; older ones stay as they are',
+    });
+  });
 }

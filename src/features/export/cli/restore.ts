@@ -1,8 +1,8 @@
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
-import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
 import { bytes, note, print } from '../../../terminal/output.ts';
 import { showProgress } from '../../../terminal/progress.ts';
 import type { FeatureRestores } from '../../restore.ts';
@@ -35,7 +35,7 @@ export function restoreCommand(cluster: Command, features: FeatureRestores): voi
       'task-org cluster restore --from /mnt/usb/cluster --key-file - --at 2026-05-31',
     ),
   );
-  command.action(withClient(command, (client, options: Options) => restore(client, options, features)));
+  clientAction(command, (client, options: Options) => restore(client, options, features));
 }
 
 async function restore(client: ApiClient, options: Options, features: FeatureRestores): Promise<void> {

@@ -1,9 +1,9 @@
 import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
-import type { BringLine } from '../routes.ts';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
 import { note, print } from '../../../terminal/output.ts';
+import type { BringLine } from '../routes.ts';
 
 interface Options {
   readonly format: string;
@@ -15,21 +15,17 @@ export function bringCommands(image: Command): void {
     .description('copy the newest build of an image to machines that lack it or have another one')
     .addOption(formatOption('text, or json (progress as one object per line)'));
   push.addHelpText('after', examples('task-org image push shop:3 node2 node3'));
-  push.action(
-    withClient(push, async (client, name: string, nodes: string[], options: Options) => {
-      await bring(client, { image: name, nodes }, options);
-    }),
-  );
+  clientAction(push, async (client, name: string, nodes: string[], options: Options) => {
+    await bring(client, { image: name, nodes }, options);
+  });
   const pull = image
     .command('pull <image>')
     .description("copy the newest build of an image to this peer's machine, or pull it if no machine has one")
     .addOption(formatOption('text, or json (progress as one object per line)'));
   pull.addHelpText('after', examples('task-org image pull shop:3'));
-  pull.action(
-    withClient(pull, async (client, name: string, options: Options) => {
-      await bring(client, { image: name }, options);
-    }),
-  );
+  clientAction(pull, async (client, name: string, options: Options) => {
+    await bring(client, { image: name }, options);
+  });
 }
 
 async function bring(client: ApiClient, body: { image: string; nodes?: string[] }, options: Options): Promise<void> {

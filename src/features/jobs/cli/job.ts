@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatDuration } from '../../../model/human-units.ts';
-import { collect, examples, formatOption, listOptions, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, collect, examples, formatOption, listOptions, whole } from '../../../terminal/command.ts';
 import { MOVE_TIMEOUT_S, type MoveOptions, move } from '../../../terminal/move.ts';
 import {
   age,
@@ -50,10 +50,8 @@ function submitCommand(parent: Command): void {
       'after',
       examples('task-org job submit job.yaml --wait', 'task-org job submit --cpus 2 --image alpine -- sh -c nproc'),
     );
-  command.action(
-    withClient(command, async (client, words: string[]) =>
-      (await import('./submit.ts')).submitJobs(client, words, command),
-    ),
+  clientAction(command, async (client, words: string[]) =>
+    (await import('./submit.ts')).submitJobs(client, words, command),
   );
 }
 
@@ -86,21 +84,17 @@ const SCHEDULE_COLUMNS: readonly Column<ScheduleView>[] = [
 function listCommands(parent: Command): void {
   const ls = listOptions(parent.command('ls').alias('list').description('list queued, running and finished jobs'));
   ls.addHelpText('after', examples('task-org job ls --filter state=queued --no-trunc'));
-  ls.action(
-    withClient(ls, async (client, options: ListOptions) =>
-      printList({ items: await fetchJobs(client) }, JOB_COLUMNS, (job) => job.name, options),
-    ),
+  clientAction(ls, async (client, options: ListOptions) =>
+    printList({ items: await fetchJobs(client) }, JOB_COLUMNS, (job) => job.name, options),
   );
   const schedules = listOptions(parent.command('schedules').description('list cron schedules'));
   schedules.addHelpText('after', examples('task-org job schedules'));
-  schedules.action(
-    withClient(schedules, async (client, options: ListOptions) =>
-      printList(
-        await client.get<Listing<ScheduleView>>('/v1/job-schedules'),
-        SCHEDULE_COLUMNS,
-        (one) => one.name,
-        options,
-      ),
+  clientAction(schedules, async (client, options: ListOptions) =>
+    printList(
+      await client.get<Listing<ScheduleView>>('/v1/job-schedules'),
+      SCHEDULE_COLUMNS,
+      (one) => one.name,
+      options,
     ),
   );
 }
@@ -116,14 +110,12 @@ function forEachJob<Options>(
     .command(`${verb} <job...>`)
     .description(description)
     .addHelpText('after', examples(`task-org job ${verb} render`));
-  return command.action(
-    withClient(command, async (client, names: string[], options: Options) => {
-      for (const name of names)
-        await act(client, name, options).catch((error: unknown) => {
-          process.exitCode = printError(error);
-        });
-    }),
-  );
+  return clientAction(command, async (client, names: string[], options: Options) => {
+    for (const name of names)
+      await act(client, name, options).catch((error: unknown) => {
+        process.exitCode = printError(error);
+      });
+  });
 }
 
 async function migrate(client: ApiClient, name: string, options: MoveOptions): Promise<void> {

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { decodeFrames, errorOfFrame, FRAME } from '../../../services/remote/stream-frames.ts';
-import { examples, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, whole } from '../../../terminal/command.ts';
 import { logWriter } from '../../../terminal/log-output.ts';
 import { printError } from '../../../terminal/output.ts';
 import type { JobDetail } from '../schemas.ts';
@@ -63,22 +63,18 @@ export function logsCommand(parent: Command): void {
     )
     .option('--raw', 'do not escape control characters on a terminal')
     .addHelpText('after', examples('task-org job logs -f render', 'task-org job logs pair client'));
-  command.action(
-    withClient(command, async (client, name: string, only: string | undefined, options: Options) => {
-      const first = await client.get<JobDetail>(jobPath(name));
-      const isArray = first.name !== name;
-      const jobs = isArray
-        ? (await fetchJobs(client, name)).filter(
-            (job) => job.submission === name && (job.attempts > 0 || options.follow),
-          )
-        : [first];
-      const tasks = only === undefined ? first.tasks.map((task) => task.name) : [only];
-      for (const job of jobs) {
-        const labelOf = (task: string): string => `${isArray ? job.name : ''} ${tasks.length > 1 ? task : ''}`.trim();
-        if (options.follow)
-          await Promise.all(tasks.map((task) => printLogs(client, job.name, task, labelOf(task), options)));
-        else for (const task of tasks) await printLogs(client, job.name, task, labelOf(task), options);
-      }
-    }),
-  );
+  clientAction(command, async (client, name: string, only: string | undefined, options: Options) => {
+    const first = await client.get<JobDetail>(jobPath(name));
+    const isArray = first.name !== name;
+    const jobs = isArray
+      ? (await fetchJobs(client, name)).filter((job) => job.submission === name && (job.attempts > 0 || options.follow))
+      : [first];
+    const tasks = only === undefined ? first.tasks.map((task) => task.name) : [only];
+    for (const job of jobs) {
+      const labelOf = (task: string): string => `${isArray ? job.name : ''} ${tasks.length > 1 ? task : ''}`.trim();
+      if (options.follow)
+        await Promise.all(tasks.map((task) => printLogs(client, job.name, task, labelOf(task), options)));
+      else for (const task of tasks) await printLogs(client, job.name, task, labelOf(task), options);
+    }
+  });
 }

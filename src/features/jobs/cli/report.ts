@@ -1,12 +1,12 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname, extname, join } from 'node:path';
 import { type Command, Option } from 'commander';
-import { examples, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { logWriter } from '../../../terminal/log-output.ts';
 import { note, print } from '../../../terminal/output.ts';
 import { formatTable } from '../../../terminal/table.ts';
-import { reportHtml, summaryTable } from '../model/report-html.ts';
 import { buildReport, type Report, reportCsv } from '../model/report.ts';
+import { reportHtml, summaryTable } from '../model/report-html.ts';
 import type { SchedulerView } from '../schemas.ts';
 import { duration } from './options.ts';
 import { fetchJobs } from './requests.ts';
@@ -24,26 +24,24 @@ export function reportCommand(parent: Command): void {
     .option('--prefix <text>', 'only jobs whose name starts with it')
     .option('--since <duration>', 'only jobs submitted in this time, such as 1h', duration)
     .addHelpText('after', examples('task-org job report --since 1h', 'task-org job report --format csv'));
-  command.action(
-    withClient(
-      command,
-      async (client, options: { output?: string; format?: Format; prefix?: string; since?: number }) => {
-        const { output = 'job-report', format, prefix, since = Infinity } = options;
-        const jobs = (await fetchJobs(client, prefix)).filter((job) => job.submittedAt >= Date.now() - since);
-        const { machines } = await client.get<SchedulerView>('/v1/scheduler');
-        const report = buildReport(jobs, new Map(machines.map(({ name, cpus }) => [name, cpus])));
-        if (report.strategies.length === 0) note('warning: no matching job has finished');
-        if (format && options.output === undefined)
-          return logWriter(process.stdout, false)(Buffer.from(RENDERERS[format](report)));
-        const only = format ?? FORMATS.find((one) => extname(output) === `.${one}`);
-        print(formatTable(summaryTable(report)));
-        for (const one of only ? [only] : FORMATS) {
-          const path = only ? output : join(output, `report.${one}`);
-          await mkdir(dirname(path), { recursive: true });
-          await writeFile(path, RENDERERS[one](report));
-          note(`wrote ${path}`);
-        }
-      },
-    ),
+  clientAction(
+    command,
+    async (client, options: { output?: string; format?: Format; prefix?: string; since?: number }) => {
+      const { output = 'job-report', format, prefix, since = Infinity } = options;
+      const jobs = (await fetchJobs(client, prefix)).filter((job) => job.submittedAt >= Date.now() - since);
+      const { machines } = await client.get<SchedulerView>('/v1/scheduler');
+      const report = buildReport(jobs, new Map(machines.map(({ name, cpus }) => [name, cpus])));
+      if (report.strategies.length === 0) note('warning: no matching job has finished');
+      if (format && options.output === undefined)
+        return logWriter(process.stdout, false)(Buffer.from(RENDERERS[format](report)));
+      const only = format ?? FORMATS.find((one) => extname(output) === `.${one}`);
+      print(formatTable(summaryTable(report)));
+      for (const one of only ? [only] : FORMATS) {
+        const path = only ? output : join(output, `report.${one}`);
+        await mkdir(dirname(path), { recursive: true });
+        await writeFile(path, RENDERERS[one](report));
+        note(`wrote ${path}`);
+      }
+    },
   );
 }

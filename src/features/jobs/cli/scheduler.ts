@@ -1,7 +1,7 @@
 import { Argument, type Command, Option } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatDuration } from '../../../model/human-units.ts';
-import { examples, formatOption, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption, whole } from '../../../terminal/command.ts';
 import { bytes, print, printTable } from '../../../terminal/output.ts';
 import { formatTable } from '../../../terminal/table.ts';
 import { STRATEGIES } from '../model.ts';
@@ -39,10 +39,8 @@ export function schedulerCommands(program: Command): void {
     .description('show the settings, the queue and reserved resources')
     .addOption(formatOption('table or json'))
     .addHelpText('after', examples('task-org scheduler show'));
-  show.action(
-    withClient(show, async (client, { format }: { format: string }) =>
-      printScheduler(await client.get('/v1/scheduler'), format),
-    ),
+  clientAction(show, async (client, { format }: { format: string }) =>
+    printScheduler(await client.get('/v1/scheduler'), format),
   );
   const set = scheduler
     .command('set')
@@ -57,32 +55,21 @@ export function schedulerCommands(program: Command): void {
     .option('--max-finished <jobs>', 'most finished jobs kept', whole(1))
     .addOption(formatOption('table or json'))
     .addHelpText('after', examples('task-org scheduler set best-fit-decreasing --wait-time 500ms'));
-  set.action(
-    withClient(set, async (client, named: string | undefined) => {
-      const {
-        strategy = named,
-        waitTime,
-        ageing,
-        reserveAfter,
-        retention,
-        maxQueued,
-        maxFinished,
-        format,
-      } = set.opts();
-      const patch = {
-        strategy,
-        waitTimeMs: waitTime,
-        ageingMs: ageing,
-        reserveAfterMs: reserveAfter,
-        retentionMs: retention,
-        maxQueued,
-        maxFinished,
-      };
-      if (Object.values(patch).every((value) => value === undefined))
-        throw new TaskOrgError('invalid_input', 'expected a strategy or an option', {
-          hint: 'task-org scheduler set --help',
-        });
-      printScheduler(await client.json('PUT', '/v1/scheduler', patch), format);
-    }),
-  );
+  clientAction(set, async (client, named: string | undefined) => {
+    const { strategy = named, waitTime, ageing, reserveAfter, retention, maxQueued, maxFinished, format } = set.opts();
+    const patch = {
+      strategy,
+      waitTimeMs: waitTime,
+      ageingMs: ageing,
+      reserveAfterMs: reserveAfter,
+      retentionMs: retention,
+      maxQueued,
+      maxFinished,
+    };
+    if (Object.values(patch).every((value) => value === undefined))
+      throw new TaskOrgError('invalid_input', 'expected a strategy or an option', {
+        hint: 'task-org scheduler set --help',
+      });
+    printScheduler(await client.json('PUT', '/v1/scheduler', patch), format);
+  });
 }

@@ -1,9 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { Argument, type Command, Option } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { examples, formatOption, whole, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption, whole } from '../../../terminal/command.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
-import { JOB_LIMITS } from '../model.ts';
 import {
   type Arrival,
   MAX_STRESS_JOBS,
@@ -12,6 +11,7 @@ import {
   STRESS_PATTERNS,
   type StressOptions,
 } from '../model/stress.ts';
+import { JOB_LIMITS } from '../model.ts';
 import { decimal, duration, positive, rangeOf } from './options.ts';
 import { hasCode, postJob, waitForJob } from './requests.ts';
 
@@ -130,5 +130,5 @@ export function stressCommand(program: Command): void {
         'task-org stress bursty --lambda 0.2 --cpus 1-4 --seed 7',
       ),
     );
-  command.action(withClient(command, stress));
+  clientAction(command, stress);
 }

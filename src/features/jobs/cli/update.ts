@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { examples, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples } from '../../../terminal/command.ts';
 import { print, printWarnings } from '../../../terminal/output.ts';
 import type { LimitsView } from '../schemas.ts';
 
@@ -11,21 +11,19 @@ export function updateCommand(program: Command): void {
     .option('--cpuset-cpus <list>', 'exactly these cores, such as 0-2,5')
     .option('-m, --memory <size>', 'memory limit')
     .addHelpText('after', examples('task-org update db --cpuset-cpus 2-3 --memory 2g'));
-  command.action(
-    withClient(
-      command,
-      async (client, tasks: string[], { cpus, cpusetCpus, memory }: Record<string, string | undefined>) => {
-        for (const task of tasks) {
-          const { name, warnings } = await client.json<LimitsView>(
-            'PUT',
-            `/v1/tasks/${encodeURIComponent(task)}/limits`,
-            { cpus, cpuset: cpusetCpus, memory },
-          );
-          print(name);
-          printWarnings(warnings);
-          if (warnings.length > 0) process.exitCode = 1;
-        }
-      },
-    ),
+  clientAction(
+    command,
+    async (client, tasks: string[], { cpus, cpusetCpus, memory }: Record<string, string | undefined>) => {
+      for (const task of tasks) {
+        const { name, warnings } = await client.json<LimitsView>(
+          'PUT',
+          `/v1/tasks/${encodeURIComponent(task)}/limits`,
+          { cpus, cpuset: cpusetCpus, memory },
+        );
+        print(name);
+        printWarnings(warnings);
+        if (warnings.length > 0) process.exitCode = 1;
+      }
+    },
   );
 }

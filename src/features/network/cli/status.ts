@@ -1,28 +1,27 @@
 import type { Command } from 'commander';
-import { examples, formatOption, withClient } from '../../../terminal/command.ts';
+import { clientAction, examples, formatOption } from '../../../terminal/command.ts';
 import { print, printTable } from '../../../terminal/output.ts';
-import type { NetworkStatus } from '../views.ts';
 import { printNetworkSummary } from '../client.ts';
+import type { NetworkStatus } from '../views.ts';
 
 export function statusCommand(network: Command): void {
   const command = network
     .command('status')
     .description("show the service network's settings, subnets and problems")
     .addOption(formatOption('table, or json'));
-  command.addHelpText('after', examples('task-org network status')).action(
-    withClient(command, async (client, { format }: { format?: string }) => {
-      const status = await client.get<NetworkStatus>('/v1/network');
-      if (format === 'json') return print(JSON.stringify(status));
-      printNetworkSummary(status);
-      print(`domain    ${status.domain}\n`);
-      printTable<NetworkStatus['machines'][number]>(
-        [
-          { title: 'MACHINE', value: (one) => one.name },
-          { title: 'SUBNET', value: (one) => one.subnet ?? 'none' },
-          { title: 'ADDRESS', value: (one) => one.address ?? '' },
-        ],
-        status.machines,
-      );
-    }),
-  );
+  command.addHelpText('after', examples('task-org network status'));
+  clientAction(command, async (client, { format }: { format?: string }) => {
+    const status = await client.get<NetworkStatus>('/v1/network');
+    if (format === 'json') return print(JSON.stringify(status));
+    printNetworkSummary(status);
+    print(`domain    ${status.domain}\n`);
+    printTable<NetworkStatus['machines'][number]>(
+      [
+        { title: 'MACHINE', value: (one) => one.name },
+        { title: 'SUBNET', value: (one) => one.subnet ?? 'none' },
+        { title: 'ADDRESS', value: (one) => one.address ?? '' },
+      ],
+      status.machines,
+    );
+  });
 }

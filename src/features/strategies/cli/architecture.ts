@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import { formatBytes } from '../../../model/human-units.ts';
-import { collect, examples, formatOption, listOptions, pairs, withClient } from '../../../terminal/command.ts';
-import { type Column, type ListOptions, note, print, printList, printWarnings } from '../../../terminal/output.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
+import { clientAction, collect, examples, formatOption, listOptions, pairs } from '../../../terminal/command.ts';
+import { type Column, type ListOptions, note, print, printList, printWarnings } from '../../../terminal/output.ts';
 import { architectureClient } from '../client.ts';
 import { ArchitectureDocument } from '../model/documents.ts';
 import type { ArchitectureView, DataSetView, InstanceView } from '../schemas.ts';
@@ -16,11 +16,8 @@ function action<A extends unknown[]>(
   example: string,
   run: (api: Architectures, ...args: A) => Promise<void>,
 ): void {
-  command
-    .addHelpText('after', examples(`task-org architecture ${example}`))
-    .action(
-      withClient(command, (client, ...args: A) => run(architectureClient(client), ...args)) as () => Promise<void>,
-    );
+  command.addHelpText('after', examples(`task-org architecture ${example}`));
+  clientAction(command, (client, ...args: A) => run(architectureClient(client), ...args));
 }
 
 const COLUMNS: Column<ArchitectureView>[] = [
@@ -77,10 +74,9 @@ function repositoryCommands(group: Command): void {
     }
   });
   const ls = listOptions(group.command('ls').description('list architectures and their instances'));
-  ls.addHelpText('after', examples('task-org architecture ls')).action(
-    withClient(ls, async (client, options: ListOptions) =>
-      printList<ArchitectureView>(await client.get('/v1/architectures'), COLUMNS, ({ name }) => name, options),
-    ),
+  ls.addHelpText('after', examples('task-org architecture ls'));
+  clientAction(ls, async (client, options: ListOptions) =>
+    printList<ArchitectureView>(await client.get('/v1/architectures'), COLUMNS, ({ name }) => name, options),
   );
   const rm = group
     .command('rm <name>')

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatDuration } from '../../../model/human-units.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
-import { collect, examples, formatOption, listOptions, withClient } from '../../../terminal/command.ts';
+import { clientAction, collect, examples, formatOption, listOptions } from '../../../terminal/command.ts';
 import {
   age,
   type Column,
@@ -27,9 +27,8 @@ function action<A extends unknown[]>(
   example: string,
   run: (api: Strategies, ...args: A) => Promise<void>,
 ): void {
-  command
-    .addHelpText('after', examples(`task-org strategy ${example}`))
-    .action(withClient(command, (client, ...args: A) => run(strategyClient(client), ...args)) as () => Promise<void>);
+  command.addHelpText('after', examples(`task-org strategy ${example}`));
+  clientAction(command, (client, ...args: A) => run(strategyClient(client), ...args));
 }
 
 const COLUMNS: Column<StrategyView>[] = [
@@ -131,10 +130,9 @@ export function strategyCommands(program: Command): void {
   const group = program.command('strategy').description('keep a service up with fallback architectures');
   lifecycleCommands(group);
   const ls = listOptions(group.command('ls').description('list strategies'));
-  ls.addHelpText('after', examples('task-org strategy ls')).action(
-    withClient(ls, async (client, options: ListOptions) =>
-      printList<StrategyView>(await client.get('/v1/strategies'), COLUMNS, ({ name }) => name, options),
-    ),
+  ls.addHelpText('after', examples('task-org strategy ls'));
+  clientAction(ls, async (client, options: ListOptions) =>
+    printList<StrategyView>(await client.get('/v1/strategies'), COLUMNS, ({ name }) => name, options),
   );
   const why = group
     .command('why <name>')

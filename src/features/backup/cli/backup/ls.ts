@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
-import type { BackupView } from '../../../../services/api/schemas-data.ts';
 import type { ApiClient } from '../../../../client/api-client.ts';
-import { examples, listOptions, withClient } from '../../../../terminal/command.ts';
+import type { BackupView } from '../../../../services/api/schemas-data.ts';
+import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
 import {
   age,
   bytes,
@@ -46,9 +46,7 @@ export function lsCommand(backup: Command): void {
     'after',
     examples('task-org backup ls db', 'task-org backup ls --filter kind=branch', 'task-org backup ls -q db'),
   );
-  command.action(
-    withClient(command, async (client, task: string | undefined, options: ListOptions) =>
-      printList(await listBackups(client, task), backupColumns(options), (b) => b.id, options),
-    ),
+  clientAction(command, async (client, task: string | undefined, options: ListOptions) =>
+    printList(await listBackups(client, task), backupColumns(options), (b) => b.id, options),
   );
 }

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
+import type { ApiClient } from '../../../../client/api-client.ts';
 import { toTaskOrgError } from '../../../../model/errors.ts';
 import type { BackupView } from '../../../../services/api/schemas-data.ts';
-import type { ApiClient } from '../../../../client/api-client.ts';
-import { examples, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples } from '../../../../terminal/command.ts';
 import { bytes, note, print, shortId } from '../../../../terminal/output.ts';
 
 export function nowCommand(backup: Command): void {
@@ -10,7 +10,7 @@ export function nowCommand(backup: Command): void {
     .command('now <task...>')
     .description('take a manual backup, kept until `backup rm`; returns once other machines have it');
   command.addHelpText('after', examples('task-org backup now db'));
-  command.action(withClient(command, (client, tasks: string[]) => backUpNow(client, tasks, false)));
+  clientAction(command, (client, tasks: string[]) => backUpNow(client, tasks, false));
 }
 
 interface BackupResult {

@@ -3,7 +3,7 @@ import { LIMITS } from '../../../../model/limits.ts';
 import { TIER_NAMES } from '../../../../model/retention.ts';
 import type { BackupPolicy } from '../../../../model/task-spec.ts';
 import type { TaskDetail } from '../../../../services/api/schemas.ts';
-import { examples, whole, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples, whole } from '../../../../terminal/command.ts';
 import { print } from '../../../../terminal/output.ts';
 
 interface Flags {
@@ -76,31 +76,29 @@ export function policyCommand(backup: Command): void {
       'task-org backup policy db off',
     ),
   );
-  command.action(
-    withClient(
-      command,
-      async (
-        client,
-        task: string,
-        off: string | undefined,
-        { every, copies, keep, powerCutWait, before, after, what }: Flags,
-      ) => {
-        const path = `/v1/tasks/${encodeURIComponent(task)}`;
-        const asked = Object.entries({
-          every,
-          copies,
-          keep,
-          powerCutWait,
-          before,
-          after,
-          what: what?.split(','),
-        }).filter(([, value]) => value !== undefined);
-        if (off !== undefined || asked.length > 0)
-          await client.json('PUT', `${path}/backup`, { backup: off ?? Object.fromEntries(asked) });
-        const { name, spec } = await client.get<TaskDetail>(path);
-        const policy = (spec as { readonly backup?: BackupPolicy }).backup;
-        print(`${name}: ${policy === undefined ? 'off' : describe(policy)}`);
-      },
-    ),
+  clientAction(
+    command,
+    async (
+      client,
+      task: string,
+      off: string | undefined,
+      { every, copies, keep, powerCutWait, before, after, what }: Flags,
+    ) => {
+      const path = `/v1/tasks/${encodeURIComponent(task)}`;
+      const asked = Object.entries({
+        every,
+        copies,
+        keep,
+        powerCutWait,
+        before,
+        after,
+        what: what?.split(','),
+      }).filter(([, value]) => value !== undefined);
+      if (off !== undefined || asked.length > 0)
+        await client.json('PUT', `${path}/backup`, { backup: off ?? Object.fromEntries(asked) });
+      const { name, spec } = await client.get<TaskDetail>(path);
+      const policy = (spec as { readonly backup?: BackupPolicy }).backup;
+      print(`${name}: ${policy === undefined ? 'off' : describe(policy)}`);
+    },
   );
 }

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { BackupView } from '../../../../services/api/schemas-data.ts';
-import { examples, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples } from '../../../../terminal/command.ts';
 import { note, print, shortId } from '../../../../terminal/output.ts';
 import { listBackups } from './ls.ts';
 
@@ -9,13 +9,11 @@ export function releaseCommand(backup: Command): void {
     .command('release <task>')
     .description('let held backups expire again')
     .addHelpText('after', examples('task-org backup release db'));
-  command.action(
-    withClient(command, async (client, task: string) => {
-      const held: BackupView[] = (await listBackups(client, task)).items.filter((b) => b.held);
-      if (held.length === 0) note(`${task} has no held backup`);
-      for (const set of new Set(held.map((b) => b.set)))
-        await client.json('POST', `/v1/volumes/${encodeURIComponent(set)}/release`);
-      for (const { id } of held) print(shortId(id));
-    }),
-  );
+  clientAction(command, async (client, task: string) => {
+    const held: BackupView[] = (await listBackups(client, task)).items.filter((b) => b.held);
+    if (held.length === 0) note(`${task} has no held backup`);
+    for (const set of new Set(held.map((b) => b.set)))
+      await client.json('POST', `/v1/volumes/${encodeURIComponent(set)}/release`);
+    for (const { id } of held) print(shortId(id));
+  });
 }

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
+import type { ApiClient } from '../../../../client/api-client.ts';
 import { TaskOrgError } from '../../../../model/errors.ts';
 import type { RestoreView, VolumeDetail } from '../../../../services/api/schemas-data.ts';
-import type { ApiClient } from '../../../../client/api-client.ts';
-import { examples, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { age, note, print, shortId, time } from '../../../../terminal/output.ts';
 import { backupAt, backupById, parsePointInTime } from './select.ts';
@@ -48,11 +48,9 @@ export function restoreCommand(backup: Command): void {
       'task-org backup restore db.1',
     ),
   );
-  command.action(
-    withClient(command, (client, task: string, id: string | undefined, { at, yes }: { at?: string; yes?: boolean }) => {
-      if (id !== undefined && at !== undefined)
-        throw new TaskOrgError('invalid_input', 'give either a backup id or --at, not both');
-      return restoreFrom(client, task, at === undefined ? id : { atMs: parsePointInTime(at, Date.now()) }, yes);
-    }),
-  );
+  clientAction(command, (client, task: string, id: string | undefined, { at, yes }: { at?: string; yes?: boolean }) => {
+    if (id !== undefined && at !== undefined)
+      throw new TaskOrgError('invalid_input', 'give either a backup id or --at, not both');
+    return restoreFrom(client, task, at === undefined ? id : { atMs: parsePointInTime(at, Date.now()) }, yes);
+  });
 }

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../../model/errors.ts';
 import type { VolumeDetail } from '../../../../services/api/schemas-data.ts';
-import { examples, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { print, shortId } from '../../../../terminal/output.ts';
 import { backupById } from './select.ts';
@@ -12,26 +12,24 @@ export function rmCommand(backup: Command): void {
     .description('remove backups or branches permanently')
     .option('-y, --yes', 'do not ask')
     .addHelpText('after', examples('task-org backup rm db 4x7aqz2ldm3e', 'task-org backup ls db --filter pinned=true'));
-  command.action(
-    withClient(command, async (client, task: string, ids: string[], options: { yes?: boolean }) => {
-      const path = `/v1/volumes/${encodeURIComponent(task)}`;
-      const volume = await client.get<VolumeDetail>(path);
-      // Check all ids first, so that a typo removes nothing.
-      const backups = [...new Set(ids.map((id) => backupById(volume, id)))];
-      const newest = backups.find((b) => b.newest);
-      if (newest !== undefined && !volume.removed)
-        throw new TaskOrgError(
-          'refused',
-          `${shortId(newest.id)} is the newest backup of ${volume.id}: failover needs it`,
-          {
-            hint: 'remove it once there is a newer one; nothing was removed',
-          },
-        );
-      await confirm(`Remove ${backups.map((b) => shortId(b.id)).join(', ')} of ${volume.id} permanently?`, options.yes);
-      for (const { id } of backups) {
-        await client.json('DELETE', `${path}/backups/${encodeURIComponent(id)}`);
-        print(shortId(id));
-      }
-    }),
-  );
+  clientAction(command, async (client, task: string, ids: string[], options: { yes?: boolean }) => {
+    const path = `/v1/volumes/${encodeURIComponent(task)}`;
+    const volume = await client.get<VolumeDetail>(path);
+    // Check all ids first, so that a typo removes nothing.
+    const backups = [...new Set(ids.map((id) => backupById(volume, id)))];
+    const newest = backups.find((b) => b.newest);
+    if (newest !== undefined && !volume.removed)
+      throw new TaskOrgError(
+        'refused',
+        `${shortId(newest.id)} is the newest backup of ${volume.id}: failover needs it`,
+        {
+          hint: 'remove it once there is a newer one; nothing was removed',
+        },
+      );
+    await confirm(`Remove ${backups.map((b) => shortId(b.id)).join(', ')} of ${volume.id} permanently?`, options.yes);
+    for (const { id } of backups) {
+      await client.json('DELETE', `${path}/backups/${encodeURIComponent(id)}`);
+      print(shortId(id));
+    }
+  });
 }

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../../model/errors.ts';
 import type { TrialView, VolumeView } from '../../../../services/api/schemas-data.ts';
-import { examples, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples } from '../../../../terminal/command.ts';
 import { bytes, type Listing, print } from '../../../../terminal/output.ts';
 
 export function verifyCommand(backup: Command): void {
@@ -9,25 +9,23 @@ export function verifyCommand(backup: Command): void {
     .command('verify [task]')
     .description('test-restore the newest backups and compare them with the live volumes')
     .addHelpText('after', examples('task-org backup verify db', 'task-org backup verify    # all, one after another'));
-  command.action(
-    withClient(command, async (client, task: string | undefined) => {
-      const query = task === undefined ? '' : `?task=${encodeURIComponent(task)}`;
-      const { items } = await client.get<Listing<VolumeView>>(`/v1/volumes${query}`);
-      const kept = items.filter((v) => v.backups > 0);
-      if (task !== undefined && kept.length === 0)
-        throw new TaskOrgError('not_found', `${task} has no backup yet`, { hint: `task-org backup now ${task}` });
-      let failed = 0;
-      for (const { id } of kept) {
-        const trial = await client.json<TrialView>('POST', `/v1/volumes/${encodeURIComponent(id)}/verify`);
-        for (const line of describeTrial(trial)) print(line);
-        if (!trial.ok) failed++;
-      }
-      if (failed > 0)
-        throw new TaskOrgError('refused', `${failed} of ${kept.length} failed verification`, {
-          hint: 'task-org backup ls shows older and held backups; get a damaged file from the held one with task-org volume cp --backup ID, because new backups copy the damage',
-        });
-    }),
-  );
+  clientAction(command, async (client, task: string | undefined) => {
+    const query = task === undefined ? '' : `?task=${encodeURIComponent(task)}`;
+    const { items } = await client.get<Listing<VolumeView>>(`/v1/volumes${query}`);
+    const kept = items.filter((v) => v.backups > 0);
+    if (task !== undefined && kept.length === 0)
+      throw new TaskOrgError('not_found', `${task} has no backup yet`, { hint: `task-org backup now ${task}` });
+    let failed = 0;
+    for (const { id } of kept) {
+      const trial = await client.json<TrialView>('POST', `/v1/volumes/${encodeURIComponent(id)}/verify`);
+      for (const line of describeTrial(trial)) print(line);
+      if (!trial.ok) failed++;
+    }
+    if (failed > 0)
+      throw new TaskOrgError('refused', `${failed} of ${kept.length} failed verification`, {
+        hint: 'task-org backup ls shows older and held backups; get a damaged file from the held one with task-org volume cp --backup ID, because new backups copy the damage',
+      });
+  });
 }
 
 export function describeTrial(trial: TrialView): string[] {

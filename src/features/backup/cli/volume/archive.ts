@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { createReadStream, fstatSync, ftruncateSync } from 'node:fs';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../../model/errors.ts';
-import { examples, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { upload } from './cp.ts';
 import { download } from './download.ts';
@@ -14,25 +14,23 @@ export function archiveCommands(volume: Command): void {
     .description('write all data of a task, from its newest backup, as a tar archive to standard output')
     .option('--backup <id>', 'from this backup or branch');
   out.addHelpText('after', examples('task-org volume export db > db.tar'));
-  out.action(
-    withClient(out, async (client, task: string, { backup }: { backup?: string }) => {
-      if (process.stdout.isTTY)
-        throw new TaskOrgError('invalid_input', 'an archive is not for a terminal', {
-          hint: `task-org volume export ${task} > ${task}.tar`,
-        });
-      const query = backup === undefined ? '' : `?backup=${encodeURIComponent(backup)}`;
-      const before = fstatSync(process.stdout.fd);
-      try {
-        // `pipeline` would emit a download error on standard output, which would end the program.
-        for await (const bytes of download(client, `/v1/volumes/${encodeURIComponent(task)}/files${query}`))
-          if (!process.stdout.write(bytes)) await once(process.stdout, 'drain');
-      } catch (error) {
-        // tar accepts an archive that is cut off between two entries, so remove the partial output.
-        if (before.isFile()) ftruncateSync(process.stdout.fd, before.size);
-        throw error;
-      }
-    }),
-  );
+  clientAction(out, async (client, task: string, { backup }: { backup?: string }) => {
+    if (process.stdout.isTTY)
+      throw new TaskOrgError('invalid_input', 'an archive is not for a terminal', {
+        hint: `task-org volume export ${task} > ${task}.tar`,
+      });
+    const query = backup === undefined ? '' : `?backup=${encodeURIComponent(backup)}`;
+    const before = fstatSync(process.stdout.fd);
+    try {
+      // `pipeline` would emit a download error on standard output, which would end the program.
+      for await (const bytes of download(client, `/v1/volumes/${encodeURIComponent(task)}/files${query}`))
+        if (!process.stdout.write(bytes)) await once(process.stdout, 'drain');
+    } catch (error) {
+      // tar accepts an archive that is cut off between two entries, so remove the partial output.
+      if (before.isFile()) ftruncateSync(process.stdout.fd, before.size);
+      throw error;
+    }
+  });
 
   const into = volume
     .command('import <task> [file]')
@@ -41,10 +39,8 @@ export function archiveCommands(volume: Command): void {
     )
     .option('-y, --yes', 'do not ask');
   into.addHelpText('after', examples('task-org volume import db db.tar', 'task-org volume import --yes db < db.tar'));
-  into.action(
-    withClient(into, async (client, task: string, file: string | undefined, options: { yes?: boolean }) => {
-      await confirm(`Replace all data of ${task}? Its newest backup stays in the list.`, options.yes);
-      await upload(client, task, {}, file === undefined ? process.stdin : createReadStream(file));
-    }),
-  );
+  clientAction(into, async (client, task: string, file: string | undefined, options: { yes?: boolean }) => {
+    await confirm(`Replace all data of ${task}? Its newest backup stays in the list.`, options.yes);
+    await upload(client, task, {}, file === undefined ? process.stdin : createReadStream(file));
+  });
 }

@@ -2,7 +2,7 @@ import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../../../model/errors.ts';
 import type { TreeChange } from '../../../../ports/data-trees.ts';
-import { examples, formatOption, listOptions, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples, formatOption, listOptions } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { bytes, type ListOptions, print, printList } from '../../../../terminal/output.ts';
 import { backupColumns, listBackups } from '../backup/ls.ts';
@@ -15,13 +15,11 @@ export function branchCommands(volume: Command): void {
     volume.command('branches [task]').description('list branches: data set aside by a failover or a restore'),
   );
   branches.addHelpText('after', examples('task-org volume branches db', 'task-org volume branches --format json'));
-  branches.action(
-    withClient(branches, async (client, task: string | undefined, options: ListOptions) => {
-      const listing = await listBackups(client, task);
-      const items = listing.items.filter((b) => b.kind === 'branch');
-      printList({ ...listing, items }, backupColumns(options), (b) => b.id, options);
-    }),
-  );
+  clientAction(branches, async (client, task: string | undefined, options: ListOptions) => {
+    const listing = await listBackups(client, task);
+    const items = listing.items.filter((b) => b.kind === 'branch');
+    printList({ ...listing, items }, backupColumns(options), (b) => b.id, options);
+  });
 
   const diff = volume
     .command('diff <task> [branch]')
@@ -31,34 +29,30 @@ export function branchCommands(volume: Command): void {
     'after',
     `${examples('task-org volume diff db', 'task-org volume diff db 4x7aqz2ldm3e')}\n\n+ only in the branch, - not in it, ~ different content`,
   );
-  diff.action(
-    withClient(diff, async (client, task: string, branch: string | undefined, options: { format?: string }) => {
-      const latest = (await listBackups(client, task)).items.find((b) => b.kind === 'branch')?.id;
-      const backup = branch ?? latest;
-      if (backup === undefined)
-        throw new TaskOrgError('not_found', `${task} has no branches`, { hint: `task-org backup ls ${task}` });
-      const path = `/v1/volumes/${encodeURIComponent(task)}/changes?backup=${encodeURIComponent(backup)}`;
-      for await (const line of createInterface({ input: await client.stream('GET', path) })) {
-        if (line === '') continue;
-        const { change, path: file, sizeBytes, wasBytes } = JSON.parse(line) as TreeChange;
-        const size =
-          change === 'changed' && wasBytes !== sizeBytes
-            ? `${bytes(wasBytes)} -> ${bytes(sizeBytes)}`
-            : bytes(change === 'removed' ? wasBytes : sizeBytes);
-        print(options.format === 'json' ? line : `${MARKS[change]} ${file}  ${size}`);
-      }
-    }),
-  );
+  clientAction(diff, async (client, task: string, branch: string | undefined, options: { format?: string }) => {
+    const latest = (await listBackups(client, task)).items.find((b) => b.kind === 'branch')?.id;
+    const backup = branch ?? latest;
+    if (backup === undefined)
+      throw new TaskOrgError('not_found', `${task} has no branches`, { hint: `task-org backup ls ${task}` });
+    const path = `/v1/volumes/${encodeURIComponent(task)}/changes?backup=${encodeURIComponent(backup)}`;
+    for await (const line of createInterface({ input: await client.stream('GET', path) })) {
+      if (line === '') continue;
+      const { change, path: file, sizeBytes, wasBytes } = JSON.parse(line) as TreeChange;
+      const size =
+        change === 'changed' && wasBytes !== sizeBytes
+          ? `${bytes(wasBytes)} -> ${bytes(sizeBytes)}`
+          : bytes(change === 'removed' ? wasBytes : sizeBytes);
+      print(options.format === 'json' ? line : `${MARKS[change]} ${file}  ${size}`);
+    }
+  });
 
   const promote = volume
     .command('promote <task> <branch>')
     .description('restore a task from a branch; its current data becomes a branch')
     .option('-y, --yes', 'do not ask');
   promote.addHelpText('after', examples('task-org volume promote db 4x7aqz2ldm3e'));
-  promote.action(
-    withClient(promote, (client, task: string, branch: string, options: { yes?: boolean }) =>
-      restoreFrom(client, task, branch, options.yes),
-    ),
+  clientAction(promote, (client, task: string, branch: string, options: { yes?: boolean }) =>
+    restoreFrom(client, task, branch, options.yes),
   );
 
   const discard = volume
@@ -66,16 +60,11 @@ export function branchCommands(volume: Command): void {
     .description('permanently remove branches, or backups other than the newest')
     .option('-y, --yes', 'do not ask');
   discard.addHelpText('after', examples('task-org volume discard db 4x7aqz2ldm3e'));
-  discard.action(
-    withClient(discard, async (client, task: string, ids: string[], options: { yes?: boolean }) => {
-      await confirm(
-        `Discard ${ids.length === 1 ? ids[0] : `${ids.length} states`} of ${task} permanently?`,
-        options.yes,
-      );
-      for (const id of ids) {
-        await client.json('DELETE', `/v1/volumes/${encodeURIComponent(task)}/backups/${encodeURIComponent(id)}`);
-        print(id);
-      }
-    }),
-  );
+  clientAction(discard, async (client, task: string, ids: string[], options: { yes?: boolean }) => {
+    await confirm(`Discard ${ids.length === 1 ? ids[0] : `${ids.length} states`} of ${task} permanently?`, options.yes);
+    for (const id of ids) {
+      await client.json('DELETE', `/v1/volumes/${encodeURIComponent(task)}/backups/${encodeURIComponent(id)}`);
+      print(id);
+    }
+  });
 }

@@ -1,11 +1,11 @@
 import { stat } from 'node:fs/promises';
 import { basename, dirname, resolve } from 'node:path';
 import type { Command } from 'commander';
+import type { ApiClient } from '../../../../client/api-client.ts';
 import { TaskOrgError } from '../../../../model/errors.ts';
 import { packFiles, readFiles } from '../../../../services/archive/pack.ts';
 import { unpackFiles } from '../../../../services/archive/unpack.ts';
-import type { ApiClient } from '../../../../client/api-client.ts';
-import { examples, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples } from '../../../../terminal/command.ts';
 import { bytes, print, shortId } from '../../../../terminal/output.ts';
 import { download } from './download.ts';
 
@@ -64,28 +64,26 @@ export function cpCommand(volume: Command): void {
       'task-org volume cp notes:work/list.txt .    # from the work directory of a process task',
     ),
   );
-  command.action(
-    withClient(command, async (client, from: string, to: string, { backup }: { backup?: string }) => {
-      const source = inTask(from);
-      const target = inTask(to);
-      if ((source === undefined) === (target === undefined))
-        throw new TaskOrgError('invalid_input', 'expected one TASK:PATH and one path of this machine', {
-          hint: 'task-org volume cp --help',
-        });
-      if (source !== undefined)
-        await copyOut(client, { path: source.path, ...(backup === undefined ? {} : { backup }) }, source.task, to);
-      if (target === undefined) return;
-      if (backup !== undefined)
-        throw new TaskOrgError('invalid_input', '--backup applies only when copying out of a task', {
-          hint: `to restore it: task-org backup restore ${target.task} ${backup}`,
-        });
-      const name = basename(resolve(from));
-      await upload(
-        client,
-        target.task,
-        { path: target.path },
-        packFiles(readFiles(resolve(from), name), (path) => path),
-      );
-    }),
-  );
+  clientAction(command, async (client, from: string, to: string, { backup }: { backup?: string }) => {
+    const source = inTask(from);
+    const target = inTask(to);
+    if ((source === undefined) === (target === undefined))
+      throw new TaskOrgError('invalid_input', 'expected one TASK:PATH and one path of this machine', {
+        hint: 'task-org volume cp --help',
+      });
+    if (source !== undefined)
+      await copyOut(client, { path: source.path, ...(backup === undefined ? {} : { backup }) }, source.task, to);
+    if (target === undefined) return;
+    if (backup !== undefined)
+      throw new TaskOrgError('invalid_input', '--backup applies only when copying out of a task', {
+        hint: `to restore it: task-org backup restore ${target.task} ${backup}`,
+      });
+    const name = basename(resolve(from));
+    await upload(
+      client,
+      target.task,
+      { path: target.path },
+      packFiles(readFiles(resolve(from), name), (path) => path),
+    );
+  });
 }

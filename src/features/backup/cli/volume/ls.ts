@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { VolumeView } from '../../../../services/api/schemas-data.ts';
-import { examples, listOptions, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
 import { age, bytes, type Listing, type ListOptions, print, printList } from '../../../../terminal/output.ts';
 import { copiesOf } from '../backup/ls.ts';
 
@@ -12,35 +12,31 @@ export function lsCommand(volume: Command): void {
     'after',
     examples('task-org volume ls', 'task-org volume ls --filter removed=true', 'task-org volume ls -q'),
   );
-  ls.action(
-    withClient(ls, async (client, task: string | undefined, options: ListOptions) => {
-      const query = task === undefined ? '' : `?task=${encodeURIComponent(task)}`;
-      printList(
-        await client.get<Listing<VolumeView>>(`/v1/volumes${query}`),
-        [
-          { title: 'DATA OF', value: (v) => v.id, width: 32 },
-          { title: 'VOLUMES', value: (v) => v.volumes.map((m) => `${m.name}:${m.path}`).join(','), width: 36 },
-          { title: 'NODE', value: (v) => v.node ?? (v.removed ? '(task removed)' : '-'), width: 24 },
-          { title: 'SIZE', value: (v) => bytes(v.sizeBytes) },
-          { title: 'RECOVERY POINT', value: (v) => age(v.recoveryPointAt) || 'none' },
-          { title: 'COPIES', value: copiesOf },
-          { title: 'BRANCHES', value: (v) => String(v.branches) },
-          { title: 'VERIFIED', value: (v) => trial(v.verifiedAt, v.verifiedError || (v.comparedError ?? '')) },
-          { title: 'DRILLED', value: (v) => trial(v.drilledAt, v.drilledError) },
-          { title: 'ERROR', value: (v) => v.error, width: 48 },
-        ],
-        (v) => v.id,
-        options,
-      );
-    }),
-  );
+  clientAction(ls, async (client, task: string | undefined, options: ListOptions) => {
+    const query = task === undefined ? '' : `?task=${encodeURIComponent(task)}`;
+    printList(
+      await client.get<Listing<VolumeView>>(`/v1/volumes${query}`),
+      [
+        { title: 'DATA OF', value: (v) => v.id, width: 32 },
+        { title: 'VOLUMES', value: (v) => v.volumes.map((m) => `${m.name}:${m.path}`).join(','), width: 36 },
+        { title: 'NODE', value: (v) => v.node ?? (v.removed ? '(task removed)' : '-'), width: 24 },
+        { title: 'SIZE', value: (v) => bytes(v.sizeBytes) },
+        { title: 'RECOVERY POINT', value: (v) => age(v.recoveryPointAt) || 'none' },
+        { title: 'COPIES', value: copiesOf },
+        { title: 'BRANCHES', value: (v) => String(v.branches) },
+        { title: 'VERIFIED', value: (v) => trial(v.verifiedAt, v.verifiedError || (v.comparedError ?? '')) },
+        { title: 'DRILLED', value: (v) => trial(v.drilledAt, v.drilledError) },
+        { title: 'ERROR', value: (v) => v.error, width: 48 },
+      ],
+      (v) => v.id,
+      options,
+    );
+  });
 
   const inspect = volume.command('inspect <task...>').description('show details of volumes as JSON');
   inspect.addHelpText('after', examples('task-org volume inspect db', 'task-org volume inspect web.1'));
-  inspect.action(
-    withClient(inspect, async (client, tasks: string[]) => {
-      const views = await Promise.all(tasks.map((t) => client.get(`/v1/volumes/${encodeURIComponent(t)}`)));
-      print(JSON.stringify(views, null, 2));
-    }),
-  );
+  clientAction(inspect, async (client, tasks: string[]) => {
+    const views = await Promise.all(tasks.map((t) => client.get(`/v1/volumes/${encodeURIComponent(t)}`)));
+    print(JSON.stringify(views, null, 2));
+  });
 }

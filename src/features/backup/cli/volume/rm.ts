@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { VolumeView } from '../../../../services/api/schemas-data.ts';
-import { examples, withClient } from '../../../../terminal/command.ts';
+import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { type Listing, print } from '../../../../terminal/output.ts';
 
@@ -10,16 +10,14 @@ export function rmCommand(volume: Command): void {
     .description('permanently remove the data of removed tasks')
     .option('-y, --yes', 'do not ask');
   command.addHelpText('after', examples('task-org volume rm db', 'task-org volume ls --filter removed=true'));
-  command.action(
-    withClient(command, async (client, tasks: string[], options: { yes?: boolean }) => {
-      await confirm(`Remove all data of ${tasks.join(', ')} permanently?`, options.yes);
-      for (const task of tasks) {
-        const { items } = await client.get<Listing<VolumeView>>(`/v1/volumes?task=${encodeURIComponent(task)}`);
-        for (const { id } of items) {
-          await client.json('DELETE', `/v1/volumes/${encodeURIComponent(id)}`);
-          print(id);
-        }
+  clientAction(command, async (client, tasks: string[], options: { yes?: boolean }) => {
+    await confirm(`Remove all data of ${tasks.join(', ')} permanently?`, options.yes);
+    for (const task of tasks) {
+      const { items } = await client.get<Listing<VolumeView>>(`/v1/volumes?task=${encodeURIComponent(task)}`);
+      for (const { id } of items) {
+        await client.json('DELETE', `/v1/volumes/${encodeURIComponent(id)}`);
+        print(id);
       }
-    }),
-  );
+    }
+  });
 }
