@@ -74,3 +74,11 @@ export function toTaskOrgError(cause: unknown): TaskOrgError {
     });
   return new TaskOrgError('internal', message, { cause });
 }
+
+export const hasCode = (error: unknown, ...codes: ErrorCode[]): boolean =>
+  error instanceof TaskOrgError && codes.includes(error.code);
+
+/** For `catch`: turns not_found into undefined, and throws anything else. */
+export function ignoreNotFound(error: unknown): undefined {
+  if (!hasCode(error, 'not_found')) throw error;
+}

@@ -24,6 +24,14 @@ export function clientAction<A extends unknown[]>(
   });
 }
 
+/** Goes on after a failure, which is printed and sets the exit code. */
+export async function forEachName(names: readonly string[], act: (name: string) => Promise<void>): Promise<void> {
+  for (const name of names)
+    await act(name).catch((error: unknown) => {
+      process.exitCode = printError(error);
+    });
+}
+
 export const formatOption = (description: string): Option =>
   new Option('--format <format>', description).choices(['table', 'json']).default('table', 'table');
 

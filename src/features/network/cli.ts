@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
-import { clientAction, collect, examples, listOptions, pairs, whole } from '../../terminal/command.ts';
-import { type Listing, type ListOptions, print, printError, printList } from '../../terminal/output.ts';
+import { clientAction, collect, examples, forEachName, listOptions, pairs, whole } from '../../terminal/command.ts';
+import { type Listing, type ListOptions, print, printList } from '../../terminal/output.ts';
 import { statusCommand } from './cli/status.ts';
 import type { NetworkConfig } from './model.ts';
 import type { NetworkView } from './views.ts';
@@ -55,16 +55,12 @@ function createCommand(network: Command): void {
 function rmCommand(network: Command): void {
   const command = network.command('rm <networks...>').description('remove unused networks');
   command.addHelpText('after', examples('task-org network rm backend'));
-  clientAction(command, async (client, names: string[]) => {
-    for (const name of names) {
-      try {
-        await client.json('DELETE', pathOf(name));
-        print(name);
-      } catch (error) {
-        process.exitCode = printError(error);
-      }
-    }
-  });
+  clientAction(command, (client, names: string[]) =>
+    forEachName(names, async (name) => {
+      await client.json('DELETE', pathOf(name));
+      print(name);
+    }),
+  );
 }
 
 function configureCommand(network: Command): void {

@@ -1,19 +1,16 @@
-import { Poll } from '../../terminal/poll.ts';
 import type { ApiClient } from '../../client/api-client.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { ignoreNotFound, TaskOrgError } from '../../model/errors.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import { note } from '../../terminal/output.ts';
+import { Poll } from '../../terminal/poll.ts';
 
 const POLL_MS = 200;
 
 /** Follows a task's latest update to its end. Throws if it failed, or made no progress for `timeoutMs`. */
 export async function waitForUpdate(client: ApiClient, id: string, timeoutMs: number): Promise<void> {
   for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
-    const task = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(id)}`).catch((error: unknown) => {
-      // It may have removed itself.
-      if (error instanceof TaskOrgError && error.code === 'not_found') return undefined;
-      throw error;
-    });
+    // It may have removed itself.
+    const task = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(id)}`).catch(ignoreNotFound);
     if (task?.update === undefined || task.update.status === 'completed') return;
     const { status, message, updated } = task.update;
     const hint = `task-org history ${task.name}; task-org why ${task.name}`;

@@ -2,8 +2,8 @@ import { createReadStream } from 'node:fs';
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { SecretKind } from '../../model/task-secrets.ts';
-import { clientAction, collect, examples, listOptions, pairs } from '../../terminal/command.ts';
-import { age, type Listing, type ListOptions, note, print, printError, printList } from '../../terminal/output.ts';
+import { clientAction, collect, examples, forEachName, listOptions, pairs } from '../../terminal/command.ts';
+import { age, type Listing, type ListOptions, note, print, printList } from '../../terminal/output.ts';
 import type { SecretView } from './model.ts';
 
 interface CreateOptions {
@@ -86,15 +86,12 @@ export function addValueCommands(parent: Command, kind: SecretKind): void {
     .description(`remove ${kind}s that no task uses`)
     .argument('<names...>', `names of ${kind}s`);
   rm.addHelpText('after', examples(`task-org ${kind} rm site`));
-  clientAction(rm, async (client, names: string[]) => {
-    for (const name of names)
-      try {
-        await client.json('DELETE', `${path}/${encodeURIComponent(name)}`);
-        print(name);
-      } catch (error) {
-        process.exitCode = printError(error);
-      }
-  });
+  clientAction(rm, (client, names: string[]) =>
+    forEachName(names, async (name) => {
+      await client.json('DELETE', `${path}/${encodeURIComponent(name)}`);
+      print(name);
+    }),
+  );
 }
 
 export const secretCommands = (program: Command): void =>

@@ -12,14 +12,14 @@ import {
   newestBackup,
   partsOfDataSet,
 } from '../../model/backups.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import { volumesOf } from '../../model/image-volumes.ts';
 import type { TaskRecord } from '../../model/records.ts';
+import { ownDataVolumes } from '../../model/task-mounts.ts';
 import type { BackupView, DrillView, VolumeView, WhatIfView } from './schemas-data.ts';
 import { isThere, type LastLooks, viewSlotData } from './task-data.ts';
 import { findTask, named, nodeName } from './views.ts';
-import { ownDataVolumes } from '../../model/task-mounts.ts';
 
 // Backups, branches and data sets as people and programs see them, and found by what they type.
 
@@ -63,7 +63,7 @@ export function findSlots(peer: Peer, text: string): SlotData[] {
   try {
     return slotsOf(findTask(peer, text));
   } catch (error) {
-    if (!(error instanceof TaskOrgError) || error.code !== 'not_found') throw error;
+    if (!hasCode(error, 'not_found')) throw error;
   }
   throw new TaskOrgError('not_found', `no task ${text}, and no data of one`, { hint: 'task-org volume ls lists them' });
 }

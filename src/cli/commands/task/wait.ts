@@ -1,5 +1,5 @@
 import type { ApiClient } from '../../../client/api-client.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import type { SubmitView, TaskView, VerdictView } from '../../../services/api/schemas.ts';
 import { note } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
@@ -42,11 +42,8 @@ async function finishedAndRemoved(client: ApiClient, id: string): Promise<boolea
 export async function waitForTask(client: ApiClient, id: string, timeoutMs: number): Promise<TaskView | undefined> {
   let failure: { readonly generations: string; readonly since: number } | undefined;
   for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
-    const task = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(id)}`).catch((error: unknown) => {
-      // Accepted by the master, not yet applied on the peer asked.
-      if (error instanceof TaskOrgError && error.code === 'not_found') return undefined;
-      throw error;
-    });
+    // The master may have accepted the task before this peer has applied it.
+    const task = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(id)}`).catch(ignoreNotFound);
     if (task === undefined && (await finishedAndRemoved(client, id))) return undefined;
     if (task?.state === 'finished' || (task?.state === 'running' && isSteady(task))) return task;
     const failed = task?.slots.filter((s) => s.state === 'failed') ?? [];

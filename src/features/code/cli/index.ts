@@ -1,7 +1,7 @@
 import { writeFile } from 'node:fs/promises';
 import { Argument, type Command, Option } from 'commander';
-import { clientAction, examples, formatOption, whole } from '../../../terminal/command.ts';
-import { type Column, note, print, printError, printList, time } from '../../../terminal/output.ts';
+import { clientAction, examples, forEachName, formatOption, whole } from '../../../terminal/command.ts';
+import { type Column, note, print, printList, time } from '../../../terminal/output.ts';
 import { FILE_NAMES, STATUSES } from '../model.ts';
 import { invalid, PHASE_DEFAULTS, type RunPage, type RunView } from '../schemas.ts';
 import { describePhase, download, printRun, runPath, waitForRun, writeOutput } from './results.ts';
@@ -120,15 +120,11 @@ export function codeCommands(program: Command): void {
     .command('cancel <id...>')
     .description('cancel runs')
     .addHelpText('after', examples('task-org code cancel 3f9a'));
-  clientAction(cancel, async (client, ids: string[]) => {
-    for (const id of ids) {
-      try {
-        print((await client.json<RunView>('POST', `${runPath(id)}/cancel`)).id);
-      } catch (error) {
-        process.exitCode = printError(error);
-      }
-    }
-  });
+  clientAction(cancel, (client, ids: string[]) =>
+    forEachName(ids, async (id) => {
+      print((await client.json<RunView>('POST', `${runPath(id)}/cancel`)).id);
+    }),
+  );
 
   const save = code
     .command('download <id>')

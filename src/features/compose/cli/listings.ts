@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { hasCode } from '../../../model/errors.ts';
 import type { SlotView } from '../../../services/api/schemas.ts';
 import { clientAction, listOptions } from '../../../terminal/command.ts';
 import {
@@ -34,7 +34,7 @@ export function psCommand(compose: Command): void {
     .option('--services', 'only service names');
   clientAction(command, async (client, names: string[], flags: ListOptions & { all?: boolean; services?: boolean }) => {
     const tasks = await fetchServices(client, await projectName(compose), names).catch((error: unknown) => {
-      if (names.length === 0 && error instanceof TaskOrgError && error.code === 'not_found') return [];
+      if (names.length === 0 && hasCode(error, 'not_found')) return [];
       throw error;
     });
     const items = tasks

@@ -1,7 +1,7 @@
 import { addAbortSignal } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { ignoreNotFound } from '../../../model/errors.ts';
 import { escapeText } from '../../../model/terminal-text.ts';
 import { decodeFrames, errorOfFrame, FRAME } from '../../../services/remote/stream-frames.ts';
 import { printWarnings } from '../../../terminal/output.ts';
@@ -52,10 +52,7 @@ export async function showLogs(
       if (!flags.follow) return;
       await delay(POLL_MS);
       if (tasks.every(({ state }) => ['stopped', 'finished', 'failed'].includes(state))) return;
-      tasks = await fetchServices(client, stack, names).catch((error: unknown) => {
-        if (error instanceof TaskOrgError && error.code === 'not_found') return [];
-        throw error;
-      });
+      tasks = (await fetchServices(client, stack, names).catch(ignoreNotFound)) ?? [];
     }
   } finally {
     ended.abort();

@@ -2,18 +2,17 @@ import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { formatDuration } from '../../../model/human-units.ts';
-import { clientAction, collect, examples, formatOption, listOptions, whole } from '../../../terminal/command.ts';
-import { MOVE_TIMEOUT_S, type MoveOptions, move } from '../../../terminal/move.ts';
 import {
-  age,
-  type Column,
-  type Listing,
-  type ListOptions,
-  print,
-  printError,
-  printList,
-  time,
-} from '../../../terminal/output.ts';
+  clientAction,
+  collect,
+  examples,
+  forEachName,
+  formatOption,
+  listOptions,
+  whole,
+} from '../../../terminal/command.ts';
+import { MOVE_TIMEOUT_S, type MoveOptions, move } from '../../../terminal/move.ts';
+import { age, type Column, type Listing, type ListOptions, print, printList, time } from '../../../terminal/output.ts';
 import type { JobDetail, JobView, ScheduleView } from '../schemas.ts';
 import { logsCommand } from './logs.ts';
 import { duration } from './options.ts';
@@ -110,12 +109,9 @@ function forEachJob<Options>(
     .command(`${verb} <job...>`)
     .description(description)
     .addHelpText('after', examples(`task-org job ${verb} render`));
-  return clientAction(command, async (client, names: string[], options: Options) => {
-    for (const name of names)
-      await act(client, name, options).catch((error: unknown) => {
-        process.exitCode = printError(error);
-      });
-  });
+  return clientAction(command, (client, names: string[], options: Options) =>
+    forEachName(names, (name) => act(client, name, options)),
+  );
 }
 
 async function migrate(client: ApiClient, name: string, options: MoveOptions): Promise<void> {

@@ -1,9 +1,9 @@
-import { Poll } from '../../../terminal/poll.ts';
 import { randomUUID } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import { note } from '../../../terminal/output.ts';
+import { Poll } from '../../../terminal/poll.ts';
 import { isFinished } from '../model.ts';
 import type { JobAccepted, JobDetail, JobPage, JobView } from '../schemas.ts';
 
@@ -13,8 +13,6 @@ const RECONNECT_EVERY_MS = 500;
 const RECONNECT_MS = 30_000;
 
 export const jobPath = (name: string): string => `/v1/jobs/${encodeURIComponent(name)}`;
-export const hasCode = (error: unknown, ...codes: string[]): boolean =>
-  error instanceof TaskOrgError && codes.includes(error.code);
 
 /** Repeats the request, under one id, while the master changes. */
 export async function postJob(client: ApiClient, document: unknown): Promise<JobAccepted> {

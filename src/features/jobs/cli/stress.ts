@@ -1,6 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { Argument, type Command, Option } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
+import { hasCode } from '../../../model/errors.ts';
 import { clientAction, examples, formatOption, whole } from '../../../terminal/command.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
 import {
@@ -13,7 +14,7 @@ import {
 } from '../model/stress.ts';
 import { JOB_LIMITS } from '../model.ts';
 import { decimal, duration, positive, rangeOf } from './options.ts';
-import { hasCode, postJob, waitForJob } from './requests.ts';
+import { postJob, waitForJob } from './requests.ts';
 
 const CONCURRENCY = 16;
 const PROGRESS_MS = 5000;

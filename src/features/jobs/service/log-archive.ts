@@ -2,7 +2,7 @@ import { mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/p
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../../model/errors.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { LogOptions } from '../../../services/remote/remote-replicas.ts';
@@ -102,7 +102,7 @@ export class LogArchive {
       }
     } catch (error) {
       // A task that never started has no output.
-      if (!(error instanceof TaskOrgError && error.code === 'not_found'))
+      if (!hasCode(error, 'not_found'))
         frames.push(encodeFrame(FRAME.stderr, `[output is incomplete: ${String(error)}]\n`));
     }
     if (isCut) frames.unshift(encodeFrame(FRAME.stderr, '[earlier output was dropped]\n'));
