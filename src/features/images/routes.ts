@@ -1,11 +1,11 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
-import { ImageView, viewImages } from '../../services/api/views-images.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { errors } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
-import { findNode, knowledge, nodeName, oldestFactMs } from '../../services/api/views.ts';
+import { findNode, listing, nodeName } from '../../services/api/views.ts';
+import { ImageView, viewImages } from '../../services/api/views-images.ts';
 import type { ImageOperations } from './service/image-operations.ts';
 import type { ImageTags } from './service/image-tags.ts';
 
@@ -38,7 +38,7 @@ export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
         [...lists].map(([node, images]) => [nodeName(peer, node), images]),
         specs,
       );
-      return { items, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, ctx.clock.mono()) };
+      return listing(ctx, items);
     },
   );
 

@@ -7,7 +7,7 @@ import { NetworkName } from '../../model/task-network.ts';
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
 import { errors } from '../../services/api/openapi.ts';
 import { ChangeView, listOf } from '../../services/api/schemas.ts';
-import { knowledge, oldestFactMs } from '../../services/api/views.ts';
+import { listing } from '../../services/api/views.ts';
 import { configure, createNetwork, removeNetwork } from './core/commands.ts';
 import type { Service } from './core/directory.ts';
 import { NetworkConfig } from './model.ts';
@@ -47,11 +47,7 @@ export function networkRoutes(
   app.get(
     '/networks',
     { schema: { summary: 'List networks', response: { 200: listOf(NetworkView), ...errors } } },
-    () => ({
-      items: viewNetworks(peer.state(), directory()),
-      seenBy: knowledge(peer),
-      oldestFactMs: oldestFactMs(peer, clock.mono()),
-    }),
+    () => listing({ driver, clock }, viewNetworks(peer.state(), directory())),
   );
   app.post<{ Body: { name: string; labels?: Record<string, string> } }>(
     '/networks',

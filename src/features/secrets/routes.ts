@@ -6,7 +6,7 @@ import { SECRET_KINDS, type SecretKind, SecretName } from '../../model/task-secr
 import { type ApiContext, expectOk } from '../../services/api/context.ts';
 import { errors } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
-import { knowledge, oldestFactMs } from '../../services/api/views.ts';
+import { listing } from '../../services/api/views.ts';
 import { encrypt, fingerprint } from './cipher.ts';
 import { createSecret, isSameSecret, removeSecret } from './core.ts';
 import { SECRET_LIMITS, SECRET_METADATA, SECRET_TABLES, type SecretRecord, SecretView, usersOf } from './model.ts';
@@ -84,7 +84,7 @@ export function secretRoutes(app: FastifyInstance, ctx: ApiContext): void {
             }),
           )
           .sort((a, b) => (a.name < b.name ? -1 : 1));
-        return { items, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, ctx.clock.mono()) };
+        return listing(ctx, items);
       },
     );
     app.post<{ Body: Static<typeof CreateBody> }>(

@@ -1,16 +1,17 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import type { Waiting } from '../../core/master/types.ts';
 import type { ClientResult, PeerNotice } from '../../core/peer/types.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import type { Command } from '../../model/commands.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId, TaskId } from '../../model/ids.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 import type { Clock, RandomSource } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
+import type { TaskBackups } from '../../ports/task-backups.ts';
 import type { Misconduct, RejectedPeer, Transport } from '../../ports/transport.ts';
 import type { RemoteReplicas } from '../remote/remote-replicas.ts';
 import type { ChangeView } from './schemas.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
-import type { TaskBackups } from '../../ports/task-backups.ts';
 
 /** What the routes need of the agent. */
 export interface ApiContext {
@@ -96,4 +97,13 @@ export async function proposeOrThrow(
 ): Promise<ChangeView> {
   const full = { by: ctx.self, at: ctx.clock.wall(), ...command } as unknown as Command;
   return { ...expectOk(await ctx.driver.propose(full), what), changed: true };
+}
+
+const APPLY_WAIT_MS = 5000;
+
+/** Throws unless the command is committed. Also waits until this peer has applied it, so that the next read sees the change. */
+export async function commitAndApply({ driver, clock }: ApiContext, what: string, command: Command): Promise<void> {
+  const { index } = expectOk(await driver.propose(command), what);
+  const deadline = clock.mono() + APPLY_WAIT_MS;
+  while (driver.peer.state().applied < index && clock.mono() < deadline) await delay(5);
 }

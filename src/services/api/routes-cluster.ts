@@ -1,30 +1,30 @@
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
+import { shrinksVoters } from '../../core/consensus/voters.ts';
+import { upgradeBlockers } from '../../core/peer/version-gate.ts';
+import { clusterVersion } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { RECORDS_VERSION } from '../../model/wire.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
-import { recoveryRoutes } from './routes-recovery.ts';
 import { errors, NodeParam, query } from './openapi.ts';
+import { hasMajorityWithout, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
+import { recoveryRoutes } from './routes-recovery.ts';
 import { ChangeView, ClusterView, EventView, listOf, NodeView, SettingView, TokenView } from './schemas.ts';
 import {
   findNode,
-  knowledge,
+  listing,
   named,
   nodeName,
   oldestFactMs,
-  viewEvent,
-  viewNode,
   viewConflicts,
+  viewEvent,
   viewMisconduct,
+  viewNode,
   viewSide,
   viewUnaccounted,
 } from './views.ts';
-import { upgradeBlockers } from '../../core/peer/version-gate.ts';
-import { hasMajorityWithout, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
-import { shrinksVoters } from '../../core/consensus/voters.ts';
-import { clusterVersion } from '../../model/cluster-version.ts';
-import { RECORDS_VERSION } from '../../model/wire.ts';
 
 export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;
@@ -98,13 +98,14 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
 
   recoveryRoutes(app, ctx);
 
-  app.get('/nodes', { schema: { summary: 'Machines', response: { 200: listOf(NodeView), ...errors } } }, () => ({
-    items: [...peer.state().peers.keys()]
-      .map((id) => viewNode(peer, id, ctx.clock.mono()))
-      .sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })),
-    seenBy: knowledge(peer),
-    oldestFactMs: oldestFactMs(peer, ctx.clock.mono()),
-  }));
+  app.get('/nodes', { schema: { summary: 'Machines', response: { 200: listOf(NodeView), ...errors } } }, () =>
+    listing(
+      ctx,
+      [...peer.state().peers.keys()]
+        .map((id) => viewNode(peer, id, ctx.clock.mono()))
+        .sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })),
+    ),
+  );
 
   app.get<{ Params: { node: string } }>(
     '/nodes/:node',
@@ -205,8 +206,7 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
         .state()
         .events.filter((e) => e.at >= since)
         .map((e) => viewEvent(peer, e));
-      if (request.query.follow !== true)
-        return { items: kept, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, ctx.clock.mono()) };
+      if (request.query.follow !== true) return listing(ctx, kept);
       reply.hijack();
       const raw = reply.raw;
       raw.writeHead(200, { 'content-type': 'application/x-ndjson' });

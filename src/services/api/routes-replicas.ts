@@ -1,4 +1,4 @@
-import type { FastifyInstance } from 'fastify';
+import type { FastifyInstance, FastifyReply } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
@@ -7,7 +7,7 @@ import { decodeFrames, encodeError, encodeFrame, FRAME } from '../remote/stream-
 import type { ApiContext } from './context.ts';
 import { bytesOf, errors, query, TaskParam } from './openapi.ts';
 import { listOf, StatsView } from './schemas.ts';
-import { findTask, knowledge, nodeName, oldestFactMs } from './views.ts';
+import { findTask, listing, nodeName } from './views.ts';
 
 /** Body of an exec request: frames both ways (services/remote/stream-frames.ts). */
 export const FRAMES_TYPE = 'application/x-task-org-frames';
@@ -58,19 +58,10 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
         [Symbol.asyncIterator]();
       // The first chunk is awaited before the header, so that a task without a replica is an ordinary error.
       const first = q.follow === true ? undefined : await chunks.next();
-      reply.hijack();
-      reply.raw.on('close', () => gone.abort());
-      reply.raw.writeHead(200, { 'content-type': FRAMES_TYPE });
-      try {
-        for (let r = first ?? (await chunks.next()); !r.done; r = await chunks.next()) {
-          if (!reply.raw.write(encodeFrame(r.value.stream === 'stderr' ? FRAME.stderr : FRAME.stdout, r.value.data)))
-            await drained(reply.raw, gone.signal);
-        }
-      } catch (error) {
-        if (!gone.signal.aborted) reply.raw.write(encodeError(error));
-      }
-      reply.raw.end();
-      return reply;
+      return sendFrames(reply, gone, async function* () {
+        for (let r = first ?? (await chunks.next()); !r.done; r = await chunks.next())
+          yield encodeFrame(r.value.stream === 'stderr' ? FRAME.stderr : FRAME.stdout, r.value.data);
+      });
     },
   );
 
@@ -96,20 +87,11 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
         throw new TaskOrgError('invalid_input', `exec takes a body of ${FRAMES_TYPE}`);
       ctx.remote.expectReplica(task, request.query.slot ?? 0);
       const gone = new AbortController();
-      reply.hijack();
-      reply.raw.on('close', () => gone.abort());
-      reply.raw.writeHead(200, { 'content-type': FRAMES_TYPE });
-      reply.raw.flushHeaders();
-      try {
+      return sendFrames(reply, gone, () => {
+        reply.raw.flushHeaders();
         const input = decodeFrames(request.body as AsyncIterable<Uint8Array>);
-        for await (const bytes of ctx.remote.exec(task, request.query.slot ?? 0, options, input, gone.signal)) {
-          if (!reply.raw.write(bytes)) await drained(reply.raw, gone.signal);
-        }
-      } catch (error) {
-        if (!gone.signal.aborted) reply.raw.write(encodeError(error));
-      }
-      reply.raw.end();
-      return reply;
+        return ctx.remote.exec(task, request.query.slot ?? 0, options, input, gone.signal);
+      });
     },
   );
 
@@ -133,7 +115,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
           return { task: name, slot: replica?.slot ?? 0, node: nodeName(peer, node), ...stats };
         }),
       );
-      return { items, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, ctx.clock.mono()) };
+      return listing(ctx, items);
     },
   );
 }
@@ -158,6 +140,20 @@ function execOptions(header: string | string[] | undefined): ExecOptions {
       `the ${EXEC_HEADER} header must hold the exec options as base64url JSON with a non-empty command`,
     );
   }
+}
+
+/** Aborts `gone` when the client leaves. A failure after the header becomes the last frame. */
+async function sendFrames(reply: FastifyReply, gone: AbortController, frames: () => AsyncIterable<Uint8Array>) {
+  reply.hijack();
+  reply.raw.on('close', () => gone.abort());
+  reply.raw.writeHead(200, { 'content-type': FRAMES_TYPE });
+  try {
+    for await (const bytes of frames()) if (!reply.raw.write(bytes)) await drained(reply.raw, gone.signal);
+  } catch (error) {
+    if (!gone.signal.aborted) reply.raw.write(encodeError(error));
+  }
+  reply.raw.end();
+  return reply;
 }
 
 function drained(raw: NodeJS.WritableStream, signal: AbortSignal): Promise<void> {

@@ -3,22 +3,22 @@ import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { blockedHere } from '../../core/master/slots.ts';
 import { sameValue } from '../../core/state/stable.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type TaskId, taskId, wallMs } from '../../model/ids.ts';
 import { withoutPins } from '../../model/image-pin.ts';
 import type { Submission, TaskRecord } from '../../model/records.ts';
+import { withoutExplicitSignal } from '../../model/stop-signal.ts';
 import { submissionId } from '../../model/submission-id.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { withDefaultRetention } from './default-retention.ts';
-import { isThere } from './task-data.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
-import { stopInOrder, untilGone } from './stop-task.ts';
 import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyView } from './schemas.ts';
-import { findTask, knowledge, type Look, look, oldestFactMs, viewDecisions, viewTask, viewWaiting } from './views.ts';
-import { clusterSupports } from '../../model/cluster-version.ts';
-import { withoutExplicitSignal } from '../../model/stop-signal.ts';
+import { stopInOrder, untilGone } from './stop-task.ts';
+import { isThere } from './task-data.ts';
+import { findTask, type Look, listing, look, viewDecisions, viewTask, viewWaiting } from './views.ts';
 import { hiddenVolumeWarnings, reusedVolumeWarnings } from './volume-warnings.ts';
 
 /** A submission nobody could settle is given up after this (protocol default). */
@@ -100,11 +100,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const waiting = [...peer.state().tasks.values()].some((task) => waits(ctx, task)) ? ctx.waiting(null) : new Map();
       const l = look(peer, await waiting, await ctx.data.looks());
       const items = [...peer.state().tasks.values()].map((t) => viewTask(l, t));
-      return {
-        items: request.query.all === false ? items.filter((t) => !ended(t)) : items,
-        seenBy: knowledge(peer),
-        oldestFactMs: oldestFactMs(peer, ctx.clock.mono()),
-      };
+      return listing(ctx, request.query.all === false ? items.filter((t) => !ended(t)) : items);
     },
   );
 

@@ -7,15 +7,16 @@ import { formatGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, type NodeId, type TaskId } from '../../model/ids.ts';
 import { unprotectedPaths } from '../../model/image-volumes.ts';
 import type { ClusterEvent, SlotRecord, TaskRecord } from '../../model/records.ts';
+import { stableEndpoints } from '../../model/task-network.ts';
+import { taskAt } from '../../model/task-update.ts';
 import type { Misconduct } from '../../ports/transport.ts';
 import { placedReplica, provisionalReplicas } from '../placed-replica.ts';
+import type { ApiContext } from './context.ts';
 import { nodeCondition } from './node-condition.ts';
 import { quorumOf } from './quorum.ts';
 import { restoreField } from './restore-view.ts';
-import { type LastLooks, viewTaskData } from './task-data.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
-import { taskAt } from '../../model/task-update.ts';
-import { stableEndpoints } from '../../model/task-network.ts';
+import { type LastLooks, viewTaskData } from './task-data.ts';
 
 // Records and facts, put together as people and programs see them. Read-only.
 
@@ -346,3 +347,10 @@ export function knowledge(peer: Peer): { peers: number; of: number; appliedIndex
   const reachable = ids.filter((id) => id === peer.self || peer.members().get(id)?.status === 'alive').length;
   return { peers: reachable, of: ids.length, appliedIndex: peer.state().applied, hasQuorum: quorumOf(peer).ok };
 }
+
+/** The answer of a route whose schema is `listOf`. */
+export const listing = <T>({ driver: { peer }, clock }: Pick<ApiContext, 'driver' | 'clock'>, items: readonly T[]) => ({
+  items,
+  seenBy: knowledge(peer),
+  oldestFactMs: oldestFactMs(peer, clock.mono()),
+});

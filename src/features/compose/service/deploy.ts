@@ -1,24 +1,13 @@
-import { setTimeout as delay } from 'node:timers/promises';
-import type { Command } from '../../../model/commands.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
+import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
 import { checkAllowed } from '../../secrets/service.ts';
 import { deploymentCommands } from '../core/commands.ts';
 import { planDeployment } from '../core/plan.ts';
 import { stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
-import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
-
-const APPLY_WAIT_MS = 5000;
-
-/** Also waits until this peer has applied it, so that the caller's next read sees the change. */
-export async function commit({ driver, clock }: ApiContext, stack: string, command: Command): Promise<void> {
-  const { index } = expectOk(await driver.propose(command), `stack ${stack}`);
-  const deadline = clock.mono() + APPLY_WAIT_MS;
-  while (driver.peer.state().applied < index && clock.mono() < deadline) await delay(5);
-}
 
 /** `prepare` runs once the plan has passed its checks, if there is anything to change. */
 export async function deploy(
@@ -56,7 +45,7 @@ export async function deploy(
     const id = Buffer.from(api.random.bytes(16)).toString('base64url');
     const meta = { by: api.self, at: api.clock.wall() };
     for (const command of deploymentCommands(meta, { ...deployment, id, source: request.source ?? 'API' }))
-      await commit(api, name, command);
+      await commitAndApply(api, `stack ${name}`, command);
   }
   const steps = plan.steps.map(({ spec, task, action, changed: fields }) => ({
     revision: task?.update?.revision ?? 0,

@@ -1,10 +1,9 @@
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
-import type { ApiContext } from '../../../services/api/context.ts';
+import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { stopInOrder } from '../../../services/api/stop-task.ts';
 import { removeStack } from '../core/commands.ts';
 import { stackTasks } from '../model.ts';
-import { commit } from './deploy.ts';
 
 export function findStack({ driver }: ApiContext, name: string): TaskRecord[] {
   const tasks = stackTasks(driver.peer.state(), name);
@@ -32,7 +31,11 @@ async function stopAll(api: ApiContext, tasks: readonly TaskRecord[]): Promise<v
 export async function takeDown(api: ApiContext, name: string, data: boolean): Promise<readonly TaskRecord[]> {
   const tasks = stackTasks(api.driver.peer.state(), name);
   await stopAll(api, tasks);
-  await commit(api, name, removeStack.create({ by: api.self, at: api.clock.wall() }, { name, data }));
+  await commitAndApply(
+    api,
+    `stack ${name}`,
+    removeStack.create({ by: api.self, at: api.clock.wall() }, { name, data }),
+  );
   return tasks;
 }
 
@@ -70,7 +73,7 @@ export async function changeServices(
     .flat()
     .reverse();
   for (const task of ordered)
-    await commit(api, name, {
+    await commitAndApply(api, `stack ${name}`, {
       type: 'task.desire',
       by: api.self,
       at: api.clock.wall(),

@@ -4,7 +4,11 @@ import type { TaskRecord } from '../../../model/records.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { errors, query } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
-import { knowledge, look, oldestFactMs } from '../../../services/api/views.ts';
+import { whileWaited } from '../../../services/api/streaming.ts';
+import { listing, look } from '../../../services/api/views.ts';
+import type { BackupContext } from '../../backup/service/context.ts';
+import { storedVolumes } from '../../mounts/plan.ts';
+import { arrangeVolumes } from '../../mounts/stored-volumes.ts';
 import { StackName } from '../model.ts';
 import {
   ComposeText,
@@ -18,10 +22,6 @@ import {
 import { deploy } from './deploy.ts';
 import { changeServices, findStack, takeDown } from './lifecycle.ts';
 import { viewStack } from './views.ts';
-import { whileWaited } from '../../../services/api/streaming.ts';
-import type { BackupContext } from '../../backup/service/context.ts';
-import { storedVolumes } from '../../mounts/plan.ts';
-import { arrangeVolumes } from '../../mounts/stored-volumes.ts';
 
 type Named = { Params: { name: string } };
 const params = Type.Object({ name: StackName });
@@ -66,7 +66,7 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
       .flatMap(([name, tasks]) => (name === undefined ? [] : viewStack(now, name, tasks)))
       .map(({ tasks: _tasks, ...stack }) => stack)
       .sort((a, b) => a.name.localeCompare(b.name));
-    return { items, seenBy: knowledge(peer), oldestFactMs: oldestFactMs(peer, api.clock.mono()) };
+    return listing(api, items);
   });
   app.get<Named>(
     '/stacks/:name',

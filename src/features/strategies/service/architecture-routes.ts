@@ -4,6 +4,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { documentBody, errors, query } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
+import { listing } from '../../../services/api/views.ts';
 import { addData, instancesOf, removeArchitecture, removeData } from '../core/architecture-commands.ts';
 import { problemsOf } from '../core/health.ts';
 import { associateInstance, endInstance, lifecycleRefusal, startInstance } from '../core/instance-commands.ts';
@@ -24,7 +25,6 @@ import {
   current,
   findArchitecture,
   findInstance,
-  listing,
   OPERATOR,
   Removed,
   readConstraints,

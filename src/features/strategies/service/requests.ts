@@ -1,12 +1,10 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { Type } from 'typebox';
 import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { parseConstraint } from '../../../model/constraint.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { didYouMean } from '../../../model/suggest.ts';
-import { type ApiContext, expectOk } from '../../../services/api/context.ts';
-import { knowledge, oldestFactMs } from '../../../services/api/views.ts';
+import { type ApiContext, commitAndApply, expectOk } from '../../../services/api/context.ts';
 import { removeStack } from '../../compose/core.ts';
 import { stackTasks } from '../../compose/model.ts';
 import { SECRET_TABLES } from '../../secrets/model.ts';
@@ -14,26 +12,14 @@ import { architectures, instances, strategies } from '../model/records.ts';
 
 // What the routes share.
 
-const APPLY_WAIT_MS = 5000;
-
 export const VIEWER = { config: { role: 'viewer' } } as const;
 export const OPERATOR = { config: { role: 'operator' } } as const;
 export const Removed = Type.Object({ name: Type.String() });
 
-export const listing = <T>({ driver: { peer }, clock }: ApiContext, items: readonly T[]) => ({
-  items,
-  seenBy: knowledge(peer),
-  oldestFactMs: oldestFactMs(peer, clock.mono()),
-});
-
-/** Also waits until this peer has applied it, so that the answer shows the change. */
 export async function commit<T>(api: ApiContext, what: string, command: CommandDescriptor<T>, body: T): Promise<void> {
-  const { driver, clock } = api;
   const checked = command.check(body);
   if (!checked.ok) throw new TaskOrgError('invalid_input', `${what}: ${checked.error}`);
-  const { index } = expectOk(await driver.propose(command.create({ by: api.self, at: clock.wall() }, body)), what);
-  const deadline = clock.mono() + APPLY_WAIT_MS;
-  while (driver.peer.state().applied < index && clock.mono() < deadline) await delay(5);
+  await commitAndApply(api, what, command.create({ by: api.self, at: api.clock.wall() }, body));
 }
 
 /** The records with everything that was committed before the call. */
