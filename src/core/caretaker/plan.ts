@@ -4,11 +4,14 @@ import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { ProvisionalKey } from '../../model/peer-messages.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
+import { taskAt } from '../../model/task-update.ts';
 import { dataOf } from '../backup/data-locations.ts';
 import { slotText } from '../lease/keys.ts';
 import { type Condition, conditionOf, createFleet } from '../master/fleet.ts';
+import { placeOnCluster } from '../master/place-on-cluster.ts';
 import { hasEnded, isLive, longestRunning } from '../master/provisional.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
+import { peerName } from '../state/peer-name.ts';
 import { hasLost } from '../state/state.ts';
 import {
   type CaretakerConfig,
@@ -17,8 +20,6 @@ import {
   type Orders,
   type ProvisionalOrder,
 } from './types.ts';
-import { placeOnCluster } from '../master/place-on-cluster.ts';
-import { taskAt } from '../../model/task-update.ts';
 
 // What this side lacks: every available slot of the records is to have one replica among the machines in reach. Level-triggered and
 // rebuilt whole, since a side without a majority is rare and short-lived; the facts of its machines are its only memory.
@@ -96,7 +97,7 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
     return { replicas, numbers };
   }
 
-  const nameOf = (ctx: CaretakerContext, id: NodeId): string => ctx.state.peers.get(id)?.name ?? id;
+  const nameOf = (ctx: CaretakerContext, id: NodeId): string => peerName(ctx.state, id);
 
   const drop = (replica: SideReplica): void => {
     const { taskId, slot, generation } = replica.fact;

@@ -1,4 +1,4 @@
-import { formatGeneration, sameGeneration } from '../../model/generation.ts';
+import { formatGeneration } from '../../model/generation.ts';
 import type { DurationMs } from '../../model/ids.ts';
 import type { SlotRecord } from '../../model/records.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -18,9 +18,6 @@ export function slotRecord(state: ClusterState, key: SlotKey): SlotRecord | unde
 export const slotText = (key: SlotKey): string => `${key.taskId}.${key.slot}`;
 /** `TASKID.SLOT.GENERATION`: the map key of a lease. */
 export const leaseText = (key: LeaseKey): string => `${key.taskId}.${key.slot}.${formatGeneration(key.generation)}`;
-
-export const sameLease = (a: LeaseKey, b: LeaseKey): boolean =>
-  a.taskId === b.taskId && a.slot === b.slot && sameGeneration(a.generation, b.generation);
 
 /** L(1-r), rounded down: what the holder may count on, on its own clock, from the send time of an acknowledged renewal. */
 export const holderLeaseMs = (c: LeaseConfig): DurationMs =>

@@ -1,6 +1,7 @@
 import type { Command } from '../../model/commands.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { ClusterRecord } from '../../model/records.ts';
+import { peerName } from '../state/peer-name.ts';
 import type { MasterContext } from './types.ts';
 
 // After a recovery by force: which machines of the epochs before are of this one now, and whether exclusive tasks must wait.
@@ -38,7 +39,7 @@ export function exclusiveBar(ctx: Pick<MasterContext, 'state'>): string | undefi
   const unsettled = ctx.state.cluster?.unsettled;
   if (unsettled === undefined) return undefined;
   const missing = unsettled.machines.filter((id) => !unsettled.accounted.includes(id));
-  const names = missing.map((id) => ctx.state.peers.get(id)?.name ?? id).join(', ');
+  const names = missing.map((id) => peerName(ctx.state, id)).join(', ');
   return `the cluster was recovered by force, and ${names} may still run it: let them return, or name the dead: task-org cluster recover --force --dead NODE`;
 }
 

@@ -1,17 +1,17 @@
+import { BACKUP_CHECKS_VERSION, MAX_HELD } from '../../model/backup-checks.ts';
 import {
   type BackupRecord,
   type BranchRecord,
+  baseOf,
   compareBackup,
   type DataBase,
   type DataSetId,
   type DataSetRecord,
   dataSetOf,
-  baseOf,
   newestBackup,
   partsOfDataSet,
   type TakenBackup,
 } from '../../model/backups.ts';
-import { BACKUP_CHECKS_VERSION, MAX_HELD } from '../../model/backup-checks.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { compareGeneration, formatGeneration, type Generation, sameGeneration } from '../../model/generation.ts';
@@ -24,10 +24,11 @@ import { shrinkage, withHold, withoutHold } from '../backup/holds.ts';
 import { type Retention, retained } from '../backup/retention.ts';
 import { addEvent, type Change, deleteDataSet, putDataSet } from './change.ts';
 import { epochIdOf } from './epoch-id.ts';
+import { peerName } from './peer-name.ts';
 import { isOpenProvisional } from './provisional.ts';
 import { OK, type Refusal, refused } from './results.ts';
-import type { ClusterState } from './types.ts';
 import { taskNamed } from './task-named.ts';
+import type { ClusterState } from './types.ts';
 
 // Applies the commands that change backups and branches. The central invariant: an existing slot's generation is never
 // below that of its newest backup, so a backup by the current replica can always become the newest.
@@ -239,12 +240,11 @@ function addBranch(c: Change, known: DataSetRecord, backup: TakenBackup, reason:
     c,
     'backup.branched',
     known.id,
-    `${known.id}: data of ${nameOf(c.state, backup.source)} kept as a branch: ${reason}`,
+    `${known.id}: data of ${peerName(c.state, backup.source)} kept as a branch: ${reason}`,
   );
   return OK;
 }
 
-const nameOf = (state: ClusterState, id: NodeId): string => state.peers.get(id)?.name ?? id;
 const find = (set: DataSetRecord, root: string): BackupRecord | undefined =>
   set.backups.find((b) => b.root === root) ?? set.branches.find((b) => b.root === root);
 /** Returns the same object if the set does not contain `root`. */
@@ -364,7 +364,7 @@ export function backupDrill(c: Change, { set, drilled }: Of<'backup.drill'>): Ap
   if (known === undefined) return refused('not_found', `nothing is kept of ${set}`);
   putDataSet(c, { ...known, drilled });
   const how = drilled.error === '' ? 'passed' : `failed: ${drilled.error}`;
-  addEvent(c, 'backup.drilled', set, `${set}: drill on ${nameOf(c.state, drilled.by)} ${how}`);
+  addEvent(c, 'backup.drilled', set, `${set}: drill on ${peerName(c.state, drilled.by)} ${how}`);
   return OK;
 }
 

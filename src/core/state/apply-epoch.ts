@@ -4,8 +4,8 @@ import { LIMITS } from '../../model/limits.ts';
 import type { ClusterRecord } from '../../model/records.ts';
 import { addEvent, type Change } from './change.ts';
 import { CLUSTER_KEY } from './keys.ts';
+import { peerName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
-import type { ClusterState } from './types.ts';
 
 // Recovery of a cluster whose majority is gone for good. The log goes on in a new epoch; what the epoch before may still
 // grant is waited out. A lease is renewed only through a quorum round among the voters of its epoch (core/lease). Who they are
@@ -30,7 +30,7 @@ export function clusterRecover(c: Change, command: Of<'cluster.recover'>): Apply
     unsettled: { machines: [...c.state.peers.keys()].sort(), accounted: [] },
   };
   put(c, record);
-  const by = nameOf(c.state, command.by);
+  const by = peerName(c.state, command.by);
   addEvent(c, 'cluster.recovered', known.name, `epoch ${command.epoch} begins on ${by}, by force`);
   account(c, [command.by, ...command.dead]);
   return OK;
@@ -39,7 +39,7 @@ export function clusterRecover(c: Change, command: Of<'cluster.recover'>): Apply
 export function clusterAccount(c: Change, command: Of<'cluster.account'>): ApplyResult {
   const { cluster } = c.state;
   if (cluster?.unsettled === undefined) return refused('stale', 'nothing of an earlier epoch is waited for');
-  const names = command.nodes.map((id) => nameOf(c.state, id)).join(', ');
+  const names = command.nodes.map((id) => peerName(c.state, id)).join(', ');
   const settled = account(c, command.nodes);
   addEvent(
     c,
@@ -65,5 +65,3 @@ function put(c: Change, record: ClusterRecord): void {
   c.state.cluster = record;
   c.puts.set(CLUSTER_KEY, record);
 }
-
-const nameOf = (state: ClusterState, id: NodeId): string => state.peers.get(id)?.name ?? id;

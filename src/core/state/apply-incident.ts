@@ -1,6 +1,7 @@
 import type { ApplyResult, Command } from '../../model/commands.ts';
 import { INCIDENTS_PER_TASK, type IncidentKind, isIncidentKind } from '../../model/incidents.ts';
 import { addEvent, type Change, decided, putTask } from './change.ts';
+import { peerName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
 
 const VERBS: Readonly<Record<IncidentKind, string>> = {
@@ -28,7 +29,7 @@ export function slotIncident(c: Change, command: Extract<Command, { type: 'slot.
   putTask(c, task, decided(c, trimmed, { slot, what: kind, generation, node: c.by, reason, evidence: [] }));
 
   const subject = task.spec.replicas > 1 ? `${task.spec.name}.${slot}` : task.spec.name;
-  const machine = c.state.peers.get(c.by)?.name ?? c.by;
+  const machine = peerName(c.state, c.by);
   addEvent(c, `slot.${kind}`, subject, `${subject} ${VERBS[kind]} on ${machine}: ${reason}`);
   return OK;
 }

@@ -4,6 +4,7 @@ import { LIMITS } from '../../model/limits.ts';
 import { thinnable } from '../backup/retention.ts';
 import { ownerOf } from './apply-data.ts';
 import { addEvent, type Change, putDataSet } from './change.ts';
+import { peerName } from './peer-name.ts';
 import { OK, refused } from './results.ts';
 
 type Of<T extends Command['type']> = Extract<Command, { type: T }>;
@@ -28,7 +29,7 @@ export function backupThin(c: Change, { set, roots, by }: Of<'backup.thin'>): Ap
   const removed = thinnable(known, ownerOf(c.state, set)?.task.spec.backup).filter((b) => roots.includes(b.root));
   if (removed.length === 0) return OK;
   putDataSet(c, { ...known, backups: known.backups.filter((b) => !removed.includes(b)) });
-  const cause = `${c.state.peers.get(by)?.name ?? by} is short of space for backups (data.quota, data.keepFree)`;
+  const cause = `${peerName(c.state, by)} is short of space for backups (data.quota, data.keepFree)`;
   addEvent(c, 'backup.thinned', set, `${set}: ${removed.length} of ${known.backups.length} backups removed: ${cause}`);
   return OK;
 }

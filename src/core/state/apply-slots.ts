@@ -7,11 +7,12 @@ import { RESTORE_REPORT_VERSION } from '../../model/restore-report.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { backupWithRelease, nextBase } from './apply-data.ts';
 import { addEvent, type Change, type DecisionDraft, decided, putTask, withSlot } from './change.ts';
+import { canOwnGroup, groupOwner, splitsGroup } from './groups.ts';
+import { recordPin } from './host-pins.ts';
+import { peerName } from './peer-name.ts';
 import { hasLost } from './provisional.ts';
 import { OK, refused } from './results.ts';
 import type { ClusterState } from './types.ts';
-import { canOwnGroup, groupOwner, splitsGroup } from './groups.ts';
-import { recordPin } from './host-pins.ts';
 
 // Who runs a slot. The rules of fencing stand here: a generation is given once, to one node, and only when no other is open.
 
@@ -97,7 +98,7 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
     c,
     'slot.assigned',
     label(task, after),
-    `${label(task, after)} goes to ${nameOf(c.state, command.node)}: ${command.reason}`,
+    `${label(task, after)} goes to ${peerName(c.state, command.node)}: ${command.reason}`,
   );
   return OK;
 }
@@ -192,7 +193,7 @@ export function slotClose(c: Change, command: Of<'slot.close'>): ApplyResult {
     c,
     'slot.closed',
     label(task, after),
-    `${label(task, after)} is taken from ${nameOf(c.state, node)}: ${command.reason}`,
+    `${label(task, after)} is taken from ${peerName(c.state, node)}: ${command.reason}`,
   );
   return OK;
 }
@@ -238,7 +239,7 @@ export function slotEnd(c: Change, command: Of<'slot.end'>): ApplyResult {
     c,
     `slot.${outcome}`,
     label(task, after),
-    `${label(task, after)} ${outcome} on ${nameOf(c.state, node)}: ${reason}`,
+    `${label(task, after)} ${outcome} on ${peerName(c.state, node)}: ${reason}`,
   );
   return OK;
 }
@@ -265,4 +266,3 @@ function change(c: Change, task: TaskRecord, slot: SlotRecord, decision: Decisio
 
 const label = (task: TaskRecord, slot: SlotRecord): string =>
   task.spec.replicas > 1 ? `${task.spec.name}.${slot.slot}` : task.spec.name;
-const nameOf = (state: ClusterState, node: NodeId): string => state.peers.get(node)?.name ?? node;

@@ -1,3 +1,4 @@
+import { peerName } from '../../core/state/peer-name.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import { parseDurationMs } from '../../model/human-units.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -8,7 +9,7 @@ import { invalid, type RunPage, type RunView, type SearchQuery } from './schemas
 
 export function viewRun(state: ClusterState, run: Run): RunView {
   const { id, status, spec, attempt, submittedAt, compile, execute } = run;
-  const nameOf = (node: NodeId): string => state.peers.get(node)?.name ?? node;
+  const nameOf = (node: NodeId): string => peerName(state, node);
   return {
     id,
     status,

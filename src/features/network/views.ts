@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { peerName } from '../../core/state/peer-name.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
@@ -57,7 +58,7 @@ export function viewNetworks(state: ClusterState, services: readonly Service[]):
     const { spec, vip = null, ready } = service;
     const replicas = service.replicas.map((one) => ({
       slot: one.slot,
-      node: state.peers.get(one.node)?.name ?? one.node,
+      node: peerName(state, one.node),
       address: one.address ?? null,
       ready: ready.includes(one),
     }));

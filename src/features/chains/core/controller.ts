@@ -1,4 +1,5 @@
 import type { ControllerContext, ControllerResult, LeaderController } from '../../../core/peer/controllers.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { Command } from '../../../model/commands.ts';
 import { formatDuration } from '../../../model/human-units.ts';
@@ -13,7 +14,7 @@ import { planInput } from './problem.ts';
 import { chains, sessions, variantDigest } from './records.ts';
 import { adoptStep, deployStep } from './replan.ts';
 import { advanceSession, isOrphan, removeOrphans, type Step } from './stages.ts';
-import { machineName, readyCount, replicasOf } from './status.ts';
+import { readyCount, replicasOf } from './status.ts';
 
 // Takes each active session from its plan to running tasks, and plans again when machines come or go. It decides from the records
 // and facts alone, so a new master continues where the last one stopped; only its timers start again.
@@ -133,7 +134,7 @@ class SessionController {
     unreadySince: ReadonlyMap<string, number>,
     now: MonoMs,
   ): string | undefined {
-    const machine = machineName(ctx.state, stage.node);
+    const machine = peerName(ctx.state, stage.node);
     const condition = ctx.condition(stage.node);
     if (condition.kind === 'lost') return `machine ${machine} of handler ${stage.handler} ${condition.why}`;
     const peer = ctx.state.peers.get(stage.node);

@@ -1,6 +1,6 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
-import type { ClusterState } from '../../../core/state/types.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { type NodeId, type TaskId, wallMs } from '../../../model/ids.ts';
 import { type ChainSpec, isActive, type SessionRecord, type SessionState, type Stage } from '../model.ts';
@@ -9,8 +9,6 @@ import { measurementsFor } from './commands.ts';
 import { makePlan } from './planner.ts';
 import { planInput } from './problem.ts';
 import { sessionOf } from './records.ts';
-
-export const machineName = (state: ClusterState, id: NodeId): string => state.peers.get(id)?.name ?? id;
 
 /** What the stage's machine reports of it. Empty if that machine is not alive. */
 export function replicasOf({ state, facts, isAlive }: ClusterView, stage: Stage): ReplicaFact[] {
@@ -52,7 +50,7 @@ export function chainStatus(ctx: ClusterView, chain: string, sessionName?: strin
   if (down) {
     const error = replicasOf(ctx, down).find((replica) => replica.error !== '')?.error;
     const cause = ctx.isAlive(down.node) ? (error ?? 'not ready') : 'the machine is down';
-    return notReady(`handler ${down.handler} on ${machineName(ctx.state, down.node)}: ${cause}`);
+    return notReady(`handler ${down.handler} on ${peerName(ctx.state, down.node)}: ${cause}`);
   }
   if (state === 'starting') return notReady('it is starting');
   const { meetsBounds, explanation } = session.plan;

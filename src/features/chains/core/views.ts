@@ -1,16 +1,17 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import type { ChainView, PlanView, SessionView } from '../model/views.ts';
 import type { ChainRecord, Plan, SessionRecord } from '../model.ts';
 import { sessionsOf } from './records.ts';
-import { chainStatus, machineName, readyCount } from './status.ts';
+import { chainStatus, readyCount } from './status.ts';
 
 export function viewPlan(state: ClusterState, plan: Plan | undefined, problem = ''): PlanView {
   return {
     feasible: plan?.meetsBounds === true,
     accuracy: plan?.accuracy ?? 0,
     latencyMs: plan?.latencyMs ?? 0,
-    choices: plan?.choices.map((choice) => ({ ...choice, node: machineName(state, choice.node) })) ?? [],
+    choices: plan?.choices.map((choice) => ({ ...choice, node: peerName(state, choice.node) })) ?? [],
     explanation: plan?.explanation ?? [problem],
   };
 }
@@ -21,7 +22,7 @@ export function viewSession(ctx: ClusterView, session: SessionRecord): SessionVi
   const stages = [...session.stages, ...session.previous].map((stage) => ({
     handler: stage.handler,
     variant: stage.variant,
-    node: machineName(ctx.state, stage.node),
+    node: peerName(ctx.state, stage.node),
     replicas: stage.replicas,
     ready: readyCount(ctx, stage),
     task: stage.task,

@@ -1,10 +1,11 @@
 import { holdersFor, storeCandidates } from '../../../core/backup/holders.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import type { ChunkId, DataSetId } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { ChunkStore } from '../../../ports/chunk-store.ts';
-import { createChunkExchange } from '../../../storage/transfer/chunk-exchange.ts';
 import { setDamagedAside } from '../../../storage/blobs/refetch-damaged.ts';
+import { createChunkExchange } from '../../../storage/transfer/chunk-exchange.ts';
 import type { FeatureContext } from '../../context.ts';
 import { allRuns, setHolders } from '../core/commands.ts';
 import { chunksOf, type FileSet, type StoredFile } from '../model.ts';
@@ -71,7 +72,7 @@ export function createRunFiles({ driver, transport, clock }: FeatureContext, sto
       );
     } catch (cause) {
       if (toTaskOrgError(cause).code !== 'not_found') throw cause;
-      const names = holders.map((id) => peer.state().peers.get(id)?.name ?? id).join(' or ');
+      const names = holders.map((id) => peerName(peer.state(), id)).join(' or ');
       throw new TaskOrgError('unreachable', `the run's files could not be fetched from ${names}`, {
         cause,
         retryable: true,

@@ -1,6 +1,7 @@
 import { Type } from 'typebox';
 import { addEvent, decided, putTask, WHOLE_TASK } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import { Cpuset } from '../../../model/cpuset.ts';
 import { formatBytes } from '../../../model/human-units.ts';
@@ -34,7 +35,7 @@ export const resizeTask = defineCommand({
     const spec: TaskSpec = { ...(limits.cpus === undefined ? task.spec : unpinned), ...limits };
     if (spec.cpuset) spec.cpus = spec.cpuset.length;
     for (const node of new Set(nodes)) {
-      const name = c.state.peers.get(node)?.name ?? node;
+      const name = peerName(c.state, node);
       const capacity = capacities[node];
       if (capacity === undefined) return refused('stale', `the resources of ${name} are not known; try again`);
       const others = tasksOn(c.state, node, taskId);

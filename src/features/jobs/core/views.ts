@@ -1,4 +1,5 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import type { JobRecord, JobSpec } from '../model.ts';
 import { taskNameOf } from '../model.ts';
 import type { JobView } from '../schemas.ts';
@@ -76,7 +77,7 @@ export function createJobViewer(view: ClusterView, wall: number): (job: JobRecor
           name: task.name,
           task: taskNameOf(name, task.name),
           state: run?.state === 'running' && !replicas[i]?.startedAt ? 'starting' : (run?.state ?? job.state),
-          node: run ? (state.peers.get(run.node)?.name ?? run.node) : null,
+          node: run ? peerName(state, run.node) : null,
           cpus,
           cpuset: cpuset.join(','),
           memoryBytes,

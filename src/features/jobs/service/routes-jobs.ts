@@ -1,6 +1,7 @@
 import { Readable } from 'node:stream';
 import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
+import { peerName } from '../../../core/state/peer-name.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { Whole } from '../../../model/record-schemas.ts';
@@ -129,7 +130,7 @@ async function openLogs(
   if (!api.driver.clusterView().isAlive(run.node))
     throw new TaskOrgError(
       'unreachable',
-      `the output is on ${peer.state().peers.get(run.node)?.name ?? run.node}, which does not answer`,
+      `the output is on ${peerName(peer.state(), run.node)}, which does not answer`,
     );
   const frames = askMachine(api, run.node, METHOD_LOGS, { ...options, taskId: run.id }, signal);
   async function* encoded(): AsyncGenerator<Uint8Array> {

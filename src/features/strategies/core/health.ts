@@ -1,4 +1,5 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import { sameGeneration } from '../../../model/generation.ts';
@@ -7,7 +8,7 @@ import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import { chainStatus, sessionOf } from '../../chains/core.ts';
 import { STRATEGY_LIMITS } from '../model/limits.ts';
 import type { Configuration, Entity, Instance } from '../model/records.ts';
-import { configurationOf, instanceOf, nodeName, tasksOf, tryPlacing, whyUnfit } from './mapping.ts';
+import { configurationOf, instanceOf, tasksOf, tryPlacing, whyUnfit } from './mapping.ts';
 
 // The status check of an instance: its health from the replicas' facts, and its quality from the probes' reports.
 
@@ -80,7 +81,7 @@ function entityProblem(
   const [replica] = open.flatMap((slot) => replicaOf(clusterView, task, slot) ?? []);
   if (replica !== undefined) {
     const { fact } = replica;
-    const where = `on ${nodeName(clusterView.state, replica.node)}`;
+    const where = `on ${peerName(clusterView.state, replica.node)}`;
     const detail = fact.error && `: ${fact.error}`;
     if (fact.health === 'unhealthy') return problem('failing', `is unhealthy ${where}${detail}`);
     if (fact.state === 'backoff' || fact.restarts > 0)
@@ -106,7 +107,7 @@ function placementProblem(
   for (const slot of open) {
     if (!('node' in slot.state)) continue;
     const condition = clusterView.condition(slot.state.node);
-    const machine = nodeName(state, slot.state.node);
+    const machine = peerName(state, slot.state.node);
     if (condition.kind !== 'lost' && slot.state.kind === 'assigned') return ['starting', `is assigned to ${machine}`];
     if (condition.kind === 'lost') loss = `ran on ${machine}, which ${condition.why}, and `;
   }

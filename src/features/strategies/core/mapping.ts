@@ -1,6 +1,7 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { fleetOf, placeOnCluster } from '../../../core/master/place-on-cluster.ts';
 import type { PlacementRequest } from '../../../core/scheduling/types.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import type { NodeId } from '../../../model/ids.ts';
@@ -21,8 +22,6 @@ import {
 } from '../model/records.ts';
 
 // Dry runs of the cluster's scheduler: whether an architecture fits, and where.
-
-export const nodeName = (state: ClusterState, node: NodeId): string => state.peers.get(node)?.name ?? node;
 
 /** The two records of an instance, which are created and removed together. */
 export const instanceOf = (state: ClusterState, name: string): Instance => instances.get(state, name) as Instance;
@@ -64,8 +63,8 @@ export function storageConstraints(clusterView: ClusterView, name: string): Stor
     if (storageBytes === 0 || lacking.length === 0) return [];
     const constraints =
       lacking.length <= STORAGE_CONSTRAINTS
-        ? lacking.map((node) => `node.name!=${nodeName(state, node)}`)
-        : [`node.name==${nodeName(state, machines[0] as NodeId)}`];
+        ? lacking.map((node) => `node.name!=${peerName(state, node)}`)
+        : [`node.name==${peerName(state, machines[0] as NodeId)}`];
     return [[entity, constraints.sort()] as const];
   });
   return Object.fromEntries(entries);

@@ -1,11 +1,11 @@
 import { type Static, Type } from 'typebox';
 import { addEvent, type Change } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
 import { CLOSED, Whole } from '../../../model/record-schemas.ts';
 import { InstanceName, Name } from '../model/documents.ts';
-import { describeEntry } from '../model.ts';
 import { clip, STRATEGY_LIMITS as LIMITS } from '../model/limits.ts';
 import {
   Evidence,
@@ -18,9 +18,10 @@ import {
   strategies,
   WatcherEvent,
 } from '../model/records.ts';
+import { describeEntry } from '../model.ts';
 import { Storage } from './instance-commands.ts';
 import { startPhase, undeploy } from './lifecycle.ts';
-import { instanceOf, nodeName } from './mapping.ts';
+import { instanceOf } from './mapping.ts';
 import { updateStrategy } from './strategy-commands.ts';
 
 // The watcher's steps. After each, every deployed alternative is the active one or the successor; README.md has the argument.
@@ -59,7 +60,7 @@ function record(change: Change, strategy: Strategy, outcome: HistoryEntry['outco
   const at = Math.round(change.at);
   const entry: HistoryEntry = {
     at,
-    by: nodeName(change.state, change.by),
+    by: peerName(change.state, change.by),
     event: switching?.event ?? 'needs-replacement',
     outcome,
     from: switching ? switching.from : active,

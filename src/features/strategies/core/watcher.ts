@@ -1,3 +1,4 @@
+import { peerName } from '../../../core/state/peer-name.ts';
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import { backoffMs } from '../../../model/backoff.ts';
 import { formatDuration } from '../../../model/human-units.ts';
@@ -5,7 +6,7 @@ import { clip, STRATEGY_LIMITS } from '../model/limits.ts';
 import { hasTasks, isUp, type Member, type Phase, type Strategy, type WatcherEvent } from '../model/records.ts';
 import { type Problem, problemsOf, qualityOf } from './health.ts';
 import { missingData } from './lifecycle.ts';
-import { instanceOf, nodeName, planMapping, storageConstraints, whyUnfit } from './mapping.ts';
+import { instanceOf, planMapping, storageConstraints, whyUnfit } from './mapping.ts';
 import { failureMemoryMs, type Step } from './switch-commands.ts';
 import type { Timers } from './timers.ts';
 
@@ -92,7 +93,7 @@ function choose(
       clusterView,
       instance,
       fit.stopFirst && strategy.active ? [strategy.active] : [],
-    ).flatMap(({ node }) => (node === null ? [] : nodeName(clusterView.state, node)));
+    ).flatMap(({ node }) => (node === null ? [] : peerName(clusterView.state, node)));
     const order = fit.stopFirst ? `, but not beside ${strategy.active}, which stops first` : '';
     const fits = `${instance} fits on ${[...new Set(machines)].join(', ')}${order}`;
     const evidence = evidenceOf([...cause, ...passedOver, fits]);

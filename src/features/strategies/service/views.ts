@@ -1,4 +1,5 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf, newestBackup } from '../../../model/backups.ts';
 import { formatDuration } from '../../../model/human-units.ts';
@@ -7,7 +8,7 @@ import { sessionOf } from '../../chains/core.ts';
 import { domainOf } from '../../network/core.ts';
 import { dataSetsOf, instancesOf } from '../core/architecture-commands.ts';
 import { problemsOf, qualityOf, replicaOf } from '../core/health.ts';
-import { configurationOf, instanceOf, nodeName, planMapping, tasksOf } from '../core/mapping.ts';
+import { configurationOf, instanceOf, planMapping, tasksOf } from '../core/mapping.ts';
 import { backoffOf, fitOf } from '../core/watcher.ts';
 import { type Architecture, type DataSet, isRunning, isUp, membersOf, type Strategy } from '../model/records.ts';
 import type { ArchitectureView, DataSetView, InstanceView, StrategyDetail, StrategyView } from '../schemas.ts';
@@ -35,7 +36,7 @@ function replicaRows(clusterView: ClusterView, task: TaskRecord) {
     return {
       slot,
       task: task.spec.name,
-      node: 'node' in state ? nodeName(clusterView.state, state.node) : null,
+      node: 'node' in state ? peerName(clusterView.state, state.node) : null,
       state: task.desired === 'stopped' ? 'stopped' : isLost ? 'lost' : (running ?? state.kind),
       reason: fact?.error ?? '',
     };
@@ -61,7 +62,7 @@ function viewMapping(clusterView: ClusterView, name: string): InstanceView['mapp
     .filter(({ entity }) => !isStarted(entity))
     .map(({ entity, slot, node, reason }) => ({
       ...{ entity, slot, reason, phase: phaseOf(entity), task: null },
-      node: node && nodeName(state, node),
+      node: node && peerName(state, node),
       state: node === null ? 'unplaceable' : 'planned',
     }));
   return [...actual, ...planned];
