@@ -100,7 +100,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'manage backups and exports',
       async () => {
         const backupCommands = await (await import('../features/backup/cli.ts')).loadBackupCommands();
-        const { exportCommands } = await import('../features/export/cli.ts');
+        const exportCommands = await (await import('../features/export/cli.ts')).loadExportCommands();
         return (program) => exportCommands(backupCommands(program));
       },
     ],
@@ -132,7 +132,16 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
   Cluster: [
     ['ui', 'open the web page, signed in', async () => (await import('../features/web/cli.ts')).uiCommand],
     ['node', 'manage machines', async () => (await import('./commands/node/index.ts')).nodeCommands],
-    ['cluster', 'manage the cluster', async () => (await import('./commands/cluster/status.ts')).clusterCommands],
+    [
+      'cluster',
+      'manage the cluster',
+      async () => {
+        const { clusterCommands } = await import('./commands/cluster/status.ts');
+        const restoreCommand = await (await import('../features/export/cli.ts')).loadRestoreCommand();
+        const loadRestores = async () => (await import('../features/restores.ts')).featureRestores;
+        return (program) => clusterCommands(program, (cluster) => restoreCommand(cluster, loadRestores));
+      },
+    ],
     [
       'resolve',
       "look up a name in the cluster's DNS",

@@ -1,4 +1,4 @@
-import { fetchJobs } from '../../features/jobs/cli.ts';
+import { loadFetchJobs } from '../../features/jobs/cli.ts';
 import { isFinished } from '../../features/jobs/model.ts';
 import { type Arrival, buildReport, planStress, type Range, STRESS_DEFAULTS } from '../../features/jobs/client.ts';
 import type { JobView } from '../../features/jobs/schemas.ts';
@@ -69,5 +69,5 @@ export async function judgeJobs(
 export const fleetJobs = (fleet: Fleet): StageJobs => ({
   setStrategy: (strategy) => fleet.request('PUT', '/v1/scheduler', { strategy }),
   submit: (document) => fleet.request('POST', `/v1/jobs?id=${document.name}`, document),
-  list: () => fetchJobs({ get: (path) => fleet.request('GET', path) }),
+  list: async () => (await loadFetchJobs())({ get: (path) => fleet.request('GET', path) }),
 });

@@ -1,2 +1,2 @@
-export { exportCommands } from './cli/export.ts';
-export { restoreCommand } from './cli/restore.ts';
+export const loadExportCommands = async () => (await import('./cli/export.ts')).exportCommands;
+export const loadRestoreCommand = async () => (await import('./cli/restore.ts')).restoreCommand;

@@ -1,5 +1,4 @@
 import type { Command } from 'commander';
-import { restoreCommand } from '../../../features/export/cli.ts';
 import { type NetworkStatus, printNetworkSummary } from '../../../features/network/client.ts';
 import { provisionCommands } from '../../../features/provision/cli.ts';
 import type { ClusterView } from '../../../services/api/schemas.ts';
@@ -10,11 +9,11 @@ import { quorumText, voterNotes } from './quorum-text.ts';
 import { rebalanceCommand } from './rebalance.ts';
 import { recoveryCommands } from './recover.ts';
 
-export function clusterCommands(program: Command): void {
+export function clusterCommands(program: Command, restoreCommand: (cluster: Command) => void): void {
   const cluster = program.command('cluster').description('manage the cluster');
   provisionCommands(cluster);
   recoveryCommands(cluster);
-  restoreCommand(cluster, async (...args) => (await import('../../../features/restores.ts')).featureRestores(...args));
+  restoreCommand(cluster);
   rebalanceCommand(cluster);
   configureCommand(cluster);
   const command = cluster

@@ -17,7 +17,7 @@ interface Options {
 }
 
 /** `cluster restore`: rebuilds a lost cluster's tasks and data on new machines. */
-export function restoreCommand(cluster: Command, features: FeatureRestores): void {
+export function restoreCommand(cluster: Command, loadRestores: () => Promise<FeatureRestores>): void {
   const command = cluster
     .command('restore')
     .description('restore tasks, data, settings and images from an export (task-org backup export)')
@@ -35,7 +35,7 @@ export function restoreCommand(cluster: Command, features: FeatureRestores): voi
       'task-org cluster restore --from /mnt/usb/cluster --key-file - --at 2026-05-31',
     ),
   );
-  clientAction(command, (client, options: Options) => restore(client, options, features));
+  clientAction(command, async (client, options: Options) => restore(client, options, await loadRestores()));
 }
 
 async function restore(client: ApiClient, options: Options, features: FeatureRestores): Promise<void> {
