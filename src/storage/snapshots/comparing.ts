@@ -79,7 +79,7 @@ function changeOf(
   is: Named | undefined,
   loaded: LoadedChunks,
 ): Omit<TreeChange, 'path'> | undefined {
-  const sizes = { wasBytes: was?.entry.row[7] ?? 0, sizeBytes: is?.entry.row[7] ?? 0 };
+  const sizes = { wasBytes: was?.entry.size ?? 0, sizeBytes: is?.entry.size ?? 0 };
   const before = isNothing(was) ? undefined : was;
   const after = isNothing(is) ? undefined : is;
   if (before === undefined && after === undefined && isWhiteout(was) !== isWhiteout(is))
@@ -96,8 +96,8 @@ const isFile = ({ entry }: Named): boolean => entry.kind === 'file' || entry.kin
 
 function isSame(a: Named, b: Named, loaded: LoadedChunks): boolean {
   if (isFile(a) !== isFile(b) || (!isFile(a) && a.entry.kind !== b.entry.kind)) return false;
-  if (a.entry.row[7] !== b.entry.row[7]) return false;
-  if (Buffer.compare(a.entry.row[9], b.entry.row[9]) === 0) return true;
+  if (a.entry.size !== b.entry.size) return false;
+  if (Buffer.compare(a.entry.digestOrTarget, b.entry.digestOrTarget) === 0) return true;
   // The digest of a large file also tells where it was cut.
   return a.entry.kind === 'file' && b.entry.kind === 'file' && sameContents(a.rows, b.rows, loaded);
 }
@@ -162,12 +162,12 @@ function differenceOf({ entry, rows }: Named, path: Buffer, loaded: LoadedChunks
     whiteout: stat.isCharacterDevice(),
   }[entry.kind];
   if (!fits) return `is no ${entry.kind === 'same' ? 'file' : entry.kind}`;
-  if (entry.kind === 'link' && Buffer.compare(readlinkSync(path, 'buffer'), entry.row[9]) !== 0)
+  if (entry.kind === 'link' && Buffer.compare(readlinkSync(path, 'buffer'), entry.digestOrTarget) !== 0)
     return 'leads elsewhere';
   if (entry.kind !== 'file') return '';
   const fd = openSync(path, constants.O_RDONLY | constants.O_NOFOLLOW);
   try {
-    if (fstatSync(fd).size !== entry.row[7]) return 'has another size';
+    if (fstatSync(fd).size !== entry.size) return 'has another size';
     const into = Buffer.allocUnsafe(READ_BYTES);
     let at = 0;
     for (const piece of rows.flatMap((row) => [...piecesOf(row)]))

@@ -7,13 +7,14 @@ import {
   broken,
   decodeIndex,
   idsOf,
-  type Leaf,
+  PIECE,
+  PIECE_SLOTS,
   type Root,
   ROW_KINDS,
   type Row,
   type RowKind,
 } from './snapshot-format.ts';
-import { NAME_BYTES, PATH_BYTES } from './system-calls.ts';
+import { NAME_BYTES, PATH_BYTES, textOf } from './system-calls.ts';
 import { MAX_FILES } from './tree.ts';
 
 // Reads the index of a snapshot. What it yields is sound by itself: names that stay inside, each once, below a directory that came
@@ -29,10 +30,57 @@ export interface Entry {
   /** Directory that holds it, and its name there. */
   readonly directory: string;
   readonly name: string;
-  readonly row: Row;
-  readonly leaf: Leaf;
-  readonly leafId: ChunkId;
+  readonly mode: number;
+  readonly uid: number;
+  readonly gid: number;
+  readonly mtime: number;
+  readonly mtimeNs: number;
+  readonly size: number;
+  /** As stored; `piecesOf` decodes them. */
+  readonly packedPieces: readonly number[];
+  readonly digestOrTarget: Uint8Array;
+  /** Name, value, name, value. A hard link has none and keeps its `firstPathOf` here. */
+  readonly xattrs: readonly Uint8Array[];
+  readonly leaf: LeafInfo;
 }
+
+interface LeafInfo {
+  readonly id: ChunkId;
+  readonly chunks: readonly Uint8Array[];
+  readonly rowCount: number;
+}
+
+function entryOf(row: Row, leaf: LeafInfo): Entry {
+  const [pathBytes, kindIndex, mode, uid, gid, mtime, mtimeNs, size, packedPieces, digestOrTarget, xattrs] = row;
+  const kind = ROW_KINDS[kindIndex] as RowKind;
+  const path = textOf(pathBytes);
+  const [directory, name] = splitPath(path);
+  return {
+    kind,
+    path,
+    directory,
+    name,
+    mode,
+    uid,
+    gid,
+    mtime,
+    mtimeNs,
+    size,
+    packedPieces,
+    digestOrTarget,
+    xattrs,
+    leaf,
+  };
+}
+
+export function splitPath(path: string): [directory: string, name: string] {
+  const slash = path.lastIndexOf('/');
+  return [path.slice(0, Math.max(slash, 0)), path.slice(slash + 1)];
+}
+
+export const targetOf = (link: Entry): string => textOf(link.digestOrTarget);
+/** The path under which a hard link's file first appears in the snapshot. */
+export const firstPathOf = (hardLink: Entry): string => textOf(hardLink.xattrs[0] ?? new Uint8Array(0));
 
 export const readRoot = (chunks: ChunkLoader, id: ChunkId): Root => decodeIndex('root', chunks.load(id), id);
 
@@ -63,7 +111,8 @@ export function* entriesOf(
     const leaf = decodeIndex('leaf', chunks.load(id), id);
     rows += leaf.rows.length;
     if (rows > 2 * MAX_FILES) throw broken(id, `more than ${MAX_FILES} files`);
-    yield leaf.rows.map((row) => order.check(row, leaf, id));
+    const info = { id, chunks: leaf.chunks, rowCount: leaf.rows.length };
+    yield leaf.rows.map((row) => order.check(entryOf(row, info)));
   }
   order.end();
 }
@@ -71,7 +120,10 @@ export function* entriesOf(
 /** Rows, pieces and chunks, of all parts of a thread's last restore: some 10 MB. */
 const KEPT_ITEMS = 65_536;
 const itemsIn = (entries: readonly Entry[]): number =>
-  entries.reduce((sum, { row }) => sum + 1 + row[8].length / 3, entries[0]?.leaf.chunks.length ?? 0);
+  entries.reduce(
+    (sum, entry) => sum + 1 + entry.packedPieces.length / PIECE_SLOTS,
+    entries[0]?.leaf.chunks.length ?? 0,
+  );
 
 /** What a thread has decoded, by what is below a part. */
 interface Kept {
@@ -104,9 +156,6 @@ export function* keptEntriesOf(
   keptBy.set(chunks, into);
 }
 
-const textOf = (bytes: Uint8Array): string =>
-  Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
-
 const staysInside = (path: string): boolean =>
   !path.includes('\0') && path.split('/').every((name) => name !== '' && name !== '.' && name !== '..');
 
@@ -117,22 +166,19 @@ class Order {
   #id: ChunkId | undefined;
   #last: Entry | undefined;
 
-  check(row: Row, leaf: Leaf, id: ChunkId): Entry {
+  check(entry: Entry): Entry {
+    const { kind, path } = entry;
+    const { id } = entry.leaf;
     this.#id = id;
-    const path = textOf(row[0]);
-    const kind = ROW_KINDS[row[1]] as RowKind;
-    const slash = path.lastIndexOf('/');
-    const directory = path.slice(0, Math.max(slash, 0));
-    const entry = { kind, path, directory, name: path.slice(slash + 1), row, leaf, leafId: id };
     if (kind === 'more') {
       if (this.#last?.path !== path || this.#owed === 0) throw broken(id, 'pieces that belong to no file');
     } else {
       this.end();
       this.#place(entry, id);
-      this.#owed = kind === 'file' ? row[7] : 0;
+      this.#owed = kind === 'file' ? entry.size : 0;
     }
-    this.#owed -= this.#pieces(row, leaf, id);
-    if (this.#owed < 0 || (kind !== 'file' && kind !== 'more' && row[8].length > 0))
+    this.#owed -= this.#pieces(entry);
+    if (this.#owed < 0 || (kind !== 'file' && kind !== 'more' && entry.packedPieces.length > 0))
       throw broken(id, 'pieces are longer than their file');
     this.#last = entry;
     return entry;
@@ -142,7 +188,8 @@ class Order {
     if (this.#owed !== 0) throw broken(this.#id as ChunkId, 'pieces are shorter than their file');
   }
 
-  #place({ path, directory, name, kind, row }: Entry, id: ChunkId): void {
+  #place(entry: Entry, id: ChunkId): void {
+    const { path, directory, name, kind } = entry;
     if (path === '') {
       if (this.#open.length > 0 || kind !== 'directory') throw broken(id, 'a second root');
       this.#open.push({ path, last: '' });
@@ -155,18 +202,16 @@ class Order {
     if (parent === undefined) throw broken(id, 'a file outside every directory');
     if (name <= parent.last) throw broken(id, 'names that are not in order');
     parent.last = name;
-    if (kind === 'same' && !staysInside(textOf(row[10][0] ?? new Uint8Array(0))))
-      throw broken(id, 'a further name of a file outside');
+    if (kind === 'same' && !staysInside(firstPathOf(entry))) throw broken(id, 'a further name of a file outside');
     if (kind === 'directory') this.#open.push({ path, last: '' });
   }
 
-  #pieces(row: Row, leaf: Leaf, id: ChunkId): number {
+  #pieces({ packedPieces: pieces, leaf }: Entry): number {
     let sum = 0;
-    const pieces = row[8];
-    if (pieces.length % 3 !== 0) throw broken(id, 'half a piece');
-    for (let i = 0; i < pieces.length; i += 3) {
-      if ((pieces[i] as number) > leaf.chunks.length) throw broken(id, 'a piece of no chunk');
-      sum += pieces[i + 2] as number;
+    if (pieces.length % PIECE_SLOTS !== 0) throw broken(leaf.id, 'half a piece');
+    for (let i = 0; i < pieces.length; i += PIECE_SLOTS) {
+      if ((pieces[i + PIECE.chunk] as number) > leaf.chunks.length) throw broken(leaf.id, 'a piece of no chunk');
+      sum += pieces[i + PIECE.length] as number;
     }
     return sum;
   }
@@ -176,19 +221,18 @@ class Order {
 const LARGE_BYTES = 4 * 1024 * 1024;
 
 /** Or with further rows. */
-export function isLarge(entry: Entry): boolean {
-  if (entry.row[7] > LARGE_BYTES) return true;
-  const pieces = entry.row[8];
+export function isLarge({ size, packedPieces: pieces }: Entry): boolean {
+  if (size > LARGE_BYTES) return true;
   let length = 0;
-  for (let i = 2; i < pieces.length; i += 3) length += pieces[i] as number;
-  return length !== entry.row[7];
+  for (let i = PIECE.length; i < pieces.length; i += PIECE_SLOTS) length += pieces[i] as number;
+  return length !== size;
 }
 
 /** Bytes that are no holes. */
-export function heldBytes({ row }: Entry): number {
-  const pieces = row[8];
+export function heldBytes({ packedPieces: pieces }: Entry): number {
   let held = 0;
-  for (let i = 0; i + 2 < pieces.length; i += 3) if (pieces[i] !== 0) held += pieces[i + 2] as number;
+  for (let i = 0; i + PIECE.length < pieces.length; i += PIECE_SLOTS)
+    if (pieces[i + PIECE.chunk] !== 0) held += pieces[i + PIECE.length] as number;
   return held;
 }
 
@@ -199,14 +243,13 @@ export interface Piece {
   readonly length: number;
 }
 
-export function* piecesOf({ row, leaf }: Entry): Generator<Piece, void, undefined> {
-  const pieces = row[8];
-  for (let i = 0; i < pieces.length; i += 3) {
-    const digest = leaf.chunks[(pieces[i] as number) - 1];
+export function* piecesOf({ packedPieces: pieces, leaf }: Entry): Generator<Piece, void, undefined> {
+  for (let i = 0; i < pieces.length; i += PIECE_SLOTS) {
+    const digest = leaf.chunks[(pieces[i + PIECE.chunk] as number) - 1];
     yield {
       chunk: digest === undefined ? undefined : idOf(digest),
-      from: pieces[i + 1] as number,
-      length: pieces[i + 2] as number,
+      from: pieces[i + PIECE.from] as number,
+      length: pieces[i + PIECE.length] as number,
     };
   }
 }

@@ -3,7 +3,16 @@ import type { ChunkLoader } from '../../ports/chunks.ts';
 import { type Named, namedOf } from './comparing.ts';
 import { digestOf, PACKED_BYTES } from './contents.ts';
 import { Directories } from './directories.ts';
-import { type Entry, LoadedChunks, type Piece, piecesOf, readRoot } from './index-reader.ts';
+import {
+  type Entry,
+  firstPathOf,
+  LoadedChunks,
+  type Piece,
+  piecesOf,
+  readRoot,
+  splitPath,
+  targetOf,
+} from './index-reader.ts';
 import { readerOf } from './read-at.ts';
 import { dress, type RestoreJob, writeAll } from './restore.ts';
 import {
@@ -23,6 +32,7 @@ import {
   setMode,
   statAt,
   byteString,
+  textOf,
   xattrsOf,
 } from './system-calls.ts';
 import { isKeptXattr } from './tree.ts';
@@ -54,8 +64,8 @@ export interface Findings {
 }
 
 const codeOf = (error: unknown): unknown => (error as NodeJS.ErrnoException).code;
-const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
-const hasMtimeOf = (stat: FileStat, { row }: Entry): boolean => stat.mtime === row[5] && stat.mtimeNs === row[6];
+const hasMtimeOf = (stat: FileStat, entry: Entry): boolean =>
+  stat.mtime === entry.mtime && stat.mtimeNs === entry.mtimeNs;
 const nameOf = (entry: Entry): string => (entry.path === '' ? '.' : entry.name);
 
 /** The `share`-th of `shares` threads. Changes nothing. */
@@ -129,7 +139,7 @@ class PartCheck {
       if (this.#open.at(-1)?.path !== entry.directory) return;
       this.#open.at(-1)?.unseen.delete(entry.name);
     }
-    if (entry.kind !== 'directory' && entry.row[7] <= STRIPE_BYTES && !isMine(0)) return;
+    if (entry.kind !== 'directory' && entry.size <= STRIPE_BYTES && !isMine(0)) return;
     try {
       this.#compare(named, isMine);
     } catch (error) {
@@ -172,7 +182,7 @@ class PartCheck {
     }
     const isDamaged =
       (!keepEdits && isMine(0) && !hasAttributes(entry, directory, stat)) ||
-      (entry.kind === 'file' && (stat.size !== entry.row[7] || !this.#contents.matches(named, directory, isMine)));
+      (entry.kind === 'file' && (stat.size !== entry.size || !this.#contents.matches(named, directory, isMine)));
     if (isDamaged) this.#found.damaged.push(`${this.#part}/${entry.path}`);
     if (entry.kind !== 'directory') return;
     const unseen = new Set(keepEdits ? [] : namesIn(this.#at.fd(entry.path)));
@@ -182,17 +192,15 @@ class PartCheck {
   #misfit(entry: Entry, directory: number, stat: FileStat | undefined): string {
     if (stat === undefined) return 'is missing';
     if (stat.kind !== (entry.kind === 'same' ? 'file' : entry.kind)) return 'has another type';
-    if (entry.kind === 'link' && linkTarget(directory, entry.name) !== textOf(entry.row[9]))
-      return 'has another target';
-    if (entry.kind === 'same' && this.#inodeAt(textOf(entry.row[10][0] as Uint8Array)) !== stat.inode)
-      return 'is no longer a hard link';
+    if (entry.kind === 'link' && linkTarget(directory, entry.name) !== targetOf(entry)) return 'has another target';
+    if (entry.kind === 'same' && this.#inodeAt(firstPathOf(entry)) !== stat.inode) return 'is no longer a hard link';
     return '';
   }
 
   #inodeAt(path: string): number | undefined {
-    const slash = path.lastIndexOf('/');
+    const [directory, name] = splitPath(path);
     try {
-      return statAt(this.#linked.fd(path.slice(0, Math.max(slash, 0))), path.slice(slash + 1))?.inode;
+      return statAt(this.#linked.fd(directory), name)?.inode;
     } catch {
       return undefined; // its directory is missing
     }
@@ -212,7 +220,7 @@ class PartCheck {
 
 /** Mode, owner, time and extended attributes, as far as a restore by this user sets them. */
 function hasAttributes(entry: Entry, directory: number, stat: FileStat): boolean {
-  const [, , mode, uid, gid, , , , , , wanted] = entry.row;
+  const { mode, uid, gid, xattrs: wanted } = entry;
   if (!hasMtimeOf(stat, entry) || (isRoot && (stat.uid !== uid || stat.gid !== gid))) return false;
   if (entry.kind === 'link') return true;
   if (stat.mode !== mode && (isRoot || stat.mode !== (mode & 0o1777))) return false;
@@ -255,7 +263,7 @@ class ContentCheck {
     let isUnchecked = false;
     try {
       if (this.#job.fromDisk) dropCache(fd);
-      const [, , , , , , , size, , digest] = entry.row;
+      const { size, digestOrTarget: digest } = entry;
       // A small file has a digest of its own, so its chunk is not needed.
       const whole = size <= PACKED_BYTES ? this.#read(fd, 0, size) : undefined;
       if (whole !== undefined && Buffer.compare(digestOf(whole), digest) === 0) return;
@@ -350,11 +358,8 @@ function repairEntry(job: IntegrityJob, named: Named, directory: number, content
   if (stat?.kind !== named.entry.kind) return false;
   const hadAttributes = hasAttributes(named.entry, directory, stat);
   const xattrs = stat.kind === 'link' ? [] : xattrsOf(directory, name, isKeptXattr);
-  const row: Entry['row'] = [...named.entry.row];
-  if (job.keepEdits) {
-    [row[2], row[3], row[4]] = [stat.mode, stat.uid, stat.gid];
-    row[10] = xattrs.flatMap((xattr) => [Buffer.from(xattr.name, 'latin1'), xattr.value]);
-  }
+  const onDisk = xattrs.flatMap((xattr) => [Buffer.from(xattr.name, 'latin1'), xattr.value]);
+  const edits = job.keepEdits ? { mode: stat.mode, uid: stat.uid, gid: stat.gid, xattrs: onDisk } : {};
   let isRewritten = false;
   try {
     if (stat.kind === 'file') {
@@ -364,7 +369,7 @@ function repairEntry(job: IntegrityJob, named: Named, directory: number, content
     for (const xattr of xattrs) removeXattr(directory, name, xattr.name);
   } finally {
     // Also after a failure: a changed time would make the remaining damage look like an edit.
-    dress({ ...named.entry, row }, directory, name);
+    dress({ ...named.entry, ...edits }, directory, name);
   }
   return isRewritten || (!hadAttributes && hasAttributes(named.entry, directory, statAt(directory, name) ?? stat));
 }
@@ -372,8 +377,8 @@ function repairEntry(job: IntegrityJob, named: Named, directory: number, content
 function rewrite(named: Named, directory: number, { size }: FileStat, contents: ContentCheck): boolean {
   const fd = openForWriting(directory, named.entry.name);
   try {
-    let isChanged = size !== named.entry.row[7];
-    if (isChanged) ftruncateSync(fd, named.entry.row[7]);
+    let isChanged = size !== named.entry.size;
+    if (isChanged) ftruncateSync(fd, named.entry.size);
     for (const { offset, length, bytes } of contents.damagedPieces(named, directory, () => true)) {
       if (bytes === undefined) punchHole(fd, offset, length);
       else writeAll(fd, bytes, offset);

@@ -195,7 +195,8 @@ class Comparison {
   }
 
   #contentDifference({ entry, rows }: Named, at: Buffer): string {
-    if (entry.kind === 'link') return readlinkSync(at, 'buffer').equals(entry.row[9]) ? '' : 'has a different target';
+    if (entry.kind === 'link')
+      return readlinkSync(at, 'buffer').equals(entry.digestOrTarget) ? '' : 'has a different target';
     // A hard link's content is compared under its first name.
     if (entry.kind !== 'file') return '';
     const fd = openSync(at, OPEN_FLAGS);
@@ -257,13 +258,12 @@ function kindOf(stat: BigIntStats): Named['entry']['kind'] | undefined {
 }
 
 function metadataDifference({ entry }: Named, stat: BigIntStats, directory: number, name: string): string {
-  const [, , mode, uid, gid, seconds, nanoseconds, size, , , xattrs] = entry.row;
+  const { mode, uid, gid, mtime, mtimeNs, size, xattrs } = entry;
   if (kindOf(stat) !== (entry.kind === 'same' ? 'file' : entry.kind)) return 'has a different type';
   if (stat.isFile() && Number(stat.size) !== size) return 'has a different size';
   if ((Number(stat.mode) & 0o7777) !== mode) return 'has different permissions';
   if (Number(stat.uid) !== uid || Number(stat.gid) !== gid) return 'has a different owner';
-  if (stat.mtimeNs !== BigInt(seconds) * 1_000_000_000n + BigInt(nanoseconds))
-    return 'has a different modification time';
+  if (stat.mtimeNs !== BigInt(mtime) * 1_000_000_000n + BigInt(mtimeNs)) return 'has a different modification time';
   if (entry.kind === 'same') return '';
   // One direction only: a restore drops the attributes that its file system refuses.
   const isSaved = (key: Buffer, value: Uint8Array): boolean =>

@@ -2,7 +2,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
 import type { TreeEntry, TreeFile } from '../../ports/data-trees.ts';
-import { type Entry, entriesOf, LoadedChunks, piecesOf, readRoot } from './index-reader.ts';
+import { type Entry, entriesOf, firstPathOf, LoadedChunks, piecesOf, readRoot, targetOf } from './index-reader.ts';
 import { decodeIndex, idsOf, type Root } from './snapshot-format.ts';
 import { printable } from './system-calls.ts';
 
@@ -85,13 +85,13 @@ const KINDS = {
 
 const namedIn = (part: string, path: string): string => (path === '' ? part : `${part}/${printable(path)}`);
 
-const treeFile = (part: string, { kind, path, row }: Entry): TreeFile => ({
-  path: namedIn(part, path),
-  kind: KINDS[kind],
-  sizeBytes: row[7],
-  mode: row[2],
-  modifiedAt: row[5] * 1000 + Math.floor(row[6] / 1e6),
-  digest: Buffer.from(row[9]).toString('hex'),
+const treeFile = (part: string, entry: Entry): TreeFile => ({
+  path: namedIn(part, entry.path),
+  kind: KINDS[entry.kind],
+  sizeBytes: entry.size,
+  mode: entry.mode,
+  modifiedAt: entry.mtime * 1000 + Math.floor(entry.mtimeNs / 1e6),
+  digest: Buffer.from(entry.digestOrTarget).toString('hex'),
 });
 
 /** One file's content; holes as zeros. Each piece is good until the next is asked for. */
@@ -104,7 +104,7 @@ export function* read(chunks: ChunkLoader, id: ChunkId, path: string): Generator
       hint: 'list the files of the backup; names begin with their part, as in volume/NAME/FILE',
     });
   if (first.kind === 'same') {
-    const target = textOf(first.row[10][0] as Uint8Array);
+    const target = firstPathOf(first);
     rows = rowsOf(chunks, part, (found) => found === target);
   }
   if (rows[0]?.kind !== 'file') throw new TaskOrgError('invalid_input', `"${path}" in the backup is no file`);
@@ -139,20 +139,18 @@ export function* walk(
         if (entry.kind === 'whiteout' || !isWanted(namedIn(part.name, entry.path))) continue;
         if (entry.kind !== 'more') yield treeEntry(part.name, entry);
         if (entry.kind === 'same') {
-          const first = textOf(entry.row[10][0] as Uint8Array);
+          const first = firstPathOf(entry);
           for (const row of rowsOf(chunks, part, (found) => found === first)) yield* contentOf(row, loaded);
         } else yield* contentOf(entry, loaded);
       }
   }
 }
 
-const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
-
 const treeEntry = (part: string, entry: Entry): TreeEntry => ({
   ...treeFile(part, entry),
-  uid: entry.row[3],
-  gid: entry.row[4],
-  target: entry.kind === 'link' ? printable(textOf(entry.row[9])) : '',
+  uid: entry.uid,
+  gid: entry.gid,
+  target: entry.kind === 'link' ? printable(targetOf(entry)) : '',
 });
 
 /** The row of a name and those that go on with it. */

@@ -4,14 +4,14 @@ import type { DataPart } from '../../ports/data-trees.ts';
 import type { CaptureJob } from './capture.ts';
 import { namedOf } from './comparing.ts';
 import { PACKED_BYTES } from './contents.ts';
-import { type Entry, piecesOf, readRoot } from './index-reader.ts';
+import { type Entry, piecesOf, readRoot, targetOf } from './index-reader.ts';
 import type { LeafRows } from './index-writer.ts';
 import type { RestoreJob } from './restore.ts';
 import { mountIdentity } from './mount-identity.ts';
 import { type Memory, noMemory, readRemembered, writeRemembered } from './scan-cache.ts';
 import { emptyPoorPacks } from './packs.ts';
-import type { Root, Row } from './snapshot-format.ts';
-import { byteString, close, type FileStat, openDirectory, statAt, type Xattr } from './system-calls.ts';
+import type { Root } from './snapshot-format.ts';
+import { byteString, close, type FileStat, openDirectory, statAt, textOf, type Xattr } from './system-calls.ts';
 import {
   type FileContent,
   isKeptXattr,
@@ -111,8 +111,8 @@ function treeOf({ part, path, touchedAt, chunks, isHere, leaves, guard }: Source
   try {
     for (const { entry, rows } of namedOf(chunks, part)) {
       guard();
-      const { row, directory } = entry;
-      for (const { leafId, leaf } of rows) if (isHere(leafId)) leaves.set(leafId, leaf.rows.length);
+      const { directory } = entry;
+      for (const { leaf } of rows) if (isHere(leaf.id)) leaves.set(leaf.id, leaf.rowCount);
       while (above.length > 1 && !`${directory}/`.startsWith(`${above.at(-1)?.path}/`)) above.pop();
       const parent = above.at(-1);
       const fd = parent?.path === directory ? open.fd(parent.node) : undefined;
@@ -126,14 +126,14 @@ function treeOf({ part, path, touchedAt, chunks, isHere, leaves, guard }: Source
       const first = entry.kind === 'same' ? firsts.get(stat.inode) : undefined;
       if (stat.links > 1 && entry.kind === 'file') firsts.set(stat.inode, node);
       const isAsLaidOut =
-        isUntouched(stat, row, touchedAt) && (stat.kind !== 'file' || (first ?? { content }).content !== undefined);
+        isUntouched(stat, entry, touchedAt) && (stat.kind !== 'file' || (first ?? { content }).content !== undefined);
       node.stat = isAsLaidOut ? stat : { ...stat, ctime: 0 };
       node.known = isAsLaidOut;
       node.content = entry.kind === 'same' ? first?.content : content;
-      node.xattrs = entry.kind === 'same' ? (first?.xattrs ?? []) : xattrsIn(row);
-      node.target = entry.kind === 'link' ? textOf(row[9]) : undefined;
-      const isDressed = stat.mode === row[2] && stat.uid === row[3] && stat.gid === row[4];
-      node.leaf = isAsLaidOut && isDressed ? rows.at(-1)?.leafId : undefined;
+      node.xattrs = entry.kind === 'same' ? (first?.xattrs ?? []) : xattrsIn(entry);
+      node.target = entry.kind === 'link' ? targetOf(entry) : undefined;
+      const isDressed = stat.mode === entry.mode && stat.uid === entry.uid && stat.gid === entry.gid;
+      node.leaf = isAsLaidOut && isDressed ? rows.at(-1)?.leaf.id : undefined;
     }
   } finally {
     open.close();
@@ -142,7 +142,7 @@ function treeOf({ part, path, touchedAt, chunks, isHere, leaves, guard }: Source
 }
 
 /** Not changed since the restore, nor so lately that another change would not show. */
-const isUntouched = (stat: FileStat, [, , , , , mtime, mtimeNs, size]: Row, touchedAt: number): boolean =>
+const isUntouched = (stat: FileStat, { mtime, mtimeNs, size }: Entry, touchedAt: number): boolean =>
   stat.mtime === mtime &&
   stat.mtimeNs === mtimeNs &&
   (stat.kind !== 'file' || stat.size === size) &&
@@ -159,10 +159,10 @@ function contentOf(rows: readonly Entry[], isHere: (id: ChunkId) => boolean): Fi
       pieces.push({ length, chunk: chunk ?? null, from, tag: undefined });
     }
   const [first] = rows as [Entry];
-  return { pieces, digest: first.row[7] <= PACKED_BYTES ? first.row[9] : undefined };
+  return { pieces, digest: first.size <= PACKED_BYTES ? first.digestOrTarget : undefined };
 }
 
-function xattrsIn([, , , , , , , , , , all]: Row): Xattr[] {
+function xattrsIn({ xattrs: all }: Entry): Xattr[] {
   const found: Xattr[] = [];
   for (let i = 0; i + 1 < all.length; i += 2) {
     const name = textOf(all[i] as Uint8Array);
@@ -170,8 +170,6 @@ function xattrsIn([, , , , , , , , , , all]: Row): Xattr[] {
   }
   return found;
 }
-
-const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
 
 function directoryAt(path: string): FileStat | undefined {
   const fd = openDirectory(undefined, byteString(path));

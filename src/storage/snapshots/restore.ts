@@ -6,6 +6,7 @@ import type { DataPart } from '../../ports/data-trees.ts';
 import { Directories } from './directories.ts';
 import {
   type Entry,
+  firstPathOf,
   heldBytes,
   isLarge,
   keptEntriesOf,
@@ -13,9 +14,11 @@ import {
   type Piece,
   piecesOf,
   readRoot,
+  splitPath,
+  targetOf,
 } from './index-reader.ts';
 import { type Former, FormerFiles, type Taken, type Target, takenBytes, withFormer } from './reusing.ts';
-import type { Root } from './snapshot-format.ts';
+import { PIECE, type Root } from './snapshot-format.ts';
 import {
   beginWriting,
   close,
@@ -34,6 +37,7 @@ import {
   setOwner,
   setTime,
   setXattr,
+  textOf,
 } from './system-calls.ts';
 import { isKeptXattr } from './tree.ts';
 
@@ -73,7 +77,7 @@ export function prepare(job: RestoreJob, chunks: ChunkLoader): RestoredTree & { 
     for (const entry of entries(chunks, part)) {
       inodes++;
       if (entry.kind !== 'directory' && entry.kind !== 'more') files++;
-      if (entry.kind === 'file') sizeBytes += entry.row[7];
+      if (entry.kind === 'file') sizeBytes += entry.size;
       held += heldBytes(entry);
     }
     mkdirSync(path, { recursive: true, mode: 0o700 });
@@ -96,7 +100,7 @@ export function prepare(job: RestoreJob, chunks: ChunkLoader): RestoredTree & { 
         if (entry.kind !== 'file' || taken !== undefined || !isLarge(entry)) continue;
         const fd = createFile(at.fd(entry.directory), entry.name);
         try {
-          ftruncateSync(fd, entry.row[7]);
+          ftruncateSync(fd, entry.size);
         } finally {
           close(fd);
         }
@@ -123,14 +127,16 @@ function take(entry: Entry, { was, isWhole }: Taken, from: number, into: number)
   moveFile(from, entry.name, into, entry.name);
   if (isWhole) {
     // Mode, owner and time; those of large files are set at the end.
-    const isDressed = isLarge(entry) || [2, 3, 4, 5, 6].every((at) => entry.row[at] === was.entry.row[at]);
+    const isDressed =
+      isLarge(entry) ||
+      (['mode', 'uid', 'gid', 'mtime', 'mtimeNs'] as const).every((key) => entry[key] === was.entry[key]);
     if (!isDressed) dress(entry, into, entry.name);
     return;
   }
   setMode(into, entry.name, 0o600);
   const fd = openForWriting(into, entry.name);
   try {
-    ftruncateSync(fd, entry.row[7]);
+    ftruncateSync(fd, entry.size);
   } finally {
     close(fd);
   }
@@ -183,12 +189,11 @@ export function finish(job: RestoreJob, chunks: ChunkLoader): number {
       for (const entry of links) {
         const fd = at.fd(entry.directory);
         if (entry.kind === 'link') {
-          makeLink(fd, entry.name, textOf(entry.row[9]));
+          makeLink(fd, entry.name, targetOf(entry));
           dress(entry, fd, entry.name);
         } else {
-          const target = textOf(entry.row[10][0] as Uint8Array);
-          const slash = target.lastIndexOf('/');
-          makeHardLink(other.fd(target.slice(0, Math.max(slash, 0))), target.slice(slash + 1), fd, entry.name);
+          const [directory, name] = splitPath(firstPathOf(entry));
+          makeHardLink(other.fd(directory), name, fd, entry.name);
         }
       }
       // Children first: making them changes the times, and may be forbidden by the modes, of what holds them.
@@ -213,8 +218,6 @@ export function finish(job: RestoreJob, chunks: ChunkLoader): number {
 function* entries(chunks: ChunkLoader, part: Root['parts'][number]): Generator<Entry, void, undefined> {
   for (const leaf of keptEntriesOf(chunks, part)) yield* leaf;
 }
-
-const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
 
 function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
   return readRoot(chunks, job.root).parts.flatMap((part) => {
@@ -244,8 +247,8 @@ function checkRoom(path: string, bytes: number, inodes: number): void {
 }
 
 /** By the digest of its first chunk, which is as good as chance. */
-function shareOf({ row, leaf }: Entry, shares: number): number {
-  const digest = leaf.chunks[(row[8][0] ?? 0) - 1];
+function shareOf({ packedPieces, leaf }: Entry, shares: number): number {
+  const digest = leaf.chunks[(packedPieces[PIECE.chunk] ?? 0) - 1];
   return (digest?.[0] ?? 0) % shares;
 }
 
@@ -337,7 +340,7 @@ class LargeFile {
 
 /** Owner, mode, extended attributes and times, in the order in which none undoes another. */
 export function dress(entry: Entry, directory: number, name: string): void {
-  const [, , mode, uid, gid, mtime, mtimeNs, , , , xattrs] = entry.row;
+  const { mode, uid, gid, mtime, mtimeNs, xattrs } = entry;
   if (isRoot) setOwner(directory, name, uid, gid);
   if (entry.kind !== 'link') {
     // Without the right to set the owner a program would run as this user, not as the recorded one.

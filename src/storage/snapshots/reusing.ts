@@ -46,11 +46,9 @@ export class FormerFiles {
       this.#next = this.#files.next().value;
     const was = this.#next;
     if (was?.entry.path !== entry.path || was.entry.kind !== 'file') return undefined;
-    const [, , , , , , , size, , digest, xattrs] = entry.row;
-    const [, , , , , , , formerSize, , formerDigest, formerXattrs] = was.entry.row;
     // One that the file has no more would stay.
-    if (!areEqual(xattrs, formerXattrs)) return undefined;
-    const isWhole = size === formerSize && areEqual([digest], [formerDigest]);
+    if (!areEqual(entry.xattrs, was.entry.xattrs)) return undefined;
+    const isWhole = entry.size === was.entry.size && areEqual([entry.digestOrTarget], [was.entry.digestOrTarget]);
     return isWhole || isLarge(entry) ? { was, isWhole } : undefined;
   }
 }
@@ -83,7 +81,7 @@ export function takenBytes(target: Target, chunks: ChunkLoader): number {
       for (const entry of leaf) {
         const taken = entry.kind === 'file' ? files.of(entry) : undefined;
         if (taken === undefined) continue;
-        const [, , , , , mtime, mtimeNs, size] = taken.was.entry.row;
+        const { mtime, mtimeNs, size } = taken.was.entry;
         const stat = statAt(at.fd(entry.directory), entry.name);
         const isAsLeft =
           stat?.kind === 'file' && stat.size === size && stat.mtime === mtime && stat.mtimeNs === mtimeNs;
@@ -91,7 +89,7 @@ export function takenBytes(target: Target, chunks: ChunkLoader): number {
         if (!isAsLeft || (!taken.isWhole && stat.links > 1))
           throw new TaskOrgError('refused', 'what an earlier snapshot left was changed since');
         const held = taken.was.rows.reduce((sum, row) => sum + heldBytes(row), 0);
-        bytes += Math.min(held, entry.row[7]);
+        bytes += Math.min(held, entry.size);
       }
   } finally {
     at.close();

@@ -6,6 +6,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import type { LeafRows, PartTree } from './index-writer.ts';
 import type { FileKind, FileStat, Xattr } from './system-calls.ts';
 import { emptyPoorPacks } from './packs.ts';
+import { PIECE, PIECE_SLOTS } from './snapshot-format.ts';
 import { newNode, type Piece, type TreeNode } from './tree.ts';
 
 // What this machine remembers of a data set's last snapshot: which file had which times and which content. It is worth time only:
@@ -18,9 +19,10 @@ const DIGEST_BYTES = 32;
 const TAG_BYTES = 16;
 const TAG_KEY_BYTES = 32;
 const KINDS: readonly FileKind[] = ['file', 'directory', 'link', 'fifo', 'whiteout'];
+/** The order of a node's numbers in `Columns.stats`. */
 const STATS = ['mode', 'uid', 'gid', 'size', 'blocks', 'links', 'device', 'inode'] as const;
-const TIMES = ['mtime', 'mtimeNs', 'ctime', 'ctimeNs'] as const;
-const FIELDS = [...STATS, ...TIMES];
+const FIELDS = [...STATS, 'mtime', 'mtimeNs', 'ctime', 'ctimeNs'] as const;
+const SLOT = Object.fromEntries(FIELDS.map((field, i) => [field, i])) as Record<(typeof FIELDS)[number], number>;
 
 export interface Memory {
   readonly root: ChunkId | null;
@@ -117,12 +119,12 @@ function columnsOf(
     return index;
   };
   const all = nodes.flatMap((n) => n.content?.pieces ?? []);
-  const pieces = new Float64Array(3 * all.length);
+  const pieces = new Float64Array(PIECE_SLOTS * all.length);
   const tags = new Uint8Array(TAG_BYTES * all.length);
   for (const [i, piece] of all.entries()) {
-    pieces[3 * i] = piece.chunk === null ? 0 : indexOf(piece.chunk) + 1;
-    pieces[3 * i + 1] = piece.from;
-    pieces[3 * i + 2] = piece.length;
+    pieces[PIECE_SLOTS * i + PIECE.chunk] = piece.chunk === null ? 0 : indexOf(piece.chunk) + 1;
+    pieces[PIECE_SLOTS * i + PIECE.from] = piece.from;
+    pieces[PIECE_SLOTS * i + PIECE.length] = piece.length;
     if (piece.tag !== undefined) tags.set(piece.tag, TAG_BYTES * i);
   }
   const stats = new Float64Array(FIELDS.length * nodes.length);
@@ -205,18 +207,18 @@ function statOf(columns: Columns, index: number): FileStat {
   const s = columns.stats;
   return {
     kind: KINDS[columns.kinds[index] as number] as FileKind,
-    mode: s[at] as number,
-    uid: s[at + 1] as number,
-    gid: s[at + 2] as number,
-    size: s[at + 3] as number,
-    blocks: s[at + 4] as number,
-    links: s[at + 5] as number,
-    device: s[at + 6] as number,
-    inode: s[at + 7] as number,
-    mtime: s[at + 8] as number,
-    mtimeNs: s[at + 9] as number,
-    ctime: s[at + 10] as number,
-    ctimeNs: s[at + 11] as number,
+    mode: s[at + SLOT.mode] as number,
+    uid: s[at + SLOT.uid] as number,
+    gid: s[at + SLOT.gid] as number,
+    size: s[at + SLOT.size] as number,
+    blocks: s[at + SLOT.blocks] as number,
+    links: s[at + SLOT.links] as number,
+    device: s[at + SLOT.device] as number,
+    inode: s[at + SLOT.inode] as number,
+    mtime: s[at + SLOT.mtime] as number,
+    mtimeNs: s[at + SLOT.mtimeNs] as number,
+    ctime: s[at + SLOT.ctime] as number,
+    ctimeNs: s[at + SLOT.ctimeNs] as number,
   };
 }
 
@@ -229,14 +231,14 @@ function piecesOf(
 ): Piece[] | undefined {
   const found: Piece[] = [];
   for (let i = first; i < first + count; i++) {
-    const index = columns.pieces[3 * i] as number;
+    const index = columns.pieces[PIECE_SLOTS * i + PIECE.chunk] as number;
     const chunk = index === 0 ? null : chunks[index - 1];
     if (chunk === undefined) return undefined;
     const tag = columns.tags.subarray(TAG_BYTES * i, TAG_BYTES * (i + 1));
     found.push({
-      length: columns.pieces[3 * i + 2] as number,
+      length: columns.pieces[PIECE_SLOTS * i + PIECE.length] as number,
       chunk,
-      from: columns.pieces[3 * i + 1] as number,
+      from: columns.pieces[PIECE_SLOTS * i + PIECE.from] as number,
       tag: chunk === null || tag.every((b) => b === 0) ? undefined : tag,
     });
   }

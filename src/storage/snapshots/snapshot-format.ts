@@ -29,6 +29,10 @@ const MAX_XATTRS = 256;
 export const ROW_KINDS = ['file', 'directory', 'link', 'fifo', 'same', 'more', 'whiteout'] as const;
 export type RowKind = (typeof ROW_KINDS)[number];
 
+/** A list of pieces is a flat array with PIECE_SLOTS numbers for each piece, at these offsets. */
+export const PIECE = { chunk: 0, from: 1, length: 2 } as const;
+export const PIECE_SLOTS = 3;
+
 const Id = Type.Refine(
   Bytes,
   (v) => (v as Uint8Array).length === DIGEST_BYTES,
@@ -68,7 +72,7 @@ const Leaf = Type.Object(
         /** Bytes of a file. */
         Whole(),
         /** Three numbers for each piece: 0 for a hole or 1 + the index in `chunks`; where it begins in the chunk; its length. */
-        Type.Array(Whole(), { maxItems: 3 * MAX_PIECES }),
+        Type.Array(Whole(), { maxItems: PIECE_SLOTS * MAX_PIECES }),
         /** Digest of a file's content, target of a link; else empty. */
         Bytes,
         /** Extended attributes: name, value, name, value. Of a further name: the path of the first. */

@@ -20,7 +20,9 @@ const XATTR_VALUE_BYTES = 64 * 1024;
 const AT_FDCWD = -100;
 const AT_SYMLINK_NOFOLLOW = 0x100;
 const AT_NO_AUTOMOUNT = 0x800;
+const AT_EMPTY_PATH = 0x1000;
 const STATX_BASIC_STATS = 0x7ff;
+const STATX_MNT_ID_UNIQUE = 0x4000;
 const O_CLOEXEC = 0o2000000;
 const SEEK_DATA = 3;
 const SEEK_HOLE = 4;
@@ -29,6 +31,26 @@ const SYNC_FILE_RANGE_WRITE_AND_WAIT = 7;
 const FALLOC_FL_PUNCH_HOLE_KEEP_SIZE = 3;
 const POSIX_FADV_DONTNEED = 4;
 const UTIME_OMIT = 0x3ffffffe;
+/** Byte offsets in `struct statx`. */
+const STATX = {
+  mask: 0,
+  links: 16,
+  uid: 20,
+  gid: 24,
+  mode: 28,
+  inode: 32,
+  size: 40,
+  blocks: 48,
+  ctime: 96,
+  ctimeNs: 104,
+  mtime: 112,
+  mtimeNs: 120,
+  rdevMajor: 128,
+  rdevMinor: 132,
+  devMajor: 136,
+  devMinor: 140,
+  mountId: 144,
+} as const;
 
 /** `whiteout`: says in the upper directory of an overlay that a name of the lower ones is deleted. A character device 0:0. */
 export type FileKind = 'file' | 'directory' | 'link' | 'fifo' | 'whiteout' | 'special';
@@ -57,9 +79,34 @@ const KINDS: Readonly<Record<number, FileKind>> = {
   [constants.S_IFIFO]: 'fifo',
 };
 
+const PROTOTYPES = [
+  'int statx(int, uintptr_t, int, uint, uintptr_t)',
+  'int openat(int, uintptr_t, int, uint)',
+  'int close(int)',
+  'int mkdirat(int, uintptr_t, uint)',
+  'int mknodat(int, uintptr_t, uint, uint64_t)',
+  'int symlinkat(uintptr_t, int, uintptr_t)',
+  'int linkat(int, uintptr_t, int, uintptr_t, int)',
+  'intptr_t readlinkat(int, uintptr_t, uintptr_t, size_t)',
+  'int fchownat(int, uintptr_t, uint, uint, int)',
+  'int fchmodat(int, uintptr_t, uint, int)',
+  'int utimensat(int, uintptr_t, uintptr_t, int)',
+  'int64_t lseek(int, int64_t, int)',
+  'int renameat(int, uintptr_t, int, uintptr_t)',
+  'int fallocate(int, int, int64_t, int64_t)',
+  'int sync_file_range(int, int64_t, int64_t, uint)',
+  'int syncfs(int)',
+  'int posix_fadvise(int, int64_t, int64_t, int)',
+  'int lremovexattr(uintptr_t, uintptr_t)',
+  'intptr_t llistxattr(uintptr_t, uintptr_t, size_t)',
+  'intptr_t lgetxattr(uintptr_t, uintptr_t, uintptr_t, size_t)',
+  'int lsetxattr(uintptr_t, uintptr_t, uintptr_t, size_t, int)',
+] as const;
+type NameOf<Prototype> = Prototype extends `${string} ${infer Name}(${string}` ? Name : never;
+type Libc = Readonly<Record<NameOf<(typeof PROTOTYPES)[number]>, Call>>;
 type Call = (...args: readonly (number | bigint)[]) => number;
 
-function load(): { readonly calls: Readonly<Record<string, Call>>; address(b: Uint8Array): number; errno(): number } {
+function load(): { readonly libc: Libc; address(b: Uint8Array): number; errno(): number } {
   if (process.platform !== 'linux')
     throw new TaskOrgError('no_runtime', `data of tasks is kept on Linux only, not on ${process.platform}`, {
       hint: 'run tasks with volumes on the Linux machines of the cluster',
@@ -70,58 +117,14 @@ function load(): { readonly calls: Readonly<Record<string, Call>>; address(b: Ui
     });
   // Loaded where it is used, on the worker threads: the agent's own thread never pays for it.
   const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
-  const libc = koffi.load(null);
+  const library = koffi.load(null);
   const calls = Object.fromEntries(
-    [
-      'int statx(int, uintptr_t, int, uint, uintptr_t)',
-      'int openat(int, uintptr_t, int, uint)',
-      'int close(int)',
-      'int mkdirat(int, uintptr_t, uint)',
-      'int mknodat(int, uintptr_t, uint, uint64_t)',
-      'int symlinkat(uintptr_t, int, uintptr_t)',
-      'int linkat(int, uintptr_t, int, uintptr_t, int)',
-      'intptr_t readlinkat(int, uintptr_t, uintptr_t, size_t)',
-      'int fchownat(int, uintptr_t, uint, uint, int)',
-      'int fchmodat(int, uintptr_t, uint, int)',
-      'int utimensat(int, uintptr_t, uintptr_t, int)',
-      'int64_t lseek(int, int64_t, int)',
-      'int renameat(int, uintptr_t, int, uintptr_t)',
-      'int fallocate(int, int, int64_t, int64_t)',
-      'int sync_file_range(int, int64_t, int64_t, uint)',
-      'int syncfs(int)',
-      'int posix_fadvise(int, int64_t, int64_t, int)',
-      'int lremovexattr(uintptr_t, uintptr_t)',
-      'intptr_t llistxattr(uintptr_t, uintptr_t, size_t)',
-      'intptr_t lgetxattr(uintptr_t, uintptr_t, uintptr_t, size_t)',
-      'int lsetxattr(uintptr_t, uintptr_t, uintptr_t, size_t, int)',
-    ].map((prototype) => bindLibc(prototype, process.arch, (bound) => libc.func(bound) as Call)),
+    PROTOTYPES.map((prototype) => bindLibc(prototype, process.arch, (bound) => library.func(bound) as Call)),
   );
-  return { calls, address: (b) => Number(koffi.address(b)), errno: () => koffi.errno() };
+  return { libc: calls as Libc, address: (b) => Number(koffi.address(b)), errno: () => koffi.errno() };
 }
 
-const { calls, address, errno } = load();
-const call = (name: string): Call => calls[name] as Call;
-const [statx, openat, mkdirat, mknodat] = ['statx', 'openat', 'mkdirat', 'mknodat'].map(call) as [
-  Call,
-  Call,
-  Call,
-  Call,
-];
-const [symlinkat, linkat, readlinkat, fchownat] = ['symlinkat', 'linkat', 'readlinkat', 'fchownat'].map(call) as [
-  Call,
-  Call,
-  Call,
-  Call,
-];
-const [fchmodat, renameat, fallocate] = ['fchmodat', 'renameat', 'fallocate'].map(call) as [Call, Call, Call];
-const closeFd = call('close');
-const [utimensat, lseek, syncFileRange, syncfs] = ['utimensat', 'lseek', 'sync_file_range', 'syncfs'].map(call) as [
-  Call,
-  Call,
-  Call,
-  Call,
-];
-const [llistxattr, lgetxattr, lsetxattr] = ['llistxattr', 'lgetxattr', 'lsetxattr'].map(call) as [Call, Call, Call];
+const { libc, address, errno } = load();
 
 /** Memory outside the heap, whose address stays. Calls are synchronous and each thread has its own. */
 function area(bytes: number): { readonly buffer: Buffer; readonly at: number } {
@@ -156,6 +159,8 @@ const check = (value: number, name: string): number => {
 
 /** A path of this program's own as a byte string. */
 export const byteString = (path: string): string => Buffer.from(path, 'utf8').toString('latin1');
+export const textOf = (bytes: Uint8Array): string =>
+  Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
 
 /** For people: what is no UTF-8 stands as \xNN. */
 export function printable(name: string): string {
@@ -177,49 +182,51 @@ export function printable(name: string): string {
 
 /** Undefined when it is not there. Links are not followed. An empty name means the open directory or file itself. */
 export function statAt(directory: number, name: string): FileStat | undefined {
-  const flags = AT_SYMLINK_NOFOLLOW | AT_NO_AUTOMOUNT | (name === '' ? 0x1000 : 0);
-  if (statx(directory, put(first, name), flags, STATX_BASIC_STATS, result.at) !== 0) {
+  const flags = AT_SYMLINK_NOFOLLOW | AT_NO_AUTOMOUNT | (name === '' ? AT_EMPTY_PATH : 0);
+  if (libc.statx(directory, put(first, name), flags, STATX_BASIC_STATS, result.at) !== 0) {
     const error = failure(name);
     if (error.code === 'ENOENT' || error.code === 'ENOTDIR') return undefined;
     throw error;
   }
-  const mode = view.getUint16(28, true);
+  const mode = view.getUint16(STATX.mode, true);
   const type = mode & constants.S_IFMT;
-  const isWhiteout = type === constants.S_IFCHR && view.getUint32(128, true) === 0 && view.getUint32(132, true) === 0;
+  const isWhiteout =
+    type === constants.S_IFCHR &&
+    view.getUint32(STATX.rdevMajor, true) === 0 &&
+    view.getUint32(STATX.rdevMinor, true) === 0;
   return {
     kind: isWhiteout ? 'whiteout' : (KINDS[type] ?? 'special'),
     mode: mode & 0o7777,
-    uid: view.getUint32(20, true),
-    gid: view.getUint32(24, true),
-    size: wide(40),
-    blocks: wide(48),
-    links: view.getUint32(16, true),
-    device: view.getUint32(136, true) * 2 ** 20 + view.getUint32(140, true),
-    inode: wide(32),
-    mtime: Number(view.getBigInt64(112, true)),
-    mtimeNs: view.getUint32(120, true),
-    ctime: Number(view.getBigInt64(96, true)),
-    ctimeNs: view.getUint32(104, true),
+    uid: view.getUint32(STATX.uid, true),
+    gid: view.getUint32(STATX.gid, true),
+    size: wide(STATX.size),
+    blocks: wide(STATX.blocks),
+    links: view.getUint32(STATX.links, true),
+    device: view.getUint32(STATX.devMajor, true) * 2 ** 20 + view.getUint32(STATX.devMinor, true),
+    inode: wide(STATX.inode),
+    mtime: Number(view.getBigInt64(STATX.mtime, true)),
+    mtimeNs: view.getUint32(STATX.mtimeNs, true),
+    ctime: Number(view.getBigInt64(STATX.ctime, true)),
+    ctimeNs: view.getUint32(STATX.ctimeNs, true),
   };
 }
 
 /** True when it is there, the same file, and neither content nor anything else about it changed since. Allocates nothing. */
 export const isStill = (directory: number, name: string, was: FileStat): boolean =>
-  statx(directory, put(first, name), AT_SYMLINK_NOFOLLOW | AT_NO_AUTOMOUNT, STATX_BASIC_STATS, result.at) === 0 &&
-  view.getUint32(104, true) === was.ctimeNs &&
-  view.getUint32(96, true) === was.ctime >>> 0 &&
-  view.getUint32(120, true) === was.mtimeNs &&
-  view.getUint32(112, true) === was.mtime >>> 0 &&
-  wide(40) === was.size &&
-  wide(32) === was.inode;
+  libc.statx(directory, put(first, name), AT_SYMLINK_NOFOLLOW | AT_NO_AUTOMOUNT, STATX_BASIC_STATS, result.at) === 0 &&
+  view.getUint32(STATX.ctimeNs, true) === was.ctimeNs &&
+  view.getUint32(STATX.ctime, true) === was.ctime >>> 0 &&
+  view.getUint32(STATX.mtimeNs, true) === was.mtimeNs &&
+  view.getUint32(STATX.mtime, true) === was.mtime >>> 0 &&
+  wide(STATX.size) === was.size &&
+  wide(STATX.inode) === was.inode;
 
 const wide = (at: number): number => view.getUint32(at, true) + view.getUint32(at + 4, true) * 2 ** 32;
 
 /** An id that no other mount gets until the next boot. Undefined before Linux 6.8. */
 export function uniqueMountId(fd: number): bigint | undefined {
-  const [AT_EMPTY_PATH, STATX_MNT_ID_UNIQUE] = [0x1000, 0x4000];
-  check(statx(fd, put(first, ''), AT_EMPTY_PATH, STATX_MNT_ID_UNIQUE, result.at), '');
-  return view.getUint32(0, true) & STATX_MNT_ID_UNIQUE ? view.getBigUint64(144, true) : undefined;
+  check(libc.statx(fd, put(first, ''), AT_EMPTY_PATH, STATX_MNT_ID_UNIQUE, result.at), '');
+  return view.getUint32(STATX.mask, true) & STATX_MNT_ID_UNIQUE ? view.getBigUint64(STATX.mountId, true) : undefined;
 }
 
 /** Undefined when it is not there, or is a link or no directory. */
@@ -235,14 +242,14 @@ export const openFile = (directory: number, name: string): number | undefined =>
 /** New and empty, or it fails: nothing is ever written over. */
 export function createFile(directory: number, name: string): number {
   const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL | constants.O_NOFOLLOW | O_CLOEXEC;
-  return check(openat(directory, put(first, name), flags, 0o600), name);
+  return check(libc.openat(directory, put(first, name), flags, 0o600), name);
 }
 
 export const openForWriting = (directory: number, name: string): number =>
-  check(openat(directory, put(first, name), constants.O_WRONLY | constants.O_NOFOLLOW | O_CLOEXEC, 0), name);
+  check(libc.openat(directory, put(first, name), constants.O_WRONLY | constants.O_NOFOLLOW | O_CLOEXEC, 0), name);
 
 function open(directory: number, name: string, flags: number, mode: number): number | undefined {
-  const fd = openat(directory, put(first, name), flags, mode);
+  const fd = libc.openat(directory, put(first, name), flags, mode);
   if (fd >= 0) return fd;
   const error = failure(name);
   if (['ENOENT', 'ENOTDIR', 'ELOOP', 'ENXIO'].includes(error.code)) return undefined;
@@ -254,31 +261,31 @@ export const namesIn = (directory: number): string[] =>
   readdirSync(`/proc/self/fd/${directory}`, { encoding: 'latin1' });
 
 export const makeDirectory = (directory: number, name: string): number =>
-  check(mkdirat(directory, put(first, name), 0o700), name);
+  check(libc.mkdirat(directory, put(first, name), 0o700), name);
 export const makeFifo = (directory: number, name: string): number =>
-  check(mknodat(directory, put(first, name), constants.S_IFIFO | 0o600, 0), name);
+  check(libc.mknodat(directory, put(first, name), constants.S_IFIFO | 0o600, 0), name);
 export const makeWhiteout = (directory: number, name: string): number =>
-  check(mknodat(directory, put(first, name), constants.S_IFCHR, 0), name);
+  check(libc.mknodat(directory, put(first, name), constants.S_IFCHR, 0), name);
 export const makeLink = (directory: number, name: string, target: string): number =>
-  check(symlinkat(put(second, target), directory, put(first, name)), name);
+  check(libc.symlinkat(put(second, target), directory, put(first, name)), name);
 export const makeHardLink = (fromDirectory: number, from: string, directory: number, name: string): number =>
-  check(linkat(fromDirectory, put(second, from), directory, put(first, name), 0), name);
+  check(libc.linkat(fromDirectory, put(second, from), directory, put(first, name), 0), name);
 
 /** Within one filesystem. */
 export const moveFile = (fromDirectory: number, from: string, directory: number, name: string): number =>
-  check(renameat(fromDirectory, put(second, from), directory, put(first, name)), name);
+  check(libc.renameat(fromDirectory, put(second, from), directory, put(first, name)), name);
 
 export function linkTarget(directory: number, name: string): string | undefined {
-  const length = readlinkat(directory, put(first, name), result.at, PATH_BYTES);
+  const length = libc.readlinkat(directory, put(first, name), result.at, PATH_BYTES);
   return length < 0 ? undefined : result.buffer.toString('latin1', 0, length);
 }
 
 export const setOwner = (directory: number, name: string, uid: number, gid: number): number =>
-  check(fchownat(directory, put(first, name), uid, gid, AT_SYMLINK_NOFOLLOW), name);
+  check(libc.fchownat(directory, put(first, name), uid, gid, AT_SYMLINK_NOFOLLOW), name);
 
 /** Follows links: only for what is none. */
 export const setMode = (directory: number, name: string, mode: number): number =>
-  check(fchmodat(directory, put(first, name), mode, 0), name);
+  check(libc.fchmodat(directory, put(first, name), mode, 0), name);
 
 /** Time of the last change of the content; that of the last access is set to the same. */
 export function setTime(directory: number, name: string, seconds: number, nanoseconds: number): void {
@@ -287,24 +294,24 @@ export function setTime(directory: number, name: string, seconds: number, nanose
     times.setBigInt64(at, BigInt(seconds), true);
     times.setBigInt64(at + 8, BigInt(Math.min(nanoseconds, UTIME_OMIT - 1)), true);
   }
-  check(utimensat(directory, put(first, name), second.at, AT_SYMLINK_NOFOLLOW), name);
+  check(libc.utimensat(directory, put(first, name), second.at, AT_SYMLINK_NOFOLLOW), name);
 }
 
 /** Where data begins at or after `from`, and where the next hole begins after that; undefined when only a hole follows. */
 export function dataAfter(fd: number, from: number): { readonly start: number; readonly end: number } | undefined {
-  const start = lseek(fd, from, SEEK_DATA);
+  const start = libc.lseek(fd, from, SEEK_DATA);
   if (start < 0) {
     const error = failure('');
     if (error.code === 'ENXIO') return undefined;
     if (error.code === 'EINVAL') return { start: from, end: Number.MAX_SAFE_INTEGER };
     throw error;
   }
-  return { start: Number(start), end: Number(check(lseek(fd, Number(start), SEEK_HOLE), '')) };
+  return { start: Number(start), end: Number(check(libc.lseek(fd, Number(start), SEEK_HOLE), '')) };
 }
 
 /** Reads as zeros from then on, and takes no room where the filesystem can do that. */
 export function punchHole(fd: number, from: number, length: number): void {
-  if (fallocate(fd, FALLOC_FL_PUNCH_HOLE_KEEP_SIZE, from, length) === 0) return;
+  if (libc.fallocate(fd, FALLOC_FL_PUNCH_HOLE_KEEP_SIZE, from, length) === 0) return;
   const zeros = Buffer.alloc(Math.min(length, ZEROS_BYTES));
   for (let done = 0; done < length; )
     done += writeSync(fd, zeros, 0, Math.min(zeros.length, length - done), from + done);
@@ -314,17 +321,17 @@ export function punchHole(fd: number, from: number, length: number): void {
  * Starts and awaits the writing of what is dirty. From then on a store through a memory mapping shows in the file's times again,
  * which it does only once for each time that a page becomes dirty.
  */
-export const settle = (fd: number): number => syncFileRange(fd, 0, 0, SYNC_FILE_RANGE_WRITE_AND_WAIT);
+export const settle = (fd: number): number => libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE_AND_WAIT);
 
 /** Starts the writing of what is dirty, so that a flush has less to wait for. */
-export const beginWriting = (fd: number): number => syncFileRange(fd, 0, 0, SYNC_FILE_RANGE_WRITE);
+export const beginWriting = (fd: number): number => libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE);
 
 /** The next read of the file comes from the disk, except for pages that are dirty or mapped. */
-export const dropCache = (fd: number): number => call('posix_fadvise')(fd, 0, 0, POSIX_FADV_DONTNEED);
+export const dropCache = (fd: number): number => libc.posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
 
 /** Everything written to the filesystem that holds the open directory is on disk, names included. */
 export function flushFilesystem(directory: number): void {
-  check(syncfs(directory), 'syncfs');
+  check(libc.syncfs(directory), 'syncfs');
 }
 
 export interface Xattr {
@@ -336,13 +343,13 @@ const within = (directory: number, name: string): string => `/proc/self/fd/${dir
 
 /** Those whose names `keep` accepts, up to XATTR_VALUE_BYTES of them for one file. None where the filesystem has none. */
 export function xattrsOf(directory: number, name: string, keep: (name: string) => boolean): Xattr[] {
-  const length = llistxattr(put(first, within(directory, name)), result.at, XATTR_LIST_BYTES);
+  const length = libc.llistxattr(put(first, within(directory, name)), result.at, XATTR_LIST_BYTES);
   if (length <= 0) return [];
   const names = result.buffer.toString('latin1', 0, length).split('\0').filter(keep).sort();
   const found: Xattr[] = [];
   let room = XATTR_VALUE_BYTES;
   for (const xattr of names) {
-    const size = lgetxattr(first.at, put(second, xattr), result.at, XATTR_VALUE_BYTES);
+    const size = libc.lgetxattr(first.at, put(second, xattr), result.at, XATTR_VALUE_BYTES);
     room -= xattr.length + size;
     if (size >= 0 && room >= 0) found.push({ name: xattr, value: Uint8Array.from(result.buffer.subarray(0, size)) });
   }
@@ -353,13 +360,13 @@ export function xattrsOf(directory: number, name: string, keep: (name: string) =
 export function setXattr(directory: number, name: string, xattr: Xattr): boolean {
   result.buffer.set(xattr.value);
   return (
-    lsetxattr(put(first, within(directory, name)), put(second, xattr.name), result.at, xattr.value.length, 0) === 0
+    libc.lsetxattr(put(first, within(directory, name)), put(second, xattr.name), result.at, xattr.value.length, 0) === 0
   );
 }
 
 /** False where the filesystem, or the rights of this process, do not allow it. */
 export const removeXattr = (directory: number, name: string, xattr: string): boolean =>
-  call('lremovexattr')(put(first, within(directory, name)), put(second, xattr)) === 0;
+  libc.lremovexattr(put(first, within(directory, name)), put(second, xattr)) === 0;
 
 /** What was opened here; node closes only what it opened itself. */
-export const close = (fd: number): number => closeFd(fd);
+export const close = (fd: number): number => libc.close(fd);
