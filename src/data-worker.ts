@@ -29,13 +29,13 @@ switch (role) {
     break;
   }
   case 'sealing': {
-    const { sealForAnother } = await import('./storage/chunks/parallel-sealer.ts');
-    sealForAnother(options as Parameters<typeof sealForAnother>[0]);
+    const { runSealingHelper } = await import('./storage/chunks/parallel-sealer.ts');
+    runSealingHelper(options as Parameters<typeof runSealingHelper>[0]);
     break;
   }
   case 'reading': {
-    const { readForAnother } = await import('./storage/snapshots/parallel-reader.ts');
-    readForAnother(options as Parameters<typeof readForAnother>[0]);
+    const { runReadingHelper } = await import('./storage/snapshots/parallel-reader.ts');
+    runReadingHelper(options as Parameters<typeof runReadingHelper>[0]);
     break;
   }
   default:

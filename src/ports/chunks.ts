@@ -30,7 +30,7 @@ export interface ChunkFiles {
   raw(id: ChunkId): Uint8Array<ArrayBuffer> | undefined;
   has(id: ChunkId): boolean;
   /** The same of whoever only looks, and does not count on it from now. */
-  isThere(id: ChunkId): boolean;
+  exists(id: ChunkId): boolean;
   /**
    * Everything stored or accepted through this value so far is on disk (batched), and other threads see it; they may have seen a part of it
    * before. When it throws, what was written since the last flush may be gone: store it again.

@@ -7,9 +7,9 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { framed } from '../../src/storage/chunks/unencrypted-format.ts';
 import { EngineApi as AdapterApi } from '../../src/adapters/docker/engine-api.ts';
 import { imageInContainerd } from '../../src/adapters/docker/images/content-store.ts';
-import { type InspectedImage, inspectImage, PASSING } from '../../src/adapters/docker/images/engine-images.ts';
+import { type InspectedImage, inspectImage, TEMPORARY_LABEL } from '../../src/adapters/docker/images/engine-images.ts';
 import { openImageStore } from '../../src/storage/images/image-store.ts';
-import { imageInOverlay, type StoredImage, packKept } from '../../src/adapters/docker/images/stored-image.ts';
+import { imageInOverlay, type StoredImage, packStored } from '../../src/adapters/docker/images/stored-image.ts';
 import { importLayer, removeLeftovers } from '../../src/adapters/docker/images/lowest-layer.ts';
 import { readSavedImage } from '../../src/adapters/docker/images/saved-image.ts';
 import type { ChunkId } from '../../src/model/backups.ts';
@@ -69,7 +69,7 @@ else
       const { Driver, DockerRootDir } = await info();
       const kept: StoredImage =
         Driver === 'overlay2' ? await imageInOverlay(image) : await imageInContainerd(image, DockerRootDir);
-      return await packKept(kept, blocks, SIGNAL);
+      return await packStored(kept, blocks, SIGNAL);
     }
 
     async function send(ids: readonly ChunkId[], discardReservation = false): Promise<void> {
@@ -208,7 +208,7 @@ else
 
     test('the engine unpacks the lowest layer while the others are on their way, and keeps no image of it', async () => {
       const passing = async (): Promise<number> => {
-        const filters = encodeURIComponent(JSON.stringify({ label: [PASSING] }));
+        const filters = encodeURIComponent(JSON.stringify({ label: [TEMPORARY_LABEL] }));
         return ((await api.call('GET', `/images/json?filters=${filters}`)) as unknown[]).length;
       };
       const packed = await from.pack(name('app'), SIGNAL);

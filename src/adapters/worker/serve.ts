@@ -34,12 +34,12 @@ interface Running {
 /** Serves until it is told to close; then `close` runs and the worker may end. `isAwaited`: the start of a task may wait for it. */
 export function serve<D extends WorkerMethods<D>>(
   port: MessagePort,
-  duties: D,
+  methods: D,
   close: () => void,
   isAwaited = false,
 ): void {
   runAt(isAwaited ? NICENESS_AWAITED : NICENESS);
-  const byName = duties as unknown as Record<string, (argument: unknown, signal: AbortSignal) => unknown>;
+  const byName = methods as unknown as Record<string, (argument: unknown, signal: AbortSignal) => unknown>;
   const running = new Map<number, Running>();
   const send = (message: FromWorker, buffers: readonly Transferable[] = []): void => port.postMessage(message, buffers);
 

@@ -38,26 +38,26 @@ export class WorkerLink<D extends WorkerMethods<D>> {
 
   /** Buffers in `moved` change hands instead of being copied. Throws what the duty throws; busy; aborted. */
   async call<K extends keyof D & string>(
-    duty: K,
+    method: K,
     argument: Given<D[K]>,
     signal: AbortSignal,
     moved: readonly Transferable[] = [],
   ): Promise<Result<D[K]>> {
     const id = ++this.#lastId;
-    const answer = await this.#ask({ id, do: duty, argument, stream: false }, signal, moved);
+    const answer = await this.#ask({ id, do: method, argument, stream: false }, signal, moved);
     return answer.value as Result<D[K]>;
   }
 
   /** Item by item: the worker makes the next one when it is asked for. */
   async *stream<K extends keyof D & string>(
-    duty: K,
+    method: K,
     argument: Given<D[K]>,
     signal: AbortSignal,
   ): AsyncGenerator<Item<D[K]>, void, undefined> {
     const id = ++this.#lastId;
     let ended = false;
     try {
-      let answer = await this.#ask({ id, do: duty, argument, stream: true }, signal, []);
+      let answer = await this.#ask({ id, do: method, argument, stream: true }, signal, []);
       while (!answer.done) {
         yield answer.value as Item<D[K]>;
         answer = await this.#ask({ id, do: null }, signal, []);

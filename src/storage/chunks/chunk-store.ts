@@ -3,7 +3,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { ChunkStore, ChunkUsage, Collected, Ids, Scrubbed, StoredBytes } from '../../ports/chunk-store.ts';
 import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
 import { WorkerLink } from '../../adapters/worker/worker-link.ts';
-import { handedOver } from './transfer-buffers.ts';
+import { toTransferable } from './transfer-buffers.ts';
 import type { ChunkStoreOptions, StoreWorkerMethods } from './store-worker.ts';
 
 /** The store on a worker thread of its own, which starts with the first call: that one throws what is wrong with the directory. */
@@ -24,7 +24,7 @@ export class StoreOnWorker implements ChunkStore {
   }
 
   accept(chunks: readonly StoredBytes[], leaseMs: number, signal: AbortSignal, later = false): Promise<void> {
-    const { own, buffers } = handedOver(chunks);
+    const { own, buffers } = toTransferable(chunks);
     return this.#worker.call('accept', { chunks: own, leaseMs, later }, signal, buffers);
   }
 

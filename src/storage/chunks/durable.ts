@@ -13,7 +13,7 @@ const SYNC_TIMEOUT_MS = 600_000;
  * `ended`: what was there at the call is durable now; or not, where there is no such program, or the disk fails. To be waited for before
  * the next.
  */
-export function beginWriting(dir: string, ended: (isDurable: boolean) => void): void {
+export function syncInBackground(dir: string, ended: (isDurable: boolean) => void): void {
   if (process.platform !== 'linux') return;
   spawn('sync', ['-f', dir], { stdio: 'ignore' })
     .on('error', () => ended(false))

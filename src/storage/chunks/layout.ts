@@ -29,17 +29,17 @@ export const layoutOf = (dir: string, host: StoreHost = THIS_MACHINE): Layout =>
   spoiled: join(dir, 'spoiled'),
 });
 
-export const shelfOf = (layout: Layout, id: ChunkId): string => `${layout.dir}/${id.slice(-3, -1)}`;
+export const shardOf = (layout: Layout, id: ChunkId): string => `${layout.dir}/${id.slice(-3, -1)}`;
 
 export const isChunkName = (name: string): name is ChunkId => ID.test(name);
 
 /** The directories that hold chunks, by name. */
-export const shelvesOf = ({ dir, host }: Layout): string[] => host.readdirSync(dir).filter((name) => name.length === 2);
+export const shardsOf = ({ dir, host }: Layout): string[] => host.readdirSync(dir).filter((name) => name.length === 2);
 
 /** Throws invalid_input for what is no chunk's id: ids come from other machines, and a path is made of them here. */
 export function pathOf(layout: Layout, id: ChunkId): string {
   if (!isChunkName(id)) chunkDigest(id);
-  return `${shelfOf(layout, id)}/${id}`;
+  return `${shardOf(layout, id)}/${id}`;
 }
 
 export const codeOf = (error: unknown): string => (error as NodeJS.ErrnoException).code ?? '';
@@ -60,7 +60,7 @@ export function storeError(cause: unknown, doing: string): TaskOrgError {
 }
 
 /** Moves a whole chunk to its place. True when its shelf had to be made. */
-export function shelve(layout: Layout, id: ChunkId, from: string): boolean {
+export function moveToShard(layout: Layout, id: ChunkId, from: string): boolean {
   const place = pathOf(layout, id);
   try {
     layout.host.renameSync(from, place);
@@ -68,7 +68,7 @@ export function shelve(layout: Layout, id: ChunkId, from: string): boolean {
   } catch (cause) {
     if (codeOf(cause) !== 'ENOENT') throw cause;
   }
-  layout.host.mkdirSync(shelfOf(layout, id), { recursive: true, mode: 0o700 });
+  layout.host.mkdirSync(shardOf(layout, id), { recursive: true, mode: 0o700 });
   layout.host.renameSync(from, place);
   return true;
 }

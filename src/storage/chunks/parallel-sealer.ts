@@ -11,11 +11,11 @@ import { STORED_BYTES, Sealing } from './sealing.ts';
 // where each place holds one chunk. Whoever is free takes the next; neither waits for the other before the end.
 
 /** So many bytes a thread seals alone, a quarter of a second: then much is to be stored, as in a first backup, and a helper pays. */
-const ALONE_BYTES = 24 * 1024 * 1024;
+const SINGLE_THREAD_BYTES = 24 * 1024 * 1024;
 /** One in work, the others waiting: the first thread may read for the time of two. */
-const PLACES = 4;
+const SLOTS = 4;
 /** What one chunk never takes. A helper that died is no longer waited for. */
-const PATIENCE_MS = 10_000;
+const HELPER_TIMEOUT_MS = 10_000;
 
 const FREE = 0;
 const FILLED = 1;
@@ -23,7 +23,7 @@ const IN_WORK = 2;
 const SEALED = 3;
 const FAILED = 4;
 
-interface Place {
+interface Slot {
   /** Where its state stands among the numbers. */
   readonly state: number;
   readonly plainLength: number;
@@ -34,16 +34,16 @@ interface Place {
 }
 
 /** Raised with each chunk, so that the helper sees that something came while it looked. */
-const NEWS = 0;
-const IS_OVER = 1;
-const NUMBERS = 2 + 3 * PLACES;
-const PLACE_BYTES = LIMITS.chunkBytes + STORED_BYTES + DIGEST_BYTES;
+const GENERATION = 0;
+const STOP = 1;
+const NUMBERS = 2 + 3 * SLOTS;
+const SLOT_BYTES = LIMITS.chunkBytes + STORED_BYTES + DIGEST_BYTES;
 
-const newMemory = (): SharedArrayBuffer => new SharedArrayBuffer(4 * NUMBERS + PLACES * PLACE_BYTES);
+const newMemory = (): SharedArrayBuffer => new SharedArrayBuffer(4 * NUMBERS + SLOTS * SLOT_BYTES);
 
-function placesIn(memory: SharedArrayBuffer): readonly Place[] {
-  return Array.from({ length: PLACES }, (_, i) => {
-    const at = 4 * NUMBERS + i * PLACE_BYTES;
+function slotsIn(memory: SharedArrayBuffer): readonly Slot[] {
+  return Array.from({ length: SLOTS }, (_, i) => {
+    const at = 4 * NUMBERS + i * SLOT_BYTES;
     return {
       state: 2 + 3 * i,
       plainLength: 3 + 3 * i,
@@ -61,28 +61,28 @@ export interface SealingJob {
 }
 
 /** The helper's side: returns when it is over. */
-export function sealForAnother({ memory, dataKeys }: SealingJob): void {
+export function runSealingHelper({ memory, dataKeys }: SealingJob): void {
   const numbers = new Int32Array(memory, 0, NUMBERS);
-  const places = placesIn(memory);
+  const slots = slotsIn(memory);
   const sealing = new Sealing(dataKeys);
-  while (Atomics.load(numbers, IS_OVER) === 0) {
-    const news = Atomics.load(numbers, NEWS);
-    const place = places.find(({ state }) => Atomics.compareExchange(numbers, state, FILLED, IN_WORK) === FILLED);
-    if (place === undefined) {
-      Atomics.wait(numbers, NEWS, news);
+  while (Atomics.load(numbers, STOP) === 0) {
+    const generation = Atomics.load(numbers, GENERATION);
+    const slot = slots.find(({ state }) => Atomics.compareExchange(numbers, state, FILLED, IN_WORK) === FILLED);
+    if (slot === undefined) {
+      Atomics.wait(numbers, GENERATION, generation);
       continue;
     }
     let outcome = FAILED;
     try {
-      const sealed = sealing.seal(place.plain.subarray(0, numbers[place.plainLength]));
-      place.sealed.set(sealed);
-      place.digest.set(hash('sha256', sealed, 'buffer'));
-      numbers[place.sealedLength] = sealed.length;
+      const sealed = sealing.seal(slot.plain.subarray(0, numbers[slot.plainLength]));
+      slot.sealed.set(sealed);
+      slot.digest.set(hash('sha256', sealed, 'buffer'));
+      numbers[slot.sealedLength] = sealed.length;
       free(sealed);
       outcome = SEALED;
     } finally {
-      Atomics.store(numbers, place.state, outcome);
-      Atomics.notify(numbers, place.state);
+      Atomics.store(numbers, slot.state, outcome);
+      Atomics.notify(numbers, slot.state);
     }
   }
 }
@@ -101,7 +101,7 @@ export type SealHere = (plain: Uint8Array) => Sealed;
 export class ParallelSealer {
   readonly #dataKeys: readonly Uint8Array[];
   readonly #sealHere: SealHere;
-  #aloneBytes = 0;
+  #singleThreadBytes = 0;
   #helper: Helper | undefined;
 
   constructor(dataKeys: readonly Uint8Array[], sealHere: SealHere) {
@@ -111,10 +111,10 @@ export class ParallelSealer {
 
   /** `done` is called now or later, at the latest by `finish`. What it throws comes out of whichever call it was called by. */
   seal(plain: Uint8Array, done: Done): void {
-    if (this.#helper === undefined && this.#aloneBytes >= ALONE_BYTES && availableParallelism() > 1)
+    if (this.#helper === undefined && this.#singleThreadBytes >= SINGLE_THREAD_BYTES && availableParallelism() > 1)
       this.#helper = new Helper(this.#dataKeys, this.#sealHere);
     if (this.#helper?.take(plain, done) === true) return;
-    this.#aloneBytes += plain.length;
+    this.#singleThreadBytes += plain.length;
     done(this.#sealHere(plain));
   }
 
@@ -131,15 +131,15 @@ export class ParallelSealer {
   close(): void {
     this.#helper?.end();
     this.#helper = undefined;
-    this.#aloneBytes = 0;
+    this.#singleThreadBytes = 0;
   }
 }
 
 class Helper {
   readonly #memory = newMemory();
   readonly #numbers = new Int32Array(this.#memory, 0, NUMBERS);
-  readonly #places = placesIn(this.#memory);
-  readonly #waiting = new Map<Place, Done>();
+  readonly #slots = slotsIn(this.#memory);
+  readonly #waiting = new Map<Slot, Done>();
   readonly #sealHere: SealHere;
   readonly #worker: Worker;
 
@@ -156,45 +156,45 @@ class Helper {
   /** False when it has enough to do. */
   take(plain: Uint8Array, done: Done): boolean {
     this.#collect();
-    const free = this.#places.find((place) => !this.#waiting.has(place));
+    const free = this.#slots.find((slot) => !this.#waiting.has(slot));
     if (free === undefined) return false;
     free.plain.set(plain);
     this.#numbers[free.plainLength] = plain.length;
     this.#waiting.set(free, done);
     Atomics.store(this.#numbers, free.state, FILLED);
-    Atomics.add(this.#numbers, NEWS, 1);
-    Atomics.notify(this.#numbers, NEWS);
+    Atomics.add(this.#numbers, GENERATION, 1);
+    Atomics.notify(this.#numbers, GENERATION);
     return true;
   }
 
   #collect(): void {
-    for (const place of this.#waiting.keys()) {
-      const state = Atomics.load(this.#numbers, place.state);
-      if (state === SEALED || state === FAILED) this.#give(place, state === SEALED);
+    for (const slot of this.#waiting.keys()) {
+      const state = Atomics.load(this.#numbers, slot.state);
+      if (state === SEALED || state === FAILED) this.#deliver(slot, state === SEALED);
     }
   }
 
-  #give(place: Place, isSealed: boolean): void {
-    const done = this.#waiting.get(place) as Done;
-    this.#waiting.delete(place);
-    const { digest, sealed, plain } = place;
-    if (isSealed) done({ digest, stored: sealed.subarray(0, this.#numbers[place.sealedLength]) });
-    else done(this.#sealHere(plain.subarray(0, this.#numbers[place.plainLength])));
+  #deliver(slot: Slot, isSealed: boolean): void {
+    const done = this.#waiting.get(slot) as Done;
+    this.#waiting.delete(slot);
+    const { digest, sealed, plain } = slot;
+    if (isSealed) done({ digest, stored: sealed.subarray(0, this.#numbers[slot.sealedLength]) });
+    else done(this.#sealHere(plain.subarray(0, this.#numbers[slot.plainLength])));
   }
 
   finish(): void {
-    for (const place of [...this.#waiting.keys()]) {
+    for (const slot of [...this.#waiting.keys()]) {
       // What it has not begun is done here meanwhile.
-      const isOurs = Atomics.compareExchange(this.#numbers, place.state, FILLED, FREE) === FILLED;
-      if (!isOurs) Atomics.wait(this.#numbers, place.state, IN_WORK, PATIENCE_MS);
-      this.#give(place, Atomics.load(this.#numbers, place.state) === SEALED);
+      const isOurs = Atomics.compareExchange(this.#numbers, slot.state, FILLED, FREE) === FILLED;
+      if (!isOurs) Atomics.wait(this.#numbers, slot.state, IN_WORK, HELPER_TIMEOUT_MS);
+      this.#deliver(slot, Atomics.load(this.#numbers, slot.state) === SEALED);
     }
   }
 
   end(): void {
-    Atomics.store(this.#numbers, IS_OVER, 1);
-    Atomics.add(this.#numbers, NEWS, 1);
-    Atomics.notify(this.#numbers, NEWS);
+    Atomics.store(this.#numbers, STOP, 1);
+    Atomics.add(this.#numbers, GENERATION, 1);
+    Atomics.notify(this.#numbers, GENERATION);
     // Only one that hangs needs it: the others end by themselves.
     void this.#worker.terminate();
   }

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkUsage } from '../../ports/chunk-store.ts';
-import { type Layout, shelvesOf } from './layout.ts';
+import { type Layout, shardsOf } from './layout.ts';
 
 // How much may still be stored. Nothing keeps count, so no count can be wrong after a crash or between threads: ids are hashes, so
 // chunks fill the directories evenly, and a few directories tell the size of all.
@@ -10,7 +10,7 @@ import { type Layout, shelvesOf } from './layout.ts';
 const SAMPLE_FILES = 4096;
 const BLOCK_BYTES = 4096;
 /** Written before the disk is looked at again, while there is plenty of room. */
-const LOOK_AGAIN_BYTES = 256 * 1024 * 1024;
+const REMEASURE_BYTES = 256 * 1024 * 1024;
 
 export interface QuotaOptions {
   /** Most that the store may take, bytes; null: half of the disk. */
@@ -24,17 +24,17 @@ export const diskBytes = (sizeBytes: number): number => Math.ceil(sizeBytes / BL
 export function measureUsage(layout: Layout, options: QuotaOptions): ChunkUsage {
   let seenBytes = 0;
   let seen = 0;
-  let looked = 0;
-  const shelves = shelvesOf(layout);
-  while (looked < shelves.length && seen < SAMPLE_FILES) {
-    const shelf = join(layout.dir, shelves[looked++] as string);
-    for (const name of layout.host.readdirSync(shelf)) {
+  let sampled = 0;
+  const shards = shardsOf(layout);
+  while (sampled < shards.length && seen < SAMPLE_FILES) {
+    const shard = join(layout.dir, shards[sampled++] as string);
+    for (const name of layout.host.readdirSync(shard)) {
       // Gone meanwhile: collected.
-      seenBytes += diskBytes(layout.host.statSync(`${shelf}/${name}`, { throwIfNoEntry: false })?.size ?? 0);
+      seenBytes += diskBytes(layout.host.statSync(`${shard}/${name}`, { throwIfNoEntry: false })?.size ?? 0);
       seen += 1;
     }
   }
-  const share = looked / Math.max(1, shelves.length) || 1;
+  const share = sampled / Math.max(1, shards.length) || 1;
   const disk = layout.host.statfsSync(layout.dir);
   const quotaBytes = options.quotaBytes ?? (disk.blocks * disk.bsize) / 2;
   const ballastBytes = options.ballastBytes ?? Math.min(0.05 * disk.blocks * disk.bsize, 8 * 1024 ** 3);
@@ -67,10 +67,13 @@ export class Quota {
     const size = diskBytes(sizeBytes);
     if (this.#granted < size) {
       const usage = measureUsage(this.#layout, this.#options);
-      const room = Math.min(usage.quotaBytes - usage.usedBytes - pendingBytes, usage.freeBytes - usage.ballastBytes);
-      if (room < size) throw full(usage);
+      const available = Math.min(
+        usage.quotaBytes - usage.usedBytes - pendingBytes,
+        usage.freeBytes - usage.ballastBytes,
+      );
+      if (available < size) throw full(usage);
       // Other threads write too: the less is left, the sooner it is looked at again.
-      this.#granted = Math.max(size, Math.min(room / 8, LOOK_AGAIN_BYTES));
+      this.#granted = Math.max(size, Math.min(available / 8, REMEASURE_BYTES));
     }
     this.#granted -= size;
   }

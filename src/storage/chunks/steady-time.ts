@@ -13,7 +13,7 @@ const FILE = 'time';
 export function steadyTime(dir: string, host: StoreHost = THIS_MACHINE): number {
   const last = lastTime(dir, host);
   const now = last ?? host.wall();
-  if (last === undefined) keepTime(dir, host, now);
+  if (last === undefined) saveTime(dir, host, now);
   return now - host.mono();
 }
 
@@ -22,7 +22,7 @@ export const withSteadyTime = (host: StoreHost, steadyMs: number | undefined): S
   steadyMs === undefined ? host : { ...host, wall: () => steadyMs + host.mono() };
 
 /** For the next agent. On a full disk it goes on from an earlier time. */
-export function keepTime(dir: string, host: StoreHost, nowMs: number): void {
+export function saveTime(dir: string, host: StoreHost, nowMs: number): void {
   const [file, next] = [join(dir, FILE), join(dir, `${FILE}.new`)];
   try {
     host.mkdirSync(dir, { recursive: true, mode: 0o700 });

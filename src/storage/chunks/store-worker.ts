@@ -14,10 +14,10 @@ import { type ChunkFilesOptions, type OpenChunkFiles, openChunkFiles } from './c
 import { DigestSet } from './digest-set.ts';
 import { storedForms } from './transfer-buffers.ts';
 import { type StoreHost, THIS_MACHINE } from './host.ts';
-import { isChunkName, type Layout, layoutOf, pathOf, shelvesOf } from './layout.ts';
+import { isChunkName, type Layout, layoutOf, pathOf, shardsOf } from './layout.ts';
 import { Pins } from './pins.ts';
 import { measureUsage } from './quota.ts';
-import { keepTime, withSteadyTime } from './steady-time.ts';
+import { saveTime, withSteadyTime } from './steady-time.ts';
 import { sweep } from './sweep.ts';
 
 export interface ChunkStoreOptions extends ChunkFilesOptions {
@@ -26,8 +26,8 @@ export interface ChunkStoreOptions extends ChunkFilesOptions {
 }
 
 export function serveChunks(port: MessagePort, options: unknown): void {
-  const duties = new StoreWorkerMethods(options as ChunkStoreOptions);
-  serve(port, duties, () => duties.close());
+  const methods = new StoreWorkerMethods(options as ChunkStoreOptions);
+  serve(port, methods, () => methods.close());
 }
 
 /** The worker's side of `ChunkStore`. */
@@ -77,10 +77,10 @@ export class StoreWorkerMethods {
     this.#files.accept(id, stored);
     this.#accepted.push(chunkDigest(id));
     this.#acceptedMs = Math.max(this.#acceptedMs, leaseMs);
-    if (this.#accepted.length >= LIMITS.chunkIdsPerCall) this.#keepAccepted();
+    if (this.#accepted.length >= LIMITS.chunkIdsPerCall) this.#pinAccepted();
   }
 
-  #keepAccepted(): void {
+  #pinAccepted(): void {
     const [accepted, leaseMs] = [this.#accepted, this.#acceptedMs];
     // Also where that fails: whoever gave them is told, and nobody else is held up.
     this.#accepted = [];
@@ -90,7 +90,7 @@ export class StoreWorkerMethods {
 
   flush(): void {
     // Pinned first: a collection between the two leaves them alone.
-    this.#keepAccepted();
+    this.#pinAccepted();
     this.#files.flush();
   }
 
@@ -124,10 +124,10 @@ export class StoreWorkerMethods {
   scrub({ after, maxBytes }: { readonly after: string | null; readonly maxBytes: number }): Scrubbed {
     let verifiedBytes = 0;
     const first = after === null ? '' : after.slice(-3, -1);
-    for (const shelf of shelvesOf(this.#layout).sort()) {
-      if (shelf < first) continue;
-      for (const id of chunksOn(this.#layout, shelf)) {
-        if (shelf === first && after !== null && id <= after) continue;
+    for (const shard of shardsOf(this.#layout).sort()) {
+      if (shard < first) continue;
+      for (const id of chunksIn(this.#layout, shard)) {
+        if (shard === first && after !== null && id <= after) continue;
         const found = this.#files.verify(id);
         if (typeof found === 'number') verifiedBytes += found;
         if (verifiedBytes >= maxBytes) return { spoiled: this.#spoiled(), verifiedBytes, next: id };
@@ -150,7 +150,7 @@ export class StoreWorkerMethods {
       throw new TaskOrgError('busy', 'chunks are being collected already', { retryable: true });
     const sinceMs = this.#host.wall();
     this.#marks = { live: new DigestSet(), sinceMs };
-    if (this.#options.steadyMs !== undefined) keepTime(this.#options.dir, this.#host, sinceMs);
+    if (this.#options.steadyMs !== undefined) saveTime(this.#options.dir, this.#host, sinceMs);
   }
 
   mark(ids: readonly ChunkId[]): void {
@@ -199,5 +199,5 @@ function checkCount(count: number): void {
     throw new TaskOrgError('too_large', `${count} chunks in one call, at most ${LIMITS.chunkIdsPerCall} are taken`);
 }
 
-const chunksOn = (layout: Layout, shelf: string): ChunkId[] =>
-  layout.host.readdirSync(join(layout.dir, shelf)).filter(isChunkName).sort();
+const chunksIn = (layout: Layout, shard: string): ChunkId[] =>
+  layout.host.readdirSync(join(layout.dir, shard)).filter(isChunkName).sort();

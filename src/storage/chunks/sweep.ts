@@ -3,7 +3,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import { chunkDigest } from '../../model/chunk-id.ts';
 import type { Collected } from '../../ports/chunk-store.ts';
 import type { StoreHost } from './host.ts';
-import { codeOf, isChunkName, type Layout, pathOf, putBack, shelvesOf } from './layout.ts';
+import { codeOf, isChunkName, type Layout, pathOf, putBack, shardsOf } from './layout.ts';
 import { diskBytes } from './quota.ts';
 
 // Deletes chunks while other threads store and load. No lock: a chunk that may go is first moved aside, then its time is read once
@@ -27,8 +27,8 @@ export function* sweep(layout: Layout, rules: SweepRules): Generator<void, Colle
   let freedBytes = 0;
   let kept = 0;
   let seen = 0;
-  for (const shelf of shelvesOf(layout)) {
-    for (const name of host.readdirSync(join(layout.dir, shelf))) {
+  for (const shard of shardsOf(layout)) {
+    for (const name of host.readdirSync(join(layout.dir, shard))) {
       if (!isChunkName(name)) continue;
       const freed = rules.isKept(chunkDigest(name)) ? undefined : sweepOne(layout, name, rules.beforeMs);
       if (freed === undefined) kept += 1;

@@ -9,7 +9,7 @@ import { Moved } from '../../adapters/worker/serve.ts';
 const FRAME_BYTES = 256;
 
 /** The same chunks, and the buffers to move with them. */
-export function handedOver(chunks: readonly StoredBytes[]): {
+export function toTransferable(chunks: readonly StoredBytes[]): {
   readonly own: readonly StoredBytes[];
   readonly buffers: readonly ArrayBuffer[];
 } {

@@ -14,7 +14,7 @@ import {
   type PackingWatcher,
 } from '../../ports/images.ts';
 import { type Log, SILENT_LOG } from '../../ports/log.ts';
-import { handedOver } from '../chunks/transfer-buffers.ts';
+import { toTransferable } from '../chunks/transfer-buffers.ts';
 import { WorkerLink } from '../../adapters/worker/worker-link.ts';
 import { EngineApi, imageMissing } from '../../adapters/docker/engine-api.ts';
 import { type InspectedImage, inspectImage, listImages } from '../../adapters/docker/images/engine-images.ts';
@@ -24,9 +24,9 @@ import type { ClusterLogin } from '../../adapters/docker/images/registry-credent
 
 /** The images of this machine's engine. Its thread starts with the first image that travels. */
 export const openImageStore = (options: ImageStoreOptions, log: Log = SILENT_LOG, login?: ClusterLogin): ImageStore =>
-  new DepotOnWorker(options, log, login);
+  new ImageStoreOnWorker(options, log, login);
 
-class DepotOnWorker implements ImageStore {
+class ImageStoreOnWorker implements ImageStore {
   /** For short questions. */
   readonly #api: EngineApi;
   readonly #worker: WorkerLink<ImageWorkerMethods>;
@@ -56,22 +56,22 @@ class DepotOnWorker implements ImageStore {
   ): Promise<PackedImage> {
     const image = await inspectImage(this.#api, reference, signal);
     if (image === undefined) throw imageMissing(reference);
-    const told: ChunkId[] = [];
-    let isAsKept = false;
+    const reported: ChunkId[] = [];
+    let hasManifest = false;
     const onOutline = (outline: ImageOutline): void => {
-      isAsKept = outline.manifest !== undefined;
+      hasManifest = outline.manifest !== undefined;
       watcher.onOutline(outline);
     };
     const onBlocks = (blocks: readonly ChunkId[]): void => {
-      told.push(...blocks);
+      reported.push(...blocks);
       watcher.onBlocks(blocks);
     };
     try {
-      return await this.#readKept(image, { onOutline, onBlocks }, signal);
+      return await this.#readStored(image, { onOutline, onBlocks }, signal);
     } catch (error) {
       const { code, message } = toTaskOrgError(error);
       // Others wait for the layers as containerd keeps them: plain ones, which `save` gives, would not fit.
-      if (code === 'aborted' || code === 'disk_full' || isAsKept) throw error;
+      if (code === 'aborted' || code === 'disk_full' || hasManifest) throw error;
       this.#log.info(
         { image: reference, error: message },
         'an image cannot be read where it is kept: its engine saves it',
@@ -79,21 +79,21 @@ class DepotOnWorker implements ImageStore {
     }
     const saved = await this.#worker.call('save', reference, signal);
     const blocks = blocksOf(saved, 0);
-    if (told.some((id, i) => id !== blocks[i]))
+    if (reported.some((id, i) => id !== blocks[i]))
       throw new TaskOrgError('runtime_failed', `the Docker Engine saves another image ${reference} than it keeps`);
-    if (told.length === 0) watcher.onOutline(saved);
-    watcher.onBlocks(blocks.slice(told.length));
+    if (reported.length === 0) watcher.onOutline(saved);
+    watcher.onBlocks(blocks.slice(reported.length));
     return saved;
   }
 
-  async #readKept(image: InspectedImage, watcher: PackingWatcher, signal: AbortSignal): Promise<PackedImage> {
+  async #readStored(image: InspectedImage, watcher: PackingWatcher, signal: AbortSignal): Promise<PackedImage> {
     let outline: ImageOutline | undefined;
     const blocks: ChunkId[] = [];
-    for await (const news of this.#worker.stream('readKept', image, signal)) {
-      if ('layers' in news) watcher.onOutline((outline = news));
+    for await (const item of this.#worker.stream('readStored', image, signal)) {
+      if ('layers' in item) watcher.onOutline((outline = item));
       else {
-        blocks.push(...news);
-        watcher.onBlocks(news);
+        blocks.push(...item);
+        watcher.onBlocks(item);
       }
     }
     if (outline === undefined) throw new TaskOrgError('internal', 'an image without an outline');
@@ -117,7 +117,7 @@ class DepotOnWorker implements ImageStore {
     const over = new AbortController();
     const until = AbortSignal.any([signal, over.signal]);
     const loading = this.#worker.call('load', { key, reference, image, present }, until);
-    this.#name(key, blocks, until).catch((error: unknown) => over.abort(error));
+    this.#addBlocks(key, blocks, until).catch((error: unknown) => over.abort(error));
     try {
       await loading;
     } catch (error) {
@@ -136,9 +136,10 @@ class DepotOnWorker implements ImageStore {
     );
   }
 
-  async #name(key: number, coming: BlockStream, signal: AbortSignal): Promise<void> {
-    for await (const blocks of coming) if (blocks.length > 0) await this.#worker.call('name', { key, blocks }, signal);
-    await this.#worker.call('name', { key, blocks: [] }, signal);
+  async #addBlocks(key: number, blockIds: BlockStream, signal: AbortSignal): Promise<void> {
+    for await (const blocks of blockIds)
+      if (blocks.length > 0) await this.#worker.call('addBlocks', { key, blocks }, signal);
+    await this.#worker.call('addBlocks', { key, blocks: [] }, signal);
   }
 
   async pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void): Promise<void> {
@@ -151,7 +152,7 @@ class DepotOnWorker implements ImageStore {
   }
 
   accept(blocks: readonly StoredBytes[], signal: AbortSignal): Promise<void> {
-    const { own, buffers } = handedOver(blocks);
+    const { own, buffers } = toTransferable(blocks);
     return this.#worker.call('accept', own, signal, buffers);
   }
 

@@ -25,7 +25,7 @@ import {
 import { imageInContainerd } from '../../adapters/docker/images/content-store.ts';
 import { imageArchive, layerBytes, oneByOne } from '../../adapters/docker/images/image-archive.ts';
 import { digestOf, manifestOf } from '../../adapters/docker/images/image-manifest.ts';
-import { imageInOverlay, type StoredImage, packKept } from '../../adapters/docker/images/stored-image.ts';
+import { imageInOverlay, type StoredImage, packStored } from '../../adapters/docker/images/stored-image.ts';
 import {
   findsImportedLayers,
   importLayer,
@@ -37,9 +37,9 @@ import { type BlockSink, readSavedImage } from '../../adapters/docker/images/sav
 /** An engine writes all of an image to its disk before it gives the first byte, and takes all before it answers. */
 const TRANSFER_MS = 3_600_000;
 /** Looked at for layers that a new image shares with them, newest first. */
-const MAX_LOOKED_AT = 256;
+const MAX_INSPECTED_IMAGES = 256;
 /** Blocks of an image that is being read: each of those who fetch it has some of them to ask for. */
-const TOLD_AT_ONCE = 32;
+const BLOCKS_PER_REPORT = 32;
 /** An engine unpacks a layer beside the archive it was given: compressed ones have thrice their size then. */
 const DISK_FACTOR = { plain: 2, packed: 4 };
 const SHORT_MS = 10_000;
@@ -56,8 +56,8 @@ export interface ImageStoreOptions {
 }
 
 export function serveImages(port: MessagePort, options: unknown): void {
-  const duties = new ImageWorkerMethods(options as ImageStoreOptions);
-  serve(port, duties, () => duties.close(), true);
+  const methods = new ImageWorkerMethods(options as ImageStoreOptions);
+  serve(port, methods, () => methods.close(), true);
 }
 
 interface Loading {
@@ -89,16 +89,16 @@ export class ImageWorkerMethods {
   /** Never flushed: only this thread uses them, and they are gone with it. */
   #files: OpenChunkFiles;
   readonly #direct: DirectEnd;
-  readonly #named = new Map<number, GrowingList<ChunkId>>();
+  readonly #blockLists = new Map<number, GrowingList<ChunkId>>();
   /** Told by the engine. */
   #driver: string | undefined;
-  #tidied: Promise<void> | undefined;
+  #leftoversRemoved: Promise<void> | undefined;
   /** Resolved when some have come. */
   #nextBlocks = Promise.withResolvers<void>();
 
   constructor({ socketPath, blocks, direct }: ImageStoreOptions) {
     this.#api = new EngineApi(socketPath);
-    this.#options = { ...blocks, isCache: true, isOpen: true };
+    this.#options = { ...blocks, isCache: true, isUnencrypted: true };
     this.#files = this.#open();
     this.#direct = new DirectEnd(direct, (id) => this.#files.unverified(id));
   }
@@ -112,23 +112,23 @@ export class ImageWorkerMethods {
    * First its outline, then its blocks in turn. Throws where the engine does not keep it in directories that can be read here, at any time:
    * `save` is left.
    */
-  async *readKept(
+  async *readStored(
     image: InspectedImage,
     signal: AbortSignal,
   ): AsyncGenerator<ImageOutline | readonly ChunkId[], void, undefined> {
-    const kept = await this.#kept(image, signal);
-    yield kept.outline;
+    const stored = await this.#stored(image, signal);
+    yield stored.outline;
     const blocks = new GrowingList<ChunkId>();
     let some: ChunkId[] = [];
-    const tell = (): void => {
+    const report = (): void => {
       blocks.add(some);
       some = [];
     };
     const onBlock = (id: ChunkId): void => {
-      if (some.push(id) >= TOLD_AT_ONCE) tell();
+      if (some.push(id) >= BLOCKS_PER_REPORT) report();
     };
-    this.#intoBlocks((sink) => packKept(kept, sink, signal, onBlock))
-      .then(tell)
+    this.#intoBlocks((sink) => packStored(stored, sink, signal, onBlock))
+      .then(report)
       .then(
         () => blocks.end(),
         (error: unknown) => blocks.end(error),
@@ -136,7 +136,7 @@ export class ImageWorkerMethods {
     yield* blocks.from(0, signal);
   }
 
-  async #kept(image: InspectedImage, signal: AbortSignal): Promise<StoredImage> {
+  async #stored(image: InspectedImage, signal: AbortSignal): Promise<StoredImage> {
     if (image.GraphDriver?.Data?.UpperDir !== undefined) return await imageInOverlay(image);
     return await imageInContainerd(image, (await this.#info(signal)).DockerRootDir ?? ENGINE_DIR);
   }
@@ -165,7 +165,7 @@ export class ImageWorkerMethods {
   async prepare(image: ImageOutline, signal: AbortSignal): Promise<number> {
     const { layers } = image;
     const info = await this.#info(signal);
-    await (this.#tidied ??= removeLeftovers(this.#api, Date.parse(info.SystemTime ?? '') - TRANSFER_MS));
+    await (this.#leftoversRemoved ??= removeLeftovers(this.#api, Date.parse(info.SystemTime ?? '') - TRANSFER_MS));
     const nearest = await this.#nearest(
       layers.map(({ diffId }) => diffId),
       signal,
@@ -177,7 +177,7 @@ export class ImageWorkerMethods {
     const needed = manifestOf(image).layers.map(
       ({ digest, size }, i) => size * DISK_FACTOR[digest === layers[i]?.diffId ? 'plain' : 'packed'],
     );
-    checkRoom(
+    checkFreeSpace(
       info.DockerRootDir,
       needed.slice(present).reduce((sum, bytes) => sum + bytes, 0),
     );
@@ -187,7 +187,7 @@ export class ImageWorkerMethods {
   /** containerd looks for the very bytes of a layer, which it may have compressed only, or compressed otherwise. */
   async #sameBlobs(wanted: ImageOutline, { image, shared }: Nearest, signal: AbortSignal): Promise<number> {
     if (image === undefined) return 0;
-    const here = await this.#kept(image, signal).then(
+    const here = await this.#stored(image, signal).then(
       ({ outline }) => manifestOf(outline).layers,
       () => [],
     );
@@ -199,7 +199,7 @@ export class ImageWorkerMethods {
   /** The image here that has the most of these layers, from the lowest: an engine knows a layer by all that is below it. */
   async #nearest(diffIds: readonly string[], signal: AbortSignal): Promise<Nearest> {
     let best: Nearest = { image: undefined, shared: 0 };
-    for (const { id } of (await listImages(this.#api, signal)).slice(0, MAX_LOOKED_AT)) {
+    for (const { id } of (await listImages(this.#api, signal)).slice(0, MAX_INSPECTED_IMAGES)) {
       const image = await inspectImage(this.#api, id, signal);
       const layers = image?.RootFS?.Layers ?? [];
       const differs = diffIds.findIndex((diffId, i) => layers[i] !== diffId);
@@ -211,9 +211,9 @@ export class ImageWorkerMethods {
 
   /** Which blocks it has is said by `name`, under the same key. */
   async load({ key, reference, image, present }: Loading, signal: AbortSignal): Promise<void> {
-    signal.addEventListener('abort', () => this.#lookAgain(), { once: true });
+    signal.addEventListener('abort', () => this.#wakeReaders(), { once: true });
     const blocks = new GrowingList<ChunkId>();
-    this.#named.set(key, blocks);
+    this.#blockLists.set(key, blocks);
     const read = new Set<Uint8Array>();
     const readBlock = async (id: ChunkId): Promise<Uint8Array> => {
       const bytes = await this.#arrived(id, signal);
@@ -223,25 +223,25 @@ export class ImageWorkerMethods {
     const onSent = (piece: Uint8Array): void => {
       if (read.delete(piece)) free(piece);
     };
-    let coming = oneByOne(blocks.from(0, signal));
+    let blockIds = oneByOne(blocks.from(0, signal));
     let imported: string | undefined;
     try {
       const [lowest] = image.layers;
       if (present === 0 && lowest !== undefined && findsImportedLayers(this.#driver)) {
         const call = { signal, timeoutMs: TRANSFER_MS };
-        const tar = layerBytes(lowest, coming, readBlock);
+        const tar = layerBytes(lowest, blockIds, readBlock);
         // Where it fails, the layer is loaded with the others, and what then fails says why.
         imported = await importLayer(this.#api, lowest.diffId, tar, onSent, call).catch(() => undefined);
-        if (imported === undefined) coming = oneByOne(blocks.from(0, signal));
+        if (imported === undefined) blockIds = oneByOne(blocks.from(0, signal));
       }
       const known = imported === undefined ? present : 1;
-      await this.#give(reference, imageArchive(reference, image, known, coming, readBlock), onSent, signal);
-      await this.#checkWhole(reference, image, signal);
+      await this.#upload(reference, imageArchive(reference, image, known, blockIds, readBlock), onSent, signal);
+      await this.#checkComplete(reference, image, signal);
     } catch (error) {
       await this.#removeBroken(reference, image);
       throw error;
     } finally {
-      this.#named.delete(key);
+      this.#blockLists.delete(key);
       if (imported !== undefined) await removeImported(this.#api, imported);
     }
   }
@@ -257,13 +257,13 @@ export class ImageWorkerMethods {
   }
 
   /** The next blocks of an image that is being loaded; none: that was all. */
-  name({ key, blocks }: { readonly key: number; readonly blocks: readonly ChunkId[] }): void {
-    const list = this.#named.get(key);
+  addBlocks({ key, blocks }: { readonly key: number; readonly blocks: readonly ChunkId[] }): void {
+    const list = this.#blockLists.get(key);
     if (blocks.length > 0) list?.add(blocks);
     else list?.end();
   }
 
-  async #give(
+  async #upload(
     reference: string,
     archive: AsyncIterable<Uint8Array>,
     onSent: (piece: Uint8Array) => void,
@@ -275,7 +275,7 @@ export class ImageWorkerMethods {
   }
 
   /** Since 28, an engine with its images in containerd takes one of which layers are missing, too. */
-  async #checkWhole(reference: string, { layers }: ImageOutline, signal: AbortSignal): Promise<void> {
+  async #checkComplete(reference: string, { layers }: ImageOutline, signal: AbortSignal): Promise<void> {
     const taken = (await inspectImage(this.#api, reference, signal))?.RootFS?.Layers ?? [];
     if (taken.length !== layers.length)
       throw refused(reference, `${taken.length} of ${layers.length} layers are there`);
@@ -287,7 +287,7 @@ export class ImageWorkerMethods {
     return this.#files.load(id);
   }
 
-  #lookAgain(): void {
+  #wakeReaders(): void {
     this.#nextBlocks.resolve();
     this.#nextBlocks = Promise.withResolvers();
   }
@@ -300,7 +300,7 @@ export class ImageWorkerMethods {
     try {
       for (const { id, stored } of blocks) this.#files.accept(id, stored);
     } finally {
-      this.#lookAgain();
+      this.#wakeReaders();
     }
   }
 
@@ -336,7 +336,7 @@ export class ImageWorkerMethods {
   }
 }
 
-function checkRoom(dir: string | undefined, neededBytes: number): void {
+function checkFreeSpace(dir: string | undefined, neededBytes: number): void {
   let freeBytes: number;
   try {
     const disk = statfsSync(dir ?? ENGINE_DIR);

@@ -2,26 +2,26 @@ import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { Capture, DataPart } from '../../ports/data-trees.ts';
-import { Contents, type Cutter, PACKED_BYTES } from './contents.ts';
+import { Contents, type ContentChunker, PACKED_BYTES } from './contents.ts';
 import { changesIn, flushChanges } from './flush-changes.ts';
 import { withHighPriority } from './priority.ts';
 import { IndexWriter, type PartTree } from './index-writer.ts';
-import { loadMemory, type Memory, type Mounts, noMemory, saveMemory } from './scan-cache.ts';
+import { loadScanCache, type ScanCache, type Mounts, emptyScanCache, saveScanCache } from './scan-cache.ts';
 import { mountIdentity } from './mount-identity.ts';
 import { PausedReader } from './paused-reader.ts';
 import { readerOf } from './read-at.ts';
-import { recall } from './restore-cache.ts';
-import { close, type FileStat, flushFilesystem, openFile, settle, statAt, xattrsOf } from './system-calls.ts';
+import { loadRestoreCache } from './restore-cache.ts';
+import { close, type FileStat, flushFilesystem, openFile, statAt, writeDirtyPages, xattrsOf } from './system-calls.ts';
 import {
   changedSince,
-  expectRoomFor,
+  checkLayerSize,
   isKeptXattr,
   isSettled,
-  type Look,
-  lookAgain,
-  newLook,
+  type Scan,
+  scanTree,
+  newScan,
   newNode,
-  NOTHING,
+  UNSCANNED,
   sameStat,
   OpenPath,
   type Piece,
@@ -57,7 +57,7 @@ const MANY_FILES = 64;
 export interface CaptureJob {
   readonly parts: readonly DataPart[];
   readonly previous: ChunkId | null;
-  readonly memoryPath: string;
+  readonly cachePath: string;
   readonly stagingDir: string;
   readonly canPause: boolean;
   /** Most that a container's writable layer may take on disk. */
@@ -83,30 +83,30 @@ type ReadFiles = (todo: readonly TreeNode[], open: OpenPath, part: OpenPart) => 
 export function* captureTrees(
   job: CaptureJob,
   chunks: ChunkFiles,
-  cutter: Cutter,
+  chunker: ContentChunker,
   guard: () => void,
   clock: () => number = () => performance.now(),
 ): Generator<Stage, void, undefined> {
   const mounts: Mounts = new Map(job.parts.map(({ name, path }) => [name, mountIdentity(path)]));
   const loaded =
-    job.previous === null ? undefined : loadMemory(job.memoryPath, job.previous, mounts, (id) => chunks.has(id));
-  const memory = loaded ?? recall(job, chunks, guard) ?? noMemory();
-  const patience = new Patience(guard, clock);
-  const contents = new Contents(chunks, cutter, memory.tagKey, patience.guard);
-  const run = new CaptureRun(job, memory, contents, patience.guard, loaded === undefined);
+    job.previous === null ? undefined : loadScanCache(job.cachePath, job.previous, mounts, (id) => chunks.has(id));
+  const cache = loaded ?? loadRestoreCache(job, chunks, guard) ?? emptyScanCache();
+  const deadline = new Deadline(guard, clock);
+  const contents = new Contents(chunks, chunker, cache.tagKey, deadline.guard);
+  const run = new CaptureRun(job, cache, contents, deadline.guard, loaded === undefined);
   try {
     let limitMs = SHORT_PAUSE_MS;
     for (let pauses = 1; !run.readRunning(); ) {
       yield { ask: 'pause' };
-      const isRead = patience.within(limitMs, () => withHighPriority(() => run.readPaused(pauses)));
+      const isRead = deadline.within(limitMs, () => withHighPriority(() => run.readPaused(pauses)));
       yield { ask: 'resume' };
       // Too late, and what was read last was read from a running copy.
       guard();
       if (!isRead) limitMs = Number.POSITIVE_INFINITY;
-      else if (run.wasStill()) break;
+      else if (run.wasUnchanged()) break;
       else pauses++;
     }
-    yield { ask: 'nothing', captured: run.finish(memory, mounts, chunks) };
+    yield { ask: 'nothing', captured: run.finish(cache, mounts, chunks) };
   } finally {
     chunks.abandon();
     run.close();
@@ -114,7 +114,7 @@ export function* captureTrees(
 }
 
 /** Ends work that takes too long, between small steps of it. */
-class Patience {
+class Deadline {
   readonly #clock: () => number;
   #endsAt = Number.POSITIVE_INFINITY;
   readonly guard: () => void;
@@ -159,19 +159,19 @@ class CaptureRun {
   #readMs = 0;
   #isFirst: boolean;
   /** Something was looked at anew: worth remembering even where the snapshot is the same. */
-  #hasNews: boolean;
+  #isCacheStale: boolean;
 
-  constructor(job: CaptureJob, memory: Memory, contents: Contents, guard: () => void, hasNews: boolean) {
-    this.#hasNews = hasNews;
+  constructor(job: CaptureJob, cache: ScanCache, contents: Contents, guard: () => void, isCacheStale: boolean) {
+    this.#isCacheStale = isCacheStale;
     this.#job = job;
     this.#contents = contents;
     this.#guard = guard;
-    this.#paused = new PausedReader(contents, guard, job.stagingDir, memory.tagKey);
-    this.#isFirst = memory.root === null;
+    this.#paused = new PausedReader(contents, guard, job.stagingDir, cache.tagKey);
+    this.#isFirst = cache.root === null;
     this.#parts = job.parts.map(({ name, path }) => ({
       name,
       path,
-      root: memory.parts.find((p) => p.name === name)?.root ?? newNode('', undefined, NOTHING),
+      root: cache.parts.find((p) => p.name === name)?.root ?? newNode('', undefined, UNSCANNED),
     }));
   }
 
@@ -186,7 +186,7 @@ class CaptureRun {
     };
     for (let round = 0, before = Number.POSITIVE_INFINITY; round < MAX_ROUNDS; round++, before = this.#readMs) {
       this.#readMs = 0;
-      const { changed, unsure, seen, files } = this.#look(read);
+      const { changed, unsure, seen, files } = this.#scan(read);
       this.#files = files;
       // Where nobody writes, nothing was written within the last tick either.
       if (changed === 0 && (unsure === 0 || !this.#job.canPause)) return true;
@@ -211,7 +211,7 @@ class CaptureRun {
     const everything = pauses === MAX_PAUSES;
     const only = everything || this.#files <= FEW_FILES ? undefined : this.#suspects;
     let left = everything ? Number.POSITIVE_INFINITY : pauses === 1 ? COMPARED_BYTES : COMPARED_AGAIN_BYTES;
-    const isTaken = (piece: Piece, at: number): boolean => {
+    const isDeferred = (piece: Piece, at: number): boolean => {
       // What a restore laid out is compared with its chunk, once, which takes longer.
       const isSlow = pauses === 1 && piece.tag === undefined && piece.chunk !== null;
       // The beginning is where a file says of itself that it is being written.
@@ -219,44 +219,44 @@ class CaptureRun {
       left -= piece.length;
       return false;
     };
-    const { seen } = this.#look((todo, open) => this.#paused.read(todo, open, isTaken), only);
+    const { seen } = this.#scan((todo, open) => this.#paused.read(todo, open, isDeferred), only);
     if (only !== undefined) this.#seen = seen;
   }
 
   /** Whether all that the pause took to be unchanged was so: it still is now, after the pause. */
-  wasStill(): boolean {
-    let still = this.#paused.wasStill();
+  wasUnchanged(): boolean {
+    let unchanged = this.#paused.wasUnchanged();
     const seen = this.#seen;
-    if (seen === undefined) return still;
+    if (seen === undefined) return unchanged;
     for (const part of this.#parts) {
       const open = new OpenPath(part.root, part.path);
       try {
         for (const node of changedSince(part.root, open, this.#guard, seen)) {
-          still = false;
+          unchanged = false;
           this.#suspects.add(node);
         }
       } finally {
         open.close();
       }
     }
-    return still;
+    return unchanged;
   }
 
-  #look(read: ReadFiles, only?: ReadonlySet<TreeNode>): Look {
-    const all = newLook(only);
+  #scan(read: ReadFiles, only?: ReadonlySet<TreeNode>): Scan {
+    const all = newScan(only);
     for (const part of this.#parts) {
       const open = new OpenPath(part.root, part.path);
-      const look = { ...newLook(only), seen: all.seen };
+      const scan = { ...newScan(only), seen: all.seen };
       try {
-        lookAgain(part.root, open, this.#guard, look);
-        if (part.name === 'layer') expectRoomFor(part.root, this.#job.layerBytes);
-        all.changed += look.changed;
-        all.unsure += look.unsure;
-        all.files += look.files;
-        read(look.todo, open, part);
+        scanTree(part.root, open, this.#guard, scan);
+        if (part.name === 'layer') checkLayerSize(part.root, this.#job.layerBytes);
+        all.changed += scan.changed;
+        all.unsure += scan.unsure;
+        all.files += scan.files;
+        read(scan.todo, open, part);
       } finally {
         // Also where a pause was given up meanwhile: the next look finds it recorded already.
-        if (look.changed + look.unsure > 0) this.#hasNews = true;
+        if (scan.changed + scan.unsure > 0) this.#isCacheStale = true;
         open.close();
       }
     }
@@ -284,7 +284,7 @@ class CaptureRun {
       this.#withFile(node, open, (fd, directory) => {
         if (!many) {
           settledAt = Date.now();
-          settle(fd);
+          writeDirtyPages(fd);
         }
         const stat = statAt(fd, '') as FileStat;
         if (stat.inode !== node.stat.inode || stat.kind !== 'file') return;
@@ -318,23 +318,23 @@ class CaptureRun {
     }
   }
 
-  finish(memory: Memory, mounts: Mounts, chunks: ChunkFiles): Omit<Capture, 'pauseMs'> {
+  finish(cache: ScanCache, mounts: Mounts, chunks: ChunkFiles): Omit<Capture, 'pauseMs'> {
     const contents = this.#contents;
     this.#paused.store();
     contents.settle();
-    const index = new IndexWriter((bytes) => contents.store(bytes), memory.leaves);
+    const index = new IndexWriter((bytes) => contents.store(bytes), cache.leaves);
     const changes = this.#parts.map(changesIn);
     const written = index.write(this.#parts);
     chunks.flush();
     const flushError = written.root === this.#job.previous ? undefined : flushChanges(changes);
-    if (this.#hasNews)
-      saveMemory(
-        this.#job.memoryPath,
+    if (this.#isCacheStale)
+      saveScanCache(
+        this.#job.cachePath,
         {
           root: written.root,
           parts: this.#parts,
           leaves: index.leaves,
-          tagKey: memory.tagKey,
+          tagKey: cache.tagKey,
         },
         mounts,
       );

@@ -15,16 +15,16 @@ const CHANGES_PER_BATCH = 512;
 const READ_BYTES = 1024 * 1024;
 
 /** A file with the rows that its pieces go on in. */
-export interface Named {
+export interface FileRows {
   readonly entry: Entry;
   readonly rows: Entry[];
 }
 
-export function* namedOf(
+export function* fileRowsOf(
   chunks: ChunkLoader,
   part: Root['parts'][number] | undefined,
-): Generator<Named, undefined, undefined> {
-  let open: Named | undefined;
+): Generator<FileRows, undefined, undefined> {
+  let open: FileRows | undefined;
   if (part !== undefined)
     for (const leaf of entriesOf(chunks, part))
       for (const entry of leaf) {
@@ -49,11 +49,11 @@ export function* changesOf(
   const loaded = new LoadedChunks(chunks);
   let batch: TreeChange[] = [];
   for (const name of [...new Set([...was, ...is].map((p) => p.name))].sort()) {
-    const before = namedOf(
+    const before = fileRowsOf(
       chunks,
       was.find((p) => p.name === name),
     );
-    const after = namedOf(
+    const after = fileRowsOf(
       chunks,
       is.find((p) => p.name === name),
     );
@@ -62,7 +62,7 @@ export function* changesOf(
     while (a !== undefined || b !== undefined) {
       const order = a === undefined ? 1 : b === undefined ? -1 : compareNames(a.entry.path, b.entry.path);
       const change = changeOf(order <= 0 ? a : undefined, order >= 0 ? b : undefined, loaded);
-      const path = `${name}/${printable(((order <= 0 ? a : b) as Named).entry.path)}`;
+      const path = `${name}/${printable(((order <= 0 ? a : b) as FileRows).entry.path)}`;
       if (change !== undefined) batch.push({ path, ...change });
       if (order <= 0) a = before.next().value;
       if (order >= 0) b = after.next().value;
@@ -75,8 +75,8 @@ export function* changesOf(
 }
 
 function changeOf(
-  was: Named | undefined,
-  is: Named | undefined,
+  was: FileRows | undefined,
+  is: FileRows | undefined,
   loaded: LoadedChunks,
 ): Omit<TreeChange, 'path'> | undefined {
   const sizes = { wasBytes: was?.entry.size ?? 0, sizeBytes: is?.entry.size ?? 0 };
@@ -90,11 +90,11 @@ function changeOf(
 }
 
 /** A file of the image was deleted in the container. */
-const isWhiteout = (named: Named | undefined): boolean => named?.entry.kind === 'whiteout';
-const isNothing = (named: Named | undefined): boolean => named?.entry.kind === 'directory' || isWhiteout(named);
-const isFile = ({ entry }: Named): boolean => entry.kind === 'file' || entry.kind === 'same';
+const isWhiteout = (file: FileRows | undefined): boolean => file?.entry.kind === 'whiteout';
+const isNothing = (file: FileRows | undefined): boolean => file?.entry.kind === 'directory' || isWhiteout(file);
+const isFile = ({ entry }: FileRows): boolean => entry.kind === 'file' || entry.kind === 'same';
 
-function isSame(a: Named, b: Named, loaded: LoadedChunks): boolean {
+function isSame(a: FileRows, b: FileRows, loaded: LoadedChunks): boolean {
   if (isFile(a) !== isFile(b) || (!isFile(a) && a.entry.kind !== b.entry.kind)) return false;
   if (a.entry.size !== b.entry.size) return false;
   if (Buffer.compare(a.entry.digestOrTarget, b.entry.digestOrTarget) === 0) return true;
@@ -139,17 +139,17 @@ export function differenceOnDisk(job: RestoreJob, chunks: ChunkLoader, guard: ()
   for (const part of readRoot(chunks, job.root).parts) {
     const dir = job.parts.find((p) => p.name === part.name)?.path;
     if (dir === undefined) return `${part.name} is not there`;
-    for (const named of namedOf(chunks, part)) {
+    for (const file of fileRowsOf(chunks, part)) {
       guard();
-      const path = Buffer.concat([Buffer.from(`${dir}/`), Buffer.from(named.entry.path, 'latin1')]);
-      const difference = differenceOf(named, path, loaded, guard);
-      if (difference !== '') return `${part.name}/${printable(named.entry.path)} ${difference}`;
+      const path = Buffer.concat([Buffer.from(`${dir}/`), Buffer.from(file.entry.path, 'latin1')]);
+      const difference = differenceOf(file, path, loaded, guard);
+      if (difference !== '') return `${part.name}/${printable(file.entry.path)} ${difference}`;
     }
   }
   return '';
 }
 
-function differenceOf({ entry, rows }: Named, path: Buffer, loaded: LoadedChunks, guard: () => void): string {
+function differenceOf({ entry, rows }: FileRows, path: Buffer, loaded: LoadedChunks, guard: () => void): string {
   const stat = lstatSync(path, { throwIfNoEntry: false });
   if (stat === undefined) return 'is not there';
   const fits = {

@@ -12,7 +12,7 @@ import type { FileContent, Piece } from './tree.ts';
 // their content says so.
 
 /** Cuts a stream into chunks; each is good until the next is asked for. */
-export interface Cutter {
+export interface ContentChunker {
   stream(read: (into: Uint8Array) => number): Generator<Uint8Array, void, undefined>;
 }
 
@@ -48,7 +48,7 @@ export const digestOf = (bytes: Uint8Array): Uint8Array => hash('sha256', bytes,
 
 export class Contents {
   readonly #chunks: ChunkFiles;
-  readonly #cutter: Cutter;
+  readonly #chunker: ContentChunker;
   readonly #tagKey: KeyObject;
   readonly #guard: () => void;
   readonly #buffer = Buffer.allocUnsafeSlow(COMPARE_BYTES);
@@ -61,9 +61,9 @@ export class Contents {
   newChunks = 0;
 
   /** `guard` is called between steps and throws when the work is to end. */
-  constructor(chunks: ChunkFiles, cutter: Cutter, tagKey: Uint8Array, guard: () => void) {
+  constructor(chunks: ChunkFiles, chunker: ContentChunker, tagKey: Uint8Array, guard: () => void) {
     this.#chunks = chunks;
-    this.#cutter = cutter;
+    this.#chunker = chunker;
     this.#tagKey = createSecretKey(tagKey);
     this.#guard = guard;
   }
@@ -120,7 +120,7 @@ export class Contents {
     fd: number,
     { size, blocks }: Pick<FileStat, 'size' | 'blocks'>,
     before: FileContent | undefined,
-    isStill: (piece: Piece, at: number) => boolean = (piece, at) => this.isStill(fd, at, piece),
+    isUnchanged: (piece: Piece, at: number) => boolean = (piece, at) => this.isUnchanged(fd, at, piece),
   ): Stretch[] {
     const sparse = blocks * 512 < size;
     const found: Stretch[] = [];
@@ -130,7 +130,7 @@ export class Contents {
     };
     for (const [piece, at] of comparable(before, size)) {
       this.#guard();
-      if (!isStill(piece, at)) continue;
+      if (!isUnchanged(piece, at)) continue;
       fresh(at);
       found.push({ is: 'same', piece });
       freshFrom = at + piece.length;
@@ -139,7 +139,7 @@ export class Contents {
     return found;
   }
 
-  isStill(fd: number, at: number, piece: Piece): boolean {
+  isUnchanged(fd: number, at: number, piece: Piece): boolean {
     if (piece.chunk === null) {
       const data = dataAfter(fd, at);
       return data === undefined || data.start >= at + piece.length;
@@ -193,7 +193,7 @@ export class Contents {
 
   #cut(from: number, length: number, read: ReadAt, into: Piece[]): void {
     let at = from;
-    const stream = this.#cutter.stream((buffer) => {
+    const stream = this.#chunker.stream((buffer) => {
       const got = read(buffer.subarray(0, Math.min(buffer.length, from + length - at)), at);
       at += got;
       return got;

@@ -19,7 +19,7 @@ import type {
 } from '../../ports/data-trees.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture.ts';
-import { allHere, type Coming, type Flag, newComing, newFlag, raise } from './flag.ts';
+import { endDownload, type DownloadFlag, type Flag, newDownloadFlag, newFlag, raise } from './flag.ts';
 import type { RestoredTree, RestoreJob } from './restore.ts';
 import { Pause } from './pause.ts';
 import { newThread, type Thread, Threads } from './threads.ts';
@@ -38,7 +38,7 @@ export interface DirectoryTreesOptions {
 }
 
 /** Threads that are there before a restore is asked for: 10 MB each, and a start takes as long as 50 MB of data. */
-const STANDING_BY = 2;
+const PREWARMED_THREADS = 2;
 /** One thread has laid out less before a second one has begun. */
 const SMALL = { files: 256, bytes: 8 * 1024 * 1024 } as const;
 
@@ -49,10 +49,10 @@ class DirectoryTrees implements DataTrees {
   readonly #captures: Threads;
   readonly #restores: Threads;
   /** For the one restore that begins before all its chunks are here: it waits for a network. */
-  readonly #patient: Threads;
+  readonly #downloadRestores: Threads;
   /** For comparisons with live volumes, which must not delay captures: one in the background and one on request. */
   readonly #comparisons: Threads;
-  #isComing = false;
+  #isAwaitingDownload = false;
   /** For background checks, which must delay neither a backup nor a restore. */
   readonly #scrubs: Threads;
   /** For what is read bit by bit while somebody fetches or looks: it never holds up the others. */
@@ -62,7 +62,7 @@ class DirectoryTrees implements DataTrees {
     this.#options = options;
     this.#captures = new Threads(options.chunks, options.captures);
     this.#restores = new Threads(options.chunks, options.restorers);
-    this.#patient = new Threads(options.chunks, options.restorers);
+    this.#downloadRestores = new Threads(options.chunks, options.restorers);
     this.#scrubs = new Threads(options.chunks, 1);
     this.#comparisons = new Threads(options.chunks, 2);
     this.#reader = newThread(options.chunks);
@@ -73,7 +73,7 @@ class DirectoryTrees implements DataTrees {
     const job: CaptureJob = {
       parts: request.parts,
       previous: request.previous,
-      memoryPath: this.#memoryPath(request.set),
+      cachePath: this.#cachePath(request.set),
       stagingDir: dir,
       canPause: request.freeze !== undefined,
       layerBytes: this.#options.layerBytes ?? LIMITS.layerBytes,
@@ -108,21 +108,21 @@ class DirectoryTrees implements DataTrees {
     { set, former, download }: RestoreOptions = {},
   ): Promise<RestoredTree> {
     if (download === undefined) return await this.#restore(this.#restores, { root, parts, former }, set, signal);
-    if (this.#isComing) {
+    if (this.#isAwaitingDownload) {
       await download;
       return await this.#restore(this.#restores, { root, parts, former }, set, signal);
     }
-    this.#isComing = true;
-    const arriving = newComing();
+    this.#isAwaitingDownload = true;
+    const arriving = newDownloadFlag();
     const failed = new AbortController();
-    download.catch((error: unknown) => failed.abort(error)).finally(() => allHere(arriving));
+    download.catch((error: unknown) => failed.abort(error)).finally(() => endDownload(arriving));
     try {
       const until = AbortSignal.any([signal, failed.signal]);
-      return await this.#restore(this.#patient, { root, parts, former }, set, until, arriving);
+      return await this.#restore(this.#downloadRestores, { root, parts, former }, set, until, arriving);
     } catch (error) {
       throw failed.signal.aborted ? failed.signal.reason : error;
     } finally {
-      this.#isComing = false;
+      this.#isAwaitingDownload = false;
     }
   }
 
@@ -131,19 +131,19 @@ class DirectoryTrees implements DataTrees {
     wanted: RestoreJob,
     set: string | undefined,
     signal: AbortSignal,
-    coming?: Coming,
+    downloadFlag?: DownloadFlag,
   ): Promise<RestoredTree> {
     // No step is left before its thread has ended it: nobody writes into a directory that the caller may remove by then.
-    const { takes, ...laidOut } = await flagged(signal, (flag) =>
-      threads.run(signal, (thread) => thread.call('prepare', { job: wanted, flag, coming }, NEVER)),
+    const { reuses, ...restored } = await flagged(signal, (flag) =>
+      threads.run(signal, (thread) => thread.call('prepare', { job: wanted, flag, downloadFlag }, NEVER)),
     );
-    const job = { ...wanted, former: takes ? wanted.former : undefined };
-    const shares = laidOut.files < SMALL.files && laidOut.sizeBytes < SMALL.bytes ? 1 : this.#options.restorers;
+    const job = { ...wanted, former: reuses ? wanted.former : undefined };
+    const shares = restored.files < SMALL.files && restored.sizeBytes < SMALL.bytes ? 1 : this.#options.restorers;
     await flagged(signal, async (flag) => {
       let failure: unknown;
       const fills = Array.from({ length: shares }, (_, share) =>
         threads
-          .run(signal, (thread) => thread.call('fill', { job, share, shares, flag, coming }, NEVER))
+          .run(signal, (thread) => thread.call('fill', { job, share, shares, flag, downloadFlag }, NEVER))
           .catch((error) => {
             failure ??= error;
             raise(flag, 'aborted');
@@ -152,9 +152,9 @@ class DirectoryTrees implements DataTrees {
       await Promise.all(fills);
       if (failure !== undefined) throw failure;
     });
-    const memoryPath = set === undefined ? undefined : this.#memoryPath(set);
-    await threads.run(signal, (thread) => thread.call('finish', { job, memoryPath }, NEVER));
-    return laidOut;
+    const cachePath = set === undefined ? undefined : this.#cachePath(set);
+    await threads.run(signal, (thread) => thread.call('finish', { job, cachePath }, NEVER));
+    return restored;
   }
 
   async repair(
@@ -196,12 +196,12 @@ class DirectoryTrees implements DataTrees {
   }
 
   /** A set's name may hold what a file's name may not. */
-  #memoryPath(set: string): string {
+  #cachePath(set: string): string {
     return join(this.#options.dir, 'known', hash('sha256', set, 'hex').slice(0, 32));
   }
 
   async prewarm(): Promise<void> {
-    const all = Array.from({ length: Math.min(this.#options.restorers, STANDING_BY) }, () =>
+    const all = Array.from({ length: Math.min(this.#options.restorers, PREWARMED_THREADS) }, () =>
       this.#restores.run(NEVER, (thread) => thread.call('ready', undefined, NEVER)),
     );
     await Promise.all([this.#reader.call('ready', undefined, NEVER), ...all]);
@@ -247,7 +247,7 @@ class DirectoryTrees implements DataTrees {
     await Promise.all([
       this.#captures.close(),
       this.#restores.close(),
-      this.#patient.close(),
+      this.#downloadRestores.close(),
       this.#scrubs.close(),
       this.#comparisons.close(),
       this.#reader.close(),

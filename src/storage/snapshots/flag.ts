@@ -1,16 +1,16 @@
 import { TaskOrgError } from '../../model/errors.ts';
 
 /** Whether chunks are still on their way here. */
-export type Coming = Int32Array<SharedArrayBuffer>;
-const COMING = { yes: 0, over: 1 } as const;
-export const newComing = (): Coming => new Int32Array(new SharedArrayBuffer(4));
-export function allHere(coming: Coming): void {
-  Atomics.store(coming, 0, COMING.over);
-  Atomics.notify(coming, 0);
+export type DownloadFlag = Int32Array<SharedArrayBuffer>;
+const DOWNLOAD = { yes: 0, over: 1 } as const;
+export const newDownloadFlag = (): DownloadFlag => new Int32Array(new SharedArrayBuffer(4));
+export function endDownload(downloadFlag: DownloadFlag): void {
+  Atomics.store(downloadFlag, 0, DOWNLOAD.over);
+  Atomics.notify(downloadFlag, 0);
 }
 /** Blocks this thread for `ms` at most. False when nothing comes any more. */
-export const awaitMore = (coming: Coming, ms: number): boolean =>
-  Atomics.wait(coming, 0, COMING.yes, ms) === 'timed-out';
+export const awaitDownload = (downloadFlag: DownloadFlag, ms: number): boolean =>
+  Atomics.wait(downloadFlag, 0, DOWNLOAD.yes, ms) === 'timed-out';
 
 /** Says to a worker in the middle of its work that it is to end. */
 export type Flag = Int32Array<SharedArrayBuffer>;

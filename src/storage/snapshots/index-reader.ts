@@ -105,7 +105,7 @@ export function* entriesOf(
   chunks: ChunkLoader,
   part: Root['parts'][number],
 ): Generator<readonly Entry[], void, undefined> {
-  const order = new Order();
+  const order = new OrderCheck();
   let rows = 0;
   for (const id of leavesOf(chunks, part)) {
     const leaf = decodeIndex('leaf', chunks.load(id), id);
@@ -118,7 +118,7 @@ export function* entriesOf(
 }
 
 /** Rows, pieces and chunks, of all parts of a thread's last restore: some 10 MB. */
-const KEPT_ITEMS = 65_536;
+const MAX_CACHED_ITEMS = 65_536;
 const itemsIn = (entries: readonly Entry[]): number =>
   entries.reduce(
     (sum, entry) => sum + 1 + entry.packedPieces.length / PIECE_SLOTS,
@@ -126,43 +126,44 @@ const itemsIn = (entries: readonly Entry[]): number =>
   );
 
 /** What a thread has decoded, by what is below a part. */
-interface Kept {
+interface Decoded {
   readonly parts: Map<string, readonly (readonly Entry[])[]>;
   items: number;
 }
-const keptBy = new WeakMap<ChunkLoader, Kept>();
+const decodedBy = new WeakMap<ChunkLoader, Decoded>();
 
 /** The same for a restore, which goes over its index several times: to decode it takes a tenth of all its processor time. */
-export function* keptEntriesOf(
+export function* cachedEntriesOf(
   chunks: ChunkLoader,
   part: Root['parts'][number],
 ): Generator<readonly Entry[], void, undefined> {
   const key = `${part.level} ${Buffer.concat(part.below).toString('latin1')}`;
-  const kept = keptBy.get(chunks)?.parts.get(key);
+  const kept = decodedBy.get(chunks)?.parts.get(key);
   if (kept !== undefined) return yield* kept;
   const leaves: (readonly Entry[])[] = [];
   let items = 0;
   for (const entries of entriesOf(chunks, part)) {
     items += itemsIn(entries);
-    if (items <= KEPT_ITEMS) leaves.push(entries);
+    if (items <= MAX_CACHED_ITEMS) leaves.push(entries);
     else leaves.length = 0;
     yield entries;
   }
-  if (items > KEPT_ITEMS) return;
-  const before = keptBy.get(chunks);
-  const into = before !== undefined && before.items + items <= KEPT_ITEMS ? before : { parts: new Map(), items: 0 };
+  if (items > MAX_CACHED_ITEMS) return;
+  const before = decodedBy.get(chunks);
+  const into =
+    before !== undefined && before.items + items <= MAX_CACHED_ITEMS ? before : { parts: new Map(), items: 0 };
   into.parts.set(key, leaves);
   into.items += items;
-  keptBy.set(chunks, into);
+  decodedBy.set(chunks, into);
 }
 
 const staysInside = (path: string): boolean =>
   !path.includes('\0') && path.split('/').every((name) => name !== '' && name !== '.' && name !== '..');
 
 /** Follows the order of a tree: a directory, then what is in it, names rising. So no name comes twice, and none outside. */
-class Order {
+class OrderCheck {
   readonly #open: { readonly path: string; last: string }[] = [];
-  #owed = 0;
+  #missingBytes = 0;
   #id: ChunkId | undefined;
   #last: Entry | undefined;
 
@@ -171,21 +172,21 @@ class Order {
     const { id } = entry.leaf;
     this.#id = id;
     if (kind === 'more') {
-      if (this.#last?.path !== path || this.#owed === 0) throw broken(id, 'pieces that belong to no file');
+      if (this.#last?.path !== path || this.#missingBytes === 0) throw broken(id, 'pieces that belong to no file');
     } else {
       this.end();
       this.#place(entry, id);
-      this.#owed = kind === 'file' ? entry.size : 0;
+      this.#missingBytes = kind === 'file' ? entry.size : 0;
     }
-    this.#owed -= this.#pieces(entry);
-    if (this.#owed < 0 || (kind !== 'file' && kind !== 'more' && entry.packedPieces.length > 0))
+    this.#missingBytes -= this.#pieces(entry);
+    if (this.#missingBytes < 0 || (kind !== 'file' && kind !== 'more' && entry.packedPieces.length > 0))
       throw broken(id, 'pieces are longer than their file');
     this.#last = entry;
     return entry;
   }
 
   end(): void {
-    if (this.#owed !== 0) throw broken(this.#id as ChunkId, 'pieces are shorter than their file');
+    if (this.#missingBytes !== 0) throw broken(this.#id as ChunkId, 'pieces are shorter than their file');
   }
 
   #place(entry: Entry, id: ChunkId): void {
@@ -229,7 +230,7 @@ export function isLarge({ size, packedPieces: pieces }: Entry): boolean {
 }
 
 /** Bytes that are no holes. */
-export function heldBytes({ packedPieces: pieces }: Entry): number {
+export function dataBytes({ packedPieces: pieces }: Entry): number {
   let held = 0;
   for (let i = 0; i + PIECE.length < pieces.length; i += PIECE_SLOTS)
     if (pieces[i + PIECE.chunk] !== 0) held += pieces[i + PIECE.length] as number;

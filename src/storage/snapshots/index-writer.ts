@@ -113,7 +113,7 @@ export class IndexWriter {
   }
 }
 
-interface Named {
+interface PendingRow {
   readonly node: TreeNode;
   readonly path: string;
   /** Path of the same file's first name. */
@@ -127,7 +127,7 @@ class OpenLeaf {
   readonly #store: (bytes: Uint8Array) => ChunkId;
   readonly #before: LeafRows;
   readonly #leaves: LeafRows;
-  #named: Named[] = [];
+  #pending: PendingRow[] = [];
   #weight = 0;
 
   constructor(store: (bytes: Uint8Array) => ChunkId, before: LeafRows, leaves: LeafRows) {
@@ -137,13 +137,13 @@ class OpenLeaf {
   }
 
   get isEmpty(): boolean {
-    return this.#named.length === 0;
+    return this.#pending.length === 0;
   }
 
   /** True when the leaf is to end here. */
-  add(named: Named): boolean {
-    const { node, path, from } = named;
-    this.#named.push(named);
+  add(pending: PendingRow): boolean {
+    const { node, path, from } = pending;
+    this.#pending.push(pending);
     this.#weight += ROW_WEIGHT + path.length + (node.target?.length ?? 0);
     this.#weight += PIECE_WEIGHT * Math.min((node.content?.pieces.length ?? 0) - from, MAX_PIECES);
     for (const xattr of node.xattrs) this.#weight += xattr.value.length;
@@ -151,28 +151,28 @@ class OpenLeaf {
   }
 
   end(): ChunkId {
-    const named = this.#named;
-    this.#named = [];
+    const pending = this.#pending;
+    this.#pending = [];
     this.#weight = 0;
-    const leaf = named[0]?.node.leaf;
-    if (leaf !== undefined && this.#before.get(leaf) === named.length && named.every((n) => n.node.leaf === leaf)) {
-      this.#leaves.set(leaf, named.length);
+    const leaf = pending[0]?.node.leaf;
+    if (leaf !== undefined && this.#before.get(leaf) === pending.length && pending.every((n) => n.node.leaf === leaf)) {
+      this.#leaves.set(leaf, pending.length);
       return leaf;
     }
-    const id = this.#encode(named);
-    for (const { node } of named) node.leaf = id;
-    this.#leaves.set(id, named.length);
+    const id = this.#encode(pending);
+    for (const { node } of pending) node.leaf = id;
+    this.#leaves.set(id, pending.length);
     return id;
   }
 
-  #encode(named: readonly Named[]): ChunkId {
+  #encode(pending: readonly PendingRow[]): ChunkId {
     const chunks = new Map<ChunkId, number>();
-    const rows: Leaf['rows'] = named.map((n) => rowOf(n, chunks));
+    const rows: Leaf['rows'] = pending.map((n) => rowOf(n, chunks));
     return this.#store(encodeIndex('leaf', { chunks: digestsOf([...chunks.keys()]), rows }));
   }
 }
 
-function rowOf({ node, path, first, from }: Named, chunks: Map<ChunkId, number>): Row {
+function rowOf({ node, path, first, from }: PendingRow, chunks: Map<ChunkId, number>): Row {
   const { stat } = node;
   const kind: RowKind = from > 0 ? 'more' : first !== undefined ? 'same' : (stat.kind as RowKind);
   const content = stat.kind === 'file' && from === 0 ? contentOf(node, path) : node.content;

@@ -1,6 +1,6 @@
 import { ftruncateSync } from 'node:fs';
 import type { ChunkLoader } from '../../ports/chunks.ts';
-import { type Named, namedOf } from './comparing.ts';
+import { type FileRows, fileRowsOf } from './comparing.ts';
 import { digestOf, PACKED_BYTES } from './contents.ts';
 import { Directories } from './directories.ts';
 import {
@@ -14,7 +14,7 @@ import {
   targetOf,
 } from './index-reader.ts';
 import { readerOf } from './read-at.ts';
-import { dress, type RestoreJob, writeAll } from './restore.ts';
+import { applyMetadata, type RestoreJob, writeAll } from './restore.ts';
 import {
   close,
   dataAfter,
@@ -90,10 +90,10 @@ export function inspect(
     const check = new PartCheck(job, part.name, path, contents, found);
     try {
       let index = 0;
-      for (const named of namedOf(chunks, part)) {
+      for (const file of fileRowsOf(chunks, part)) {
         guard();
         const turn = index++;
-        check.visit(named, (offset) => (turn + Math.floor(offset / STRIPE_BYTES)) % shares === share);
+        check.visit(file, (offset) => (turn + Math.floor(offset / STRIPE_BYTES)) % shares === share);
       }
       check.leaveUntil(undefined);
     } finally {
@@ -131,8 +131,8 @@ class PartCheck {
   }
 
   /** In the order of the tree. `isMine` says which offsets of the file this thread reads. */
-  visit(named: Named, isMine: (offset: number) => boolean): void {
-    const { entry } = named;
+  visit(file: FileRows, isMine: (offset: number) => boolean): void {
+    const { entry } = file;
     if (entry.path !== '') {
       this.leaveUntil(entry.directory);
       // Its directory is missing or unreadable, which has been noted.
@@ -141,7 +141,7 @@ class PartCheck {
     }
     if (entry.kind !== 'directory' && entry.size <= STRIPE_BYTES && !isMine(0)) return;
     try {
-      this.#compare(named, isMine);
+      this.#compare(file, isMine);
     } catch (error) {
       if (codeOf(error) === 'EACCES') this.#found.uncheckedFiles += Number(isMine(0));
       else if (['EIO', 'EUCLEAN', 'EBADMSG'].includes(String(codeOf(error))))
@@ -164,14 +164,14 @@ class PartCheck {
     }
   }
 
-  #compare(named: Named, isMine: (offset: number) => boolean): void {
-    const { entry } = named;
+  #compare(file: FileRows, isMine: (offset: number) => boolean): void {
+    const { entry } = file;
     const { keepEdits } = this.#job;
     const directory = this.#at.fd(entry.directory);
     const stat = statAt(directory, nameOf(entry));
-    const misfit = this.#misfit(entry, directory, stat);
-    if (stat === undefined || misfit !== '') {
-      if (!keepEdits || this.#open.at(-1)?.isEdited !== true) this.#mismatch(entry.path, misfit);
+    const structuralDifference = this.#structuralDifference(entry, directory, stat);
+    if (stat === undefined || structuralDifference !== '') {
+      if (!keepEdits || this.#open.at(-1)?.isEdited !== true) this.#mismatch(entry.path, structuralDifference);
       return;
     }
     const isEdited = !hasMtimeOf(stat, entry);
@@ -182,14 +182,14 @@ class PartCheck {
     }
     const isDamaged =
       (!keepEdits && isMine(0) && !hasAttributes(entry, directory, stat)) ||
-      (entry.kind === 'file' && (stat.size !== entry.size || !this.#contents.matches(named, directory, isMine)));
+      (entry.kind === 'file' && (stat.size !== entry.size || !this.#contents.matches(file, directory, isMine)));
     if (isDamaged) this.#found.damaged.push(`${this.#part}/${entry.path}`);
     if (entry.kind !== 'directory') return;
     const unseen = new Set(keepEdits ? [] : namesIn(this.#at.fd(entry.path)));
     this.#open.push({ path: entry.path, unseen, device: stat.device, isEdited });
   }
 
-  #misfit(entry: Entry, directory: number, stat: FileStat | undefined): string {
+  #structuralDifference(entry: Entry, directory: number, stat: FileStat | undefined): string {
     if (stat === undefined) return 'is missing';
     if (stat.kind !== (entry.kind === 'same' ? 'file' : entry.kind)) return 'has another type';
     if (entry.kind === 'link' && linkTarget(directory, entry.name) !== targetOf(entry)) return 'has another target';
@@ -247,14 +247,14 @@ class ContentCheck {
     this.#guard = guard;
   }
 
-  matches(named: Named, directory: number, isMine: (offset: number) => boolean): boolean {
-    const [first] = this.damagedPieces(named, directory, isMine);
+  matches(file: FileRows, directory: number, isMine: (offset: number) => boolean): boolean {
+    const [first] = this.damagedPieces(file, directory, isMine);
     return first === undefined;
   }
 
   /** With their offsets. `bytes` is undefined for a hole, and valid until the next piece. */
   *damagedPieces(
-    { entry, rows }: Named,
+    { entry, rows }: FileRows,
     directory: number,
     isMine: (offset: number) => boolean,
   ): Generator<{ readonly offset: number; readonly length: number; readonly bytes: Uint8Array | undefined }> {
@@ -338,10 +338,10 @@ export function repair(
     if (path === undefined || !damaged.some((one) => one.startsWith(`${part.name}/`))) continue;
     const at = new Directories(path);
     try {
-      for (const named of namedOf(chunks, part)) {
+      for (const file of fileRowsOf(chunks, part)) {
         guard();
-        const { path: below, directory } = named.entry;
-        if (wanted.has(`${part.name}/${below}`) && repairEntry(job, named, at.fd(directory), contents))
+        const { path: below, directory } = file.entry;
+        if (wanted.has(`${part.name}/${below}`) && repairEntry(job, file, at.fd(directory), contents))
           repaired.push(`${part.name}/${printable(below)}`);
       }
       flushFilesystem(at.fd(''));
@@ -352,11 +352,11 @@ export function repair(
   return repaired;
 }
 
-function repairEntry(job: IntegrityJob, named: Named, directory: number, contents: ContentCheck): boolean {
-  const name = nameOf(named.entry);
+function repairEntry(job: IntegrityJob, file: FileRows, directory: number, contents: ContentCheck): boolean {
+  const name = nameOf(file.entry);
   const stat = statAt(directory, name);
-  if (stat?.kind !== named.entry.kind) return false;
-  const hadAttributes = hasAttributes(named.entry, directory, stat);
+  if (stat?.kind !== file.entry.kind) return false;
+  const hadAttributes = hasAttributes(file.entry, directory, stat);
   const xattrs = stat.kind === 'link' ? [] : xattrsOf(directory, name, isKeptXattr);
   const onDisk = xattrs.flatMap((xattr) => [Buffer.from(xattr.name, 'latin1'), xattr.value]);
   const edits = job.keepEdits ? { mode: stat.mode, uid: stat.uid, gid: stat.gid, xattrs: onDisk } : {};
@@ -364,22 +364,22 @@ function repairEntry(job: IntegrityJob, named: Named, directory: number, content
   try {
     if (stat.kind === 'file') {
       setMode(directory, name, 0o600);
-      isRewritten = rewrite(named, directory, stat, contents);
+      isRewritten = rewrite(file, directory, stat, contents);
     }
     for (const xattr of xattrs) removeXattr(directory, name, xattr.name);
   } finally {
     // Also after a failure: a changed time would make the remaining damage look like an edit.
-    dress({ ...named.entry, ...edits }, directory, name);
+    applyMetadata({ ...file.entry, ...edits }, directory, name);
   }
-  return isRewritten || (!hadAttributes && hasAttributes(named.entry, directory, statAt(directory, name) ?? stat));
+  return isRewritten || (!hadAttributes && hasAttributes(file.entry, directory, statAt(directory, name) ?? stat));
 }
 
-function rewrite(named: Named, directory: number, { size }: FileStat, contents: ContentCheck): boolean {
-  const fd = openForWriting(directory, named.entry.name);
+function rewrite(file: FileRows, directory: number, { size }: FileStat, contents: ContentCheck): boolean {
+  const fd = openForWriting(directory, file.entry.name);
   try {
-    let isChanged = size !== named.entry.size;
-    if (isChanged) ftruncateSync(fd, named.entry.size);
-    for (const { offset, length, bytes } of contents.damagedPieces(named, directory, () => true)) {
+    let isChanged = size !== file.entry.size;
+    if (isChanged) ftruncateSync(fd, file.entry.size);
+    for (const { offset, length, bytes } of contents.damagedPieces(file, directory, () => true)) {
       if (bytes === undefined) punchHole(fd, offset, length);
       else writeAll(fd, bytes, offset);
       isChanged = true;

@@ -13,7 +13,7 @@ import {
 import { CHECK_EXAMPLES, type LiveFindings } from '../../model/backup-checks.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
 import type { LiveRequest } from '../../ports/data-trees.ts';
-import { compareNames, type Named, namedOf } from './comparing.ts';
+import { compareNames, type FileRows, fileRowsOf } from './comparing.ts';
 import { LoadedChunks, piecesOf, readRoot } from './index-reader.ts';
 import { printable, xattrsOf } from './system-calls.ts';
 import { isKeptXattr } from './tree.ts';
@@ -57,7 +57,7 @@ export function compareLive(request: LiveRequest, chunks: ChunkLoader, pace: (by
     comparison.part(
       name,
       path,
-      namedOf(
+      fileRowsOf(
         chunks,
         saved.find((part) => part.name === name),
       ),
@@ -85,8 +85,8 @@ class Comparison {
   readonly #mountPoints = mountPoints();
   #since: number;
   #part = { name: '', path: '' };
-  #index: Iterator<Named, undefined> = [].values();
-  #next: Named | undefined;
+  #index: Iterator<FileRows, undefined> = [].values();
+  #next: FileRows | undefined;
 
   constructor(request: LiveRequest, loaded: LoadedChunks, pace: (bytes: number) => void) {
     this.#request = request;
@@ -95,7 +95,7 @@ class Comparison {
     this.#since = request.since.wall;
   }
 
-  part(name: string, path: string, index: Iterator<Named, undefined>): void {
+  part(name: string, path: string, index: Iterator<FileRows, undefined>): void {
     const fd = openSync(path, OPEN_FLAGS | constants.O_DIRECTORY);
     try {
       this.#part = { name, path: readlinkSync(`/proc/self/fd/${fd}`, 'latin1') };
@@ -108,8 +108,8 @@ class Comparison {
     }
   }
 
-  #take(): Named {
-    const taken = this.#next as Named;
+  #take(): FileRows {
+    const taken = this.#next as FileRows;
     this.#next = this.#index.next().value;
     return taken;
   }
@@ -122,7 +122,7 @@ class Comparison {
     return Number(ctimeNs / 1_000_000n) + lagMs + CLOCK_LAG_MS < this.#since;
   }
 
-  #directory(directory: Directory, saved: Named | undefined): void {
+  #directory(directory: Directory, saved: FileRows | undefined): void {
     const { fd, path, isInPlace } = directory;
     const names = readdirSync(`/proc/self/fd/${fd}`, { encoding: 'latin1' }).sort();
     const before = statOf(fd);
@@ -145,9 +145,9 @@ class Comparison {
       const child = prefix + name;
       skipWhile((other) => compareNames(other, child) < 0);
       this.#pace(ENTRY_BYTES);
-      const named = this.#next?.entry.path === child ? this.#take() : undefined;
+      const file = this.#next?.entry.path === child ? this.#take() : undefined;
       try {
-        this.#entry(directory, name, child, named);
+        this.#entry(directory, name, child, file);
       } catch (error) {
         this.#failed(child, error);
       }
@@ -155,7 +155,7 @@ class Comparison {
     skipWhile((other) => other.startsWith(prefix));
   }
 
-  #entry(parent: Directory, name: string, path: string, saved: Named | undefined): void {
+  #entry(parent: Directory, name: string, path: string, saved: FileRows | undefined): void {
     const at = Buffer.from(`/proc/self/fd/${parent.fd}/${name}`, 'latin1');
     const stat = lstatSync(at, { bigint: true });
     const excluded = this.#exclusion(parent, path, stat);
@@ -194,7 +194,7 @@ class Comparison {
     return stat.ino === BTRFS_SUBVOLUME_INODE ? 'btrfs subvolume' : 'mount point';
   }
 
-  #contentDifference({ entry, rows }: Named, at: Buffer): string {
+  #contentDifference({ entry, rows }: FileRows, at: Buffer): string {
     if (entry.kind === 'link')
       return readlinkSync(at, 'buffer').equals(entry.digestOrTarget) ? '' : 'has a different target';
     // A hard link's content is compared under its first name.
@@ -249,7 +249,7 @@ class Comparison {
 
 const statOf = (fd: number): BigIntStats => fstatSync(fd, { bigint: true });
 
-function kindOf(stat: BigIntStats): Named['entry']['kind'] | undefined {
+function kindOf(stat: BigIntStats): FileRows['entry']['kind'] | undefined {
   if (stat.isFile()) return 'file';
   if (stat.isDirectory()) return 'directory';
   if (stat.isSymbolicLink()) return 'link';
@@ -257,7 +257,7 @@ function kindOf(stat: BigIntStats): Named['entry']['kind'] | undefined {
   return stat.isCharacterDevice() && stat.rdev === 0n ? 'whiteout' : undefined;
 }
 
-function metadataDifference({ entry }: Named, stat: BigIntStats, directory: number, name: string): string {
+function metadataDifference({ entry }: FileRows, stat: BigIntStats, directory: number, name: string): string {
   const { mode, uid, gid, mtime, mtimeNs, size, xattrs } = entry;
   if (kindOf(stat) !== (entry.kind === 'same' ? 'file' : entry.kind)) return 'has a different type';
   if (stat.isFile() && Number(stat.size) !== size) return 'has a different size';

@@ -18,7 +18,7 @@ interface Pack {
 }
 
 /** What was in poor packs is taken to be unknown. */
-export function emptyPoorPacks(parts: readonly PartTree[]): void {
+export function invalidateWastefulPacks(parts: readonly PartTree[]): void {
   const packs = new Map<ChunkId, Pack>();
   const waiting = parts.map((part) => part.root);
   for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
@@ -32,8 +32,8 @@ export function emptyPoorPacks(parts: readonly PartTree[]): void {
     pack.endsAt = Math.max(pack.endsAt, piece.from + piece.length);
   }
   const small = [...packs.values()].filter((pack) => pack.usedBytes < SMALL_BYTES);
-  const poor = [...packs.values()].filter((pack) => pack.usedBytes < USED_SHARE * pack.endsAt);
-  for (const pack of small.length > MANY_SMALL ? [...poor, ...small] : poor)
+  const wasteful = [...packs.values()].filter((pack) => pack.usedBytes < USED_SHARE * pack.endsAt);
+  for (const pack of small.length > MANY_SMALL ? [...wasteful, ...small] : wasteful)
     for (const file of pack.files) {
       file.content = undefined;
       file.known = false;

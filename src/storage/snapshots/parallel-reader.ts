@@ -12,10 +12,10 @@ import type { Piece } from './tree.ts';
 // with the first one, and where they meet all is compared. Both are synchronous and meet in shared memory.
 
 /** Pieces compared in one go. */
-const PLACES = 4096;
+const SLOTS = 4096;
 const TAG_BYTES = 16;
 /** What one piece never takes. A helper that died is no longer waited for. */
-const PATIENCE_MS = 100;
+const HELPER_TIMEOUT_MS = 100;
 
 /** Of a place. Only `WAITING` may be taken, by either. */
 const TAKEN = 0;
@@ -25,8 +25,8 @@ const SAME = 3;
 const CHANGED = 4;
 
 /** Raised with each set of pieces, so that the helper sees that something came while it looked. */
-const NEWS = 0;
-const IS_OVER = 1;
+const GENERATION = 0;
+const STOP = 1;
 const STATES = 2;
 
 /** A piece where it stood in an open file. */
@@ -37,12 +37,12 @@ export interface Placed {
 }
 
 const newTable = () => ({
-  numbers: new Int32Array(new SharedArrayBuffer(4 * (STATES + PLACES))),
-  fds: new Int32Array(new SharedArrayBuffer(4 * PLACES)),
-  lengths: new Int32Array(new SharedArrayBuffer(4 * PLACES)),
+  numbers: new Int32Array(new SharedArrayBuffer(4 * (STATES + SLOTS))),
+  fds: new Int32Array(new SharedArrayBuffer(4 * SLOTS)),
+  lengths: new Int32Array(new SharedArrayBuffer(4 * SLOTS)),
   /** In the file. */
-  starts: new Float64Array(new SharedArrayBuffer(8 * PLACES)),
-  tags: new Uint8Array(new SharedArrayBuffer(TAG_BYTES * PLACES)),
+  starts: new Float64Array(new SharedArrayBuffer(8 * SLOTS)),
+  tags: new Uint8Array(new SharedArrayBuffer(TAG_BYTES * SLOTS)),
 });
 type Table = ReturnType<typeof newTable>;
 
@@ -52,14 +52,14 @@ export interface ReadingJob {
 }
 
 /** The helper's side: returns when it is over. */
-export function readForAnother({ table, tagKey }: ReadingJob): void {
+export function runReadingHelper({ table, tagKey }: ReadingJob): void {
   const { numbers } = table;
   const key = createSecretKey(tagKey);
   const buffer = Buffer.allocUnsafeSlow(LIMITS.chunkBytes);
   withHighPriority(() => {
-    while (Atomics.load(numbers, IS_OVER) === 0) {
-      const news = Atomics.load(numbers, NEWS);
-      for (let i = PLACES - 1; i >= 0; i--) {
+    while (Atomics.load(numbers, STOP) === 0) {
+      const generation = Atomics.load(numbers, GENERATION);
+      for (let i = SLOTS - 1; i >= 0; i--) {
         if (Atomics.compareExchange(numbers, STATES + i, WAITING, IN_WORK) !== WAITING) continue;
         // Where it cannot be read the first thread meets the error itself.
         let outcome = TAKEN;
@@ -73,7 +73,7 @@ export function readForAnother({ table, tagKey }: ReadingJob): void {
         Atomics.store(numbers, STATES + i, outcome);
         Atomics.notify(numbers, STATES + i);
       }
-      Atomics.wait(numbers, NEWS, news);
+      Atomics.wait(numbers, GENERATION, generation);
     }
   });
 }
@@ -97,13 +97,14 @@ export class ParallelReader {
   }
 
   /** Those that are not as they were. What `isStill` throws ends it. */
-  changed(all: readonly Placed[], isStill: (placed: Placed) => boolean): ReadonlySet<Piece> {
+  changed(all: readonly Placed[], isUnchanged: (placed: Placed) => boolean): ReadonlySet<Piece> {
     const changed = new Set<Piece>();
-    for (let from = 0; from < all.length; from += PLACES) {
-      const some = all.slice(from, from + PLACES);
+    for (let from = 0; from < all.length; from += SLOTS) {
+      const some = all.slice(from, from + SLOTS);
       this.#offer(some);
       try {
-        for (const [i, placed] of some.entries()) if (!this.#isStill(i, placed, isStill)) changed.add(placed.piece);
+        for (const [i, placed] of some.entries())
+          if (!this.#isUnchanged(i, placed, isUnchanged)) changed.add(placed.piece);
       } finally {
         for (const i of some.keys()) if (this.#take(i) === IN_WORK && !this.#awaitHelper(i)) this.#isTrusted = false;
       }
@@ -120,8 +121,8 @@ export class ParallelReader {
       // A hole, or not read on this machine yet: only the first thread can tell.
       Atomics.store(numbers, STATES + i, piece.tag === undefined ? TAKEN : WAITING);
     }
-    Atomics.add(numbers, NEWS, 1);
-    Atomics.notify(numbers, NEWS);
+    Atomics.add(numbers, GENERATION, 1);
+    Atomics.notify(numbers, GENERATION);
   }
 
   /** Its state before. */
@@ -131,21 +132,21 @@ export class ParallelReader {
 
   /** Blocks until the helper is done with a piece that it has in work; false when it hangs. */
   #awaitHelper(i: number): boolean {
-    return Atomics.wait(this.#table.numbers, STATES + i, IN_WORK, PATIENCE_MS) !== 'timed-out';
+    return Atomics.wait(this.#table.numbers, STATES + i, IN_WORK, HELPER_TIMEOUT_MS) !== 'timed-out';
   }
 
-  #isStill(i: number, placed: Placed, isStill: (placed: Placed) => boolean): boolean {
-    if (!this.#isTrusted) return isStill(placed);
+  #isUnchanged(i: number, placed: Placed, isUnchanged: (placed: Placed) => boolean): boolean {
+    if (!this.#isTrusted) return isUnchanged(placed);
     const { numbers } = this.#table;
     if (this.#take(i) === IN_WORK) this.#awaitHelper(i);
     const outcome = Atomics.load(numbers, STATES + i);
-    return outcome === SAME || (outcome !== CHANGED && isStill(placed));
+    return outcome === SAME || (outcome !== CHANGED && isUnchanged(placed));
   }
 
   close(): void {
-    Atomics.store(this.#table.numbers, IS_OVER, 1);
-    Atomics.add(this.#table.numbers, NEWS, 1);
-    Atomics.notify(this.#table.numbers, NEWS);
+    Atomics.store(this.#table.numbers, STOP, 1);
+    Atomics.add(this.#table.numbers, GENERATION, 1);
+    Atomics.notify(this.#table.numbers, GENERATION);
     // Only one that hangs needs it: the others end by themselves.
     void this.#worker?.terminate();
   }

@@ -34,10 +34,10 @@ export class PausedReader {
   readonly #staging: Staging;
   readonly #tagKey: Uint8Array;
   readonly #small = Buffer.allocUnsafeSlow(PACKED_BYTES);
-  #second: ParallelReader | undefined;
+  #parallelReader: ParallelReader | undefined;
   #staged: Staged[] = [];
   /** Pieces that were not compared during the pause. */
-  #taken: Placed[] = [];
+  #deferred: Placed[] = [];
 
   constructor(contents: Contents, guard: () => void, stagingDir: string, tagKey: Uint8Array) {
     this.#contents = contents;
@@ -47,14 +47,14 @@ export class PausedReader {
   }
 
   forget(): void {
-    for (const fd of new Set(this.#taken.map((t) => t.fd))) close(fd);
-    this.#taken = [];
+    for (const fd of new Set(this.#deferred.map((t) => t.fd))) close(fd);
+    this.#deferred = [];
     this.#staged = [];
     this.#staging.reset();
   }
 
   /** Nothing writes now: what is read here is what the snapshot holds. Nothing is stored here: that takes longer than reading. */
-  read(todo: readonly TreeNode[], open: OpenPath, isTaken: (piece: Piece, at: number) => boolean): void {
+  read(todo: readonly TreeNode[], open: OpenPath, isDeferred: (piece: Piece, at: number) => boolean): void {
     for (let from = 0; from < todo.length; from += OPEN_FILES) {
       const files: Paused[] = [];
       try {
@@ -68,14 +68,14 @@ export class PausedReader {
           node.xattrs = xattrsOf(directory, node.name, isKeptXattr);
           if (node.stat.size <= PACKED_BYTES) continue;
           for (const [piece, at] of comparable(node.content, node.stat.size))
-            (isTaken(piece, at) ? file.later : file.now).push({ fd, at, piece });
+            (isDeferred(piece, at) ? file.later : file.now).push({ fd, at, piece });
         }
         const changed = this.#changed(files.flatMap(({ now }) => now));
         for (const { node, fd } of files)
-          this.#staged.push({ node, at: this.#staging.end, stretches: this.#takeFile(fd, node, changed) });
+          this.#staged.push({ node, at: this.#staging.end, stretches: this.#stageFile(fd, node, changed) });
       } finally {
         for (const { fd, later } of files) {
-          for (const placed of later) this.#taken.push(placed);
+          for (const placed of later) this.#deferred.push(placed);
           // Kept open where it is to be read again after the pause: its name may be gone by then.
           if (later.length === 0) close(fd);
         }
@@ -84,17 +84,17 @@ export class PausedReader {
   }
 
   #changed(all: readonly Placed[]): ReadonlySet<Piece> {
-    const isStill = ({ fd, at, piece }: Placed): boolean => {
+    const isUnchanged = ({ fd, at, piece }: Placed): boolean => {
       this.#guard();
-      return this.#contents.isStill(fd, at, piece);
+      return this.#contents.isUnchanged(fd, at, piece);
     };
-    if (this.#second !== undefined) return this.#second.changed(all, isStill);
-    return new Set(all.filter((placed) => !isStill(placed)).map(({ piece }) => piece));
+    if (this.#parallelReader !== undefined) return this.#parallelReader.changed(all, isUnchanged);
+    return new Set(all.filter((placed) => !isUnchanged(placed)).map(({ piece }) => piece));
   }
 
-  #takeFile(fd: number, { stat, content }: TreeNode, changed: ReadonlySet<Piece>): readonly Stretch[] | undefined {
+  #stageFile(fd: number, { stat, content }: TreeNode, changed: ReadonlySet<Piece>): readonly Stretch[] | undefined {
     if (stat.size <= PACKED_BYTES) {
-      this.#take(fd, 0, stat.size);
+      this.#copyToStaging(fd, 0, stat.size);
       return undefined;
     }
     return this.#contents
@@ -105,12 +105,12 @@ export class PausedReader {
   #stage(fd: number, stretch: Stretch): Stretch {
     if (stretch.is !== 'fresh') return stretch;
     const at = this.#staging.end;
-    this.#take(fd, stretch.at, stretch.length);
+    this.#copyToStaging(fd, stretch.at, stretch.length);
     return { ...stretch, at };
   }
 
   /** In steps, so that the end of the pause is seen. */
-  #take(fd: number, from: number, length: number): void {
+  #copyToStaging(fd: number, from: number, length: number): void {
     for (let done = 0; done < length; ) {
       this.#guard();
       const got = this.#staging.take(fd, from + done, Math.min(length - done, STEP_BYTES));
@@ -120,15 +120,15 @@ export class PausedReader {
   }
 
   /** After the pause: whether the pieces that were taken to be unchanged were so. */
-  wasStill(): boolean {
-    let still = true;
-    for (const { fd, at, piece } of this.#taken) {
+  wasUnchanged(): boolean {
+    let unchanged = true;
+    for (const { fd, at, piece } of this.#deferred) {
       this.#guard();
-      if (!this.#contents.isStill(fd, at, piece)) still = false;
+      if (!this.#contents.isUnchanged(fd, at, piece)) unchanged = false;
     }
     // Much is compared in the next pause, then.
-    if (!still) this.#second ??= new ParallelReader(this.#tagKey);
-    return still;
+    if (!unchanged) this.#parallelReader ??= new ParallelReader(this.#tagKey);
+    return unchanged;
   }
 
   store(): void {
@@ -150,7 +150,7 @@ export class PausedReader {
   close(): void {
     this.forget();
     this.#staging.close();
-    this.#second?.close();
+    this.#parallelReader?.close();
   }
 }
 

@@ -83,10 +83,10 @@ const KINDS = {
   whiteout: 'other',
 } as const;
 
-const namedIn = (part: string, path: string): string => (path === '' ? part : `${part}/${printable(path)}`);
+const displayPath = (part: string, path: string): string => (path === '' ? part : `${part}/${printable(path)}`);
 
 const treeFile = (part: string, entry: Entry): TreeFile => ({
-  path: namedIn(part, entry.path),
+  path: displayPath(part, entry.path),
   kind: KINDS[entry.kind],
   sizeBytes: entry.size,
   mode: entry.mode,
@@ -97,7 +97,7 @@ const treeFile = (part: string, entry: Entry): TreeFile => ({
 /** One file's content; holes as zeros. Each piece is good until the next is asked for. */
 export function* read(chunks: ChunkLoader, id: ChunkId, path: string): Generator<Uint8Array, void, undefined> {
   const part = readRoot(chunks, id).parts.find((p) => path.startsWith(`${p.name}/`));
-  let rows = part === undefined ? [] : rowsOf(chunks, part, (found) => namedIn(part.name, found) === path);
+  let rows = part === undefined ? [] : rowsOf(chunks, part, (found) => displayPath(part.name, found) === path);
   const first = rows[0];
   if (part === undefined || first === undefined)
     throw new TaskOrgError('not_found', `the backup holds no file "${path}"`, {
@@ -136,7 +136,7 @@ export function* walk(
     for (const leaf of entriesOf(chunks, part))
       for (const entry of leaf) {
         // What walks here goes into archives for people, and those have no word for what an image had and is deleted.
-        if (entry.kind === 'whiteout' || !isWanted(namedIn(part.name, entry.path))) continue;
+        if (entry.kind === 'whiteout' || !isWanted(displayPath(part.name, entry.path))) continue;
         if (entry.kind !== 'more') yield treeEntry(part.name, entry);
         if (entry.kind === 'same') {
           const first = firstPathOf(entry);

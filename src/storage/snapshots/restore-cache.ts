@@ -2,14 +2,14 @@ import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { CaptureJob } from './capture.ts';
-import { namedOf } from './comparing.ts';
+import { fileRowsOf } from './comparing.ts';
 import { PACKED_BYTES } from './contents.ts';
 import { type Entry, piecesOf, readRoot, targetOf } from './index-reader.ts';
 import type { LeafRows } from './index-writer.ts';
 import type { RestoreJob } from './restore.ts';
 import { mountIdentity } from './mount-identity.ts';
-import { type Memory, noMemory, readRemembered, writeRemembered } from './scan-cache.ts';
-import { emptyPoorPacks } from './packs.ts';
+import { type ScanCache, emptyScanCache, readCacheFile, writeCacheFile } from './scan-cache.ts';
+import { invalidateWastefulPacks } from './packs.ts';
 import type { Root } from './snapshot-format.ts';
 import { byteString, close, type FileStat, openDirectory, statAt, textOf, type Xattr } from './system-calls.ts';
 import {
@@ -17,7 +17,7 @@ import {
   isKeptXattr,
   isSettled,
   newNode,
-  NOTHING,
+  UNSCANNED,
   OpenPath,
   type Piece,
   type TreeNode,
@@ -30,7 +30,7 @@ import {
 
 const VERSION = 'laid out 2';
 
-interface Note {
+interface RestoreCache {
   readonly version: typeof VERSION;
   readonly root: ChunkId;
   /** When the restore touched it last, in ms since 1970. */
@@ -43,7 +43,7 @@ interface Note {
   }[];
 }
 
-type KnownJob = Pick<CaptureJob, 'previous' | 'memoryPath' | 'parts'>;
+type KnownJob = Pick<CaptureJob, 'previous' | 'cachePath' | 'parts'>;
 
 /** To be called when a restore is done, and before anybody writes to what it laid out. */
 export function recordRestored(path: string, job: Pick<RestoreJob, 'root' | 'parts'>, touchedAt: number): void {
@@ -51,42 +51,47 @@ export function recordRestored(path: string, job: Pick<RestoreJob, 'root' | 'par
     const stat = directoryAt(path);
     return stat === undefined ? [] : [{ name, mount: mountIdentity(path), device: stat.device, inode: stat.inode }];
   });
-  const note: Note = { version: VERSION, root: job.root, touchedAt, parts };
-  writeRemembered(path, note);
+  const cache: RestoreCache = { version: VERSION, root: job.root, touchedAt, parts };
+  writeCacheFile(path, cache);
 }
 
 /** What is known of the parts because the `previous` snapshot was laid out there. Undefined when it was not, or its index is gone. */
-export function recall(job: KnownJob, chunks: ChunkFiles, guard: () => void): Memory | undefined {
-  const note = readRemembered(job.memoryPath) as Note | undefined;
-  if (note?.version !== VERSION || note.root !== job.previous) return undefined;
+export function loadRestoreCache(job: KnownJob, chunks: ChunkFiles, guard: () => void): ScanCache | undefined {
+  const cache = readCacheFile(job.cachePath) as RestoreCache | undefined;
+  if (cache?.version !== VERSION || cache.root !== job.previous) return undefined;
   try {
-    return memoryOf(note, job.parts, chunks, guard);
+    return scanCacheOf(cache, job.parts, chunks, guard);
   } catch {
     guard(); // it may have been what threw
     return undefined;
   }
 }
 
-function memoryOf(note: Note, parts: readonly DataPart[], chunks: ChunkFiles, guard: () => void): Memory {
+function scanCacheOf(
+  cache: RestoreCache,
+  parts: readonly DataPart[],
+  chunks: ChunkFiles,
+  guard: () => void,
+): ScanCache {
   const here = new Map<ChunkId, boolean>();
-  const isHere = (id: ChunkId): boolean => {
+  const hasChunk = (id: ChunkId): boolean => {
     const known = here.get(id) ?? chunks.has(id);
     here.set(id, known);
     return known;
   };
   const leaves: LeafRows = new Map();
-  const found = readRoot(chunks, note.root).parts.flatMap((part) => {
+  const found = readRoot(chunks, cache.root).parts.flatMap((part) => {
     const path = parts.find(({ name }) => name === part.name)?.path;
-    const place = note.parts.find(({ name }) => name === part.name);
+    const place = cache.parts.find(({ name }) => name === part.name);
     const stat = path === undefined ? undefined : directoryAt(path);
     // A container's layer is laid out in one place and lives in another.
     if (path === undefined || stat?.inode !== place?.inode || stat?.device !== place?.device) return [];
     if (mountIdentity(path) !== place?.mount) return [];
-    const root = treeOf({ part, path, touchedAt: note.touchedAt, chunks, isHere, leaves, guard });
+    const root = treeOf({ part, path, touchedAt: cache.touchedAt, chunks, hasChunk, leaves, guard });
     return [{ name: part.name, root }];
   });
-  emptyPoorPacks(found);
-  return { ...noMemory(), root: note.root, parts: found, leaves };
+  invalidateWastefulPacks(found);
+  return { ...emptyScanCache(), root: cache.root, parts: found, leaves };
 }
 
 interface Source {
@@ -94,25 +99,25 @@ interface Source {
   readonly path: string;
   readonly touchedAt: number;
   readonly chunks: ChunkFiles;
-  readonly isHere: (id: ChunkId) => boolean;
+  readonly hasChunk: (id: ChunkId) => boolean;
   /** Filled. */
   readonly leaves: LeafRows;
   readonly guard: () => void;
 }
 
 /** What stands there, with what the index says of it. What was changed since is not known, and compared with it by whoever reads it. */
-function treeOf({ part, path, touchedAt, chunks, isHere, leaves, guard }: Source): TreeNode {
-  const top = newNode('', undefined, NOTHING);
+function treeOf({ part, path, touchedAt, chunks, hasChunk, leaves, guard }: Source): TreeNode {
+  const top = newNode('', undefined, UNSCANNED);
   const open = new OpenPath(top, path);
   /** The directories above the present entry. */
   const above = [{ path: '', node: top }];
   /** Of files with several names, by inode. */
   const firsts = new Map<number, TreeNode>();
   try {
-    for (const { entry, rows } of namedOf(chunks, part)) {
+    for (const { entry, rows } of fileRowsOf(chunks, part)) {
       guard();
       const { directory } = entry;
-      for (const { leaf } of rows) if (isHere(leaf.id)) leaves.set(leaf.id, leaf.rowCount);
+      for (const { leaf } of rows) if (hasChunk(leaf.id)) leaves.set(leaf.id, leaf.rowCount);
       while (above.length > 1 && !`${directory}/`.startsWith(`${above.at(-1)?.path}/`)) above.pop();
       const parent = above.at(-1);
       const fd = parent?.path === directory ? open.fd(parent.node) : undefined;
@@ -122,18 +127,18 @@ function treeOf({ part, path, touchedAt, chunks, isHere, leaves, guard }: Source
       const node = entry.path === '' ? top : newNode(entry.name, parent.node, stat);
       if (node !== top) parent.node.children.push(node);
       if (entry.kind === 'directory' && node !== top) above.push({ path: entry.path, node });
-      const content = stat.kind === 'file' ? contentOf(rows, isHere) : undefined;
+      const content = stat.kind === 'file' ? contentOf(rows, hasChunk) : undefined;
       const first = entry.kind === 'same' ? firsts.get(stat.inode) : undefined;
       if (stat.links > 1 && entry.kind === 'file') firsts.set(stat.inode, node);
-      const isAsLaidOut =
+      const isAsRestored =
         isUntouched(stat, entry, touchedAt) && (stat.kind !== 'file' || (first ?? { content }).content !== undefined);
-      node.stat = isAsLaidOut ? stat : { ...stat, ctime: 0 };
-      node.known = isAsLaidOut;
+      node.stat = isAsRestored ? stat : { ...stat, ctime: 0 };
+      node.known = isAsRestored;
       node.content = entry.kind === 'same' ? first?.content : content;
       node.xattrs = entry.kind === 'same' ? (first?.xattrs ?? []) : xattrsIn(entry);
       node.target = entry.kind === 'link' ? targetOf(entry) : undefined;
-      const isDressed = stat.mode === entry.mode && stat.uid === entry.uid && stat.gid === entry.gid;
-      node.leaf = isAsLaidOut && isDressed ? rows.at(-1)?.leaf.id : undefined;
+      const hasMetadata = stat.mode === entry.mode && stat.uid === entry.uid && stat.gid === entry.gid;
+      node.leaf = isAsRestored && hasMetadata ? rows.at(-1)?.leaf.id : undefined;
     }
   } finally {
     open.close();
@@ -151,11 +156,11 @@ const isUntouched = (stat: FileStat, { mtime, mtimeNs, size }: Entry, touchedAt:
   isSettled(stat, Date.now());
 
 /** Undefined when a chunk of it is not here. */
-function contentOf(rows: readonly Entry[], isHere: (id: ChunkId) => boolean): FileContent | undefined {
+function contentOf(rows: readonly Entry[], hasChunk: (id: ChunkId) => boolean): FileContent | undefined {
   const pieces: Piece[] = [];
   for (const row of rows)
     for (const { chunk, from, length } of piecesOf(row)) {
-      if (chunk !== undefined && !isHere(chunk)) return undefined;
+      if (chunk !== undefined && !hasChunk(chunk)) return undefined;
       pieces.push({ length, chunk: chunk ?? null, from, tag: undefined });
     }
   const [first] = rows as [Entry];

@@ -7,9 +7,9 @@ import { Directories } from './directories.ts';
 import {
   type Entry,
   firstPathOf,
-  heldBytes,
+  dataBytes,
   isLarge,
-  keptEntriesOf,
+  cachedEntriesOf,
   LoadedChunks,
   type Piece,
   piecesOf,
@@ -17,7 +17,7 @@ import {
   splitPath,
   targetOf,
 } from './index-reader.ts';
-import { type Former, FormerFiles, type Taken, type Target, takenBytes, withFormer } from './reusing.ts';
+import { type Former, FormerFiles, type Reused, type Target, reusedBytes, withFormer } from './reusing.ts';
 import { PIECE, type Root } from './snapshot-format.ts';
 import {
   beginWriting,
@@ -65,23 +65,23 @@ export interface RestoredTree {
 }
 
 /** `takes`: files were taken from `job.former`, as `fill` is to be told then. */
-export function prepare(job: RestoreJob, chunks: ChunkLoader): RestoredTree & { readonly takes: boolean } {
+export function prepare(job: RestoreJob, chunks: ChunkLoader): RestoredTree & { readonly reuses: boolean } {
   const fresh = targetsOf(job, chunks);
-  const { targets, bytes, takes } = whatToTake(fresh, job.former, chunks);
+  const { targets, bytes, reuses } = planReuse(fresh, job.former, chunks);
   let files = 0;
   let sizeBytes = 0;
   // All of it is read before anything is made: a broken or hostile index leaves nothing behind.
   for (const [i, { part, path }] of targets.entries()) {
-    let held = -(bytes[i] ?? 0);
+    let neededBytes = -(bytes[i] ?? 0);
     let inodes = 0;
     for (const entry of entries(chunks, part)) {
       inodes++;
       if (entry.kind !== 'directory' && entry.kind !== 'more') files++;
       if (entry.kind === 'file') sizeBytes += entry.size;
-      held += heldBytes(entry);
+      neededBytes += dataBytes(entry);
     }
     mkdirSync(path, { recursive: true, mode: 0o700 });
-    checkRoom(path, held, inodes);
+    checkFreeSpace(path, neededBytes, inodes);
   }
   for (const target of targets) {
     const { part, path, former } = target;
@@ -95,9 +95,10 @@ export function prepare(job: RestoreJob, chunks: ChunkLoader): RestoredTree & { 
         });
       for (const entry of entries(chunks, part)) {
         if (entry.kind === 'directory' && entry.path !== '') makeDirectory(at.fd(entry.directory), entry.name);
-        const taken = entry.kind === 'file' ? files.of(entry) : undefined;
-        if (taken !== undefined) take(entry, taken, (from as Directories).fd(entry.directory), at.fd(entry.directory));
-        if (entry.kind !== 'file' || taken !== undefined || !isLarge(entry)) continue;
+        const reused = entry.kind === 'file' ? files.of(entry) : undefined;
+        if (reused !== undefined)
+          reuse(entry, reused, (from as Directories).fd(entry.directory), at.fd(entry.directory));
+        if (entry.kind !== 'file' || reused !== undefined || !isLarge(entry)) continue;
         const fd = createFile(at.fd(entry.directory), entry.name);
         try {
           ftruncateSync(fd, entry.size);
@@ -110,27 +111,27 @@ export function prepare(job: RestoreJob, chunks: ChunkLoader): RestoredTree & { 
       from?.close();
     }
   }
-  return { files, sizeBytes, takes };
+  return { files, sizeBytes, reuses };
 }
 
 /** Whatever is wrong with what was left: it is done without. */
-function whatToTake(fresh: readonly Target[], former: Former | undefined, chunks: ChunkLoader) {
+function planReuse(fresh: readonly Target[], former: Former | undefined, chunks: ChunkLoader) {
   if (former !== undefined)
     try {
       const targets = withFormer(fresh, former, chunks);
-      return { targets, bytes: targets.map((target) => takenBytes(target, chunks)), takes: true };
+      return { targets, bytes: targets.map((target) => reusedBytes(target, chunks)), reuses: true };
     } catch {}
-  return { targets: fresh, bytes: [], takes: false };
+  return { targets: fresh, bytes: [], reuses: false };
 }
 
-function take(entry: Entry, { was, isWhole }: Taken, from: number, into: number): void {
+function reuse(entry: Entry, { was, isWhole }: Reused, from: number, into: number): void {
   moveFile(from, entry.name, into, entry.name);
   if (isWhole) {
     // Mode, owner and time; those of large files are set at the end.
-    const isDressed =
+    const hasMetadata =
       isLarge(entry) ||
       (['mode', 'uid', 'gid', 'mtime', 'mtimeNs'] as const).every((key) => entry[key] === was.entry[key]);
-    if (!isDressed) dress(entry, into, entry.name);
+    if (!hasMetadata) applyMetadata(entry, into, entry.name);
     return;
   }
   setMode(into, entry.name, 0o600);
@@ -151,12 +152,12 @@ export function fill(job: RestoreJob, chunks: ChunkLoader, share: number, shares
     const files = new FormerFiles(chunks, target);
     const large = new LargeFile(at, loaded);
     try {
-      for (const leaf of keptEntriesOf(chunks, part)) {
+      for (const leaf of cachedEntriesOf(chunks, part)) {
         for (const entry of leaf) {
-          const taken = entry.kind === 'file' ? files.of(entry) : undefined;
+          const reused = entry.kind === 'file' ? files.of(entry) : undefined;
           if (entry.kind === 'more' || (entry.kind === 'file' && isLarge(entry)))
-            large.write(entry, taken, share, shares, guard);
-          else if (entry.kind === 'file' && taken === undefined && shareOf(entry, shares) === share)
+            large.write(entry, reused, share, shares, guard);
+          else if (entry.kind === 'file' && reused === undefined && shareOf(entry, shares) === share)
             writeSmall(entry, at, loaded);
           guard();
         }
@@ -183,21 +184,21 @@ export function finish(job: RestoreJob, chunks: ChunkLoader): number {
         else if (entry.kind === 'fifo' || entry.kind === 'whiteout') {
           const make = entry.kind === 'fifo' ? makeFifo : makeWhiteout;
           make(at.fd(entry.directory), entry.name);
-          dress(entry, at.fd(entry.directory), entry.name);
-        } else if (entry.kind === 'file' && isLarge(entry)) dress(entry, at.fd(entry.directory), entry.name);
+          applyMetadata(entry, at.fd(entry.directory), entry.name);
+        } else if (entry.kind === 'file' && isLarge(entry)) applyMetadata(entry, at.fd(entry.directory), entry.name);
       }
       for (const entry of links) {
         const fd = at.fd(entry.directory);
         if (entry.kind === 'link') {
           makeLink(fd, entry.name, targetOf(entry));
-          dress(entry, fd, entry.name);
+          applyMetadata(entry, fd, entry.name);
         } else {
           const [directory, name] = splitPath(firstPathOf(entry));
           makeHardLink(other.fd(directory), name, fd, entry.name);
         }
       }
       // Children first: making them changes the times, and may be forbidden by the modes, of what holds them.
-      for (const entry of directories.reverse()) dress(entry, at.fd(entry.path), '.');
+      for (const entry of directories.reverse()) applyMetadata(entry, at.fd(entry.path), '.');
     } finally {
       at.close();
       other.close();
@@ -216,7 +217,7 @@ export function finish(job: RestoreJob, chunks: ChunkLoader): number {
 }
 
 function* entries(chunks: ChunkLoader, part: Root['parts'][number]): Generator<Entry, void, undefined> {
-  for (const leaf of keptEntriesOf(chunks, part)) yield* leaf;
+  for (const leaf of cachedEntriesOf(chunks, part)) yield* leaf;
 }
 
 function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
@@ -232,7 +233,7 @@ function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
   });
 }
 
-function checkRoom(path: string, bytes: number, inodes: number): void {
+function checkFreeSpace(path: string, bytes: number, inodes: number): void {
   const disk = statfsSync(path);
   const free = disk.bavail * disk.bsize;
   // Filesystems that make inodes as needed say 0 of 0.
@@ -267,7 +268,7 @@ function writeSmall(entry: Entry, at: Directories, loaded: LoadedChunks): void {
   } finally {
     close(fd);
   }
-  dress(entry, directory, entry.name);
+  applyMetadata(entry, directory, entry.name);
 }
 
 export function writeAll(fd: number, bytes: Uint8Array, offset: number): void {
@@ -279,7 +280,7 @@ class LargeFile {
   readonly #at: Directories;
   readonly #loaded: LoadedChunks;
   #fd: number | undefined;
-  #taken: Taken | undefined;
+  #reused: Reused | undefined;
   /** Of a file that was taken: its pieces by where they begin. */
   #was = new Map<number, Piece>();
   #offset = 0;
@@ -291,11 +292,11 @@ class LargeFile {
     this.#loaded = loaded;
   }
 
-  write(entry: Entry, taken: Taken | undefined, share: number, shares: number, guard: () => void): void {
-    if (entry.kind === 'file') this.#begin(entry, taken);
-    if (this.#taken?.isWhole) return;
+  write(entry: Entry, reused: Reused | undefined, share: number, shares: number, guard: () => void): void {
+    if (entry.kind === 'file') this.#begin(entry, reused);
+    if (this.#reused?.isWhole) return;
     for (const piece of piecesOf(entry)) {
-      if (!this.#isThere(piece) && this.#turn++ % shares === share) {
+      if (!this.#isOnDisk(piece) && this.#turn++ % shares === share) {
         const fd = this.#fd as number;
         if (piece.chunk === undefined) punchHole(fd, this.#offset, piece.length);
         else writeAll(fd, this.#loaded.piece(piece.chunk, piece.from, piece.length), this.#offset);
@@ -310,24 +311,24 @@ class LargeFile {
     }
   }
 
-  #begin(entry: Entry, taken: Taken | undefined): void {
+  #begin(entry: Entry, reused: Reused | undefined): void {
     this.close();
-    this.#taken = taken;
+    this.#reused = reused;
     this.#offset = 0;
     this.#was.clear();
-    if (taken?.isWhole) return;
+    if (reused?.isWhole) return;
     this.#fd = openForWriting(this.#at.fd(entry.directory), entry.name);
     let offset = 0;
-    for (const row of taken?.was.rows ?? [])
+    for (const row of reused?.was.rows ?? [])
       for (const piece of piecesOf(row)) {
         this.#was.set(offset, piece);
         offset += piece.length;
       }
   }
 
-  #isThere({ chunk, from, length }: Piece): boolean {
+  #isOnDisk({ chunk, from, length }: Piece): boolean {
     // A new file is one hole.
-    if (this.#taken === undefined) return chunk === undefined;
+    if (this.#reused === undefined) return chunk === undefined;
     const was = this.#was.get(this.#offset);
     return was?.chunk === chunk && was?.length === length && (chunk === undefined || was.from === from);
   }
@@ -339,7 +340,7 @@ class LargeFile {
 }
 
 /** Owner, mode, extended attributes and times, in the order in which none undoes another. */
-export function dress(entry: Entry, directory: number, name: string): void {
+export function applyMetadata(entry: Entry, directory: number, name: string): void {
   const { mode, uid, gid, mtime, mtimeNs, xattrs } = entry;
   if (isRoot) setOwner(directory, name, uid, gid);
   if (entry.kind !== 'link') {

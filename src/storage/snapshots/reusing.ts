@@ -2,9 +2,9 @@ import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
-import { compareNames, type Named, namedOf } from './comparing.ts';
+import { compareNames, type FileRows, fileRowsOf } from './comparing.ts';
 import { Directories } from './directories.ts';
-import { type Entry, entriesOf, heldBytes, isLarge, readRoot } from './index-reader.ts';
+import { type Entry, entriesOf, dataBytes, isLarge, readRoot } from './index-reader.ts';
 import type { Root } from './snapshot-format.ts';
 import { statAt } from './system-calls.ts';
 
@@ -25,23 +25,23 @@ export interface Target {
   readonly former?: { readonly part: Part; readonly path: string };
 }
 
-export interface Taken {
-  readonly was: Named;
+export interface Reused {
+  readonly was: FileRows;
   /** Its content is the same; else it is a large file that differs in places. */
   readonly isWhole: boolean;
 }
 
 /** An earlier snapshot's part beside the present one. */
 export class FormerFiles {
-  readonly #files: Iterator<Named, undefined>;
-  #next: Named | undefined;
+  readonly #files: Iterator<FileRows, undefined>;
+  #next: FileRows | undefined;
   constructor(chunks: ChunkLoader, { former }: Target) {
-    this.#files = namedOf(chunks, former?.part);
+    this.#files = fileRowsOf(chunks, former?.part);
     this.#next = this.#files.next().value;
   }
 
   /** What can be taken for a file. To be asked for in the order of the tree. */
-  of(entry: Entry): Taken | undefined {
+  of(entry: Entry): Reused | undefined {
     while (this.#next !== undefined && compareNames(this.#next.entry.path, entry.path) < 0)
       this.#next = this.#files.next().value;
     const was = this.#next;
@@ -71,7 +71,7 @@ export function withFormer(
 }
 
 /** Bytes on the disk that the files taken bring along. Throws when one of them is not as it was left. */
-export function takenBytes(target: Target, chunks: ChunkLoader): number {
+export function reusedBytes(target: Target, chunks: ChunkLoader): number {
   if (target.former === undefined) return 0;
   const files = new FormerFiles(chunks, target);
   const at = new Directories(target.former.path);
@@ -79,17 +79,17 @@ export function takenBytes(target: Target, chunks: ChunkLoader): number {
   try {
     for (const leaf of entriesOf(chunks, target.part))
       for (const entry of leaf) {
-        const taken = entry.kind === 'file' ? files.of(entry) : undefined;
-        if (taken === undefined) continue;
-        const { mtime, mtimeNs, size } = taken.was.entry;
+        const reused = entry.kind === 'file' ? files.of(entry) : undefined;
+        if (reused === undefined) continue;
+        const { mtime, mtimeNs, size } = reused.was.entry;
         const stat = statAt(at.fd(entry.directory), entry.name);
         const isAsLeft =
           stat?.kind === 'file' && stat.size === size && stat.mtime === mtime && stat.mtimeNs === mtimeNs;
         // Another name of it may be anybody's: it is not written to.
-        if (!isAsLeft || (!taken.isWhole && stat.links > 1))
+        if (!isAsLeft || (!reused.isWhole && stat.links > 1))
           throw new TaskOrgError('refused', 'what an earlier snapshot left was changed since');
-        const held = taken.was.rows.reduce((sum, row) => sum + heldBytes(row), 0);
-        bytes += Math.min(held, entry.size);
+        const formerBytes = reused.was.rows.reduce((sum, row) => sum + dataBytes(row), 0);
+        bytes += Math.min(formerBytes, entry.size);
       }
   } finally {
     at.close();

@@ -5,7 +5,7 @@ import { deserialize, serialize } from 'node:v8';
 import type { ChunkId } from '../../model/backups.ts';
 import type { LeafRows, PartTree } from './index-writer.ts';
 import type { FileKind, FileStat, Xattr } from './system-calls.ts';
-import { emptyPoorPacks } from './packs.ts';
+import { invalidateWastefulPacks } from './packs.ts';
 import { PIECE, PIECE_SLOTS } from './snapshot-format.ts';
 import { newNode, type Piece, type TreeNode } from './tree.ts';
 
@@ -24,14 +24,14 @@ const STATS = ['mode', 'uid', 'gid', 'size', 'blocks', 'links', 'device', 'inode
 const FIELDS = [...STATS, 'mtime', 'mtimeNs', 'ctime', 'ctimeNs'] as const;
 const SLOT = Object.fromEntries(FIELDS.map((field, i) => [field, i])) as Record<(typeof FIELDS)[number], number>;
 
-export interface Memory {
+export interface ScanCache {
   readonly root: ChunkId | null;
   readonly parts: readonly PartTree[];
   readonly leaves: LeafRows;
   readonly tagKey: Uint8Array;
 }
 
-export const noMemory = (): Memory => ({
+export const emptyScanCache = (): ScanCache => ({
   root: null,
   parts: [],
   leaves: new Map(),
@@ -72,10 +72,10 @@ interface Rare {
   readonly leftOut: number;
 }
 
-export function saveMemory(path: string, memory: Memory & { readonly root: ChunkId }, mounts: Mounts): void {
+export function saveScanCache(path: string, cache: ScanCache & { readonly root: ChunkId }, mounts: Mounts): void {
   const nodes: TreeNode[] = [];
   const parents: number[] = [];
-  for (const part of memory.parts) {
+  for (const part of cache.parts) {
     const waiting = [{ node: part.root, parent: -1 }];
     for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
       const index = nodes.push(next.node) - 1;
@@ -84,10 +84,10 @@ export function saveMemory(path: string, memory: Memory & { readonly root: Chunk
         waiting.push({ node: next.node.children[i] as TreeNode, parent: index });
     }
   }
-  writeRemembered(path, { ...columnsOf(memory, nodes, Int32Array.from(parents)), mounts });
+  writeCacheFile(path, { ...columnsOf(cache, nodes, Int32Array.from(parents)), mounts });
 }
 
-export function writeRemembered(path: string, value: unknown): void {
+export function writeCacheFile(path: string, value: unknown): void {
   const bytes = serialize(value);
   mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
   writeFileSync(`${path}.new`, Buffer.concat([hash('sha256', bytes, 'buffer'), bytes]), { mode: 0o600 });
@@ -95,7 +95,7 @@ export function writeRemembered(path: string, value: unknown): void {
 }
 
 /** Undefined when it is missing or damaged. */
-export function readRemembered(path: string): unknown {
+export function readCacheFile(path: string): unknown {
   try {
     const file = readFileSync(path);
     const bytes = file.subarray(DIGEST_BYTES);
@@ -107,12 +107,12 @@ export function readRemembered(path: string): unknown {
 }
 
 function columnsOf(
-  memory: Memory & { readonly root: ChunkId },
+  cache: ScanCache & { readonly root: ChunkId },
   nodes: readonly TreeNode[],
   parents: Int32Array,
 ): Columns {
   const chunkIndex = new Map<ChunkId, number>();
-  const leafIndex = new Map([...memory.leaves.keys()].map((id, i) => [id, i]));
+  const leafIndex = new Map([...cache.leaves.keys()].map((id, i) => [id, i]));
   const indexOf = (id: ChunkId): number => {
     const index = chunkIndex.get(id) ?? chunkIndex.size;
     chunkIndex.set(id, index);
@@ -138,10 +138,10 @@ function columnsOf(
   }
   return {
     version: VERSION,
-    root: memory.root,
-    tagKey: memory.tagKey,
-    partNames: memory.parts.map((p) => p.name),
-    leaves: [...memory.leaves],
+    root: cache.root,
+    tagKey: cache.tagKey,
+    partNames: cache.parts.map((p) => p.name),
+    leaves: [...cache.leaves],
     chunks: [...chunkIndex.keys()],
     names: nodes.map((n) => n.name).join('\0'),
     parents,
@@ -158,26 +158,26 @@ function columnsOf(
 }
 
 /** What is remembered of `root`; undefined when that is nothing. `isHere` says whether a chunk can be counted on. */
-export function loadMemory(
+export function loadScanCache(
   path: string,
   root: ChunkId,
   mounts: Mounts,
-  isHere: (id: ChunkId) => boolean,
-): Memory | undefined {
-  const columns = readRemembered(path) as Columns | undefined;
+  hasChunk: (id: ChunkId) => boolean,
+): ScanCache | undefined {
+  const columns = readCacheFile(path) as Columns | undefined;
   if (columns?.root !== root || ![VERSION, UNTRUSTED_VERSION].includes(columns.version)) return undefined;
-  const parts = partsOf(columns, mounts, isHere);
-  emptyPoorPacks(parts);
+  const parts = partsOf(columns, mounts, hasChunk);
+  invalidateWastefulPacks(parts);
   return { root, tagKey: columns.tagKey, parts, leaves: new Map(columns.leaves) };
 }
 
-function partsOf(columns: Columns, mounts: Mounts, isHere: (id: ChunkId) => boolean): PartTree[] {
+function partsOf(columns: Columns, mounts: Mounts, hasChunk: (id: ChunkId) => boolean): PartTree[] {
   const isSameMount = columns.partNames.map(
     (name) => mounts.has(name) && columns.mounts?.get(name) === mounts.get(name),
   );
   const names = columns.names.split('\0');
-  const leaves = columns.leaves.map(([id]) => (isHere(id) ? id : undefined));
-  const chunks = columns.chunks.map((id) => (isHere(id) ? id : undefined));
+  const leaves = columns.leaves.map(([id]) => (hasChunk(id) ? id : undefined));
+  const chunks = columns.chunks.map((id) => (hasChunk(id) ? id : undefined));
   const nodes: TreeNode[] = [];
   const roots: TreeNode[] = [];
   let piece = 0;

@@ -7,7 +7,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 const BLOCK_BYTES = 4 * 1024 * 1024;
 const MEMORY_BLOCKS = 16;
 /** More than this can hardly be read within one pause. */
-const MOST_BYTES = 16 * 1024 * 1024 * 1024;
+const MAX_BYTES = 16 * 1024 * 1024 * 1024;
 
 export class Staging {
   readonly #directory: string;
@@ -44,8 +44,8 @@ export class Staging {
       this.#blocks[block] ??= Buffer.allocUnsafeSlow(BLOCK_BYTES);
       return readSync(fd, this.#blocks[block], at, some, from);
     }
-    if (this.#end + some > MOST_BYTES)
-      throw new TaskOrgError('busy', `more than ${MOST_BYTES} bytes changed while the data was read`, {
+    if (this.#end + some > MAX_BYTES)
+      throw new TaskOrgError('busy', `more than ${MAX_BYTES} bytes changed while the data was read`, {
         retryable: true,
       });
     this.#file ??= this.#open();

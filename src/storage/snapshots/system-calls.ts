@@ -212,7 +212,7 @@ export function statAt(directory: number, name: string): FileStat | undefined {
 }
 
 /** True when it is there, the same file, and neither content nor anything else about it changed since. Allocates nothing. */
-export const isStill = (directory: number, name: string, was: FileStat): boolean =>
+export const isUnchanged = (directory: number, name: string, was: FileStat): boolean =>
   libc.statx(directory, put(first, name), AT_SYMLINK_NOFOLLOW | AT_NO_AUTOMOUNT, STATX_BASIC_STATS, result.at) === 0 &&
   view.getUint32(STATX.ctimeNs, true) === was.ctimeNs &&
   view.getUint32(STATX.ctime, true) === was.ctime >>> 0 &&
@@ -321,7 +321,7 @@ export function punchHole(fd: number, from: number, length: number): void {
  * Starts and awaits the writing of what is dirty. From then on a store through a memory mapping shows in the file's times again,
  * which it does only once for each time that a page becomes dirty.
  */
-export const settle = (fd: number): number => libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE_AND_WAIT);
+export const writeDirtyPages = (fd: number): number => libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE_AND_WAIT);
 
 /** Starts the writing of what is dirty, so that a flush has less to wait for. */
 export const beginWriting = (fd: number): number => libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE);
@@ -347,11 +347,12 @@ export function xattrsOf(directory: number, name: string, keep: (name: string) =
   if (length <= 0) return [];
   const names = result.buffer.toString('latin1', 0, length).split('\0').filter(keep).sort();
   const found: Xattr[] = [];
-  let room = XATTR_VALUE_BYTES;
+  let remainingBytes = XATTR_VALUE_BYTES;
   for (const xattr of names) {
     const size = libc.lgetxattr(first.at, put(second, xattr), result.at, XATTR_VALUE_BYTES);
-    room -= xattr.length + size;
-    if (size >= 0 && room >= 0) found.push({ name: xattr, value: Uint8Array.from(result.buffer.subarray(0, size)) });
+    remainingBytes -= xattr.length + size;
+    if (size >= 0 && remainingBytes >= 0)
+      found.push({ name: xattr, value: Uint8Array.from(result.buffer.subarray(0, size)) });
   }
   return found;
 }

@@ -20,15 +20,15 @@ interface Waiter {
 /** Threads that do one thing at a time: a pause must not wait for somebody else's work. First come, first served. */
 export class Threads {
   readonly #chunks: ChunkFilesOptions;
-  readonly #most: number;
+  readonly #maxThreads: number;
   readonly #all = new Set<Thread>();
   readonly #idle = new Map<Thread, NodeJS.Timeout>();
   readonly #waiting = new Set<Waiter>();
   #closed = false;
 
-  constructor(chunks: ChunkFilesOptions, most: number) {
+  constructor(chunks: ChunkFilesOptions, maxThreads: number) {
     this.#chunks = chunks;
-    this.#most = most;
+    this.#maxThreads = maxThreads;
   }
 
   async run<T>(signal: AbortSignal, work: (thread: Thread) => Promise<T>): Promise<T> {
@@ -49,7 +49,7 @@ export class Threads {
       this.#idle.delete(idle);
       return idle;
     }
-    if (this.#all.size < this.#most) return this.#start();
+    if (this.#all.size < this.#maxThreads) return this.#start();
     if (this.#waiting.size >= WAITING)
       throw new TaskOrgError('busy', `${WAITING} pieces of work on data wait already`, { retryable: true });
     const { promise, resolve, reject } = Promise.withResolvers<Thread>();

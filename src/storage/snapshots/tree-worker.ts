@@ -8,7 +8,7 @@ import { Chunker } from '../chunks/chunker.ts';
 import { Moved, serve } from '../../adapters/worker/serve.ts';
 import { type CaptureJob, captureTrees, type Stage } from './capture.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
-import { type Coming, type Flag, guardOf, pacedGuardOf } from './flag.ts';
+import { type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
 import { compareLive } from './live-comparison.ts';
 import { readRoot } from './index-reader.ts';
 import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
@@ -19,8 +19,8 @@ import { recordRestored } from './restore-cache.ts';
 import { chunksOf, list, partsOf, read, walk } from './reading.ts';
 
 export function serveTrees(port: MessagePort, options: unknown): void {
-  const duties = new TreeWorkerMethods(options as ChunkFilesOptions);
-  serve(port, duties, () => duties.close());
+  const methods = new TreeWorkerMethods(options as ChunkFilesOptions);
+  serve(port, methods, () => methods.close());
 }
 
 /** The worker's side of `DataTrees`. */
@@ -43,19 +43,21 @@ export class TreeWorkerMethods {
   /** Answered as soon as this thread has begun. */
   ready(): void {}
 
-  prepare({ job, flag, coming }: Omit<Share, 'share' | 'shares'>): ReturnType<typeof prepare> {
-    return this.#loader.during(coming, guardOf(flag), () => withHighPriority(() => prepare(job, this.#loader)));
+  prepare({ job, flag, downloadFlag }: Omit<Share, 'share' | 'shares'>): ReturnType<typeof prepare> {
+    return this.#loader.during(downloadFlag, guardOf(flag), () => withHighPriority(() => prepare(job, this.#loader)));
   }
 
-  fill({ job, share, shares, flag, coming }: Share): void {
+  fill({ job, share, shares, flag, downloadFlag }: Share): void {
     const guard = guardOf(flag);
-    this.#loader.during(coming, guard, () => withHighPriority(() => fill(job, this.#loader, share, shares, guard)));
+    this.#loader.during(downloadFlag, guard, () =>
+      withHighPriority(() => fill(job, this.#loader, share, shares, guard)),
+    );
   }
 
   /** `memoryPath`: where its first snapshot looks for what is known of it. */
-  finish({ job, memoryPath }: { readonly job: RestoreJob; readonly memoryPath: string | undefined }): void {
+  finish({ job, cachePath }: { readonly job: RestoreJob; readonly cachePath: string | undefined }): void {
     const touchedAt = withHighPriority(() => finish(job, this.#loader));
-    if (memoryPath !== undefined) recordRestored(memoryPath, job, touchedAt);
+    if (cachePath !== undefined) recordRestored(cachePath, job, touchedAt);
   }
 
   chunksOf({ root, than }: Compared): Generator<readonly ChunkId[], void, undefined> {
@@ -134,5 +136,5 @@ export interface Share {
   readonly shares: number;
   readonly flag: Flag;
   /** Undefined: every chunk is here. */
-  readonly coming?: Coming | undefined;
+  readonly downloadFlag?: DownloadFlag | undefined;
 }

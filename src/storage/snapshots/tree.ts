@@ -4,7 +4,7 @@ import {
   byteString,
   close,
   type FileStat,
-  isStill,
+  isUnchanged,
   linkTarget,
   namesIn,
   openDirectory,
@@ -65,7 +65,7 @@ export interface TreeNode {
 }
 
 /** Of what was not looked at yet. */
-export const NOTHING: FileStat = {
+export const UNSCANNED: FileStat = {
   kind: 'directory',
   mode: 0,
   uid: 0,
@@ -141,7 +141,7 @@ export class OpenPath {
   }
 }
 
-export interface Look {
+export interface Scan {
   /** Files whose content is to be read: new, changed, or not surely known. In the order of the tree. */
   readonly todo: TreeNode[];
   /** Whatever differs from what was recorded, files included. */
@@ -155,7 +155,7 @@ export interface Look {
   readonly seen: Set<TreeNode>;
 }
 
-export const newLook = (only?: ReadonlySet<TreeNode>): Look => ({
+export const newScan = (only?: ReadonlySet<TreeNode>): Scan => ({
   todo: [],
   changed: 0,
   unsure: 0,
@@ -168,18 +168,18 @@ export const newLook = (only?: ReadonlySet<TreeNode>): Look => ({
  * Brings a tree up to date with the disk, contents of files excepted. A look that finds nothing changed proves that everything was
  * as recorded at the instant it began: whatever changed before its own turn would have shown.
  */
-export function lookAgain(root: TreeNode, open: OpenPath, guard: () => void, into: Look): void {
+export function scanTree(root: TreeNode, open: OpenPath, guard: () => void, into: Scan): void {
   const fd = open.fd(root);
   const stat = fd === undefined ? undefined : statAt(fd, '');
   if (fd === undefined || stat === undefined) throw new TaskOrgError('not_found', 'the directory is gone');
   into.seen.add(root);
-  if (stat.device !== root.stat.device) distrust(root);
-  if (!root.known || !sameStat(stat, root.stat)) touched(root, stat, fd, '.', into);
+  if (stat.device !== root.stat.device) markAllUnknown(root);
+  if (!root.known || !sameStat(stat, root.stat)) recordChange(root, stat, fd, '.', into);
   // Not recursive: a tree may be two thousand directories deep.
   const waiting: TreeNode[] = [root];
   for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
     guard();
-    const directories = lookInto(node, open, into);
+    const directories = scanDirectory(node, open, into);
     for (let i = directories.length - 1; i >= 0; i--) waiting.push(directories[i] as TreeNode);
     if (into.files > MAX_FILES)
       throw new TaskOrgError('too_large', `more than ${MAX_FILES} files in one data set`, {
@@ -189,7 +189,7 @@ export function lookAgain(root: TreeNode, open: OpenPath, guard: () => void, int
 }
 
 /** The file system was mounted again under another device number: every entry is examined again. */
-function distrust(root: TreeNode): void {
+function markAllUnknown(root: TreeNode): void {
   const waiting = [root];
   for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
     node.known = false;
@@ -198,7 +198,7 @@ function distrust(root: TreeNode): void {
 }
 
 /** Throws too_large before anything of it is read. */
-export function expectRoomFor(layer: TreeNode, maxBytes: number): void {
+export function checkLayerSize(layer: TreeNode, maxBytes: number): void {
   let bytes = 0;
   const waiting: TreeNode[] = [layer];
   for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
@@ -214,30 +214,30 @@ export function expectRoomFor(layer: TreeNode, maxBytes: number): void {
 }
 
 /** Its directories, in order. */
-function lookInto(node: TreeNode, open: OpenPath, into: Look): TreeNode[] {
+function scanDirectory(node: TreeNode, open: OpenPath, into: Scan): TreeNode[] {
   const { only } = into;
-  const isTaken = (child: TreeNode): boolean => only !== undefined && child.known && !only.has(child);
-  if (node.known && only !== undefined && node.children.every(isTaken)) {
+  const isSkipped = (child: TreeNode): boolean => only !== undefined && child.known && !only.has(child);
+  if (node.known && only !== undefined && node.children.every(isSkipped)) {
     into.files += node.children.length;
     return node.children.filter((child) => child.stat.kind === 'directory');
   }
   const fd = open.fd(node);
   const directories: TreeNode[] = [];
-  if (fd === undefined) return gone(node, into);
+  if (fd === undefined) return recordRemoval(node, into);
   if (!node.known && list(node, fd)) into.changed++;
   const children = node.children;
   let kept = 0;
   for (const was of children) {
     let child = was;
-    if (only !== undefined && !isTaken(child)) into.seen.add(child);
-    if (!isTaken(child) && (!child.known || !isStill(fd, child.name, child.stat))) {
+    if (only !== undefined && !isSkipped(child)) into.seen.add(child);
+    if (!isSkipped(child) && (!child.known || !isUnchanged(fd, child.name, child.stat))) {
       const stat = statAt(fd, child.name);
-      if (stat === undefined || foreign(node, stat)) {
-        gone(node, into);
+      if (stat === undefined || isExcluded(node, stat)) {
+        recordRemoval(node, into);
         continue;
       }
       if (stat.kind !== child.stat.kind) child = newNode(child.name, node, stat);
-      touched(child, stat, fd, child.name, into);
+      recordChange(child, stat, fd, child.name, into);
     }
     children[kept++] = child;
     into.files++;
@@ -248,17 +248,17 @@ function lookInto(node: TreeNode, open: OpenPath, into: Look): TreeNode[] {
 }
 
 /** Its names are read again at the next look. */
-function gone(node: TreeNode, into: Look): [] {
+function recordRemoval(node: TreeNode, into: Scan): [] {
   node.known = false;
   into.changed++;
   return [];
 }
 
 /** Only a directory's device number marks a mount point: overlayfs gives files another number than their directories. */
-const foreign = (directory: TreeNode, stat: FileStat): boolean =>
+const isExcluded = (directory: TreeNode, stat: FileStat): boolean =>
   stat.kind === 'special' || (stat.kind === 'directory' && stat.device !== directory.stat.device);
 
-function touched(node: TreeNode, stat: FileStat, fd: number, name: string, into: Look): void {
+function recordChange(node: TreeNode, stat: FileStat, fd: number, name: string, into: Scan): void {
   const now = Date.now();
   if (sameStat(stat, node.stat) && (stat.kind !== 'file' || node.content !== undefined)) into.unsure++;
   else into.changed++;
@@ -293,7 +293,7 @@ export function changedSince(
       continue;
     }
     for (const child of node.children) {
-      if (!seen.has(child) && !isStill(fd, child.name, child.stat)) changed.push(child);
+      if (!seen.has(child) && !isUnchanged(fd, child.name, child.stat)) changed.push(child);
       if (child.stat.kind === 'directory') waiting.push(child);
     }
   }
@@ -308,17 +308,17 @@ export const isSettled = (stat: FileStat, atMs: number): boolean =>
 function list(node: TreeNode, fd: number): boolean {
   const now = Date.now();
   const before = new Map(node.children.map((child) => [child.name, child]));
-  const room = PATH_BYTES - pathOf(node).length - 1;
+  const remainingBytes = PATH_BYTES - pathOf(node).length - 1;
   const children: TreeNode[] = [];
   node.leftOut = 0;
   for (const name of namesIn(fd).sort()) {
-    if (name.length > room)
+    if (name.length > remainingBytes)
       throw new TaskOrgError('too_large', `a path in the data is longer than ${PATH_BYTES} bytes`);
     const old = before.get(name);
     const stat = old?.stat ?? statAt(fd, name);
     if (stat === undefined) continue;
     // A cached device number may be from an earlier mount. `lookInto` checks cached entries against the disk.
-    if (old === undefined && foreign(node, stat)) node.leftOut++;
+    if (old === undefined && isExcluded(node, stat)) node.leftOut++;
     else children.push(old ?? newNode(name, node, stat));
     before.delete(name);
   }

@@ -6,7 +6,7 @@ import { DirectClient } from './direct-client.ts';
 import { type DirectListen, DirectServer, type ReadStored } from './direct-server.ts';
 
 /** Whoever fetches hears of what came so often: each word of it wakes another thread. */
-const TELL_MS = 100;
+const REPORT_INTERVAL_MS = 100;
 
 /** One store's end of all its direct connections, on the thread that keeps the store: gives its chunks to others, and takes theirs. */
 export class DirectEnd {
@@ -38,7 +38,7 @@ export class DirectEnd {
     );
     for await (const some of arrived.from(0, signal)) {
       yield some;
-      await Promise.race([over, new Promise((resolve) => setTimeout(resolve, TELL_MS).unref())]);
+      await Promise.race([over, new Promise((resolve) => setTimeout(resolve, REPORT_INTERVAL_MS).unref())]);
     }
   }
 

@@ -33,7 +33,7 @@ export function directListen(listen: readonly string[], nth: number): DirectList
 /** More than four machines that fetch from this one over all of theirs: whoever comes then takes a stream. */
 const CONNECTIONS = 64;
 const HANDSHAKE_MS = 3_000;
-const NOTHING_MORE = frame(new Uint8Array(0));
+const END_FRAME = frame(new Uint8Array(0));
 
 /** Listens from the first offer on. Keeps no list of offers: what an identity may do is in its name, and its key proves it is ours. */
 export class DirectServer {
@@ -109,13 +109,13 @@ export class DirectServer {
     for await (const { body } of splitFrames(socket, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes })) {
       // It asks for another offer in time, if it is a member still.
       if (!((this.#untilMs.get(socket) ?? 0) > performance.now())) throw new TaskOrgError('refused', 'an old offer');
-      for (const id of readIds(body)) await this.#give(socket, id);
-      socket.write(NOTHING_MORE);
+      for (const id of readIds(body)) await this.#send(socket, id);
+      socket.write(END_FRAME);
     }
   }
 
   /** Read while the one before it leaves. */
-  async #give(socket: TLSSocket, id: ChunkId): Promise<void> {
+  async #send(socket: TLSSocket, id: ChunkId): Promise<void> {
     const stored = this.#read(id);
     if (socket.writableNeedDrain) await drained(socket);
     if (stored === undefined) return;

@@ -1,14 +1,14 @@
 import { existsSync } from 'node:fs';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { WorkerLink } from '../../../src/adapters/worker/worker-link.ts';
-import type { SampleWorkerMethods } from './sample-duties.ts';
+import type { SampleWorkerMethods } from './sample-methods.ts';
 
 const signal = new AbortController().signal;
 let link: WorkerLink<SampleWorkerMethods>;
 beforeEach(() => {
   link = new WorkerLink<SampleWorkerMethods>(
     { role: 'sample', options: null },
-    new URL('./sample-duties.ts', import.meta.url),
+    new URL('./sample-methods.ts', import.meta.url),
   );
 });
 afterEach(() => link.close());

@@ -1,7 +1,7 @@
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { readRemembered, writeRemembered } from '../../../src/storage/snapshots/scan-cache.ts';
+import { readCacheFile, writeCacheFile } from '../../../src/storage/snapshots/scan-cache.ts';
 import { thinnable } from '../../../src/core/backup/retention.ts';
 import { describeTrial } from '../../../src/features/backup/cli/backup/verify.ts';
 import { releaseHolds } from '../../../src/features/backup/core-checks.ts';
@@ -38,7 +38,7 @@ async function setUp(version = 9) {
     check: () => checkLive(ctx, scheduler, SET, never),
     alerts: () => backupAlerts(set()).map(({ type }) => type),
     editCache: (edit: (cache: { stats: Float64Array }) => object) =>
-      writeRemembered(cachePath, edit(readRemembered(cachePath) as { stats: Float64Array })),
+      writeCacheFile(cachePath, edit(readCacheFile(cachePath) as { stats: Float64Array })),
     async rotate(): Promise<void> {
       for (let i = 0; i < 3; i++) {
         writeFileSync(join(volume, 'counter'), String(Math.random()));

@@ -19,7 +19,7 @@ import {
   type OpenChunkFiles,
   openChunkFiles,
 } from '../../../src/storage/chunks/chunk-files.ts';
-import { layoutOf, shelvesOf } from '../../../src/storage/chunks/layout.ts';
+import { layoutOf, shardsOf } from '../../../src/storage/chunks/layout.ts';
 import { framed } from '../../../src/storage/chunks/unencrypted-format.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { chunkDigest, chunkIdOf } from '../../../src/model/chunk-id.ts';
@@ -41,7 +41,7 @@ const open = (over: Partial<ChunkFilesOptions> = {}): OpenChunkFiles => {
 };
 const fileOf = (id: ChunkId): string => join(dir, 'chunks', id.slice(-3, -1), id);
 const onDisk = (): string[] =>
-  shelvesOf(layoutOf(join(dir, 'chunks'))).flatMap((shelf) => readdirSync(join(dir, 'chunks', shelf)));
+  shardsOf(layoutOf(join(dir, 'chunks'))).flatMap((shard) => readdirSync(join(dir, 'chunks', shard)));
 
 /** What a machine that has the data key could send: compressed bytes under a header of its choice. */
 function forge(body: Buffer, length: number): Buffer {
@@ -102,7 +102,9 @@ describe('chunk files', () => {
   it('can be open, made by another thread, and have the same id each time', async () => {
     const program = readFileSync(process.execPath).subarray(0, LIMITS.chunkBytes);
     for (const plain of [program, randomBytes(LIMITS.chunkBytes), Buffer.from('short')]) {
-      const [one, other] = ['one', 'other'].map((name) => open({ dir: join(dir, name), isCache: true, isOpen: true }));
+      const [one, other] = ['one', 'other'].map((name) =>
+        open({ dir: join(dir, name), isCache: true, isUnencrypted: true }),
+      );
       const stored = one?.add(await framed(plain));
       expect(stored?.storedBytes).toBeLessThan(plain.length + 100);
       expect(other?.add(await framed(plain))).toEqual(stored);
@@ -183,12 +185,12 @@ describe('chunk files', () => {
     expect(before.has(id)).toBe(true);
   });
 
-  it.each([{}, { isCache: true }, { isCache: true, isOpen: true }])(
+  it.each([{}, { isCache: true }, { isCache: true, isUnencrypted: true }])(
     'notice a flipped bit and a cut file, set them aside, and take the chunk anew (%o)',
     async (more) => {
       const files = open(more);
       const plain = randomBytes(50_000);
-      const { id } = more.isOpen ? files.add(await framed(plain)) : files.store(plain);
+      const { id } = more.isUnencrypted ? files.add(await framed(plain)) : files.store(plain);
       files.flush();
       const good = files.raw(id) as Uint8Array;
       const damages: ((path: string) => void)[] = [

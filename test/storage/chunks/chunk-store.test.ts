@@ -209,9 +209,9 @@ describe('chunk store', () => {
     const { dir } = options();
     const start = (): StoreWorkerMethods =>
       new StoreWorkerMethods({ ...options(), steadyMs: steadyTime(dir, host) }, host);
-    const collect = (duties: StoreWorkerMethods): Promise<Collected> => {
-      duties.begin();
-      return duties.sweep({ graceMs: HOUR }, signal);
+    const collect = (methods: StoreWorkerMethods): Promise<Collected> => {
+      methods.begin();
+      return methods.sweep({ graceMs: HOUR }, signal);
     };
     const ids = put(1);
     const first = start();

@@ -30,8 +30,8 @@ it.skipIf(lacks('linux'))(
     const [files, others] = [openChunkFiles(chunksIn(dir)), openChunkFiles(chunksIn(dir))];
     const [first] = Array.from({ length: 40 }, () => files.store(randomBytes(1_000_000)));
     const id = first?.id as ChunkId;
-    expect(others.isThere(id)).toBe(false);
-    await vi.waitFor(() => expect(others.isThere(id)).toBe(true), { timeout: 30_000 });
+    expect(others.exists(id)).toBe(false);
+    await vi.waitFor(() => expect(others.exists(id)).toBe(true), { timeout: 30_000 });
     // Its name is not on disk yet: nobody may be told that it is kept here.
     expect(files.isPending(id)).toBe(true);
     files.flush();

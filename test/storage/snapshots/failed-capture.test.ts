@@ -46,7 +46,7 @@ describe.skipIf(lacks('two-cores'))('a capture that fails while a second thread 
     const job = {
       parts: [{ name: 'work', path }],
       previous: null,
-      memoryPath: join(dir, `${name}.known`),
+      cachePath: join(dir, `${name}.known`),
       stagingDir: dir,
       canPause: false,
       layerBytes: LIMITS.layerBytes,

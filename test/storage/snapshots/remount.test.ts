@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest';
-import { readRemembered, writeRemembered } from '../../../src/storage/snapshots/scan-cache.ts';
+import { readCacheFile, writeCacheFile } from '../../../src/storage/snapshots/scan-cache.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 import { describeTree, never, treesForTest } from '../../fixtures/trees.ts';
@@ -36,9 +36,9 @@ it('a cache of version 1 that lists the volume as empty is not believed, even wi
   writeFileSync(join(volume, 'file'), 'text');
   const { root } = await capture(volume, null);
   const path = join(dir, 'state/known', readdirSync(join(dir, 'state/known'))[0] as string);
-  const { mounts: _, ...cache } = readRemembered(path) as Record<string, unknown>;
+  const { mounts: _, ...cache } = readCacheFile(path) as Record<string, unknown>;
   const boot = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim();
-  writeRemembered(path, { ...cache, version: 1, boot, names: '' });
+  writeCacheFile(path, { ...cache, version: 1, boot, names: '' });
   expect(await restored((await capture(volume, root)).root)).toEqual(describeTree(volume));
 });
 

@@ -1,7 +1,7 @@
 import { mkdirSync, mkdtempSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { readRemembered, writeRemembered } from '../../../src/storage/snapshots/scan-cache.ts';
+import { readCacheFile, writeCacheFile } from '../../../src/storage/snapshots/scan-cache.ts';
 import { describeTree, never, treesForTest } from '../../fixtures/trees.ts';
 
 vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
@@ -20,8 +20,8 @@ it.each(['a reboot', 'a remount'])('a backup is whole after %s that changes the 
   const first = await trees.capture({ set: 'web.0', parts, previous: null }, never);
 
   const path = join(dir, 'state/known', readdirSync(join(dir, 'state/known'))[0] as string);
-  const cache = readRemembered(path) as { boot: string; stats: Float64Array; known: Uint8Array };
-  writeRemembered(path, {
+  const cache = readCacheFile(path) as { boot: string; stats: Float64Array; known: Uint8Array };
+  writeCacheFile(path, {
     ...cache,
     boot: event === 'a reboot' ? 'another' : cache.boot,
     known: cache.known.map(() => 1),

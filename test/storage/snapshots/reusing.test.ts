@@ -34,7 +34,7 @@ const within = (path: string, work: (fd: number) => void): void => {
 };
 
 /** A source, and its first snapshot laid out elsewhere. */
-async function laidOut(source: string) {
+async function restored(source: string) {
   const capture = async (previous: ChunkId | null): Promise<ChunkId> =>
     (await trees.capture({ set: source, parts: [{ name: 'work', path: source }], previous }, never)).root;
   const root = await capture(null);
@@ -57,7 +57,7 @@ describe('a restore beside an earlier snapshot', () => {
       fc.asyncProperty(anyTree, anyTree, fc.nat(100), async (before, added, share) => {
         const source = mkdtempSync(join(dir, 'source-'));
         makeTree(source, before);
-        const { root, former } = await laidOut(source);
+        const { root, former } = await restored(source);
         // The same tree again without some of its names, and others in their place.
         const next = mkdtempSync(join(dir, 'source-'));
         makeTree(next, [...before.filter((_, i) => (i * 37) % 100 < share), ...added.slice(0, 10)]);
@@ -74,7 +74,7 @@ describe('a restore beside an earlier snapshot', () => {
     mkdirSync(join(source, 'db'));
     const names = ['pages', 'log', 'sparse', 'shrunk', 'mode', 'resting', 'note', 'db/small'] as const;
     for (const [i, name] of names.entries()) writeFileSync(join(source, name), bytesOf(i < 6 ? 12 * MIB : 2000, i));
-    const { root, former, capture } = await laidOut(source);
+    const { root, former, capture } = await restored(source);
     const inodes = new Map(names.map((name) => [name, statSync(join(former, name)).ino]));
 
     within(join(source, 'pages'), (fd) => writeSync(fd, 'changed in place', 7 * MIB));
@@ -98,7 +98,7 @@ describe('a restore beside an earlier snapshot', () => {
   it('takes nothing where anything was changed since, or where its index is gone', async () => {
     const source = mkdtempSync(join(dir, 'source-'));
     for (const name of ['a', 'b']) writeFileSync(join(source, name), bytesOf(9 * MIB, 5));
-    const { root, former, capture } = await laidOut(source);
+    const { root, former, capture } = await restored(source);
     appendFileSync(join(source, 'b'), 'more');
     const is = await capture(root);
     const untouched = async (with_: ChunkId): Promise<void> => {

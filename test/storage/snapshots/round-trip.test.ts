@@ -41,9 +41,9 @@ describe('a snapshot and what is restored from it', () => {
         const part = { name: 'volume/data', path: source };
         const { root, files } = await trees.capture({ set: source, parts: [part], previous: null }, never);
         const target = mkdtempSync(join(dir, 'target-'));
-        const laidOut = await trees.restore(root, [{ ...part, path: target }], never);
+        const restored = await trees.restore(root, [{ ...part, path: target }], never);
         expect(describeTree(target)).toEqual(describeTree(source));
-        expect(laidOut.files).toBe(files);
+        expect(restored.files).toBe(files);
         // Nothing changed: nothing is read, and the snapshot is the same.
         const again = await trees.capture({ set: source, parts: [part], previous: root }, never);
         expect(again).toMatchObject({ root, newChunks: 0 });

@@ -50,7 +50,7 @@ it.each([
   const job = {
     parts: [{ name: 'work', path }],
     previous: null,
-    memoryPath: join(dir, 'known'),
+    cachePath: join(dir, 'known'),
     stagingDir: dir,
     canPause: true,
     layerBytes: LIMITS.layerBytes,

@@ -6,7 +6,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { chunkIdOf } from '../../../src/model/chunk-id.ts';
 import { IndexWriter } from '../../../src/storage/snapshots/index-writer.ts';
-import { loadMemory, readRemembered, saveMemory } from '../../../src/storage/snapshots/scan-cache.ts';
+import { loadScanCache, readCacheFile, saveScanCache } from '../../../src/storage/snapshots/scan-cache.ts';
 import { MAX_PIECES } from '../../../src/storage/snapshots/snapshot-format.ts';
 import type { FileStat } from '../../../src/storage/snapshots/system-calls.ts';
 import { newNode, type Piece, type TreeNode } from '../../../src/storage/snapshots/tree.ts';
@@ -85,11 +85,11 @@ it('writes the same scan cache as earlier releases, and reads it back', () => {
   const path = join(dir, 'cache');
   const { root, parts, leaves } = snapshot();
   const mounts = new Map([['work', 'mount']]);
-  saveMemory(path, { root, parts, leaves, tagKey: new Uint8Array(32) }, mounts);
+  saveScanCache(path, { root, parts, leaves, tagKey: new Uint8Array(32) }, mounts);
   // As JSON, because the header of V8's serialization depends on the version of Node.
-  const columns = JSON.stringify(readRemembered(path), (_, value) => (value instanceof Map ? [...value] : value));
+  const columns = JSON.stringify(readCacheFile(path), (_, value) => (value instanceof Map ? [...value] : value));
   expect(hash('sha256', columns)).toBe('857df1ca7e292ce2a75121f9036b9c27ae13d4b05ba4828f76743ddd73e53e2d');
-  const file = loadMemory(path, root, mounts, () => true)?.parts[0]?.root.children[0]?.children[0];
+  const file = loadScanCache(path, root, mounts, () => true)?.parts[0]?.root.children[0]?.children[0];
   expect(file?.stat).toEqual({ ...STAT, kind: 'file', links: 2 });
   expect(file?.content?.pieces).toEqual([piece('pack', 11, STAT.size)]);
 });

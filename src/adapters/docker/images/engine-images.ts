@@ -15,14 +15,14 @@ export interface InspectedImage {
   } | null;
 }
 /** Of an image that is here for a moment only: `lowest-layer.ts`. */
-export const PASSING = 'org.task-org.passing';
+export const TEMPORARY_LABEL = 'org.task-org.passing';
 
 /** Newest first. */
 export async function listImages(api: EngineApi, signal: AbortSignal): Promise<readonly LocalImage[]> {
   try {
     const all = await dockerClient(api, { signal }).listImages();
-    const lasting = all.filter(({ Labels }) => Labels?.[PASSING] === undefined);
-    return lasting.map(({ Id, Size, RepoTags }) => ({
+    const permanent = all.filter(({ Labels }) => Labels?.[TEMPORARY_LABEL] === undefined);
+    return permanent.map(({ Id, Size, RepoTags }) => ({
       id: Id,
       sizeBytes: Size,
       references: (RepoTags ?? []).filter((tag) => !tag.startsWith('<none>')),

@@ -19,7 +19,7 @@ export async function* imageArchive(
   reference: string,
   image: ImageOutline,
   present: number,
-  coming: AsyncIterator<ChunkId, void>,
+  blockIds: AsyncIterator<ChunkId, void>,
   read: ReadBlock,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const { config, layers } = image;
@@ -34,10 +34,10 @@ export async function* imageArchive(
     if (i < present) continue;
     const path = paths[i] as string;
     const before = written.get(path);
-    for (let count = 0; count < (before ?? 0); count++) await coming.next();
+    for (let count = 0; count < (before ?? 0); count++) await blockIds.next();
     if (before !== undefined) continue;
     yield header(path, layer.sizeBytes);
-    written.set(path, yield* layerBytes(layer, coming, read));
+    written.set(path, yield* layerBytes(layer, blockIds, read));
     yield* padding(layer.sizeBytes);
   }
   const { mediaType, bytes } = manifest;
@@ -49,24 +49,24 @@ export async function* imageArchive(
     manifests: [{ mediaType, digest, size: bytes.length, annotations }],
   };
   const configPath = blobPath(manifest.config.digest);
-  const forOthers = [{ Config: configPath, RepoTags: [normalizeImage(reference)], Layers: paths }];
+  const legacyManifest = [{ Config: configPath, RepoTags: [normalizeImage(reference)], Layers: paths }];
   yield* file(configPath, config);
   yield* file(blobPath(digest), bytes);
   yield* file('oci-layout', jsonBytes({ imageLayoutVersion: '1.0.0' }));
   yield* file('index.json', jsonBytes(index));
-  yield* file('manifest.json', jsonBytes(forOthers));
+  yield* file('manifest.json', jsonBytes(legacyManifest));
   yield new Uint8Array(2 * BLOCK);
 }
 
 /** Returns how many blocks it had. */
 export async function* layerBytes(
   { diffId, sizeBytes }: LayerOutline,
-  coming: AsyncIterator<ChunkId, void>,
+  blockIds: AsyncIterator<ChunkId, void>,
   read: ReadBlock,
 ): AsyncGenerator<Uint8Array, number, undefined> {
   let count = 0;
   for (let size = 0; size < sizeBytes; count++) {
-    const block = await coming.next();
+    const block = await blockIds.next();
     const bytes = block.done ? undefined : await read(block.value);
     size += bytes?.length ?? 0;
     if (bytes === undefined || size > sizeBytes) throw damaged(`its layer ${diffId}`);

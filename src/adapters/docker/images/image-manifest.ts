@@ -35,8 +35,8 @@ export function readManifest(bytes: Uint8Array): ImageManifest {
   const { mediaType = `${OCI}.manifest.v1+json`, config, layers } = (content ?? {}) as Record<string, unknown>;
   if (typeof mediaType !== 'string' || !isBlob(config) || !Array.isArray(layers) || !layers.every(isBlob))
     throw new Error('its manifest cannot be read');
-  const strange = layers.find((layer) => !LAYERS.has(layer.mediaType))?.mediaType;
-  if (strange !== undefined) throw new Error(`a layer is of the kind ${strange}, which not every engine takes`);
+  const unsupported = layers.find((layer) => !LAYERS.has(layer.mediaType))?.mediaType;
+  if (unsupported !== undefined) throw new Error(`a layer is of the kind ${unsupported}, which not every engine takes`);
   return { bytes, mediaType, config, layers };
 }
 

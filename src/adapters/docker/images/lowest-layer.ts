@@ -1,6 +1,6 @@
 import { dockerClient } from '../docker-client.ts';
 import type { EngineApi } from '../engine-api.ts';
-import { escapedReference, inspectImage, PASSING } from './engine-images.ts';
+import { escapedReference, inspectImage, TEMPORARY_LABEL } from './engine-images.ts';
 
 // What an engine is to load, it writes to its disk whole before it looks at the first layer. What it is to import, it unpacks as it
 // comes. That makes an image of one layer, and where the engine then loads an image that begins with that layer, it has it already.
@@ -18,7 +18,7 @@ export async function importLayer(
   onSent: (piece: Uint8Array) => void,
   call: { readonly signal: AbortSignal; readonly timeoutMs: number },
 ): Promise<string> {
-  const query = { fromSrc: '-', changes: `LABEL ${PASSING}=true` };
+  const query = { fromSrc: '-', changes: `LABEL ${TEMPORARY_LABEL}=true` };
   const answer = await api.upload({ ...call, method: 'POST', path: '/images/create', query }, tar, onSent);
   const id = /"status":"(sha256:[0-9a-f]{64})"/.exec(answer)?.[1];
   if (id === undefined) throw new Error(`the engine imported nothing: ${answer.slice(-500)}`);
@@ -38,7 +38,7 @@ export async function removeImported(api: EngineApi, id: string): Promise<void> 
 
 /** Of agents that were ended while they imported. Only those made before `beforeMs`, by the engine's clock: others may be in use. */
 export async function removeLeftovers(api: EngineApi, beforeMs: number): Promise<void> {
-  const query = { filters: JSON.stringify({ label: [PASSING] }) };
+  const query = { filters: JSON.stringify({ label: [TEMPORARY_LABEL] }) };
   const left = await dockerClient(api, { timeoutMs: SHORT_MS })
     .listImages(query)
     .catch(() => []);

@@ -84,22 +84,22 @@ export async function takeFile(
 ): Promise<SavedFile> {
   const hash = createHash('sha256');
   const blocks: Promise<ChunkId>[] = [];
-  const room = Array.from({ length: BLOCKS_AT_ONCE }, () => Buffer.allocUnsafeSlow(LIMITS.chunkBytes));
+  const buffers = Array.from({ length: BLOCKS_AT_ONCE }, () => Buffer.allocUnsafeSlow(LIMITS.chunkBytes));
   let filled = 0;
   let sizeBytes = 0;
-  let told = Promise.resolve();
-  const block = (): Buffer => room[blocks.length % room.length] as Buffer;
+  let reported = Promise.resolve();
+  const block = (): Buffer => buffers[blocks.length % buffers.length] as Buffer;
   const flush = async (): Promise<void> => {
     const bytes = block().subarray(0, filled);
     hash.update(bytes);
     const stored = sink.store(bytes);
     blocks.push(stored);
-    told = Promise.all([stored, told]).then(([id]) => onBlock(id));
-    told.catch(() => {}); // said below
+    reported = Promise.all([stored, reported]).then(([id]) => onBlock(id));
+    reported.catch(() => {}); // said below
     sizeBytes += filled;
     filled = 0;
     // Its place is the next one's.
-    await blocks[blocks.length - room.length];
+    await blocks[blocks.length - buffers.length];
   };
   for await (const piece of source)
     for (let at = 0; at < piece.length; ) {
@@ -110,7 +110,7 @@ export async function takeFile(
       if (filled === LIMITS.chunkBytes) await flush();
     }
   if (filled > 0) await flush();
-  await told;
+  await reported;
   return { digest: `sha256:${hash.digest('hex')}`, sizeBytes, blocks: await Promise.all(blocks) };
 }
 

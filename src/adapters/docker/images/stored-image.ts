@@ -25,7 +25,7 @@ import { type BlockSink, layersOf, takeFile } from './saved-image.ts';
 const PIECE_BYTES = 1024 * 1024;
 /** The kinds of a line. */
 const FILE = 1;
-const REST = 2;
+const SEGMENT = 2;
 
 interface Line {
   readonly type: number;
@@ -44,7 +44,7 @@ export interface StoredImage {
 }
 
 /** Throws when it cannot be read here, or is not what it should be: then `docker save` is left. */
-export async function packKept(
+export async function packStored(
   { outline, read }: StoredImage,
   sink: BlockSink,
   signal: AbortSignal,
@@ -73,37 +73,37 @@ export async function imageInOverlay({ Id, GraphDriver }: InspectedImage): Promi
   if (directories.length !== diffIds.length) throw new Error('it has not as many directories as layers');
   let chainId = '';
   /** What else was in the tar of each. */
-  const rests = diffIds.map((diffId) => {
+  const tarSplitPaths = diffIds.map((diffId) => {
     chainId = chainId === '' ? diffId : `sha256:${hash('sha256', `${chainId} ${diffId}`, 'hex')}`;
     return join(root, 'layerdb', ...chainId.split(':'), 'tar-split.json.gz');
   });
-  const sizes = await Promise.all(rests.map(sizeOfTar));
+  const sizes = await Promise.all(tarSplitPaths.map(sizeOfTar));
   const layers = diffIds.map((diffId, i) => ({ diffId, sizeBytes: sizes[i] as number }));
   return {
     outline: { config: Uint8Array.from(config), layers },
-    read: (i, signal) => tarOf(directories[i] as string, rests[i] as string, signal),
+    read: (i, signal) => tarOf(directories[i] as string, tarSplitPaths[i] as string, signal),
   };
 }
 
-async function sizeOfTar(rest: string): Promise<number> {
+async function sizeOfTar(tarSplitPath: string): Promise<number> {
   let bytes = 0;
-  for await (const { type, size, payload } of linesOf(rest))
-    bytes += type === FILE ? (size ?? 0) : type === REST && payload ? Buffer.byteLength(payload, 'base64') : 0;
+  for await (const { type, size, payload } of linesOf(tarSplitPath))
+    bytes += type === FILE ? (size ?? 0) : type === SEGMENT && payload ? Buffer.byteLength(payload, 'base64') : 0;
   return bytes;
 }
 
 /** The tar of a layer. */
 async function* tarOf(
   directory: string,
-  rest: string,
+  tarSplitPath: string,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const inside = `${Buffer.from(realpathSync(directory)).toString('latin1')}/`;
   const piece = Buffer.allocUnsafeSlow(PIECE_BYTES);
   let filled = 0;
-  for await (const line of linesOf(rest)) {
+  for await (const line of linesOf(tarSplitPath)) {
     const fd = line.type === FILE && (line.size ?? 0) > 0 ? openInside(inside, line) : undefined;
-    const bytes = Buffer.from((line.type === REST && line.payload) || '', 'base64');
+    const bytes = Buffer.from((line.type === SEGMENT && line.payload) || '', 'base64');
     const length = fd === undefined ? bytes.length : (line.size as number);
     try {
       for (let done = 0; done < length; ) {

@@ -46,7 +46,7 @@ function sealAll(sealer: ParallelSealer): readonly string[] {
   return digests;
 }
 
-describe('SecondSealer', () => {
+describe('ParallelSealer', () => {
   const { here } = sealerHere();
   const expected = Array.from({ length: CHUNKS }, (_, i) => Buffer.from(here(chunkOf(i)).digest).toString('hex'));
 
@@ -87,7 +87,7 @@ describe('SecondSealer', () => {
 
 describe('storeLater', () => {
   it('stores as store does', () => {
-    const dir = mkdtempSync(join(tmpdir(), 'second-sealer-'));
+    const dir = mkdtempSync(join(tmpdir(), 'parallel-sealer-'));
     const open = (name: string) =>
       openChunkFiles({ dir: join(dir, name), dataKeys: DATA_KEYS, quotaBytes: null, ballastBytes: 0 });
     const [one, two] = [open('one'), open('two')];

@@ -7,7 +7,7 @@ import { TaskOrgError } from '../../../src/model/errors.ts';
 let closedStreams = 0;
 let leftBehind: Uint8Array<ArrayBuffer> | undefined;
 
-const duties = {
+const methods = {
   double: (n: number) => 2 * n,
   refuse: (field: string) => {
     throw new TaskOrgError('invalid_input', 'no', {
@@ -32,6 +32,6 @@ const duties = {
     new Promise<string>((resolve) => signal.addEventListener('abort', () => resolve('nobody hears this'))),
   die: () => process.exit(3),
 };
-export type SampleWorkerMethods = typeof duties;
+export type SampleWorkerMethods = typeof methods;
 
-if (parentPort !== null) serve(parentPort, duties, () => {});
+if (parentPort !== null) serve(parentPort, methods, () => {});

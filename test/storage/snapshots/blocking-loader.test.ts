@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { allHere, newComing } from '../../../src/storage/snapshots/flag.ts';
+import { endDownload, newDownloadFlag } from '../../../src/storage/snapshots/flag.ts';
 import { BlockingLoader } from '../../../src/storage/snapshots/blocking-loader.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
@@ -11,7 +11,7 @@ const go = (): void => {};
 /** Not there at the first `misses` looks. */
 function loader(misses: number, onMiss: () => void = go) {
   let looks = 0;
-  const isThere = (): boolean => {
+  const exists = (): boolean => {
     if (looks++ >= misses) return true;
     onMiss();
     return false;
@@ -20,21 +20,21 @@ function loader(misses: number, onMiss: () => void = go) {
     if (looks >= misses) return bytes;
     throw new TaskOrgError('not_found', 'not here');
   };
-  return new BlockingLoader({ load, isThere });
+  return new BlockingLoader({ load, exists });
 }
 
 describe('a chunk that is not here', () => {
   it('is waited for while chunks come', () => {
     const chunks = loader(3);
-    expect(chunks.during(newComing(), go, () => chunks.load(id))).toBe(bytes);
+    expect(chunks.during(newDownloadFlag(), go, () => chunks.load(id))).toBe(bytes);
   });
 
   it('is looked for once more when nothing comes any more: it may have been the last', () => {
-    const coming = newComing();
-    const once = loader(1, () => allHere(coming));
-    expect(once.during(coming, go, () => once.load(id))).toBe(bytes);
-    const never = loader(Number.POSITIVE_INFINITY, () => allHere(coming));
-    expect(() => never.during(coming, go, () => never.load(id))).toThrow('not here');
+    const downloadFlag = newDownloadFlag();
+    const once = loader(1, () => endDownload(downloadFlag));
+    expect(once.during(downloadFlag, go, () => once.load(id))).toBe(bytes);
+    const never = loader(Number.POSITIVE_INFINITY, () => endDownload(downloadFlag));
+    expect(() => never.during(downloadFlag, go, () => never.load(id))).toThrow('not here');
   });
 
   it('is not waited for when the work is to end, nor without anything on its way, nor afterwards', () => {
@@ -42,7 +42,7 @@ describe('a chunk that is not here', () => {
       throw new Error('ended');
     };
     const chunks = loader(Number.POSITIVE_INFINITY);
-    expect(() => chunks.during(newComing(), end, () => chunks.load(id))).toThrow('ended');
+    expect(() => chunks.during(newDownloadFlag(), end, () => chunks.load(id))).toThrow('ended');
     expect(() => chunks.during(undefined, go, () => chunks.load(id))).toThrow('not here');
     expect(() => chunks.load(id)).toThrow('not here');
   });

@@ -12,7 +12,7 @@ const PIECE_BYTES = 8 * 1024;
 /** More than are offered at once. */
 const PIECES = 5_000;
 
-const dir = mkdtempSync(join(tmpdir(), 'second-reader-'));
+const dir = mkdtempSync(join(tmpdir(), 'parallel-reader-'));
 const fd = openSync(join(dir, 'file'), 'w+');
 afterAll(() => {
   closeSync(fd);
@@ -28,7 +28,7 @@ const known: readonly Placed[] = Array.from({ length: PIECES }, (_, i) => {
 });
 /** What the first thread finds. */
 const changedAt = new Set<number>();
-const isStill = ({ at }: Placed): boolean => !changedAt.has(at);
+const isUnchanged = ({ at }: Placed): boolean => !changedAt.has(at);
 
 /** Writes to some pieces, and expects just those that were written since the beginning. */
 function writeAndCompare(reader: ParallelReader, compare: (placed: Placed) => boolean): void {
@@ -40,7 +40,7 @@ function writeAndCompare(reader: ParallelReader, compare: (placed: Placed) => bo
   expect([...reader.changed(known, compare)]).toEqual(expected);
 }
 
-describe.skipIf(lacks('two-cores'))('SecondReader', () => {
+describe.skipIf(lacks('two-cores'))('ParallelReader', () => {
   it('finds what one thread finds, with a part of it read by another', () => {
     const reader = new ParallelReader(TAG_KEY);
     let here = PIECES;
@@ -48,7 +48,7 @@ describe.skipIf(lacks('two-cores'))('SecondReader', () => {
       here = 0;
       writeAndCompare(reader, (placed) => {
         here++;
-        return isStill(placed);
+        return isUnchanged(placed);
       });
     }
     reader.close();
@@ -61,10 +61,10 @@ describe.skipIf(lacks('two-cores'))('SecondReader', () => {
       expect(() =>
         reader.changed(known, (placed) => {
           if (left-- === 0) throw new Error('the pause is over');
-          return isStill(placed);
+          return isUnchanged(placed);
         }),
       ).toThrow('the pause is over');
-      writeAndCompare(reader, isStill);
+      writeAndCompare(reader, isUnchanged);
     }
     reader.close();
   });
@@ -72,7 +72,7 @@ describe.skipIf(lacks('two-cores'))('SecondReader', () => {
   it('leaves all to the first thread where the other one fails', () => {
     // No key of that length.
     const reader = new ParallelReader(new Uint8Array(1));
-    for (let rounds = 0; rounds < 5; rounds++) writeAndCompare(reader, isStill);
+    for (let rounds = 0; rounds < 5; rounds++) writeAndCompare(reader, isUnchanged);
     reader.close();
   });
 });

@@ -19,7 +19,7 @@ import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
-import { recall, recordRestored } from '../../../src/storage/snapshots/restore-cache.ts';
+import { loadRestoreCache, recordRestored } from '../../../src/storage/snapshots/restore-cache.ts';
 import { RACY_MS } from '../../../src/storage/snapshots/tree.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
 import { anyTree, bytesOf, makeTree } from '../../fixtures/random-trees.ts';
@@ -40,7 +40,7 @@ async function settled(): Promise<void> {
 }
 
 /** The tree laid out as a data set of its own. */
-async function laidOut(source: string): Promise<{ readonly root: ChunkId; readonly target: string }> {
+async function restored(source: string): Promise<{ readonly root: ChunkId; readonly target: string }> {
   const { root } = await capture(source, null);
   const target = mkdtempSync(join(dir, 'target-'));
   await trees.restore(root, parts(target), never, { set: target });
@@ -55,13 +55,13 @@ describe('the first snapshot after a restore', () => {
     const source = mkdtempSync(join(dir, 'source-'));
     for (const [i, name] of ['pages', 'resting'].entries()) writeFileSync(join(source, name), bytesOf(32 * MIB, i));
     for (let i = 0; i < 100; i++) writeFileSync(join(source, `small-${i}`), bytesOf(20_000, i));
-    const { root, target } = await laidOut(source);
+    const { root, target } = await restored(source);
 
     const before = bytesRead();
     expect(await capture(target, root)).toMatchObject({ root, newChunks: 0 });
     expect(bytesRead() - before).toBeLessThan(2 * MIB);
 
-    const again = await laidOut(source);
+    const again = await restored(source);
     const fd = openSync(join(again.target, 'pages'), 'r+');
     writeSync(fd, 'changed in place', 17 * MIB);
     closeSync(fd);
@@ -77,13 +77,13 @@ describe('the first snapshot after a restore', () => {
   }) => {
     const source = mkdtempSync(join(dir, 'source-'));
     writeFileSync(join(source, 'a'), bytesOf(200_000, 1));
-    const { root, target } = await laidOut(source);
+    const { root, target } = await restored(source);
     const chunks = openChunkFiles(chunksIn(dir));
     onTestFinished(() => chunks.close());
-    const job = { root, previous: root, parts: parts(target), memoryPath: join(dir, 'note') };
+    const job = { root, previous: root, parts: parts(target), cachePath: join(dir, 'note') };
     const isTrusted = (restoreEndedAt: number) => {
-      recordRestored(job.memoryPath, job, restoreEndedAt);
-      return recall(job, chunks, () => {})?.parts[0]?.root.children[0]?.known;
+      recordRestored(job.cachePath, job, restoreEndedAt);
+      return loadRestoreCache(job, chunks, () => {})?.parts[0]?.root.children[0]?.known;
     };
     // What Date.now() returns at the instant of the change.
     const changedAt = Number(statSync(join(target, 'a'), { bigint: true }).ctimeMs);
@@ -118,7 +118,7 @@ describe('the first snapshot after a restore', () => {
         writeFileSync(join(source, name), bytesOf(200_000, name.length));
         utimesSync(join(source, name), 1e9, 1e9);
       }
-      const { root, target } = await laidOut(source);
+      const { root, target } = await restored(source);
       make(target);
       const copy = mkdtempSync(join(dir, 'copy-'));
       await trees.restore((await capture(target, root)).root, parts(copy), never);
@@ -129,7 +129,7 @@ describe('the first snapshot after a restore', () => {
   it('reads all where the restored snapshot is not here any more', async () => {
     const source = mkdtempSync(join(dir, 'source-'));
     writeFileSync(join(source, 'a'), bytesOf(200_000, 3));
-    const { root, target } = await laidOut(source);
+    const { root, target } = await restored(source);
     for (const shelf of readdirSync(join(dir, 'chunks')).filter((name) => name.length === 2))
       rmSync(join(dir, 'chunks', shelf), { recursive: true });
     const taken = await capture(target, root);
@@ -144,10 +144,10 @@ describe('the first snapshot after a restore', () => {
       fc.asyncProperty(anyTree, anyTree, async (entries, added) => {
         const source = mkdtempSync(join(dir, 'source-'));
         makeTree(source, entries);
-        const { root, target } = await laidOut(source);
+        const { root, target } = await restored(source);
         expect(await capture(target, root)).toMatchObject({ root, newChunks: 0 });
 
-        const again = await laidOut(source);
+        const again = await restored(source);
         mkdirSync(join(again.target, 'added'), { recursive: true });
         makeTree(join(again.target, 'added'), added);
         const copy = mkdtempSync(join(dir, 'copy-'));

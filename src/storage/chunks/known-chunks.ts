@@ -25,14 +25,14 @@ export class KnownChunks {
   #fd: number | undefined;
   readonly #host: StoreHost;
   readonly #secret: Buffer;
-  readonly #markKey: KeyObject;
+  readonly #fingerprintKey: KeyObject;
   readonly #entry = Buffer.alloc(ENTRY_BYTES);
 
   /** `key`: the data key that seals now. */
   constructor(host: StoreHost, path: string, key: Uint8Array) {
     this.#host = host;
     this.#secret = createHmac('sha256', key).update('task-org known chunks v1').digest();
-    this.#markKey = createSecretKey(this.#secret);
+    this.#fingerprintKey = createSecretKey(this.#secret);
     try {
       this.#fd = host.openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600);
     } catch (cause) {
@@ -41,26 +41,26 @@ export class KnownChunks {
     }
   }
 
-  markOf(plain: Uint8Array): Buffer {
-    return gmac(this.#markKey, plain);
+  fingerprintOf(plain: Uint8Array): Buffer {
+    return gmac(this.#fingerprintKey, plain);
   }
 
-  find(mark: Buffer): Omit<StoredChunk, 'isNew'> | undefined {
+  find(fingerprint: Buffer): Omit<StoredChunk, 'isNew'> | undefined {
     const entry = this.#entry;
-    for (const place of placesOf(mark))
-      if (this.#read(place) && this.#checkOf(mark, entry).equals(entry.subarray(AT.check)))
+    for (const offset of offsetsOf(fingerprint))
+      if (this.#read(offset) && this.#checkOf(fingerprint, entry).equals(entry.subarray(AT.check)))
         return { id: chunkIdOf(entry.subarray(0, DIGEST_BYTES)), storedBytes: entry.readUInt32BE(AT.size) };
     return undefined;
   }
 
-  remember(mark: Buffer, { id, storedBytes }: Omit<StoredChunk, 'isNew'>): void {
+  remember(fingerprint: Buffer, { id, storedBytes }: Omit<StoredChunk, 'isNew'>): void {
     const entry = this.#entry;
     if (this.#fd === undefined) return;
-    const [small, large] = placesOf(mark);
+    const [small, large] = offsetsOf(fingerprint);
     const isFree = !this.#read(small) || entry.every((byte) => byte === 0);
     entry.set(chunkDigest(id));
     entry.writeUInt32BE(storedBytes, AT.size);
-    this.#checkOf(mark, entry).copy(entry, AT.check);
+    this.#checkOf(fingerprint, entry).copy(entry, AT.check);
     try {
       this.#host.writeSync(this.#fd, entry, 0, ENTRY_BYTES, isFree ? small : large);
     } catch {
@@ -79,17 +79,17 @@ export class KnownChunks {
   }
 
   /** The entry at that place, if the file goes so far. */
-  #read(place: number): boolean {
-    return this.#fd !== undefined && this.#host.readSync(this.#fd, this.#entry, 0, ENTRY_BYTES, place) === ENTRY_BYTES;
+  #read(offset: number): boolean {
+    return this.#fd !== undefined && this.#host.readSync(this.#fd, this.#entry, 0, ENTRY_BYTES, offset) === ENTRY_BYTES;
   }
 
-  #checkOf(mark: Buffer, entry: Buffer): Buffer {
-    const bound = Buffer.concat([this.#secret, mark, entry.subarray(0, AT.check)]);
+  #checkOf(fingerprint: Buffer, entry: Buffer): Buffer {
+    const bound = Buffer.concat([this.#secret, fingerprint, entry.subarray(0, AT.check)]);
     return hash('sha256', bound, 'buffer').subarray(0, ENTRY_BYTES - AT.check);
   }
 }
 
-function placesOf(mark: Buffer): readonly [number, number] {
-  const number = mark.readUInt32BE(0);
+function offsetsOf(fingerprint: Buffer): readonly [number, number] {
+  const number = fingerprint.readUInt32BE(0);
   return [(number % TABLES[0]) * ENTRY_BYTES, (TABLES[0] + (number % TABLES[1])) * ENTRY_BYTES];
 }
