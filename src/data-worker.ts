@@ -1,8 +1,8 @@
 import { parentPort, workerData } from 'node:worker_threads';
 import type { WorkerStart } from './adapters/worker/data-worker-file.ts';
 
-// The program of every worker thread that handles data: hashing, compressing and reading disks never hold up the agent's own
-// thread. Which duties it has is said when it is started (adapters/worker/README.md).
+// The entry point of the data worker threads, which keep hashing, compression and disk reads off the agent's main thread. The
+// role selects what a thread does (adapters/worker/README.md).
 
 const { role, options } = workerData as WorkerStart;
 if (parentPort === null) throw new Error('data-worker runs as a worker thread only');

@@ -1,27 +1,24 @@
 import type { ChunkId } from '../model/backups.ts';
 import type { DirectChunks } from './direct-chunks.ts';
 
-/**
- * The chunk store of this machine as the agent's own thread sees it: everything happens on a worker thread. Beside it, other threads
- * may store and load chunks (`ChunkFiles`).
- */
+/** The main thread's handle to this machine's chunk store. The work runs on a worker; other threads may use `ChunkFiles` meanwhile. */
 export interface ChunkStore extends DirectChunks {
   /**
-   * Which of them are here. Those are not collected for `leaseMs`, whatever crashes; ask again before it ends where a backup takes
-   * longer. At most LIMITS.chunkIdsPerCall.
+   * Reports which chunks are stored, and pins those against collection for `leaseMs`, even across a crash. A longer backup must
+   * ask again before the lease ends. At most LIMITS.chunkIdsPerCall ids.
    */
   has(ids: readonly ChunkId[], leaseMs: number, signal: AbortSignal): Promise<readonly boolean[]>;
   /**
-   * Takes chunks from a peer, in their stored form; they are on disk when it resolves, and kept as by `has`. Throws invalid_input
-   * when bytes are not those of their id, disk_full; those before it may be here then. At most LIMITS.chunkIdsPerCall. `later`: they are
-   * on disk, and seen by other threads, once `flush` has resolved. The bytes change hands: they are not to be used afterwards.
+   * Stores up to LIMITS.chunkIdsPerCall chunks from a peer and pins them like `has`. They are durable when it resolves; with
+   * `later`, they are durable and visible to other threads only after `flush`. Throws invalid_input if bytes do not match their
+   * id, or disk_full; earlier chunks of the call may then be stored. The buffers are transferred and must not be used again.
    */
   accept(chunks: readonly StoredBytes[], leaseMs: number, signal: AbortSignal, later?: boolean): Promise<void>;
-  /** Everything accepted so far is on disk when it resolves. A sync takes its time, however little there is: not too often. */
+  /** Makes all accepted chunks durable. A sync is slow however little was written, so call it sparingly. */
   flush(signal: AbortSignal): Promise<void>;
   /**
-   * Chunks in their stored form, verified, in the order of `ids`; undefined for those that are not here. Ends early, after the chunk
-   * that brings it to `maxBytes`: ask again for the others.
+   * Verified stored forms in the order of `ids`, with undefined for a missing chunk. Stops after the chunk that reaches
+   * `maxBytes`; ask again for the rest.
    */
   raw(
     ids: readonly ChunkId[],
@@ -29,15 +26,12 @@ export interface ChunkStore extends DirectChunks {
     signal: AbortSignal,
   ): Promise<readonly (Uint8Array<ArrayBuffer> | undefined)[]>;
   usage(signal: AbortSignal): Promise<ChunkUsage>;
-  /**
-   * Reads chunks again and verifies them, from where the last call ended (null: from the first), about `maxBytes` a call: the caller
-   * sets the pace.
-   */
+  /** Verifies about `maxBytes` of chunks, continuing from `after` (null: the start). The caller sets the pace. */
   scrub(after: string | null, maxBytes: number, signal: AbortSignal): Promise<Scrubbed>;
   /**
-   * Mark and sweep: deletes what is not among `live`, not kept by `has` or `accept`, and was last stored or asked for more than
-   * `graceMs` ago. Chunks stored or asked for meanwhile survive. The grace must be longer than the longest backup or restore takes
-   * until its record is committed. One at a time: throws busy.
+   * Mark and sweep: deletes chunks that are not in `live`, are not pinned, and were last stored or requested more than `graceMs`
+   * ago. Chunks stored or requested during the collection survive. `graceMs` must exceed the time that the longest backup or
+   * restore needs to commit its record. Throws busy if a collection is already running.
    */
   collect(live: Ids, graceMs: number, signal: AbortSignal): Promise<Collected>;
   close(): Promise<void>;
@@ -51,22 +45,22 @@ export interface StoredBytes {
 }
 
 export interface ChunkUsage {
-  /** Estimated from a part of the store where it is large, about 2 % off. */
+  /** For a large store this is estimated from a sample, to about 2 %. */
   readonly usedBytes: number;
   readonly chunks: number;
   readonly quotaBytes: number;
   readonly ballastBytes: number;
-  /** Free on the disk, to whoever comes. */
+  /** Disk space available to unprivileged users. */
   readonly freeBytes: number;
   /** What can still be stored before the quota or the ballast is reached. */
   readonly availableBytes: number;
 }
 
 export interface Scrubbed {
-  /** Damaged and set aside, now or earlier, and no good one has come since: to be fetched again. */
+  /** Chunks that were quarantined, now or earlier, and have not been replaced. They need to be fetched again. */
   readonly spoiled: readonly ChunkId[];
   readonly verifiedBytes: number;
-  /** For the next call; null: that was the last chunk. */
+  /** `after` for the next call; null at the end. */
   readonly next: string | null;
 }
 

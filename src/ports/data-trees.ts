@@ -4,21 +4,20 @@ import type { ChunkId, DataPart, DataSize } from '../model/backups.ts';
 export type { DataPart };
 
 /**
- * Directory trees in and out of the chunk store, on worker threads: nothing heavy runs on the agent's own thread.
- * A snapshot's root chunk and the index chunks below it name every file (name bytes, mode, owner, times, links, xattrs, holes)
- * and its content chunks.
+ * Captures directory trees into the chunk store and restores them, on worker threads. A snapshot's root chunk and the index
+ * chunks below it list every file (name bytes, mode, owner, times, links, xattrs, holes) and its content chunks.
  */
 export interface DataTrees {
   /**
-   * Snapshots the parts as they are at one instant: reads while the replica runs, pauses it, reads what changed, resumes it, and only
-   * then chunks what was read last. Files that the `previous` snapshot of this machine has unchanged are not read again. All its
-   * chunks, and the files that it was read from, are durable here when it resolves. `freeze.resume` is called whatever happens.
+   * Snapshots the parts as of one instant: reads while the replica runs, pauses it, reads what changed, resumes it, and only then
+   * chunks that last data. Files unchanged since this machine's `previous` snapshot are not read again. When it resolves, the
+   * chunks and the files they were read from are durable here. `freeze.resume` follows every pause, even on failure.
    */
   capture(request: CaptureRequest, signal: AbortSignal): Promise<Capture>;
   /**
-   * Lays a snapshot into the parts' directories, which must be empty or not there; exact in bytes, owner, modes, links, holes,
-   * xattrs and times; nothing can land outside them. Every chunk must be here already, or on its way (`coming`). Content is durable when
-   * it resolves.
+   * Restores a snapshot into the parts' directories, which must be empty or absent. Bytes, owners, modes, links, holes, xattrs
+   * and times are exact, and nothing can be written outside the directories. Every chunk must be stored here or be part of
+   * `download`. The content is durable when it resolves.
    */
   restore(
     root: ChunkId,
@@ -27,43 +26,41 @@ export interface DataTrees {
     options?: RestoreOptions,
   ): Promise<{ readonly files: number; readonly sizeBytes: number }>;
   /**
-   * Ids below a root (itself first), level by level: index chunks before what they name, so that a fetching peer can ask for a
-   * batch, store it, and go on. Throws not_found naming the first index chunk that is not here. `than`: what an earlier snapshot
-   * shares with it is left out (found by its index alone, so the cost is in the change).
+   * Yields the root and the ids below it level by level, so a fetching peer can store one batch before it needs the next. Throws
+   * not_found with the first missing index chunk. Chunks shared with the earlier snapshot `than` are omitted; only the indexes
+   * are compared, so the cost is proportional to the change.
    */
   chunksOf(root: ChunkId, signal: AbortSignal, than?: ChunkId): AsyncIterable<readonly ChunkId[]>;
-  /** Files of a snapshot in order of their paths, for listings and comparisons. */
+  /** The snapshot's files in path order. */
   list(root: ChunkId, signal: AbortSignal): AsyncIterable<readonly TreeFile[]>;
-  /** One file's content. */
   read(root: ChunkId, path: string, signal: AbortSignal): AsyncIterable<Uint8Array>;
   /**
-   * The threads of a restore run for a minute from now on, so that one begins at once: starting them takes longer than a small one.
-   * Cheap when they do.
+   * Keeps the restore threads running for the next minute, because starting them takes longer than a small restore. Cheap to
+   * repeat.
    */
   prewarm(): Promise<void>;
-  /** Names of a snapshot's parts. */
   parts(root: ChunkId, signal: AbortSignal): Promise<readonly string[]>;
   /**
-   * A file, or a directory with all below it, in the order of the tree: each entry, then its content in pieces (`sizeBytes` in all).
-   * `path` as in `list`; a part's name is all of that part, empty everything. Yields nothing where there is no such path.
+   * Yields a file or a whole directory in tree order: each entry, then its content in pieces that add up to `sizeBytes`. `path`
+   * is as in `list`; a part's name selects that part, and '' everything. Yields nothing for an unknown path.
    */
   walk(root: ChunkId, path: string, signal: AbortSignal): AsyncIterable<TreeEntry | Uint8Array>;
-  /** What differs in `newer`, in the order of the names. Contents and links count; owners, modes and times do not. */
+  /** The differences in name order. Contents and link targets count; owners, modes and times do not. */
   changes(older: ChunkId, newer: ChunkId, signal: AbortSignal): AsyncIterable<readonly TreeChange[]>;
-  /** Compares what stands in the parts' directories with a snapshot, byte by byte: the first difference in plain words, or empty. */
+  /** Compares the directories with a snapshot byte by byte. Returns a description of the first difference, or ''. */
   difference(root: ChunkId, parts: readonly DataPart[], signal: AbortSignal): Promise<string>;
   /**
-   * Compares directories that should equal a snapshot with it, by content, and durably repairs damaged files in place. Parts of the
-   * snapshot that are not in `parts` are skipped. Nobody may write there meanwhile.
+   * Compares directories that should equal a snapshot with it, by content, and durably repairs damaged files in place. Parts of
+   * the snapshot that are not in `parts` are skipped. Nothing else may write there meanwhile.
    */
   repair(root: ChunkId, parts: readonly DataPart[], options: RepairOptions, signal: AbortSignal): Promise<RepairResult>;
-  /** Compares a snapshot with directories that may be in use, as far as they have not changed since. Uses no cache. */
+  /** Compares a snapshot with directories that may be in use, skipping entries that changed after it. Uses no cache. */
   compareLive(request: LiveRequest, signal: AbortSignal): Promise<LiveFindings>;
   close(): Promise<void>;
 }
 
 export interface RepairOptions {
-  /** Accepts what somebody may have done on purpose: changes that modification times show, further files, modes and owners. */
+  /** Accepts changes that may be deliberate: files with a new modification time, extra files, modes and owners. */
   readonly keepEdits: boolean;
   /** One thread at low priority, reading from the disk instead of the page cache. */
   readonly background: boolean;
@@ -78,7 +75,7 @@ export interface RepairResult {
   readonly mismatch: string;
   /** A part whose index is lost counts as one. */
   readonly uncheckedFiles: number;
-  /** Read from the files. */
+  /** Bytes read from the files. */
   readonly bytes: number;
 }
 
@@ -92,28 +89,28 @@ export interface LiveRequest {
   readonly bytesPerSecond?: number;
 }
 
-/** By the kernel's own clocks, in ms: the one that file times come from, and the monotonic one that all threads share. */
+/** In ms, by two kernel clocks: the one that file times come from, and the monotonic one that all threads share. */
 export interface Instant {
   readonly wall: number;
   readonly mono: number;
 }
 
 export interface RestoreOptions {
-  /** The data set that it will be: its next snapshot reads what was changed since only. To be given where nobody writes there yet. */
+  /** The data set being restored, so that its next snapshot reads only what changed. Give it only if nothing writes there yet. */
   readonly set?: string;
   /**
-   * Directories beside them in which an earlier snapshot stands as it was laid out. What is the same is moved from there, so that the cost
-   * is in the change; they are worth nothing afterwards.
+   * Directories on the same file system that hold an unmodified restore of an earlier snapshot. Matching files are moved from
+   * there, so the cost is proportional to the change. The directories are unusable afterwards.
    */
   readonly former?: { readonly root: ChunkId; readonly parts: readonly DataPart[] } | undefined;
-  /** All chunks are here when it resolves. What is here before may be laid out before; the restore fails as it does. */
+  /** Resolves when all chunks have arrived. The restore may start on those already here, and fails if this rejects. */
   readonly download?: Promise<unknown>;
 }
 
 export interface TreeEntry extends TreeFile {
   readonly uid: number;
   readonly gid: number;
-  /** Where a link leads. */
+  /** The target of a symbolic link. */
   readonly target: string;
 }
 
@@ -126,12 +123,12 @@ export interface TreeChange {
 }
 
 export interface CaptureRequest {
-  /** Names the data set: where the memory of its last snapshot on this machine is kept. */
+  /** Names the data set, which selects its scan cache on this machine. */
   readonly set: string;
   readonly parts: readonly DataPart[];
-  /** The last snapshot taken or restored here as that set; null: everything is read. */
+  /** The last snapshot of this set that was taken or restored here. With null, everything is read. */
   readonly previous: ChunkId | null;
-  /** Undefined for data that nobody writes. A resume is forced after `maxMs` even if the reading is not done: then the capture fails with `busy`. */
+  /** Undefined for data that nothing writes. After `maxMs` the replica is resumed by force and the capture fails with `busy`. */
   readonly freeze?: { pause(): Promise<void>; resume(): Promise<void>; readonly maxMs: number };
 }
 
@@ -139,11 +136,11 @@ export interface Capture {
   readonly root: ChunkId;
   readonly files: number;
   readonly sizeBytes: number;
-  /** Sockets, devices, mount points and subvolumes, which no snapshot has. */
+  /** Counts sockets, devices, mount points and subvolumes, which snapshots omit. */
   readonly leftOut?: number;
   /** The part of `files` and `sizeBytes` that is process memory, if any is. */
   readonly memory?: DataSize;
-  /** Chunks that were not in this store before, in stored form. */
+  /** Stored size of the chunks that were new to this store. */
   readonly newBytes: number;
   readonly newChunks: number;
   /** The longest pause; 0 when nothing was written meanwhile, so that none was needed. */
@@ -159,6 +156,6 @@ export interface TreeFile {
   readonly sizeBytes: number;
   readonly mode: number;
   readonly modifiedAt: number;
-  /** Equal digests: equal content. A large file that was written in place may have another than a new one of the same content. */
+  /** Equal digests mean equal content, but not the reverse: a large file's digest also depends on where it was cut into chunks. */
   readonly digest: string;
 }

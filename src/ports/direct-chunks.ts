@@ -1,20 +1,21 @@
 import type { ChunkId } from '../model/backups.ts';
 
 /**
- * Chunks from worker thread to worker thread, over connections of their own: a large transfer costs the agents' own threads nothing.
- * Never the only way: where no such connection can be had, chunks come over a stream of `Transport`.
+ * Transfers chunks between worker threads over dedicated connections, so that a large transfer costs the agents' main threads
+ * nothing. If no such connection can be made, callers fall back to a `Transport` stream.
  */
 export interface DirectChunks {
-  /** What one other machine needs to fetch chunks from here, for DIRECT_OFFER_MS. Throws unreachable where nobody can. */
+  /** Lets one other machine fetch chunks from here for DIRECT_OFFER_MS. Throws unreachable if this store cannot listen. */
   offerDirect(signal: AbortSignal): Promise<DirectOffer>;
   /**
-   * Fetches chunks and stores them as `accept` does with `later`; says which have come, as they do. Those that the other machine lacks
-   * do not. Throws unreachable when there is no connection or it broke, invalid_input for bytes that are not those of their id (nobody verified them before), disk_full.
+   * Fetches chunks, stores them like `accept` with `later`, and yields them as they arrive. Chunks that the other machine lacks
+   * are skipped. Throws unreachable if the connection fails, invalid_input if bytes do not match their id (the sender does not
+   * verify them), or disk_full.
    */
   fetchDirect(wanted: WantedChunks, signal: AbortSignal): AsyncIterable<readonly ArrivedChunk[]>;
 }
 
-/** To be told over an encrypted connection only. */
+/** Contains a secret: send it only over an encrypted connection. */
 export interface DirectOffer {
   readonly port: number;
   /** TLS with a pre-shared key (RFC 8446, section 2.2). */
@@ -30,7 +31,7 @@ export interface WantedChunks {
   readonly offer: DirectOffer;
   /** At most LIMITS.chunkIdsPerCall. */
   readonly ids: readonly ChunkId[];
-  /** How long they are kept at least, as by `accept`. */
+  /** How long the chunks are pinned, as in `accept`. */
   readonly leaseMs: number;
 }
 

@@ -6,19 +6,19 @@ import type { DirectChunks } from './direct-chunks.ts';
 export interface LayerOutline {
   /** Digest of the tar (Docker's diffID): `sha256:HEX`. */
   readonly diffId: string;
-  /** As it travels. */
+  /** Size in the form that is transferred. */
   readonly sizeBytes: number;
 }
 
-/** What is known of an image before its layers are read: its configuration, whose digest names it, and its layers, lowest first. */
+/** What is known of an image before its layers are read: its configuration, whose digest is its id, and its layers, lowest first. */
 export interface ImageOutline {
   readonly config: Uint8Array;
   readonly layers: readonly LayerOutline[];
-  /** Where containerd keeps it: the manifest. Its layers then travel as that one names them, which may be compressed; else as plain tars. */
+  /** Set for an image from containerd. Its layers are sent as the manifest names them, possibly compressed; others as plain tars. */
   readonly manifest?: Uint8Array | undefined;
 }
 
-/** A layer as it travels, cut into blocks of LIMITS.chunkBytes and a last one. */
+/** A layer cut into blocks of LIMITS.chunkBytes; the last may be shorter. */
 export interface ImageLayer extends LayerOutline {
   readonly blocks: readonly ChunkId[];
 }
@@ -27,46 +27,46 @@ export interface PackedImage extends ImageOutline {
   readonly layers: readonly ImageLayer[];
 }
 
-/** The blocks of layers in their order, as they become known. */
+/** The layers' blocks in order, as they become known. */
 export type BlockStream = AsyncIterable<readonly ChunkId[]> | Iterable<readonly ChunkId[]>;
 
-/** Told while an image is taken out of its engine. */
+/** Receives progress while an image is read from its engine. */
 export interface PackingWatcher {
-  /** Before the first block, if at all. */
+  /** Called before the first block, if at all. */
   readonly onOutline: (image: ImageOutline) => void;
-  /** In their order, lowest layer first. They are here. */
+  /** Blocks that are now stored here, in order, lowest layer first. */
   readonly onBlocks: (blocks: readonly ChunkId[]) => void;
 }
 
 export interface LocalImage {
   /** The engine's id. */
   readonly id: string;
-  /** `name:tag`, as the engine has them. */
+  /** `name:tag`, as the engine lists them. */
   readonly references: readonly string[];
   readonly sizeBytes: number;
 }
 
 /**
- * The images of this machine's engine, and blocks of them on their way from and to others. Blocks are a cache: they outlive neither
- * the agent nor `clear`, and nothing but time is lost with them. All heavy work is done on a thread of its own.
+ * The images of this machine's engine, and their blocks in transit to and from other machines. Blocks are only a cache: they are
+ * dropped when the agent exits or `clear` is called. Heavy work runs on a worker thread.
  */
 export interface ImageStore extends DirectChunks {
   list(signal: AbortSignal): Promise<readonly LocalImage[]>;
-  /** The engine's id, undefined when it is not there. */
+  /** The engine's id for the image, or undefined if it lacks it. */
   find(reference: string, signal: AbortSignal): Promise<string | undefined>;
   /**
-   * Takes an image out of the engine; its blocks are here then. Equal layers give equal blocks on every machine. Blocks that the watcher
-   * was told of are those of the image only once it resolves: whoever uses them before checks each layer's digest. Throws image_missing.
+   * Reads an image from the engine into blocks. Equal layers give equal blocks on every machine. Blocks reported to the watcher
+   * are confirmed only when this resolves, so whoever uses them earlier must check each layer's digest. Throws image_missing.
    */
   pack(reference: string, signal: AbortSignal, watcher?: PackingWatcher): Promise<PackedImage>;
   /**
-   * How many of the layers, from the lowest, the engine has already and need not be given. Where it wants them all, those that another image
-   * here has are made blocks, so that they need not travel. Throws disk_full when there is no room for the others.
+   * Returns how many of the lowest layers the engine already has. If the engine needs them all anyway, layers shared with a local
+   * image are turned into blocks so that they need not be transferred. Throws disk_full if the other layers do not fit.
    */
   prepare(image: ImageOutline, signal: AbortSignal): Promise<number>;
   /**
-   * Gives the image to the engine under this name, without its lowest `present` layers; `blocks` are those of the others. They may still be on
-   * their way: each is waited for in turn. Throws when any byte is not what its digest says.
+   * Loads the image into the engine as `reference`, without its lowest `present` layers. `blocks` are those of the other layers;
+   * each is awaited in turn if it has not arrived yet. Throws if any content does not match its digest.
    */
   load(
     reference: string,
@@ -75,10 +75,10 @@ export interface ImageStore extends DirectChunks {
     blocks: BlockStream,
     signal: AbortSignal,
   ): Promise<void>;
-  /** From the registry that the reference names, with the credentials of `docker login`. Throws image_missing. */
+  /** Pulls from the registry that the reference names, with the cluster's login or that of `docker login`. Throws image_missing. */
   pull(reference: string, signal: AbortSignal, onPercent?: (percent: number) => void): Promise<void>;
   has(blocks: readonly ChunkId[], signal: AbortSignal): Promise<readonly boolean[]>;
-  /** Throws invalid_input when bytes are not those of their id, disk_full. */
+  /** Throws invalid_input if bytes do not match their id, or disk_full. */
   accept(blocks: readonly StoredBytes[], signal: AbortSignal): Promise<void>;
   /** As `ChunkStore.raw`. */
   raw(
@@ -86,14 +86,14 @@ export interface ImageStore extends DirectChunks {
     maxBytes: number,
     signal: AbortSignal,
   ): Promise<readonly (Uint8Array<ArrayBuffer> | undefined)[]>;
-  /** Forgets all blocks. */
+  /** Deletes all blocks. */
   clear(signal: AbortSignal): Promise<void>;
   close(): Promise<void>;
 }
 
-/** Without those of the lowest `present` layers. */
+/** The image's blocks without those of the lowest `present` layers. */
 export const blocksOf = ({ layers }: PackedImage, present: number): readonly ChunkId[] =>
   layers.slice(present).flatMap((layer) => layer.blocks);
 
-/** Of a layer taken out of an engine here. */
+/** The number of blocks that `pack` cuts a layer into. */
 export const blocksIn = (sizeBytes: number): number => Math.ceil(sizeBytes / LIMITS.chunkBytes);

@@ -2,18 +2,17 @@ import type { LocalStamp } from '../core/backup/start.ts';
 import type { DataSetId } from '../model/backups.ts';
 import type { DataPart } from './data-trees.ts';
 
-/** What this machine remembers of the data on its disk, durable with every call. */
+/** This machine's records of the data on its disk. Every change is durable when its call resolves. */
 export interface LocalData {
-  /** Undefined also where somebody removed the data by hand, or rolled back the data or the stamp without the other. */
+  /** Also undefined if the data was removed by hand, or if only one of the data and the stamp was rolled back. */
   stamp(set: DataSetId): Promise<LocalStamp | undefined>;
-  /** As they were written: whether the data is there still, `stamp` says. */
+  /** All stamps as written. Unlike `stamp`, this does not check that the data still exists. */
   stamps(): Promise<readonly LocalStamp[]>;
   write(stamp: LocalStamp): Promise<void>;
   forget(set: DataSetId): Promise<void>;
   /**
-   * Moves what stands in the parts' directories beside them, within the same disk, and remembers it until `discard`; the
-   * directories are empty afterwards. Undefined when there was nothing in them. A crash in between loses nothing and is gone on
-   * with by the next call.
+   * Moves the contents of the parts' directories to a place beside them on the same disk, and records that until `discard`.
+   * Undefined if they were already empty. A crash midway loses nothing: the next call finishes the move.
    */
   setAside(stamp: LocalStamp, parts: readonly DataPart[]): Promise<AsideData | undefined>;
   /** Data set aside and not discarded yet, oldest first. */
@@ -24,6 +23,6 @@ export interface LocalData {
 export interface AsideData {
   readonly id: string;
   readonly stamp: LocalStamp;
-  /** Where it stands now. */
+  /** The data's new location. */
   readonly parts: readonly DataPart[];
 }

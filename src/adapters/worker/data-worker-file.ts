@@ -1,10 +1,10 @@
-/** What `src/data-worker.ts` starts with; `role` says which duties it has. */
+/** The `workerData` of `src/data-worker.ts`. `role` selects the methods that the worker serves. */
 export interface WorkerStart {
   readonly role: string;
   readonly options: unknown;
 }
 
-/** The worker's program: beside the bundle that runs us, or its source, which Node runs as it is (tests). */
+/** The worker's entry point: beside the running bundle, or its source file when Node runs the sources (tests). */
 export const dataWorkerFile = (): URL =>
   import.meta.url.endsWith('.ts')
     ? new URL('../../data-worker.ts', import.meta.url)

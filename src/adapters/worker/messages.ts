@@ -1,13 +1,13 @@
 import { TaskOrgError } from '../../model/errors.ts';
 import { errorCode } from '../../model/wire.ts';
 
-// Between the agent's thread and a worker. Both are of one build: nothing here is a wire format.
+// Messages between the main thread and a worker. Both run the same build, so this is not a wire format.
 
 export type ToWorker =
   | { readonly id: number; readonly do: string; readonly argument: unknown; readonly stream: boolean }
-  /** The next item of a stream. */
+  /** Requests the next item of a stream. */
   | { readonly id: number; readonly do: null }
-  /** Nobody waits for it any more. */
+  /** Cancels the call. */
   | { readonly id: number; readonly do: 'stop' }
   | { readonly id: 0; readonly do: 'close' };
 
@@ -23,7 +23,7 @@ interface SentError {
   readonly details: TaskOrgError['details'];
 }
 
-/** Structured clone keeps message and stack of an error only. */
+/** Structured clone would keep only an error's message and stack. */
 export const packError = ({ code, message, hint, retryable, details }: TaskOrgError): SentError => ({
   code,
   message,

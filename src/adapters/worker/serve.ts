@@ -5,13 +5,12 @@ import { toTaskOrgError } from '../../model/errors.ts';
 import { type FromWorker, packError, type ToWorker } from './messages.ts';
 
 /**
- * What a worker does, by name. An argument is cloned on its way in, a result on its way out, unless it is `Moved`. One that returns
- * an iterable is asked for item by item (`WorkerLink.stream`). The signal is aborted when nobody waits any more; a synchronous duty
- * never sees that.
+ * A worker's methods. Arguments and results are cloned, except for a `Moved` result. A method that returns an iterable is pulled
+ * item by item (`WorkerLink.stream`). The signal aborts when the caller cancels; a synchronous method never sees that.
  */
 export type WorkerMethods<D> = { readonly [K in keyof D]: (argument: never, signal: AbortSignal) => unknown };
 
-/** A result whose buffers change hands instead of being copied: the worker must not touch them again. */
+/** A result whose buffers are transferred instead of copied. The worker must not touch them again. */
 export class Moved<T> {
   readonly value: T;
   readonly buffers: readonly ArrayBuffer[];
@@ -21,9 +20,9 @@ export class Moved<T> {
   }
 }
 
-/** Below tasks of the usual priority (0), and far below the agent (-10), from which a new thread inherits its own. */
+/** Lower priority than ordinary tasks (0). A new thread would otherwise inherit the agent's -10. */
 export const NICENESS = 5;
-/** As a task. */
+/** The same priority as a task. */
 const NICENESS_AWAITED = 0;
 
 interface Running {
@@ -31,7 +30,7 @@ interface Running {
   items?: AsyncIterator<unknown> | Iterator<unknown>;
 }
 
-/** Serves until it is told to close; then `close` runs and the worker may end. `isAwaited`: the start of a task may wait for it. */
+/** Serves calls until told to close, then runs `close`. `isAwaited`: the start of a task may wait for this worker. */
 export function serve<D extends WorkerMethods<D>>(
   port: MessagePort,
   methods: D,
@@ -60,7 +59,7 @@ export function serve<D extends WorkerMethods<D>>(
     const entry: Running = { abort: new AbortController() };
     running.set(message.id, entry);
     void settle(message.id, async () => {
-      // Called on its object: duties may be methods.
+      // Called through the object to keep `this`.
       const result = byName[message.do]?.(message.argument, entry.abort.signal);
       if (!message.stream) return { value: await result, done: true };
       entry.items = iteratorOf(result as AsyncIterable<unknown> | Iterable<unknown>);
@@ -80,7 +79,7 @@ export function serve<D extends WorkerMethods<D>>(
     else if (message.do === 'stop') {
       entry?.abort.abort();
       running.delete(message.id);
-      // Lets a generator close its files. What it throws then interests nobody.
+      // Lets a generator close its files. The caller has gone, so errors are ignored.
       void Promise.resolve(entry?.items?.return?.()).catch(() => undefined);
     } else if ('argument' in message) begin(message);
   });
@@ -89,12 +88,12 @@ export function serve<D extends WorkerMethods<D>>(
 const iteratorOf = (items: AsyncIterable<unknown> | Iterable<unknown>): AsyncIterator<unknown> | Iterator<unknown> =>
   Symbol.asyncIterator in items ? items[Symbol.asyncIterator]() : items[Symbol.iterator]();
 
-/** Linux gives each thread a priority of its own, by its thread id. */
+/** On Linux, each thread has its own priority, set by thread id. */
 function runAt(niceness: number): void {
   try {
     const thread = Number(readlinkSync('/proc/thread-self').split('/').at(-1));
     if (thread > 0) setPriority(thread, niceness);
   } catch {
-    // No /proc: it runs as the agent does.
+    // Without /proc, the thread keeps the agent's priority.
   }
 }

@@ -5,7 +5,7 @@ import { dataWorkerFile, type WorkerStart } from './data-worker-file.ts';
 import { type FromWorker, type ToWorker, unpackError } from './messages.ts';
 import type { WorkerMethods, Moved } from './serve.ts';
 
-/** Asked and not answered yet, of one worker. */
+/** Limit on unanswered requests to one worker. */
 const WAITING = 1024;
 
 type Given<F> = F extends (argument: infer A, signal: AbortSignal) => unknown ? A : never;
@@ -20,8 +20,8 @@ interface Waiter {
 }
 
 /**
- * The agent's end of a worker thread with the duties `D`. The thread is started by the first call, and again after it died: then
- * what was asked fails with `internal`, retryable. It does not keep a program running that has nothing else to do.
+ * The main thread's handle to a worker with the methods `D`. The first call starts the thread. If it dies, pending calls fail
+ * with a retryable `internal` error and the next call restarts it. An idle worker does not keep the process alive.
  */
 export class WorkerLink<D extends WorkerMethods<D>> {
   readonly #start: WorkerStart;
@@ -36,7 +36,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     this.#file = file;
   }
 
-  /** Buffers in `moved` change hands instead of being copied. Throws what the duty throws; busy; aborted. */
+  /** Buffers in `moved` are transferred instead of copied. Throws the method's error, busy or aborted. */
   async call<K extends keyof D & string>(
     method: K,
     argument: Given<D[K]>,
@@ -48,7 +48,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     return answer.value as Result<D[K]>;
   }
 
-  /** Item by item: the worker makes the next one when it is asked for. */
+  /** The worker produces each item only when it is requested. */
   async *stream<K extends keyof D & string>(
     method: K,
     argument: Given<D[K]>,
@@ -68,7 +68,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     }
   }
 
-  /** Ends the thread when it has done what it is doing. What waits fails with `aborted`. */
+  /** Stops the thread after its current work. Pending calls fail with `aborted`. */
   async close(): Promise<void> {
     this.#closed = true;
     const worker = this.#worker;

@@ -27,35 +27,35 @@ import { Sealing, STORED_BYTES } from './sealing.ts';
 import { type Sealed, ParallelSealer } from './parallel-sealer.ts';
 import { withSteadyTime } from './steady-time.ts';
 
-/** May be handed to a worker as it is. */
+/** Can be passed to a worker as it is. */
 export interface ChunkFilesOptions extends QuotaOptions {
-  /** `<data directory>/chunks`; made when it is missing. */
+  /** `<data directory>/chunks`, created if missing. */
   readonly dir: string;
-  /** Newest first: it seals, all of them open. */
+  /** Newest first. The newest encrypts; any of them decrypts. */
   readonly dataKeys: readonly Uint8Array[];
-  /** `steadyTime` of the directory, where chunks are collected by their age. */
+  /** The directory's `steadyTime`, for a store whose chunks are collected by age. */
   readonly steadyMs?: number;
-  /** What can be had again: nothing waits for the disk, and a power cut may spoil it. */
+  /** For data that can be fetched again: nothing is synced, so a power cut may damage it. */
   readonly isCache?: boolean;
-  /** What it has is in the form of `unencrypted-format.ts`: it is `add`ed, not `store`d. */
+  /** Chunks use `unencrypted-format.ts` and are written with `add` instead of `store`. */
   readonly isUnencrypted?: boolean;
 }
 
-/** Written before the disk is told to begin. */
+/** A background sync starts after this many bytes. */
 const WRITE_BEHIND_BYTES = 32 * 1024 * 1024;
-/** Written and not in place yet; one more flushes first. */
+/** With this many unflushed chunks, the next write flushes first. */
 const PENDING_FILES = 16_384;
-/** Smaller chunks are sealed again faster than looked up, and would drive the large ones out of the table. */
+/** Smaller chunks are faster to seal again than to look up in `KnownChunks`, and would evict the large ones. */
 const MIN_KNOWN_BYTES = 32 * 1024;
 
 export interface OpenChunkFiles extends ChunkFiles {
-  /** A stored form that was made elsewhere, in a buffer of its own: it is used up. */
+  /** Stores a stored form that the caller produced, and frees its buffer. */
   add(stored: Uint8Array): StoredChunk;
-  /** Bytes of its stored form when they are those of the id. */
+  /** Returns the stored size if the bytes match the id. */
   verify(id: ChunkId): number | 'missing' | 'spoiled';
-  /** As `raw`, for somebody who verifies it. */
+  /** Like `raw`, for a receiver that verifies the bytes itself. */
   unverified(id: ChunkId): Uint8Array | undefined;
-  /** Taken by this thread, and not on disk yet. */
+  /** True if this thread has taken the chunk but it is not durable yet. */
   isPending(id: ChunkId): boolean;
 }
 
@@ -84,20 +84,18 @@ class ThreadChunkFiles implements OpenChunkFiles {
   readonly #isSteady: boolean;
   readonly #isCache: boolean;
   readonly #isUnencrypted: boolean;
-  /** Chunks in this thread's own directory. */
+  /** Chunks that are still in this thread's write directory. */
   readonly #pending = new Map<ChunkId, Pending>();
-  /** What they take on the disk. */
   #pendingBytes = 0;
-  /** Since the disk was told to begin. */
   #bytesSinceSync = 0;
-  /** It has begun, and this thread has not heard yet that it is done: a long capture hears nothing, and must not begin it again and again. */
+  /** A long capture blocks the event loop and does not see the background sync end. It must not start one after another. */
   #isSyncing = false;
-  /** It failed: of an error of the disk the next syncfs may not hear any more, an fsync of the file does. */
+  /** After a failed background sync, the next syncfs may no longer report the disk error. An fsync of each file does. */
   #hasSyncFailed = false;
   #written = 0;
-  /** For stored forms that are only looked at. */
+  /** For stored forms that are not returned to the caller. */
   #scratch: Buffer<ArrayBuffer> | undefined;
-  /** Directories that must be on disk before a flush is done: also those of chunks that another thread may just have put there. */
+  /** The next flush syncs these. Includes the shards of reused chunks, which another thread may have just renamed into place. */
   readonly #dirsToSync = new Set<string>();
 
   constructor(layout: Layout, options: ChunkFilesOptions) {
@@ -114,7 +112,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
     this.#sealer = new ParallelSealer(options.dataKeys, (plain) => this.#seal(plain));
   }
 
-  /** Where chunks only come and go as they are, no key is made ready. */
+  /** Lazy, because a thread that only moves stored forms needs no derived keys. */
   get #sealing(): Sealing {
     this.#cachedSealing ??= new Sealing(this.#dataKeys);
     return this.#cachedSealing;
@@ -185,7 +183,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
     return this.#isUnencrypted ? unframed(stored) : this.#sealing.open(stored);
   }
 
-  /** Its own checksum tells whether it is whole: its digest would take as long again. Undefined: `load` finds out why. */
+  /** Trusts the zstd checksum, because checking the digest would double the time. On undefined, `load` finds the cause. */
   #loadByChecksum(id: ChunkId): Uint8Array | undefined {
     const bytes = readWhole(this.#host, this.#pending.get(id)?.path ?? pathOf(this.#layout, id), this.#scratchBuffer());
     try {
@@ -218,7 +216,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
   }
 
   isPending(id: ChunkId): boolean {
-    // A name that was given behind the writer is on disk only after a flush, too.
+    // A rename after a background sync is durable only after a flush, too.
     return this.#pending.has(id) || this.#dirsToSync.has(shardOf(this.#layout, id));
   }
 
@@ -245,7 +243,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
       this.#makeDurable(this.#host, [...this.#dirsToSync], this.#layout.dir);
       this.#dirsToSync.clear();
     } catch (cause) {
-      // After a failed fsync nobody knows what is on disk.
+      // After a failed fsync, the files' contents on disk are unknown.
       for (const [, { path }] of pending) this.#host.rmSync(path, { force: true });
       throw storeError(cause, 'writing chunks');
     } finally {
@@ -255,12 +253,12 @@ class ThreadChunkFiles implements OpenChunkFiles {
     }
   }
 
-  /** Some may wait since a snapshot that failed long ago, and be counted on by the present one. */
+  /** A chunk may have been pending since a snapshot that failed long ago. If the current one uses it, it must not look old. */
   #touchPending(pending: readonly [ChunkId, Pending][]): void {
     if (this.#isSteady) for (const [, { path }] of pending) setTime(this.#host, path);
   }
 
-  /** Only what is whole on disk gets its name: a power cut leaves no torn chunk behind. */
+  /** Renames a synced chunk into place. Syncing first means that a power cut cannot leave a torn chunk under its id. */
   #publish(id: ChunkId, path: string): void {
     if (touch(this.#host, pathOf(this.#layout, id))) this.#host.rmSync(path);
     else if (moveToShard(this.#layout, id, path))
@@ -268,7 +266,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
     this.#dirsToSync.add(shardOf(this.#layout, id));
   }
 
-  /** Pending chunks are brought onto the disk while more come, and get their names then: nobody has to wait for a flush to see them. */
+  /** Syncs pending chunks while more are written and then publishes them, so that other threads see them before the flush. */
   #writeBehind(): void {
     const pending = [...this.#pending];
     this.#bytesSinceSync = 0;
@@ -276,7 +274,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
     syncInBackground(this.#layout.dir, (isDurable) => {
       this.#isSyncing = false;
       this.#hasSyncFailed ||= !isDurable;
-      // A flush may have been faster, or it was forgotten.
+      // Skips chunks that were flushed or discarded meanwhile.
       const written = isDurable ? pending.filter(([id, one]) => this.#pending.get(id) === one) : [];
       try {
         this.#touchPending(written);
@@ -286,7 +284,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
           this.#pendingBytes -= diskBytes;
         }
       } catch {
-        // The next flush meets the same, and whoever asks for it is told.
+        // The next flush hits the same error and reports it to its caller.
       }
     });
   }
@@ -298,7 +296,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
     this.#host.rmSync(this.#writeDir, { recursive: true, force: true });
   }
 
-  /** Here, and counted on from now: a flush waits for it, should another thread have put it there a moment ago. */
+  /** Like `has`, and makes the next flush sync the chunk's shard, in case another thread has only just renamed it. */
   #useIfStored(id: ChunkId): boolean {
     if (this.#pending.has(id)) return true;
     const here = this.has(id);
@@ -306,14 +304,14 @@ class ThreadChunkFiles implements OpenChunkFiles {
     return here;
   }
 
-  /** True when it was not here. */
+  /** Returns true if the chunk is new. */
   #put(id: ChunkId, stored: Uint8Array): boolean {
     if (this.#useIfStored(id)) return false;
     if (this.#pending.size >= PENDING_FILES) this.flush();
     const path = join(this.#writeDir, String(this.#written));
     try {
       this.#quota.claim(stored.length, this.#pendingBytes);
-      // Not before: a store on a full disk can be opened, read and collected.
+      // Created only now, so that a store on a full disk can still be opened, read and collected.
       if (this.#written++ === 0) this.#host.mkdirSync(this.#writeDir, { recursive: true, mode: 0o700 });
       this.#host.writeFileSync(path, stored, { flag: 'wx', mode: 0o600 });
     } catch (cause) {
@@ -329,7 +327,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
     return true;
   }
 
-  /** As `#read`; good until the next look. */
+  /** The result is valid until the scratch buffer is used again. */
   #readIntoScratch(id: ChunkId): Buffer<ArrayBuffer> | 'missing' | 'spoiled' {
     return this.#read(id, this.#scratchBuffer());
   }
@@ -341,7 +339,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
   #read(id: ChunkId, into?: Buffer<ArrayBuffer>): Buffer<ArrayBuffer> | 'missing' | 'spoiled' {
     const digest = chunkDigest(id);
     const place = pathOf(this.#layout, id);
-    // In the collector's hands for a moment, it is neither gone nor to be missed.
+    // The collector may move a chunk to `sweep/` and back at any moment, so check its place, there, and its place again.
     for (const path of [this.#pending.get(id)?.path ?? place, join(this.#layout.sweep, id), place]) {
       const bytes = readWhole(this.#host, path, into);
       if (bytes === undefined) continue;
@@ -357,7 +355,7 @@ class ThreadChunkFiles implements OpenChunkFiles {
     const aside = join(this.#layout.spoiled, id);
     try {
       this.#host.renameSync(path, aside);
-      // Another thread may have put a good one there since it was read.
+      // Another thread may have replaced the damaged file with a good one since it was read.
       const bytes = readWhole(this.#host, aside);
       if (bytes instanceof Buffer && hash('sha256', bytes, 'buffer').equals(chunkDigest(id)))
         this.#host.renameSync(aside, pathOf(this.#layout, id));

@@ -6,7 +6,7 @@ import { WorkerLink } from '../../adapters/worker/worker-link.ts';
 import { toTransferable } from './transfer-buffers.ts';
 import type { ChunkStoreOptions, StoreWorkerMethods } from './store-worker.ts';
 
-/** The store on a worker thread of its own, which starts with the first call: that one throws what is wrong with the directory. */
+/** The worker starts with the first call, so that call reports any problem with the directory. */
 export const openChunkStore = (options: ChunkStoreOptions): ChunkStore =>
   new StoreOnWorker(new WorkerLink({ role: 'chunks', options }));
 
@@ -64,7 +64,7 @@ export class StoreOnWorker implements ChunkStore {
           await this.#worker.call('mark', ids.slice(at, at + LIMITS.chunkIdsPerCall), signal);
       return await this.#worker.call('sweep', { graceMs }, signal);
     } catch (cause) {
-      // Half a mark must never be swept by. Where the thread is gone, so are its marks.
+      // A sweep with incomplete marks would delete live chunks. If this call fails, the thread and its marks are gone.
       await this.#worker.call('giveUp', undefined, new AbortController().signal).catch(() => undefined);
       throw cause;
     }

@@ -1,12 +1,12 @@
 import { hkdfSync } from 'node:crypto';
 import { LIMITS } from '../../model/limits.ts';
 
-// Cuts data where its content says so: FastCDC (Xia et al., "FastCDC: a Fast and Efficient Content-Defined Chunking Approach for
-// Data Deduplication", USENIX ATC 2016), sections 3.2 (gear hash), 3.4 (nothing is cut below the minimum) and 3.5 (normalized
-// chunking, level 2). An insertion moves the borders around it only, so that the rest of a file is stored once.
-// Departs from the paper: the gear table comes from the cluster's data key, so that chunk lengths tell a stranger nothing about
-// known files; the hash is 32 bits wide, which is what JavaScript adds fast, and its highest bits decide, which depend on the
-// most bytes; it is warmed up before the minimum, so that a border depends on the 32 bytes before it and on nothing else.
+// Content-defined chunking: FastCDC (Xia et al., "FastCDC: a Fast and Efficient Content-Defined Chunking Approach for Data
+// Deduplication", USENIX ATC 2016), sections 3.2 (gear hash), 3.4 (no cut below the minimum) and 3.5 (normalized chunking, level
+// 2). An insertion moves only the nearby boundaries, so the rest of the file is not stored again. Differences from the paper:
+// - The gear table is derived from the cluster's data key, so chunk lengths do not reveal known files to an outsider.
+// - The hash has 32 bits, which JavaScript adds fast. Its highest bits decide, because they depend on the most bytes.
+// - The hash is warmed up before the minimum, so a boundary depends only on the 32 bytes before it.
 
 export interface ChunkSizes {
   readonly minBytes: number;
@@ -21,11 +21,11 @@ export const CHUNK_SIZES: ChunkSizes = {
   maxBytes: LIMITS.chunkBytes,
 };
 
-/** Bytes that the hash remembers. */
+/** The hash depends on this many preceding bytes. */
 const WINDOW_BYTES = 32;
-/** Normalization: the border is this many bits harder to meet before the average length, and easier after it. */
+/** Normalization: a boundary needs this many more zero bits before the average length, and this many fewer after it. */
 const LEVEL = 2;
-/** Read buffer, in chunks of the greatest length: what is left over at its end is moved to its start, so the fewer ends the better. */
+/** Read buffer size, in maximal chunks. Each refill copies the leftover to the front, so a larger buffer copies less. */
 const BUFFER_CHUNKS = 4;
 
 export class Chunker {
@@ -33,7 +33,7 @@ export class Chunker {
   readonly #sizes: ChunkSizes;
   readonly #hard: number;
   readonly #easy: number;
-  /** Of the last stream, for the next. */
+  /** The previous stream's buffer, for reuse. */
   #spare: Uint8Array | undefined;
 
   constructor(dataKey: Uint8Array, sizes: ChunkSizes = CHUNK_SIZES) {
@@ -48,10 +48,7 @@ export class Chunker {
     this.#easy = -1 << (32 - bits + LEVEL);
   }
 
-  /**
-   * End of the chunk that begins at `start`. The bytes up to `end` must be all there are, or at least the greatest length of a
-   * chunk.
-   */
+  /** Returns the end of the chunk at `start`. `end` must be the end of the data, or at least `maxBytes` after `start`. */
   cut(bytes: Uint8Array, start: number, end: number): number {
     const { minBytes, averageBytes, maxBytes } = this.#sizes;
     if (end - start <= minBytes) return end;
@@ -73,7 +70,7 @@ export class Chunker {
     return last;
   }
 
-  /** Chunks of bytes that are in memory already: views of them, nothing is copied. */
+  /** Yields views of `bytes` without copying. */
   *split(bytes: Uint8Array): Generator<Uint8Array, void, undefined> {
     for (let start = 0; start < bytes.length; ) {
       const end = this.cut(bytes, start, bytes.length);
@@ -83,8 +80,8 @@ export class Chunker {
   }
 
   /**
-   * Chunks of a stream of any length. `read` fills the beginning of what it is given and says how much it filled; 0 = the end.
-   * Each chunk is a view of a buffer that is used again: good until the next one is asked for.
+   * `read` fills the start of its argument and returns the byte count, or 0 at the end. Each chunk is valid until the next is
+   * requested.
    */
   *stream(read: (into: Uint8Array) => number): Generator<Uint8Array, void, undefined> {
     const { maxBytes } = this.#sizes;

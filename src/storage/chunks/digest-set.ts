@@ -1,12 +1,12 @@
-/** Slots used of those there are, at most. */
+/** Maximum load factor. */
 const LOAD = 0.6;
 
 /**
- * Many sha2-256 digests in little memory: 8 bytes of each, in an open hash table. It never forgets one; it takes a stranger for a
- * member once in 2^64 / size cases, which keeps a chunk that could go.
+ * A compact set of SHA-256 digests: an open-addressing table of their first 8 bytes. It has no false negatives. A false positive
+ * (probability size / 2^64) only keeps a chunk that could have been deleted.
  */
 export class DigestSet {
-  /** Two words a slot; both 0: free. */
+  /** Two words per slot; a free slot holds zeros. */
   #slots = new Uint32Array(2 * 1024);
   #size = 0;
 
@@ -32,10 +32,10 @@ export class DigestSet {
     this.#size += 1;
   }
 
-  /** Its slot, or the free one where it belongs. */
+  /** The digest's slot, or the free slot where it belongs. */
   #find(high: number, low: number): number {
     const mask = this.#slots.length - 2;
-    // Digests are random already.
+    // Digests are already uniformly distributed.
     let at = (high << 1) & mask;
     while (this.#slots[at + 1] !== 0 && (this.#slots[at] !== high || this.#slots[at + 1] !== low)) at = (at + 2) & mask;
     return at;

@@ -2,16 +2,15 @@ import { spawn, spawnSync } from 'node:child_process';
 import type { StoreHost } from './host.ts';
 
 /**
- * From so many files on, one syncfs(2) is cheaper than an fsync for each: measured 2 ms each on ext4, against 24 us a file in a
- * batch of 5000. Node has no syncfs, coreutils and busybox have.
+ * From this many files on, one syncfs(2) is cheaper than an fsync each: on ext4, 2 ms per fsync against 24 us per file in a batch
+ * of 5000. Node has no syncfs, so this runs `sync -f` from coreutils or busybox.
  */
 const BATCH = 32;
 const SYNC_TIMEOUT_MS = 600_000;
 
 /**
- * The disk begins with what was written to it, while more is on its way: a flush, which waits for all of it, has less to wait for then.
- * `ended`: what was there at the call is durable now; or not, where there is no such program, or the disk fails. To be waited for before
- * the next.
+ * Starts syncing the file system, so that a later flush has less to wait for. `isDurable` is true if everything written before
+ * the call is on disk, and false if `sync` is missing or the disk failed. Wait for `ended` before calling this again.
  */
 export function syncInBackground(dir: string, ended: (isDurable: boolean) => void): void {
   if (process.platform !== 'linux') return;
@@ -21,12 +20,12 @@ export function syncInBackground(dir: string, ended: (isDurable: boolean) => voi
     .unref();
 }
 
-/** Files or directories, all on the file system of `dir`, are on disk when this returns. Throws as fsync does. */
+/** Syncs files or directories, which must all be on the file system of `dir`. Throws like fsync. */
 export function makeDurable(host: StoreHost, paths: readonly string[], dir: string, oneByOne = false): void {
   if (!oneByOne && paths.length >= BATCH && process.platform === 'linux') {
     const sync = spawnSync('sync', ['-f', dir], { stdio: 'ignore', timeout: SYNC_TIMEOUT_MS });
     if (sync.status === 0) return;
-    // No such program or option, or an error of the disk: one by one works, or tells which it is.
+    // The program or its option is missing, or the disk failed. The fsyncs below then either succeed or report the error.
   }
   for (const path of paths) {
     const fd = host.openSync(path, 'r');

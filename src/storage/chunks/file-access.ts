@@ -2,11 +2,10 @@ import type { StoreHost } from './host.ts';
 import { codeOf, storeError } from './layout.ts';
 import { STORED_BYTES } from './sealing.ts';
 
-// The file of one chunk: read whole, and its time.
 
 /**
- * Undefined when it is not there; `unreadable` when the disk fails on it, or when it is larger than any chunk. Into a buffer of its own,
- * unless it is given one that holds any chunk.
+ * Undefined if the file is missing; `unreadable` on an I/O error or if it is larger than any chunk. `into` must fit the largest
+ * chunk; without it, a new buffer is allocated.
  */
 export function readWhole(
   host: StoreHost,
@@ -37,15 +36,16 @@ export function setTime(host: StoreHost, path: string): void {
   host.utimesSync(path, now, now);
 }
 
-/** The time of a chunk's file says when it was last wanted: the collector's grace runs from there. False when it is not there. */
+/** Marks a chunk as used now; the collector's grace period runs from the file's mtime. False if the chunk is missing. */
 export function touch(host: StoreHost, path: string): boolean {
   if (!host.existsSync(path)) return false;
   try {
     setTime(host, path);
-    // The system finds the file first and sets its time then: in between, the collector may have looked at the old time.
+    // The kernel resolves the path before it sets the time. In between, the collector may have moved the file and seen the old
+    // time.
     return host.existsSync(path);
   } catch (cause) {
-    // The collector was faster: see sweep.ts.
+    // The collector moved it first: see sweep.ts.
     if (codeOf(cause) === 'ENOENT') return false;
     throw storeError(cause, `touching ${path}`);
   }

@@ -1,7 +1,7 @@
 /**
- * Gives back the memory of bytes that nobody uses any more. The next buffer of that size then has it while it is still in the processor's
- * cache, and the collector need not look for it: it goes through all that the thread has whenever 64 MiB wait. (1 MB decompressed 2,000
- * times: 0.25 s instead of 0.9 s.) Only of buffers of their own: small ones share theirs, and shared memory is for others, too.
+ * Releases a buffer at once. The next allocation of that size reuses the memory while it is still in the CPU cache, and the
+ * garbage collector, which scans the thread's whole heap for every 64 MiB of buffers, runs less often (1 MB decompressed 2,000
+ * times: 0.25 s instead of 0.9 s). Pooled and shared buffers are left alone, because others use their memory.
  */
 export function free(bytes: Uint8Array): void {
   const { buffer } = bytes;

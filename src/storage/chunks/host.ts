@@ -4,8 +4,8 @@ import { isSameProcess, readProcStat } from '../../adapters/process/proc-fs.ts';
 type Stat = { readonly size: number; readonly mtimeMs: number };
 
 /**
- * What the store asks of its machine, named as in `node:fs`. The simulator (`src/sim/chunks`) has one in memory, where the power can
- * go between any two calls, and another thread can come between them.
+ * The system calls of the store, named as in `node:fs`. The simulator (`src/chaos/sim/chunks`) implements them in memory, and can
+ * cut the power or switch threads between any two calls.
  */
 export interface StoreHost {
   closeSync(fd: number): void;
@@ -25,10 +25,10 @@ export interface StoreHost {
   utimesSync(path: string, accessed: Date, modified: Date): void;
   writeFileSync(path: string, bytes: Uint8Array, options: { readonly flag: string; readonly mode: number }): void;
   writeSync(fd: number, bytes: Uint8Array, offset?: number, length?: number, position?: number): number;
-  /** Time of day; and time since the machine started, the same for all threads, that no clock setting changes; ms. */
+  /** In ms: the time of day, and the time since boot, which all threads share and setting the clock does not change. */
   wall(): number;
   mono(): number;
-  /** Names this process for as long as the machine is up: number and start time. */
+  /** Identifies this process until the next boot. */
   life(): readonly [pid: number, startTicks: number];
   lives(pid: number, startTicks: number): boolean;
 }
@@ -40,7 +40,7 @@ export const THIS_MACHINE: StoreHost = {
   life: () => [process.pid, readProcStat(process.pid)?.startTicks ?? 0],
   lives: (pid, startTicks) => {
     if (startTicks > 0) return isSameProcess(pid, startTicks);
-    // No /proc here: a process of that number is taken for the same one.
+    // Without /proc, any process with this pid counts as the same one.
     try {
       process.kill(pid, 0);
       return true;

@@ -6,29 +6,28 @@ import { gmac } from './gmac.ts';
 import type { StoreHost } from './host.ts';
 import { storeError } from './layout.ts';
 
-// Which id plain bytes had when they were stored last. An id is a hash of the sealed bytes, so finding out whether bytes are here
-// already would mean to compress and seal them: for a large file with a small change that is nearly all of the work, for nothing.
-// A table in a file, shared by all threads: one place for each mark in each of its tables, the last writer has it. It is a hint only:
-// an entry carries a check that binds it to its bytes and to the data key, and whoever uses it looks whether the chunk is there.
-// Bytes are marked by a GMAC under a key that comes from the data key.
+// A cache from plain bytes to the id they were last stored under. An id is the hash of the sealed bytes, so without this cache a
+// large file with a small change would be compressed and encrypted in full only to find that most chunks exist. All threads share
+// one file of hash tables, keyed by a GMAC under a key derived from the data key; the last writer of a slot wins. An entry is
+// only a hint: a checksum binds it to its bytes and the data key, and the caller checks that the chunk exists.
 
 /**
- * Places of each table. Each entry in an empty table takes a block of the disk: so the large one, which is enough for 150 GB of data,
- * has only what finds its place in the small one taken. 24 MiB at the most.
+ * Slots per table, 24 MiB in all. The file is sparse and each scattered entry allocates a disk block, so the large table (enough
+ * for 150 GB of data) only gets entries whose slot in the small one is taken.
  */
 const TABLES = [2 ** 13, 2 ** 19] as const;
 const AT = { size: DIGEST_BYTES, check: DIGEST_BYTES + 4 } as const;
 const ENTRY_BYTES = 48;
 
 export class KnownChunks {
-  /** Undefined on a disk that has no room even for its name: then nothing is remembered. */
+  /** Undefined if the disk was too full to create the file. Nothing is cached then. */
   #fd: number | undefined;
   readonly #host: StoreHost;
   readonly #secret: Buffer;
   readonly #fingerprintKey: KeyObject;
   readonly #entry = Buffer.alloc(ENTRY_BYTES);
 
-  /** `key`: the data key that seals now. */
+  /** `key` is the data key that currently encrypts. */
   constructor(host: StoreHost, path: string, key: Uint8Array) {
     this.#host = host;
     this.#secret = createHmac('sha256', key).update('task-org known chunks v1').digest();
@@ -64,7 +63,7 @@ export class KnownChunks {
     try {
       this.#host.writeSync(this.#fd, entry, 0, ENTRY_BYTES, isFree ? small : large);
     } catch {
-      // A full disk: then it is not remembered.
+      // On a full disk the entry is simply not cached.
     }
   }
 
@@ -74,11 +73,11 @@ export class KnownChunks {
     try {
       if (fd !== undefined) this.#host.closeSync(fd);
     } catch {
-      // A thread that ends closes its files itself, and may be first.
+      // An exiting thread closes its own files, and may have done so already.
     }
   }
 
-  /** The entry at that place, if the file goes so far. */
+  /** Reads into `#entry`. False beyond the end of the file. */
   #read(offset: number): boolean {
     return this.#fd !== undefined && this.#host.readSync(this.#fd, this.#entry, 0, ENTRY_BYTES, offset) === ENTRY_BYTES;
   }

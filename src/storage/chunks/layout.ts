@@ -4,14 +4,14 @@ import { chunkDigest } from '../../model/chunk-id.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type StoreHost, THIS_MACHINE } from './host.ts';
 
-// Where things stand below the store's directory:
-//   xy/ID             a chunk, whole and on disk. xy, its shelf, are the two characters before the last of its id (the last has 8
-//                     values only): up to 1024 directories fill evenly
-//   write/OWNER/N     being written by one thread, renamed into place by its flush
-//   sweep/ID          being looked at once more by the collector
-//   spoiled/ID        did not have the bytes of its id when it was read
+// The store's directory:
+//   xy/ID           a complete, durable chunk. Its shard xy is the two characters before the last of its id (the last has only
+//                   8 values), so up to 1024 directories fill evenly
+//   write/OWNER/N   being written by one thread, whose flush renames it into place
+//   sweep/ID        being checked a last time by the collector
+//   spoiled/ID      quarantined: its bytes did not match its id
 
-/** What `chunkDigest` takes, for a hundredth of its price. */
+/** Accepts the same ids as `chunkDigest`, a hundred times faster. */
 const ID = /^bafkrei[a-z2-7]{51}[aeimquy4]$/;
 export interface Layout {
   readonly dir: string;
@@ -33,10 +33,9 @@ export const shardOf = (layout: Layout, id: ChunkId): string => `${layout.dir}/$
 
 export const isChunkName = (name: string): name is ChunkId => ID.test(name);
 
-/** The directories that hold chunks, by name. */
 export const shardsOf = ({ dir, host }: Layout): string[] => host.readdirSync(dir).filter((name) => name.length === 2);
 
-/** Throws invalid_input for what is no chunk's id: ids come from other machines, and a path is made of them here. */
+/** Throws invalid_input for a malformed id, because ids come from other machines and become paths here. */
 export function pathOf(layout: Layout, id: ChunkId): string {
   if (!isChunkName(id)) chunkDigest(id);
   return `${shardOf(layout, id)}/${id}`;
@@ -44,7 +43,7 @@ export function pathOf(layout: Layout, id: ChunkId): string {
 
 export const codeOf = (error: unknown): string => (error as NodeJS.ErrnoException).code ?? '';
 
-/** What a person should hear of a failed file operation. */
+/** Turns a failed file operation into an error for the user. */
 export function storeError(cause: unknown, doing: string): TaskOrgError {
   const code = codeOf(cause);
   if (code === 'ENOSPC' || code === 'EDQUOT')
@@ -59,7 +58,7 @@ export function storeError(cause: unknown, doing: string): TaskOrgError {
   });
 }
 
-/** Moves a whole chunk to its place. True when its shelf had to be made. */
+/** Renames a complete chunk into place. Returns true if its shard had to be created. */
 export function moveToShard(layout: Layout, id: ChunkId, from: string): boolean {
   const place = pathOf(layout, id);
   try {
@@ -73,7 +72,7 @@ export function moveToShard(layout: Layout, id: ChunkId, from: string): boolean 
   return true;
 }
 
-/** Makes what is missing, and removes or puts back what a crash left. Any number of threads may do so at once. */
+/** Creates missing directories and cleans up after a crash. Any number of threads may run this at once. */
 export function prepareLayout(layout: Layout): void {
   const { host } = layout;
   try {
@@ -81,14 +80,14 @@ export function prepareLayout(layout: Layout): void {
       host.mkdirSync(dir, { recursive: true, mode: 0o700 });
     for (const owner of host.readdirSync(layout.write))
       if (!lives(host, owner)) host.rmSync(join(layout.write, owner), { recursive: true, force: true });
-    // Nobody knows any more why these were to go: the next collection decides again.
+    // The collection that chose these chunks may be gone, so the next one decides again.
     for (const id of host.readdirSync(layout.sweep)) putBack(layout, id as ChunkId);
   } catch (cause) {
     throw storeError(cause, `opening the chunk store ${layout.dir}`);
   }
 }
 
-/** From the collector's hands back to its place. False when somebody else did it. */
+/** Moves a chunk from `sweep/` back into place. False if it is no longer there. */
 export function putBack(layout: Layout, id: ChunkId): boolean {
   try {
     layout.host.renameSync(join(layout.sweep, id), pathOf(layout, id));
@@ -100,7 +99,7 @@ export function putBack(layout: Layout, id: ChunkId): boolean {
 }
 
 let opened = 0;
-/** Name of a thread's directory below `write`: tells whether its process still runs. */
+/** Names a thread's directory under `write/`. The name shows whether the owning process still runs. */
 export const ownerName = (host: StoreHost, threadId: number): string =>
   `${host.life().join('-')}-${threadId}-${opened++}`;
 

@@ -7,14 +7,14 @@ import { dataWorkerFile, type WorkerStart } from '../../adapters/worker/data-wor
 import { free } from './free.ts';
 import { STORED_BYTES, Sealing } from './sealing.ts';
 
-// A second thread that seals chunks while the first one reads, cuts and seals too. Both are synchronous: they meet in shared memory,
-// where each place holds one chunk. Whoever is free takes the next; neither waits for the other before the end.
+// A helper thread seals chunks while the calling thread reads, cuts and also seals. Both are synchronous and communicate through
+// slots in shared memory, one chunk each. Whichever thread is free takes the next chunk, and neither waits until the end.
 
-/** So many bytes a thread seals alone, a quarter of a second: then much is to be stored, as in a first backup, and a helper pays. */
+/** The helper starts after this many bytes (a quarter of a second), which indicate a large job such as a first backup. */
 const SINGLE_THREAD_BYTES = 24 * 1024 * 1024;
-/** One in work, the others waiting: the first thread may read for the time of two. */
+/** One in progress and the others queued, so that the calling thread can read for as long as two chunks take to seal. */
 const SLOTS = 4;
-/** What one chunk never takes. A helper that died is no longer waited for. */
+/** Far longer than any chunk takes. After it, the helper is presumed dead. */
 const HELPER_TIMEOUT_MS = 10_000;
 
 const FREE = 0;
@@ -24,7 +24,7 @@ const SEALED = 3;
 const FAILED = 4;
 
 interface Slot {
-  /** Where its state stands among the numbers. */
+  /** This and the two lengths are indexes into the shared Int32Array. */
   readonly state: number;
   readonly plainLength: number;
   readonly sealedLength: number;
@@ -33,7 +33,7 @@ interface Slot {
   readonly digest: Uint8Array;
 }
 
-/** Raised with each chunk, so that the helper sees that something came while it looked. */
+/** Incremented for each chunk, so that the helper does not sleep through one that arrived while it searched the slots. */
 const GENERATION = 0;
 const STOP = 1;
 const NUMBERS = 2 + 3 * SLOTS;
@@ -60,7 +60,7 @@ export interface SealingJob {
   readonly dataKeys: readonly Uint8Array[];
 }
 
-/** The helper's side: returns when it is over. */
+/** The helper thread's main loop. */
 export function runSealingHelper({ memory, dataKeys }: SealingJob): void {
   const numbers = new Int32Array(memory, 0, NUMBERS);
   const slots = slotsIn(memory);
@@ -87,7 +87,7 @@ export function runSealingHelper({ memory, dataKeys }: SealingJob): void {
   }
 }
 
-/** Good until the call that is given it returns. */
+/** Valid only during the callback that receives it. */
 export interface Sealed {
   readonly digest: Uint8Array;
   readonly stored: Uint8Array;
@@ -97,7 +97,7 @@ type Done = (sealed: Sealed) => void;
 
 export type SealHere = (plain: Uint8Array) => Sealed;
 
-/** The first thread's side. The helper is there only while there is much to do. */
+/** The calling thread's side. The helper runs only during a large job. */
 export class ParallelSealer {
   readonly #dataKeys: readonly Uint8Array[];
   readonly #sealHere: SealHere;
@@ -109,7 +109,7 @@ export class ParallelSealer {
     this.#sealHere = sealHere;
   }
 
-  /** `done` is called now or later, at the latest by `finish`. What it throws comes out of whichever call it was called by. */
+  /** `done` runs during this or a later call, at the latest in `finish`. Its errors are thrown from that call. */
   seal(plain: Uint8Array, done: Done): void {
     if (this.#helper === undefined && this.#singleThreadBytes >= SINGLE_THREAD_BYTES && availableParallelism() > 1)
       this.#helper = new Helper(this.#dataKeys, this.#sealHere);
@@ -118,7 +118,7 @@ export class ParallelSealer {
     done(this.#sealHere(plain));
   }
 
-  /** Everything is sealed and its `done` was called. */
+  /** Seals all remaining chunks and runs their callbacks. */
   finish(): void {
     try {
       this.#helper?.finish();
@@ -127,7 +127,7 @@ export class ParallelSealer {
     }
   }
 
-  /** No `done` is called any more. */
+  /** Drops the remaining chunks without running their callbacks. */
   close(): void {
     this.#helper?.end();
     this.#helper = undefined;
@@ -148,12 +148,12 @@ class Helper {
     const options: SealingJob = { memory: this.#memory, dataKeys };
     const workerData: WorkerStart = { role: 'sealing', options };
     this.#worker = new Worker(dataWorkerFile(), { workerData, name: 'data sealing' });
-    // What it did not do is done here.
+    // If the helper fails, the calling thread does its work.
     this.#worker.on('error', () => {});
     this.#worker.unref();
   }
 
-  /** False when it has enough to do. */
+  /** False if all slots are busy. */
   take(plain: Uint8Array, done: Done): boolean {
     this.#collect();
     const free = this.#slots.find((slot) => !this.#waiting.has(slot));
@@ -184,7 +184,7 @@ class Helper {
 
   finish(): void {
     for (const slot of [...this.#waiting.keys()]) {
-      // What it has not begun is done here meanwhile.
+      // A chunk that the helper has not started is sealed here.
       const isOurs = Atomics.compareExchange(this.#numbers, slot.state, FILLED, FREE) === FILLED;
       if (!isOurs) Atomics.wait(this.#numbers, slot.state, IN_WORK, HELPER_TIMEOUT_MS);
       this.#deliver(slot, Atomics.load(this.#numbers, slot.state) === SEALED);
@@ -195,7 +195,7 @@ class Helper {
     Atomics.store(this.#numbers, STOP, 1);
     Atomics.add(this.#numbers, GENERATION, 1);
     Atomics.notify(this.#numbers, GENERATION);
-    // Only one that hangs needs it: the others end by themselves.
+    // Only needed if the helper hangs; otherwise it exits by itself.
     void this.#worker.terminate();
   }
 }

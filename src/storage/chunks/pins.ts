@@ -7,20 +7,20 @@ import { makeDurable } from './durable.ts';
 import type { StoreHost } from './host.ts';
 import { storeError } from './layout.ts';
 
-// 'Yes, that chunk is here' is a promise: a backup is committed on it. It is written down before it is given, in files of digests
-// named by the time when all of theirs have lapsed.
+// A backup is committed on the answer "this chunk is stored here", so the chunk is pinned on disk before the answer is sent. Pins
+// are stored as files of digests, each named by the time at which all its pins have expired.
 
-/** Pins that lapse within the same span share a file. */
+/** Pins that expire within the same span share a file. */
 const SPAN_MS = 10 * 60_000;
 export const LEASE_MAX_MS = 24 * 3_600_000;
 
 export class Pins {
   readonly #host: StoreHost;
   readonly #dir: string;
-  /** By the time when they lapse. */
+  /** By expiry time. */
   readonly #sets = new Map<number, DigestSet>();
 
-  /** Reads those that hold still. */
+  /** Loads the pins that have not expired. */
   constructor(host: StoreHost, dir: string, nowMs: number) {
     this.#host = host;
     this.#dir = dir;
@@ -43,7 +43,7 @@ export class Pins {
     return false;
   }
 
-  /** On disk when it returns. Throws busy, invalid_input, disk_full. */
+  /** Durable when it returns. Throws busy, invalid_input or disk_full. */
   pin(digests: readonly Uint8Array[], leaseMs: number, nowMs: number): void {
     if (!(leaseMs > 0 && leaseMs <= LEASE_MAX_MS))
       throw new TaskOrgError('invalid_input', `leaseMs is ${leaseMs}, it must be between 1 and ${LEASE_MAX_MS}`);

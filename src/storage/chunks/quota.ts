@@ -3,19 +3,19 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkUsage } from '../../ports/chunk-store.ts';
 import { type Layout, shardsOf } from './layout.ts';
 
-// How much may still be stored. Nothing keeps count, so no count can be wrong after a crash or between threads: ids are hashes, so
-// chunks fill the directories evenly, and a few directories tell the size of all.
+// Usage is measured instead of counted, so no counter can be wrong after a crash or between threads. Ids are hashes and fill the
+// shards evenly, so a few shards give the size of all.
 
-/** Files looked at for one estimate: about 1.5 % off. A store that has fewer is counted whole. */
+/** Sample size, for an error of about 1.5 %. A smaller store is measured exactly. */
 const SAMPLE_FILES = 4096;
 const BLOCK_BYTES = 4096;
-/** Written before the disk is looked at again, while there is plenty of room. */
+/** While space is plentiful, usage is measured again after this many bytes. */
 const REMEASURE_BYTES = 256 * 1024 * 1024;
 
 export interface QuotaOptions {
-  /** Most that the store may take, bytes; null: half of the disk. */
+  /** The most that the store may use. Null: half of the disk. */
   readonly quotaBytes: number | null;
-  /** Free disk that is left to others, bytes; null: 5 % of the disk, at most 8 GiB. */
+  /** Disk space that the store leaves free. Null: 5 % of the disk, at most 8 GiB. */
   readonly ballastBytes: number | null;
 }
 
@@ -29,7 +29,7 @@ export function measureUsage(layout: Layout, options: QuotaOptions): ChunkUsage 
   while (sampled < shards.length && seen < SAMPLE_FILES) {
     const shard = join(layout.dir, shards[sampled++] as string);
     for (const name of layout.host.readdirSync(shard)) {
-      // Gone meanwhile: collected.
+      // The chunk may have been collected meanwhile.
       seenBytes += diskBytes(layout.host.statSync(`${shard}/${name}`, { throwIfNoEntry: false })?.size ?? 0);
       seen += 1;
     }
@@ -50,11 +50,11 @@ export function measureUsage(layout: Layout, options: QuotaOptions): ChunkUsage 
   };
 }
 
-/** One thread's view of the room that is left. */
+/** One thread's view of the remaining space. */
 export class Quota {
   readonly #layout: Layout;
   readonly #options: QuotaOptions;
-  /** May be written before the next look. */
+  /** Bytes that may be written before the next measurement. */
   #granted = 0;
 
   constructor(layout: Layout, options: QuotaOptions) {
@@ -62,7 +62,7 @@ export class Quota {
     this.#options = options;
   }
 
-  /** Before a chunk is written. `pendingBytes`: written by this thread and not in place yet. Throws disk_full. */
+  /** Call before writing a chunk. `pendingBytes` are this thread's chunks that are not in a shard yet. Throws disk_full. */
   claim(sizeBytes: number, pendingBytes: number): void {
     const size = diskBytes(sizeBytes);
     if (this.#granted < size) {
@@ -72,7 +72,7 @@ export class Quota {
         usage.freeBytes - usage.ballastBytes,
       );
       if (available < size) throw full(usage);
-      // Other threads write too: the less is left, the sooner it is looked at again.
+      // Other threads write too, so measure more often as space runs out.
       this.#granted = Math.max(size, Math.min(available / 8, REMEASURE_BYTES));
     }
     this.#granted -= size;

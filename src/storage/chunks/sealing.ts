@@ -4,35 +4,35 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { free } from './free.ts';
 
-// The stored form of a chunk, the same on disk and on the wire:
-//   u8 version | u8 codec | u32 plain length, big endian | 8 bytes key id | 32 bytes tag of the content | sealed bytes | 16 bytes GCM tag
-// Deterministic: the same bytes under the same data key give the same stored form, so that equal data is stored once in the
-// cluster. The content's tag is an HMAC over the very bytes that are sealed, and the key of AES-256-GCM is derived from it: no key
-// ever seals two different texts, also not where another release of zstd compresses the same bytes differently.
-// Whoever holds a data key can find out whether a chunk is there that he knows; nobody else can.
+// Sealing compresses and encrypts a chunk into its stored form, which is the same on disk and on the wire:
+//   u8 version | u8 codec | u32 plain length, big endian | 8 bytes key id | 32 bytes content tag | ciphertext | 16 bytes GCM tag
+// It is deterministic under one data key, so equal data is stored once in the cluster. The content tag is an HMAC over exactly
+// the bytes that are encrypted, and the AES-256-GCM key is derived from it. No key therefore encrypts two different messages,
+// even if another zstd release compresses the same bytes differently. Only a holder of the data key can test whether known
+// content is stored.
 
 const VERSION = 1;
 const CODEC = { plain: 0, zstd: 1 } as const;
 const KEY_ID_BYTES = 8;
 const AT = { codec: 1, length: 2, keyId: 6, content: 14, sealed: 46 } as const;
 const GCM_TAG_BYTES = 16;
-/** Each key seals one text. */
+/** A fixed nonce is safe, because each key encrypts one message. */
 const NONCE = new Uint8Array(12);
 export const SEALING_BYTES = AT.sealed + GCM_TAG_BYTES;
 /** Largest stored form. */
 export const STORED_BYTES = LIMITS.chunkBytes + SEALING_BYTES;
 
-/** On chunks of this size as fast as level 1, and 2 % smaller (60 MB of programs and texts); beyond it nothing more is gained. */
+/** On chunks of this size, level 3 is as fast as level 1 and 2 % smaller (60 MB of programs and text). Higher levels gain nothing. */
 const ZSTD = { params: { [constants.ZSTD_c_compressionLevel]: 3 } };
 const SAMPLES = 4096;
-/** Of 256 equally frequent values two samples are the same in one case of 256. Data that are hardly more alike do not shrink. */
+/** Two random bytes are equal once in 256. Data whose bytes match hardly more often than that does not compress. */
 const ALIKE = 1.06 / 256;
 
-/** True for what is compressed or encrypted already: tells in microseconds what zstd would find out in a millisecond. */
+/** Detects compressed or encrypted data in microseconds, where trying zstd would take a millisecond. */
 export function looksRandom(bytes: Uint8Array): boolean {
   if (bytes.length < 2 * SAMPLES) return false;
   const counts = new Uint32Array(256);
-  // An odd step: records of 2, 4, 8... bytes would show the same column only.
+  // An even step could hit the same column of every record of 2, 4, 8... bytes.
   const step = Math.floor(bytes.length / SAMPLES) | 1;
   let samples = 0;
   for (let at = 0; at < bytes.length; at += step, samples++) (counts[bytes[at] as number] as number) += 1;
@@ -49,7 +49,7 @@ interface DataKey {
 
 const derive = (key: Uint8Array, text: string): Buffer => createHmac('sha256', key).update(text).digest();
 
-/** Seals with the newest data key, opens what any of them sealed. */
+/** Seals with the newest data key, and opens chunks sealed with any of them. */
 export class Sealing {
   readonly #keys: readonly DataKey[];
 
@@ -68,7 +68,7 @@ export class Sealing {
       throw new TaskOrgError('too_large', `a chunk has at most ${LIMITS.chunkBytes} bytes, this one ${plain.length}`);
     const key = this.#keys[0] as DataKey;
     const smaller = looksRandom(plain) ? plain : zstdCompressSync(plain, ZSTD);
-    // What saves less than 3 % is not worth the time to unpack it.
+    // A saving below 3 % is not worth the time to decompress.
     const shrinks = smaller !== plain && smaller.length < plain.length - (plain.length >> 5);
     const body = shrinks ? smaller : plain;
     const out = Buffer.allocUnsafe(SEALING_BYTES + body.length);
@@ -92,10 +92,7 @@ export class Sealing {
     return out;
   }
 
-  /**
-   * In a buffer of its own. Throws refused for a key that is not ours, wrong_version for a form of later releases, internal for what nobody
-   * sealed like this.
-   */
+  /** Returns a new buffer. Throws refused for an unknown key, wrong_version for a newer format, and internal for a malformed chunk. */
   open(stored: Uint8Array): Buffer {
     const bytes = Buffer.from(stored.buffer, stored.byteOffset, stored.byteLength);
     const broken = (what: string, cause?: unknown): TaskOrgError =>
@@ -130,11 +127,11 @@ export class Sealing {
 }
 
 /**
- * Never more than the header says, and that is bounded: no bombs. Into one buffer of that size, which halves the time. (Packing has no
- * such choice: the size of the buffers changes what zstd writes, and so the chunk's id.)
+ * The output is limited to the header's length, which is itself bounded, so a decompression bomb fails. One buffer of that size
+ * halves the time. Compression cannot do the same: its buffer size changes zstd's output, and with it the chunk's id.
  */
 function unpack(body: Buffer, length: number): Buffer {
-  // zlib wants a limit of at least 1, and a buffer of at least 64; one byte of room spares it a second buffer.
+  // zlib needs a limit of at least 1 and a buffer of at least 64. One spare byte saves it a second buffer.
   return zstdDecompressSync(body, { maxOutputLength: Math.max(1, length), chunkSize: Math.max(64, length + 1) });
 }
 

@@ -3,13 +3,13 @@ import { makeDurable } from './durable.ts';
 import { type StoreHost, THIS_MACHINE } from './host.ts';
 import { codeOf } from './layout.ts';
 
-// How old a chunk is, is told by a time that only goes on: where a clock is set, or was wrong when the machine started, nothing may seem
-// old that was wanted a moment ago. It goes on from where the last agent left it, and stands still while there is none. So a chunk may
-// seem younger than it is, and is kept for longer; never older.
+// Chunks age by the store's own monotonic time, so that a clock that is set, or was wrong at boot, cannot make a recently used
+// chunk look old. This time resumes from the value that the last agent saved, and stands still while no agent runs. A chunk may
+// therefore look younger than it is and be kept longer, but never older.
 
 const FILE = 'time';
 
-/** What all threads of an agent add to `StoreHost.mono`: to be asked for once, before any of them opens the store. */
+/** The offset that an agent's threads add to `StoreHost.mono`. Call it once, before any thread opens the store. */
 export function steadyTime(dir: string, host: StoreHost = THIS_MACHINE): number {
   const last = lastTime(dir, host);
   const now = last ?? host.wall();
@@ -17,11 +17,11 @@ export function steadyTime(dir: string, host: StoreHost = THIS_MACHINE): number 
   return now - host.mono();
 }
 
-/** The machine, with the store's time as its time of day. */
+/** Replaces the host's time of day with the store's time. */
 export const withSteadyTime = (host: StoreHost, steadyMs: number | undefined): StoreHost =>
   steadyMs === undefined ? host : { ...host, wall: () => steadyMs + host.mono() };
 
-/** For the next agent. On a full disk it goes on from an earlier time. */
+/** Saves the time for the next agent. If that fails, as on a full disk, the next agent resumes from an earlier time. */
 export function saveTime(dir: string, host: StoreHost, nowMs: number): void {
   const [file, next] = [join(dir, FILE), join(dir, `${FILE}.new`)];
   try {

@@ -21,7 +21,7 @@ import { saveTime, withSteadyTime } from './steady-time.ts';
 import { sweep } from './sweep.ts';
 
 export interface ChunkStoreOptions extends ChunkFilesOptions {
-  /** Where others may fetch chunks directly. */
+  /** Where to listen for direct connections. */
   readonly direct?: DirectListen | undefined;
 }
 
@@ -38,10 +38,10 @@ export class StoreWorkerMethods {
   readonly #files: OpenChunkFiles;
   readonly #pins: Pins;
   readonly #direct: DirectEnd;
-  /** Taken since the last flush: pinned with it, as a promise that costs a write to the disk is made for many at once. */
+  /** Accepted but not yet pinned. They are pinned in batches, because each pinning costs a disk sync. */
   #accepted: Uint8Array[] = [];
   #acceptedMs = 0;
-  /** Of the collection under way: what lives, and since when. */
+  /** The running collection's live chunks and start time. */
   #marks: { readonly live: DigestSet; readonly sinceMs: number } | undefined;
 
   constructor(options: ChunkStoreOptions, host: StoreHost = THIS_MACHINE) {
@@ -55,9 +55,9 @@ export class StoreWorkerMethods {
 
   has({ ids, leaseMs }: { readonly ids: readonly ChunkId[]; readonly leaseMs: number }): readonly boolean[] {
     checkCount(ids.length);
-    // Whoever is told that it is here counts on it.
+    // The caller will rely on the answer, so the chunks must be durable.
     if (ids.some((id) => this.#files.isPending(id))) this.flush();
-    // Touched first, pinned then: a collection between the two leaves them alone.
+    // Touching before pinning protects the chunks from a collection between the two steps.
     const here = ids.map((id) => this.#files.has(id));
     const found = ids.filter((_, i) => here[i]);
     this.#pins.pin(found.map(chunkDigest), leaseMs, this.#host.wall());
@@ -82,14 +82,14 @@ export class StoreWorkerMethods {
 
   #pinAccepted(): void {
     const [accepted, leaseMs] = [this.#accepted, this.#acceptedMs];
-    // Also where that fails: whoever gave them is told, and nobody else is held up.
+    // Cleared even if pinning fails: this caller gets the error, and later callers are not affected.
     this.#accepted = [];
     this.#acceptedMs = 0;
     if (accepted.length > 0) this.#pins.pin(accepted, leaseMs, this.#host.wall());
   }
 
   flush(): void {
-    // Pinned first: a collection between the two leaves them alone.
+    // Pinning before flushing protects the chunks from a collection between the two steps.
     this.#pinAccepted();
     this.#files.flush();
   }
@@ -136,7 +136,7 @@ export class StoreWorkerMethods {
     return { spoiled: this.#spoiled(), verifiedBytes, next: null };
   }
 
-  /** Whoever found them: this scrub, an earlier one, or somebody who wanted to read them. */
+  /** Quarantined chunks that have not been replaced, whether a scrub or an ordinary read found them. */
   #spoiled(): ChunkId[] {
     const { host, spoiled } = this.#layout;
     return host
@@ -144,7 +144,7 @@ export class StoreWorkerMethods {
       .filter((id) => isChunkName(id) && !host.existsSync(pathOf(this.#layout, id))) as ChunkId[];
   }
 
-  /** A collection is `begin`, `mark` for all that lives, `sweep`; or `giveUp`. */
+  /** A collection is `begin`, then `mark` for all live chunks, then `sweep` or `giveUp`. */
   begin(): void {
     if (this.#marks !== undefined)
       throw new TaskOrgError('busy', 'chunks are being collected already', { retryable: true });
@@ -177,7 +177,7 @@ export class StoreWorkerMethods {
         signal.throwIfAborted();
       }
     } finally {
-      // Given up, another may have begun.
+      // If this collection was given up, another may have begun.
       if (this.#marks === marks) this.#marks = undefined;
     }
   }

@@ -6,18 +6,18 @@ import type { StoreHost } from './host.ts';
 import { codeOf, isChunkName, type Layout, pathOf, putBack, shardsOf } from './layout.ts';
 import { diskBytes } from './quota.ts';
 
-// Deletes chunks while other threads store and load. No lock: a chunk that may go is first moved aside, then its time is read once
-// more. A writer who finds a chunk touches it, and looks whether it is still in its place. If it is, the touch came before the move:
-// the collector sees it and puts the chunk back. If it is not, the writer stores the chunk anew. Nothing is written but names, one at a
-// time in a directory that has room for it: it works on a full disk.
+// Deletes chunks without a lock while other threads store and load. The collector moves a candidate to `sweep/` and then reads
+// its time again. A writer that finds a chunk touches it and then checks that it is still in place. If it is, the touch came
+// before the move, so the collector sees the new time and puts the chunk back. If it is not, the writer stores the chunk again.
+// The sweep works on a full disk, because it writes only one directory entry at a time, into a directory that has space for it.
 
-/** Files between two chances for others to use the thread. */
+/** The sweep yields the thread after this many files. */
 const STEP_FILES = 256;
 const DAY_MS = 86_400_000;
 
 export interface SweepRules {
   readonly isKept: (digest: Uint8Array) => boolean;
-  /** Only what was last wanted before this time goes. */
+  /** Only chunks last used before this time are deleted. */
   readonly beforeMs: number;
 }
 
@@ -41,8 +41,8 @@ export function* sweep(layout: Layout, rules: SweepRules): Generator<void, Colle
   }
   for (const name of host.readdirSync(layout.spoiled)) {
     const stat = host.statSync(join(layout.spoiled, name), { throwIfNoEntry: false });
-    // A damaged chunk is kept while nobody has sent a good one, as long as a good one would be: part of it may be all there is, and
-    // its name says that it is missing.
+    // Until a good chunk replaces it, a damaged one is kept as long as a good one would be. It may hold the only remains of the
+    // data, and its name records that the chunk is missing.
     const isMissing = isChunkName(name) && timeOf(host, pathOf(layout, name)) === undefined;
     if (isMissing && (rules.isKept(chunkDigest(name)) || (stat?.mtimeMs ?? 0) >= rules.beforeMs)) continue;
     freedBytes += diskBytes(stat?.size ?? 0);
@@ -51,13 +51,13 @@ export function* sweep(layout: Layout, rules: SweepRules): Generator<void, Colle
   return { deleted, freedBytes, kept };
 }
 
-/** Bytes freed; undefined when it was wanted after all. */
+/** Returns the bytes freed, or undefined if the chunk is kept. */
 function sweepOne(layout: Layout, id: ChunkId, beforeMs: number): number | undefined {
   const { host } = layout;
   const place = pathOf(layout, id);
   const time = timeOf(host, place);
   if (time === undefined || time >= beforeMs) {
-    // Written under a clock that was wrong: from now on it ages like the others.
+    // A time in the future came from a wrong clock. Reset it, so that the chunk ages normally.
     if (time !== undefined && time > host.wall() + DAY_MS) {
       const now = new Date(host.wall());
       host.utimesSync(place, now, now);
@@ -74,7 +74,7 @@ function sweepOne(layout: Layout, id: ChunkId, beforeMs: number): number | undef
     }
     putBack(layout, id);
   } catch (cause) {
-    // Another thread that opens the store puts back what it finds here.
+    // Another thread that opens the store may have put the chunk back.
     if (codeOf(cause) !== 'ENOENT') throw cause;
   }
   return undefined;

@@ -3,12 +3,12 @@ import type { StoredBytes } from '../../ports/chunk-store.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import { Moved } from '../../adapters/worker/serve.ts';
 
-// Stored chunks between the agent's thread and those that keep them: their buffers change hands, nothing is copied.
+// Moves stored chunks between the main thread and a worker by transferring their buffers instead of copying them.
 
-/** What a chunk's buffer holds beside it when it comes in a frame: its id. */
+/** Allowance for the id that shares a chunk's buffer when it arrives in a frame. */
 const FRAME_BYTES = 256;
 
-/** The same chunks, and the buffers to move with them. */
+/** Returns the chunks and the transfer list to post with them. */
 export function toTransferable(chunks: readonly StoredBytes[]): {
   readonly own: readonly StoredBytes[];
   readonly buffers: readonly ArrayBuffer[];
@@ -16,7 +16,7 @@ export function toTransferable(chunks: readonly StoredBytes[]): {
   const moved = new Set<ArrayBufferLike>();
   const own = chunks.map(({ id, stored }) => {
     const isAlone = stored.buffer.byteLength - stored.length <= FRAME_BYTES && !moved.has(stored.buffer);
-    // What is a part of something larger is copied: it would be sent whole.
+    // A view of a larger buffer is copied, because the whole buffer would be transferred.
     const bytes = isAlone ? stored : new Uint8Array(stored);
     moved.add(bytes.buffer);
     return { id, stored: bytes };
@@ -24,7 +24,7 @@ export function toTransferable(chunks: readonly StoredBytes[]): {
   return { own, buffers: [...moved] as ArrayBuffer[] };
 }
 
-/** Stored forms in the order of `ids`, undefined what is not here, up to about `maxBytes` together. */
+/** Stored forms in the order of `ids`, with undefined for a missing chunk, up to about `maxBytes` in total. */
 export function storedForms(
   files: Pick<ChunkFiles, 'raw'>,
   ids: readonly ChunkId[],

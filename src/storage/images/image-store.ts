@@ -22,12 +22,12 @@ import { flushImages } from '../../adapters/docker/images/flush-images.ts';
 import type { ImageStoreOptions, ImageWorkerMethods } from './image-worker.ts';
 import type { ClusterLogin } from '../../adapters/docker/images/registry-credentials.ts';
 
-/** The images of this machine's engine. Its thread starts with the first image that travels. */
+/** The worker thread starts with the first image transfer. */
 export const openImageStore = (options: ImageStoreOptions, log: Log = SILENT_LOG, login?: ClusterLogin): ImageStore =>
   new ImageStoreOnWorker(options, log, login);
 
 class ImageStoreOnWorker implements ImageStore {
-  /** For short questions. */
+  /** For quick queries from the main thread. */
   readonly #api: EngineApi;
   readonly #worker: WorkerLink<ImageWorkerMethods>;
   readonly #log: Log;
@@ -70,7 +70,7 @@ class ImageStoreOnWorker implements ImageStore {
       return await this.#readStored(image, { onOutline, onBlocks }, signal);
     } catch (error) {
       const { code, message } = toTaskOrgError(error);
-      // Others wait for the layers as containerd keeps them: plain ones, which `save` gives, would not fit.
+      // Once a manifest was announced, peers expect containerd's layers, and the plain tars from `save` would not match it.
       if (code === 'aborted' || code === 'disk_full' || hasManifest) throw error;
       this.#log.info(
         { image: reference, error: message },
@@ -121,7 +121,7 @@ class ImageStoreOnWorker implements ImageStore {
     try {
       await loading;
     } catch (error) {
-      // Where nobody could say what comes next, that is why.
+      // If the block list failed, that error is the cause.
       throw over.signal.aborted ? over.signal.reason : error;
     } finally {
       over.abort();

@@ -34,16 +34,16 @@ import {
 } from '../../adapters/docker/images/lowest-layer.ts';
 import { type BlockSink, readSavedImage } from '../../adapters/docker/images/saved-image.ts';
 
-/** An engine writes all of an image to its disk before it gives the first byte, and takes all before it answers. */
+/** An engine writes a whole image to disk before it sends the first byte, and reads a whole upload before it answers. */
 const TRANSFER_MS = 3_600_000;
-/** Looked at for layers that a new image shares with them, newest first. */
+/** This many local images, newest first, are searched for layers shared with a new image. */
 const MAX_INSPECTED_IMAGES = 256;
-/** Blocks of an image that is being read: each of those who fetch it has some of them to ask for. */
+/** While an image is read, its blocks are reported in batches large enough to give every fetching peer some to request. */
 const BLOCKS_PER_REPORT = 32;
-/** An engine unpacks a layer beside the archive it was given: compressed ones have thrice their size then. */
+/** An engine unpacks a layer beside the archive it was given, and a compressed layer unpacks to about three times its size. */
 const DISK_FACTOR = { plain: 2, packed: 4 };
 const SHORT_MS = 10_000;
-/** Said as progress, not as an error (28). */
+/** Engine 28 reports this failure as progress, not as an error. */
 const NOT_UNPACKED = 'Error unpacking image';
 const ENGINE_DIR = '/var/lib/docker';
 
@@ -51,7 +51,7 @@ export interface ImageStoreOptions {
   /** Undefined: DOCKER_HOST, or the default socket. */
   readonly socketPath?: string;
   readonly blocks: ChunkFilesOptions;
-  /** Where others may fetch blocks directly. */
+  /** Where to listen for direct connections. */
   readonly direct?: DirectListen | undefined;
 }
 
@@ -78,7 +78,7 @@ interface Info {
 
 interface Nearest {
   readonly image: InspectedImage | undefined;
-  /** How many layers, from the lowest. */
+  /** The number of shared layers, counted from the lowest. */
   readonly shared: number;
 }
 
@@ -86,14 +86,14 @@ interface Nearest {
 export class ImageWorkerMethods {
   readonly #api: EngineApi;
   readonly #options: ChunkFilesOptions;
-  /** Never flushed: only this thread uses them, and they are gone with it. */
+  /** Never flushed: only this thread uses the blocks, and they are deleted when it ends. */
   #files: OpenChunkFiles;
   readonly #direct: DirectEnd;
   readonly #blockLists = new Map<number, GrowingList<ChunkId>>();
-  /** Told by the engine. */
+  /** The engine's storage driver, set by `prepare`. */
   #driver: string | undefined;
   #leftoversRemoved: Promise<void> | undefined;
-  /** Resolved when some have come. */
+  /** Resolves when more blocks have arrived. */
   #nextBlocks = Promise.withResolvers<void>();
 
   constructor({ socketPath, blocks, direct }: ImageStoreOptions) {
@@ -109,8 +109,8 @@ export class ImageWorkerMethods {
   }
 
   /**
-   * First its outline, then its blocks in turn. Throws where the engine does not keep it in directories that can be read here, at any time:
-   * `save` is left.
+   * Yields the outline, then the blocks in order. May throw at any point if the engine's files cannot be read; `save` is the
+   * fallback.
    */
   async *readStored(
     image: InspectedImage,
@@ -145,7 +145,7 @@ export class ImageWorkerMethods {
     return this.#engine('info', dockerClient(this.#api, { signal }).info());
   }
 
-  /** What every engine does, one elsewhere too; it takes longer. */
+  /** Slower than `readStored`, but works with every engine, including a remote one. */
   async save(reference: string, signal: AbortSignal): Promise<PackedImage> {
     const image = dockerClient(this.#api, { signal, timeoutMs: TRANSFER_MS }).getImage(escapedReference(reference));
     const archive = await this.#engine(`image ${reference}`, image.get() as Promise<Readable>);
@@ -184,7 +184,7 @@ export class ImageWorkerMethods {
     return present;
   }
 
-  /** containerd looks for the very bytes of a layer, which it may have compressed only, or compressed otherwise. */
+  /** containerd needs a layer's exact blob, and may have the same layer only compressed, or compressed differently. */
   async #sameBlobs(wanted: ImageOutline, { image, shared }: Nearest, signal: AbortSignal): Promise<number> {
     if (image === undefined) return 0;
     const here = await this.#stored(image, signal).then(
@@ -196,7 +196,7 @@ export class ImageWorkerMethods {
     return differs < 0 ? wanted.layers.length : differs;
   }
 
-  /** The image here that has the most of these layers, from the lowest: an engine knows a layer by all that is below it. */
+  /** The local image with the longest common prefix of layers. An engine identifies a layer together with all layers below it. */
   async #nearest(diffIds: readonly string[], signal: AbortSignal): Promise<Nearest> {
     let best: Nearest = { image: undefined, shared: 0 };
     for (const { id } of (await listImages(this.#api, signal)).slice(0, MAX_INSPECTED_IMAGES)) {
@@ -209,7 +209,7 @@ export class ImageWorkerMethods {
     return best;
   }
 
-  /** Which blocks it has is said by `name`, under the same key. */
+  /** The block ids arrive through `addBlocks`, under the same key. */
   async load({ key, reference, image, present }: Loading, signal: AbortSignal): Promise<void> {
     signal.addEventListener('abort', () => this.#wakeReaders(), { once: true });
     const blocks = new GrowingList<ChunkId>();
@@ -230,7 +230,7 @@ export class ImageWorkerMethods {
       if (present === 0 && lowest !== undefined && findsImportedLayers(this.#driver)) {
         const call = { signal, timeoutMs: TRANSFER_MS };
         const tar = layerBytes(lowest, blockIds, readBlock);
-        // Where it fails, the layer is loaded with the others, and what then fails says why.
+        // If the import fails, the layer is loaded with the others, and that load reports any real problem.
         imported = await importLayer(this.#api, lowest.diffId, tar, onSent, call).catch(() => undefined);
         if (imported === undefined) blockIds = oneByOne(blocks.from(0, signal));
       }
@@ -246,17 +246,17 @@ export class ImageWorkerMethods {
     }
   }
 
-  /** An engine with its images in containerd has the name, though it has just refused a layer. */
+  /** An engine that uses containerd keeps the image's name even after it has rejected a layer. */
   async #removeBroken(reference: string, image: ImageOutline): Promise<void> {
     try {
       const left = await inspectImage(this.#api, reference, AbortSignal.timeout(SHORT_MS));
       if (left?.Id === digestOf(manifestOf(image).bytes)) await removeImported(this.#api, reference);
     } catch {
-      // What failed before says why.
+      // The caller reports the original error.
     }
   }
 
-  /** The next blocks of an image that is being loaded; none: that was all. */
+  /** Appends block ids to a running `load`. An empty list ends them. */
   addBlocks({ key, blocks }: { readonly key: number; readonly blocks: readonly ChunkId[] }): void {
     const list = this.#blockLists.get(key);
     if (blocks.length > 0) list?.add(blocks);
@@ -274,14 +274,14 @@ export class ImageWorkerMethods {
     if (answer.includes('"errorDetail"') || answer.includes(NOT_UNPACKED)) throw refused(reference, messageIn(answer));
   }
 
-  /** Since 28, an engine with its images in containerd takes one of which layers are missing, too. */
+  /** Since version 28, an engine that uses containerd also accepts an image with missing layers. */
   async #checkComplete(reference: string, { layers }: ImageOutline, signal: AbortSignal): Promise<void> {
     const taken = (await inspectImage(this.#api, reference, signal))?.RootFS?.Layers ?? [];
     if (taken.length !== layers.length)
       throw refused(reference, `${taken.length} of ${layers.length} layers are there`);
   }
 
-  /** The bytes of a block, once it is here. */
+  /** Waits until the block is stored here. */
   async #arrived(id: ChunkId, signal: AbortSignal): Promise<Uint8Array> {
     for (; !this.#files.has(id); await this.#nextBlocks.promise) signal.throwIfAborted();
     return this.#files.load(id);
@@ -342,7 +342,7 @@ function checkFreeSpace(dir: string | undefined, neededBytes: number): void {
     const disk = statfsSync(dir ?? ENGINE_DIR);
     freeBytes = disk.bavail * disk.bsize;
   } catch {
-    return; // an engine elsewhere (a virtual machine): it says itself when its disk is full
+    return; // a remote engine, as in a virtual machine, reports a full disk itself
   }
   if (freeBytes < neededBytes)
     throw new TaskOrgError(
@@ -355,5 +355,5 @@ function checkFreeSpace(dir: string | undefined, neededBytes: number): void {
 const refused = (reference: string, why: string): TaskOrgError =>
   new TaskOrgError('runtime_failed', `the Docker Engine refused ${reference}: ${why}`, { retryable: true });
 
-/** The last line's words. */
+/** Extracts the error message from the engine's response. */
 const messageIn = (answer: string): string => /"error":"((?:[^"\\]|\\.)*)"/.exec(answer)?.[1] ?? answer.slice(-500);

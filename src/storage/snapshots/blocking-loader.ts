@@ -2,12 +2,12 @@ import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkFiles, ChunkLoader } from '../../ports/chunks.ts';
 import { awaitDownload, type DownloadFlag } from './flag.ts';
 
-/** Between two looks: chunks come all the time, and many become visible together. */
+/** Polling suffices, because chunks arrive continuously and become visible in batches. */
 const POLL_MS = 10;
 
 type Chunks = Pick<ChunkFiles, 'load' | 'exists'>;
 
-/** Loads chunks; while some are on their way here, it waits for one that is not here yet. That blocks the thread. */
+/** Loads chunks. During a download, it blocks the thread until a missing chunk arrives. */
 export class BlockingLoader implements ChunkLoader {
   readonly #chunks: Chunks;
   #waits: { readonly downloadFlag: DownloadFlag; readonly guard: () => void } | undefined;
@@ -16,7 +16,7 @@ export class BlockingLoader implements ChunkLoader {
     this.#chunks = chunks;
   }
 
-  /** `guard` throws when the work is to end. Without `coming` nothing is waited for. */
+  /** `guard` throws to cancel the work. Without `downloadFlag`, nothing is waited for. */
   during<T>(downloadFlag: DownloadFlag | undefined, guard: () => void, work: () => T): T {
     this.#waits = downloadFlag && { downloadFlag, guard };
     try {
@@ -29,7 +29,7 @@ export class BlockingLoader implements ChunkLoader {
   load(id: ChunkId): Uint8Array {
     while (this.#waits !== undefined && !this.#chunks.exists(id)) {
       this.#waits.guard();
-      // When nothing comes any more, it is here or missing.
+      // Once the download has ended, `load` either finds the chunk or reports it missing.
       if (!awaitDownload(this.#waits.downloadFlag, POLL_MS)) break;
     }
     return this.#chunks.load(id);

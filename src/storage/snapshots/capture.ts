@@ -28,30 +28,31 @@ import {
   type TreeNode,
 } from './tree.ts';
 
-// One snapshot, on a worker thread:
-//   look, read what changed; again while much changes; if a look finds nothing, that was the instant: no pause at all
-//   else pause, read what changed since into memory, resume
-//   make sure that what was not looked at during the pause had not changed before it; else again, looking at that too
-//   store what was read last, write the index, flush
+// Captures one snapshot on a worker thread:
+// 1. Scan and read what changed, repeating while much changes. A scan that finds no change proves one instant, and needs no
+// pause.
+// 2. Otherwise pause the replica, copy the latest changes to the staging area, and resume.
+// 3. Check that whatever the pause skipped is still unchanged. If it is not, pause again and include it.
+// 4. Store the staged data, write the index, and flush.
 //
-// So a pause is as long as what changes is large, not as the data is. What is written all over is compared as a whole in the second
-// pause, if that takes little time; in the last one it looks at everything.
+// So a pause grows with the amount of change, not with the size of the data. Files with scattered writes are compared in full in
+// the second pause if that is quick, and the last pause checks everything.
 
-/** Reading ahead of the pause ends when a round of it took less than this: what changes meanwhile is read as fast in the pause. */
+/** Reading before the pause stops after a round shorter than this, because the pause can read the new changes just as fast. */
 const SHORT_ROUND_MS = 100;
-/** Or more than this share of the one before: then it is as long as what is written during it, and another gains nothing. */
+/** It also stops after a round longer than this share of the previous one: reading then only keeps up with the writes. */
 const STEADY_SHARE = 0.5;
 const MAX_ROUNDS = 5;
 const MAX_PAUSES = 4;
-/** One pause of a capture ends when reading took so long, and is tried again: what held the machine up is mostly over by then. */
+/** Once per capture, a pause is abandoned after this time and retried, because the cause is usually a brief load spike. */
 export const SHORT_PAUSE_MS = 350;
-/** Up to so many files a pause looks at all of them: some 4 us each. */
+/** Up to this many files, a pause checks all of them, at about 4 us each. */
 const FEW_FILES = 10_000;
-/** Of large files a pause compares so much, some 50 ms; beyond that, only where they were written lately. */
+/** The first pause compares this much of large files (about 50 ms). Beyond it, only recently written pieces are compared. */
 const COMPARED_BYTES = 256 * 1024 * 1024;
-/** If that did not do, since they are written all over, the next pause compares so much: 150 ms a GB where the machine has time. */
+/** If the first pause missed changes, later ones compare this much (150 ms per GB on an idle machine). */
 const COMPARED_AGAIN_BYTES = 1536 * 1024 * 1024;
-/** From so many files on one flush of the filesystem is cheaper than one for each. */
+/** Above this many files, one flush of the file system is cheaper than one per file. */
 const MANY_FILES = 64;
 
 export interface CaptureJob {
@@ -60,11 +61,11 @@ export interface CaptureJob {
   readonly cachePath: string;
   readonly stagingDir: string;
   readonly canPause: boolean;
-  /** Most that a container's writable layer may take on disk. */
+  /** Limit on the disk usage of a container's writable layer. */
   readonly layerBytes: number;
 }
 
-/** What the agent's thread does for a capture between two steps of it. */
+/** What the capture asks the main thread to do before its next step. */
 export type Stage =
   | { readonly ask: 'pause' }
   | { readonly ask: 'resume' }
@@ -77,8 +78,8 @@ interface OpenPart extends PartTree {
 type ReadFiles = (todo: readonly TreeNode[], open: OpenPath, part: OpenPart) => void;
 
 /**
- * Stops at each stage until the next is asked for: then the copy is paused, or runs again. `guard` is called between small steps
- * and throws when the capture is to end, as it does once the pause has ended by force.
+ * The caller pauses or resumes the replica as each stage asks, before it requests the next stage. `guard` is called between small
+ * steps and throws to cancel the capture, as it does after a pause was ended by force.
  */
 export function* captureTrees(
   job: CaptureJob,
@@ -100,7 +101,7 @@ export function* captureTrees(
       yield { ask: 'pause' };
       const isRead = deadline.within(limitMs, () => withHighPriority(() => run.readPaused(pauses)));
       yield { ask: 'resume' };
-      // Too late, and what was read last was read from a running copy.
+      // Throws if the pause was ended by force, because the last data was then read from a running replica.
       guard();
       if (!isRead) limitMs = Number.POSITIVE_INFINITY;
       else if (run.wasUnchanged()) break;
@@ -113,7 +114,7 @@ export function* captureTrees(
   }
 }
 
-/** Ends work that takes too long, between small steps of it. */
+/** Adds a time limit to a guard. */
 class Deadline {
   readonly #clock: () => number;
   #endsAt = Number.POSITIVE_INFINITY;
@@ -127,7 +128,7 @@ class Deadline {
     };
   }
 
-  /** False when it was ended. */
+  /** False if the work timed out. */
   within(ms: number, work: () => void): boolean {
     this.#endsAt = this.#clock() + ms;
     try {
@@ -151,14 +152,14 @@ class CaptureRun {
   readonly #paused: PausedReader;
   readonly #parts: readonly OpenPart[];
   readonly #small = Buffer.allocUnsafeSlow(PACKED_BYTES);
-  /** What changed lately, and will be looked at in the pause. */
+  /** Entries that changed recently, which the pause checks. */
   readonly #suspects = new Set<TreeNode>();
-  /** What was looked at in the pause, and what was not and is to be checked after it. */
+  /** Entries that the pause checked; the others are checked after it. Undefined if it checked all. */
   #seen: ReadonlySet<TreeNode> | undefined;
   #files = 0;
   #readMs = 0;
   #isFirst: boolean;
-  /** Something was looked at anew: worth remembering even where the snapshot is the same. */
+  /** Something was scanned again, so the cache is worth saving even if the snapshot is the same. */
   #isCacheStale: boolean;
 
   constructor(job: CaptureJob, cache: ScanCache, contents: Contents, guard: () => void, isCacheStale: boolean) {
@@ -175,7 +176,7 @@ class CaptureRun {
     }));
   }
 
-  /** True when everything known is of one instant already. */
+  /** Reads while the replica runs. Returns true if the recorded tree is already consistent, so that no pause is needed. */
   readRunning(): boolean {
     this.#paused.forget();
     this.#seen = undefined;
@@ -188,13 +189,13 @@ class CaptureRun {
       this.#readMs = 0;
       const { changed, unsure, seen, files } = this.#scan(read);
       this.#files = files;
-      // Where nobody writes, nothing was written within the last tick either.
+      // Without a writer, an entry with a very recent time cannot have been written again within the same tick.
       if (changed === 0 && (unsure === 0 || !this.#job.canPause)) return true;
-      // Of a first snapshot everything is new: that says nothing about what is written now.
+      // In a first snapshot everything is new, which says nothing about what is being written now.
       if (this.#isFirst) this.#contents.fresh.clear();
       else for (const node of seen) this.#suspects.add(node);
       this.#isFirst = false;
-      // One more look may do without a pause; of many files it takes too long.
+      // A second scan may avoid the pause, but takes too long with many files.
       const isShort = this.#readMs < SHORT_ROUND_MS && (round > 0 || files > FEW_FILES);
       const isEnough = isShort || this.#readMs > STEADY_SHARE * before;
       if (isEnough && this.#job.canPause) break;
@@ -206,15 +207,15 @@ class CaptureRun {
     });
   }
 
-  /** `pauses`: this one included. */
+  /** `pauses` counts this one too. */
   readPaused(pauses: number): void {
     const everything = pauses === MAX_PAUSES;
     const only = everything || this.#files <= FEW_FILES ? undefined : this.#suspects;
     let left = everything ? Number.POSITIVE_INFINITY : pauses === 1 ? COMPARED_BYTES : COMPARED_AGAIN_BYTES;
     const isDeferred = (piece: Piece, at: number): boolean => {
-      // What a restore laid out is compared with its chunk, once, which takes longer.
+      // A restored piece has no tag yet. Its first comparison loads its chunk, which is slow.
       const isSlow = pauses === 1 && piece.tag === undefined && piece.chunk !== null;
-      // The beginning is where a file says of itself that it is being written.
+      // The first piece is always compared, because a file's header is where a write in progress shows.
       if ((left <= 0 || isSlow) && at > 0 && !this.#contents.fresh.has(piece)) return true;
       left -= piece.length;
       return false;
@@ -223,7 +224,7 @@ class CaptureRun {
     if (only !== undefined) this.#seen = seen;
   }
 
-  /** Whether all that the pause took to be unchanged was so: it still is now, after the pause. */
+  /** True if everything that the pause skipped is unchanged now, and so was unchanged during the pause. */
   wasUnchanged(): boolean {
     let unchanged = this.#paused.wasUnchanged();
     const seen = this.#seen;
@@ -255,7 +256,7 @@ class CaptureRun {
         all.files += scan.files;
         read(scan.todo, open, part);
       } finally {
-        // Also where a pause was given up meanwhile: the next look finds it recorded already.
+        // Also for an abandoned pause: the tree is already updated, so the next scan would not notice the change.
         if (scan.changed + scan.unsure > 0) this.#isCacheStale = true;
         open.close();
       }
@@ -270,7 +271,7 @@ class CaptureRun {
     const linked = new Map<number, TreeNode>();
     for (const node of todo) {
       this.#guard();
-      // A file of several names is read once.
+      // A hard-linked file is read once.
       const twin = linked.get(node.stat.inode);
       if (twin?.known && sameStat(twin.stat, node.stat)) {
         node.content = twin.content;
@@ -278,7 +279,7 @@ class CaptureRun {
         node.known = true;
         continue;
       }
-      // Not surely the same: compared with it, so that what is equal is not stored again under this name.
+      // The file may have changed since its other name was read. Comparing with that content avoids storing equal data twice.
       node.content ??= twin?.content;
       if (node.stat.links > 1) linked.set(node.stat.inode, node);
       this.#withFile(node, open, (fd, directory) => {
@@ -291,7 +292,7 @@ class CaptureRun {
         node.stat = stat;
         node.xattrs = xattrsOf(directory, node.name, isKeptXattr);
         node.content = this.#contentNow(fd, node);
-        // Else the next look finds it again.
+        // If it is not known, the next scan reads it again.
         node.known = isSettled(stat, settledAt) && lengthOf(node) === stat.size;
       });
     }

@@ -8,13 +8,12 @@ import { readerOf } from './read-at.ts';
 import type { Root } from './snapshot-format.ts';
 import { printable } from './system-calls.ts';
 
-// Snapshots against each other, and against what stands on a disk. Contents count, and where links lead; owners, modes and times
-// do not.
+// Compares a snapshot with another, or with a directory. Contents and link targets count; owners, modes and times do not.
 
 const CHANGES_PER_BATCH = 512;
 const READ_BYTES = 1024 * 1024;
 
-/** A file with the rows that its pieces go on in. */
+/** An entry with all its rows: its own, then any `more` rows. */
 export interface FileRows {
   readonly entry: Entry;
   readonly rows: Entry[];
@@ -38,7 +37,7 @@ export function* fileRowsOf(
   return undefined;
 }
 
-/** What one would have to do to `older` to make it `newer`, in the order of the names. */
+/** The changes from `older` to `newer`, in name order. */
 export function* changesOf(
   chunks: ChunkLoader,
   older: ChunkId,
@@ -89,7 +88,7 @@ function changeOf(
   return isSame(before, after, loaded) ? undefined : { change: 'changed', ...sizes };
 }
 
-/** A file of the image was deleted in the container. */
+/** A whiteout records that the container deleted a file of its image. */
 const isWhiteout = (file: FileRows | undefined): boolean => file?.entry.kind === 'whiteout';
 const isNothing = (file: FileRows | undefined): boolean => file?.entry.kind === 'directory' || isWhiteout(file);
 const isFile = ({ entry }: FileRows): boolean => entry.kind === 'file' || entry.kind === 'same';
@@ -98,11 +97,11 @@ function isSame(a: FileRows, b: FileRows, loaded: LoadedChunks): boolean {
   if (isFile(a) !== isFile(b) || (!isFile(a) && a.entry.kind !== b.entry.kind)) return false;
   if (a.entry.size !== b.entry.size) return false;
   if (Buffer.compare(a.entry.digestOrTarget, b.entry.digestOrTarget) === 0) return true;
-  // The digest of a large file also tells where it was cut.
+  // A large file's digest also depends on where it was cut, so different digests prove nothing.
   return a.entry.kind === 'file' && b.entry.kind === 'file' && sameContents(a.rows, b.rows, loaded);
 }
 
-/** Stretch by stretch; what is one chunk for both is not even read. */
+/** Ranges that refer to the same bytes of one chunk are not read. */
 function sameContents(a: readonly Entry[], b: readonly Entry[], loaded: LoadedChunks): boolean {
   const [mine, theirs] = [a, b].map((rows) => rows.flatMap((row) => [...piecesOf(row)])) as [Piece[], Piece[]];
   let [i, j, inMine, inTheirs] = [0, 0, 0, 0];
@@ -123,7 +122,7 @@ function sameContents(a: readonly Entry[], b: readonly Entry[], loaded: LoadedCh
 const bytesOf = ({ chunk, from }: Piece, at: number, length: number, loaded: LoadedChunks): Uint8Array =>
   chunk === undefined ? new Uint8Array(length) : loaded.piece(chunk, from + at, length);
 
-/** In the order of a tree: what is in a directory comes right after it. */
+/** Tree order: a directory's contents come directly after it. */
 export function compareNames(a: string, b: string): number {
   const end = Math.min(a.length, b.length);
   let i = 0;
@@ -133,7 +132,7 @@ export function compareNames(a: string, b: string): number {
   return b[i] === '/' ? 1 : a.charCodeAt(i) - b.charCodeAt(i);
 }
 
-/** The first difference between a snapshot and what stands in the directories, in plain words; empty: there is none. */
+/** Describes the first difference between a snapshot and the directories, or returns ''. */
 export function differenceOnDisk(job: RestoreJob, chunks: ChunkLoader, guard: () => void): string {
   const loaded = new LoadedChunks(chunks);
   for (const part of readRoot(chunks, job.root).parts) {

@@ -8,36 +8,35 @@ import { type ReadAt, readerOf } from './read-at.ts';
 import { dataAfter, type FileStat } from './system-calls.ts';
 import type { FileContent, Piece } from './tree.ts';
 
-// Contents of files as pieces of chunks. Files up to PACKED_BYTES share chunks with their neighbours; larger ones are cut where
-// their content says so.
+// Stores file contents as pieces of chunks. Files up to PACKED_BYTES share a chunk (a pack); larger ones are cut by content.
 
-/** Cuts a stream into chunks; each is good until the next is asked for. */
+/** Each chunk is valid until the next is requested. */
 export interface ContentChunker {
   stream(read: (into: Uint8Array) => number): Generator<Uint8Array, void, undefined>;
 }
 
 export const PACKED_BYTES = 64 * 1024;
-/** A pack may end from here on, after a file whose content says so: then a changed file moves the borders around it only. */
+/** Beyond this size, a file's digest decides whether the pack ends, so a changed file moves only the nearby boundaries. */
 const PACK_MAY_END_BYTES = 256 * 1024;
-/** Compared with what is known in pieces of this size at most. */
+/** The largest piece that can be compared. */
 const COMPARE_BYTES = LIMITS.chunkBytes;
-/** Pieces forced by writes in place are never joined again; from this many on a file is cut anew as a whole. */
+/** Writes in place split pieces, which are never joined again. Above this count, the whole file is chunked again. */
 const tooManyPieces = (size: number): number => 16 + size / (32 * 1024);
 const DIGEST_BYTES = 16;
 
-/** A stretch of a file as it is now: as known before, or to be stored. */
+/** A range of a file: unchanged, a hole, or new data to store. */
 export type Stretch =
   | { readonly is: 'same'; readonly piece: Piece }
   | { readonly is: 'hole'; readonly length: number }
   | { readonly is: 'fresh'; readonly at: number; readonly length: number };
 
-/** Pieces of a large file that may still be where they were, with their places. */
+/** The previous pieces of a large file that may still be valid, with their offsets. */
 export function* comparable(before: FileContent | undefined, size: number): Generator<[piece: Piece, at: number]> {
   const known = before?.digest === undefined ? (before?.pieces ?? []) : [];
   let at = 0;
   for (const [i, piece] of known.entries()) {
     const end = at + piece.length;
-    // The last chunk ended with the file, not where its content said so: in a file that grew it grows too.
+    // The last chunk was cut by the end of the file, not by content, so it is cut again if the file grew.
     if (end > size || (i === known.length - 1 && end !== size && piece.chunk !== null)) return;
     yield [piece, at];
     at = end;
@@ -55,12 +54,12 @@ export class Contents {
   readonly #pack = Buffer.allocUnsafeSlow(LIMITS.chunkBytes);
   #packed = 0;
   #packPieces: Piece[] = [];
-  /** Pieces cut by this capture: where a file was written lately, and may be written again. */
+  /** Pieces created by this capture. They mark recent writes, where more writes are likely. */
   readonly fresh = new Set<Piece>();
   newBytes = 0;
   newChunks = 0;
 
-  /** `guard` is called between steps and throws when the work is to end. */
+  /** `guard` is called between steps and throws to cancel the work. */
   constructor(chunks: ChunkFiles, chunker: ContentChunker, tagKey: Uint8Array, guard: () => void) {
     this.#chunks = chunks;
     this.#chunker = chunker;
@@ -74,7 +73,7 @@ export class Contents {
     return stored.id;
   }
 
-  /** The pieces name their chunk after `settle`, if not before. */
+  /** Sets the pieces' `chunk`, at the latest in `settle`. */
   #storeLater(bytes: Uint8Array, pieces: readonly Piece[]): void {
     this.#chunks.storeLater(bytes, (stored) => {
       this.#count(stored);
@@ -88,7 +87,7 @@ export class Contents {
     this.newChunks++;
   }
 
-  /** A small file's whole content. What it held before is kept when it is the same. */
+  /** Adds a small file's whole content to the current pack, or returns `before` if it is unchanged. */
   pack(bytes: Uint8Array, before: FileContent | undefined): FileContent {
     const digest = digestOf(bytes);
     if (before?.digest !== undefined && Buffer.compare(before.digest, digest) === 0) return before;
@@ -109,13 +108,13 @@ export class Contents {
     this.#packPieces = [];
   }
 
-  /** Until then some pieces name no chunk. */
+  /** Finishes storing. Until then, some pieces have no chunk id. */
   settle(): void {
     this.#endPack();
     this.#chunks.settle();
   }
 
-  /** Where an open file is as it was known to be, and where not. Nothing is stored. Each piece is read, unless `isStill` knows better. */
+  /** Finds the changed and unchanged ranges of an open file, and stores nothing. By default it reads every previous piece. */
   compare(
     fd: number,
     { size, blocks }: Pick<FileStat, 'size' | 'blocks'>,
@@ -153,7 +152,7 @@ export class Contents {
     return true;
   }
 
-  /** Of what a restore laid out. */
+  /** For restored pieces, which have no tag yet. */
   #isInChunk(bytes: Uint8Array, { chunk, from, length }: Piece): boolean {
     try {
       const plain = this.#chunks.load(chunk as ChunkId);
@@ -161,11 +160,11 @@ export class Contents {
       free(plain);
       return isSame;
     } catch {
-      return false; // gone or damaged: it is stored anew
+      return false; // the chunk is missing or damaged, so the data is stored again
     }
   }
 
-  /** Data and holes between two places. */
+  /** Splits a range into data and holes. */
   #layout(fd: number, from: number, to: number, sparse: boolean): Stretch[] {
     if (!sparse) return [{ is: 'fresh', at: from, length: to - from }];
     const found: Stretch[] = [];
@@ -180,7 +179,7 @@ export class Contents {
     return found;
   }
 
-  /** Stores the fresh stretches and gives the whole. `read` reads at the places that the fresh stretches name. */
+  /** Stores the fresh stretches, which it gets from `read` at their `at` offsets, and returns the file's whole content. */
   storeStretches(stretches: readonly Stretch[], read: ReadAt): FileContent {
     const pieces: Piece[] = [];
     for (const stretch of stretches) {
@@ -208,7 +207,6 @@ export class Contents {
     }
   }
 
-  /** True when so much was written in place that the file is better cut anew. */
   isFragmented(content: FileContent | undefined, size: number): boolean {
     return content !== undefined && content.pieces.length > tooManyPieces(size);
   }

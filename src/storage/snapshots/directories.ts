@@ -1,7 +1,7 @@
 import { TaskOrgError } from '../../model/errors.ts';
 import { byteString, close, openDirectory } from './system-calls.ts';
 
-/** Open directories below a part, by path. Each is opened from the one above and never through a link. */
+/** Opens directories below a part by path. Each is opened from its parent, never through a symbolic link. */
 export class Directories {
   readonly #open: { readonly path: string; readonly fd: number }[] = [];
   constructor(path: string) {
@@ -10,7 +10,7 @@ export class Directories {
     this.#open.push({ path: '', fd });
   }
 
-  /** Good until the next call. */
+  /** Valid until the next call. */
   fd(path: string): number {
     for (let top = this.#open.at(-1); top !== undefined; top = this.#open.at(-1)) {
       if (top.path === path) return top.fd;

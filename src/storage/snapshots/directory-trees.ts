@@ -25,21 +25,20 @@ import { Pause } from './pause.ts';
 import { newThread, type Thread, Threads } from './threads.ts';
 
 export interface DirectoryTreesOptions {
-  /** For what is remembered between snapshots, and for what is read during a pause; best on the filesystem of the data. */
+  /** Holds the scan caches and the staging file. Best on the same file system as the data. */
   readonly dir: string;
-  /** The machine's chunk store. */
   readonly chunks: ChunkFilesOptions;
-  /** Captures at the same time. Each uses one core while it reads. */
+  /** Concurrent captures. Each uses one core while it reads. */
   readonly captures: number;
-  /** Threads that a restore may use: all cores, for somebody waits for it. */
+  /** Threads that a restore may use: usually all cores, because a task is waiting for it. */
   readonly restorers: number;
-  /** LIMITS.layerBytes unless told. */
+  /** Default: LIMITS.layerBytes. */
   readonly layerBytes?: number;
 }
 
-/** Threads that are there before a restore is asked for: 10 MB each, and a start takes as long as 50 MB of data. */
+/** Each costs 10 MB, and starting one takes as long as restoring 50 MB. */
 const PREWARMED_THREADS = 2;
-/** One thread has laid out less before a second one has begun. */
+/** Below this size, one thread finishes before a second one has started. */
 const SMALL = { files: 256, bytes: 8 * 1024 * 1024 } as const;
 
 export const openDirectoryTrees = (options: DirectoryTreesOptions): DataTrees => new DirectoryTrees(options);
@@ -48,14 +47,14 @@ class DirectoryTrees implements DataTrees {
   readonly #options: DirectoryTreesOptions;
   readonly #captures: Threads;
   readonly #restores: Threads;
-  /** For the one restore that begins before all its chunks are here: it waits for a network. */
+  /** For the one restore that runs during its download, and so blocks on the network. */
   readonly #downloadRestores: Threads;
   /** For comparisons with live volumes, which must not delay captures: one in the background and one on request. */
   readonly #comparisons: Threads;
   #isAwaitingDownload = false;
   /** For background checks, which must delay neither a backup nor a restore. */
   readonly #scrubs: Threads;
-  /** For what is read bit by bit while somebody fetches or looks: it never holds up the others. */
+  /** For listing and reading at the consumer's pace, which must not hold up the other pools. */
   readonly #reader: Thread;
 
   constructor(options: DirectoryTreesOptions) {
@@ -133,7 +132,8 @@ class DirectoryTrees implements DataTrees {
     signal: AbortSignal,
     downloadFlag?: DownloadFlag,
   ): Promise<RestoredTree> {
-    // No step is left before its thread has ended it: nobody writes into a directory that the caller may remove by then.
+    // Each call waits for its thread even after an abort (NEVER), so no thread writes into a directory that the caller may
+    // remove.
     const { reuses, ...restored } = await flagged(signal, (flag) =>
       threads.run(signal, (thread) => thread.call('prepare', { job: wanted, flag, downloadFlag }, NEVER)),
     );
@@ -195,7 +195,7 @@ class DirectoryTrees implements DataTrees {
     });
   }
 
-  /** A set's name may hold what a file's name may not. */
+  /** Hashed, because a set's name may not be a valid file name. */
   #cachePath(set: string): string {
     return join(this.#options.dir, 'known', hash('sha256', set, 'hex').slice(0, 32));
   }
@@ -257,7 +257,7 @@ class DirectoryTrees implements DataTrees {
 
 const NEVER = new AbortController().signal;
 
-/** Work whose threads see at once that the signal is aborted. */
+/** Mirrors the signal in a shared flag, which threads in synchronous work see at once. */
 async function flagged<T>(signal: AbortSignal, work: (flag: Flag) => Promise<T>): Promise<T> {
   const flag = newFlag();
   const abort = (): void => raise(flag, 'aborted');

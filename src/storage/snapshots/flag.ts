@@ -1,6 +1,6 @@
 import { TaskOrgError } from '../../model/errors.ts';
 
-/** Whether chunks are still on their way here. */
+/** Tells a worker whether chunks are still being downloaded. */
 export type DownloadFlag = Int32Array<SharedArrayBuffer>;
 const DOWNLOAD = { yes: 0, over: 1 } as const;
 export const newDownloadFlag = (): DownloadFlag => new Int32Array(new SharedArrayBuffer(4));
@@ -8,18 +8,18 @@ export function endDownload(downloadFlag: DownloadFlag): void {
   Atomics.store(downloadFlag, 0, DOWNLOAD.over);
   Atomics.notify(downloadFlag, 0);
 }
-/** Blocks this thread for `ms` at most. False when nothing comes any more. */
+/** Blocks this thread for at most `ms`. False once the download has ended. */
 export const awaitDownload = (downloadFlag: DownloadFlag, ms: number): boolean =>
   Atomics.wait(downloadFlag, 0, DOWNLOAD.yes, ms) === 'timed-out';
 
-/** Says to a worker in the middle of its work that it is to end. */
+/** Tells a worker in the middle of synchronous work to stop. */
 export type Flag = Int32Array<SharedArrayBuffer>;
 const FLAG = { running: 0, aborted: 1, pauseOver: 2 } as const;
 export const newFlag = (): Flag => new Int32Array(new SharedArrayBuffer(4));
 export const raise = (flag: Flag, why: 'aborted' | 'pauseOver'): void =>
   void Atomics.compareExchange(flag, 0, FLAG.running, FLAG[why]);
 
-/** Called between small steps: throws when the work is to end. */
+/** A guard is called between small steps of work, and throws once the flag is raised. */
 export function guardOf(flag: Flag): () => void {
   return () => {
     const why = Atomics.load(flag, 0);

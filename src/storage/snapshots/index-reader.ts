@@ -17,17 +17,16 @@ import {
 import { NAME_BYTES, PATH_BYTES, textOf } from './system-calls.ts';
 import { MAX_FILES } from './tree.ts';
 
-// Reads the index of a snapshot. What it yields is sound by itself: names that stay inside, each once, below a directory that came
-// before; pieces that make up the file's size.
+// Reads and validates a snapshot's index. Every path stays inside its part, occurs once and follows its directory, and a file's
+// pieces add up to its size.
 
-/** Index chunks of one snapshot: a few that name each other again and again could stand for a tree without end. */
+/** Without a limit, a few branches that list the same children many times could describe a practically endless tree. */
 const MAX_INDEX_CHUNKS = 1_000_000;
 
 export interface Entry {
   readonly kind: RowKind;
   /** Byte string; empty for the part itself. */
   readonly path: string;
-  /** Directory that holds it, and its name there. */
   readonly directory: string;
   readonly name: string;
   readonly mode: number;
@@ -84,7 +83,7 @@ export const firstPathOf = (hardLink: Entry): string => textOf(hardLink.xattrs[0
 
 export const readRoot = (chunks: ChunkLoader, id: ChunkId): Root => decodeIndex('root', chunks.load(id), id);
 
-/** Index chunks of a part, level by level, as ids; `visit` sees the leaves in order. */
+/** The ids of a part's leaves, in order. */
 export function* leavesOf(chunks: ChunkLoader, part: Root['parts'][number]): Generator<ChunkId, void, undefined> {
   let seen = 0;
   const waiting = [{ ids: idsOf(part.below), next: 0, level: part.level }];
@@ -100,7 +99,7 @@ export function* leavesOf(chunks: ChunkLoader, part: Root['parts'][number]): Gen
   }
 }
 
-/** Entries of a part in the order of the tree, leaf by leaf. */
+/** A part's entries in tree order, one leaf at a time. */
 export function* entriesOf(
   chunks: ChunkLoader,
   part: Root['parts'][number],
@@ -117,7 +116,7 @@ export function* entriesOf(
   order.end();
 }
 
-/** Rows, pieces and chunks, of all parts of a thread's last restore: some 10 MB. */
+/** Limit on the rows, pieces and chunks that a thread caches from its last restore: about 10 MB. */
 const MAX_CACHED_ITEMS = 65_536;
 const itemsIn = (entries: readonly Entry[]): number =>
   entries.reduce(
@@ -125,14 +124,14 @@ const itemsIn = (entries: readonly Entry[]): number =>
     entries[0]?.leaf.chunks.length ?? 0,
   );
 
-/** What a thread has decoded, by what is below a part. */
+/** A thread's decoded entries, keyed by the part's top index chunks. */
 interface Decoded {
   readonly parts: Map<string, readonly (readonly Entry[])[]>;
   items: number;
 }
 const decodedBy = new WeakMap<ChunkLoader, Decoded>();
 
-/** The same for a restore, which goes over its index several times: to decode it takes a tenth of all its processor time. */
+/** `entriesOf` with a cache. A restore reads its index several times, and decoding takes a tenth of its CPU time. */
 export function* cachedEntriesOf(
   chunks: ChunkLoader,
   part: Root['parts'][number],
@@ -160,7 +159,7 @@ export function* cachedEntriesOf(
 const staysInside = (path: string): boolean =>
   !path.includes('\0') && path.split('/').every((name) => name !== '' && name !== '.' && name !== '..');
 
-/** Follows the order of a tree: a directory, then what is in it, names rising. So no name comes twice, and none outside. */
+/** Checks tree order: a directory, then its contents by ascending name. This rules out duplicates and entries without a parent. */
 class OrderCheck {
   readonly #open: { readonly path: string; last: string }[] = [];
   #missingBytes = 0;
@@ -218,10 +217,10 @@ class OrderCheck {
   }
 }
 
-/** Larger files are written by all workers together, and only where they differ from what is there. */
+/** Larger files are written by all workers together, and only where they differ from a reused file. */
 const LARGE_BYTES = 4 * 1024 * 1024;
 
-/** Or with further rows. */
+/** Also true for a file that continues in `more` rows. */
 export function isLarge({ size, packedPieces: pieces }: Entry): boolean {
   if (size > LARGE_BYTES) return true;
   let length = 0;
@@ -229,7 +228,7 @@ export function isLarge({ size, packedPieces: pieces }: Entry): boolean {
   return length !== size;
 }
 
-/** Bytes that are no holes. */
+/** The row's bytes without holes. */
 export function dataBytes({ packedPieces: pieces }: Entry): number {
   let held = 0;
   for (let i = 0; i + PIECE.length < pieces.length; i += PIECE_SLOTS)
@@ -237,7 +236,7 @@ export function dataBytes({ packedPieces: pieces }: Entry): number {
   return held;
 }
 
-/** Without a chunk: a hole. */
+/** A piece without a chunk is a hole. */
 export interface Piece {
   readonly chunk: ChunkId | undefined;
   readonly from: number;
@@ -255,7 +254,7 @@ export function* piecesOf({ packedPieces: pieces, leaf }: Entry): Generator<Piec
   }
 }
 
-/** Text of a digest is asked for again for each small file of a pack. */
+/** Cached, because every small file of a pack needs the same id. */
 const texts = new WeakMap<Uint8Array, ChunkId>();
 function idOf(digest: Uint8Array): ChunkId {
   let id = texts.get(digest);
@@ -266,7 +265,7 @@ function idOf(digest: Uint8Array): ChunkId {
   return id;
 }
 
-/** Chunks in clear, the last few kept: neighbours share them. */
+/** An LRU cache of decrypted chunks, because neighbouring files share them. */
 export class LoadedChunks {
   readonly #chunks: ChunkLoader;
   readonly #kept = new Map<ChunkId, Uint8Array>();
@@ -274,10 +273,10 @@ export class LoadedChunks {
   constructor(chunks: ChunkLoader) {
     this.#chunks = chunks;
   }
-  /** Good until some others were asked for. Throws `internal` when the piece is not within the chunk. */
+  /** The result is valid until its chunk is evicted. Throws `internal` if the piece extends beyond the chunk. */
   piece(id: ChunkId, from: number, length: number): Uint8Array {
     const bytes = this.#kept.get(id) ?? this.#chunks.load(id);
-    // The last one now.
+    // Moves it to the most recent position.
     this.#kept.delete(id);
     this.#kept.set(id, bytes);
     const [oldest] = this.#kept;

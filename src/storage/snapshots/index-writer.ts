@@ -17,17 +17,16 @@ import {
 import { printable } from './system-calls.ts';
 import type { FileContent, Piece, TreeNode } from './tree.ts';
 
-// From trees to index chunks.
 
-/** A leaf may end after a name that says so once it is this heavy, and ends when it has the second weight; in bytes, roughly. */
+/** Leaf weights, roughly in bytes. From the first, a name's hash may end the leaf; at the second, it always ends. */
 const LEAF_MAY_END = 8 * 1024;
 const LEAF_ENDS = 256 * 1024;
 const ROW_WEIGHT = 64;
 const PIECE_WEIGHT = 44;
-/** One name in so many ends a leaf, one digest in so many a branch. */
+/** One name in LEAF_ODDS ends a leaf, and one digest in BRANCH_ODDS ends a branch. */
 const LEAF_ODDS = 64;
 const BRANCH_ODDS = 128;
-/** A part with at most so many index chunks on a level has them named by the root. */
+/** The root lists at most this many index chunks of a part. More get another level of branches. */
 const BELOW_ROOT = 256;
 const BRANCH_ENDS = 1024;
 
@@ -39,7 +38,7 @@ export interface PartTree {
   readonly root: TreeNode;
 }
 
-/** How many rows each leaf has: one whose rows are all unchanged and all there is named again, not written again. */
+/** The row count of each leaf. A leaf whose rows are all present and unchanged is reused without encoding it again. */
 export type LeafRows = Map<ChunkId, number>;
 
 export class IndexWriter {
@@ -99,7 +98,7 @@ export class IndexWriter {
       const first = isShared ? firstNames.get(node.stat.inode) : undefined;
       if (isShared && first === undefined) firstNames.set(node.stat.inode, path);
       if (node.stat.kind === 'file' && first === undefined) this.#sizeBytes += node.stat.size;
-      // A file of very many pieces goes on in further rows.
+      // A file with more than MAX_PIECES pieces continues in `more` rows.
       const pieces = first === undefined ? (node.content?.pieces.length ?? 0) : 0;
       for (let from = 0; from === 0 || from < pieces; from += MAX_PIECES)
         if (open.add({ node, path, first, from })) leaves.push(open.end());
@@ -116,13 +115,13 @@ export class IndexWriter {
 interface PendingRow {
   readonly node: TreeNode;
   readonly path: string;
-  /** Path of the same file's first name. */
+  /** For a hard link: the path under which the file first appeared. */
   readonly first: string | undefined;
-  /** Its piece that the row begins with. */
+  /** Index of the row's first piece. */
   readonly from: number;
 }
 
-/** Rows until a leaf ends. Encoded are only those of leaves that are not there yet. */
+/** Collects rows until the leaf ends, and encodes them only if no previous leaf can be reused. */
 class OpenLeaf {
   readonly #store: (bytes: Uint8Array) => ChunkId;
   readonly #before: LeafRows;
@@ -140,7 +139,7 @@ class OpenLeaf {
     return this.#pending.length === 0;
   }
 
-  /** True when the leaf is to end here. */
+  /** Returns true if the leaf should end after this row. */
   add(pending: PendingRow): boolean {
     const { node, path, from } = pending;
     this.#pending.push(pending);
@@ -193,11 +192,11 @@ function rowOf({ node, path, first, from }: PendingRow, chunks: Map<ChunkId, num
   ];
 }
 
-/** Of a large file: equal when it was cut in the same places, as files are that were written from their beginning. */
+/** A large file's digest. Equal content gives equal digests if it was cut at the same places, as sequentially written files are. */
 const digestOfPieces = (pieces: readonly Piece[]): Uint8Array =>
   digestOf(Buffer.from(pieces.map((p) => `${p.chunk ?? ''} ${p.from} ${p.length}`).join('\n'), 'latin1'));
 
-/** Throws when anything is missing: a snapshot is whole, or there is none. */
+/** Throws if any content is missing, because a snapshot must never be partial. */
 function contentOf(node: TreeNode, path: string): FileContent {
   const content = node.content;
   const length = content?.pieces.reduce((sum, piece) => sum + piece.length, 0);

@@ -68,7 +68,7 @@ const hasMtimeOf = (stat: FileStat, entry: Entry): boolean =>
   stat.mtime === entry.mtime && stat.mtimeNs === entry.mtimeNs;
 const nameOf = (entry: Entry): string => (entry.path === '' ? '.' : entry.name);
 
-/** The `share`-th of `shares` threads. Changes nothing. */
+/** Does one of `shares` threads' share of the comparison. Changes nothing. */
 export function inspect(
   job: IntegrityJob,
   chunks: ChunkLoader,
@@ -108,7 +108,7 @@ interface OpenDirectory {
   /** Names on disk that the snapshot has not mentioned so far. */
   readonly unseen: Set<string>;
   readonly device: number;
-  /** Its modification time shows that somebody added or removed names. */
+  /** Its modification time shows that names were added or removed. */
   readonly isEdited: boolean;
 }
 
@@ -130,7 +130,7 @@ class PartCheck {
     this.#found = found;
   }
 
-  /** In the order of the tree. `isMine` says which offsets of the file this thread reads. */
+  /** Call in tree order. `isMine` selects the offsets of the file that this thread reads. */
   visit(file: FileRows, isMine: (offset: number) => boolean): void {
     const { entry } = file;
     if (entry.path !== '') {
@@ -252,7 +252,7 @@ class ContentCheck {
     return first === undefined;
   }
 
-  /** With their offsets. `bytes` is undefined for a hole, and valid until the next piece. */
+  /** `bytes` is the correct content: undefined for a hole, and valid until the next piece. */
   *damagedPieces(
     { entry, rows }: FileRows,
     directory: number,

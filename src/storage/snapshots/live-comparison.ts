@@ -27,7 +27,7 @@ import { isKeptXattr } from './tree.ts';
 
 /** File times come from a clock that lags by up to a timer tick. */
 export const CLOCK_LAG_MS = 100;
-/** On a file system that stores whole seconds. */
+/** The lag on a file system that stores whole seconds. */
 const COARSE_LAG_MS = 2000;
 const READ_BYTES = 1024 * 1024;
 /** What one directory entry costs under the rate limit. */

@@ -2,12 +2,12 @@ import type { ChunkId } from '../../model/backups.ts';
 import type { PartTree } from './index-writer.ts';
 import type { TreeNode } from './tree.ts';
 
-// Small files share chunks. When most of a chunk's files have changed since, the rest keeps it alive; and a capture that finds one
-// small file changed makes a chunk for it alone. Such files are read and packed anew, so that both stay rare.
+// Small files share chunks (packs). A few unchanged files can keep a mostly obsolete pack alive, and a capture with one changed
+// small file creates a tiny pack. Files in such packs are read and packed again, so that both cases stay rare.
 
-/** A pack is poor when less than this share of it is still in use. */
+/** A pack is wasteful if less than this share of it is in use. */
 const USED_SHARE = 0.3;
-/** Or when it is smaller than this, and there are many such. */
+/** It is also wasteful if it is smaller than this and there are more than MANY_SMALL such packs. */
 const SMALL_BYTES = 32 * 1024;
 const MANY_SMALL = 64;
 
@@ -17,7 +17,7 @@ interface Pack {
   endsAt: number;
 }
 
-/** What was in poor packs is taken to be unknown. */
+/** Marks the files of wasteful packs as unknown, so that the capture packs them again. */
 export function invalidateWastefulPacks(parts: readonly PartTree[]): void {
   const packs = new Map<ChunkId, Pack>();
   const waiting = parts.map((part) => part.root);

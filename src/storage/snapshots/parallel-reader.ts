@@ -8,28 +8,28 @@ import { withHighPriority } from './priority.ts';
 import { readerOf } from './read-at.ts';
 import type { Piece } from './tree.ts';
 
-// A second thread that compares files with what is known of them while a copy is paused: it begins with the last piece, the first thread
-// with the first one, and where they meet all is compared. Both are synchronous and meet in shared memory.
+// A helper thread that compares pieces with their tags while a replica is paused. It works backwards from the last piece and the
+// calling thread forwards, until they meet. Both are synchronous and communicate through shared memory.
 
-/** Pieces compared in one go. */
+/** Pieces per batch. */
 const SLOTS = 4096;
 const TAG_BYTES = 16;
-/** What one piece never takes. A helper that died is no longer waited for. */
+/** Far longer than any piece takes. After it, the helper is presumed dead. */
 const HELPER_TIMEOUT_MS = 100;
 
-/** Of a place. Only `WAITING` may be taken, by either. */
+/** Slot states. Either thread may claim a `WAITING` slot, and no other. */
 const TAKEN = 0;
 const WAITING = 1;
 const IN_WORK = 2;
 const SAME = 3;
 const CHANGED = 4;
 
-/** Raised with each set of pieces, so that the helper sees that something came while it looked. */
+/** Incremented for each batch, so that the helper does not sleep through one that arrived while it searched the slots. */
 const GENERATION = 0;
 const STOP = 1;
 const STATES = 2;
 
-/** A piece where it stood in an open file. */
+/** A piece and its offset in an open file. */
 export interface Placed {
   readonly fd: number;
   readonly at: number;
@@ -40,7 +40,7 @@ const newTable = () => ({
   numbers: new Int32Array(new SharedArrayBuffer(4 * (STATES + SLOTS))),
   fds: new Int32Array(new SharedArrayBuffer(4 * SLOTS)),
   lengths: new Int32Array(new SharedArrayBuffer(4 * SLOTS)),
-  /** In the file. */
+  /** File offsets. */
   starts: new Float64Array(new SharedArrayBuffer(8 * SLOTS)),
   tags: new Uint8Array(new SharedArrayBuffer(TAG_BYTES * SLOTS)),
 });
@@ -51,7 +51,7 @@ export interface ReadingJob {
   readonly tagKey: Uint8Array;
 }
 
-/** The helper's side: returns when it is over. */
+/** The helper thread's main loop. */
 export function runReadingHelper({ table, tagKey }: ReadingJob): void {
   const { numbers } = table;
   const key = createSecretKey(tagKey);
@@ -61,11 +61,11 @@ export function runReadingHelper({ table, tagKey }: ReadingJob): void {
       const generation = Atomics.load(numbers, GENERATION);
       for (let i = SLOTS - 1; i >= 0; i--) {
         if (Atomics.compareExchange(numbers, STATES + i, WAITING, IN_WORK) !== WAITING) continue;
-        // Where it cannot be read the first thread meets the error itself.
+        // If the read fails, the calling thread repeats it and gets the error itself.
         let outcome = TAKEN;
         try {
           const bytes = buffer.subarray(0, table.lengths[i]);
-          // By its place, so nothing is taken from a socket that got the number of a file closed since.
+          // A positional read cannot consume data from a socket that has reused the descriptor of a closed file.
           const isWhole = readerOf(table.fds[i] as number)(bytes, table.starts[i] as number) === bytes.length;
           const tag = table.tags.subarray(TAG_BYTES * i, TAG_BYTES * (i + 1));
           outcome = isWhole && Buffer.compare(gmac(key, bytes), tag) === 0 ? SAME : CHANGED;
@@ -78,11 +78,11 @@ export function runReadingHelper({ table, tagKey }: ReadingJob): void {
   });
 }
 
-/** The first thread's side. It takes some 50 ms until the helper is there: until then the first thread does all. */
+/** The calling thread's side. It does all the work during the 50 ms or so that the helper needs to start. */
 export class ParallelReader {
   readonly #table = newTable();
   readonly #worker: Worker | undefined;
-  /** Not once it was left in the middle of a piece: what it says of that could be taken for a later one. */
+  /** False once the helper has timed out on a piece, because its late result could be mistaken for that of a later piece. */
   #isTrusted = false;
 
   constructor(tagKey: Uint8Array) {
@@ -90,13 +90,13 @@ export class ParallelReader {
     const options: ReadingJob = { table: this.#table, tagKey };
     const workerData: WorkerStart = { role: 'reading', options };
     this.#worker = new Worker(dataWorkerFile(), { workerData, name: 'data reading' });
-    // What it did not do is done here.
+    // If the helper fails, the calling thread does its work.
     this.#worker.on('error', () => {});
     this.#worker.unref();
     this.#isTrusted = true;
   }
 
-  /** Those that are not as they were. What `isStill` throws ends it. */
+  /** Returns the pieces that have changed. An error from `isUnchanged` ends the comparison. */
   changed(all: readonly Placed[], isUnchanged: (placed: Placed) => boolean): ReadonlySet<Piece> {
     const changed = new Set<Piece>();
     for (let from = 0; from < all.length; from += SLOTS) {
@@ -118,19 +118,19 @@ export class ParallelReader {
     for (const [i, { fd, at, piece }] of some.entries()) {
       [fds[i], lengths[i], starts[i]] = [fd, piece.length, at];
       if (piece.tag !== undefined) tags.set(piece.tag, TAG_BYTES * i);
-      // A hole, or not read on this machine yet: only the first thread can tell.
+      // Only the calling thread can check a piece without a tag: a hole, or one not yet read on this machine.
       Atomics.store(numbers, STATES + i, piece.tag === undefined ? TAKEN : WAITING);
     }
     Atomics.add(numbers, GENERATION, 1);
     Atomics.notify(numbers, GENERATION);
   }
 
-  /** Its state before. */
+  /** Claims the slot if it is waiting. Returns its previous state. */
   #take(i: number): number {
     return Atomics.compareExchange(this.#table.numbers, STATES + i, WAITING, TAKEN);
   }
 
-  /** Blocks until the helper is done with a piece that it has in work; false when it hangs. */
+  /** Blocks while the helper works on this piece. False on timeout. */
   #awaitHelper(i: number): boolean {
     return Atomics.wait(this.#table.numbers, STATES + i, IN_WORK, HELPER_TIMEOUT_MS) !== 'timed-out';
   }
@@ -147,7 +147,7 @@ export class ParallelReader {
     Atomics.store(this.#table.numbers, STOP, 1);
     Atomics.add(this.#table.numbers, GENERATION, 1);
     Atomics.notify(this.#table.numbers, GENERATION);
-    // Only one that hangs needs it: the others end by themselves.
+    // Only needed if the helper hangs; otherwise it exits by itself.
     void this.#worker?.terminate();
   }
 }

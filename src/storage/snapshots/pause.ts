@@ -1,36 +1,36 @@
 import { TaskOrgError } from '../../model/errors.ts';
 import type { CaptureRequest } from '../../ports/data-trees.ts';
 
-/** Tries to resume before it is given up; a copy that stays paused is worse than any lost backup. */
+/** Resuming is retried, because a replica that stays paused is worse than a lost backup. */
 const RESUME_TRIES = 3;
 
-/** One pause of a capture, kept by the agent's thread: it ends in time even if the worker does not answer. */
+/** One pause of a capture. The main thread times it, so it ends even if the worker does not respond. */
 export class Pause {
   readonly #freeze: NonNullable<CaptureRequest['freeze']>;
   #paused: Promise<void> | undefined;
   #resumed: Promise<void> | undefined;
   #timer: NodeJS.Timeout | undefined;
   #began = 0;
-  /** How long the copy stood still, with the calls that stopped and started it. */
+  /** Includes the calls that paused and resumed the replica. */
   lastedMs = 0;
 
   constructor(freeze: NonNullable<CaptureRequest['freeze']>) {
     this.#freeze = freeze;
   }
 
-  /** `over` is called when the pause ends by force. */
+  /** `over` is called if the pause is ended by force. */
   async begin(over: () => void): Promise<void> {
     this.#began = performance.now();
     this.#timer = setTimeout(() => {
       over();
-      // Whoever waits for the end of the pause meets the error, if there is one.
+      // `end` reports any error.
       this.#resume().catch(() => undefined);
     }, this.#freeze.maxMs);
     this.#paused = this.#freeze.pause();
     await this.#paused;
   }
 
-  /** Resumes if it was paused and is not resumed yet. */
+  /** Resumes the replica unless that has been done already. */
   async end(): Promise<void> {
     if (this.#paused !== undefined) await this.#resume();
   }
@@ -42,7 +42,7 @@ export class Pause {
   }
 
   async #resumeNow(): Promise<void> {
-    // A pause that is still under way would come after a resume.
+    // Otherwise a pause still in progress could take effect after the resume.
     await this.#paused?.catch(() => undefined);
     for (let tries = 1; ; tries++) {
       try {

@@ -5,15 +5,14 @@ import { Staging } from './staging.ts';
 import { close, openFile, xattrsOf } from './system-calls.ts';
 import { isKeptXattr, type OpenPath, type Piece, type TreeNode } from './tree.ts';
 
-/** Open at once in a pause. */
+/** Files opened per batch during a pause. */
 const OPEN_FILES = 256;
 const STEP_BYTES = 4 * 1024 * 1024;
 
-/** A file that is read during the pause, open. */
 interface Paused {
   readonly node: TreeNode;
   readonly fd: number;
-  /** To be compared now, and after the pause. */
+  /** Pieces to compare during the pause (`now`) and after it (`later`). */
   readonly now: Placed[];
   readonly later: Placed[];
 }
@@ -21,13 +20,13 @@ interface Paused {
 /** Read during the pause and not stored yet. */
 interface Staged {
   readonly node: TreeNode;
-  /** Of a small file: where its bytes stand in the staging area. */
+  /** For a small file: its offset in the staging area. */
   readonly at: number;
-  /** Of a large one; the fresh stretches name places in the staging area. */
+  /** For a large file. The offsets of its fresh stretches refer to the staging area. */
   readonly stretches: readonly Stretch[] | undefined;
 }
 
-/** Reads what changed while the copy stands still, into memory, and stores it when that runs again. */
+/** Copies changed data to the staging area while the replica is paused, and stores it after the replica has resumed. */
 export class PausedReader {
   readonly #contents: Contents;
   readonly #guard: () => void;
@@ -53,7 +52,7 @@ export class PausedReader {
     this.#staging.reset();
   }
 
-  /** Nothing writes now: what is read here is what the snapshot holds. Nothing is stored here: that takes longer than reading. */
+  /** Runs during the pause, so it reads what the snapshot will hold. It stores nothing, because storing is slower than reading. */
   read(todo: readonly TreeNode[], open: OpenPath, isDeferred: (piece: Piece, at: number) => boolean): void {
     for (let from = 0; from < todo.length; from += OPEN_FILES) {
       const files: Paused[] = [];
@@ -76,7 +75,7 @@ export class PausedReader {
       } finally {
         for (const { fd, later } of files) {
           for (const placed of later) this.#deferred.push(placed);
-          // Kept open where it is to be read again after the pause: its name may be gone by then.
+          // A file with deferred pieces stays open, because it may be renamed or deleted after the pause.
           if (later.length === 0) close(fd);
         }
       }
@@ -109,7 +108,7 @@ export class PausedReader {
     return { ...stretch, at };
   }
 
-  /** In steps, so that the end of the pause is seen. */
+  /** Copies in steps, so that the guard can end the pause. */
   #copyToStaging(fd: number, from: number, length: number): void {
     for (let done = 0; done < length; ) {
       this.#guard();
@@ -119,14 +118,14 @@ export class PausedReader {
     }
   }
 
-  /** After the pause: whether the pieces that were taken to be unchanged were so. */
+  /** Call after the pause. True if all deferred pieces are unchanged. */
   wasUnchanged(): boolean {
     let unchanged = true;
     for (const { fd, at, piece } of this.#deferred) {
       this.#guard();
       if (!this.#contents.isUnchanged(fd, at, piece)) unchanged = false;
     }
-    // Much is compared in the next pause, then.
+    // The next pause will compare much more, so start the helper now.
     if (!unchanged) this.#parallelReader ??= new ParallelReader(this.#tagKey);
     return unchanged;
   }

@@ -1,12 +1,11 @@
 import { readlinkSync } from 'node:fs';
 import { getPriority, setPriority } from 'node:os';
 
-// Threads that work on data stand behind the machine's tasks. Not while a copy is paused, or somebody waits for its data: then the
-// work is over sooner for everybody.
+// Data threads normally run at a lower priority than tasks. They are raised while a replica is paused or waits for its data.
 
 export const HIGH_PRIORITY = -10;
 
-/** Runs `work` ahead of the machine's tasks, where this process may do that (root). */
+/** Runs `work` at a higher priority than tasks, if this process is allowed to (root). */
 export function withHighPriority<T>(work: () => T): T {
   const thread = Number(readlinkSync('/proc/thread-self').split('/').at(-1));
   const usual = getPriority(thread);
@@ -22,6 +21,6 @@ function setThreadPriority(thread: number, priority: number): void {
   try {
     setPriority(thread, priority);
   } catch {
-    // Not allowed: it takes its turn.
+    // Without the privilege, the thread keeps its priority.
   }
 }

@@ -1,6 +1,6 @@
 import { readSync } from 'node:fs';
 
-/** Reads `into` full from a place of the file; returns fewer bytes only where it ends. */
+/** Fills `into` from the file offset `from`. Returns fewer bytes only at the end of the file. */
 export type ReadAt = (into: Uint8Array, from: number) => number;
 
 export const readerOf =

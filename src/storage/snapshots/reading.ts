@@ -6,14 +6,14 @@ import { type Entry, entriesOf, firstPathOf, LoadedChunks, piecesOf, readRoot, t
 import { decodeIndex, idsOf, type Root } from './snapshot-format.ts';
 import { printable } from './system-calls.ts';
 
-// What can be asked of a snapshot without laying it out. Generators on the worker: each batch is made when it is asked for.
+// Queries that read a snapshot without restoring it. They are generators, so the worker produces each batch on demand.
 
 const IDS_PER_BATCH = 1024;
 const ZEROS_BYTES = 1024 * 1024;
 
 /**
- * Ids below a root, itself first: all index chunks of a level, then those of the next, then the contents. What stands below an index
- * chunk that `than` has too is left out, without a look at it: so the cost is in the change.
+ * Yields the root, the index chunks level by level, and then the content chunks. Subtrees shared with `than` are skipped without
+ * being read, so the cost is proportional to the change.
  */
 export function* chunksOf(
   chunks: ChunkLoader,
@@ -47,13 +47,13 @@ export function* chunksOf(
 const contentsOf = (chunks: ChunkLoader, leaf: ChunkId): ChunkId[] =>
   idsOf(decodeIndex('leaf', chunks.load(leaf), leaf).chunks);
 
-/** Index chunks of a level: those below the branches above it, and where parts begin. */
+/** The index chunks of one level: the children of the branches `above`, and the top chunks of parts that start at this level. */
 const indexAt = (chunks: ChunkLoader, root: Root, level: number, above: readonly ChunkId[]): ChunkId[] => [
   ...above.flatMap((branch) => idsOf(decodeIndex('branch', chunks.load(branch), branch).below)),
   ...root.parts.filter((p) => p.level === level).flatMap((p) => idsOf(p.below)),
 ];
 
-/** Of an earlier snapshot, what is not here any more says nothing. */
+/** Chunks of the earlier snapshot may have been collected. They then exclude nothing. */
 function unlessMissing<T>(work: () => T): T | undefined {
   try {
     return work();
@@ -94,7 +94,7 @@ const treeFile = (part: string, entry: Entry): TreeFile => ({
   digest: Buffer.from(entry.digestOrTarget).toString('hex'),
 });
 
-/** One file's content; holes as zeros. Each piece is good until the next is asked for. */
+/** Yields one file's content, with holes as zeros. Each piece is valid until the next is requested. */
 export function* read(chunks: ChunkLoader, id: ChunkId, path: string): Generator<Uint8Array, void, undefined> {
   const part = readRoot(chunks, id).parts.find((p) => path.startsWith(`${p.name}/`));
   let rows = part === undefined ? [] : rowsOf(chunks, part, (found) => displayPath(part.name, found) === path);
@@ -123,7 +123,7 @@ function* contentOf(row: Entry, loaded: LoadedChunks): Generator<Uint8Array, voi
 export const partsOf = (chunks: ChunkLoader, id: ChunkId): readonly string[] =>
   readRoot(chunks, id).parts.map((p) => p.name);
 
-/** Entries with their contents after them, from one pass over the index. */
+/** Yields each entry followed by its content, in one pass over the index. */
 export function* walk(
   chunks: ChunkLoader,
   id: ChunkId,
@@ -135,7 +135,7 @@ export function* walk(
     if (!isWanted(part.name) && !path.startsWith(`${part.name}/`)) continue;
     for (const leaf of entriesOf(chunks, part))
       for (const entry of leaf) {
-        // What walks here goes into archives for people, and those have no word for what an image had and is deleted.
+        // The output becomes archives for users, which cannot represent a deleted file of the image.
         if (entry.kind === 'whiteout' || !isWanted(displayPath(part.name, entry.path))) continue;
         if (entry.kind !== 'more') yield treeEntry(part.name, entry);
         if (entry.kind === 'same') {
@@ -153,7 +153,7 @@ const treeEntry = (part: string, entry: Entry): TreeEntry => ({
   target: entry.kind === 'link' ? printable(targetOf(entry)) : '',
 });
 
-/** The row of a name and those that go on with it. */
+/** The row of a path and its `more` rows. */
 function rowsOf(chunks: ChunkLoader, part: Root['parts'][number], isWanted: (path: string) => boolean): Entry[] {
   const rows: Entry[] = [];
   for (const leaf of entriesOf(chunks, part))

@@ -23,17 +23,17 @@ import {
   type TreeNode,
 } from './tree.ts';
 
-// The first snapshot after a restore: what was laid out and not touched since is what the restored one says of it, so it is
-// neither read nor stored again. A restore gives each file the time of its last change. Who writes to it later changes that time;
-// who sets it back changes the file's ctime, which is then later than the restore. (Unless he does both within one tick of the
-// clock after the restore's last touch. A flush, a stamp and the start of a copy lie in between.)
+// Lets the first snapshot after a restore take untouched files from the restored index instead of reading and storing them again.
+// A restore gives each file its recorded mtime. A later write changes the mtime, and setting it back makes the ctime later than
+// the restore. Only doing both within one clock tick of the restore's last change would go unnoticed, and a flush, writing the
+// stamp and starting the replica all come in between.
 
 const VERSION = 'laid out 2';
 
 interface RestoreCache {
   readonly version: typeof VERSION;
   readonly root: ChunkId;
-  /** When the restore touched it last, in ms since 1970. */
+  /** The time of the restore's last change, in ms since 1970. */
   readonly touchedAt: number;
   readonly parts: readonly {
     readonly name: string;
@@ -45,7 +45,7 @@ interface RestoreCache {
 
 type KnownJob = Pick<CaptureJob, 'previous' | 'cachePath' | 'parts'>;
 
-/** To be called when a restore is done, and before anybody writes to what it laid out. */
+/** Call after a restore, before anything writes to the restored files. */
 export function recordRestored(path: string, job: Pick<RestoreJob, 'root' | 'parts'>, touchedAt: number): void {
   const parts = job.parts.flatMap(({ name, path }) => {
     const stat = directoryAt(path);
@@ -55,14 +55,14 @@ export function recordRestored(path: string, job: Pick<RestoreJob, 'root' | 'par
   writeCacheFile(path, cache);
 }
 
-/** What is known of the parts because the `previous` snapshot was laid out there. Undefined when it was not, or its index is gone. */
+/** Builds a scan cache if the `previous` snapshot was restored into these parts. Undefined if it was not, or its index is gone. */
 export function loadRestoreCache(job: KnownJob, chunks: ChunkFiles, guard: () => void): ScanCache | undefined {
   const cache = readCacheFile(job.cachePath) as RestoreCache | undefined;
   if (cache?.version !== VERSION || cache.root !== job.previous) return undefined;
   try {
     return scanCacheOf(cache, job.parts, chunks, guard);
   } catch {
-    guard(); // it may have been what threw
+    guard(); // rethrows a cancellation
     return undefined;
   }
 }
@@ -84,7 +84,7 @@ function scanCacheOf(
     const path = parts.find(({ name }) => name === part.name)?.path;
     const place = cache.parts.find(({ name }) => name === part.name);
     const stat = path === undefined ? undefined : directoryAt(path);
-    // A container's layer is laid out in one place and lives in another.
+    // A container's layer is restored in one directory and used in another.
     if (path === undefined || stat?.inode !== place?.inode || stat?.device !== place?.device) return [];
     if (mountIdentity(path) !== place?.mount) return [];
     const root = treeOf({ part, path, touchedAt: cache.touchedAt, chunks, hasChunk, leaves, guard });
@@ -100,18 +100,18 @@ interface Source {
   readonly touchedAt: number;
   readonly chunks: ChunkFiles;
   readonly hasChunk: (id: ChunkId) => boolean;
-  /** Filled. */
+  /** Output: receives the leaves that can be reused. */
   readonly leaves: LeafRows;
   readonly guard: () => void;
 }
 
-/** What stands there, with what the index says of it. What was changed since is not known, and compared with it by whoever reads it. */
+/** Builds the tree from the disk and the index. Changed entries are marked unknown, and keep their old content for comparison. */
 function treeOf({ part, path, touchedAt, chunks, hasChunk, leaves, guard }: Source): TreeNode {
   const top = newNode('', undefined, UNSCANNED);
   const open = new OpenPath(top, path);
-  /** The directories above the present entry. */
+  /** The ancestors of the current entry. */
   const above = [{ path: '', node: top }];
-  /** Of files with several names, by inode. */
+  /** The first node of each hard-linked file, by inode. */
   const firsts = new Map<number, TreeNode>();
   try {
     for (const { entry, rows } of fileRowsOf(chunks, part)) {
@@ -122,7 +122,7 @@ function treeOf({ part, path, touchedAt, chunks, hasChunk, leaves, guard }: Sour
       const parent = above.at(-1);
       const fd = parent?.path === directory ? open.fd(parent.node) : undefined;
       const stat = fd === undefined ? undefined : statAt(fd, entry.name);
-      // Gone, or something else stands in its place: the directory's time shows it.
+      // The entry was removed or replaced. The scan sees that from the directory's time.
       if (parent === undefined || stat?.kind !== (entry.kind === 'same' ? 'file' : entry.kind)) continue;
       const node = entry.path === '' ? top : newNode(entry.name, parent.node, stat);
       if (node !== top) parent.node.children.push(node);
@@ -146,7 +146,7 @@ function treeOf({ part, path, touchedAt, chunks, hasChunk, leaves, guard }: Sour
   return top;
 }
 
-/** Not changed since the restore, nor so lately that another change would not show. */
+/** True if the entry is unchanged since the restore, and old enough that another change would show in its times. */
 const isUntouched = (stat: FileStat, { mtime, mtimeNs, size }: Entry, touchedAt: number): boolean =>
   stat.mtime === mtime &&
   stat.mtimeNs === mtimeNs &&
@@ -155,7 +155,7 @@ const isUntouched = (stat: FileStat, { mtime, mtimeNs, size }: Entry, touchedAt:
   stat.ctime * 1000 + Math.floor(stat.ctimeNs / 1e6) <= touchedAt &&
   isSettled(stat, Date.now());
 
-/** Undefined when a chunk of it is not here. */
+/** Undefined if one of the file's chunks is missing. */
 function contentOf(rows: readonly Entry[], hasChunk: (id: ChunkId) => boolean): FileContent | undefined {
   const pieces: Piece[] = [];
   for (const row of rows)

@@ -41,13 +41,13 @@ import {
 } from './system-calls.ts';
 import { isKeptXattr } from './tree.ts';
 
-// A snapshot into empty directories, in three steps that several workers share:
-//   prepare (one): check the whole index and the room, make the directories and the large files
-//   fill (all): small files by the chunk that holds them, so that each is opened once; pieces of large files by turns
-//   finish (one): hard links, links, fifos; attributes of directories, deepest first; one flush for the filesystem
-// Links are made last, nothing is written through a name that is one, and nothing that is there is written over.
+// Restores a snapshot into empty directories in three steps:
+// 1. `prepare` (one worker): validate the whole index, check free space, create the directories and large files.
+// 2. `fill` (all workers): small files are divided by chunk, so that each chunk is loaded once; pieces of large files in turn.
+// 3. `finish` (one worker): create links and fifos, apply directory metadata deepest first, and flush the file system.
+// Links are created last, nothing is written through one, and nothing that exists is overwritten.
 
-/** Of a large file, before the disk is told to begin. */
+/** Writeback of a large file is started after this many bytes. */
 const WRITE_BEHIND_BYTES = 8 * 1024 * 1024;
 
 const isRoot = process.getuid?.() === 0;
@@ -55,7 +55,7 @@ const isRoot = process.getuid?.() === 0;
 export interface RestoreJob {
   readonly root: ChunkId;
   readonly parts: readonly DataPart[];
-  /** An earlier snapshot whose files may be taken where they fit. */
+  /** An earlier restore whose matching files may be reused. */
   readonly former?: Former | undefined;
 }
 
@@ -64,13 +64,13 @@ export interface RestoredTree {
   readonly sizeBytes: number;
 }
 
-/** `takes`: files were taken from `job.former`, as `fill` is to be told then. */
+/** `reuses` is true if files were moved from `job.former`. Only then may `fill` be given `former`. */
 export function prepare(job: RestoreJob, chunks: ChunkLoader): RestoredTree & { readonly reuses: boolean } {
   const fresh = targetsOf(job, chunks);
   const { targets, bytes, reuses } = planReuse(fresh, job.former, chunks);
   let files = 0;
   let sizeBytes = 0;
-  // All of it is read before anything is made: a broken or hostile index leaves nothing behind.
+  // The whole index is read before any entry is created, so a broken or hostile one leaves nothing behind.
   for (const [i, { part, path }] of targets.entries()) {
     let neededBytes = -(bytes[i] ?? 0);
     let inodes = 0;
@@ -114,7 +114,7 @@ export function prepare(job: RestoreJob, chunks: ChunkLoader): RestoredTree & { 
   return { files, sizeBytes, reuses };
 }
 
-/** Whatever is wrong with what was left: it is done without. */
+/** If anything is wrong with the earlier restore, none of it is reused. */
 function planReuse(fresh: readonly Target[], former: Former | undefined, chunks: ChunkLoader) {
   if (former !== undefined)
     try {
@@ -127,7 +127,7 @@ function planReuse(fresh: readonly Target[], former: Former | undefined, chunks:
 function reuse(entry: Entry, { was, isWhole }: Reused, from: number, into: number): void {
   moveFile(from, entry.name, into, entry.name);
   if (isWhole) {
-    // Mode, owner and time; those of large files are set at the end.
+    // `finish` applies the metadata of large files.
     const hasMetadata =
       isLarge(entry) ||
       (['mode', 'uid', 'gid', 'mtime', 'mtimeNs'] as const).every((key) => entry[key] === was.entry[key]);
@@ -143,7 +143,7 @@ function reuse(entry: Entry, { was, isWhole }: Reused, from: number, into: numbe
   }
 }
 
-/** The `share`-th of `shares` workers. */
+/** Does one of `shares` workers' share of the writing. */
 export function fill(job: RestoreJob, chunks: ChunkLoader, share: number, shares: number, guard: () => void): void {
   const loaded = new LoadedChunks(chunks);
   for (const target of withFormer(targetsOf(job, chunks), job.former, chunks)) {
@@ -169,7 +169,7 @@ export function fill(job: RestoreJob, chunks: ChunkLoader, share: number, shares
   }
 }
 
-/** Returns when the last file was touched, in ms since 1970: the flush comes after that. */
+/** Returns the time of the last change to a file, in ms since 1970, taken before the flush. */
 export function finish(job: RestoreJob, chunks: ChunkLoader): number {
   const targets = targetsOf(job, chunks);
   for (const { part, path } of targets) {
@@ -197,7 +197,7 @@ export function finish(job: RestoreJob, chunks: ChunkLoader): number {
           makeHardLink(other.fd(directory), name, fd, entry.name);
         }
       }
-      // Children first: making them changes the times, and may be forbidden by the modes, of what holds them.
+      // Directories come last, children first: creating entries changes a directory's times, and its mode may forbid access.
       for (const entry of directories.reverse()) applyMetadata(entry, at.fd(entry.path), '.');
     } finally {
       at.close();
@@ -223,7 +223,7 @@ function* entries(chunks: ChunkLoader, part: Root['parts'][number]): Generator<E
 function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
   return readRoot(chunks, job.root).parts.flatMap((part) => {
     const target = job.parts.find((p) => p.name === part.name);
-    // The task may have been told to begin without it.
+    // The task may be configured to start without its saved layer.
     if (target === undefined && (LAYER_PARTS as readonly string[]).includes(part.name)) return [];
     if (target === undefined)
       throw new TaskOrgError('invalid_input', `the snapshot has a part "${part.name}" that the task does not declare`, {
@@ -236,7 +236,7 @@ function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
 function checkFreeSpace(path: string, bytes: number, inodes: number): void {
   const disk = statfsSync(path);
   const free = disk.bavail * disk.bsize;
-  // Filesystems that make inodes as needed say 0 of 0.
+  // File systems that allocate inodes on demand report 0 of 0.
   if (bytes > free || (disk.files > 0 && inodes > disk.ffree))
     throw new TaskOrgError(
       'disk_full',
@@ -247,7 +247,7 @@ function checkFreeSpace(path: string, bytes: number, inodes: number): void {
     );
 }
 
-/** By the digest of its first chunk, which is as good as chance. */
+/** Assigns a small file to a worker by the digest of its first chunk, which is effectively random. */
 function shareOf({ packedPieces, leaf }: Entry, shares: number): number {
   const digest = leaf.chunks[(packedPieces[PIECE.chunk] ?? 0) - 1];
   return (digest?.[0] ?? 0) % shares;
@@ -275,17 +275,17 @@ export function writeAll(fd: number, bytes: Uint8Array, offset: number): void {
   for (let done = 0; done < bytes.length; ) done += writeSync(fd, bytes, done, bytes.length - done, offset + done);
 }
 
-/** One large file after the other, over as many rows as it has. */
+/** Writes large files one after another, each from all its rows. */
 class LargeFile {
   readonly #at: Directories;
   readonly #loaded: LoadedChunks;
   #fd: number | undefined;
   #reused: Reused | undefined;
-  /** Of a file that was taken: its pieces by where they begin. */
+  /** The previous pieces of a reused file, by offset. */
   #was = new Map<number, Piece>();
   #offset = 0;
   #turn = 0;
-  /** Since the disk was told to begin. */
+  /** Bytes since writeback was last started. */
   #written = 0;
   constructor(at: Directories, loaded: LoadedChunks) {
     this.#at = at;
@@ -327,7 +327,7 @@ class LargeFile {
   }
 
   #isOnDisk({ chunk, from, length }: Piece): boolean {
-    // A new file is one hole.
+    // A new file starts as one hole.
     if (this.#reused === undefined) return chunk === undefined;
     const was = this.#was.get(this.#offset);
     return was?.chunk === chunk && was?.length === length && (chunk === undefined || was.from === from);
@@ -339,12 +339,12 @@ class LargeFile {
   }
 }
 
-/** Owner, mode, extended attributes and times, in the order in which none undoes another. */
+/** Sets owner, mode, extended attributes and times, in an order in which no step undoes an earlier one. */
 export function applyMetadata(entry: Entry, directory: number, name: string): void {
   const { mode, uid, gid, mtime, mtimeNs, xattrs } = entry;
   if (isRoot) setOwner(directory, name, uid, gid);
   if (entry.kind !== 'link') {
-    // Without the right to set the owner a program would run as this user, not as the recorded one.
+    // Drops setuid and setgid if the owner cannot be set, or the program would run as this user instead of the recorded one.
     setMode(directory, name, isRoot ? mode : mode & 0o1777);
     for (let i = 0; i + 1 < xattrs.length; i += 2) {
       const xattr = textOf(xattrs[i] as Uint8Array);

@@ -8,8 +8,8 @@ import { type Entry, entriesOf, dataBytes, isLarge, readRoot } from './index-rea
 import type { Root } from './snapshot-format.ts';
 import { statAt } from './system-calls.ts';
 
-// What an earlier snapshot left in directories beside those of a restore: files that are the same are moved over, large ones too, to be
-// written only where they differ. All of it must stand there as it was left, or nothing is taken.
+// Reuses files from an earlier restore. Identical files are moved into the new directories. Large files are moved even if they
+// differ, and then patched. If any such file has changed since that restore, nothing is reused.
 
 export interface Former {
   readonly root: ChunkId;
@@ -18,7 +18,7 @@ export interface Former {
 
 type Part = Root['parts'][number];
 
-/** A part and the directory it goes into. */
+/** A part and the directory that it is restored into. */
 export interface Target {
   readonly part: Part;
   readonly path: string;
@@ -27,11 +27,11 @@ export interface Target {
 
 export interface Reused {
   readonly was: FileRows;
-  /** Its content is the same; else it is a large file that differs in places. */
+  /** True if the content is identical; false for a large file that needs patching. */
   readonly isWhole: boolean;
 }
 
-/** An earlier snapshot's part beside the present one. */
+/** Walks the earlier snapshot's part in step with the new one. */
 export class FormerFiles {
   readonly #files: Iterator<FileRows, undefined>;
   #next: FileRows | undefined;
@@ -40,13 +40,13 @@ export class FormerFiles {
     this.#next = this.#files.next().value;
   }
 
-  /** What can be taken for a file. To be asked for in the order of the tree. */
+  /** The earlier file that can be reused for this entry. Call in tree order. */
   of(entry: Entry): Reused | undefined {
     while (this.#next !== undefined && compareNames(this.#next.entry.path, entry.path) < 0)
       this.#next = this.#files.next().value;
     const was = this.#next;
     if (was?.entry.path !== entry.path || was.entry.kind !== 'file') return undefined;
-    // One that the file has no more would stay.
+    // An attribute that was removed from the file would survive the restore.
     if (!areEqual(entry.xattrs, was.entry.xattrs)) return undefined;
     const isWhole = entry.size === was.entry.size && areEqual([entry.digestOrTarget], [was.entry.digestOrTarget]);
     return isWhole || isLarge(entry) ? { was, isWhole } : undefined;
@@ -70,7 +70,7 @@ export function withFormer(
   });
 }
 
-/** Bytes on the disk that the files taken bring along. Throws when one of them is not as it was left. */
+/** The disk space that reuse saves. Throws if a file to be reused has changed since it was restored. */
 export function reusedBytes(target: Target, chunks: ChunkLoader): number {
   if (target.former === undefined) return 0;
   const files = new FormerFiles(chunks, target);
@@ -85,7 +85,7 @@ export function reusedBytes(target: Target, chunks: ChunkLoader): number {
         const stat = statAt(at.fd(entry.directory), entry.name);
         const isAsLeft =
           stat?.kind === 'file' && stat.size === size && stat.mtime === mtime && stat.mtimeNs === mtimeNs;
-        // Another name of it may be anybody's: it is not written to.
+        // A hard-linked file is never patched, because its other name may belong to someone else.
         if (!isAsLeft || (!reused.isWhole && stat.links > 1))
           throw new TaskOrgError('refused', 'what an earlier snapshot left was changed since');
         const formerBytes = reused.was.rows.reduce((sum, row) => sum + dataBytes(row), 0);

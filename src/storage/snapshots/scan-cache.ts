@@ -9,8 +9,8 @@ import { invalidateWastefulPacks } from './packs.ts';
 import { PIECE, PIECE_SLOTS } from './snapshot-format.ts';
 import { newNode, type Piece, type TreeNode } from './tree.ts';
 
-// What this machine remembers of a data set's last snapshot: which file had which times and which content. It is worth time only:
-// when it is missing, damaged, of another version or of another snapshot, everything is read.
+// Records each file's times and content as of a data set's last snapshot on this machine. It only saves time: if it is missing,
+// damaged, of another version or for another snapshot, every file is read.
 
 const VERSION = 2;
 /** Has no `mounts`, and may list a directory as empty that is not. Its chunks are reused, but every file is read again. */
@@ -41,7 +41,7 @@ export const emptyScanCache = (): ScanCache => ({
 /** By part: its `mountIdentity` when the capture began. */
 export type Mounts = ReadonlyMap<string, string | undefined>;
 
-/** In columns: a hundred thousand files are read back in some tens of milliseconds. */
+/** Stored in columns, so that a hundred thousand files load in tens of milliseconds. */
 interface Columns {
   readonly version: number;
   readonly mounts?: Mounts;
@@ -59,10 +59,10 @@ interface Columns {
   readonly stats: Float64Array;
   /** Pieces of each node; -1: no content. */
   readonly pieceCounts: Int32Array;
-  /** Chunk (index + 1; 0 is a hole), start, length. */
+  /** For each piece: chunk (index + 1; 0 is a hole), start, length. */
   readonly pieces: Float64Array;
   readonly tags: Uint8Array;
-  /** By node: what few have. */
+  /** Fields that few nodes have, by node index. */
   readonly rare: ReadonlyMap<number, Rare>;
   readonly digests: ReadonlyMap<number, Uint8Array>;
 }
@@ -157,7 +157,7 @@ function columnsOf(
   };
 }
 
-/** What is remembered of `root`; undefined when that is nothing. `isHere` says whether a chunk can be counted on. */
+/** Undefined if there is no usable cache for `root`. `hasChunk` says whether a chunk is stored and can be relied on. */
 export function loadScanCache(
   path: string,
   root: ChunkId,
@@ -222,7 +222,7 @@ function statOf(columns: Columns, index: number): FileStat {
   };
 }
 
-/** Undefined when a chunk is not here any more. */
+/** Undefined if one of the chunks is missing. */
 function piecesOf(
   columns: Columns,
   first: number,

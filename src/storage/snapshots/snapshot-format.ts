@@ -6,26 +6,26 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { Bytes, CLOSED, checker, Str, Whole } from '../../model/record-schemas.ts';
 
-// Index chunks of a snapshot: dag-cbor of [version, kind, value]. A root names the parts; below each part are branches, and leaves
-// that describe files. Where a leaf ends depends on the names in it, so that snapshots share the leaves of whatever is unchanged.
+// A snapshot's index chunks are dag-cbor of [version, kind, value]. The root lists the parts; below each part are branches, then
+// leaves whose rows describe files. Leaf boundaries depend on the names, so snapshots share the leaves of unchanged files.
 //
-// Whoever holds the data key could have written an index chunk: everything is checked on reading, and what the fields together
-// could still do to a disk is checked where files are made of them (restore.ts).
+// Any holder of the data key could have written an index chunk. Every field is therefore validated on reading, and
+// index-reader.ts and restore.ts check what the fields together could do to a disk.
 
 const VERSION = 1;
-/** Parts of a data set: volumes, and the work directory. */
+/** A data set's parts are its volumes and its work directory. */
 export const MAX_PARTS = 64;
-/** Index chunks named by one. With 32 bytes each, well within a chunk. */
+/** Children of one index chunk. At 32 bytes each, they fit easily into a chunk. */
 export const MAX_BELOW = 8192;
-/** Levels of branches: with a hundred below each, more files than any disk has. */
+/** With a hundred children per branch, this allows more files than any disk holds. */
 export const MAX_LEVELS = 8;
-/** Rows of one leaf, pieces of one row, and chunks named by one leaf. */
+/** Limits on the rows of a leaf, the pieces of a row, and the chunks that a leaf refers to. */
 export const MAX_ROWS = 4096;
 export const MAX_PIECES = 4096;
 const MAX_CHUNKS = 16_384;
 const MAX_XATTRS = 256;
 
-/** What a row describes. `more`: further pieces of the file before it. `same`: one more name (hard link) of a file before it. */
+/** `more` continues the pieces of the preceding file. `same` is a hard link to an earlier file. */
 export const ROW_KINDS = ['file', 'directory', 'link', 'fifo', 'same', 'more', 'whiteout'] as const;
 export type RowKind = (typeof ROW_KINDS)[number];
 
@@ -66,16 +66,16 @@ const Leaf = Type.Object(
         Whole(0, 0o7777),
         Whole(0, 0xffffffff),
         Whole(0, 0xffffffff),
-        /** Last change of the content: seconds, nanoseconds. */
+        /** Modification time: seconds, nanoseconds. */
         Seconds,
         Whole(0, 999_999_999),
-        /** Bytes of a file. */
+        /** File size. */
         Whole(),
-        /** Three numbers for each piece: 0 for a hole or 1 + the index in `chunks`; where it begins in the chunk; its length. */
+        /** For each piece: 1 + its index in `chunks`, or 0 for a hole; its offset in the chunk; its length. */
         Type.Array(Whole(), { maxItems: PIECE_SLOTS * MAX_PIECES }),
-        /** Digest of a file's content, target of a link; else empty. */
+        /** A file's content digest or a link's target; otherwise empty. */
         Bytes,
-        /** Extended attributes: name, value, name, value. Of a further name: the path of the first. */
+        /** Extended attributes: name, value, name, value. For a hard link: the file's first path. */
         Type.Array(Bytes, { maxItems: 2 * MAX_XATTRS }),
       ]),
       { maxItems: MAX_ROWS },
@@ -98,7 +98,7 @@ interface Values {
 export const encodeIndex = <K extends keyof Values>(kind: K, value: Values[K]): Uint8Array =>
   encodeCbor([VERSION, kind, value]);
 
-/** Throws wrong_version, or `internal` naming the field, for what this version did not write. */
+/** Throws wrong_version for another format version, or `internal` with the invalid field. */
 export function decodeIndex<K extends keyof Values>(kind: K, bytes: Uint8Array, id: ChunkId): Values[K] {
   const decoded = decodeCbor(bytes, LIMITS.chunkBytes);
   if (!decoded.ok) throw broken(id, decoded.error);

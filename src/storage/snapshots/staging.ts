@@ -2,7 +2,7 @@ import { closeSync, mkdirSync, openSync, readSync, unlinkSync, writeSync } from 
 import { join } from 'node:path';
 import { TaskOrgError } from '../../model/errors.ts';
 
-// Where bytes wait that were read during a pause: in memory, and beyond a limit in a file without a name.
+// Holds the bytes read during a pause: in memory up to a limit, then in an unlinked file.
 
 const BLOCK_BYTES = 4 * 1024 * 1024;
 const MEMORY_BLOCKS = 16;
@@ -15,7 +15,7 @@ export class Staging {
   #file: number | undefined;
   #end = 0;
 
-  /** `directory` is made when it is needed. */
+  /** `directory` is created when first needed. */
   constructor(directory: string) {
     this.#directory = directory;
   }
@@ -24,7 +24,7 @@ export class Staging {
     return this.#end;
   }
 
-  /** Copies up to `length` bytes of an open file from `from`; fewer where it ends. Returns how many. */
+  /** Appends up to `length` bytes from the file offset `from`. Returns the count, which is lower only at the end of the file. */
   take(fd: number, from: number, length: number): number {
     let taken = 0;
     while (taken < length) {
@@ -49,7 +49,7 @@ export class Staging {
         retryable: true,
       });
     this.#file ??= this.#open();
-    // The last block in memory is full by now: it is not touched. One more carries what goes to the file.
+    // The memory blocks are full and must stay intact, so an extra block serves as the copy buffer.
     this.#blocks[MEMORY_BLOCKS] ??= Buffer.allocUnsafeSlow(BLOCK_BYTES);
     const got = readSync(fd, this.#blocks[MEMORY_BLOCKS], 0, some, from);
     for (let done = 0; done < got; )
@@ -65,7 +65,6 @@ export class Staging {
     return fd;
   }
 
-  /** Fills `into` from what was taken, beginning at `from`. */
   read(into: Uint8Array, from: number): void {
     for (let done = 0; done < into.length; ) {
       const block = Math.floor((from + done) / BLOCK_BYTES);
@@ -79,7 +78,6 @@ export class Staging {
     }
   }
 
-  /** Forgets what was taken. */
   reset(): void {
     this.#end = 0;
   }

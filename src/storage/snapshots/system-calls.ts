@@ -5,12 +5,12 @@ import { getSystemErrorName } from 'node:util';
 import { TaskOrgError } from '../../model/errors.ts';
 import { bindLibc } from './libc-symbols.ts';
 
-// What node:fs has no word for: calls relative to an open directory (so that a copy that swaps a directory for a link while it is
-// read leads nowhere), times to the nanosecond, holes, extended attributes, fifos, and one flush for a whole filesystem. Linux only.
+// Linux calls that node:fs lacks: nanosecond times, holes, extended attributes, fifos, syncfs, and calls relative to an open
+// directory, so that a replica cannot redirect a read by replacing a directory with a symbolic link.
 //
-// Names and paths are byte strings: one character (0-255) for each byte, as `latin1` reads them. They compare as their bytes do.
+// Names and paths are byte strings: one character (0-255) per byte, as `latin1` decodes them. They sort like their bytes.
 
-/** Bytes of one name, and of one path, as Linux has them. */
+/** Linux's limits for a name and a path. */
 export const NAME_BYTES = 255;
 export const PATH_BYTES = 4095;
 const ZEROS_BYTES = 1024 * 1024;
@@ -52,7 +52,7 @@ const STATX = {
   mountId: 144,
 } as const;
 
-/** `whiteout`: says in the upper directory of an overlay that a name of the lower ones is deleted. A character device 0:0. */
+/** A `whiteout` is a character device 0:0 in an overlay's upper directory. It marks a name of the lower layers as deleted. */
 export type FileKind = 'file' | 'directory' | 'link' | 'fifo' | 'whiteout' | 'special';
 
 export interface FileStat {
@@ -115,7 +115,7 @@ function load(): { readonly libc: Libc; address(b: Uint8Array): number; errno():
     throw new TaskOrgError('no_runtime', 'volumes are not supported on big-endian machines', {
       hint: 'run tasks with volumes on other machines',
     });
-  // Loaded where it is used, on the worker threads: the agent's own thread never pays for it.
+  // Loaded here, on the worker threads, so that the main thread never pays for it.
   const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
   const library = koffi.load(null);
   const calls = Object.fromEntries(
@@ -126,7 +126,7 @@ function load(): { readonly libc: Libc; address(b: Uint8Array): number; errno():
 
 const { libc, address, errno } = load();
 
-/** Memory outside the heap, whose address stays. Calls are synchronous and each thread has its own. */
+/** Off-heap memory with a fixed address. It can be reused, because calls are synchronous and each thread has its own. */
 function area(bytes: number): { readonly buffer: Buffer; readonly at: number } {
   const buffer = Buffer.allocUnsafeSlow(bytes);
   return { buffer, at: address(buffer) };
@@ -157,17 +157,17 @@ const check = (value: number, name: string): number => {
   return value;
 };
 
-/** A path of this program's own as a byte string. */
+/** Converts an ordinary string to a byte string. */
 export const byteString = (path: string): string => Buffer.from(path, 'utf8').toString('latin1');
 export const textOf = (bytes: Uint8Array): string =>
   Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
 
-/** For people: what is no UTF-8 stands as \xNN. */
+/** Converts a byte string for display. Bytes that are not UTF-8 become \xNN. */
 export function printable(name: string): string {
   const bytes = Buffer.from(name, 'latin1');
   const text = bytes.toString('utf8');
   if (!text.includes('\ufffd') && !text.includes('\\x')) return text;
-  // Byte by byte only where needed: whole characters stay readable.
+  // Escapes only where needed, so that valid characters stay readable.
   let out = '';
   for (let at = 0; at < bytes.length; ) {
     const lead = bytes[at] as number;
@@ -180,7 +180,7 @@ export function printable(name: string): string {
   return out;
 }
 
-/** Undefined when it is not there. Links are not followed. An empty name means the open directory or file itself. */
+/** Undefined if the entry is missing. Does not follow links. An empty name means the open descriptor itself. */
 export function statAt(directory: number, name: string): FileStat | undefined {
   const flags = AT_SYMLINK_NOFOLLOW | AT_NO_AUTOMOUNT | (name === '' ? AT_EMPTY_PATH : 0);
   if (libc.statx(directory, put(first, name), flags, STATX_BASIC_STATS, result.at) !== 0) {
@@ -211,7 +211,7 @@ export function statAt(directory: number, name: string): FileStat | undefined {
   };
 }
 
-/** True when it is there, the same file, and neither content nor anything else about it changed since. Allocates nothing. */
+/** True if the entry still has the same inode, size and times. Allocates nothing. */
 export const isUnchanged = (directory: number, name: string, was: FileStat): boolean =>
   libc.statx(directory, put(first, name), AT_SYMLINK_NOFOLLOW | AT_NO_AUTOMOUNT, STATX_BASIC_STATS, result.at) === 0 &&
   view.getUint32(STATX.ctimeNs, true) === was.ctimeNs &&
@@ -229,17 +229,17 @@ export function uniqueMountId(fd: number): bigint | undefined {
   return view.getUint32(STATX.mask, true) & STATX_MNT_ID_UNIQUE ? view.getBigUint64(STATX.mountId, true) : undefined;
 }
 
-/** Undefined when it is not there, or is a link or no directory. */
+/** Undefined if the entry is missing, a symbolic link, or not a directory. */
 export function openDirectory(parent: number | undefined, name: string): number | undefined {
   const flags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW | O_CLOEXEC;
   return open(parent ?? AT_FDCWD, name, flags, 0);
 }
 
-/** For reading; a fifo that came in its place does not block. */
+/** Opens for reading, without blocking if a fifo has replaced the file. */
 export const openFile = (directory: number, name: string): number | undefined =>
   open(directory, name, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK | O_CLOEXEC, 0);
 
-/** New and empty, or it fails: nothing is ever written over. */
+/** Fails if the name exists, so nothing is ever overwritten. */
 export function createFile(directory: number, name: string): number {
   const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL | constants.O_NOFOLLOW | O_CLOEXEC;
   return check(libc.openat(directory, put(first, name), flags, 0o600), name);
@@ -256,7 +256,7 @@ function open(directory: number, name: string, flags: number, mode: number): num
   throw error;
 }
 
-/** In no order. */
+/** Unsorted. */
 export const namesIn = (directory: number): string[] =>
   readdirSync(`/proc/self/fd/${directory}`, { encoding: 'latin1' });
 
@@ -283,11 +283,11 @@ export function linkTarget(directory: number, name: string): string | undefined 
 export const setOwner = (directory: number, name: string, uid: number, gid: number): number =>
   check(libc.fchownat(directory, put(first, name), uid, gid, AT_SYMLINK_NOFOLLOW), name);
 
-/** Follows links: only for what is none. */
+/** Follows symbolic links, so it must not be called on one. */
 export const setMode = (directory: number, name: string, mode: number): number =>
   check(libc.fchmodat(directory, put(first, name), mode, 0), name);
 
-/** Time of the last change of the content; that of the last access is set to the same. */
+/** Sets the modification time, and the access time to the same value. */
 export function setTime(directory: number, name: string, seconds: number, nanoseconds: number): void {
   const times = new DataView(second.buffer.buffer, second.buffer.byteOffset, 32);
   for (const at of [0, 16]) {
@@ -297,7 +297,7 @@ export function setTime(directory: number, name: string, seconds: number, nanose
   check(libc.utimensat(directory, put(first, name), second.at, AT_SYMLINK_NOFOLLOW), name);
 }
 
-/** Where data begins at or after `from`, and where the next hole begins after that; undefined when only a hole follows. */
+/** The first range of data at or after `from`. Undefined if only a hole follows. */
 export function dataAfter(fd: number, from: number): { readonly start: number; readonly end: number } | undefined {
   const start = libc.lseek(fd, from, SEEK_DATA);
   if (start < 0) {
@@ -309,7 +309,7 @@ export function dataAfter(fd: number, from: number): { readonly start: number; r
   return { start: Number(start), end: Number(check(libc.lseek(fd, Number(start), SEEK_HOLE), '')) };
 }
 
-/** Reads as zeros from then on, and takes no room where the filesystem can do that. */
+/** Zeroes a range, and frees its space if the file system can. */
 export function punchHole(fd: number, from: number, length: number): void {
   if (libc.fallocate(fd, FALLOC_FL_PUNCH_HOLE_KEEP_SIZE, from, length) === 0) return;
   const zeros = Buffer.alloc(Math.min(length, ZEROS_BYTES));
@@ -318,18 +318,18 @@ export function punchHole(fd: number, from: number, length: number): void {
 }
 
 /**
- * Starts and awaits the writing of what is dirty. From then on a store through a memory mapping shows in the file's times again,
- * which it does only once for each time that a page becomes dirty.
+ * Writes the file's dirty pages and waits for them. A store through a memory mapping updates the file's times only when it
+ * dirties a clean page, so after this call such stores show in the times again.
  */
 export const writeDirtyPages = (fd: number): number => libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE_AND_WAIT);
 
-/** Starts the writing of what is dirty, so that a flush has less to wait for. */
+/** Starts writeback, so that a later flush has less to wait for. */
 export const beginWriting = (fd: number): number => libc.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE);
 
 /** The next read of the file comes from the disk, except for pages that are dirty or mapped. */
 export const dropCache = (fd: number): number => libc.posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
 
-/** Everything written to the filesystem that holds the open directory is on disk, names included. */
+/** Makes everything on the directory's file system durable, including names. */
 export function flushFilesystem(directory: number): void {
   check(libc.syncfs(directory), 'syncfs');
 }
@@ -341,7 +341,7 @@ export interface Xattr {
 
 const within = (directory: number, name: string): string => `/proc/self/fd/${directory}/${name}`;
 
-/** Those whose names `keep` accepts, up to XATTR_VALUE_BYTES of them for one file. None where the filesystem has none. */
+/** The attributes whose names `keep` accepts, up to XATTR_VALUE_BYTES per file. Empty if the file system has none. */
 export function xattrsOf(directory: number, name: string, keep: (name: string) => boolean): Xattr[] {
   const length = libc.llistxattr(put(first, within(directory, name)), result.at, XATTR_LIST_BYTES);
   if (length <= 0) return [];
@@ -357,7 +357,7 @@ export function xattrsOf(directory: number, name: string, keep: (name: string) =
   return found;
 }
 
-/** False where the filesystem, or the rights of this process, do not allow it. */
+/** False if the file system or this process's privileges do not allow it. */
 export function setXattr(directory: number, name: string, xattr: Xattr): boolean {
   result.buffer.set(xattr.value);
   return (
@@ -365,9 +365,9 @@ export function setXattr(directory: number, name: string, xattr: Xattr): boolean
   );
 }
 
-/** False where the filesystem, or the rights of this process, do not allow it. */
+/** Returns false like `setXattr`. */
 export const removeXattr = (directory: number, name: string, xattr: string): boolean =>
   libc.lremovexattr(put(first, within(directory, name)), put(second, xattr)) === 0;
 
-/** What was opened here; node closes only what it opened itself. */
+/** For descriptors opened in this module. Node closes only those that it opened itself. */
 export const close = (fd: number): number => libc.close(fd);

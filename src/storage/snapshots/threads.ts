@@ -7,9 +7,9 @@ export type Thread = WorkerLink<TreeWorkerMethods>;
 
 export const newThread = (chunks: ChunkFilesOptions): Thread => new WorkerLink({ role: 'trees', options: chunks });
 
-/** Pieces of work that wait for a thread. */
+/** Limit on jobs that wait for a thread. */
 const WAITING = 4096;
-/** A thread without work is ended after this long: it holds some 10 MB, and takes some 50 ms to start. */
+/** An idle thread is stopped after this time. It holds about 10 MB, and takes about 50 ms to start again. */
 const IDLE_MS = 60_000;
 
 interface Waiter {
@@ -17,7 +17,7 @@ interface Waiter {
   readonly reject: (error: Error) => void;
 }
 
-/** Threads that do one thing at a time: a pause must not wait for somebody else's work. First come, first served. */
+/** A first-come, first-served pool. Each thread runs one job at a time, so that a paused replica never waits for another job. */
 export class Threads {
   readonly #chunks: ChunkFilesOptions;
   readonly #maxThreads: number;

@@ -26,7 +26,7 @@ export function serveTrees(port: MessagePort, options: unknown): void {
 /** The worker's side of `DataTrees`. */
 export class TreeWorkerMethods {
   readonly #chunks: ChunkFiles;
-  /** For a restore, that may begin before all is here. */
+  /** For restores, which may begin before all chunks have arrived. */
   readonly #loader: BlockingLoader;
   readonly #chunker: Chunker;
 
@@ -40,7 +40,7 @@ export class TreeWorkerMethods {
     return captureTrees(job, this.#chunks, this.#chunker, guardOf(flag));
   }
 
-  /** Answered as soon as this thread has begun. */
+  /** Returns as soon as the thread has started. */
   ready(): void {}
 
   prepare({ job, flag, downloadFlag }: Omit<Share, 'share' | 'shares'>): ReturnType<typeof prepare> {
@@ -54,7 +54,7 @@ export class TreeWorkerMethods {
     );
   }
 
-  /** `memoryPath`: where its first snapshot looks for what is known of it. */
+  /** `cachePath` is where the first snapshot after this restore looks for its cache. */
   finish({ job, cachePath }: { readonly job: RestoreJob; readonly cachePath: string | undefined }): void {
     const touchedAt = withHighPriority(() => finish(job, this.#loader));
     if (cachePath !== undefined) recordRestored(cachePath, job, touchedAt);
@@ -84,7 +84,7 @@ export class TreeWorkerMethods {
     return changesOf(this.#chunks, older, newer);
   }
 
-  /** Not in haste: nobody waits for a trial restore. */
+  /** Runs at the normal low priority, because nothing waits for a trial restore. */
   difference({ job, flag }: Pick<Share, 'job' | 'flag'>): string {
     return differenceOnDisk(job, this.#chunks, guardOf(flag));
   }
@@ -125,7 +125,7 @@ interface InTree {
 }
 
 function moved(piece: Uint8Array): Moved<Uint8Array<ArrayBuffer>> {
-  // Neighbours may be in the same memory.
+  // Copied, because other pieces may share the buffer that would be transferred.
   const own = new Uint8Array(piece);
   return new Moved(own, [own]);
 }
@@ -135,6 +135,6 @@ export interface Share {
   readonly share: number;
   readonly shares: number;
   readonly flag: Flag;
-  /** Undefined: every chunk is here. */
+  /** Undefined if all chunks are already here. */
   readonly downloadFlag?: DownloadFlag | undefined;
 }

@@ -14,35 +14,35 @@ import {
   xattrsOf,
 } from './system-calls.ts';
 
-// A directory tree as it is known, and what looking at it again finds changed.
+// The recorded state of a directory tree, and the scan that updates it from the disk.
 
-/** Files of one data set. */
+/** Limit per data set. */
 export const MAX_FILES = 5_000_000;
 
 /**
- * A change is given the time of a clock that may stand still for some milliseconds. What changed less than this before it was read
- * may have changed again under the same time; such a reading is used only if nothing could write, and never remembered as known.
+ * File times come from a clock that ticks only every few milliseconds. A file read less than this after a change may change again
+ * with the same time. Such a read is used only if nothing could write, and the file is never marked `known`.
  */
 export const RACY_MS = 40;
 
-/** In which the kernel counts a file's blocks, whatever the filesystem's are. */
+/** The unit of `stat.blocks`, whatever the file system's block size. */
 const BLOCK_BYTES = 512;
 
-/** A stretch of a file: bytes of a chunk, or a hole. */
+/** A range of a file: bytes of a chunk, or a hole. */
 export interface Piece {
   readonly length: number;
-  /** Null: a hole. Empty until the chunk that will hold it is stored. */
+  /** Null for a hole. Empty until the piece's chunk has been stored. */
   chunk: ChunkId | null;
-  /** Where it begins in the chunk. */
+  /** Offset in the chunk. */
   readonly from: number;
-  /** By which this machine sees that the stretch is unchanged without storing it anew. Undefined until it was read here. */
+  /** A GMAC that detects changes without storing the range again. Undefined until the range has been read on this machine. */
   tag: Uint8Array | undefined;
 }
 
 export interface FileContent {
   /** In order and without gaps. */
   readonly pieces: readonly Piece[];
-  /** Of small files, which are read as a whole. */
+  /** Only for small files, which are read whole. */
   readonly digest: Uint8Array | undefined;
 }
 
@@ -50,21 +50,19 @@ export interface TreeNode {
   readonly name: string;
   readonly parent: TreeNode | undefined;
   stat: FileStat;
-  /** What is recorded is what it held with these times, and whatever is written later changes them. */
+  /** The record matches the entry as of `stat`, and any later write will change its times. */
   known: boolean;
-  /** Of directories, in order of their names. */
+  /** Sorted by name. */
   children: TreeNode[];
   content: FileContent | undefined;
-  /** Of symbolic links. */
   target: string | undefined;
   xattrs: readonly Xattr[];
-  /** Of directories: sockets, devices and what is mounted in it, which no snapshot has. */
+  /** Counts a directory's sockets, devices and mount points, which snapshots omit. */
   leftOut: number;
-  /** Index chunk of the last snapshot that describes it, if it still does. */
+  /** The leaf of the last snapshot that describes this entry, if it is still accurate. */
   leaf: ChunkId | undefined;
 }
 
-/** Of what was not looked at yet. */
 export const UNSCANNED: FileStat = {
   kind: 'directory',
   mode: 0,
@@ -100,14 +98,14 @@ export const pathOf = (node: TreeNode): string => {
   return names.reverse().join('/');
 };
 
-/** Of a directory in a container's layer: nothing of the image's directory of that name shows through. */
+/** Marks a directory in a container's layer that hides the image's directory of the same name. */
 const OPAQUE = 'trusted.overlay.opaque';
 
-/** What belongs to the data. Labels of this machine's security modules and what its overlays note for themselves do not. */
+/** The attributes that belong to the data. Security labels and overlayfs's bookkeeping are specific to this machine. */
 export const isKeptXattr = (name: string): boolean =>
   name.startsWith('user.') || name.startsWith('system.posix_acl_') || name === 'security.capability' || name === OPAQUE;
 
-/** Open directories from a part's root down to the one in use. Names are followed one by one, and never through a link. */
+/** The open directories from a part's root down to the current one. Each is opened from its parent, never through a symbolic link. */
 export class OpenPath {
   readonly #open: { readonly node: TreeNode; readonly fd: number }[] = [];
   constructor(root: TreeNode, path: string) {
@@ -119,7 +117,7 @@ export class OpenPath {
     this.#open.push({ node: root, fd });
   }
 
-  /** Undefined when the directory is gone, or something else stands in its place. Good until the next call. */
+  /** Undefined if the directory was removed or replaced. Valid until the next call. */
   fd(directory: TreeNode): number | undefined {
     const at = this.#open.findLastIndex((o) => o.node === directory);
     if (at >= 0) {
@@ -142,16 +140,16 @@ export class OpenPath {
 }
 
 export interface Scan {
-  /** Files whose content is to be read: new, changed, or not surely known. In the order of the tree. */
+  /** Files to read, in tree order: new, changed or not `known`. */
   readonly todo: TreeNode[];
-  /** Whatever differs from what was recorded, files included. */
+  /** Entries that differ from the record, including files. */
   changed: number;
-  /** Looks the same, but may have been written again within one tick of the clock. */
+  /** Entries that look unchanged, but may have been written again within one clock tick. */
   unsure: number;
   files: number;
-  /** Given: only these and what is not known are looked at; the rest is taken to be as it was. */
+  /** If set, only these and entries that are not `known` are checked. The rest is assumed unchanged. */
   readonly only: ReadonlySet<TreeNode> | undefined;
-  /** What was looked at and was not as recorded, or was asked for by `only`. */
+  /** Entries that differed from the record, or were checked under `only`. */
   readonly seen: Set<TreeNode>;
 }
 
@@ -165,8 +163,8 @@ export const newScan = (only?: ReadonlySet<TreeNode>): Scan => ({
 });
 
 /**
- * Brings a tree up to date with the disk, contents of files excepted. A look that finds nothing changed proves that everything was
- * as recorded at the instant it began: whatever changed before its own turn would have shown.
+ * Updates the tree from the disk, except for file contents. A scan that finds no change proves that the whole tree was as
+ * recorded when the scan began, because an entry that changed before its turn would have shown it.
  */
 export function scanTree(root: TreeNode, open: OpenPath, guard: () => void, into: Scan): void {
   const fd = open.fd(root);
@@ -197,7 +195,7 @@ function markAllUnknown(root: TreeNode): void {
   }
 }
 
-/** Throws too_large before anything of it is read. */
+/** Throws too_large. Call it before the layer's files are read. */
 export function checkLayerSize(layer: TreeNode, maxBytes: number): void {
   let bytes = 0;
   const waiting: TreeNode[] = [layer];
@@ -213,7 +211,7 @@ export function checkLayerSize(layer: TreeNode, maxBytes: number): void {
     );
 }
 
-/** Its directories, in order. */
+/** Returns the subdirectories, in order. */
 function scanDirectory(node: TreeNode, open: OpenPath, into: Scan): TreeNode[] {
   const { only } = into;
   const isSkipped = (child: TreeNode): boolean => only !== undefined && child.known && !only.has(child);
@@ -247,7 +245,7 @@ function scanDirectory(node: TreeNode, open: OpenPath, into: Scan): TreeNode[] {
   return directories;
 }
 
-/** Its names are read again at the next look. */
+/** Makes the next scan list the directory again. */
 function recordRemoval(node: TreeNode, into: Scan): [] {
   node.known = false;
   into.changed++;
@@ -272,11 +270,11 @@ function recordChange(node: TreeNode, stat: FileStat, fd: number, name: string, 
   }
   node.xattrs = xattrsOf(fd, name, isKeptXattr);
   if (stat.kind === 'link') node.target = linkTarget(fd, name) ?? '';
-  // Of a directory: until its names are read.
+  // A directory becomes known only once its names have been listed.
   node.known = stat.kind !== 'directory' && isSettled(stat, now);
 }
 
-/** What is not as recorded, apart from what was `seen` before. Changes nothing in the tree. */
+/** The entries outside `seen` that differ from the record. Does not modify the tree. */
 export function changedSince(
   root: TreeNode,
   open: OpenPath,
@@ -300,11 +298,11 @@ export function changedSince(
   return changed;
 }
 
-/** Whatever is written after `atMs` shows in the times. */
+/** True if any write after `atMs` will change the times. */
 export const isSettled = (stat: FileStat, atMs: number): boolean =>
   stat.ctime * 1000 + stat.ctimeNs / 1e6 < atMs - RACY_MS;
 
-/** Reads the names anew; children that are still there stay as they are known. True when one is gone. */
+/** Lists the directory again, keeping the nodes of existing children. Returns true if a child was removed. */
 function list(node: TreeNode, fd: number): boolean {
   const now = Date.now();
   const before = new Map(node.children.map((child) => [child.name, child]));
@@ -317,7 +315,7 @@ function list(node: TreeNode, fd: number): boolean {
     const old = before.get(name);
     const stat = old?.stat ?? statAt(fd, name);
     if (stat === undefined) continue;
-    // A cached device number may be from an earlier mount. `lookInto` checks cached entries against the disk.
+    // A cached device number may be from an earlier mount. `scanDirectory` checks cached entries against the disk.
     if (old === undefined && isExcluded(node, stat)) node.leftOut++;
     else children.push(old ?? newNode(name, node, stat));
     before.delete(name);

@@ -5,13 +5,13 @@ import type { StoredBytes } from '../../ports/chunk-store.ts';
 
 const LENGTH_BYTES = 4;
 
-/** Answers to requests, in whatever pieces they come. Each frame is put together in the same buffer: nothing is left to be collected. */
+/** Parses answers from arbitrarily split input. All frames are assembled in one buffer, so there is no garbage to collect. */
 export class AnswerReader {
-  /** The chunk's bytes are good until it returns. */
+  /** The chunk's bytes are valid only during the callback. */
   readonly #onChunk: (chunk: StoredBytes) => void;
-  /** Of one answer. */
+  /** Called at the end of each answer. */
   readonly #onEnd: () => void;
-  /** Of the frame that is being read: its length, then its body. */
+  /** Holds the current frame's length, then its body. */
   readonly #frame = Buffer.allocUnsafeSlow(LIMITS.rpcFrameBytes);
   #wanted = LENGTH_BYTES;
   #filled = 0;
@@ -22,7 +22,7 @@ export class AnswerReader {
     this.#onEnd = onEnd;
   }
 
-  /** Throws too_large, and what `onChunk` throws; it is not to be used again then. */
+  /** Throws too_large or the error of `onChunk`. The reader must not be used after that. */
   read(bytes: Uint8Array): void {
     for (let at = 0; at < bytes.length; ) {
       const part = bytes.subarray(at, at + this.#wanted - this.#filled);

@@ -7,19 +7,19 @@ import type { DirectOffer } from '../../ports/direct-chunks.ts';
 import { AnswerReader } from './answer-reader.ts';
 import { IDLE_MS, TLS, writeIds } from './wire.ts';
 
-/** On a network where this takes longer, what is gained is not much. */
+/** On a network where connecting takes longer, a direct connection gains little. */
 const CONNECT_MS = 1_500;
 const READ_BYTES = 64 * 1024;
 const IDLE_CONNECTIONS = 64;
 
 type OnChunk = (chunk: StoredBytes) => void;
 
-/** Fetches chunks over connections that are kept for the next request, one request at a time on each. */
+/** Fetches chunks over reusable connections, one request at a time on each. */
 export class DirectClient {
-  /** Each with the identity it was made for. */
+  /** Maps each idle connection to the identity of its offer. */
   readonly #idle = new Map<Connection, string>();
 
-  /** `onChunk` is called as they come, with bytes that are good until it returns; what it throws ends the transfer. */
+  /** `onChunk` gets each chunk as it arrives, with bytes that are valid only during the call. If it throws, the transfer ends. */
   async fetch(
     host: string,
     offer: DirectOffer,
@@ -101,14 +101,14 @@ class Connection {
       host,
       port,
       pskCallback: () => credentials,
-      // There are no certificates: whoever has the key is who offered.
+      // There are no certificates: knowing the key proves that the server made the offer.
       checkServerIdentity: () => undefined,
-      // Into one buffer: what comes is copied once, into its frame.
+      // Reusing one read buffer means that incoming bytes are copied only once, into their frame.
       onread: { buffer: Buffer.allocUnsafeSlow(READ_BYTES), callback: onRead },
     };
     this.#socket = connect(options);
     this.#socket.on('secureConnect', onReady);
-    this.#socket.on('error', () => {}); // told by `close`
+    this.#socket.on('error', () => {}); // reported by the `close` listener
     this.#socket.on('close', () => {
       this.#request?.failed(unreachable(this.#socket.errored));
       this.onClose();
@@ -143,7 +143,7 @@ class Connection {
   }
 }
 
-/** What was thrown here is told as it is. */
+/** Our own errors pass through unchanged. */
 const unreachable = (cause: Error | null): TaskOrgError =>
   cause instanceof TaskOrgError
     ? cause

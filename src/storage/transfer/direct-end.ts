@@ -5,10 +5,10 @@ import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct
 import { DirectClient } from './direct-client.ts';
 import { type DirectListen, DirectServer, type ReadStored } from './direct-server.ts';
 
-/** Whoever fetches hears of what came so often: each word of it wakes another thread. */
+/** Arrivals are reported in batches, because each report wakes the main thread. */
 const REPORT_INTERVAL_MS = 100;
 
-/** One store's end of all its direct connections, on the thread that keeps the store: gives its chunks to others, and takes theirs. */
+/** A store's server and client for direct connections. It runs on the store's worker thread. */
 export class DirectEnd {
   readonly #client = new DirectClient();
   readonly #server: DirectServer;
@@ -21,7 +21,7 @@ export class DirectEnd {
     return this.#server.offer();
   }
 
-  /** `store` is given each chunk as it comes; its bytes are good until it returns. */
+  /** `store` gets each chunk as it arrives. The bytes are valid only during the call. */
   async *fetch(
     { host, offer, ids }: Omit<WantedChunks, 'leaseMs'>,
     store: (chunk: StoredBytes) => void,

@@ -11,17 +11,17 @@ import { headOf } from '../../driver/chunk-frames.ts';
 import { DIRECT_OFFER_MS, type DirectOffer } from '../../ports/direct-chunks.ts';
 import { IDLE_MS, readIds, TLS } from './wire.ts';
 
-/** A chunk in its stored form, in a buffer of its own, which is freed when it has left. Not verified: whoever gets it does that. */
+/** Returns a chunk's stored form in a new buffer, which is freed once it is sent. The receiver verifies it. */
 export type ReadStored = (id: ChunkId) => Uint8Array | undefined;
 
 export interface DirectListen {
-  /** Undefined: every address of the machine, of both kinds where it has both. */
+  /** Undefined: all addresses, IPv4 and IPv6. */
   readonly host: string | undefined;
-  /** Another free one where this one is taken. */
+  /** If it is taken, any free port is used. */
   readonly port: number;
 }
 
-/** The `nth` port after that of an agent's first multiaddr; where that is any free one, so is this. Undefined: it does not listen. */
+/** The `nth` port after that of the agent's first multiaddr, or 0 if that is 0. Undefined if the agent does not listen. */
 export function directListen(listen: readonly string[], nth: number): DirectListen | undefined {
   const hosts = listen.map((address) => /^\/ip[46]\/([^/]+)\/tcp\/(\d+)/.exec(address) ?? []);
   const [, host, port = '0'] = hosts[0] ?? [];
@@ -30,18 +30,18 @@ export function directListen(listen: readonly string[], nth: number): DirectList
   return { host: isEverywhere ? undefined : host, port: port === '0' ? 0 : Number(port) + nth };
 }
 
-/** More than four machines that fetch from this one over all of theirs: whoever comes then takes a stream. */
+/** Enough for more than four machines that each use all their connections. Further clients fall back to a stream. */
 const CONNECTIONS = 64;
 const HANDSHAKE_MS = 3_000;
 const END_FRAME = frame(new Uint8Array(0));
 
-/** Listens from the first offer on. Keeps no list of offers: what an identity may do is in its name, and its key proves it is ours. */
+/** Listens from the first offer on. Offers are not stored: an identity contains its expiry, and its key proves that we issued it. */
 export class DirectServer {
   readonly #listen: DirectListen | undefined;
   readonly #read: ReadStored;
   readonly #secret = randomBytes(32);
   readonly #sockets = new Set<TLSSocket>();
-  /** By `performance.now`: when the offer ends that a connection was made with. */
+  /** When each connection's offer expires, by `performance.now`. */
   readonly #untilMs = new WeakMap<TLSSocket, number>();
   #port: Promise<number> | undefined;
   #server: Server | undefined;
@@ -85,12 +85,12 @@ export class DirectServer {
     };
     const server = createServer({ ...TLS, pskCallback, handshakeTimeout: HANDSHAKE_MS });
     server.maxConnections = CONNECTIONS;
-    // A stranger, or one whose offer has run out: it takes a stream, or asks anew.
+    // An unknown client or an outdated offer. A member falls back to a stream or asks for a new offer.
     server.on('tlsClientError', () => {});
     server.on('secureConnection', (socket) => {
       this.#sockets.add(socket);
       socket.on('close', () => this.#sockets.delete(socket));
-      socket.on('error', () => {}); // its end is all that matters
+      socket.on('error', () => {}); // only the close matters
       socket.setTimeout(2 * IDLE_MS, () => socket.destroy());
       this.#serve(socket).then(
         () => socket.end(),
@@ -99,7 +99,7 @@ export class DirectServer {
     });
     server.listen({ port, host });
     await once(server, 'listening');
-    // What goes wrong later is one connection's.
+    // Later errors affect a single connection.
     server.on('error', () => {});
     this.#server = server;
     return (server.address() as AddressInfo).port;
@@ -107,14 +107,14 @@ export class DirectServer {
 
   async #serve(socket: TLSSocket): Promise<void> {
     for await (const { body } of splitFrames(socket, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes })) {
-      // It asks for another offer in time, if it is a member still.
+      // A client that is still a member renews its offer in time.
       if (!((this.#untilMs.get(socket) ?? 0) > performance.now())) throw new TaskOrgError('refused', 'an old offer');
       for (const id of readIds(body)) await this.#send(socket, id);
       socket.write(END_FRAME);
     }
   }
 
-  /** Read while the one before it leaves. */
+  /** Reads this chunk while the previous one is still being sent. */
   async #send(socket: TLSSocket, id: ChunkId): Promise<void> {
     const stored = this.#read(id);
     if (socket.writableNeedDrain) await drained(socket);

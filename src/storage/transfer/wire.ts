@@ -4,18 +4,18 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { frame } from '../../model/framing.ts';
 import { LIMITS } from '../../model/limits.ts';
 
-// A request is a frame with the ids of chunks, by line. The answer has a frame for each that is there (`driver/chunk-frames.ts`), then
-// an empty one.
+// A request is one frame of chunk ids, one per line. The answer is a frame for each chunk that the server has
+// (`driver/chunk-frames.ts`), then an empty frame.
 
-/** With a pre-shared key there are no certificates. Of the ciphers of TLS 1.3 it is the one that processors do fastest. */
+/** A pre-shared key replaces certificates. AES-128-GCM is the fastest TLS 1.3 cipher on common processors. */
 export const TLS = {
   minVersion: 'TLSv1.3',
   ciphers: 'TLS_AES_128_GCM_SHA256',
 } as const satisfies ConnectionOptions & TlsOptions;
 
 /**
- * A connection on which nothing comes for so long, though something should, is given up; so long it is also kept for the next request.
- * Longer than a slow disk takes to flush what has come, during which nothing is read.
+ * The timeout of a silent connection, whether it awaits an answer or the next request. It exceeds the time that a slow disk needs
+ * to flush received chunks, during which nothing is read.
  */
 export const IDLE_MS = 30_000;
 

@@ -6,17 +6,17 @@ import { digestOf, type ImageManifest, readManifest } from './image-manifest.ts'
 import type { StoredImage } from './stored-image.ts';
 import { layersOf } from './saved-image.ts';
 
-// An image as containerd keeps it: files named by their digest, which are the manifest, the configuration and each layer just as it came
-// (github.com/containerd/containerd, docs/content-flow.md). The engine would take seconds to give a copy of them.
+// Reads an image from containerd's content store, where the manifest, the configuration and each layer as pulled are files named
+// by digest (github.com/containerd/containerd, docs/content-flow.md). Exporting them through the engine would take seconds.
 
 const PIECE_BYTES = 1024 * 1024;
 const MAX_JSON_BYTES = 4 * 1024 * 1024;
-/** For more kinds of machines than an index has. */
+/** More than the number of platforms in any real index. */
 const MAX_MANIFESTS = 128;
 
-/** `engineDir` is where the engine has its data. Throws when the image cannot be read here. */
+/** `engineDir` is the engine's data root. Throws if the image cannot be read here. */
 export async function imageInContainerd({ Id, RootFS }: InspectedImage, engineDir: string): Promise<StoredImage> {
-  // Of a containerd that the engine has started itself, and of the machine's.
+  // The engine's own containerd, then the system's.
   const stores = [join(engineDir, 'containerd', 'daemon'), '/var/lib/containerd'].map((root) =>
     join(root, 'io.containerd.content.v1.content', 'blobs'),
   );
@@ -34,7 +34,7 @@ export async function imageInContainerd({ Id, RootFS }: InspectedImage, engineDi
   };
 }
 
-/** The id is that of a manifest, or of an index that names one for each kind of machine: then the one with the layers that are used here. */
+/** `id` names a manifest, or an index with one per platform. From an index, picks the manifest whose layers are `diffIds`. */
 async function findManifest(
   store: string,
   id: string,

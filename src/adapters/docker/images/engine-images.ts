@@ -3,18 +3,17 @@ import type { LocalImage } from '../../../ports/images.ts';
 import { dockerClient } from '../docker-client.ts';
 import { type EngineApi, EngineError, runtimeFailed } from '../engine-api.ts';
 
-// Short questions to the engine about its images.
 
 export interface InspectedImage {
   readonly Id: string;
   readonly RootFS?: { readonly Layers?: readonly string[] };
-  /** Lowest last, divided by colons. */
+  /** `LowerDir` is separated by colons, lowest layer last. */
   readonly GraphDriver?: {
     readonly Name?: string;
     readonly Data?: { readonly UpperDir?: string; readonly LowerDir?: string } | null;
   } | null;
 }
-/** Of an image that is here for a moment only: `lowest-layer.ts`. */
+/** Marks the temporary images of `lowest-layer.ts`. */
 export const TEMPORARY_LABEL = 'org.task-org.passing';
 
 /** Newest first. */
@@ -32,7 +31,7 @@ export async function listImages(api: EngineApi, signal: AbortSignal): Promise<r
   }
 }
 
-/** By name or id; undefined when it is not there. */
+/** By name or id. Undefined if the engine lacks the image. */
 export async function inspectImage(
   api: EngineApi,
   reference: string,
@@ -46,7 +45,7 @@ export async function inspectImage(
   }
 }
 
-/** Slashes stand in the path as they are. Throws invalid_input for what is no reference. */
+/** Escapes a reference for a URL path, keeping its slashes. Throws invalid_input if it is not a reference. */
 export function escapedReference(reference: string): string {
   if (reference === '' || /(^|\/)\.{1,2}(\/|$)/.test(reference))
     throw new TaskOrgError('invalid_input', `'${reference}' is not an image reference`, { hint: 'write NAME:TAG' });

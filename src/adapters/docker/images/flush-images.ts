@@ -4,7 +4,7 @@ import { promisify } from 'node:util';
 import { dockerClient } from '../docker-client.ts';
 import type { EngineApi } from '../engine-api.ts';
 
-/** Where an engine that leaves its images to the machine's containerd has them. */
+/** Holds the images of an engine that uses the system's containerd. */
 const CONTAINERD_DIR = '/var/lib/containerd';
 
 /**

@@ -4,16 +4,17 @@ import type { BlockStream, ImageOutline, LayerOutline } from '../../../ports/ima
 import { damaged, digestOf, jsonBytes, manifestOf } from './image-manifest.ts';
 import { layersOf } from './saved-image.ts';
 
-// What `docker load` takes, for every engine: an OCI layout (read where images are kept in containerd) with a `manifest.json` (read
-// by the others, since 20.10 at least). Layers that the engine has may be missing: of those it reads no file.
+// Writes an archive that `docker load` accepts on every engine: an OCI layout for those that use containerd, plus a
+// `manifest.json` for the others (20.10 or later). Layers that the engine already has may be omitted, because it does not read
+// their files.
 
 const BLOCK = 512;
 
 type ReadBlock = (block: ChunkId) => Promise<Uint8Array>;
 
 /**
- * The archive, piece by piece, without the lowest `present` layers; `coming` are the blocks of the others. Throws before its end when a layer
- * has not its size; the engine itself refuses one that has not its digest.
+ * Yields the archive without the lowest `present` layers; `blockIds` are the blocks of the others. Throws before the archive ends
+ * if a layer has the wrong size. The engine itself rejects a wrong digest.
  */
 export async function* imageArchive(
   reference: string,
@@ -28,7 +29,7 @@ export async function* imageArchive(
     throw damaged('its configuration names other layers');
   const manifest = manifestOf(image);
   const paths = manifest.layers.map(({ digest }) => blobPath(digest));
-  /** How many blocks each layer had. */
+  /** Block count of each layer written, to skip its blocks if the layer occurs again. */
   const written = new Map<string, number>();
   for (const [i, layer] of layers.entries()) {
     if (i < present) continue;
@@ -58,7 +59,7 @@ export async function* imageArchive(
   yield new Uint8Array(2 * BLOCK);
 }
 
-/** Returns how many blocks it had. */
+/** Returns the number of blocks read. */
 export async function* layerBytes(
   { diffId, sizeBytes }: LayerOutline,
   blockIds: AsyncIterator<ChunkId, void>,
@@ -98,7 +99,7 @@ function* file(path: string, bytes: Uint8Array): Generator<Uint8Array, void, und
 const padding = (sizeBytes: number): readonly Uint8Array[] =>
   sizeBytes % BLOCK === 0 ? [] : [new Uint8Array(BLOCK - (sizeBytes % BLOCK))];
 
-/** A ustar header of a plain file; sizes from 8 GiB on in GNU's binary form. */
+/** A ustar header for a regular file. Sizes of 8 GiB or more use GNU's binary form. */
 function header(path: string, sizeBytes: number): Uint8Array {
   const block = Buffer.alloc(BLOCK);
   block.write(path, 0, 100, 'utf8');

@@ -2,12 +2,12 @@ import { hash } from 'node:crypto';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { ImageOutline } from '../../../ports/images.ts';
 
-// The manifest of an image (OCI image specification, "Image Manifest"): containerd knows an image by its digest, and the layers by the
-// digests it names, mostly of compressed tars.
+// Image manifests (OCI image specification, "Image Manifest"). containerd identifies an image by the digest of its manifest, and
+// layers by the digests listed there, which are usually those of compressed tars.
 
 const OCI = 'application/vnd.oci.image';
 const DOCKER = 'application/vnd.docker';
-/** Of layers that every engine takes. */
+/** The layer media types that every engine accepts. */
 const LAYERS: ReadonlySet<unknown> = new Set([
   `${OCI}.layer.v1.tar`,
   `${OCI}.layer.v1.tar+gzip`,
@@ -29,7 +29,7 @@ export interface ImageManifest {
   readonly layers: readonly Blob[];
 }
 
-/** Throws when it is no manifest of an image, or not every engine takes its layers. */
+/** Throws if the bytes are not an image manifest, or a layer has a media type that some engines reject. */
 export function readManifest(bytes: Uint8Array): ImageManifest {
   const content: unknown = JSON.parse(Buffer.from(bytes).toString('utf8'));
   const { mediaType = `${OCI}.manifest.v1+json`, config, layers } = (content ?? {}) as Record<string, unknown>;
@@ -40,7 +40,7 @@ export function readManifest(bytes: Uint8Array): ImageManifest {
   return { bytes, mediaType, config, layers };
 }
 
-/** The one it came with, else one of plain tars. Throws runtime_failed when it is not of these layers. */
+/** The image's own manifest, or a generated one for plain tars. Throws runtime_failed if the manifest does not match the image. */
 export function manifestOf({ config, layers, manifest }: ImageOutline): ImageManifest {
   const own = { digest: digestOf(config), size: config.length };
   if (manifest === undefined) {

@@ -2,15 +2,15 @@ import { dockerClient } from '../docker-client.ts';
 import type { EngineApi } from '../engine-api.ts';
 import { escapedReference, inspectImage, TEMPORARY_LABEL } from './engine-images.ts';
 
-// What an engine is to load, it writes to its disk whole before it looks at the first layer. What it is to import, it unpacks as it
-// comes. That makes an image of one layer, and where the engine then loads an image that begins with that layer, it has it already.
+// `docker load` writes the whole archive to disk before it unpacks a layer, whereas `docker import` unpacks as it reads. So the
+// lowest layer is imported first as a temporary one-layer image, and the load that follows finds that layer already present.
 
 const SHORT_MS = 10_000;
 
-/** Others keep a layer by another digest (containerd), or were not tried. */
+/** containerd stores an imported layer under a different digest. Other drivers are untested. */
 export const findsImportedLayers = (driver: string | undefined): boolean => driver === 'overlay2';
 
-/** The id of an image that holds the layer until it is removed. Throws when the engine made another layer of the tar. */
+/** Returns the id of the temporary image. Throws if the resulting layer does not have `diffId`. */
 export async function importLayer(
   api: EngineApi,
   diffId: string,
@@ -28,7 +28,7 @@ export async function importLayer(
   throw new Error(`the layer ${diffId} did not arrive as it was sent`);
 }
 
-/** The layer stays where another image has it. An image that cannot be removed now is left to `removeLeftovers`. */
+/** The layer stays if another image uses it. An image that cannot be removed now is left to `removeLeftovers`. */
 export async function removeImported(api: EngineApi, id: string): Promise<void> {
   await dockerClient(api, { timeoutMs: SHORT_MS })
     .getImage(escapedReference(id))
@@ -36,7 +36,7 @@ export async function removeImported(api: EngineApi, id: string): Promise<void> 
     .catch(() => undefined);
 }
 
-/** Of agents that were ended while they imported. Only those made before `beforeMs`, by the engine's clock: others may be in use. */
+/** Removes temporary images of agents that died while importing. Those newer than `beforeMs` (engine clock) may be in use. */
 export async function removeLeftovers(api: EngineApi, beforeMs: number): Promise<void> {
   const query = { filters: JSON.stringify({ label: [TEMPORARY_LABEL] }) };
   const left = await dockerClient(api, { timeoutMs: SHORT_MS })

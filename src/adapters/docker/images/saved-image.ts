@@ -8,11 +8,11 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { PackedImage } from '../../../ports/images.ts';
 
-// What `docker save` gives: of old engines (before 25) a directory for each layer, of newer ones an OCI layout; both with a
-// `manifest.json` that says what is what, mostly at the end. Layers may be compressed where the engine keeps its images in containerd.
+// Reads the output of `docker save`: a directory per layer before engine 25, an OCI layout since. Both have a `manifest.json`
+// that identifies the files, usually at the end. An engine that uses containerd may save compressed layers.
 
 export interface BlockSink {
-  /** The bytes are the sink's until it resolves. */
+  /** The caller must not change the bytes until this resolves. */
   store(plain: Uint8Array): Promise<ChunkId>;
   load(id: ChunkId): Uint8Array;
 }
@@ -24,16 +24,16 @@ export interface SavedFile {
 }
 
 const MAX_JSON_BYTES = 4 * 1024 * 1024;
-/** An engine takes 127. */
+/** Generous: an engine allows 127. */
 const MAX_LAYERS = 1024;
 const MAX_FILES = 10_000;
-/** Being stored, and one being filled. */
+/** One buffer is being filled while the others are being stored. */
 const BLOCKS_AT_ONCE = 4;
 
-/** Reads the first image of the archive into blocks. Throws when a layer is not what the configuration says. */
+/** Reads the archive's first image into blocks. Throws if a layer does not match the image's configuration. */
 export async function readSavedImage(archive: Readable, sink: BlockSink): Promise<PackedImage> {
   const files = new Map<string, SavedFile>();
-  /** A layer that comes twice is saved once. */
+  /** A repeated layer is saved once and linked to. */
   const links = new Map<string, string>();
   const tar = extract();
   archive.on('error', (error) => tar.destroy(error));
@@ -76,7 +76,7 @@ export function layersOf(config: unknown): readonly string[] {
   return ids as string[];
 }
 
-/** Each piece is taken before the next is asked for. `onBlock` is told of each block in turn, once it is stored. */
+/** Cuts a stream into blocks, copying each piece before it requests the next. `onBlock` gets each stored block, in order. */
 export async function takeFile(
   source: AsyncIterable<Uint8Array>,
   sink: BlockSink,
@@ -95,10 +95,10 @@ export async function takeFile(
     const stored = sink.store(bytes);
     blocks.push(stored);
     reported = Promise.all([stored, reported]).then(([id]) => onBlock(id));
-    reported.catch(() => {}); // said below
+    reported.catch(() => {}); // rethrown by the await below
     sizeBytes += filled;
     filled = 0;
-    // Its place is the next one's.
+    // The next block reuses this block's buffer.
     await blocks[blocks.length - buffers.length];
   };
   for await (const piece of source)
@@ -114,7 +114,7 @@ export async function takeFile(
   return { digest: `sha256:${hash.digest('hex')}`, sizeBytes, blocks: await Promise.all(blocks) };
 }
 
-/** Decompressed where it is compressed: a layer is named by the digest of its plain tar. */
+/** Decompresses gzip or zstd, because a layer is identified by the digest of its plain tar. */
 async function* plainOf(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const pieces = source[Symbol.asyncIterator]();
   const first = await pieces.next();

@@ -18,12 +18,12 @@ import type { InspectedImage } from './engine-images.ts';
 import { digestOf, manifestOf } from './image-manifest.ts';
 import { type BlockSink, layersOf, takeFile } from './saved-image.ts';
 
-// An image as an engine with overlay directories keeps it: the files of each layer unpacked, and beside them what else stood in the
-// layer's tar (github.com/vbatts/tar-split). From both the very tar comes back. `docker save` does the same, but writes all of it to
-// disk before it gives the first byte. That these places are the engine's own is no risk: a layer has its digest, or is not used.
+// Reads an image from an engine's overlay directories, which hold each layer's unpacked files and, separately, the rest of its
+// tar (github.com/vbatts/tar-split). Together they give the exact tar. `docker save` does the same, but writes everything to disk
+// before it sends a byte. Relying on the engine's private layout is safe, because a layer is used only if its digest matches.
 
 const PIECE_BYTES = 1024 * 1024;
-/** The kinds of a line. */
+/** tar-split entry types: a file's content, or raw tar bytes. */
 const FILE = 1;
 const SEGMENT = 2;
 
@@ -31,19 +31,19 @@ interface Line {
   readonly type: number;
   readonly size?: number;
   readonly name?: string;
-  /** Base64, of a name that is no UTF-8. */
+  /** Base64, for a name that is not UTF-8. */
   readonly name_raw?: string;
   readonly payload?: string | null;
 }
 
-/** An image as an engine keeps it. */
+/** An image that is read directly from the engine's files. */
 export interface StoredImage {
   readonly outline: ImageOutline;
-  /** A layer as it travels, from the lowest. Each piece is good until the next is asked for. */
+  /** A layer (0 is the lowest) in the form that is transferred. Each piece is valid until the next is requested. */
   readonly read: (layer: number, signal: AbortSignal) => AsyncIterable<Uint8Array>;
 }
 
-/** Throws when it cannot be read here, or is not what it should be: then `docker save` is left. */
+/** Throws if the image is unreadable or a digest does not match. The caller can then fall back to `docker save`. */
 export async function packStored(
   { outline, read }: StoredImage,
   sink: BlockSink,
@@ -60,11 +60,11 @@ export async function packStored(
   return { ...outline, layers };
 }
 
-/** Throws when it is not in overlay directories that can be read here. */
+/** Throws if the image is not in overlay directories that this process can read. */
 export async function imageInOverlay({ Id, GraphDriver }: InspectedImage): Promise<StoredImage> {
   const { UpperDir, LowerDir } = GraphDriver?.Data ?? {};
   if (GraphDriver?.Name === undefined || UpperDir === undefined) throw new Error('the engine names no directories');
-  // <root>/<driver>/<a layer's own>/diff
+  // UpperDir is <data root>/<driver>/<layer>/diff.
   const root = join(UpperDir, '..', '..', '..', 'image', GraphDriver.Name);
   const config = await readFile(join(root, 'imagedb', 'content', ...Id.split(':')));
   if (digestOf(config) !== Id) throw new Error('its configuration is another');
@@ -72,7 +72,6 @@ export async function imageInOverlay({ Id, GraphDriver }: InspectedImage): Promi
   const diffIds = layersOf(JSON.parse(config.toString('utf8')));
   if (directories.length !== diffIds.length) throw new Error('it has not as many directories as layers');
   let chainId = '';
-  /** What else was in the tar of each. */
   const tarSplitPaths = diffIds.map((diffId) => {
     chainId = chainId === '' ? diffId : `sha256:${hash('sha256', `${chainId} ${diffId}`, 'hex')}`;
     return join(root, 'layerdb', ...chainId.split(':'), 'tar-split.json.gz');
@@ -92,7 +91,6 @@ async function sizeOfTar(tarSplitPath: string): Promise<number> {
   return bytes;
 }
 
-/** The tar of a layer. */
 async function* tarOf(
   directory: string,
   tarSplitPath: string,
@@ -143,7 +141,7 @@ async function* linesOf(path: string): AsyncGenerator<Line, void, undefined> {
   if (begun !== '') throw new Error('the list of what else was in the layer breaks off');
 }
 
-/** A layer may hold links to anywhere: what is reached through one is not its own. */
+/** Refuses a path that passes through a symbolic link, because a layer's links may point anywhere. */
 function openInside(directory: string, { name = '', name_raw }: Line): number {
   const bytes = name_raw === undefined ? Buffer.from(name) : Buffer.from(name_raw, 'base64');
   const path = directory + posix.normalize(bytes.toString('latin1'));
