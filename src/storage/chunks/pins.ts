@@ -55,9 +55,9 @@ export class Pins {
     let pinned = fresh.length;
     for (const set of this.#sets.values()) pinned += set.size;
     if (pinned > LIMITS.pinnedChunks)
-      throw new TaskOrgError('busy', `${LIMITS.pinnedChunks} chunks are kept for backups under way already`, {
+      throw new TaskOrgError('busy', `${LIMITS.pinnedChunks} chunks are already pinned for running backups`, {
         retryable: true,
-        hint: 'they are let go when their leases end',
+        hint: 'they are released when their leases end',
       });
     const end = Math.ceil(until / SPAN_MS) * SPAN_MS;
     this.#write(join(this.#dir, String(end)), Buffer.concat(fresh));
@@ -92,7 +92,7 @@ export class Pins {
       }
       if (isNew) makeDurable(host, [this.#dir], this.#dir);
     } catch (cause) {
-      throw storeError(cause, 'writing down which chunks are kept');
+      throw storeError(cause, 'pinning chunks');
     }
   }
 }

@@ -86,7 +86,7 @@ function full(usage: ChunkUsage): TaskOrgError {
     'disk_full',
     byBallast
       ? `no new data is stored: ${gib(usage.freeBytes)} of the disk are free, ${gib(usage.ballastBytes)} are kept free`
-      : `no new data is stored: it takes ${gib(usage.usedBytes)} of the ${gib(usage.quotaBytes)} that it may take`,
+      : `no new data is stored: the store uses ${gib(usage.usedBytes)} of its quota of ${gib(usage.quotaBytes)}`,
     {
       retryable: true,
       hint: byBallast

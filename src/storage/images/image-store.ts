@@ -80,7 +80,7 @@ class ImageStoreOnWorker implements ImageStore {
     const saved = await this.#worker.call('save', reference, signal);
     const blocks = blocksOf(saved, 0);
     if (reported.some((id, i) => id !== blocks[i]))
-      throw new TaskOrgError('runtime_failed', `the Docker Engine saves another image ${reference} than it keeps`);
+      throw new TaskOrgError('runtime_failed', `the Docker Engine exported ${reference} with other layers than it stores`);
     if (reported.length === 0) watcher.onOutline(saved);
     watcher.onBlocks(blocks.slice(reported.length));
     return saved;

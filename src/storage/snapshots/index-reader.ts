@@ -195,22 +195,22 @@ class OrderCheck {
       this.#open.push({ path, last: '' });
       return;
     }
-    if (!staysInside(path)) throw broken(id, 'a name that no file can have');
+    if (!staysInside(path)) throw broken(id, 'an invalid path');
     if (name.length > NAME_BYTES || path.length > PATH_BYTES) throw broken(id, 'a name that is too long');
     while (this.#open.length > 0 && this.#open.at(-1)?.path !== directory) this.#open.pop();
     const parent = this.#open.at(-1);
-    if (parent === undefined) throw broken(id, 'a file outside every directory');
+    if (parent === undefined) throw broken(id, 'an entry without a parent directory');
     if (name <= parent.last) throw broken(id, 'names that are not in order');
     parent.last = name;
-    if (kind === 'same' && !staysInside(firstPathOf(entry))) throw broken(id, 'a further name of a file outside');
+    if (kind === 'same' && !staysInside(firstPathOf(entry))) throw broken(id, 'a hard link to a path outside the part');
     if (kind === 'directory') this.#open.push({ path, last: '' });
   }
 
   #pieces({ packedPieces: pieces, leaf }: Entry): number {
     let sum = 0;
-    if (pieces.length % PIECE_SLOTS !== 0) throw broken(leaf.id, 'half a piece');
+    if (pieces.length % PIECE_SLOTS !== 0) throw broken(leaf.id, 'an incomplete piece');
     for (let i = 0; i < pieces.length; i += PIECE_SLOTS) {
-      if ((pieces[i + PIECE.chunk] as number) > leaf.chunks.length) throw broken(leaf.id, 'a piece of no chunk');
+      if ((pieces[i + PIECE.chunk] as number) > leaf.chunks.length) throw broken(leaf.id, 'a piece that refers to an unlisted chunk');
       sum += pieces[i + PIECE.length] as number;
     }
     return sum;

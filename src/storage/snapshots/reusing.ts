@@ -87,7 +87,7 @@ export function reusedBytes(target: Target, chunks: ChunkLoader): number {
           stat?.kind === 'file' && stat.size === size && stat.mtime === mtime && stat.mtimeNs === mtimeNs;
         // A hard-linked file is never patched, because its other name may belong to someone else.
         if (!isAsLeft || (!reused.isWhole && stat.links > 1))
-          throw new TaskOrgError('refused', 'what an earlier snapshot left was changed since');
+          throw new TaskOrgError('refused', 'a file of the earlier restore has changed');
         const formerBytes = reused.was.rows.reduce((sum, row) => sum + dataBytes(row), 0);
         bytes += Math.min(formerBytes, entry.size);
       }

@@ -51,7 +51,7 @@ export class Threads {
     }
     if (this.#all.size < this.#maxThreads) return this.#start();
     if (this.#waiting.size >= WAITING)
-      throw new TaskOrgError('busy', `${WAITING} pieces of work on data wait already`, { retryable: true });
+      throw new TaskOrgError('busy', `${WAITING} data operations are already waiting`, { retryable: true });
     const { promise, resolve, reject } = Promise.withResolvers<Thread>();
     const waiter = { resolve, reject };
     const abort = (): void => {
@@ -93,4 +93,4 @@ export class Threads {
   }
 }
 
-const ended = (): TaskOrgError => new TaskOrgError('aborted', 'the work on the data was ended', { retryable: true });
+const ended = (): TaskOrgError => new TaskOrgError('aborted', 'the data operation was cancelled', { retryable: true });

@@ -207,7 +207,7 @@ export function checkLayerSize(layer: TreeNode, maxBytes: number): void {
     throw new TaskOrgError(
       'too_large',
       `the container has ${Math.round(bytes / 1e6)} MB in its writable layer, of which ${Math.round(maxBytes / 1e6)} MB are backed up at most`,
-      { hint: 'let it write into a volume, remove what it needs no more, or leave `layer` out of backup.what' },
+      { hint: 'write to a volume instead, delete unneeded files, or leave `layer` out of backup.what' },
     );
 }
 

@@ -113,7 +113,7 @@ class Connection {
       this.#request?.failed(unreachable(this.#socket.errored));
       this.onClose();
     });
-    this.#socket.setTimeout(IDLE_MS, () => this.#socket.destroy(new Error('nothing came for too long')));
+    this.#socket.setTimeout(IDLE_MS, () => this.#socket.destroy(new Error('timed out waiting for data')));
   }
 
   async ask(ids: readonly ChunkId[], onChunk: OnChunk, signal: AbortSignal): Promise<void> {

@@ -70,11 +70,11 @@ export class DirectServer {
 
   async #start(): Promise<number> {
     const listen = this.#listen;
-    if (listen === undefined) throw new TaskOrgError('unreachable', 'this machine gives chunks over streams only');
+    if (listen === undefined) throw new TaskOrgError('unreachable', 'this machine sends chunks over streams only');
     try {
       return await this.#open(listen).catch(() => this.#open({ ...listen, port: 0 }));
     } catch (cause) {
-      throw new TaskOrgError('unreachable', 'no port can be had for direct connections', { cause });
+      throw new TaskOrgError('unreachable', 'cannot listen for direct connections', { cause });
     }
   }
 
@@ -108,7 +108,7 @@ export class DirectServer {
   async #serve(socket: TLSSocket): Promise<void> {
     for await (const { body } of splitFrames(socket, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes })) {
       // A client that is still a member renews its offer in time.
-      if (!((this.#untilMs.get(socket) ?? 0) > performance.now())) throw new TaskOrgError('refused', 'an old offer');
+      if (!((this.#untilMs.get(socket) ?? 0) > performance.now())) throw new TaskOrgError('refused', 'the offer has expired');
       for (const id of readIds(body)) await this.#send(socket, id);
       socket.write(END_FRAME);
     }

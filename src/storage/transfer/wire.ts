@@ -25,6 +25,6 @@ export const writeIds = (ids: readonly ChunkId[]): Uint8Array => frame(Buffer.fr
 export function readIds(body: Uint8Array): readonly ChunkId[] {
   const lines = Buffer.from(body.buffer, body.byteOffset, body.length).toString('latin1').split('\n');
   if (lines.length > LIMITS.chunkIdsPerCall || !lines.every((line) => /^[a-z0-9]{1,128}$/.test(line)))
-    throw new TaskOrgError('invalid_input', 'a list of chunk ids');
+    throw new TaskOrgError('invalid_input', 'malformed list of chunk ids');
   return lines.map(chunkId);
 }

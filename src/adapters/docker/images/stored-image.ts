@@ -67,10 +67,10 @@ export async function imageInOverlay({ Id, GraphDriver }: InspectedImage): Promi
   // UpperDir is <data root>/<driver>/<layer>/diff.
   const root = join(UpperDir, '..', '..', '..', 'image', GraphDriver.Name);
   const config = await readFile(join(root, 'imagedb', 'content', ...Id.split(':')));
-  if (digestOf(config) !== Id) throw new Error('its configuration is another');
+  if (digestOf(config) !== Id) throw new Error('its configuration does not match its id');
   const directories = [UpperDir, ...(LowerDir?.split(':') ?? [])].reverse();
   const diffIds = layersOf(JSON.parse(config.toString('utf8')));
-  if (directories.length !== diffIds.length) throw new Error('it has not as many directories as layers');
+  if (directories.length !== diffIds.length) throw new Error('its directories do not match its layers');
   let chainId = '';
   const tarSplitPaths = diffIds.map((diffId) => {
     chainId = chainId === '' ? diffId : `sha256:${hash('sha256', `${chainId} ${diffId}`, 'hex')}`;
@@ -138,7 +138,7 @@ async function* linesOf(path: string): AsyncGenerator<Line, void, undefined> {
   } finally {
     packed.destroy();
   }
-  if (begun !== '') throw new Error('the list of what else was in the layer breaks off');
+  if (begun !== '') throw new Error('the tar-split file of a layer is truncated');
 }
 
 /** Refuses a path that passes through a symbolic link, because a layer's links may point anywhere. */
@@ -153,5 +153,5 @@ function openInside(directory: string, { name = '', name_raw }: Line): number {
     throw error;
   }
   closeSync(fd);
-  throw new Error('a file of the layer is not where it was');
+  throw new Error('a file of the layer is behind a link or is not a regular file');
 }
