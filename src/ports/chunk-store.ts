@@ -20,11 +20,7 @@ export interface ChunkStore extends DirectChunks {
    * Verified stored forms in the order of `ids`, with undefined for a missing chunk. Stops after the chunk that reaches
    * `maxBytes`; ask again for the rest.
    */
-  raw(
-    ids: readonly ChunkId[],
-    maxBytes: number,
-    signal: AbortSignal,
-  ): Promise<readonly (Uint8Array<ArrayBuffer> | undefined)[]>;
+  raw(ids: readonly ChunkId[], maxBytes: number, signal: AbortSignal): Promise<StoredForms>;
   usage(signal: AbortSignal): Promise<ChunkUsage>;
   /** Verifies about `maxBytes` of chunks, continuing from `after` (null: the start). The caller sets the pace. */
   scrub(after: string | null, maxBytes: number, signal: AbortSignal): Promise<Scrubbed>;
@@ -37,6 +33,7 @@ export interface ChunkStore extends DirectChunks {
   close(): Promise<void>;
 }
 
+export type StoredForms = readonly (Uint8Array<ArrayBuffer> | undefined)[];
 export type Ids = AsyncIterable<readonly ChunkId[]> | Iterable<readonly ChunkId[]>;
 
 export interface StoredBytes {

@@ -1,6 +1,6 @@
 import type { ChunkId } from '../model/backups.ts';
 import { LIMITS } from '../model/limits.ts';
-import type { StoredBytes } from './chunk-store.ts';
+import type { StoredBytes, StoredForms } from './chunk-store.ts';
 import type { DirectChunks } from './direct-chunks.ts';
 
 export interface LayerOutline {
@@ -81,11 +81,7 @@ export interface ImageStore extends DirectChunks {
   /** Throws invalid_input if bytes do not match their id, or disk_full. */
   accept(blocks: readonly StoredBytes[], signal: AbortSignal): Promise<void>;
   /** As `ChunkStore.raw`. */
-  raw(
-    blocks: readonly ChunkId[],
-    maxBytes: number,
-    signal: AbortSignal,
-  ): Promise<readonly (Uint8Array<ArrayBuffer> | undefined)[]>;
+  raw(blocks: readonly ChunkId[], maxBytes: number, signal: AbortSignal): Promise<StoredForms>;
   /** Deletes all blocks. */
   clear(signal: AbortSignal): Promise<void>;
   close(): Promise<void>;

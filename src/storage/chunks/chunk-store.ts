@@ -1,6 +1,14 @@
 import type { ChunkId } from '../../model/backups.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { ChunkStore, ChunkUsage, Collected, Ids, Scrubbed, StoredBytes } from '../../ports/chunk-store.ts';
+import type {
+  ChunkStore,
+  ChunkUsage,
+  Collected,
+  Ids,
+  Scrubbed,
+  StoredBytes,
+  StoredForms,
+} from '../../ports/chunk-store.ts';
 import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
 import { WorkerLink } from '../../adapters/worker/worker-link.ts';
 import { toTransferable } from './transfer-buffers.ts';
@@ -32,11 +40,7 @@ export class StoreOnWorker implements ChunkStore {
     return this.#worker.call('flush', undefined, signal);
   }
 
-  raw(
-    ids: readonly ChunkId[],
-    maxBytes: number,
-    signal: AbortSignal,
-  ): Promise<readonly (Uint8Array<ArrayBuffer> | undefined)[]> {
+  raw(ids: readonly ChunkId[], maxBytes: number, signal: AbortSignal): Promise<StoredForms> {
     return this.#worker.call('raw', { ids, maxBytes }, signal);
   }
 

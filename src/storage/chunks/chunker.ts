@@ -70,15 +70,6 @@ export class Chunker {
     return last;
   }
 
-  /** Yields views of `bytes` without copying. */
-  *split(bytes: Uint8Array): Generator<Uint8Array, void, undefined> {
-    for (let start = 0; start < bytes.length; ) {
-      const end = this.cut(bytes, start, bytes.length);
-      yield bytes.subarray(start, end);
-      start = end;
-    }
-  }
-
   /**
    * `read` fills the start of its argument and returns the byte count, or 0 at the end. Each chunk is valid until the next is
    * requested.

@@ -2,7 +2,6 @@ import type { StoreHost } from './host.ts';
 import { codeOf, storeError } from './layout.ts';
 import { STORED_BYTES } from './sealing.ts';
 
-
 /**
  * Undefined if the file is missing; `unreadable` on an I/O error or if it is larger than any chunk. `into` must fit the largest
  * chunk; without it, a new buffer is allocated.

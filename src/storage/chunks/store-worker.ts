@@ -5,7 +5,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import { chunkDigest } from '../../model/chunk-id.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { ChunkUsage, Collected, Scrubbed, StoredBytes } from '../../ports/chunk-store.ts';
+import type { ChunkUsage, Collected, Scrubbed, StoredBytes, StoredForms } from '../../ports/chunk-store.ts';
 import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
 import { DirectEnd } from '../transfer/direct-end.ts';
 import type { DirectListen } from '../transfer/direct-server.ts';
@@ -94,13 +94,7 @@ export class StoreWorkerMethods {
     this.#files.flush();
   }
 
-  raw({
-    ids,
-    maxBytes,
-  }: {
-    readonly ids: readonly ChunkId[];
-    readonly maxBytes: number;
-  }): Moved<(Uint8Array<ArrayBuffer> | undefined)[]> {
+  raw({ ids, maxBytes }: { readonly ids: readonly ChunkId[]; readonly maxBytes: number }): Moved<StoredForms> {
     checkCount(ids.length);
     return storedForms(this.#files, ids, maxBytes);
   }

@@ -1,5 +1,5 @@
 import type { ChunkId } from '../../model/backups.ts';
-import type { StoredBytes } from '../../ports/chunk-store.ts';
+import type { StoredBytes, StoredForms } from '../../ports/chunk-store.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
 import { Moved } from '../../adapters/worker/serve.ts';
 
@@ -29,7 +29,7 @@ export function storedForms(
   files: Pick<ChunkFiles, 'raw'>,
   ids: readonly ChunkId[],
   maxBytes: number,
-): Moved<(Uint8Array<ArrayBuffer> | undefined)[]> {
+): Moved<StoredForms> {
   const found: (Uint8Array<ArrayBuffer> | undefined)[] = [];
   for (let bytes = 0, i = 0; i < ids.length && bytes < maxBytes; i++) {
     const stored = files.raw(ids[i] as ChunkId);

@@ -1,7 +1,7 @@
 import { pullImage } from '../../adapters/docker/images/registry.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
-import type { StoredBytes } from '../../ports/chunk-store.ts';
+import type { StoredBytes, StoredForms } from '../../ports/chunk-store.ts';
 import type { ArrivedChunk, DirectOffer, WantedChunks } from '../../ports/direct-chunks.ts';
 import {
   blocksIn,
@@ -72,15 +72,15 @@ class ImageStoreOnWorker implements ImageStore {
       const { code, message } = toTaskOrgError(error);
       // Once a manifest was announced, peers expect containerd's layers, and the plain tars from `save` would not match it.
       if (code === 'aborted' || code === 'disk_full' || hasManifest) throw error;
-      this.#log.info(
-        { image: reference, error: message },
-        'an image cannot be read where it is kept: its engine saves it',
-      );
+      this.#log.info({ image: reference, error: message }, 'cannot read the image from disk; using docker save');
     }
     const saved = await this.#worker.call('save', reference, signal);
     const blocks = blocksOf(saved, 0);
     if (reported.some((id, i) => id !== blocks[i]))
-      throw new TaskOrgError('runtime_failed', `the Docker Engine exported ${reference} with other layers than it stores`);
+      throw new TaskOrgError(
+        'runtime_failed',
+        `the Docker Engine exported ${reference} with other layers than it stores`,
+      );
     if (reported.length === 0) watcher.onOutline(saved);
     watcher.onBlocks(blocks.slice(reported.length));
     return saved;
@@ -156,11 +156,7 @@ class ImageStoreOnWorker implements ImageStore {
     return this.#worker.call('accept', own, signal, buffers);
   }
 
-  raw(
-    ids: readonly ChunkId[],
-    maxBytes: number,
-    signal: AbortSignal,
-  ): Promise<readonly (Uint8Array<ArrayBuffer> | undefined)[]> {
+  raw(ids: readonly ChunkId[], maxBytes: number, signal: AbortSignal): Promise<StoredForms> {
     return this.#worker.call('raw', { ids, maxBytes }, signal);
   }
 

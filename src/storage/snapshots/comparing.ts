@@ -2,10 +2,10 @@ import { closeSync, constants, fstatSync, lstatSync, openSync, readlinkSync } fr
 import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
 import type { TreeChange } from '../../ports/data-trees.ts';
-import { type Entry, entriesOf, LoadedChunks, type Piece, piecesOf, readRoot } from './index-reader.ts';
+import { type Entry, entriesOf, LoadedChunks, partNamed, type Piece, piecesOf, readRoot } from './index-reader.ts';
 import type { RestoreJob } from './restore.ts';
 import { readerOf } from './read-at.ts';
-import type { Root } from './snapshot-format.ts';
+import type { Part } from './snapshot-format.ts';
 import { printable } from './system-calls.ts';
 
 // Compares a snapshot with another, or with a directory. Contents and link targets count; owners, modes and times do not.
@@ -19,10 +19,7 @@ export interface FileRows {
   readonly rows: Entry[];
 }
 
-export function* fileRowsOf(
-  chunks: ChunkLoader,
-  part: Root['parts'][number] | undefined,
-): Generator<FileRows, undefined, undefined> {
+export function* fileRowsOf(chunks: ChunkLoader, part: Part | undefined): Generator<FileRows, undefined, undefined> {
   let open: FileRows | undefined;
   if (part !== undefined)
     for (const leaf of entriesOf(chunks, part))
@@ -48,14 +45,8 @@ export function* changesOf(
   const loaded = new LoadedChunks(chunks);
   let batch: TreeChange[] = [];
   for (const name of [...new Set([...was, ...is].map((p) => p.name))].sort()) {
-    const before = fileRowsOf(
-      chunks,
-      was.find((p) => p.name === name),
-    );
-    const after = fileRowsOf(
-      chunks,
-      is.find((p) => p.name === name),
-    );
+    const before = fileRowsOf(chunks, partNamed(was, name));
+    const after = fileRowsOf(chunks, partNamed(is, name));
     let a = before.next().value;
     let b = after.next().value;
     while (a !== undefined || b !== undefined) {

@@ -9,6 +9,7 @@ import {
   idsOf,
   PIECE,
   PIECE_SLOTS,
+  type Part,
   type Root,
   ROW_KINDS,
   type Row,
@@ -82,9 +83,10 @@ export const targetOf = (link: Entry): string => textOf(link.digestOrTarget);
 export const firstPathOf = (hardLink: Entry): string => textOf(hardLink.xattrs[0] ?? new Uint8Array(0));
 
 export const readRoot = (chunks: ChunkLoader, id: ChunkId): Root => decodeIndex('root', chunks.load(id), id);
+export const partNamed = (parts: readonly Part[], name: string): Part | undefined => parts.find((p) => p.name === name);
 
 /** The ids of a part's leaves, in order. */
-export function* leavesOf(chunks: ChunkLoader, part: Root['parts'][number]): Generator<ChunkId, void, undefined> {
+export function* leavesOf(chunks: ChunkLoader, part: Part): Generator<ChunkId, void, undefined> {
   let seen = 0;
   const waiting = [{ ids: idsOf(part.below), next: 0, level: part.level }];
   for (let top = waiting.at(-1); top !== undefined; top = waiting.at(-1)) {
@@ -100,10 +102,7 @@ export function* leavesOf(chunks: ChunkLoader, part: Root['parts'][number]): Gen
 }
 
 /** A part's entries in tree order, one leaf at a time. */
-export function* entriesOf(
-  chunks: ChunkLoader,
-  part: Root['parts'][number],
-): Generator<readonly Entry[], void, undefined> {
+export function* entriesOf(chunks: ChunkLoader, part: Part): Generator<readonly Entry[], void, undefined> {
   const order = new OrderCheck();
   let rows = 0;
   for (const id of leavesOf(chunks, part)) {
@@ -132,10 +131,7 @@ interface Decoded {
 const decodedBy = new WeakMap<ChunkLoader, Decoded>();
 
 /** `entriesOf` with a cache. A restore reads its index several times, and decoding takes a tenth of its CPU time. */
-export function* cachedEntriesOf(
-  chunks: ChunkLoader,
-  part: Root['parts'][number],
-): Generator<readonly Entry[], void, undefined> {
+export function* cachedEntriesOf(chunks: ChunkLoader, part: Part): Generator<readonly Entry[], void, undefined> {
   const key = `${part.level} ${Buffer.concat(part.below).toString('latin1')}`;
   const kept = decodedBy.get(chunks)?.parts.get(key);
   if (kept !== undefined) return yield* kept;
@@ -210,7 +206,8 @@ class OrderCheck {
     let sum = 0;
     if (pieces.length % PIECE_SLOTS !== 0) throw broken(leaf.id, 'an incomplete piece');
     for (let i = 0; i < pieces.length; i += PIECE_SLOTS) {
-      if ((pieces[i + PIECE.chunk] as number) > leaf.chunks.length) throw broken(leaf.id, 'a piece that refers to an unlisted chunk');
+      if ((pieces[i + PIECE.chunk] as number) > leaf.chunks.length)
+        throw broken(leaf.id, 'a piece that refers to an unlisted chunk');
       sum += pieces[i + PIECE.length] as number;
     }
     return sum;

@@ -17,7 +17,6 @@ import {
 import { printable } from './system-calls.ts';
 import type { FileContent, Piece, TreeNode } from './tree.ts';
 
-
 /** Leaf weights, roughly in bytes. From the first, a name's hash may end the leaf; at the second, it always ends. */
 const LEAF_MAY_END = 8 * 1024;
 const LEAF_ENDS = 256 * 1024;

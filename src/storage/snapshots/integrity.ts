@@ -1,5 +1,6 @@
 import { ftruncateSync } from 'node:fs';
 import type { ChunkLoader } from '../../ports/chunks.ts';
+import { codeOf } from '../chunks/layout.ts';
 import { type FileRows, fileRowsOf } from './comparing.ts';
 import { digestOf, PACKED_BYTES } from './contents.ts';
 import { Directories } from './directories.ts';
@@ -63,7 +64,6 @@ export interface Findings {
   bytes: number;
 }
 
-const codeOf = (error: unknown): unknown => (error as NodeJS.ErrnoException).code;
 const hasMtimeOf = (stat: FileStat, entry: Entry): boolean =>
   stat.mtime === entry.mtime && stat.mtimeNs === entry.mtimeNs;
 const nameOf = (entry: Entry): string => (entry.path === '' ? '.' : entry.name);
@@ -144,8 +144,7 @@ class PartCheck {
       this.#compare(file, isMine);
     } catch (error) {
       if (codeOf(error) === 'EACCES') this.#found.uncheckedFiles += Number(isMine(0));
-      else if (['EIO', 'EUCLEAN', 'EBADMSG'].includes(String(codeOf(error))))
-        this.#mismatch(entry.path, 'is unreadable');
+      else if (['EIO', 'EUCLEAN', 'EBADMSG'].includes(codeOf(error))) this.#mismatch(entry.path, 'is unreadable');
       else throw error;
     }
   }

@@ -14,7 +14,7 @@ import { CHECK_EXAMPLES, type LiveFindings } from '../../model/backup-checks.ts'
 import type { ChunkLoader } from '../../ports/chunks.ts';
 import type { LiveRequest } from '../../ports/data-trees.ts';
 import { compareNames, type FileRows, fileRowsOf } from './comparing.ts';
-import { LoadedChunks, piecesOf, readRoot } from './index-reader.ts';
+import { LoadedChunks, partNamed, piecesOf, readRoot } from './index-reader.ts';
 import { printable, xattrsOf } from './system-calls.ts';
 import { isKeptXattr } from './tree.ts';
 
@@ -53,15 +53,7 @@ interface Directory {
 export function compareLive(request: LiveRequest, chunks: ChunkLoader, pace: (bytes: number) => void): LiveFindings {
   const saved = readRoot(chunks, request.root).parts;
   const comparison = new Comparison(request, new LoadedChunks(chunks), pace);
-  for (const { name, path } of request.parts)
-    comparison.part(
-      name,
-      path,
-      fileRowsOf(
-        chunks,
-        saved.find((part) => part.name === name),
-      ),
-    );
+  for (const { name, path } of request.parts) comparison.part(name, path, fileRowsOf(chunks, partNamed(saved, name)));
   return comparison.found;
 }
 

@@ -3,7 +3,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
 import type { TreeEntry, TreeFile } from '../../ports/data-trees.ts';
 import { type Entry, entriesOf, firstPathOf, LoadedChunks, piecesOf, readRoot, targetOf } from './index-reader.ts';
-import { decodeIndex, idsOf, type Root } from './snapshot-format.ts';
+import { decodeIndex, idsOf, type Part, type Root } from './snapshot-format.ts';
 import { printable } from './system-calls.ts';
 
 // Queries that read a snapshot without restoring it. They are generators, so the worker produces each batch on demand.
@@ -154,7 +154,7 @@ const treeEntry = (part: string, entry: Entry): TreeEntry => ({
 });
 
 /** The row of a path and its `more` rows. */
-function rowsOf(chunks: ChunkLoader, part: Root['parts'][number], isWanted: (path: string) => boolean): Entry[] {
+function rowsOf(chunks: ChunkLoader, part: Part, isWanted: (path: string) => boolean): Entry[] {
   const rows: Entry[] = [];
   for (const leaf of entriesOf(chunks, part))
     for (const entry of leaf) {

@@ -10,7 +10,7 @@ import type { RestoreJob } from './restore.ts';
 import { mountIdentity } from './mount-identity.ts';
 import { type ScanCache, emptyScanCache, readCacheFile, writeCacheFile } from './scan-cache.ts';
 import { invalidateWastefulPacks } from './packs.ts';
-import type { Root } from './snapshot-format.ts';
+import type { Part } from './snapshot-format.ts';
 import { byteString, close, type FileStat, openDirectory, statAt, textOf, type Xattr } from './system-calls.ts';
 import {
   type FileContent,
@@ -28,7 +28,7 @@ import {
 // the restore. Only doing both within one clock tick of the restore's last change would go unnoticed, and a flush, writing the
 // stamp and starting the replica all come in between.
 
-const VERSION = 'laid out 2';
+const VERSION = 'laid out 2'; // stored on disk
 
 interface RestoreCache {
   readonly version: typeof VERSION;
@@ -95,7 +95,7 @@ function scanCacheOf(
 }
 
 interface Source {
-  readonly part: Root['parts'][number];
+  readonly part: Part;
   readonly path: string;
   readonly touchedAt: number;
   readonly chunks: ChunkFiles;

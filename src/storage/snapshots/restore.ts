@@ -18,7 +18,7 @@ import {
   targetOf,
 } from './index-reader.ts';
 import { type Former, FormerFiles, type Reused, type Target, reusedBytes, withFormer } from './reusing.ts';
-import { PIECE, type Root } from './snapshot-format.ts';
+import { PIECE, type Part } from './snapshot-format.ts';
 import {
   beginWriting,
   close,
@@ -216,7 +216,7 @@ export function finish(job: RestoreJob, chunks: ChunkLoader): number {
   return touchedAt;
 }
 
-function* entries(chunks: ChunkLoader, part: Root['parts'][number]): Generator<Entry, void, undefined> {
+function* entries(chunks: ChunkLoader, part: Part): Generator<Entry, void, undefined> {
   for (const leaf of cachedEntriesOf(chunks, part)) yield* leaf;
 }
 

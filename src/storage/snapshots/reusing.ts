@@ -5,7 +5,7 @@ import type { DataPart } from '../../ports/data-trees.ts';
 import { compareNames, type FileRows, fileRowsOf } from './comparing.ts';
 import { Directories } from './directories.ts';
 import { type Entry, entriesOf, dataBytes, isLarge, readRoot } from './index-reader.ts';
-import type { Root } from './snapshot-format.ts';
+import type { Part } from './snapshot-format.ts';
 import { statAt } from './system-calls.ts';
 
 // Reuses files from an earlier restore. Identical files are moved into the new directories. Large files are moved even if they
@@ -15,8 +15,6 @@ export interface Former {
   readonly root: ChunkId;
   readonly parts: readonly DataPart[];
 }
-
-type Part = Root['parts'][number];
 
 /** A part and the directory that it is restored into. */
 export interface Target {

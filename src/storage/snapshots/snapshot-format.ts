@@ -84,6 +84,7 @@ const Leaf = Type.Object(
   CLOSED,
 );
 export type Root = Static<typeof Root>;
+export type Part = Root['parts'][number];
 export type Branch = Static<typeof Branch>;
 export type Leaf = Static<typeof Leaf>;
 export type Row = Leaf['rows'][number];

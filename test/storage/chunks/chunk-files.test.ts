@@ -99,7 +99,7 @@ describe('chunk files', () => {
     expect(onDisk()).toEqual([first.id]);
   });
 
-  it('can be open, made by another thread, and have the same id each time', async () => {
+  it('can be unencrypted, made by another thread, and have the same id each time', async () => {
     const program = readFileSync(process.execPath).subarray(0, LIMITS.chunkBytes);
     for (const plain of [program, randomBytes(LIMITS.chunkBytes), Buffer.from('short')]) {
       const [one, other] = ['one', 'other'].map((name) =>
@@ -242,14 +242,14 @@ describe('chunk files', () => {
     expect(kept.length).toBeLessThan(21);
     files.flush();
     for (const id of kept) expect(files.load(id).length).toBe(50_000);
-    // What is here already needs no room.
+    // What is here already needs no space.
     expect(files.store(files.load(kept[0] as ChunkId)).isNew).toBe(false);
     const never = open({ ballastBytes: Number.MAX_SAFE_INTEGER });
     expect(() => never.store(randomBytes(10))).toThrow(expect.objectContaining({ code: 'disk_full' }));
     expect(never.load(kept[0] as ChunkId).length).toBe(50_000);
   });
 
-  it('clear away what a crashed process left, and nothing of those who live', () => {
+  it('clear away what a crashed process left, and nothing of running ones', () => {
     const living = open();
     const { id } = living.store(randomBytes(1000));
     const write = join(dir, 'chunks', 'write');
@@ -263,7 +263,7 @@ describe('chunk files', () => {
     expect(other.has(id)).toBe(true);
   });
 
-  it('are as young as new when they are wanted again', () => {
+  it('restart their grace period when they are used again', () => {
     const files = open();
     const { id } = files.store(randomBytes(1000));
     files.flush();

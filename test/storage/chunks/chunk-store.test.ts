@@ -122,7 +122,7 @@ describe('chunk store', () => {
     expect([...live, ...young, ...pinned].every((id) => files.has(id))).toBe(true);
   });
 
-  it('keeps what it said yes to through a crash, until the lease ends', async () => {
+  it('keeps pinned chunks through a crash, until the lease ends', async () => {
     const pinned = put(100, 50 * HOUR);
     await store.has(pinned, HOUR, signal);
     await store.close();
@@ -191,7 +191,7 @@ describe('chunk store', () => {
     sender.close();
   });
 
-  it('sweeps nothing by half a mark, and can begin anew', async () => {
+  it('sweeps nothing after an incomplete mark, and can start again', async () => {
     const live = put(10, 2 * HOUR);
     const broken = async function* (): AsyncGenerator<readonly ChunkId[]> {
       yield live.slice(0, 5);
@@ -203,7 +203,7 @@ describe('chunk store', () => {
     expect(await store.collect([live], 0, signal)).toMatchObject({ deleted: 0, kept: 10 });
   });
 
-  it('ages by a time that no clock moves that is set, and no restart', async () => {
+  it('ages chunks independently of clock changes and restarts', async () => {
     let [setMs, laterMs] = [0, 0];
     const host = { ...THIS_MACHINE, wall: () => Date.now() + setMs, mono: () => performance.now() + laterMs };
     const { dir } = options();
@@ -227,7 +227,7 @@ describe('chunk store', () => {
     second.close();
   });
 
-  it('spares what waited since a snapshot that failed long ago, and is counted on by the next', async () => {
+  it('spares chunks pending since an old failed snapshot that the next one uses', async () => {
     let laterMs = 0;
     const host = { ...THIS_MACHINE, mono: () => performance.now() + laterMs };
     const steady = { ...options(), steadyMs: steadyTime(options().dir, host) };
@@ -268,7 +268,7 @@ describe('chunk store', () => {
     expect(await store.has(damaged, HOUR, signal)).toEqual([false, false, false]);
   });
 
-  it('says what is used and what room there is', async () => {
+  it('reports used and available space', async () => {
     put(50);
     const usage = await store.usage(signal);
     expect(usage).toMatchObject({ usedBytes: 50 * 4096, chunks: 50, ballastBytes: 0 });

@@ -25,6 +25,15 @@ const joined = (parts: readonly string[]): string =>
     .digest('hex');
 const digest = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex');
 
+/** The chunks of bytes in memory, as the reference for `stream`. */
+function* split(chunker: Chunker, bytes: Uint8Array): Generator<Uint8Array> {
+  for (let start = 0; start < bytes.length; ) {
+    const end = chunker.cut(bytes, start, bytes.length);
+    yield bytes.subarray(start, end);
+    start = end;
+  }
+}
+
 describe('chunker', () => {
   it('loses nothing and keeps to its sizes, whatever the data', () => {
     const chunker = new Chunker(KEY, SMALL);
@@ -35,7 +44,7 @@ describe('chunker', () => {
     );
     fc.assert(
       fc.property(data, (bytes) => {
-        const chunks = [...chunker.split(bytes)];
+        const chunks = [...split(chunker, bytes)];
         expect(Buffer.concat(chunks).equals(bytes)).toBe(true);
         chunks.forEach((chunk, i) => {
           expect(chunk.length).toBeLessThanOrEqual(SMALL.maxBytes);
@@ -62,7 +71,7 @@ describe('chunker', () => {
             at += part.length;
             return part.length;
           };
-          expect(texts(chunker.stream(read))).toEqual(texts(chunker.split(bytes)));
+          expect(texts(chunker.stream(read))).toEqual(texts(split(chunker, bytes)));
         },
       ),
     );
@@ -80,8 +89,8 @@ describe('chunker', () => {
         (seed, at, inserted, removed) => {
           const before = noise(seed, length);
           const after = Buffer.concat([before.subarray(0, at), inserted, before.subarray(at + removed)]);
-          const known = new Set(texts(chunker.split(before)));
-          const fresh = texts(chunker.split(after)).filter((chunk) => !known.has(chunk));
+          const known = new Set(texts(split(chunker, before)));
+          const fresh = texts(split(chunker, after)).filter((chunk) => !known.has(chunk));
           // Chunks before the edit are equal; after it, the borders meet again within a few chunks.
           expect(fresh.reduce((sum, chunk) => sum + chunk.length, 0)).toBeLessThan(
             inserted.length + 16 * SMALL.maxBytes,
@@ -94,11 +103,11 @@ describe('chunker', () => {
 
   it('has the average length that it is asked for, and borders that only the key tells', () => {
     const bytes = noise(5, 4_000_000);
-    const lengths = [...new Chunker(KEY, SMALL).split(bytes)].map((c) => c.length);
+    const lengths = [...split(new Chunker(KEY, SMALL), bytes)].map((c) => c.length);
     const mean = bytes.length / lengths.length;
     expect(mean).toBeGreaterThan(SMALL.averageBytes * 0.8);
     expect(mean).toBeLessThan(SMALL.averageBytes * 1.4);
-    const other = [...new Chunker(new Uint8Array(32).fill(2), SMALL).split(bytes)].map((c) => c.length);
+    const other = [...split(new Chunker(new Uint8Array(32).fill(2), SMALL), bytes)].map((c) => c.length);
     expect(other.slice(0, 20)).not.toEqual(lengths.slice(0, 20));
   });
 

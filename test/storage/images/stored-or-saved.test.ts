@@ -84,7 +84,7 @@ describe('an image is taken out of its engine', () => {
     return imageStore.pack('app:1', signal);
   }
 
-  it('by reading it where it is kept', async () => {
+  it('by reading its overlay directories', async () => {
     keep();
     expect(await pack()).toMatchObject({ layers: [{ diffId: DIFF_ID }] });
     expect([saved, logged]).toEqual([0, []]);

@@ -18,7 +18,7 @@ async function stop(writer: ChildProcess): Promise<void> {
   while (!/\) T /.test(readFileSync(`/proc/${writer.pid}/stat`, 'latin1'))) await setImmediate();
 }
 
-describe('a capture while the copy writes', () => {
+describe('a capture while the replica writes', () => {
   it.each([
     ['a small file written in place', 50_000],
     ['a large file written in place', 6_000_000],

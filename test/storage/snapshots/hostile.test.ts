@@ -59,8 +59,8 @@ describe('a snapshot that would write elsewhere, or without end', () => {
     ['a file before its directory', [root, row('file', 'a/b')]],
     ['a file twice', [root, row('file', 'a'), row('file', 'a')]],
     ['a part that is a link', [row('link', '', { text: '/' })]],
-    ['a further name of a file above', [root, row('same', 'a', { first: '../../secret' })]],
-    ['a further name of an absolute file', [root, row('same', 'a', { first: '/etc/passwd' })]],
+    ['a hard link to a file above', [root, row('same', 'a', { first: '../../secret' })]],
+    ['a hard link to an absolute file', [root, row('same', 'a', { first: '/etc/passwd' })]],
     ['pieces longer than the file', [root, row('file', 'a', { size: 3 })]],
     ['pieces shorter than the file', [root, row('file', 'a', { size: 2 ** 50 })]],
     ['a piece of a chunk that is not named', [root, row('file', 'a', { pieces: [2, 0, content.length] })]],
@@ -74,7 +74,7 @@ describe('a snapshot that would write elsewhere, or without end', () => {
     expect(existsSync(target)).toBe(false);
   });
 
-  it('is refused when the disk has no room for what a few chunks stand for', async () => {
+  it('is refused when a few chunks expand to more than the free disk space', async () => {
     const pieces = Array.from({ length: 4096 }, () => [1, 0, 2 ** 40]).flat();
     const target = join(dir, 'bomb');
     const bomb = snapshotOf([root, row('file', 'a', { size: 2 ** 52, pieces })]);

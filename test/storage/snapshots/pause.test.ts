@@ -9,7 +9,7 @@ import { all, never, treesForTest } from '../../fixtures/trees.ts';
 const { trees, dir, end } = treesForTest();
 afterAll(end);
 
-/** A copy that writes without end, until it is paused. */
+/** A replica that writes without end, until it is paused. */
 class Replica {
   readonly path = mkdtempSync(join(dir, 'source-'));
   readonly calls: string[] = [];
@@ -27,7 +27,7 @@ class Replica {
     }
   }
 
-  /** Again where the copy got no turn for so long that it was read without a pause: the machine may have much to do. */
+  /** Again where the replica got no turn for so long that it was read without a pause: the machine may have much to do. */
   async capture(
     trees: DataTrees,
     { pause, maxMs = 60_000 }: { readonly pause: () => Promise<void>; readonly maxMs?: number },

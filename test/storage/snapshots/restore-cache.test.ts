@@ -39,7 +39,7 @@ async function settled(): Promise<void> {
   while (Date.now() <= from + 2 * RACY_MS) await setImmediate();
 }
 
-/** The tree laid out as a data set of its own. */
+/** The tree restored as a data set of its own. */
 async function restored(source: string): Promise<{ readonly root: ChunkId; readonly target: string }> {
   const { root } = await capture(source, null);
   const target = mkdtempSync(join(dir, 'target-'));

@@ -54,7 +54,7 @@ it('waits for each chunk, and ends with the last', async () => {
   expect(describeTree(join(there.dir, 'whole'))).toEqual(describeTree(join(here.dir, 'whole')));
 });
 
-it('fails as what brings them fails, and at once when nobody waits; others are not held up', async () => {
+it('fails when the download fails or is cancelled, without holding up other restores', async () => {
   const { root, ids } = await snapshot('half');
   const lost = Promise.withResolvers<void>();
   const download = send(ids.slice(0, ids.length / 2)).then(() => lost.promise);

@@ -33,7 +33,7 @@ const within = (path: string, work: (fd: number) => void): void => {
   closeSync(fd);
 };
 
-/** A source, and its first snapshot laid out elsewhere. */
+/** A source, and its first snapshot restored elsewhere. */
 async function restored(source: string) {
   const capture = async (previous: ChunkId | null): Promise<ChunkId> =>
     (await trees.capture({ set: source, parts: [{ name: 'work', path: source }], previous }, never)).root;

@@ -47,7 +47,7 @@ describe('a snapshot and what is restored from it', () => {
         // Nothing changed: nothing is read, and the snapshot is the same.
         const again = await trees.capture({ set: source, parts: [part], previous: root }, never);
         expect(again).toMatchObject({ root, newChunks: 0 });
-        // A stranger to the first capture's memory comes to the same snapshot of the copy.
+        // Without the first capture's scan cache, the restored tree gives the same snapshot.
         const copy = await trees.capture({ set: target, parts: [{ ...part, path: target }], previous: null }, never);
         expect(copy.root).toBe(root);
       }),

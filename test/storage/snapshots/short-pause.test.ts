@@ -10,7 +10,7 @@ import { read } from '../../../src/storage/snapshots/reading.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
 import { chunksIn } from '../../fixtures/trees.ts';
 
-/** Read in pieces, of which the copy changes the first and the last. */
+/** Read in pieces, of which the replica changes the first and the last. */
 const LARGE_BYTES = 2 * 1024 * 1024;
 
 let dir: string;
@@ -37,7 +37,7 @@ it.each([
   let begun = 0;
   let written = 0;
   let now = 0;
-  /** A copy that writes whenever it is not paused. */
+  /** A replica that writes whenever it is not paused. */
   const guard = (): void => {
     if (isPaused) return;
     writeFileSync(join(path, 'busy'), String(++written));

@@ -114,7 +114,7 @@ describe('direct connections', () => {
     expect(asked.length).toBeLessThan(50);
   });
 
-  it('outlive a stranger who speaks something else', async () => {
+  it('survive a client that speaks another protocol', async () => {
     const offer = await giver.offer();
     const stranger = connect({ host, port: offer.port });
     stranger.end('GET / HTTP/1.1\r\n\r\n');

@@ -3,7 +3,6 @@ import type { LocalImage } from '../../../ports/images.ts';
 import { dockerClient } from '../docker-client.ts';
 import { type EngineApi, EngineError, runtimeFailed } from '../engine-api.ts';
 
-
 export interface InspectedImage {
   readonly Id: string;
   readonly RootFS?: { readonly Layers?: readonly string[] };

@@ -8,7 +8,6 @@ import type { EngineApi } from '../engine-api.ts';
 import { escapedReference } from './engine-images.ts';
 import { type ClusterLogin, credentialsFor, type RegistryAuth } from './registry-credentials.ts';
 
-
 /** A pull that reports nothing for this long is given up. */
 const STALL_MS = 300_000;
 const DENIED = /unauthorized|denied|auth(entication|orization| credentials)|forbidden/i;
