@@ -53,7 +53,7 @@ export async function openApi(deps: {
     waiting: waiting.ask,
     rejectedPeers: () => transport.rejected(),
     misconduct: () => transport.misconduct(),
-    metrics: createMetrics({ driver, transport, dataChecks: backup.ctx.reuse.counts }),
+    metrics: createMetrics({ driver, transport, dataChecks: backup.dataChecks }),
     makeToken,
     recover: exits.recover,
     rejoin: async (epochId) => driver.post({ type: 'rejoin', epochId }),

@@ -1,4 +1,5 @@
 import type { FeatureService } from '../services/feature-service.ts';
+import { openBlobs } from '../storage/blobs/open-blobs.ts';
 import { createAccessService } from './access/service.ts';
 import { type BackupService, createBackupService } from './backup/start.ts';
 import { createCodeService } from './code/start.ts';
@@ -33,11 +34,16 @@ export interface FeatureServices {
 
 /** Every feature's service. One that needs another gets it as an argument. */
 export async function createFeatureServices(ctx: FeatureContext): Promise<FeatureServices> {
+  const { driver } = ctx;
+  const blobs = await openBlobs({ ...ctx, peer: driver.peer, isCurrent: async () => (await driver.readCurrent()).ok });
   const hostAccess = createHostAccessService(ctx);
   const secrets = createSecretService(ctx);
   const images = createImageService(ctx, secrets.registryLogin);
-  const backup = await createBackupService(ctx, images, secrets);
-  const mounts = createMountService(ctx, backup);
+  const backup = await createBackupService(ctx, blobs, {
+    fetchImage: (spec, signal) => images.tasks.fetch(spec, signal),
+    withSecrets: secrets.withSecrets,
+  });
+  const mounts = createMountService(ctx, blobs, backup);
   const network = await createNetworkService(ctx);
   const telemetry = createTelemetryService(ctx);
   const chains = createChainService(ctx, { telemetry, images });
@@ -46,15 +52,16 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     telemetry,
     createWebhookService(ctx),
     images,
+    blobs,
     backup,
-    createExportService(ctx, backup),
-    createComposeService(ctx, backup),
+    createExportService({ foreign: blobs.foreign, importFiles: backup.importFiles, replaceParts: mounts.replaceParts }),
+    createComposeService(ctx, mounts.arrangeVolumes),
     mounts,
     network,
     createPairingService(ctx),
     new SidecarService(ctx, (chain) => chains.localEntry(chain)),
     createWebService(),
-    createCodeService(ctx, backup, images),
+    createCodeService(ctx, blobs, images),
   ];
   all.push(createRolloutService(ctx, images, hasSecret), createJobService(ctx), chains);
   all.push(createStrategyService(ctx));

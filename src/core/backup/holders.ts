@@ -1,4 +1,3 @@
-import type { DataSetId } from '../../model/backups.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { hashText, rendezvousScore } from '../../model/rendezvous.ts';
@@ -25,7 +24,7 @@ const HOLDER_BONUS = 1.25;
  * chosen, but their zones count as used if they are among the candidates. `present` lists the current holders.
  */
 export function holdersFor(
-  set: DataSetId,
+  set: string,
   candidates: readonly StoreCandidate[],
   copies: number,
   exclude: ReadonlySet<NodeId>,

@@ -1,7 +1,7 @@
 import { setInterval as every } from 'node:timers/promises';
 import { WorkerLink } from '../../adapters/worker/worker-link.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
-import type { BackupService } from '../backup/start.ts';
+import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
 import type { FeatureContext } from '../context.ts';
 import type { ImageService } from '../images/start.ts';
 import { activeRuns, allRuns, executors } from './core/commands.ts';
@@ -14,13 +14,13 @@ import { createRunFiles } from './service/run-files.ts';
 const MAINTENANCE_MS = 15_000;
 
 /** Compile-and-run. It has no thread and no timer until the cluster is first asked to run code. */
-export function createCodeService(ctx: FeatureContext, backup: BackupService, images: ImageService): FeatureService {
+export function createCodeService(ctx: FeatureContext, blobs: AgentBlobs, images: ImageService): FeatureService {
   const { peer } = ctx.driver;
   const closing = new AbortController();
   const { signal } = closing;
-  const files = createRunFiles(ctx, backup.ctx.store);
+  const files = createRunFiles(ctx, blobs);
   const offers = createOffers(ctx, files.isAlive);
-  const options = { chunks: backup.chunkOptions, owner: `task-org-code-${peer.self.slice(-12)}` };
+  const options = { chunks: blobs.chunkOptions, owner: `task-org-code-${peer.self.slice(-12)}` };
   const parts: CodeParts = {
     files,
     offers,
@@ -31,9 +31,9 @@ export function createCodeService(ctx: FeatureContext, backup: BackupService, im
   const inUse = () => executors.all(peer.state()).size > 0;
   let maintaining = false;
 
-  backup.chunkUsers.push({
+  blobs.register({
     inUse,
-    liveChunks: () => allRuns(peer.state()).flatMap((run) => chunksOf([...run.input.files, ...run.output.files])),
+    chunks: () => allRuns(peer.state()).flatMap((run) => chunksOf([...run.input.files, ...run.output.files])),
   });
 
   const postpone = (error: unknown) => ctx.log.debug({ error: String(error) }, 'maintenance of code runs postponed');

@@ -2,16 +2,15 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { dependenciesToAwait, unmetDependency } from './core/dependencies.ts';
-import { stackRoutes } from './service/routes.ts';
-import type { BackupService } from '../backup/start.ts';
+import { type ArrangeVolumes, stackRoutes } from './service/routes.ts';
 
 export { storeValues } from './service/specs.ts';
 
 const POLL_MS = 50;
 
-export function createComposeService({ driver }: FeatureContext, backup: BackupService): FeatureService {
+export function createComposeService({ driver }: FeatureContext, arrangeVolumes: ArrangeVolumes): FeatureService {
   return {
-    routes: (app, api) => stackRoutes(app, api, backup.ctx),
+    routes: (app, api) => stackRoutes(app, api, arrangeVolumes),
     preStart: async (replica, { signal, onProgress }) => {
       const { taskId, slot, generation, spec } = replica;
       if (spec.dependsOn === undefined) return replica;

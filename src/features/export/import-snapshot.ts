@@ -1,17 +1,16 @@
 import type { BackupRecord, ChunkId } from '../../model/backups.ts';
 import type { Frame } from '../../model/framing.ts';
 import type { TaskRecord } from '../../model/records.ts';
-import type { ForeignChunks } from '../../storage/blobs/foreign-stores.ts';
 import { takeChunks } from '../../storage/transfer/chunk-exchange.ts';
-import { importFiles } from '../backup/service/import-files.ts';
-import type { BackupContext } from '../backup/service/context.ts';
+import type { ForeignChunks } from '../../storage/blobs/open-blobs.ts';
+import type { BackupService } from '../backup/start.ts';
 
 /**
  * Imports another cluster's snapshot as the data of a stopped slot: restores it, then captures it again under this
  * cluster's key. `chunks` must contain every chunk below `root`.
  */
 export async function importSnapshot(
-  ctx: BackupContext,
+  importFiles: BackupService['importFiles'],
   { store, trees }: ForeignChunks,
   to: { readonly task: TaskRecord; readonly slot: number; readonly root: ChunkId },
   chunks: AsyncIterable<Frame>,
@@ -22,5 +21,5 @@ export async function importSnapshot(
   const change = async (parts: Parameters<typeof trees.restore>[1]): Promise<void> => {
     await trees.restore(to.root, parts, signal);
   };
-  return await importFiles(ctx, to.task, to.slot, { onNewest: false, names, change }, signal);
+  return await importFiles(to.task, to.slot, { onNewest: false, names, change }, signal);
 }

@@ -18,19 +18,19 @@ import { Nullable } from '../../services/api/schemas-data.ts';
 import { streamOf, whileWaited, withBody } from '../../services/api/streaming.ts';
 import { isThere } from '../../services/api/task-data.ts';
 import { findNode, findTask } from '../../services/api/views.ts';
-import type { BackupContext } from '../backup/service/context.ts';
-import type { ForeignStores } from '../../storage/blobs/foreign-stores.ts';
+import type { BackupService } from '../backup/start.ts';
 import { importRecord } from '../../core/state/catalog.ts';
 import { decodeCbor, encodeCbor } from '../../model/cbor.ts';
 import { COMMAND_BYTES } from '../../model/command-codec.ts';
 import { SEED_PATTERN } from '../../model/task-mounts.ts';
+import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
 import { SEED_PART } from '../mounts/seeding.ts';
-import { replaceParts } from '../mounts/stored-volumes.ts';
+import type { MountService } from '../mounts/service.ts';
 
-interface ExportApiContext extends ApiContext {
-  readonly backup: BackupContext;
-  readonly foreign: ForeignStores;
-}
+export type ExportDeps = Pick<AgentBlobs, 'foreign'> &
+  Pick<BackupService, 'importFiles'> &
+  Pick<MountService, 'replaceParts'>;
+type ExportApiContext = ApiContext & ExportDeps;
 
 export const FRAMES_TYPE = 'application/x-task-org-chunks';
 /** An image's header is a single frame, with about 60 bytes for each 1 MiB block. */
@@ -264,7 +264,7 @@ function importRoutes(app: FastifyInstance, ctx: ExportApiContext): void {
         const foreign = await ctx.foreign.chunks(dataKeys);
         try {
           const to = { task, slot, root };
-          const { files, sizeBytes } = await importSnapshot(ctx.backup, foreign, to, chunks, signal);
+          const { files, sizeBytes } = await importSnapshot(ctx.importFiles, foreign, to, chunks, signal);
           return { files, sizeBytes };
         } finally {
           await foreign.close();
@@ -323,7 +323,7 @@ function seedImportRoute(app: FastifyInstance, ctx: ExportApiContext): void {
           const create = async (path: string): Promise<void> => {
             await foreign.trees.restore(root, [{ name: SEED_PART, path }], signal);
           };
-          await replaceParts(ctx.backup, request.params.seed, new Map([[SEED_PART, create]]), signal);
+          await ctx.replaceParts(request.params.seed, new Map([[SEED_PART, create]]), signal);
           return {};
         } finally {
           await foreign.close();

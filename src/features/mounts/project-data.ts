@@ -1,5 +1,5 @@
 import { ownDataVolumes } from '../../model/task-mounts.ts';
-import type { BackupContext } from '../backup/service/context.ts';
+import type { MountContext } from './context.ts';
 import { stackTasks, stacks } from '../compose/model.ts';
 import { newestOf, partsIn } from './stored-volumes.ts';
 
@@ -7,7 +7,7 @@ import { newestOf, partsIn } from './stored-volumes.ts';
  * Names of the volumes in which a project has data: those of its tasks, and those in the backups of its removed tasks.
  * A backup does not say which of its binds were read-only, so those are included.
  */
-export async function volumesWithData(ctx: BackupContext, project: string, signal: AbortSignal): Promise<string[]> {
+export async function volumesWithData(ctx: MountContext, project: string, signal: AbortSignal): Promise<string[]> {
   const state = ctx.peer.state();
   const volumes = stackTasks(state, project).flatMap(({ spec }) => ownDataVolumes(spec).map(({ name }) => name));
   for (const owner of stacks.get(state, project)?.dataOwners ?? []) {

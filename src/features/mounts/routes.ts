@@ -7,11 +7,10 @@ import { CLOSED } from '../../model/record-schemas.ts';
 import { SEED_CONTENT, SEED_PATTERN } from '../../model/task-mounts.ts';
 import { NAME_PATTERN } from '../../model/task-spec.ts';
 import { bytesOf, errors } from '../../services/api/openapi.ts';
-import { whileWaited, withBody } from '../../services/api/streaming.ts';
+import { TAR_TYPE, whileWaited, withBody } from '../../services/api/streaming.ts';
 import { unpackFiles, whatIsAt } from '../../services/archive/unpack.ts';
-import { TAR_TYPE } from '../backup/routes/files.ts';
-import { commit } from '../backup/service/back-up.ts';
-import type { BackupContext } from '../backup/service/context.ts';
+import { commit } from '../../services/commit.ts';
+import type { MountContext } from './context.ts';
 import { Conflicts, conflictRecords, removeSeeds } from './core.ts';
 import { seedPrefix } from './plan.ts';
 import { volumesWithData } from './project-data.ts';
@@ -37,7 +36,7 @@ export type ConflictView = Static<typeof Conflicts>;
 const response = { 200: Type.Object({}), ...errors };
 const body = bytesOf(TAR_TYPE, 'a tar archive of one file or directory');
 
-export function projectRoutes(app: FastifyInstance, ctx: BackupContext, isCurrent: () => Promise<boolean>): void {
+export function projectRoutes(app: FastifyInstance, ctx: MountContext, isCurrent: () => Promise<boolean>): void {
   const expectCurrent = async (): Promise<void> => {
     if (!(await isCurrent())) throw new TaskOrgError('no_quorum', 'no master answers; try again', { retryable: true });
   };
@@ -93,7 +92,7 @@ export function projectRoutes(app: FastifyInstance, ctx: BackupContext, isCurren
   );
 }
 
-export function uploadRoutes(app: FastifyInstance, ctx: BackupContext): void {
+export function uploadRoutes(app: FastifyInstance, ctx: MountContext): void {
   app.put<{ Params: { seed: string } }>(
     '/mounts/seeds/:seed',
     { schema: { summary: 'Upload the files of a relative bind', params: Type.Object({ seed: Seed }), body, response } },

@@ -11,8 +11,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { Null } from '../../model/record-schemas.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import type { Runtime } from '../../ports/runtime.ts';
-import type { BackupContext } from '../backup/service/context.ts';
-import { fetchSnapshot } from '../../storage/blobs/scratch.ts';
+import type { MountContext } from './context.ts';
 import { CONFLICTS_NAMED, conflictRecords, reportConflicts } from './core.ts';
 import { type Conflict, contentAt, mergeFiles } from './merge.ts';
 
@@ -34,7 +33,7 @@ const delivery = Compile(
 );
 
 export async function seedVolumes(
-  ctx: BackupContext,
+  ctx: MountContext,
   replica: DesiredReplica,
   runtime: Runtime,
   signal: AbortSignal,
@@ -58,7 +57,7 @@ export async function seedVolumes(
 }
 
 async function seedVolume(
-  ctx: BackupContext,
+  ctx: MountContext,
   { dir, seed, writable }: { readonly dir: string; readonly seed: string; readonly writable: boolean },
   signal: AbortSignal,
 ): Promise<readonly Conflict[]> {
@@ -73,11 +72,11 @@ async function seedVolume(
     throw new TaskOrgError('not_found', `the project files ${seed} are not in the cluster`, {
       hint: 'run task-org compose up in the project directory',
     });
-  await fetchSnapshot(ctx, snapshot, signal);
+  await ctx.blobs.get(snapshot, signal);
   await rm(staging, { recursive: true, force: true });
   await mkdir(staging);
   try {
-    await ctx.trees.restore(snapshot.root, [{ name: SEED_PART, path: staging }], signal);
+    await ctx.blobs.trees.restore(snapshot.root, [{ name: SEED_PART, path: staging }], signal);
     const incoming = join(staging, SEED_CONTENT);
     const { delivered, conflicts } = await mergeFiles({ incoming, mount, writable }, new Map(last?.delivered), signal);
     await writeWhole(file, Buffer.from(JSON.stringify({ seed, delivered: [...delivered], conflicts })));

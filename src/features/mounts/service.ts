@@ -5,39 +5,49 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { isShared } from '../../model/task-mounts.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
-import type { BackupContext } from '../backup/service/context.ts';
-import { groupWriters } from '../backup/service/group-writers.ts';
+import type { BlobService } from '../../storage/blobs/types.ts';
+import type { MountContext } from './context.ts';
 import type { BackupService } from '../backup/start.ts';
 import type { FeatureContext } from '../context.ts';
 import { projectRoutes, uploadRoutes } from './routes.ts';
 import { seedVolumes } from './seeding.ts';
+import { arrangeVolumes, replaceParts } from './stored-volumes.ts';
+
+type WithoutContext<F> = F extends (ctx: MountContext, ...args: infer A) => infer R ? (...args: A) => R : never;
 
 export interface MountService extends FeatureService {
   /** The backup service's hooks, extended by groups and seeds. */
   readonly dataHooks: DataHooks;
+  readonly arrangeVolumes: WithoutContext<typeof arrangeVolumes>;
+  readonly replaceParts: WithoutContext<typeof replaceParts>;
 }
 
-export function createMountService({ driver }: FeatureContext, { ctx, scheduler }: BackupService): MountService {
-  const writers = groupWriters(ctx);
+export function createMountService(
+  { driver, runtime, clock, log }: FeatureContext,
+  blobs: BlobService,
+  { hooks, groupWriters: writers, withLock }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock'>,
+): MountService {
+  const ctx: MountContext = { peer: driver.peer, propose: driver.propose, runtime, blobs, clock, log };
   return {
+    arrangeVolumes: arrangeVolumes.bind(null, ctx),
+    replaceParts: replaceParts.bind(null, ctx),
     routes: (app) => {
       projectRoutes(app, ctx, async () => (await driver.readCurrent()).ok);
       uploadRoutes(app, ctx);
     },
     preStart: (replica, { signal }) => withSharedVolumes(ctx, replica, signal),
     dataHooks: {
-      ...scheduler,
+      ...hooks,
       beforeStart: async (replica, runtime, signal, onProgress) => {
         const { name, volumes } = replica.spec;
         await writers.untilStopped(name, signal);
-        await scheduler.beforeStart(replica, runtime, signal, onProgress);
+        await hooks.beforeStart(replica, runtime, signal, onProgress);
         if (volumes.some(({ seed }) => seed !== undefined))
-          await ctx.locks.urgent(dataSetOf(name, replica.slot), signal, (s) => seedVolumes(ctx, replica, runtime, s));
+          await withLock(dataSetOf(name, replica.slot), signal, (s) => seedVolumes(ctx, replica, runtime, s));
       },
       // A path inside a volume has to exist before the container is created.
       bringsAll: async (replica, signal) =>
-        replica.spec.volumes.every(({ subPath }) => subPath === undefined) &&
-        (await scheduler.bringsAll(replica, signal)),
+        replica.spec.volumes.every(({ subPath }) => subPath === undefined) && (await hooks.bringsAll(replica, signal)),
       aroundStart: ({ spec, taskId }, runtime, signal, start) =>
         spec.group === undefined ? start() : writers.start(spec.group, taskId, runtime, signal, start),
     },
@@ -45,7 +55,7 @@ export function createMountService({ driver }: FeatureContext, { ctx, scheduler 
 }
 
 async function withSharedVolumes(
-  ctx: BackupContext,
+  ctx: MountContext,
   replica: DesiredReplica,
   signal: AbortSignal,
 ): Promise<DesiredReplica> {

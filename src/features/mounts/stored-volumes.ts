@@ -4,10 +4,8 @@ import { DEFAULT_COPIES } from '../../core/backup/recovery-estimate.ts';
 import { type BackupRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
-import { commit } from '../backup/service/back-up.ts';
-import type { BackupContext } from '../backup/service/context.ts';
-import { replicateSnapshot } from '../../storage/blobs/replicate.ts';
-import { fetchSnapshot, inScratch } from '../../storage/blobs/scratch.ts';
+import { commit } from '../../services/commit.ts';
+import type { MountContext } from './context.ts';
 import { storeSnapshot } from './core.ts';
 
 // Edits the data that is kept under a name while no task has it.
@@ -17,37 +15,37 @@ export interface Holding {
   readonly volume: string;
 }
 
-export const newestOf = ({ peer }: BackupContext, name: string): BackupRecord | undefined =>
+export const newestOf = ({ peer }: MountContext, name: string): BackupRecord | undefined =>
   newestBackup(peer.state().dataSets.get(dataSetOf(name, 0)));
 
 export async function partsIn(
-  ctx: BackupContext,
+  ctx: MountContext,
   backup: BackupRecord | undefined,
   signal: AbortSignal,
 ): Promise<readonly string[]> {
   if (backup === undefined) return [];
-  return await ctx.trees.parts(backup.root, signal).catch(async () => {
-    await fetchSnapshot(ctx, backup, signal);
-    return await ctx.trees.parts(backup.root, signal);
+  return await ctx.blobs.trees.parts(backup.root, signal).catch(async () => {
+    await ctx.blobs.get(backup, signal);
+    return await ctx.blobs.trees.parts(backup.root, signal);
   });
 }
 
 async function withRestored(
-  ctx: BackupContext,
+  ctx: MountContext,
   backup: BackupRecord | undefined,
   signal: AbortSignal,
   work: (dir: string) => Promise<void>,
 ): Promise<void> {
-  if (backup !== undefined) await fetchSnapshot(ctx, backup, signal);
-  await inScratch(ctx, await partsIn(ctx, backup, signal), async (parts, dir) => {
-    if (backup !== undefined) await ctx.trees.restore(backup.root, parts, signal);
+  if (backup !== undefined) await ctx.blobs.get(backup, signal);
+  await ctx.blobs.inScratch(await partsIn(ctx, backup, signal), async (parts, dir) => {
+    if (backup !== undefined) await ctx.blobs.trees.restore(backup.root, parts, signal);
     await work(dir);
   });
 }
 
 /** Each function creates its part at the given path; null drops the part. The previous state is kept as a branch. */
 export async function replaceParts(
-  ctx: BackupContext,
+  ctx: MountContext,
   name: string,
   changes: ReadonlyMap<string, ((path: string) => Promise<void>) | null>,
   signal: AbortSignal,
@@ -64,11 +62,12 @@ export async function replaceParts(
       else await create(path);
     }
     const parts = [...names].map((part) => ({ name: part, path: join(dir, part) }));
-    const { root, files, sizeBytes, newBytes } = await ctx.trees.capture(
+    const placement = { key: set, copies: DEFAULT_COPIES, previous: before?.holders };
+    const { root, files, sizeBytes, newBytes, holders } = await ctx.blobs.put(
       { set: 'mounts', parts, previous: null },
+      placement,
       signal,
     );
-    const holders = [...(await replicateSnapshot(ctx, set, root, DEFAULT_COPIES, signal))];
     const meta = { by: ctx.peer.self, at: ctx.clock.wall() };
     const lineage = { generation: { epoch: 0, g: 0 }, sequence: 1, parent: before?.root ?? null };
     const backup = { root, files, sizeBytes, newBytes, holders, at: meta.at, source: meta.by, ...lineage };
@@ -87,7 +86,7 @@ const mustBeDown = ({ volume, task }: Holding, from: string): TaskOrgError =>
  * that are backed up.
  */
 export async function arrangeVolumes(
-  ctx: BackupContext,
+  ctx: MountContext,
   project: string,
   wanted: readonly (Holding & { readonly backedUp: boolean })[],
   signal: AbortSignal,
@@ -136,7 +135,7 @@ export async function arrangeVolumes(
 
 /** A task keeps the data of a volume that it no longer mounts. Another task would start that volume empty. */
 async function checkNotRetained(
-  ctx: BackupContext,
+  ctx: MountContext,
   project: string,
   homeless: readonly Holding[],
   signal: AbortSignal,
@@ -154,7 +153,7 @@ async function checkNotRetained(
 
 /** What removed tasks of the project have left, newest first. */
 async function storedData(
-  ctx: BackupContext,
+  ctx: MountContext,
   project: string,
   signal: AbortSignal,
 ): Promise<{ name: string; backup: BackupRecord; parts: readonly string[] }[]> {

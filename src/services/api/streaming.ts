@@ -4,6 +4,8 @@ import { TaskOrgError } from '../../model/errors.ts';
 
 // Answers and bodies that are streams.
 
+export const TAR_TYPE = 'application/x-tar';
+
 /** Aborted when nobody waits for the answer any more. */
 export function whileWaited(reply: FastifyReply): AbortSignal {
   const gone = new AbortController();

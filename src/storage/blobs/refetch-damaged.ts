@@ -1,32 +1,32 @@
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { backupOf, type ChunkId, type DataPart } from '../../model/backups.ts';
+import type { ChunkId, DataPart } from '../../model/backups.ts';
 import { unreadableChunk } from '../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ChunkStore } from '../../ports/chunk-store.ts';
 import type { DataTrees } from '../../ports/data-trees.ts';
-import { slices } from '../transfer/chunk-exchange.ts';
-import type { BackupContext } from '../../features/backup/service/context.ts';
-import { fetchSnapshot } from './scratch.ts';
+import type { Log } from '../../ports/log.ts';
+import { READ_BYTES, slices } from '../transfer/chunk-exchange.ts';
 
-// A chunk that rotted on this disk is found when it is read, and set aside. The reader fetches it from another machine and continues.
+// Reading a chunk that is damaged on this disk sets it aside. The reader then fetches it from another machine and continues.
 
 const TRIES = 6;
-const READ_BYTES = 4 * 1024 * 1024;
 
-type Deps = Pick<BackupContext, 'peer' | 'exchange' | 'store' | 'trees' | 'log'>;
+interface Deps {
+  readonly store: Pick<ChunkStore, 'raw'>;
+  readonly trees: DataTrees;
+  /** Fetches the missing chunks of a snapshot from its holders. */
+  readonly fetch: (root: ChunkId, signal: AbortSignal) => Promise<unknown>;
+  readonly log: Log;
+}
 
-/**
- * Repeats work that fetches a snapshot itself and then reads it: the start of a replica, which must also redo its stamps. All chunks
- * are verified before the next attempt.
- */
 export async function withRefetch<T>(
-  ctx: Pick<BackupContext, 'store' | 'trees' | 'log'>,
+  deps: Deps,
   root: ChunkId | undefined,
   signal: AbortSignal,
   work: () => Promise<T>,
-  tell: (words: string) => void = () => {},
+  onProgress: (text: string) => void = () => {},
 ): Promise<T> {
   for (let tries = 1; ; tries++)
     try {
@@ -35,16 +35,16 @@ export async function withRefetch<T>(
       const { code, retryable, message } = toTaskOrgError(error);
       const mayHelp = (code === 'internal' && retryable) || unreadableChunk(error) !== undefined;
       if (root === undefined || !mayHelp || tries === TRIES || signal.aborted) throw error;
-      ctx.log.warn({ root, error: message }, 'a backup cannot be read here: what is damaged is fetched again');
-      // With much data that takes minutes.
-      tell('checking its data, of which a part is damaged here');
-      await verifySnapshot(ctx, root, signal);
+      deps.log.warn({ root, error: message }, 'a backup cannot be read here: what is damaged is fetched again');
+      // Verifying a large snapshot takes minutes.
+      onProgress('checking its data, of which a part is damaged here');
+      await verifySnapshot(deps, root, signal);
     }
 }
 
 /**
- * `deps.trees` for everybody else: a read that meets a damaged or missing chunk fetches it and continues, or throws not_found when no
- * machine has it. `chunksOf` and `parts` do not fetch, because their callers ask what is here.
+ * Wraps `deps.trees` so that a read fetches a damaged or missing chunk and continues, or throws not_found if no machine has it.
+ * `chunksOf` and `parts` do not fetch, because their callers want to know what is stored locally.
  */
 export function refetchingTrees(deps: Deps): DataTrees {
   const { trees } = deps;
@@ -81,7 +81,7 @@ export function refetchingTrees(deps: Deps): DataTrees {
     changes: (older, newer, signal) => resuming([older, newer], signal, () => trees.changes(older, newer, signal)),
     difference: (root, parts, signal) => retrying(root, signal, () => trees.difference(root, parts, signal)),
     compareLive: (request, signal) => retrying(request.root, signal, () => trees.compareLive(request, signal)),
-    // The files may be the last copy of what lost chunks held, so they stay in use: partly checked, or not at all without the index.
+    // If chunks are lost, the files may be the last copy of their content and stay in use. Without the index none can be checked.
     repair: (root, parts, options, signal) =>
       retrying(root, signal, () => trees.repair(root, parts, options, signal))
         .catch(ifLost(() => trees.repair(root, parts, { ...options, skipLostChunks: true }, signal)))
@@ -117,7 +117,7 @@ async function clear(parts: readonly DataPart[]): Promise<void> {
     for (const name of await namesIn(part)) await rm(join(part.path, name), { recursive: true, force: true });
 }
 
-/** Throws `error` again unless it is about a chunk. */
+/** Rethrows `error` unless it is about an unreadable chunk. */
 async function refetch(
   deps: Deps,
   roots: readonly ChunkId[],
@@ -129,10 +129,9 @@ async function refetch(
   if (chunk === undefined || tries === TRIES || signal.aborted) throw error;
   deps.log.warn({ roots, chunk }, 'a chunk is damaged or missing here; it is fetched from another machine');
   for (const root of roots) {
-    // A second fault suggests more.
+    // A second damaged chunk suggests that there are more.
     if (tries > 1) await verifySnapshot(deps, root, signal);
-    const holders = [...deps.peer.state().dataSets.values()].flatMap((set) => backupOf(set, root)?.holders ?? []);
-    await fetchSnapshot(deps, { root, holders }, signal).catch((cause: unknown) => {
+    await deps.fetch(root, signal).catch((cause: unknown) => {
       const { code, message, hint, retryable } = toTaskOrgError(cause);
       const what = `backup ${root.slice(-12)} is damaged on this machine and cannot be repaired: ${message}`;
       throw new TaskOrgError(code, what, { cause, retryable, ...(hint === undefined ? {} : { hint }) });
@@ -140,19 +139,15 @@ async function refetch(
   }
 }
 
-async function verifySnapshot(
-  { store, trees }: Pick<BackupContext, 'store' | 'trees'>,
-  root: ChunkId,
-  signal: AbortSignal,
-): Promise<void> {
+async function verifySnapshot({ store, trees }: Deps, root: ChunkId, signal: AbortSignal): Promise<void> {
   try {
     for await (const level of trees.chunksOf(root, signal)) await setDamagedAside(store, level, signal);
   } catch {
-    // The index is damaged itself: what is below it is found after the next fetch.
+    // An index chunk is damaged. The chunks below it are verified after the next fetch.
   }
 }
 
-/** Reads the chunks, so that the damaged ones count as missing and the next fetch brings them. */
+/** Reads the chunks, so that the damaged ones count as missing and the next fetch replaces them. */
 export async function setDamagedAside(
   store: Pick<ChunkStore, 'raw'>,
   chunks: readonly ChunkId[],

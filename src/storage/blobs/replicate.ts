@@ -1,67 +1,95 @@
 import { holdersFor, storeCandidates } from '../../core/backup/holders.ts';
-import { type ChunkId, type DataSetId, newestBackup } from '../../model/backups.ts';
+import { peerName } from '../../core/state/peer-name.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
-import { askedLately } from '../transfer/chunk-exchange.ts';
-import type { BackupContext } from '../../features/backup/service/context.ts';
+import type { Clock } from '../../ports/clock.ts';
+import { PIN_MS } from '../transfer/chunk-exchange.ts';
+import type { BlobDeps, BlobService } from './types.ts';
 
 /**
- * Where a machine that held the last backup has this one, others are not waited for any longer: they may need all of the data, and until
- * they have it no newer state would be safe anywhere. The record names who has it; the next backup, or repair, names them as well.
+ * Once a previous holder has the new version, new holders get only this long. They may need all of the data, and waiting for them would
+ * keep every newer version on one machine. Their transfer continues, and the next version or a repair records them.
  */
-const NEWCOMER_MS = 1_000;
+const NEW_HOLDER_WAIT_MS = 1_000;
 
-/**
- * Brings a snapshot to `copies` machines besides this one, the next best in place of those that fail. Resolves with those that hold
- * it durably, this one first; rejects only when others are there and none of them took it.
- */
-export async function replicateSnapshot(
-  ctx: Pick<BackupContext, 'peer' | 'exchange' | 'clock' | 'log' | 'newcomers'>,
-  set: DataSetId,
-  root: ChunkId,
-  copies: number,
-  signal: AbortSignal,
-): Promise<readonly NodeId[]> {
-  const { peer, exchange, clock, log, newcomers } = ctx;
-  const isHealthy = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
-  const candidates = storeCandidates(peer.state(), peer.facts(), isHealthy);
-  const present = new Set(newestBackup(peer.state().dataSets.get(set))?.holders);
-  const holders = new Set<NodeId>();
-  const tried = new Set<NodeId>([peer.self]);
-  let failure: TaskOrgError | undefined;
-  const bring = async (to: NodeId): Promise<void> => {
-    tried.add(to);
-    try {
-      await exchange.push(root, to, signal);
-      holders.add(to);
-    } catch (error) {
-      failure = notStored(peer.state().peers.get(to)?.name ?? to, error);
-      holders.delete(to);
-      if (!signal.aborted) log.warn({ set, to, error: String(error) }, 'a machine did not take the backup');
-    }
-  };
-  const begun = clock.mono();
-  for (let late = 0; holders.size + late < copies && !signal.aborted; ) {
-    const next = holdersFor(set, candidates, copies - holders.size - late, tried, present);
-    if (next.length === 0) break;
-    await Promise.all(next.filter((id) => present.has(id)).map(bring));
-    const isHeld = holders.size > 0;
-    const isComing = (id: NodeId): boolean => isHeld && newcomers.isComing(set, id);
-    const others = next.filter((id) => !present.has(id));
-    for (const id of others) tried.add(id);
-    const toBring = others.filter((id) => !isComing(id));
-    const work = Promise.all(toBring.map((id) => newcomers.bring(set, id, () => bring(id))));
-    await (isHeld ? within(clock, work, NEWCOMER_MS) : work);
-    late += others.filter(isComing).length;
+type Replication = Pick<BlobService, 'keepCopies' | 'addHolders'>;
+
+export function createReplication({ peer, exchange, clock, log }: BlobDeps, get: BlobService['get']): Replication {
+  /** Transfers to machines that have none of the data yet. They can take long and must not be started twice. */
+  const initialTransfers = new Set<string>();
+  const isReceiving = (key: string, to: NodeId): boolean => initialTransfers.has(`${key} ${to}`);
+
+  async function asInitialTransfer(key: string, to: NodeId, transfer: () => Promise<unknown>): Promise<void> {
+    initialTransfers.add(`${key} ${to}`);
+    await transfer().finally(() => initialTransfers.delete(`${key} ${to}`));
   }
-  signal.throwIfAborted();
-  await askedLately(clock, begun, async () => {
-    // This machine is a holder as well.
-    await Promise.all([exchange.fetch(root, [...holders], signal), ...[...holders].map(bring)]);
+
+  /** While one holder was slow, the pins of the others may have run out. Repeats `renew` until all have confirmed recently. */
+  async function renewPins(begun: MonoMs, renew: () => Promise<unknown>): Promise<void> {
+    for (let at = begun; clock.mono() - at > PIN_MS / 2; ) {
+      at = clock.mono();
+      await renew();
+    }
+  }
+
+  const keepCopies: Replication['keepCopies'] = async (content, { key, copies, attempts, ...placement }, signal) => {
+    const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
+    const candidates = storeCandidates(peer.state(), peer.facts(), isAlive);
+    const previous = new Set(placement.previous);
+    const holders = new Set<NodeId>();
+    const tried = new Set<NodeId>([peer.self]);
+    let failure: TaskOrgError | undefined;
+    const push = async (to: NodeId): Promise<void> => {
+      const bounded = attempts ? AbortSignal.any([signal, AbortSignal.timeout(attempts.timeoutMs)]) : signal;
+      try {
+        await exchange.push(content, to, bounded);
+        holders.add(to);
+      } catch (error) {
+        failure = notStored(peerName(peer.state(), to), error);
+        holders.delete(to);
+        if (!signal.aborted) log.warn({ key, to, error: String(error) }, 'a machine did not store its copy');
+      }
+    };
+    const begun = clock.mono();
+    for (let pending = 0; holders.size + pending < copies && !signal.aborted; ) {
+      const next = holdersFor(key, candidates, copies - holders.size - pending, tried, previous);
+      if (next.length === 0 || (attempts && tried.size > attempts.max)) break;
+      for (const id of next) tried.add(id);
+      await Promise.all(next.filter((id) => previous.has(id)).map(push));
+      const hasCopy = holders.size > 0;
+      const isPending = (id: NodeId): boolean => hasCopy && isReceiving(key, id);
+      const added = next.filter((id) => !previous.has(id));
+      const toStart = added.filter((id) => !isPending(id));
+      const transfers = Promise.all(toStart.map((id) => asInitialTransfer(key, id, () => push(id))));
+      await (hasCopy ? waitAtMost(clock, transfers, NEW_HOLDER_WAIT_MS) : transfers);
+      pending += added.filter(isPending).length;
+    }
     signal.throwIfAborted();
-  });
-  if (holders.size === 0 && failure !== undefined) throw failure;
-  return [peer.self, ...holders];
+    await renewPins(begun, async () => {
+      // The fetch renews the pins of this machine, which is a holder too.
+      await Promise.all([exchange.fetch(content, [...holders], signal), ...[...holders].map(push)]);
+      signal.throwIfAborted();
+    });
+    if (holders.size === 0 && failure !== undefined) throw failure;
+    return [peer.self, ...holders];
+  };
+
+  const addHolders: Replication['addHolders'] = async (snapshot, key, targets, signal) => {
+    const push = (to: NodeId) => exchange.push(snapshot.root, to, signal);
+    const added: NodeId[] = [];
+    const begun = clock.mono();
+    for (const to of targets) {
+      if (isReceiving(key, to)) continue;
+      // A failed push may have set a damaged chunk aside; this replaces it for the next attempt.
+      await get(snapshot, signal);
+      await asInitialTransfer(key, to, () => push(to));
+      added.push(to);
+    }
+    await renewPins(begun, () => Promise.all(added.map(push)));
+    return added;
+  };
+
+  return { keepCopies, addHolders };
 }
 
 function notStored(name: string, cause: unknown): TaskOrgError {
@@ -69,8 +97,7 @@ function notStored(name: string, cause: unknown): TaskOrgError {
   return new TaskOrgError(code, `no other machine stored the backup; ${name}: ${message}`, { retryable, hint, cause });
 }
 
-/** Resolves when the work is done, or the time is over. */
-async function within(clock: BackupContext['clock'], work: Promise<unknown>, ms: number): Promise<void> {
+async function waitAtMost(clock: Clock, work: Promise<unknown>, ms: number): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>();
   const cancel = clock.at((clock.mono() + ms) as MonoMs, () => resolve());
   await Promise.race([work, promise]);

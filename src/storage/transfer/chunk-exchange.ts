@@ -3,66 +3,61 @@ import type { ChunkId } from '../../model/backups.ts';
 import { unreadableChunk } from '../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { type Frame, frame, splitFrames } from '../../model/framing.ts';
-import type { MonoMs, NodeId } from '../../model/ids.ts';
+import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
-import type { ChunkStore, StoredBytes } from '../../ports/chunk-store.ts';
+import type { ChunkStore, Ids, StoredBytes } from '../../ports/chunk-store.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { DataTrees } from '../../ports/data-trees.ts';
 import type { ArrivedChunk } from '../../ports/direct-chunks.ts';
 import type { ByteStream, StreamServer, Transport } from '../../ports/transport.ts';
 import { decodeChunk, writeChunk } from '../../driver/chunk-frames.ts';
 import { type Fetched, idsIn, readFetched } from './chunk-messages.ts';
-import { type DirectChannel, NO_DIRECT_LINE } from './direct-channel.ts';
+import type { DirectChannel } from './direct-channel.ts';
 
-// Chunks between peers, in their stored form, so that whoever carries them needs no key. Every transfer is pulled or paced by
-// its reader (protocol of `BulkStream`), and asks first what is there already.
+// Transfers chunks between peers in their stored form, so a peer that relays them needs no key. A transfer first asks which chunks
+// the receiver lacks, and the receiver sets its pace (the `BulkStream` protocol).
 
-export const METHOD_MISSING = 'chunks.missing';
+const METHOD_MISSING = 'chunks.missing';
 export const METHOD_PUT = 'chunks.put';
 export const METHOD_GET = 'chunks.get';
-/** 'Fetch these from me.' */
+/** Asks the peer to fetch the listed chunks from the caller over a direct connection. */
 export const METHOD_FETCH = 'chunks.fetch';
 export const METHOD_DIRECT = 'chunks.direct';
 
-/** Handed to the store together. */
+/** Received chunks are passed to the store in batches of this size. */
 const BATCH_BYTES = 8 * 1024 * 1024;
-/** Chunks in one stream's request, so that all holders share what is missing. */
+/** Requests are small so that a fetch is spread over all holders. */
 const IDS_PER_GET = 64;
-/** Fewer come sooner over a stream, for which no connection has to be made. */
-const MANY_CHUNKS = 16;
-/** Read from the store at once, towards a peer. */
-const READ_BYTES = 4 * 1024 * 1024;
-/** Streams of one transfer at once, over all peers: more gain nothing, as one already fills a link. */
+/** Fewer chunks arrive sooner over a stream, which needs no new connection. */
+const MIN_DIRECT_CHUNKS = 16;
+/** Bytes read from the store in one call. */
+export const READ_BYTES = 4 * 1024 * 1024;
+/** More concurrent streams gain nothing, because one already fills a link. */
 const STREAMS_PER_PEER = 2;
 const ASK_TIMEOUT_MS = 10_000;
-/** What a peer says it has stays there for so long, so that the snapshot that counts on it can be committed. */
+/** A peer keeps the chunks that it reports or accepts for this long, so that the record that names them can be committed. */
 export const PIN_MS = 10 * 60_000;
 
-/**
- * Before a record names holders: where one of them took long (since `begun`), the others may let go again what they said they have.
- * So all are asked once more, until all have answered lately.
- */
-export async function askedLately(clock: Clock, begun: MonoMs, askAgain: () => Promise<unknown>): Promise<void> {
-  for (let at = begun; clock.mono() - at > PIN_MS / 2; ) {
-    at = clock.mono();
-    await askAgain();
-  }
-}
+/** The root of a snapshot, which stands for every chunk below it, or an explicit list of chunks. */
+export type Content = ChunkId | readonly ChunkId[];
 
 export interface ChunkExchange {
   /**
-   * Brings every chunk below `root` to a peer, durably. All are asked for, whatever it held before: what no record names any more may
-   * be gone there, and what it says it has it keeps for `PIN_MS`. Returns bytes sent.
+   * Stores the content durably on a peer, which keeps it for `PIN_MS`. Returns the bytes sent. The peer is asked about every chunk,
+   * whatever it held earlier, because it may have collected those that no record names.
    */
-  push(root: ChunkId, to: NodeId, signal: AbortSignal): Promise<number>;
-  /** Brings every chunk below `root` here, from all of `from` at once. Throws not_found naming how many nobody has. Returns bytes fetched, of which `onBytes` is told as they come. */
+  push(content: Content, to: NodeId, signal: AbortSignal): Promise<number>;
+  /**
+   * Fetches the chunks that are missing here from all of `from` in parallel. Returns the bytes fetched, and reports them to `onBytes`
+   * as they arrive. Throws not_found with the number of chunks that no peer has.
+   */
   fetch(
-    root: ChunkId,
+    content: Content,
     from: readonly NodeId[],
     signal: AbortSignal,
     onBytes?: (bytes: number) => void,
   ): Promise<number>;
-  /** Undefined: not one of its methods. */
+  /** Returns undefined for other methods. */
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
   readonly onStream: StreamServer;
 }
@@ -74,38 +69,40 @@ export function createChunkExchange(deps: {
   readonly clock: Pick<Clock, 'mono'>;
   readonly direct?: DirectChannel;
 }): ChunkExchange {
-  const { transport, store, trees, clock, direct = NO_DIRECT_LINE } = deps;
+  const { transport, store, trees, clock, direct } = deps;
+  const levelsOf = (content: Content, signal: AbortSignal): Ids =>
+    typeof content === 'string' ? trees.chunksOf(content, signal) : [content];
 
-  async function push(root: ChunkId, to: NodeId, signal: AbortSignal): Promise<number> {
-    const parts = () => joined(trees.chunksOf(root, signal), LIMITS.chunkIdsPerCall);
-    return await bringAll(parts, async (ids) => {
+  async function push(content: Content, to: NodeId, signal: AbortSignal): Promise<number> {
+    const batches = () => rebatched(levelsOf(content, signal), LIMITS.chunkIdsPerCall);
+    return await transferAll(batches, async (ids) => {
       const answer = await transport.request(to, METHOD_MISSING, encode(ids), { timeoutMs: ASK_TIMEOUT_MS, signal });
       const missing = idsIn(answer);
       const { bytes, left } =
-        missing.length >= MANY_CHUNKS ? await haveFetched(missing, to, signal) : { bytes: 0, left: missing };
+        missing.length >= MIN_DIRECT_CHUNKS ? await requestFetch(missing, to, signal) : { bytes: 0, left: missing };
       return bytes + (left.length > 0 ? await put(left, to, signal) : 0);
     });
   }
 
   /**
-   * Parts in their order; and whenever the first of them may soon be let go again, all that were brought are asked for once more. So
-   * a transfer may take days. Returns bytes.
+   * Transfers the batches in order and returns the bytes. Before the pin of the first batch can expire, the finished batches are
+   * passed to `transfer` again, which renews their pins. A transfer may therefore take days.
    */
-  async function bringAll(
-    parts: () => AsyncIterable<readonly ChunkId[]>,
-    bring: (ids: readonly ChunkId[]) => Promise<number>,
+  async function transferAll(
+    batches: () => AsyncIterable<readonly ChunkId[]>,
+    transfer: (ids: readonly ChunkId[]) => Promise<number>,
   ): Promise<number> {
     let bytes = 0;
     let count = 0;
-    let askedAt = clock.mono();
-    for await (const ids of parts()) {
-      bytes += await bring(ids);
+    let pinnedAt = clock.mono();
+    for await (const ids of batches()) {
+      bytes += await transfer(ids);
       count += 1;
-      while (clock.mono() - askedAt > PIN_MS / 2) {
-        askedAt = clock.mono();
+      while (clock.mono() - pinnedAt > PIN_MS / 2) {
+        pinnedAt = clock.mono();
         let left = count;
-        for await (const earlier of parts()) {
-          bytes += await bring(earlier);
+        for await (const earlier of batches()) {
+          bytes += await transfer(earlier);
           if (--left === 0) break;
         }
       }
@@ -113,8 +110,8 @@ export function createChunkExchange(deps: {
     return bytes;
   }
 
-  /** The peer fetches them from here, where it can do so directly. `left`: what it has not got. Throws disk_full. */
-  async function haveFetched(ids: readonly ChunkId[], to: NodeId, signal: AbortSignal): Promise<Fetched> {
+  /** Asks the peer to fetch the chunks over a direct connection. Throws disk_full. */
+  async function requestFetch(ids: readonly ChunkId[], to: NodeId, signal: AbortSignal): Promise<Fetched> {
     const nothing = { bytes: 0, left: ids };
     try {
       const stream = await transport.openStream(to, METHOD_FETCH, encode([...ids]), signal);
@@ -124,11 +121,11 @@ export function createChunkExchange(deps: {
     } catch (error) {
       signal.throwIfAborted();
       if (toTaskOrgError(error).code === 'disk_full') throw error;
-      return nothing; // an older version
+      return nothing; // The peer may run a version without this method.
     }
   }
 
-  /** One stream; the other end answers with a frame once all of it is durable. */
+  /** Sends the chunks over one stream. The peer answers with an empty frame once all are durable. */
   async function put(ids: readonly ChunkId[], to: NodeId, signal: AbortSignal): Promise<number> {
     const stream = await transport.openStream(to, METHOD_PUT, new Uint8Array(0), signal);
     let bytes = 0;
@@ -149,7 +146,7 @@ export function createChunkExchange(deps: {
     }
   }
 
-  /** In order; undefined what is not here. */
+  /** Yields the chunks in order. `stored` is undefined for one that is missing or damaged. */
   async function* storedForms(
     ids: readonly ChunkId[],
     signal: AbortSignal,
@@ -169,25 +166,27 @@ export function createChunkExchange(deps: {
   }
 
   async function fetch(
-    root: ChunkId,
+    content: Content,
     from: readonly NodeId[],
     signal: AbortSignal,
     onBytes: (bytes: number) => void = () => {},
   ): Promise<number> {
-    // An index can be read when it is here: level by level.
-    async function* parts(): AsyncGenerator<readonly ChunkId[]> {
-      for await (const level of trees.chunksOf(root, signal)) yield* slices(level, LIMITS.chunkIdsPerCall);
+    // A snapshot is fetched level by level, because an index chunk must be here before its children are known.
+    async function* batches(): AsyncGenerator<readonly ChunkId[]> {
+      for await (const level of levelsOf(content, signal)) yield* slices(level, LIMITS.chunkIdsPerCall);
     }
-    let bytes = 0;
-    const bring = async (ids: readonly ChunkId[]): Promise<number> => {
+    const tryDirect = typeof content === 'string';
+    const fetchMissing = async (ids: readonly ChunkId[]): Promise<number> => {
       const missing = await missingHere(ids, signal);
-      if (missing.length > 0) bytes += await get(missing, from, signal, onBytes).finally(() => store.flush(signal));
+      if (missing.length > 0)
+        bytes += await get(missing, from, tryDirect, signal, onBytes).finally(() => store.flush(signal));
       return 0;
     };
+    let bytes = 0;
     // Reading a damaged index chunk sets it aside, so the next pass fetches it.
     for (const damaged = new Set<string>(); ; )
       try {
-        await bringAll(parts, bring);
+        await transferAll(batches, fetchMissing);
         return bytes;
       } catch (error) {
         const chunk = unreadableChunk(error);
@@ -196,10 +195,11 @@ export function createChunkExchange(deps: {
       }
   }
 
-  /** Every holder works through what is left; what one lacks or fails at is left to the others. */
+  /** All holders take batches from one queue. Chunks that a holder lacks or fails to send are queued again for the others. */
   async function get(
     ids: readonly ChunkId[],
     from: readonly NodeId[],
+    tryDirect: boolean,
     signal: AbortSignal,
     onBytes: (bytes: number) => void,
   ): Promise<number> {
@@ -214,11 +214,11 @@ export function createChunkExchange(deps: {
         const [batch] = wanted.splice(at, 1) as [(typeof wanted)[number]];
         const missing = new Set(batch.ids);
         try {
-          const got = await getFrom(holder, missing, signal);
+          const got = await getFrom(holder, missing, tryDirect, signal);
           bytes += got;
           onBytes(got);
         } catch (error) {
-          // Whoever has them: there is no room for them here.
+          // The local disk is full, so another holder would not help.
           if (toTaskOrgError(error).code === 'disk_full') throw error;
           lastError = error;
         }
@@ -226,7 +226,7 @@ export function createChunkExchange(deps: {
         if (missing.size > 0) wanted.push({ ids: [...missing], tried: batch.tried.add(holder) });
       }
     };
-    // Again, since a worker may have ended before another put back what it could not get.
+    // Repeated, because a worker may have ended before another one queued a batch again.
     while (left > 0 && wanted.some((batch) => from.some((holder) => !batch.tried.has(holder)))) {
       await Promise.all(from.flatMap((holder) => Array.from({ length: STREAMS_PER_PEER }, () => work(holder))));
       signal.throwIfAborted();
@@ -235,22 +235,25 @@ export function createChunkExchange(deps: {
     return bytes;
   }
 
-  /** Removes from `missing` what came. It is on disk after the next flush. */
-  async function getFrom(holder: NodeId, missing: Set<ChunkId>, signal: AbortSignal): Promise<number> {
-    const { bytes, isAll } =
-      missing.size >= MANY_CHUNKS ? await getDirectly(holder, missing, signal) : { bytes: 0, isAll: false };
-    if (isAll) return bytes;
+  /** Removes the chunks that arrive from `missing`. They are durable after the next flush. */
+  async function getFrom(
+    holder: NodeId,
+    missing: Set<ChunkId>,
+    tryDirect: boolean,
+    signal: AbortSignal,
+  ): Promise<number> {
+    const { bytes, isComplete } =
+      tryDirect && missing.size >= MIN_DIRECT_CHUNKS
+        ? await getDirectly(holder, missing, signal)
+        : { bytes: 0, isComplete: false };
+    if (isComplete) return bytes;
     const stream = await transport.openStream(holder, METHOD_GET, encode([...missing]), signal);
     await stream.end();
     return bytes + (await storeChunks(store, framesIn(stream), (id) => missing.delete(id), signal));
   }
 
-  /** `isAll`: what is still missing the holder lacks. */
-  async function getDirectly(
-    holder: NodeId,
-    missing: Set<ChunkId>,
-    signal: AbortSignal,
-  ): Promise<{ readonly bytes: number; readonly isAll: boolean }> {
+  /** `isComplete` means that the holder lacks the chunks that are still missing. */
+  async function getDirectly(holder: NodeId, missing: Set<ChunkId>, signal: AbortSignal) {
     let bytes = 0;
     const onArrived = (chunks: readonly ArrivedChunk[]): void => {
       for (const { id, storedBytes } of chunks) {
@@ -258,46 +261,38 @@ export function createChunkExchange(deps: {
         bytes += storedBytes;
       }
     };
-    const isAll = await direct.fetch([...missing], holder, PIN_MS, onArrived, signal);
-    return { bytes, isAll };
+    const isComplete = (await direct?.fetch([...missing], holder, PIN_MS, onArrived, signal)) ?? false;
+    return { bytes, isComplete };
+  }
+
+  /** A machine that receives data is the first choice for the replica if the sender dies, so its restore threads are started. */
+  function prewarm(): void {
+    trees.prewarm().catch(() => {}); // A restore that needs the threads reports the failure.
   }
 
   async function serveFetch(from: NodeId, payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
-    try {
-      const missing = new Set(idsIn(payload));
-      const { bytes } = await getDirectly(from, missing, signal);
-      await store.flush(signal);
-      await stream.write(frame(encode({ bytes, left: [...missing] })));
-      await stream.end();
-      trees.prewarm().catch(() => {}); // as below
-    } catch (error) {
-      stream.abort(toTaskOrgError(error));
-    }
+    const missing = new Set(idsIn(payload));
+    const { bytes } = await getDirectly(from, missing, signal);
+    await store.flush(signal);
+    await stream.write(frame(encode({ bytes, left: [...missing] })));
+    await stream.end();
+    prewarm();
   }
 
   async function servePut(stream: ByteStream, signal: AbortSignal): Promise<void> {
-    try {
-      // Leaving the stream's own iterator early would abort it with a generic error, before the sender hears the real one.
-      const chunks = stream.source[Symbol.asyncIterator]();
-      const source = { [Symbol.asyncIterator]: () => ({ next: () => chunks.next() }) };
-      await takeChunks(store, framesIn({ source }), signal);
-      await stream.write(frame(new Uint8Array(0)));
-      await stream.end();
-      // Whoever has the data is the first choice for the copy, should its machine die.
-      trees.prewarm().catch(() => {}); // whatever hinders them is said when they are needed
-    } catch (error) {
-      stream.abort(toTaskOrgError(error));
-    }
+    // Leaving the stream's own iterator early would abort it with a generic error, before the sender receives the real one.
+    const chunks = stream.source[Symbol.asyncIterator]();
+    const source = { [Symbol.asyncIterator]: () => ({ next: () => chunks.next() }) };
+    await takeChunks(store, framesIn({ source }), signal);
+    await stream.write(frame(new Uint8Array(0)));
+    await stream.end();
+    prewarm();
   }
 
   async function serveGet(payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
-    try {
-      for await (const { id, stored } of storedForms(idsIn(payload), signal))
-        if (stored !== undefined) await writeChunk(stream, { id, stored });
-      await stream.end();
-    } catch (error) {
-      stream.abort(toTaskOrgError(error));
-    }
+    for await (const { id, stored } of storedForms(idsIn(payload), signal))
+      if (stored !== undefined) await writeChunk(stream, { id, stored });
+    await stream.end();
   }
 
   return {
@@ -306,16 +301,16 @@ export function createChunkExchange(deps: {
     onRequest: (method, payload, signal) =>
       method === METHOD_MISSING
         ? missingHere(idsIn(payload), signal).then((ids) => encode([...ids]))
-        : direct.onRequest(method, signal),
+        : direct?.onRequest(method, signal),
     onStream: (from, method, payload, stream, signal) => {
-      if (method === METHOD_PUT) return servePut(stream, signal);
-      if (method === METHOD_GET) return serveGet(payload, stream, signal);
-      return method === METHOD_FETCH ? serveFetch(from, payload, stream, signal) : undefined;
+      const abort = (error: unknown): void => stream.abort(toTaskOrgError(error));
+      if (method === METHOD_PUT) return servePut(stream, signal).catch(abort);
+      if (method === METHOD_GET) return serveGet(payload, stream, signal).catch(abort);
+      return method === METHOD_FETCH ? serveFetch(from, payload, stream, signal).catch(abort) : undefined;
     },
   };
 }
 
-/** `lastError`: what hindered those that may have them. */
 function notFound(chunks: number, machines: number, lastError: unknown): TaskOrgError {
   const why = lastError === undefined ? '' : `: ${toTaskOrgError(lastError).message}`;
   const message =
@@ -332,7 +327,7 @@ function notFound(chunks: number, machines: number, lastError: unknown): TaskOrg
 const framesIn = ({ source }: Pick<ByteStream, 'source'>): AsyncIterable<Frame> =>
   splitFrames(source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes });
 
-/** Stores chunks, a frame each (`encodeChunk`); they are on disk when it resolves. Returns their bytes. */
+/** Stores one chunk per frame (`encodeChunk`) durably. Returns their bytes. */
 export async function takeChunks(
   store: Pick<ChunkStore, 'accept' | 'flush'>,
   frames: AsyncIterable<Frame>,
@@ -343,7 +338,7 @@ export async function takeChunks(
   return bytes;
 }
 
-/** The same, and on disk only after the next flush. */
+/** Like `takeChunks`, but the chunks are durable only after the next flush. */
 async function storeChunks(
   store: Pick<ChunkStore, 'accept'>,
   frames: AsyncIterable<Frame>,
@@ -353,7 +348,7 @@ async function storeChunks(
   let batch: StoredBytes[] = [];
   let size = 0;
   let bytes = 0;
-  const handOver = async (): Promise<void> => {
+  const storeBatch = async (): Promise<void> => {
     if (batch.length === 0) return;
     await store.accept(batch, PIN_MS, signal, true);
     for (const { id } of batch) onStored(id);
@@ -365,18 +360,15 @@ async function storeChunks(
     batch.push(chunk);
     size += chunk.stored.length;
     bytes += chunk.stored.length;
-    if (size >= BATCH_BYTES) await handOver();
+    if (size >= BATCH_BYTES) await storeBatch();
   }
-  await handOver();
+  await storeBatch();
   return bytes;
 }
 
-/** The same items in as few parts of `size` at most as can be: each costs a question, and a write to the disk that answers. */
-async function* joined<T>(
-  parts: AsyncIterable<readonly T[]>,
-  size: number,
-): AsyncGenerator<readonly T[], void, undefined> {
-  let waiting: T[] = [];
+/** Regroups ids into as few batches of at most `size` as possible: each batch costs a request, and a disk write on the peer. */
+async function* rebatched(parts: Ids, size: number): AsyncGenerator<readonly ChunkId[]> {
+  let waiting: ChunkId[] = [];
   for await (const part of parts) {
     waiting.push(...part);
     for (; waiting.length >= size; waiting = waiting.slice(size)) yield waiting.slice(0, size);

@@ -10,12 +10,11 @@ import { type ArrivedChunk, DIRECT_OFFER_MS, type DirectChunks, type DirectOffer
 import { type Log, SILENT_LOG } from '../../ports/log.ts';
 import type { Transport } from '../../ports/transport.ts';
 
-// Whether chunks of a peer can be fetched directly (`ports/direct-chunks.ts`): it is asked for an offer, which is used for a while. A
-// firewall between the two, a forwarded port or an older version costs one try in a while, and nothing else.
+// Fetches chunks over a direct connection (`ports/direct-chunks.ts`) where cached is possible. The peer is asked for an offer, which is
+// cached. A firewall, a forwarded port or an older version only costs one failed attempt per `RETRY_MS`.
 
 const ASK_TIMEOUT_MS = 2_000;
-/** A peer that could not be reached so is left alone for. */
-const SHUT_MS = 60_000;
+const RETRY_MS = 60_000;
 
 const OfferMessage = checker(
   Type.Object({
@@ -27,8 +26,8 @@ const OfferMessage = checker(
 
 export interface DirectChannel {
   /**
-   * Fetches and stores chunks, and says which came, as they do. False: the others must be fetched another way; true: the peer lacks them.
-   * Throws what storing them throws, and `aborted`.
+   * Fetches and stores chunks, and reports them as they arrive. True means that the peer lacks the rest; false, that the rest must be
+   * fetched another way. Throws the store's errors, and `aborted`.
    */
   fetch(
     ids: readonly ChunkId[],
@@ -37,15 +36,12 @@ export interface DirectChannel {
     onArrived: (chunks: readonly ArrivedChunk[]) => void,
     signal: AbortSignal,
   ): Promise<boolean>;
-  /** Undefined: not its method. */
+  /** Returns undefined for other methods. */
   onRequest(method: string, signal: AbortSignal): Promise<Uint8Array> | undefined;
 }
 
-/** For exchanges without one. */
-export const NO_DIRECT_LINE: DirectChannel = { fetch: async () => false, onRequest: () => undefined };
-
-interface Known {
-  /** Undefined: it cannot be reached so. */
+interface CachedOffer {
+  /** Undefined if the peer cannot be reached directly. */
   readonly offer: Promise<DirectOffer | undefined>;
   readonly untilMs: MonoMs;
 }
@@ -54,33 +50,33 @@ export function createDirectChannel(deps: {
   readonly transport: Pick<Transport, 'request' | 'hostOf'>;
   readonly chunks: DirectChunks;
   readonly clock: Pick<Clock, 'mono'>;
-  /** By which offers are asked for. */
+  /** The RPC method that asks for an offer. */
   readonly method: string;
   readonly log?: Log;
 }): DirectChannel {
   const { transport, chunks, clock, method, log = SILENT_LOG } = deps;
-  const known = new Map<NodeId, Known>();
+  const offers = new Map<NodeId, CachedOffer>();
 
-  const remember = (peer: NodeId, offer: Known['offer'], ms: number): Known => {
-    for (const [id, { untilMs }] of known) if (untilMs <= clock.mono()) known.delete(id);
-    const one = { offer, untilMs: (clock.mono() + ms) as MonoMs };
-    known.set(peer, one);
-    return one;
+  const remember = (peer: NodeId, offer: CachedOffer['offer'], ms: number): CachedOffer => {
+    for (const [id, { untilMs }] of offers) if (untilMs <= clock.mono()) offers.delete(id);
+    const cached = { offer, untilMs: (clock.mono() + ms) as MonoMs };
+    offers.set(peer, cached);
+    return cached;
   };
 
-  function shut(peer: NodeId, error: unknown): undefined {
+  function markUnreachable(peer: NodeId, error: unknown): undefined {
     log.info(
       { peer, method, error: String(error) },
       'no direct connection: chunks come over the agents, which takes longer',
     );
-    remember(peer, Promise.resolve(undefined), SHUT_MS);
+    remember(peer, Promise.resolve(undefined), RETRY_MS);
   }
 
-  function offerOf(peer: NodeId): Known {
-    const one = known.get(peer);
-    if (one !== undefined && one.untilMs > clock.mono()) return one;
+  function offerOf(peer: NodeId): CachedOffer {
+    const cached = offers.get(peer);
+    if (cached !== undefined && cached.untilMs > clock.mono()) return cached;
     const asked = transport.request(peer, method, new Uint8Array(0), { timeoutMs: ASK_TIMEOUT_MS }).then(readOffer);
-    const offer = asked.catch((error: unknown) => shut(peer, error));
+    const offer = asked.catch((error: unknown) => markUnreachable(peer, error));
     return remember(peer, offer, DIRECT_OFFER_MS / 2);
   }
 
@@ -88,8 +84,8 @@ export function createDirectChannel(deps: {
     fetch: async (ids, from, leaseMs, onArrived, signal) => {
       const host = transport.hostOf(from);
       if (host === undefined) return false;
-      const one = offerOf(from);
-      const offer = await one.offer;
+      const cached = offerOf(from);
+      const offer = await cached.offer;
       signal.throwIfAborted();
       if (offer === undefined) return false;
       try {
@@ -98,10 +94,10 @@ export function createDirectChannel(deps: {
       } catch (error) {
         signal.throwIfAborted();
         const { code } = toTaskOrgError(error);
-        // Damaged there, maybe: over a stream it is verified, and set aside, by whoever gives it.
+        // The chunk may be damaged on the peer. Over a stream the sender verifies it and sets it aside.
         if (code === 'invalid_input') return false;
         if (code !== 'unreachable') throw error;
-        if (known.get(from) === one) shut(from, error);
+        if (offers.get(from) === cached) markUnreachable(from, error);
         return false;
       }
     },

@@ -150,7 +150,7 @@ describe('thinning', () => {
       peer: { self: 'n1', state: () => s.state },
       clock: { mono: () => now, wall: () => now },
       propose: async (command: Draft) => ({ ok: true, result: s.run(command).result }),
-      store: { usage: async () => ({ usedBytes, freeBytes, ballastBytes, availableBytes: availableBytes() }) },
+      blobs: { usage: async () => ({ usedBytes, freeBytes, ballastBytes, availableBytes: availableBytes() }) },
     } as unknown as Parameters<typeof createThinning>[0];
     const collect = async (): Promise<void> => {
       usedBytes = liveBytes();

@@ -39,8 +39,7 @@ async function drill(script: string, more: Partial<TaskSpec> = {}, holders = ['n
       said.push(order);
       return { ok: true, result: { ok: true } };
     },
-    store: { usage: async () => ({ availableBytes: 1e9 }) },
-    exchange: { fetch: async () => 0 },
+    blobs: { usage: async () => ({ availableBytes: 1e9 }), get: async () => 0 },
     trees: {
       parts: async () => ['work', 'volume/kept'],
       restore: async (_root: string, parts: readonly DataPart[]) => {

@@ -11,14 +11,13 @@ function holder(fetchMs = 0) {
   ];
   const state = { heldData: new Map([['a', ['db.0']]]), dataSets: new Map([['db.0', { backups, branches: [] }]]) };
   const world = { disk: [] as string[], rollbacks: 0, now: 0, isReachable: true };
-  const members = new Map([['b', { status: 'alive' }]]);
-  const fetch = async (root: string): Promise<number> => {
+  const get = async ({ root }: { root: string }): Promise<number> => {
     if (!world.isReachable) throw new Error('no route');
     world.now += fetchMs;
     return world.disk.push(root);
   };
-  const peer = { self: 'a', state: () => state, members: () => members, rollbacks: () => world.rollbacks };
-  const ctx = { peer, exchange: { fetch }, clock: { mono: () => world.now }, log: SILENT_LOG };
+  const peer = { self: 'a', state: () => state, rollbacks: () => world.rollbacks };
+  const ctx = { peer, blobs: { get }, clock: { mono: () => world.now }, log: SILENT_LOG };
   return { world, round: createHoldingsCheck(ctx as never, new AbortController().signal) };
 }
 

@@ -1,9 +1,10 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, expect, it, vi } from 'vitest';
-import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { type NodeId, nodeId } from '../../../src/model/ids.ts';
-import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import type { Clock } from '../../../src/ports/clock.ts';
+import type { ChunkExchange } from '../../../src/storage/transfer/chunk-exchange.ts';
+import { DataCluster, REAL_CLOCK, SET } from '../../fixtures/data-cluster.ts';
 import { bytesOf } from '../../fixtures/random-trees.ts';
 
 vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
@@ -14,37 +15,30 @@ afterAll(() => cluster.machines.end());
 
 it('backups go on while a machine that takes the place of a lost one is brought all of the data, and it is brought once', async () => {
   const { machines, records } = cluster;
-  const real = new Map(
-    await Promise.all(NAMES.map(async (name) => [nodeId(name), await cluster.ctx(machines.add(name))] as const)),
-  );
-  const ctx = real.get(nodeId('n1')) as BackupContext;
+  const source = machines.add('n1');
+  for (const name of NAMES.slice(1)) machines.add(name);
   const isWhole = Promise.withResolvers<void>();
   const pushes: NodeId[] = [];
   let newcomer: NodeId | undefined;
   let isWaitedFor = false;
-  const slow: BackupContext = {
-    ...ctx,
-    exchange: {
-      ...ctx.exchange,
-      push: async (root, to, signal) => {
-        pushes.push(to);
-        if (to === newcomer) {
-          isWaitedFor = true;
-          await isWhole.promise;
-        }
-        return await ctx.exchange.push(root, to, signal);
-      },
-    },
-    // Whoever waits for the newcomer loses patience at once.
-    clock: {
-      ...ctx.clock,
-      at: (_, callback) => {
-        if (isWaitedFor) setImmediate(callback, 0);
-        isWaitedFor = false;
-        return () => {};
-      },
+  const exchange: ChunkExchange = {
+    ...source.exchange,
+    push: async (root, to, signal) => {
+      pushes.push(to);
+      if (to === newcomer) {
+        isWaitedFor = true;
+        await isWhole.promise;
+      }
+      return await source.exchange.push(root, to, signal);
     },
   };
+  // The wait for the new holder times out at once.
+  const at: Clock['at'] = (_, callback) => {
+    if (isWaitedFor) setImmediate(callback, 0);
+    isWaitedFor = false;
+    return () => {};
+  };
+  const slow = await cluster.ctx({ ...source, exchange }, { ...REAL_CLOCK, at });
   const volume = cluster.volume('n1');
   mkdirSync(volume);
   records.assign(cluster.slot, nodeId('n1'));

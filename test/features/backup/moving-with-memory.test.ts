@@ -4,7 +4,6 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import { createBackupScheduler } from '../../../src/features/backup/service/backup-scheduler.ts';
-import { InitialTransfers } from '../../../src/storage/blobs/initial-transfers.ts';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { createSetLocks } from '../../../src/features/backup/service/set-locks.ts';
 import { createRuntimeDriver } from '../../../src/driver/runtime-driver.ts';
@@ -70,7 +69,6 @@ function machine(parts: readonly DataPart[]) {
     },
     local: { stamp: async () => stamp },
     locks: createSetLocks(),
-    newcomers: new InitialTransfers(),
     unconfirmed: new Map(),
     clock: { mono: () => monoMs(now), wall: () => wallMs(now), at: () => () => {} },
     log: SILENT_LOG,

@@ -4,7 +4,6 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
 import { prefetchData } from '../../../src/features/backup/service/restore.ts';
-import { fetchSnapshot } from '../../../src/storage/blobs/scratch.ts';
 import { createStandbys } from '../../../src/features/backup/service/standbys.ts';
 import type { BackupRecord, ChunkId } from '../../../src/model/backups.ts';
 import { type MonoMs, nodeId } from '../../../src/model/ids.ts';
@@ -212,7 +211,7 @@ describe('a reader of damaged chunks', () => {
 
   it('fetches a snapshot whose index is damaged here', async () => {
     rotChunks('b');
-    expect(await fetchSnapshot(contexts.b, newest(), never)).toBeGreaterThan(0);
+    expect(await contexts.b.blobs.get(newest(), never)).toBeGreaterThan(0);
     expect(await contexts.b.trees.parts(newest().root, never)).toEqual(['volume/data']);
   });
 

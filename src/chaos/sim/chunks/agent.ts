@@ -9,7 +9,8 @@ import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { type ChunkExchange, createChunkExchange } from '../../../storage/transfer/chunk-exchange.ts';
 import { createBackupScheduler, type BackupScheduler } from '../../../features/backup/service/backup-scheduler.ts';
-import { InitialTransfers } from '../../../storage/blobs/initial-transfers.ts';
+import { createBlobService } from '../../../storage/blobs/blob-service.ts';
+import { backupBlobUser } from '../../../features/backup/service/blob-user.ts';
 import type { BackupContext } from '../../../features/backup/service/context.ts';
 import { ReuseChecks } from '../../../features/backup/service/reused-data.ts';
 import { createSetLocks } from '../../../features/backup/service/set-locks.ts';
@@ -90,33 +91,29 @@ export class Agent implements Endpoint {
     const clock = this.#clock();
     const exchange = createChunkExchange({ transport, store, trees, clock });
     this.exchange = exchange;
+    const current = (): Promise<boolean> => world.current(this, machine);
+    const [peer, log] = [this.#peer((state) => state), this.#log()];
+    const deps = { peer, isCurrent: current, store, trees, exchange, scratchDir: '', clock, log };
+    const earlyPushBlobs = () => createBlobService({ ...deps, exchange: withEarlyPush(exchange) });
     this.ctx = {
-      ...{
-        store,
-        trees,
-        clock,
-        locks: createSetLocks(),
-        reuse: new ReuseChecks(),
-        newcomers: new InitialTransfers(),
-        unconfirmed: new Map(),
-        trials: new Map(),
-        log: this.#log(),
-        scratchDir: '',
-      },
+      ...{ peer, trees, clock, log },
+      locks: createSetLocks(),
+      reuse: new ReuseChecks(),
+      unconfirmed: new Map(),
+      trials: new Map(),
       standbyBytes: Number.POSITIVE_INFINITY,
-      exchange: world.isPlanted('record-first') ? withEarlyPush(exchange) : exchange,
-      peer: this.#peer((state) => state),
+      blobs: world.isPlanted('record-first') ? earlyPushBlobs() : createBlobService(deps),
       propose: (command) => world.propose(this, machine, command),
       runtime: () => RUNTIME,
       local: simLocalData(turns, this, machine.memory, machine.data),
     };
     this.scheduler = createBackupScheduler(this.ctx);
-    const current = (): Promise<boolean> => world.current(this, machine);
-    this.maintain = createRounds(
-      this.#maintenanceContext(),
-      { current, isBackingUp: this.scheduler.isBackingUp },
-      NEVER,
-    );
+    const { isBackingUp } = this.scheduler;
+    const maintenance = world.isPlanted('repair-names-early')
+      ? { ...this.ctx, blobs: earlyPushBlobs() }
+      : this.#maintenanceContext();
+    maintenance.blobs.register(backupBlobUser(maintenance, isBackingUp));
+    this.maintain = createRounds(maintenance, { current, isBackingUp }, NEVER);
     this.scheduler.replicasChanged();
   }
 
@@ -161,7 +158,6 @@ export class Agent implements Endpoint {
 
   #maintenanceContext(): BackupContext {
     const { ctx } = this;
-    if (this.#world.isPlanted('repair-names-early')) return { ...ctx, exchange: withEarlyPush(ctx.exchange) };
     if (!this.#world.isPlanted('branches-forgotten')) return ctx;
     const without = (state: ClusterState): ClusterState => ({
       ...state,

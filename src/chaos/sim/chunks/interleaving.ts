@@ -1,6 +1,5 @@
 import { repairNeeded } from '../../../core/backup/repair.ts';
 import type { BackupRecord } from '../../../model/backups.ts';
-import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { NEVER } from './agent.ts';
 import type { Counts } from './counts.ts';
 import type { ChunkDefect } from './defects.ts';
@@ -129,9 +128,9 @@ async function restore(world: World, living: readonly SimMachine[], backup: Back
   const path = `trial of ${backup.root}`;
   let outcome = 'it never ended';
   const tried = (): Promise<unknown> =>
-    fetchSnapshot(agent.ctx, backup, NEVER).then(() =>
-      agent.ctx.trees.restore(backup.root, [{ name: 'work', path }], NEVER),
-    );
+    agent.ctx.blobs
+      .get(backup, NEVER)
+      .then(() => agent.ctx.trees.restore(backup.root, [{ name: 'work', path }], NEVER));
   void tried()
     .catch(tried)
     .then(

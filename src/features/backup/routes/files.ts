@@ -1,7 +1,6 @@
 import { join } from 'node:path';
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
-import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { importFiles } from '../service/import-files.ts';
 import type { BackupRecord } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -13,7 +12,7 @@ import { packFiles } from '../../../services/archive/pack.ts';
 import { unpackFiles, whatIsAt } from '../../../services/archive/unpack.ts';
 import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
-import { continued, streamOf, whileWaited, withBody } from '../../../services/api/streaming.ts';
+import { continued, streamOf, TAR_TYPE, whileWaited, withBody } from '../../../services/api/streaming.ts';
 import { type VolumeParams, VolumeParam } from './volumes.ts';
 import { findBackup, findSlot, type SlotData } from '../../../services/api/views-data.ts';
 import type { BackupApiContext } from './context.ts';
@@ -21,7 +20,6 @@ import { expectOwnData } from './own-data.ts';
 
 // Copies files out of and into backups. Chunks that this peer lacks are fetched from the holders first.
 
-export const TAR_TYPE = 'application/x-tar';
 const Path = Type.Optional(
   Type.String({
     maxLength: 4096,
@@ -53,7 +51,7 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const signal = whileWaited(reply);
       const other = findBackup(slot, request.query.backup);
       const newest = findBackup(slot, undefined);
-      for (const backup of [newest, other]) await fetchSnapshot(data, backup, signal);
+      for (const backup of [newest, other]) await data.blobs.get(backup, signal);
       const changes = data.trees.changes(newest.root, other.root, signal);
       return await reply
         .type('application/x-ndjson')
@@ -77,7 +75,7 @@ export function fileRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const backup = findBackup(slot, request.query.backup);
       const path = request.query.path === undefined ? '' : inBackup(slot.task, request.query.path);
       const signal = whileWaited(reply);
-      await fetchSnapshot(data, backup, signal);
+      await data.blobs.get(backup, signal);
       const items = data.trees.walk(backup.root, path, signal)[Symbol.asyncIterator]();
       const first = await items.next();
       if (first.done === true && path !== '') throw noSuchFile(slot.id, path, backup);

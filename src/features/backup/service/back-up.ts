@@ -4,12 +4,11 @@ import { type BackupRecord, backupOf, newestBackup, partsOfDataSet, type TakenBa
 import { BACKUP_CHECKS_VERSION } from '../../../model/backup-checks.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command } from '../../../model/commands.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
 import { type Generation, sameGeneration } from '../../../model/generation.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { BackupContext } from './context.ts';
 import { takeSnapshot, type Writer } from './snapshots.ts';
-import { replicateSnapshot } from '../../../storage/blobs/replicate.ts';
+import { commit } from '../../../services/commit.ts';
 import { groupWriters } from './group-writers.ts';
 
 /**
@@ -58,7 +57,7 @@ export async function backUp(
     return before;
   }
   const copies = writer?.policy.copies ?? peer.state().tasks.get(stamp.taskId)?.spec.backup?.copies ?? DEFAULT_COPIES;
-  const holders = await replicateSnapshot(ctx, set, taken.root, copies, signal);
+  const holders = await ctx.blobs.keepCopies(taken.root, { key: set, copies, previous: before?.holders }, signal);
   const replicatedAt = clock.mono();
   const backup = recordOf(ctx, currentStamp(), { ...taken, generation, sequence, holders, at });
   ctx.unconfirmed.set(set, backup);
@@ -117,13 +116,4 @@ function recordOf(
 function ordinaryEntry({ set, taskId }: LocalStamp, backup: TakenBackup): Command {
   const { slot } = partsOfDataSet(set);
   return { type: 'backup.commit', by: backup.source, at: backup.at, taskId, slot, set, backup };
-}
-
-/** Throws not_found, refused, or no_quorum (it may still have been committed). `what` appears in the errors. */
-export async function commit(ctx: Pick<BackupContext, 'propose'>, what: string, command: Command): Promise<void> {
-  const done = await ctx.propose(command);
-  if (!done.ok) throw new TaskOrgError('no_quorum', `${what} was not recorded: ${done.message}`, { retryable: true });
-  if (done.result.ok) return;
-  const code = done.result.code === 'not_found' ? 'not_found' : 'refused';
-  throw new TaskOrgError(code, `${what} was refused: ${done.result.reason}`, { retryable: true });
 }

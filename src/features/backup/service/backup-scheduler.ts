@@ -16,7 +16,6 @@ import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
 import { hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
-import { withRefetch } from '../../../storage/blobs/refetch-damaged.ts';
 import { noteStopped } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
 import type { Writer } from './snapshots.ts';
@@ -307,7 +306,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const replica = withNewestBase(assigned, newestBackup(dataSets.get(set)), slot);
       const root = replica.base?.root;
       const restore = (s: AbortSignal) =>
-        withRefetch(ctx, root, s, () => restoreData(ctx, replica, runtime, s, onProgress), onProgress);
+        ctx.blobs.withRefetch(root, s, () => restoreData(ctx, replica, runtime, s, onProgress), onProgress);
       const report = reporter?.beforeRestore(replica);
       const outcome = await ctx.locks.urgent(set, signal, restore, root);
       report?.(outcome).catch((error: unknown) => log.warn({ set, error: String(error) }, 'restore not reported'));

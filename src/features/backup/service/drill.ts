@@ -14,7 +14,6 @@ import type { Sandboxes } from '../../../driver/sandboxes.ts';
 import { partsOf } from './image-parts.ts';
 import { hasAllVolumes } from './restore.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { LOCAL_FAILURES } from './trial-restore.ts';
 import { withHealthCheck } from '../../../core/reconcile/health.ts';
 import { requiredGrants } from '../../../model/host-access.ts';
@@ -112,18 +111,18 @@ async function restoreInSandbox(
   { set, backup }: { readonly set: DataSetRecord; readonly backup: BackupRecord },
   signal: AbortSignal,
 ): Promise<number> {
-  const { peer, store, clock } = ctx;
+  const { peer, blobs, clock } = ctx;
   const runner = runsOn(peer.state(), set);
   const holders = backup.holders.filter((id) => id !== runner);
   const hasHolder = holders.some((id) => id === peer.self || peer.members().get(id)?.status === 'alive');
   if (!hasHolder) throw new TaskOrgError('not_found', 'no other machine in reach holds its data');
-  const { availableBytes } = await store.usage(signal);
+  const { availableBytes } = await blobs.usage(signal);
   if (backup.sizeBytes > availableBytes)
     throw new TaskOrgError('disk_full', `that machine lacks the resources for a second replica of ${set.id}`, {
       hint: 'choose another machine with --on',
     });
   const begun = clock.mono();
-  await fetchSnapshot(ctx, { root: backup.root, holders }, signal);
+  await blobs.get({ root: backup.root, holders }, signal);
   await ctx.trees.restore(backup.root, await partsOf(ctx, runtime, replica, { root: backup.root }, signal), signal);
   return Math.max(1, Math.round(clock.mono() - begun));
 }

@@ -1,7 +1,6 @@
 import { backupsHeldBy } from '../../../core/backup/repair.ts';
 import type { ChunkId } from '../../../model/backups.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 
 // A disk that was restored from a snapshot lacks the chunks of newer backups, while the records still name this machine as their
 // holder. Not every rollback is detected, so the holdings are also checked once after each start.
@@ -9,7 +8,7 @@ import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 /** A round starts no further backup after this long, so that other maintenance is not delayed. */
 const ROUND_BUDGET_MS = 2000;
 
-type Context = Pick<BackupContext, 'peer' | 'exchange' | 'clock' | 'log'>;
+type Context = Pick<BackupContext, 'peer' | 'blobs' | 'clock' | 'log'>;
 
 /** Returns one round of the check, to be called with current records. `retry`: include the backups that failed before. */
 export function createHoldingsCheck(ctx: Context, signal: AbortSignal): (retry: boolean) => Promise<void> {
@@ -36,7 +35,7 @@ export function createHoldingsCheck(ctx: Context, signal: AbortSignal): (retry: 
       if (clock.mono() > until) return;
       if (!unchecked.delete(root)) continue;
       try {
-        const bytes = await fetchSnapshot(ctx, backup, signal);
+        const bytes = await ctx.blobs.get(backup, signal);
         if (bytes > 0) log.warn({ root, bytes }, 'chunks of a backup were missing on this disk and were fetched again');
       } catch (error) {
         signal.throwIfAborted();

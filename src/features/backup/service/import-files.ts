@@ -6,8 +6,6 @@ import type { TaskRecord } from '../../../model/records.ts';
 import { keepsLayer } from '../../../model/task-spec.ts';
 import type { DataPart } from '../../../ports/data-trees.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot, inScratch } from '../../../storage/blobs/scratch.ts';
-import { replicateSnapshot } from '../../../storage/blobs/replicate.ts';
 
 /** The key of the scan cache that imports share. It is never read, because an import has no previous snapshot. */
 const SCAN_CACHE = 'laid-in';
@@ -40,7 +38,7 @@ export async function importFiles(
     });
   const set = dataSetOf(name, slot);
   const before = newestBackup(peer.state().dataSets.get(set));
-  if (before !== undefined) await fetchSnapshot(ctx, before, signal);
+  if (before !== undefined) await ctx.blobs.get(before, signal);
   const held = before === undefined ? [] : await trees.parts(before.root, signal);
   const declared = [
     ...(runtime === 'process' ? ['work'] : []),
@@ -49,13 +47,16 @@ export async function importFiles(
   ];
   // Saved process memory is dropped, because it would not match the changed files.
   const all = [...new Set([...held, ...declared, ...names])].filter((name) => name !== 'memory');
-  return await inScratch(ctx, all, async (parts, dir) => {
+  return await ctx.blobs.inScratch(all, async (parts, dir) => {
     if (before !== undefined && onNewest) await trees.restore(before.root, parts, signal);
     for (const { path } of parts) await mkdir(path, { recursive: true });
     await change(parts, dir);
-    const taken = await trees.capture({ set: SCAN_CACHE, parts, previous: null }, signal);
-    const holders = await replicateSnapshot(ctx, set, taken.root, policy.copies, signal);
-    const { root, files, sizeBytes, newBytes } = taken;
+    const placement = { key: set, copies: policy.copies, previous: before?.holders };
+    const { root, files, sizeBytes, newBytes, holders } = await ctx.blobs.put(
+      { set: SCAN_CACHE, parts, previous: null },
+      placement,
+      signal,
+    );
     const at = clock.wall();
     const by = peer.self;
     const backup: TakenBackup = {

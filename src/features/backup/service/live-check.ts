@@ -8,14 +8,13 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { MonoMs } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { DataPart } from '../../../ports/data-trees.ts';
+import { commit } from '../../../services/commit.ts';
 import { recordLiveCheck } from '../core-checks.ts';
-import { backUp, commit } from './back-up.ts';
+import { backUp } from './back-up.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
 import { instantNow } from './instant.ts';
 import { isInUse } from './orphaned-data.ts';
-import { withRefetch } from '../../../storage/blobs/refetch-damaged.ts';
-import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 
 // Compares backups with the volumes on this machine: on request, and in the background.
 
@@ -59,8 +58,8 @@ export async function checkLive(
     ...(inBackground && { bytesPerSecond: BACKGROUND_BYTES_PER_SECOND }),
   };
   let result: LiveCheck | undefined;
-  await withRefetch(ctx, backup.root, signal, async () => {
-    await fetchSnapshot(ctx, backup, signal);
+  await ctx.blobs.withRefetch(backup.root, signal, async () => {
+    await ctx.blobs.get(backup, signal);
     const found = await ctx.trees.compareLive(request, signal);
     result = { ...found, root: backup.root, at: clock.wall(), by: peer.self };
   });

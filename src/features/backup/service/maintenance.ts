@@ -2,7 +2,6 @@ import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { newestBackup } from '../../../model/backups.ts';
 import type { MonoMs } from '../../../model/ids.ts';
 import { backUpBetweenRuns } from './between-runs.ts';
-import { type CollectionDeps, collectChunks } from '../../../storage/blobs/garbage-collection.ts';
 import { handOverOwed } from './hand-over.ts';
 import { createHoldingsCheck } from './holdings-check.ts';
 import { reconcileOrphanedData } from './orphaned-data.ts';
@@ -20,11 +19,13 @@ const ROUNDS_PER_SCRUB = 6;
 /** Bytes verified per scrub. At this rate a terabyte takes about six weeks, and the disk stays mostly idle. */
 const SCRUB_BYTES = 16 * 1024 * 1024;
 
-export interface Maintenance {
-  stop(): Promise<void>;
+interface MaintenanceDeps {
+  /** Resolves with whether the local records include every commit made before the call. */
+  readonly current: () => Promise<boolean>;
+  readonly isBackingUp: () => boolean;
 }
 
-export function startMaintenance(ctx: BackupContext, deps: CollectionDeps): Maintenance {
+export function startMaintenance(ctx: BackupContext, deps: MaintenanceDeps): { stop(): Promise<void> } {
   const closing = new AbortController();
   const { signal } = closing;
   const trials = createTrials(ctx, signal);
@@ -72,18 +73,18 @@ function isFailoverTarget({ peer }: BackupContext): boolean {
 /** Returns a function that runs one round. It yields false if there is no data or the records may be stale. */
 export function createRounds(
   ctx: BackupContext,
-  deps: CollectionDeps,
+  deps: MaintenanceDeps,
   signal: AbortSignal,
 ): (due: { readonly scrub: boolean; readonly collect: boolean }) => Promise<boolean> {
   const refreshStandbys = createStandbys(ctx, signal);
-  const thin = createThinning(ctx, () => collectChunks(ctx, deps, signal), signal);
+  const thin = createThinning(ctx, () => ctx.blobs.collect(signal), signal);
   const checkHoldings = createHoldingsCheck(ctx, signal);
   let scrubbed: string | null = null;
   let damaged = 0;
 
   /** With `again`, also retries damaged chunks that could not be refetched earlier. */
   async function scrub(again: boolean): Promise<void> {
-    const { next, spoiled } = await ctx.store.scrub(scrubbed, SCRUB_BYTES, signal);
+    const { next, spoiled } = await ctx.blobs.scrub(scrubbed, SCRUB_BYTES, signal);
     scrubbed = next;
     if (spoiled.length > damaged)
       ctx.log.error({ chunks: spoiled.length }, 'damaged chunks were found on this disk; they are fetched again');
@@ -94,9 +95,7 @@ export function createRounds(
   return async (due) => {
     await handOverOwed(ctx, signal);
     const keepsData =
-      (due.collect && ctx.chunkUsers?.some((user) => user.inUse())) ||
-      ctx.peer.state().dataSets.size > 0 ||
-      (await ctx.local.stamps()).length > 0;
+      (due.collect && ctx.blobs.inUse()) || ctx.peer.state().dataSets.size > 0 || (await ctx.local.stamps()).length > 0;
     // Move or delete data only on current records: a holder that has just returned does not know about its successor
     // yet.
     if (!keepsData || !(await deps.current())) return false;
@@ -108,7 +107,7 @@ export function createRounds(
     await checkHoldings(due.scrub);
     await repairBackups(ctx, signal);
     if (due.scrub || due.collect) await scrub(due.collect);
-    if (due.collect && !deps.isBackingUp()) await collectChunks(ctx, deps, signal);
+    if (due.collect && !deps.isBackingUp()) await ctx.blobs.collect(signal);
     return true;
   };
 }

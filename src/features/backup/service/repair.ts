@@ -3,9 +3,7 @@ import { DEFAULT_COPIES, runsOn as runnerOf } from '../../../core/backup/recover
 import { backupsHeldBy, type Repair, repairNeeded } from '../../../core/backup/repair.ts';
 import type { DataSetRecord } from '../../../model/backups.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { askedLately } from '../../../storage/transfer/chunk-exchange.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 
 /** A holder that has been down for less than this is not replaced, because it still has its chunks when it returns. */
 const REPLACE_AFTER_MS = 10_000;
@@ -32,9 +30,11 @@ export async function repairBackups(ctx: BackupContext, signal: AbortSignal): Pr
 export async function refillBackups(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   for (const backup of backupsHeldBy(ctx.peer.state(), ctx.peer.self)) {
     signal.throwIfAborted();
-    await fetchSnapshot(ctx, backup, signal).catch((error: unknown) =>
-      ctx.log.warn({ root: backup.root, error: String(error) }, 'a damaged backup could not be refetched yet'),
-    );
+    await ctx.blobs
+      .get(backup, signal)
+      .catch((error: unknown) =>
+        ctx.log.warn({ root: backup.root, error: String(error) }, 'a damaged backup could not be refetched yet'),
+      );
   }
 }
 
@@ -50,7 +50,7 @@ async function repairSet(
   healthy: ReadonlySet<NodeId>,
   signal: AbortSignal,
 ): Promise<void> {
-  const { peer, exchange, log, clock, newcomers } = ctx;
+  const { peer, blobs, log, clock } = ctx;
   const task = peer.state().tasks.get(set.taskId);
   const runsOn = runnerOf(peer.state(), set);
   const needed = repairNeeded(set, healthy, task?.spec.backup?.copies ?? DEFAULT_COPIES, runsOn);
@@ -61,16 +61,8 @@ async function repairSet(
     if (responsible !== peer.self) continue;
     const candidates = storeCandidates(peer.state(), peer.facts(), (id) => peer.members().get(id)?.status === 'alive');
     const exclude = new Set(runsOn === null || stranded.length > 0 ? from : [...from, runsOn]);
-    const added: NodeId[] = [];
-    const begun = clock.mono();
-    for (const to of holdersFor(set.id, candidates, missing, exclude)) {
-      if (newcomers.isComing(set.id, to)) continue;
-      // A failed push may have set a damaged chunk aside; this replaces it for the next attempt.
-      await fetchSnapshot(ctx, { root, holders: from }, signal);
-      await newcomers.bring(set.id, to, () => exchange.push(root, to, signal));
-      added.push(to);
-    }
-    await askedLately(clock, begun, () => Promise.all(added.map((to) => exchange.push(root, to, signal))));
+    const targets = holdersFor(set.id, candidates, missing, exclude);
+    const added = await blobs.addHolders({ root, holders: from }, set.id, targets, signal);
     if (added.length === 0) continue;
     const holders = [...from, ...added];
     const done = await ctx.propose({

@@ -25,10 +25,8 @@ import {
   withRemovedVolumes,
 } from './image-parts.ts';
 import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts';
-import { withRefetch } from '../../../storage/blobs/refetch-damaged.ts';
 import { confirmLocalData, type Purpose, restoreAndConfirm } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot } from '../../../storage/blobs/scratch.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 
 // Puts a replica's data in place before the replica starts, by reusing local data or restoring a backup.
@@ -184,7 +182,7 @@ export async function prefetchData(
   await ctx.locks[purpose === 'soon' ? 'soon' : 'run'](
     set,
     closing,
-    (signal) => withRefetch(ctx, root, signal, () => retryWithImageParts(ctx, root, signal, () => work(signal))),
+    (signal) => ctx.blobs.withRefetch(root, signal, () => retryWithImageParts(ctx, root, signal, () => work(signal))),
     // A scrub is slow, so it gets no aim: a start cancels it instead of waiting.
     purpose === 'scrub' ? undefined : root,
   );
@@ -247,7 +245,7 @@ async function restoreBase(
   const over = new AbortController();
   const from = { root: base.root, holders: [...now, ...base.holders] };
   let fetchMs: number | undefined;
-  const fetching = fetchSnapshot(ctx, from, AbortSignal.any([signal, over.signal]), onBytes).then((bytes) => {
+  const fetching = ctx.blobs.get(from, AbortSignal.any([signal, over.signal]), onBytes).then((bytes) => {
     fetchMs = Math.round(clock.mono() - begun);
     if (base.sizeBytes >= LARGE_BYTES) onProgress(`restoring its data, ${formatBytes(base.sizeBytes)}`);
     return bytes;

@@ -18,7 +18,7 @@ const FIRST_SCRUB_MS = 300_000;
 const SHARE = 0.1;
 
 export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => Promise<void> {
-  const { peer, clock, store, log } = ctx;
+  const { peer, clock, blobs, log } = ctx;
   const idleUntil = new Map<DataSetId, MonoMs>();
   const scrubsAt = new Map<DataSetId, number>();
   /** Scrubs of all standbys together take a twentieth of the time at most. */
@@ -26,7 +26,7 @@ export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => P
 
   async function refresh(set: DataSetRecord): Promise<void> {
     const { id } = set;
-    const { freeBytes } = await store.usage(signal);
+    const { freeBytes } = await blobs.usage(signal);
     if ((newestBackup(set)?.sizeBytes ?? 0) > SHARE * freeBytes) return;
     const begun = clock.mono();
     const scrubAt = scrubsAt.get(id) ?? begun + FIRST_SCRUB_MS;

@@ -2,7 +2,7 @@ import { everySecond, thinnable } from '../../../core/backup/retention.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import type { BackupRecord, DataSetId } from '../../../model/backups.ts';
 import type { ChunkUsage } from '../../../ports/chunk-store.ts';
-import { commit } from './back-up.ts';
+import { commit } from '../../../services/commit.ts';
 import type { BackupContext } from './context.ts';
 
 // Thins tiered history while this machine's chunk store is nearly full, so that old backups do not crowd out new ones.
@@ -18,7 +18,7 @@ const CHECK_EVERY_MS = 60_000;
 const PAUSE_AFTER_PASS_MS = 5 * 60_000;
 
 type Deps = Pick<BackupContext, 'peer' | 'propose' | 'clock'> & {
-  readonly store: Pick<BackupContext['store'], 'usage'>;
+  readonly blobs: Pick<BackupContext['blobs'], 'usage'>;
 };
 
 interface History {
@@ -49,12 +49,12 @@ function historiesHere({ peer }: Deps): History[] {
 
 /** Returns a function to call in every maintenance round. Errors of `collect`, the garbage collector, propagate. */
 export function createThinning(deps: Deps, collect: () => Promise<void>, signal: AbortSignal): () => Promise<void> {
-  const { peer, store, clock } = deps;
+  const { peer, blobs, clock } = deps;
   let dueAt = Number.NEGATIVE_INFINITY;
 
   return async () => {
     if (clock.mono() < dueAt) return;
-    if (historiesHere(deps).length === 0 || !needsThinning(await store.usage(signal))) {
+    if (historiesHere(deps).length === 0 || !needsThinning(await blobs.usage(signal))) {
       dueAt = clock.mono() + CHECK_EVERY_MS;
       return;
     }
@@ -63,7 +63,7 @@ export function createThinning(deps: Deps, collect: () => Promise<void>, signal:
     dueAt = clock.mono() + PAUSE_AFTER_PASS_MS;
     const thinned = new Set<DataSetId>();
     while (thinned.size < SETS_PER_PASS) {
-      const usage = await store.usage(signal);
+      const usage = await blobs.usage(signal);
       const next = historiesHere(deps).find(
         (history) => !thinned.has(history.set) && total(history, 'sizeBytes') >= WORTHWHILE_SHARE * usage.usedBytes,
       );

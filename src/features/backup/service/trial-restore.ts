@@ -3,7 +3,6 @@ import { type BackupRecord, type DataSetRecord, newestBackup, type VerifiedResto
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { BackupContext } from './context.ts';
-import { fetchSnapshot, inScratch } from '../../../storage/blobs/scratch.ts';
 
 // Verifies a backup by restoring it into a scratch directory on one of its holders.
 
@@ -50,8 +49,8 @@ async function restoreAndCompare(
   let ms = 0;
   let error = '';
   try {
-    await fetchSnapshot(ctx, backup, signal);
-    error = await inScratch(ctx, await trees.parts(root, signal), async (parts) => {
+    await ctx.blobs.get(backup, signal);
+    error = await ctx.blobs.inScratch(await trees.parts(root, signal), async (parts) => {
       const begun = clock.mono();
       await trees.restore(root, parts, signal);
       ms = Math.max(1, Math.round(clock.mono() - begun));
@@ -87,7 +86,7 @@ export function createTrials(
     const begun = clock.mono();
     const signal = AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]);
     try {
-      const { availableBytes } = await ctx.store.usage(signal);
+      const { availableBytes } = await ctx.blobs.usage(signal);
       if ((newestBackup(set)?.sizeBytes ?? 0) < availableBytes) await tryRestore(ctx, set, signal);
     } catch (error) {
       if (!closing.aborted) log.debug({ set: set.id, error: String(error) }, 'trial restore postponed');

@@ -1,11 +1,8 @@
-import { holdersFor, storeCandidates } from '../../../core/backup/holders.ts';
+import { storeCandidates } from '../../../core/backup/holders.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
-import type { ChunkId, DataSetId } from '../../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import type { ChunkStore } from '../../../ports/chunk-store.ts';
-import { setDamagedAside } from '../../../storage/blobs/refetch-damaged.ts';
-import { createChunkExchange } from '../../../storage/transfer/chunk-exchange.ts';
+import type { BlobService } from '../../../storage/blobs/types.ts';
 import type { FeatureContext } from '../../context.ts';
 import { allRuns, setHolders } from '../core/commands.ts';
 import { chunksOf, type FileSet, type StoredFile } from '../model.ts';
@@ -16,23 +13,9 @@ const CANDIDATES = 4;
 export type RunFiles = ReturnType<typeof createRunFiles>;
 
 /** Moves the files of runs between chunk stores. */
-export function createRunFiles({ driver, transport, clock }: FeatureContext, store: ChunkStore) {
+export function createRunFiles({ driver, clock }: FeatureContext, blobs: BlobService) {
   const { peer } = driver;
   const isAlive = (id: NodeId): boolean => id === peer.self || peer.members().get(id)?.status === 'alive';
-  const bounded = (signal: AbortSignal) => AbortSignal.any([signal, AbortSignal.timeout(TRANSFER_MS)]);
-  /** The record lists the chunks, so there is no tree to walk. */
-  const exchangeOf = (ids: readonly ChunkId[]) =>
-    createChunkExchange({
-      transport,
-      store,
-      clock,
-      trees: {
-        prewarm: async () => {},
-        async *chunksOf() {
-          yield ids;
-        },
-      },
-    });
 
   /** Copies local files to a second machine. One copy is enough only where the cluster has no other active machine. */
   async function replicate(files: StoredFile[], signal: AbortSignal): Promise<FileSet> {
@@ -43,16 +26,14 @@ export function createRunFiles({ driver, transport, clock }: FeatureContext, sto
       (one) => one.nodeId !== peer.self && one.availability === 'active',
     );
     if (!hasOthers) return { files, holders: [peer.self] };
-    const candidates = storeCandidates(peer.state(), peer.facts(), isAlive);
     let reason = 'none is reachable';
-    for (const to of holdersFor(String(first) as DataSetId, candidates, CANDIDATES, new Set([peer.self]))) {
-      try {
-        await exchangeOf(ids).push(first, to, bounded(signal));
-        return { files, holders: [peer.self, to] };
-      } catch (error) {
-        signal.throwIfAborted();
-        reason = toTaskOrgError(error).message;
-      }
+    try {
+      const attempts = { max: CANDIDATES, timeoutMs: TRANSFER_MS };
+      const holders = await blobs.keepCopies(ids, { key: first, copies: 1, attempts }, signal);
+      if (holders.length > 1) return { files, holders };
+    } catch (error) {
+      signal.throwIfAborted();
+      reason = toTaskOrgError(toTaskOrgError(error).cause).message;
     }
     throw new TaskOrgError('unreachable', `no second machine stored the files: ${reason}`, {
       retryable: true,
@@ -61,14 +42,10 @@ export function createRunFiles({ driver, transport, clock }: FeatureContext, sto
   }
 
   async function fetch({ files, holders }: FileSet, signal: AbortSignal): Promise<void> {
-    const ids = chunksOf(files);
-    if (ids[0] === undefined) return;
-    await setDamagedAside(store, ids, signal);
     try {
-      await exchangeOf(ids).fetch(
-        ids[0],
-        holders.filter((id) => id !== peer.self && isAlive(id)),
-        bounded(signal),
+      await blobs.get(
+        { chunks: chunksOf(files), holders },
+        AbortSignal.any([signal, AbortSignal.timeout(TRANSFER_MS)]),
       );
     } catch (cause) {
       if (toTaskOrgError(cause).code !== 'not_found') throw cause;

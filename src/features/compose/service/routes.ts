@@ -6,9 +6,8 @@ import { errors, query } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
-import type { BackupContext } from '../../backup/service/context.ts';
 import { storedVolumes } from '../../mounts/plan.ts';
-import { arrangeVolumes } from '../../mounts/stored-volumes.ts';
+import type { MountService } from '../../mounts/service.ts';
 import { StackName } from '../model.ts';
 import {
   ComposeText,
@@ -27,9 +26,11 @@ type Named = { Params: { name: string } };
 const params = Type.Object({ name: StackName });
 const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.map(({ spec }) => spec.name) });
 
-export function stackRoutes(app: FastifyInstance, api: ApiContext, backups: BackupContext): void {
+export type ArrangeVolumes = MountService['arrangeVolumes'];
+
+export function stackRoutes(app: FastifyInstance, api: ApiContext, arrangeVolumes: ArrangeVolumes): void {
   readRoutes(app, api);
-  deployRoutes(app, api, backups);
+  deployRoutes(app, api, arrangeVolumes);
   const response = { 200: StackChange, ...errors };
   const querystring = query({
     volumes: Type.Optional(Type.Boolean({ description: 'also delete its data and backups' })),
@@ -80,7 +81,7 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
   );
 }
 
-function deployRoutes(app: FastifyInstance, api: ApiContext, backups: BackupContext): void {
+function deployRoutes(app: FastifyInstance, api: ApiContext, arrangeVolumes: ArrangeVolumes): void {
   const response = { 200: DeployView, ...errors };
   app.put<Named & { Body: DeployRequest }>(
     '/stacks/:name',
@@ -101,7 +102,7 @@ function deployRoutes(app: FastifyInstance, api: ApiContext, backups: BackupCont
         values,
       };
       const result = await deploy(api, name, request, () =>
-        arrangeVolumes(backups, name, storedVolumes(holdings), whileWaited(reply)),
+        arrangeVolumes(name, storedVolumes(holdings), whileWaited(reply)),
       );
       return { ...result, warnings: [...warnings, ...result.warnings], mounts };
     },

@@ -1,0 +1,6 @@
+import type { PeerDriver } from '../../driver/peer-driver.ts';
+import type { BlobService } from '../../storage/blobs/types.ts';
+import type { FeatureContext } from '../context.ts';
+
+export type MountContext = Pick<PeerDriver, 'peer' | 'propose'> &
+  Pick<FeatureContext, 'runtime' | 'clock' | 'log'> & { readonly blobs: BlobService };

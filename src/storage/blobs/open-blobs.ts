@@ -1,0 +1,90 @@
+import { rm } from 'node:fs/promises';
+import { availableParallelism } from 'node:os';
+import { dirname, join } from 'node:path';
+import type { PeerSettings } from '../../model/config-schema.ts';
+import type { ImageStore } from '../../ports/images.ts';
+import type { Transport } from '../../ports/transport.ts';
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
+import { openChunkStore } from '../chunks/chunk-store.ts';
+import { steadyTime } from '../chunks/steady-time.ts';
+import { openImageStore } from '../images/image-store.ts';
+import { openDirectoryTrees } from '../snapshots/directory-trees.ts';
+import { createChunkExchange, METHOD_DIRECT } from '../transfer/chunk-exchange.ts';
+import { createDirectChannel } from '../transfer/direct-channel.ts';
+import { directListen } from '../transfer/direct-server.ts';
+import { createBlobService } from './blob-service.ts';
+import { makeScratchDir } from './scratch.ts';
+import type { BlobDeps, BlobService } from './types.ts';
+
+export interface AgentBlobs extends BlobService, FeatureService {
+  /** Opens the same store on a worker thread (`openChunkFiles`), which is where a feature puts and reads plain chunks. */
+  readonly chunkOptions: ChunkFilesOptions;
+  /** Empty temporary stores for data that is encrypted with another cluster's keys. Closing one deletes it. */
+  readonly foreign: {
+    chunks(dataKeys: readonly Uint8Array[]): Promise<ForeignChunks>;
+    images(dataKeys: readonly Uint8Array[]): Promise<Pick<ImageStore, 'prepare' | 'accept' | 'load' | 'close'>>;
+  };
+}
+
+export type ForeignChunks = Pick<BlobDeps, 'store' | 'trees'> & { close(): Promise<void> };
+
+/** Opens this machine's stores and empties the scratch directory. Worker threads start on first use. */
+export async function openBlobs(
+  deps: Pick<BlobDeps, 'peer' | 'isCurrent' | 'clock' | 'log'> & {
+    readonly dataDir: string;
+    readonly dataKeys: readonly Uint8Array[];
+    readonly settings: PeerSettings;
+    readonly transport: Transport;
+  },
+): Promise<AgentBlobs> {
+  const { dataDir, dataKeys, settings, transport, clock, log } = deps;
+  const limits = { quotaBytes: settings.data.quotaBytes || null, ballastBytes: settings.data.keepFreeBytes || null };
+  const dir = join(dataDir, 'chunks');
+  const chunkOptions = { dir, steadyMs: steadyTime(dir), dataKeys, ...limits };
+  const scratchDir = join(dataDir, 'scratch');
+  await rm(scratchDir, { recursive: true, force: true });
+  const store = openChunkStore({ ...chunkOptions, direct: directListen(settings.listen, 1) });
+  const trees = openTrees(chunkOptions);
+  const direct = createDirectChannel({ transport, chunks: store, clock, method: METHOD_DIRECT, log });
+  const exchange = createChunkExchange({ transport, store, trees, clock, direct });
+
+  async function temporary(dataKeys: readonly Uint8Array[]) {
+    const parent = await makeScratchDir(scratchDir, 'f-');
+    const options = { dir: join(parent, 'chunks'), dataKeys, ...limits, isCache: true };
+    return { options, remove: () => rm(parent, { recursive: true, force: true }) };
+  }
+
+  return {
+    ...createBlobService({ ...deps, store, trees, exchange, scratchDir }),
+    chunkOptions,
+    foreign: {
+      chunks: async (keys) => {
+        const { options, remove } = await temporary(keys);
+        const [store, trees] = [openChunkStore(options), openTrees(options)];
+        return { store, trees, close: () => Promise.all([trees.close(), store.close()]).then(remove) };
+      },
+      images: async (keys) => {
+        const { options, remove } = await temporary(keys);
+        const images = openImageStore({ blocks: options });
+        return {
+          prepare: (...args) => images.prepare(...args),
+          accept: (...args) => images.accept(...args),
+          load: (...args) => images.load(...args),
+          close: () => images.close().then(remove),
+        };
+      },
+    },
+    onRequest: exchange.onRequest,
+    onStream: exchange.onStream,
+    stop: () => trees.close().then(() => store.close()),
+  };
+}
+
+const openTrees = (chunks: ChunkFilesOptions) =>
+  openDirectoryTrees({
+    dir: join(dirname(chunks.dir), 'trees'),
+    chunks,
+    captures: 1,
+    restorers: availableParallelism(),
+  });

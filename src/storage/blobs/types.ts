@@ -1,0 +1,84 @@
+import type { Peer } from '../../core/peer/peer.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { ChunkStore } from '../../ports/chunk-store.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { Capture, CaptureRequest, DataPart, DataTrees } from '../../ports/data-trees.ts';
+import type { Log } from '../../ports/log.ts';
+import type { ChunkExchange, Content } from '../transfer/chunk-exchange.ts';
+
+export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'> {
+  /** Captures, restores and reads snapshots in the local store. A read fetches a damaged chunk again and continues. */
+  readonly trees: DataTrees;
+  /** Captures directories as a snapshot, then calls `keepCopies`. */
+  put(request: CaptureRequest, placement: Placement, signal: AbortSignal): Promise<Capture & { holders: NodeId[] }>;
+  /** Makes the blob complete in the local store. Returns the bytes fetched. Throws not_found if no reachable machine has a chunk. */
+  get(blob: StoredBlob, signal: AbortSignal, onBytes?: (bytes: number) => void): Promise<number>;
+  /**
+   * Copies local content to other machines, replacing those that fail with the next best. Returns the machines that hold it durably,
+   * this one first; they may be fewer than requested. Throws only if machines were tried and all failed, with the last failure as `cause`.
+   */
+  keepCopies(content: Content, placement: Placement, signal: AbortSignal): Promise<NodeId[]>;
+  /** Copies a snapshot to the given machines, except those that are already receiving the data of `key`. Returns the new holders. */
+  addHolders(snapshot: StoredSnapshot, key: string, to: readonly NodeId[], signal: AbortSignal): Promise<NodeId[]>;
+  /** Declares what a feature still needs. A blob is released when no user lists it any more. */
+  register(user: BlobUser): void;
+  /** Whether any user has data, so that collecting is worthwhile. */
+  inUse(): boolean;
+  /**
+   * Deletes released chunks. Throws busy while a user is writing and no_quorum without current records. Also throws if the index of a
+   * snapshot held here is damaged, because the chunks below it would look like garbage.
+   */
+  collect(signal: AbortSignal): Promise<void>;
+  /**
+   * Repeats `work` after it met a damaged chunk, and verifies the whole snapshot before each retry. It is for work that calls `get`
+   * itself and must be redone as a whole, such as the start of a replica with its stamps.
+   */
+  withRefetch<T>(
+    root: ChunkId | undefined,
+    signal: AbortSignal,
+    work: () => Promise<T>,
+    onProgress?: (text: string) => void,
+  ): Promise<T>;
+  /** Runs `work` with a path for each part in a temporary directory, which is removed afterwards or, after a crash, at the next start. */
+  inScratch<T>(names: readonly string[], work: (parts: readonly DataPart[], dir: string) => Promise<T>): Promise<T>;
+}
+
+type Holders = { readonly holders: readonly NodeId[] };
+export type StoredSnapshot = Holders & { readonly root: ChunkId };
+export type StoredBlob = StoredSnapshot | (Holders & { readonly chunks: readonly ChunkId[] });
+
+export interface Placement {
+  /** Ranks the machines, so that successive versions of the same data go to the same ones. */
+  readonly key: string;
+  /** Not counting this machine. */
+  readonly copies: number;
+  /** The holders of the previous version. They are preferred, because they need only the difference. */
+  readonly previous?: readonly NodeId[] | undefined;
+  /** Limits how many machines are tried, and for how long each. */
+  readonly attempts?: { readonly max: number; readonly timeoutMs: number };
+}
+
+/** A feature that keeps blobs. */
+export interface BlobUser {
+  inUse(): boolean;
+  /** True while it stores chunks that it cannot list yet. */
+  isWriting?(): boolean;
+  chunks?(): readonly ChunkId[];
+  /** The snapshots that it needs, similar ones next to each other. `held` are those that must be complete on this machine. */
+  snapshots?(): Promise<{ readonly roots: Iterable<ChunkId>; readonly held: ReadonlySet<ChunkId> }>;
+  /** The machines from which a damaged chunk of one of its snapshots can be fetched. */
+  holdersOf?(root: ChunkId): readonly NodeId[];
+}
+
+export interface BlobDeps {
+  readonly peer: Pick<Peer, 'self' | 'state' | 'members' | 'facts'>;
+  /** Resolves with whether the local records include every commit made before the call. */
+  readonly isCurrent: () => Promise<boolean>;
+  readonly store: ChunkStore;
+  readonly trees: DataTrees;
+  readonly exchange: ChunkExchange;
+  readonly scratchDir: string;
+  readonly clock: Clock;
+  readonly log: Log;
+}
