@@ -11,8 +11,9 @@ import { createImageService, type ImageService } from './images/start.ts';
 import { SidecarService } from './sidecar/service.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
 import { createRolloutService } from './rollout/service.ts';
+import { dataOwnersOf } from './compose/model.ts';
 import { createComposeService } from './compose/service.ts';
-import { createHostAccessService, type HostAccessService } from './host-access/service.ts';
+import { createHostAccessService, enforceAllowList, type HostAccessService } from './host-access/service.ts';
 import { hasSecret } from './secrets/model.ts';
 import { createSecretService } from './secrets/service.ts';
 import { createJobService } from './jobs/service.ts';
@@ -41,9 +42,10 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const images = createImageService(ctx, secrets.registryLogin);
   const backup = await createBackupService(ctx, blobs, {
     fetchImage: (spec, signal) => images.tasks.fetch(spec, signal),
-    withSecrets: secrets.withSecrets,
+    withAccess: async (replica, work) =>
+      secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, ctx.settings.allow) }, work),
   });
-  const mounts = createMountService(ctx, blobs, backup);
+  const mounts = createMountService(ctx, blobs, backup, dataOwnersOf);
   const network = await createNetworkService(ctx);
   const telemetry = createTelemetryService(ctx);
   const chains = createChainService(ctx, { telemetry, images });

@@ -20,7 +20,6 @@ import type { FeatureContext } from '../context.ts';
 import { backupRoutes } from './routes/index.ts';
 import { runPrefetches } from './service/prefetch.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
-import { enforceAllowList } from '../host-access/enforce.ts';
 
 export interface BackupService extends FeatureService {
   readonly drills: AgentDrills;
@@ -36,16 +35,16 @@ export interface BackupService extends FeatureService {
   importFiles(task: TaskRecord, slot: number, change: FileImport, signal: AbortSignal): ReturnType<typeof importFiles>;
 }
 
-/** A drill starts a replica, so it needs the task's image and secrets. */
+/** A drill starts a replica, so it needs the task's image, host access and secrets. */
 interface DrillDeps {
   readonly fetchImage: DrillTools['bringImage'];
-  readonly withSecrets: NonNullable<DrillTools['withAccess']>;
+  readonly withAccess: NonNullable<DrillTools['withAccess']>;
 }
 
 export async function createBackupService(
   deps: FeatureContext,
   blobs: BlobService,
-  { fetchImage, withSecrets }: DrillDeps,
+  { fetchImage, withAccess }: DrillDeps,
 ): Promise<BackupService> {
   const { dataDir, clusterId, driver, transport, clock, log } = deps;
   const ctx: BackupContext = {
@@ -76,8 +75,7 @@ export async function createBackupService(
     ctx,
     current,
     boot: deps.supervisor,
-    withAccess: async (replica, work) =>
-      withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, deps.settings.allow) }, work),
+    withAccess,
     bringImage: fetchImage,
   });
   const remote = createRemoteData({ ctx, scheduler, drills, transport, current });

@@ -51,3 +51,6 @@ export const stackTasks = (state: Pick<ClusterState, 'tasks'>, stack: string): T
   [...state.tasks.values()]
     .filter((task) => task.spec.stack === stack)
     .sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1));
+
+export const dataOwnersOf = (state: ClusterState, stack: string): readonly string[] =>
+  stacks.get(state, stack)?.dataOwners ?? [];

@@ -12,6 +12,8 @@ import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { enforceAllowList, localPath } from './enforce.ts';
 
+export { enforceAllowList };
+
 const SCAN_EVERY_MS = 1000;
 
 export interface HostAccessService extends FeatureService {

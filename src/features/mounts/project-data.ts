@@ -1,6 +1,5 @@
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import type { MountContext } from './context.ts';
-import { stackTasks, stacks } from '../compose/model.ts';
 import { newestOf, partsIn } from './stored-volumes.ts';
 
 /**
@@ -9,8 +8,10 @@ import { newestOf, partsIn } from './stored-volumes.ts';
  */
 export async function volumesWithData(ctx: MountContext, project: string, signal: AbortSignal): Promise<string[]> {
   const state = ctx.peer.state();
-  const volumes = stackTasks(state, project).flatMap(({ spec }) => ownDataVolumes(spec).map(({ name }) => name));
-  for (const owner of stacks.get(state, project)?.dataOwners ?? []) {
+  const volumes = [...state.tasks.values()]
+    .filter(({ spec }) => spec.stack === project)
+    .flatMap(({ spec }) => ownDataVolumes(spec).map(({ name }) => name));
+  for (const owner of ctx.dataOwnersOf(state, project)) {
     if (state.taskNames.has(owner)) continue;
     const parts = await partsIn(ctx, newestOf(ctx, owner), signal);
     volumes.push(...parts.flatMap((part) => /^volume\/(.+)/.exec(part)?.[1] ?? []));

@@ -26,8 +26,9 @@ export function createMountService(
   { driver, runtime, clock, log }: FeatureContext,
   blobs: BlobService,
   { hooks, groupWriters: writers, withLock }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock'>,
+  dataOwnersOf: MountContext['dataOwnersOf'],
 ): MountService {
-  const ctx: MountContext = { peer: driver.peer, propose: driver.propose, runtime, blobs, clock, log };
+  const ctx: MountContext = { peer: driver.peer, propose: driver.propose, runtime, blobs, clock, log, dataOwnersOf };
   return {
     arrangeVolumes: arrangeVolumes.bind(null, ctx),
     replaceParts: replaceParts.bind(null, ctx),
