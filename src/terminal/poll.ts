@@ -1,5 +1,3 @@
-import { setTimeout as delay } from 'node:timers/promises';
-
 /** Paces a command that waits: `for (const poll = new Poll(100, timeoutMs); ; await poll.pause())`. */
 export class Poll {
   readonly #intervalMs: number;
@@ -21,7 +19,7 @@ export class Poll {
   }
 
   pause(): Promise<void> {
-    return delay(this.#intervalMs);
+    return new Promise((resolve) => setTimeout(resolve, this.#intervalMs));
   }
 
   /** For a timeout that counts from the last progress. */
