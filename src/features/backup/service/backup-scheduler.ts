@@ -81,10 +81,7 @@ interface Entry {
   capture?: LastCapture;
   needsRescan?: boolean;
   dueAt: MonoMs;
-  work: { readonly done: Promise<BackupRecord>; readonly cancel: AbortController } | undefined;
 }
-
-const isIdle = (e: Entry): boolean => e.isRunning && e.work === undefined;
 
 export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreReporter): BackupScheduler {
   const { peer, local, clock, log } = ctx;
@@ -96,7 +93,9 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   const closing = new AbortController();
   const reportImageVolumes = createImageVolumeReporter(ctx, closing.signal);
   let cancelTimer: (() => void) | undefined;
-  let inProgress = 0;
+  /** Kept apart from the entries, because a backup outlives its entry if the replica's generation changes. */
+  const inProgress = new Map<DataSetId, { readonly done: Promise<BackupRecord>; readonly cancel: AbortController }>();
+  const isIdle = (e: Entry): boolean => e.isRunning && !inProgress.has(e.of.set);
 
   /** The running or stopping replicas on this machine that have a backup policy. */
   function presentReplicas(): Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }> {
@@ -140,7 +139,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       }
       const firstMs = peer.state().dataSets.has(set) ? BACKUP_AFTER_START_MS : FIRST_BACKUP_MS;
       const dueAt = (clock.mono() + Math.min(firstMs, of.policy.everyMs)) as MonoMs;
-      entries.set(set, { of, isRunning, dueAt, work: known?.work, status: { at: null, error: '' } });
+      entries.set(set, { of, isRunning, dueAt, status: { at: null, error: '' } });
     }
     arm();
   }
@@ -148,7 +147,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   function arm(): void {
     cancelTimer?.();
     cancelTimer = undefined;
-    if (closing.signal.aborted || inProgress >= MAX_CONCURRENT) return;
+    if (closing.signal.aborted || inProgress.size >= MAX_CONCURRENT) return;
     const due = [...entries.values()].filter(isIdle).map((e) => e.dueAt);
     if (due.length > 0) cancelTimer = clock.at(Math.min(...due) as MonoMs, beginDue);
   }
@@ -157,7 +156,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const now = clock.mono();
     const due = [...entries.values()].filter((e) => isIdle(e) && e.dueAt <= now);
     for (const entry of due.sort((a, b) => a.dueAt - b.dueAt)) {
-      if (inProgress >= MAX_CONCURRENT) break;
+      if (inProgress.size >= MAX_CONCURRENT) break;
       begin(entry).catch((error: unknown) => {
         if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
           log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; retrying at the next interval');
@@ -169,7 +168,6 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   function begin(entry: Entry, memory = entry.of.policy.what?.includes('memory')): Promise<BackupRecord> {
     const cancel = new AbortController();
     const signal = AbortSignal.any([cancel.signal, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
-    inProgress++;
     const done = ctx.locks
       .run(entry.of.set, signal, async (s) => {
         const at = clock.wall();
@@ -198,12 +196,11 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         throw error;
       })
       .finally(() => {
-        inProgress--;
-        entry.work = undefined;
+        inProgress.delete(entry.of.set);
         entry.dueAt = (clock.mono() + entry.of.policy.everyMs) as MonoMs;
         arm();
       });
-    entry.work = { done, cancel };
+    inProgress.set(entry.of.set, { done, cancel });
     return done;
   }
 
@@ -234,8 +231,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       if (entry.of.replicaId !== replicaId) continue;
       stopping.set(replicaId, entry.of);
       entries.delete(set);
-      entry.work?.cancel.abort();
-      await entry.work?.done.catch(() => {});
+      inProgress.get(set)?.cancel.abort();
+      await inProgress.get(set)?.done.catch(() => {});
     }
     return stopping.has(replicaId);
   }
@@ -266,9 +263,10 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   }
 
   async function backUpNow(set: DataSetId, memory?: boolean): Promise<BackupRecord> {
-    const entry = need(set);
+    const requested = need(set);
     // A backup in progress may have read the files before the caller's last write.
-    while (entry.work !== undefined) await entry.work.done.catch(() => {});
+    while (inProgress.has(set)) await inProgress.get(set)?.done.catch(() => {});
+    const entry = entries.get(set) ?? requested;
     log.debug({ set, generation: formatGeneration(entry.of.replica.generation) }, 'a backup was asked for');
     const backup = await begin(entry, memory || undefined).catch((cause: unknown) => {
       if (entries.get(set) === entry && !closing.signal.aborted) throw cause;
@@ -350,11 +348,11 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       entry.dueAt = clock.mono();
       arm();
     },
-    isBackingUp: () => inProgress > 0 || stopping.size > 0,
+    isBackingUp: () => inProgress.size > 0 || stopping.size > 0,
     stop: async () => {
       closing.abort();
       cancelTimer?.();
-      await Promise.allSettled([...entries.values()].map((e) => e.work?.done));
+      await Promise.allSettled([...inProgress.values()].map(({ done }) => done));
     },
   };
 }
