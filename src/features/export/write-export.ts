@@ -246,7 +246,9 @@ async function exportData(
       if (wanted !== null && wanted.root !== root && attempt < ATTEMPTS) continue;
       const older = last?.tasks.find((t) => t.name === name)?.data.find((d) => d.slot === slot);
       const instead = older === undefined ? 'without its data' : `as of ${new Date(older.at).toISOString()}`;
-      problems.push(`${set}: ${instead}: ${message}`);
+      // Damaged data stays in the manifest, so that a restore refuses the task instead of starting it empty.
+      const isDamaged = older !== undefined && !(await copier.has(older.root));
+      problems.push(`${set}: ${instead}${isDamaged ? ', and damaged in this directory' : ''}: ${message}`);
       return older;
     }
   }

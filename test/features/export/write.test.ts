@@ -4,10 +4,11 @@ import { encode } from '@ipld/dag-cbor';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { layoutOf, pathOf } from '../../../src/storage/chunks/layout.ts';
 import type { ApiClient } from '../../../src/client/api-client.ts';
-import { chunksIn } from '../../../src/features/export/export-dir.ts';
+import { chunksIn, removeList } from '../../../src/features/export/export-dir.ts';
 import { newRecoveryKey } from '../../../src/features/export/recovery-key.ts';
 import { writeExport } from '../../../src/features/export/write-export.ts';
 import type { ChunkId } from '../../../src/model/backups.ts';
+import { chunkIdOf } from '../../../src/model/chunk-id.ts';
 import type { ExportView } from '../../../src/features/export/routes.ts';
 import { DATA_KEY, silent, type TestExport, testExport } from './directory.ts';
 
@@ -32,6 +33,21 @@ const run = (at: number, keep: number, key?: Uint8Array) => {
 };
 const names = (): string[] => readdirSync(join(made.dir, 'manifests')).sort();
 const hasChunk = (): boolean => existsSync(pathOf(layoutOf(chunksIn(made.dir)), root));
+
+it('says so if the only data left of a task is damaged in the directory', async () => {
+  const backup = { root: chunkIdOf(new Uint8Array(32)), at: MONDAY, files: 1, sizeBytes: 1, holders: [] };
+  const data = [{ slot: 0, runs: false, backup }];
+  const tasks = [{ id: 't1', name: 'db', document: { name: 'db' }, desired: 'stopped', data }];
+  const dataKeys = [Buffer.from(DATA_KEY).toString('base64url')];
+  const view = { clusterId: 'c1', at: MONDAY + DAY, dataKeys, settings: [], tasks, removed: [] };
+  const client = { get: async () => view } as unknown as ApiClient;
+  const options = { dir: made.dir, task: undefined, keep: 5, images: false, key: undefined };
+  const problems = async () => (await writeExport(client, options, silent, async () => {})).problems;
+
+  expect(await problems()).toEqual([expect.stringContaining('db.0: as of 2026-05-25T08:00:00.000Z: ')]);
+  await removeList(made.dir, root);
+  expect(await problems()).toEqual([expect.stringContaining('00.000Z, and damaged in this directory: ')]);
+});
 
 describe('old exports', () => {
   it('go with what they alone need, once there are enough newer ones', async () => {
