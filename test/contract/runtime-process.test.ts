@@ -192,9 +192,7 @@ describe('start', () => {
 describe('stop and kill', () => {
   it('signals the whole group, keeps the exit code, removes everything', async () => {
     const replica = await m.start(
-      sh(
-        `(trap 'echo child; exit 0' TERM; echo ready; while :; do sleep 100 & wait; done) & trap 'wait; echo bye; exit 7' TERM; wait`,
-      ),
+      sh(`trap 'wait; echo bye; exit 7' TERM; (trap 'echo child; exit 0' TERM; sleep 100 & echo ready; wait) & wait`),
     );
     await m.line(replica.replicaId, /ready/);
     const logs = m.line(replica.replicaId, /bye/);
