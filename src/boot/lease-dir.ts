@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
-import { accessSync, constants, mkdirSync, readFileSync, realpathSync, rmSync } from 'node:fs';
+import { accessSync, constants, mkdirSync, realpathSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { readText } from '../adapters/host/sysfs.ts';
 import { killNamed, readProcessFile } from '../adapters/process/process-file.ts';
 
 /**
@@ -12,13 +13,7 @@ export function runtimeRoots(uid: number | undefined, cgroups: string): string[]
   return ['/run/task-org', ...ownRoot];
 }
 
-function ownCgroups(): string {
-  try {
-    return readFileSync('/proc/self/cgroup', 'utf8');
-  } catch {
-    return '';
-  }
-}
+const ownCgroups = (): string => readText('/proc/self/cgroup') ?? '';
 
 /**
  * Creates the directory for the registry and the guard's files. They are rewritten at every renewal and void after a reboot,

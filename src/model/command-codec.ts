@@ -173,15 +173,6 @@ function checkCommand(value: unknown, sizeBytes: number): Checked<unknown> {
   return check === undefined ? { ok: false, error: `unknown command '${type.slice(0, 64)}'` } : check(value, sizeBytes);
 }
 
-/** Whether a command fits its schema, before it is proposed (it may come from a client or another peer). */
-export function validateCommand(
-  command: Command,
-): { readonly ok: true } | { readonly ok: false; readonly error: string } {
-  const bytes = encodeCommand(command);
-  const decoded = decodeCommand(bytes);
-  return decoded.ok ? { ok: true } : decoded;
-}
-
 function cutTexts(command: Command): Command {
   switch (command.type) {
     case 'slot.assign':

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type ChunkId, dataSetOf } from '../../src/model/backups.ts';
 import { decodeCbor, encodeCbor } from '../../src/model/cbor.ts';
-import { decodeCommand, encodeCommand, validateCommand } from '../../src/model/command-codec.ts';
+import { decodeCommand, encodeCommand } from '../../src/model/command-codec.ts';
 import type { Command } from '../../src/model/commands.ts';
 import { clusterId, nodeId, taskId, wallMs } from '../../src/model/ids.ts';
 import { LIMITS } from '../../src/model/limits.ts';
@@ -94,7 +94,6 @@ const commands: Command[] = [
 describe('commands', () => {
   it.each(commands.map((c) => [c.type, c] as const))('%s comes back as it went', (_type, command) => {
     expect(decodeCommand(encodeCommand(command))).toEqual({ ok: true, command });
-    expect(validateCommand(command)).toEqual({ ok: true });
   });
   it('have one form: equal commands are equal bytes, whatever the order of their keys', () => {
     for (const c of commands)

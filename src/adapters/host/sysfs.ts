@@ -1,12 +1,24 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 
 // /proc and /sys, read directly: a few microseconds a file, no process started. What is missing reads as undefined.
+// No heavy imports: the supervisor loads this.
 
-export function readText(path: string): string | undefined {
+/** Without surrounding white space. Give `utf8` for files that contain paths or names. */
+export function readText(path: string, encoding: 'latin1' | 'utf8' = 'latin1'): string | undefined {
   try {
-    return readFileSync(path, 'latin1').trim();
+    return readFileSync(path, encoding).trim();
   } catch {
     return undefined;
+  }
+}
+
+/** False if the kernel refuses the value or the file is missing; it is never created. */
+export function writeText(path: string, text: string): boolean {
+  try {
+    writeFileSync(path, text, { flag: 'r+' });
+    return true;
+  } catch {
+    return false;
   }
 }
 
@@ -21,6 +33,15 @@ export function readNumber(path: string): number | undefined {
 export function list(path: string): string[] {
   try {
     return readdirSync(path).sort();
+  } catch {
+    return [];
+  }
+}
+
+/** Empty when the directory is not there. */
+export function subdirectories(path: string): string[] {
+  try {
+    return readdirSync(path, { withFileTypes: true }).flatMap((entry) => (entry.isDirectory() ? [entry.name] : []));
   } catch {
     return [];
   }

@@ -1,9 +1,9 @@
-import { readFileSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
 import type { PeerDiscovery, PeerInfo, Startable } from '@libp2p/interface';
 import { type MulticastDNSComponents, mdns } from '@libp2p/mdns';
 import { isPrivateIp } from '@libp2p/utils';
 import type { MulticastDNS } from 'multicast-dns';
+import { readText } from '../host/sysfs.ts';
 import { requireInternals } from './internals.ts';
 import { isContainerNetwork } from './listen-addresses.ts';
 import type { MdnsSocket } from './mdns-service.ts';
@@ -17,7 +17,10 @@ const LONGEST_TIMER_MS = 2 ** 31 - 1;
  * The address that @libp2p/mdns can serve, if any. It announces only private addresses, and leaves the outgoing interface to
  * the kernel. That choice is certain only with a default route and a single network: a VPN's rules may divert multicast.
  */
-export function libraryAddress(interfaces = networkInterfaces(), routes = readRoutes()): string | undefined {
+export function libraryAddress(
+  interfaces = networkInterfaces(),
+  routes = readText('/proc/net/route', 'utf8') ?? '',
+): string | undefined {
   const all = Object.entries(interfaces).flatMap(([name, addresses = []]) =>
     addresses.filter(({ family }) => family === 'IPv4').map((entry) => ({ name, ...entry })),
   );
@@ -25,14 +28,6 @@ export function libraryAddress(interfaces = networkInterfaces(), routes = readRo
   if (!only || second || all.length > MAX_MEMBERSHIPS || !isPrivateIp(only.address)) return undefined;
   const isDefault = ([name, , , , , , , mask]: string[]): boolean => name === only.name && mask === '00000000';
   return routes.split('\n').some((line) => isDefault(line.split('\t'))) ? only.address : undefined;
-}
-
-function readRoutes(): string {
-  try {
-    return readFileSync('/proc/net/route', 'utf8');
-  } catch {
-    return '';
-  }
 }
 
 /**

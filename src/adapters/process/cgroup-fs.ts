@@ -1,5 +1,6 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { readText } from '../host/sysfs.ts';
 
 // Where cgroup hierarchies are mounted and which processes stand in them. No heavy imports: boot loads this.
 
@@ -14,12 +15,7 @@ export interface CgroupMount {
 
 /** cgroup mounts of this process, from /proc/self/mountinfo (proc(5)). Empty where there are none. */
 export function cgroupMounts(): CgroupMount[] {
-  let text: string;
-  try {
-    text = readFileSync('/proc/self/mountinfo', 'utf8');
-  } catch {
-    return [];
-  }
+  const text = readText('/proc/self/mountinfo', 'utf8') ?? '';
   const mounts: CgroupMount[] = [];
   for (const line of text.split('\n')) {
     const [left, right] = line.split(' - ');
@@ -35,14 +31,10 @@ export function cgroupMounts(): CgroupMount[] {
 
 /** Group of a process in each hierarchy: `v2` or v1 controller -> path inside the hierarchy. Undefined when it is gone. */
 export function cgroupsOf(pid: number | 'self'): Map<string, string> | undefined {
-  let text: string;
-  try {
-    text = readFileSync(`/proc/${pid}/cgroup`, 'utf8');
-  } catch {
-    return undefined;
-  }
+  const text = readText(`/proc/${pid}/cgroup`, 'utf8');
+  if (text === undefined) return undefined;
   const groups = new Map<string, string>();
-  for (const line of text.trim().split('\n')) {
+  for (const line of text.split('\n')) {
     const [id, names, ...rest] = line.split(':');
     const path = rest.join(':');
     if (id === '0') groups.set('v2', path);
@@ -72,14 +64,7 @@ export function cgroupTree(dir: string): string[] {
 
 /** Processes in the directory and below it. 0 stands for one that belongs to a pid namespace we do not see. */
 export function cgroupPids(dir: string): number[] {
-  const pids: number[] = [];
-  for (const each of cgroupTree(dir)) {
-    try {
-      for (const line of readFileSync(join(each, 'cgroup.procs'), 'latin1').split('\n'))
-        if (line !== '') pids.push(Number(line));
-    } catch {
-      // removed meanwhile, or a threaded v2 group, whose processes its parent lists
-    }
-  }
-  return pids;
+  // Unreadable if it was removed meanwhile, or is a threaded v2 group, whose processes its parent lists.
+  const lines = cgroupTree(dir).flatMap((each) => readText(join(each, 'cgroup.procs'))?.split('\n') ?? []);
+  return lines.filter((line) => line !== '').map(Number);
 }

@@ -1,6 +1,7 @@
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { KillTarget } from '../../model/boot-protocol.ts';
+import { readText, writeText } from '../host/sysfs.ts';
 import { cgroupPids } from './cgroup-fs.ts';
 
 // Fencing with the cgroup freezer. As with SIGKILL, the request is enough: a process that is inside a system call may finish
@@ -38,20 +39,7 @@ function hasProcessOutside(dir: string, other: string): boolean {
   return cgroupPids(dir).some((pid) => before.has(pid) && !covered.has(pid));
 }
 
-function requestFreeze(dir: string): boolean {
-  try {
-    if (isV2(dir)) writeFileSync(join(dir, 'cgroup.freeze'), '1', { flag: 'r+' });
-    else writeFileSync(join(dir, 'freezer.state'), 'FROZEN', { flag: 'r+' });
-    return true;
-  } catch {
-    return false;
-  }
-}
+const requestFreeze = (dir: string): boolean =>
+  isV2(dir) ? writeText(join(dir, 'cgroup.freeze'), '1') : writeText(join(dir, 'freezer.state'), 'FROZEN');
 
-function read(dir: string, name: string): string {
-  try {
-    return readFileSync(join(dir, name), 'latin1').trim();
-  } catch {
-    return '';
-  }
-}
+const read = (dir: string, name: string): string => readText(join(dir, name)) ?? '';

@@ -1,8 +1,9 @@
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { readText, writeText } from '../host/sysfs.ts';
 import { cgroupTree } from './cgroup-fs.ts';
 
 // Halts and resumes every process of a replica: by the freezer of its cgroup (v2: cgroup.freeze; v1: freezer.state), or with
@@ -47,13 +48,7 @@ export function thaw(target: KillTarget): void {
     }
     return;
   }
-  for (const group of freezers(target.paths)) {
-    try {
-      writeFileSync(group.file, group.off);
-    } catch {
-      // removed meanwhile
-    }
-  }
+  for (const group of freezers(target.paths)) writeText(group.file, group.off);
 }
 
 interface Freezer {
@@ -68,18 +63,10 @@ function freezers(paths: readonly string[]): Freezer[] {
   return paths.flatMap((dir): Freezer[] => {
     if (cgroupTree(dir).length === 0) return [];
     const v2 = join(dir, 'cgroup.freeze');
-    if (existsSync(v2))
-      return [{ file: v2, on: '1', off: '0', frozen: () => /^frozen 1$/m.test(read(join(dir, 'cgroup.events'))) }];
+    const frozen = (): boolean => /^frozen 1$/m.test(readText(join(dir, 'cgroup.events')) ?? '');
+    if (existsSync(v2)) return [{ file: v2, on: '1', off: '0', frozen }];
     const v1 = join(dir, 'freezer.state');
     if (!existsSync(v1)) return [];
-    return [{ file: v1, on: 'FROZEN', off: 'THAWED', frozen: () => read(v1).trim() === 'FROZEN' }];
+    return [{ file: v1, on: 'FROZEN', off: 'THAWED', frozen: () => readText(v1) === 'FROZEN' }];
   });
-}
-
-function read(path: string): string {
-  try {
-    return readFileSync(path, 'latin1');
-  } catch {
-    return '';
-  }
 }

@@ -1,7 +1,8 @@
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { backoffMs } from '../../model/backoff.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
+import { readText, subdirectories, writeText } from '../host/sysfs.ts';
 import { cgroupMounts, cgroupPids, cgroupTree } from './cgroup-fs.ts';
 import { isSameProcess, listProcesses, readProcStat } from './proc-fs.ts';
 
@@ -46,7 +47,7 @@ async function killCgroups(paths: readonly string[], deadline: number): Promise<
     const dirs = existing(paths);
     if (dirs === undefined) return false;
     if (dirs.flatMap(cgroupPids).length === 0) return true;
-    for (const dir of dirs) if (!writeQuietly(join(dir, 'cgroup.kill'), '1')) await freezeAndKill(dir);
+    for (const dir of dirs) if (!writeText(join(dir, 'cgroup.kill'), '1')) await freezeAndKill(dir);
     if (dirs.flatMap(cgroupPids).length === 0) return true;
     if (performance.now() > deadline) return false;
     await pause(backoffMs(FIRST_PAUSE_MS, LONGEST_PAUSE_MS, retries));
@@ -56,14 +57,13 @@ async function killCgroups(paths: readonly string[], deadline: number): Promise<
 /** v1: while frozen nothing can fork away from the kill. Signals are delivered on thaw; also ends an engine's `pause`. */
 async function freezeAndKill(dir: string): Promise<void> {
   const freezer = join(dir, 'freezer.state');
-  const frozen = existsSync(freezer) && writeQuietly(freezer, 'FROZEN');
+  const frozen = existsSync(freezer) && writeText(freezer, 'FROZEN');
   try {
     const until = performance.now() + FREEZE_WAIT_MS;
-    while (frozen && readQuietly(freezer).trim() === 'FREEZING' && performance.now() < until)
-      await pause(FIRST_PAUSE_MS);
+    while (frozen && readText(freezer) === 'FREEZING' && performance.now() < until) await pause(FIRST_PAUSE_MS);
     for (const pid of cgroupPids(dir)) if (pid > 0) signal(pid);
   } finally {
-    if (frozen) for (const each of cgroupTree(dir)) writeQuietly(join(each, 'freezer.state'), 'THAWED');
+    if (frozen) for (const each of cgroupTree(dir)) writeText(join(each, 'freezer.state'), 'THAWED');
   }
 }
 
@@ -91,16 +91,6 @@ function existing(paths: readonly string[]): string[] | undefined {
   };
   const dirs = mounts.flatMap((m) => search(m.dir, 0));
   return dirs.length === 0 && left <= 0 ? undefined : dirs;
-}
-
-function subdirectories(dir: string): string[] {
-  try {
-    return readdirSync(dir, { withFileTypes: true })
-      .filter((e) => e.isDirectory())
-      .map((e) => e.name);
-  } catch {
-    return [];
-  }
 }
 
 async function killGroup(pgid: number, startTicks: number, deadline: number): Promise<boolean> {
@@ -146,23 +136,6 @@ function signal(pid: number): void {
     process.kill(pid, 'SIGKILL');
   } catch {
     // gone, or not ours: the next look tells
-  }
-}
-
-function writeQuietly(path: string, text: string): boolean {
-  try {
-    writeFileSync(path, text, { flag: 'r+' });
-    return true;
-  } catch {
-    return false;
-  }
-}
-
-function readQuietly(path: string): string {
-  try {
-    return readFileSync(path, 'latin1');
-  } catch {
-    return '';
   }
 }
 

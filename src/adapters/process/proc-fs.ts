@@ -1,4 +1,5 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
+import { readText } from '../host/sysfs.ts';
 
 // Reads /proc (Linux). Everything answers undefined or empty where there is none. No heavy imports: boot loads this.
 
@@ -20,12 +21,8 @@ export interface ProcStat {
 }
 
 export function readProcStat(pid: number): ProcStat | undefined {
-  let text: string;
-  try {
-    text = readFileSync(`/proc/${pid}/stat`, 'latin1');
-  } catch {
-    return undefined;
-  }
+  const text = readText(`/proc/${pid}/stat`);
+  if (text === undefined) return undefined;
   // The command name may hold blanks and brackets: fields start behind the last bracket (field 3 first).
   const f = text.slice(text.lastIndexOf(')') + 2).split(' ');
   const n = (field: number): number => Number(f[field - 3] ?? 0);
@@ -64,10 +61,4 @@ export function listProcesses(): ProcStat[] {
 }
 
 /** Changes with every boot of the kernel, so that pids of an earlier boot are not taken for today's. Empty = unknown. */
-export function bootId(): string {
-  try {
-    return readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim();
-  } catch {
-    return '';
-  }
-}
+export const bootId = (): string => readText('/proc/sys/kernel/random/boot_id') ?? '';

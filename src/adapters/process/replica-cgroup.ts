@@ -1,7 +1,8 @@
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, rmdirSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { readText, writeText } from '../host/sysfs.ts';
 import { type CgroupMount, cgroupMounts, cgroupsOf, cgroupTree, directoryOf } from './cgroup-fs.ts';
 
 // A cgroup per process replica, v1 or v2, beside the agent's own group: not below it, since a service manager that stops the
@@ -129,10 +130,10 @@ export function cgroupUsage(dirs: readonly string[]): {
 export function changeLimits(dirs: readonly string[], limits: CgroupLimits, allCores: string): string[] {
   for (const dir of dirs) {
     // v1 refuses a memory limit above the one for memory plus swap.
-    if (limits.memoryBytes > 0) write(join(dir, 'memory.memsw.limit_in_bytes'), String(limits.memoryBytes));
+    if (limits.memoryBytes > 0) writeText(join(dir, 'memory.memsw.limit_in_bytes'), String(limits.memoryBytes));
     if (limits.cpus === 0) continue;
-    if (limits.pins === undefined) write(join(dir, 'cpuset.cpus'), allCores);
-    else if (!write(join(dir, 'cpu.cfs_quota_us'), '-1')) write(join(dir, 'cpu.max'), 'max');
+    if (limits.pins === undefined) writeText(join(dir, 'cpuset.cpus'), allCores);
+    else if (!writeText(join(dir, 'cpu.cfs_quota_us'), '-1')) writeText(join(dir, 'cpu.max'), 'max');
   }
   return applyLimits(dirs, limits);
 }
@@ -140,7 +141,7 @@ export function changeLimits(dirs: readonly string[], limits: CgroupLimits, allC
 function applyLimits(dirs: readonly string[], limits: CgroupLimits): string[] {
   const unmet: string[] = [];
   const put = (file: string, value: string): boolean =>
-    dirs.some((dir) => existsSync(join(dir, file)) && write(join(dir, file), value));
+    dirs.some((dir) => existsSync(join(dir, file)) && writeText(join(dir, file), value));
   put('pids.max', String(PIDS_MAX));
   if (limits.memoryBytes > 0) {
     const bytes = String(limits.memoryBytes);
@@ -158,32 +159,17 @@ function applyLimits(dirs: readonly string[], limits: CgroupLimits): string[] {
 
 /** v2: hands the controllers down. Refused where the group holds processes itself: then limits are unmet, killing works. */
 function delegate(dir: string): void {
-  const available = (read(dir, 'cgroup.controllers') ?? '').trim().split(' ');
-  for (const c of V2_WANTED) if (available.includes(c)) write(join(dir, 'cgroup.subtree_control'), `+${c}`);
+  const available = (read(dir, 'cgroup.controllers') ?? '').split(' ');
+  for (const c of V2_WANTED) if (available.includes(c)) writeText(join(dir, 'cgroup.subtree_control'), `+${c}`);
 }
 
 /** v1 cpusets start empty, and a process cannot enter an empty one. */
 function inheritCpuset(dir: string): void {
   for (const file of ['cpuset.cpus', 'cpuset.mems'])
-    if ((read(dir, file) ?? '').trim() === '') write(join(dir, file), read(dirname(dir), file) ?? '');
+    if ((read(dir, file) ?? '') === '') writeText(join(dir, file), read(dirname(dir), file) ?? '');
 }
 
-function read(dir: string, file: string): string | undefined {
-  try {
-    return readFileSync(join(dir, file), 'latin1');
-  } catch {
-    return undefined;
-  }
-}
-
-function write(path: string, text: string): boolean {
-  try {
-    writeFileSync(path, text, { flag: 'r+' });
-    return true;
-  } catch {
-    return false;
-  }
-}
+const read = (dir: string, file: string): string | undefined => readText(join(dir, file));
 
 function rmdirQuietly(dir: string): boolean {
   try {

@@ -1,18 +1,12 @@
 import { readFileSync, readlinkSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import { allPids, commandLine, signalPid } from './hosts/processes.ts';
+import { listProcesses, readProcStat } from '../../adapters/process/proc-fs.ts';
+import { commandLine, signalPid } from './hosts/processes.ts';
 
 /** Environment mark of everything a stage starts; children that keep their environment carry it on. */
 export const STAGE_MARK = 'SCENARIO_PEER_DIR';
 /** One that waits for a busy disk dies only when that has answered. */
 const SWEEP_TIMEOUT_MS = 60_000;
-
-interface ProcessFacts {
-  readonly pid: number;
-  readonly parent: number;
-  readonly session: number;
-  readonly state: string;
-}
 
 /**
  * Every process of one local peer: boot, agent, guard and replicas, whatever session or group they have put themselves
@@ -20,20 +14,18 @@ interface ProcessFacts {
  * environment. Zombies do not count.
  */
 export function processesOfPeer(rootPid: number | undefined, dataDir: string): readonly number[] {
-  const all = allPids()
-    .flatMap((pid) => facts(pid) ?? [])
-    .filter((one) => one.state !== 'Z' && one.pid !== process.pid);
+  const all = listProcesses().filter((one) => one.state !== 'Z' && one.pid !== process.pid);
   const found = new Set<number>(
     all.filter((one) => one.pid === rootPid || belongs(one.pid, dataDir)).map((one) => one.pid),
   );
-  const own = facts(process.pid)?.session;
+  const own = readProcStat(process.pid)?.session;
   for (let grew = true; grew; ) {
     grew = false;
     const sessions = new Set(
       all.filter((one) => found.has(one.pid) && one.session !== own && one.session !== 0).map((one) => one.session),
     );
     for (const one of all) {
-      if (found.has(one.pid) || !(found.has(one.parent) || sessions.has(one.session))) continue;
+      if (found.has(one.pid) || !(found.has(one.ppid) || sessions.has(one.session))) continue;
       found.add(one.pid);
       grew = true;
     }
@@ -64,16 +56,5 @@ function belongs(pid: number, dataDir: string): boolean {
     return environ.some((one) => one === `${STAGE_MARK}=${dataDir}` || one.startsWith(`TASKORG_WORKDIR=${dataDir}/`));
   } catch {
     return false; // gone, or somebody else's
-  }
-}
-
-function facts(pid: number): ProcessFacts | undefined {
-  try {
-    // the name in parentheses may hold anything, so fields are counted from its end
-    const text = readFileSync(`/proc/${pid}/stat`, 'utf8');
-    const [state = '', parent, , session] = text.slice(text.lastIndexOf(')') + 2).split(' ');
-    return { pid, state, parent: Number(parent), session: Number(session) };
-  } catch {
-    return undefined;
   }
 }

@@ -17,8 +17,6 @@ export interface StallResult {
   readonly seed: string;
   readonly nodeHours: number;
   readonly stalls: number;
-  /** Share of the agents' time spent standing still. */
-  readonly stalledShare: number;
   /** Live machines that somebody called dead, and how often somebody did. */
   readonly falseDeaths: number;
   readonly falseVerdicts: number;
@@ -58,7 +56,6 @@ export function runStalls(options: {
     seed,
     nodeHours: (machines * seconds) / 3600,
     stalls,
-    stalledShare: (stalls * STALL_MS) / (machines * seconds * 1000),
     falseDeaths,
     falseVerdicts,
     elections: elections - electionsBefore,

@@ -85,34 +85,18 @@ export class MasterState {
 
   clear(): void {
     this.groupMembers.clear();
-    const {
-      fleet,
-      avoidance,
-      wakes,
-      dirtyTasks,
-      dirtyNodes,
-      dirtyFacts,
-      inFlight,
-      known,
-      nodeStates,
-      drains,
-      waiting,
-      provisionals,
-    } = this;
-    const all = [
-      provisionals,
-      fleet,
-      avoidance,
-      wakes,
-      dirtyTasks,
-      dirtyNodes,
-      dirtyFacts,
-      inFlight,
-      known,
-      nodeStates,
-      drains,
-    ];
-    for (const part of [...all, waiting]) part.clear();
+    this.provisionals.clear();
+    this.fleet.clear();
+    this.avoidance.clear();
+    this.wakes.clear();
+    this.dirtyTasks.clear();
+    this.dirtyNodes.clear();
+    this.dirtyFacts.clear();
+    this.inFlight.clear();
+    this.known.clear();
+    this.nodeStates.clear();
+    this.drains.clear();
+    this.waiting.clear();
     this.outages.clear();
     this.capacityFreed = false;
     this.unfinished = false;

@@ -1,6 +1,8 @@
-import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync, rmdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, realpathSync, rmdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { subdirectories } from '../../../adapters/host/sysfs.ts';
+import { cgroupPids } from '../../../adapters/process/cgroup-fs.ts';
 import { HostLabError } from './types.ts';
 
 /** v1 hierarchies worth a subtree. `systemd`'s own is left alone; `unified` is the v2 tree of a hybrid machine. */
@@ -38,7 +40,7 @@ export class LabCgroups {
     this.#roots = [
       ...new Set(candidates.filter((root) => existsSync(join(root, 'cgroup.procs'))).map((root) => realpathSync(root))),
     ];
-    const every = this.#v2 ? [mount] : subdirs(mount).map((name) => join(mount, name));
+    const every = this.#v2 ? [mount] : subdirectories(mount).map((name) => join(mount, name));
     this.#removalRoots = [...new Set(every.map((root) => realpathSync(root)))];
     if (this.#roots.length === 0)
       throw new HostLabError(
@@ -95,7 +97,7 @@ export class LabCgroups {
   hostsPresent(): readonly number[] {
     const seen = new Set<number>();
     for (const root of this.#roots)
-      for (const name of subdirs(join(root, this.#prefix))) if (/^\d+$/.test(name)) seen.add(Number(name));
+      for (const name of subdirectories(join(root, this.#prefix))) if (/^\d+$/.test(name)) seen.add(Number(name));
     return [...seen];
   }
 
@@ -145,7 +147,7 @@ export class LabCgroups {
     const thaw = (dir: string): void => {
       const state = join(dir, 'freezer.state');
       if (existsSync(state)) writeFileSync(state, 'THAWED');
-      for (const name of subdirs(dir)) thaw(join(dir, name));
+      for (const name of subdirectories(dir)) thaw(join(dir, name));
     };
     try {
       thaw(join(this.#mount, 'freezer', this.#prefix, String(host)));
@@ -217,29 +219,11 @@ function inheritCpuset(path: string): void {
   }
 }
 
-function subdirs(path: string): readonly string[] {
-  try {
-    return readdirSync(path, { withFileTypes: true })
-      .filter((entry) => entry.isDirectory())
-      .map((entry) => entry.name);
-  } catch {
-    return [];
-  }
-}
-
-function pidsBelow(path: string): number[] {
-  let own: number[] = [];
-  try {
-    own = readFileSync(join(path, 'cgroup.procs'), 'utf8').split('\n').map(Number);
-  } catch {
-    // gone, or a threaded cgroup
-  }
-  // pid 0 = a process of another pid namespace, which we cannot name
-  return [...own.filter((pid) => pid > 0), ...subdirs(path).flatMap((name) => pidsBelow(join(path, name)))];
-}
+/** Without processes of other pid namespaces, which cannot be named here. */
+const pidsBelow = (path: string): number[] => cgroupPids(path).filter((pid) => pid > 0);
 
 function removeDepthFirst(path: string): boolean {
-  const children = subdirs(path).map((name) => removeDepthFirst(join(path, name)));
+  const children = subdirectories(path).map((name) => removeDepthFirst(join(path, name)));
   if (children.includes(false)) return false;
   try {
     rmdirSync(path);

@@ -15,6 +15,7 @@ import {
 import { createRequire } from 'node:module';
 import { basename, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { readText } from '../../../adapters/host/sysfs.ts';
 import { mustRun } from './command.ts';
 import { LAB_PATH } from './requirements.ts';
 import { type DiskOptions, type FileSystem, HostLabError } from './types.ts';
@@ -210,13 +211,8 @@ function loopDevices(): LoopDevice[] {
 }
 
 /** Empty when the device is not attached. */
-function loopAttribute(device: string, attribute: string): string {
-  try {
-    return readFileSync(join('/sys/block', basename(device), attribute), 'utf8').trim();
-  } catch {
-    return '';
-  }
-}
+const loopAttribute = (device: string, attribute: string): string =>
+  readText(join('/sys/block', basename(device), attribute), 'utf8') ?? '';
 
 /** The lab's paths contain no spaces, so nothing in them is escaped. */
 function mounts(): { readonly source: string; readonly target: string }[] {

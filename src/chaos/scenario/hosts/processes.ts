@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
+import { readText } from '../../../adapters/host/sysfs.ts';
 import type { InterfaceCounters } from './types.ts';
 import { HostLabError } from './types.ts';
 
@@ -18,22 +19,12 @@ export function commandLine(pid: number): readonly string[] {
   }
 }
 
-export function commandName(pid: number): string {
-  try {
-    return readFileSync(`/proc/${pid}/comm`, 'utf8').trim();
-  } catch {
-    return '';
-  }
-}
+export const commandName = (pid: number): string => readText(`/proc/${pid}/comm`, 'utf8') ?? '';
 
 /** The one child of a process that has forked once (nsenter, unshare). */
 export function onlyChild(pid: number): number | undefined {
-  try {
-    const first = Number(readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim().split(' ')[0]);
-    return first > 0 ? first : undefined;
-  } catch {
-    return undefined;
-  }
+  const first = Number(readText(`/proc/${pid}/task/${pid}/children`)?.split(' ')[0]);
+  return first > 0 ? first : undefined;
 }
 
 /** Sends a signal; false when there is no such process any more. */
@@ -59,13 +50,9 @@ export async function untilGone(pid: number, timeoutMs = 20_000): Promise<void> 
 
 /** Proportional and resident set of a process, bytes; zeros when it is gone. */
 export function memoryOf(pid: number): { readonly pssBytes: number; readonly rssBytes: number } {
-  try {
-    const text = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8');
-    const kib = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(text)?.[1] ?? 0);
-    return { pssBytes: kib('Pss') * 1024, rssBytes: kib('Rss') * 1024 };
-  } catch {
-    return { pssBytes: 0, rssBytes: 0 };
-  }
+  const text = readText(`/proc/${pid}/smaps_rollup`) ?? '';
+  const kib = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(text)?.[1] ?? 0);
+  return { pssBytes: kib('Pss') * 1024, rssBytes: kib('Rss') * 1024 };
 }
 
 /** Counters of eth0 where the process lives. */
@@ -74,10 +61,5 @@ export function trafficOf(pid: number): InterfaceCounters {
     .split('\n')
     .find((one) => one.trim().startsWith('eth0:'));
   const numbers = (line ?? '').split(':')[1]?.trim().split(/\s+/).map(Number) ?? [];
-  return {
-    rxBytes: numbers[0] ?? 0,
-    rxPackets: numbers[1] ?? 0,
-    txBytes: numbers[8] ?? 0,
-    txPackets: numbers[9] ?? 0,
-  };
+  return { txBytes: numbers[8] ?? 0, txPackets: numbers[9] ?? 0 };
 }

@@ -76,8 +76,6 @@ export interface HostProcess {
 }
 
 export interface InterfaceCounters {
-  readonly rxBytes: number;
-  readonly rxPackets: number;
   readonly txBytes: number;
   readonly txPackets: number;
 }
