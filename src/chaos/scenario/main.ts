@@ -12,26 +12,13 @@ import type { ScenarioStage, StageFactory } from './types.ts';
 import { readTextFile } from '../../adapters/host/text-file.ts';
 import { escapeText } from '../../model/terminal-text.ts';
 
-export const SCENARIO_USAGE = `usage: scenario run NAME|FILE... [options]
-       scenario list
-
-  --stage processes|hosts   where to play it (default: processes; hosts needs root)
-  --runtime docker|process  instead of the scenario's own
-  --seed TEXT               of every random choice
-  --dir DIR                 disks and logs (default: a directory under ${tmpdir()})
-  --times judged|shown      shown: a limit of time that is passed fails nothing (a machine short of CPU)
-  --keep                    leave disks and logs, and on hosts everything, as they are at the end
-  --json                    one JSON document per scenario instead of text
-
-exit code: 0 all held, 1 an expectation did not hold, 2 it could not be run`;
-
 export interface ScenarioIo {
   readonly stages?: ReadonlyMap<string, StageFactory>;
   readonly out?: (text: string) => void;
   readonly err?: (text: string) => void;
 }
 
-/** The \`scenario\` command. Returns the exit code; never throws. */
+/** Runs `task-org scenario`. Never throws; returns 0 if all expectations held, 1 if one did not, 2 if it could not run. */
 export async function scenarioMain(argv: readonly string[], io: ScenarioIo = {}): Promise<number> {
   const out = io.out ?? ((text) => process.stdout.write(`${escapeText(text)}\n`));
   const err = io.err ?? ((text) => process.stderr.write(`${escapeText(text)}\n`));
@@ -47,18 +34,14 @@ export async function scenarioMain(argv: readonly string[], io: ScenarioIo = {})
         times: { type: 'string', default: 'judged' },
         keep: { type: 'boolean', default: false },
         json: { type: 'boolean', default: false },
-        help: { type: 'boolean', default: false },
       },
     });
     const [verb, ...names] = positionals;
-    if (verb === 'list' && !values.help) {
+    if (verb === 'list') {
       for (const one of listScenarios()) out(`${one.name.padEnd(20)} ${one.description.trim().split('\n')[0]}`);
       return 0;
     }
-    if (values.help || verb !== 'run' || names.length === 0) {
-      (values.help ? out : err)(SCENARIO_USAGE);
-      return values.help ? 0 : 2;
-    }
+    if (verb !== 'run' || names.length === 0) throw new TaskOrgError('invalid_input', 'expected run NAME... or list');
     const stages = io.stages ?? STAGES;
     const factory = stages.get(values.stage);
     if (!factory)

@@ -47,7 +47,7 @@ class ProcessBackend implements LiveBackend {
       );
     if (topology.runtime !== 'process')
       throw new TaskOrgError('invalid_input', 'local peers share one Docker Engine, so none can lose its own', {
-        hint: 'run the scenario with --runtime process, or on hosts: --stage hosts',
+        hint: 'run the scenario with --runtime process, or with --hosts',
       });
     mkdirSync(this.#options.dir, { recursive: true });
     this.#dir = await mkdtemp(join(this.#options.dir, 'peers-'));
@@ -108,8 +108,7 @@ class ProcessBackend implements LiveBackend {
         for (const pid of agents) signalPid(pid, 'SIGKILL');
       } else if (fault.do === 'freeze' || fault.do === 'thaw') {
         for (const pid of pids) signalPid(pid, fault.do === 'freeze' ? 'SIGSTOP' : 'SIGCONT');
-      } else
-        throw new TaskOrgError('refused', `local peers cannot be made to ${fault.do}`, { hint: 'use --stage hosts' });
+      } else throw new TaskOrgError('refused', `local peers cannot be made to ${fault.do}`, { hint: 'use --hosts' });
     }
     return atMs;
   }

@@ -58,7 +58,7 @@ export async function runScenario(
     throw new TaskOrgError(
       'refused',
       `${scenario.name} needs ${unable.join(', ')}, which the stage '${stage.kind}' cannot do`,
-      { hint: 'choose another with --stage: hosts can do everything, as root' },
+      { hint: 'use --hosts, as root: it supports every fault' },
     );
   try {
     return await new Run(scenario, stage, options.seed ?? scenario.seed ?? '1', options.times ?? 'judged').play();

@@ -7,7 +7,7 @@ import { checkValue } from '../../model/schema-check.ts';
 import { TaskDocument } from '../../model/task-document-schema.ts';
 import { readSingleSource } from '../../model/yaml-source.ts';
 
-// The scenario format: what people write in scenarios/*.yaml.
+// The scenario format. Keep docs/scenarios.md in step with it.
 
 const closed = { additionalProperties: false } as const;
 const OneOf = <const T extends readonly string[]>(values: T) =>
