@@ -37,7 +37,7 @@ const hasChunk = (): boolean => existsSync(pathOf(layoutOf(chunksIn(made.dir)), 
 it('says so if the only data left of a task is damaged in the directory', async () => {
   const backup = { root: chunkIdOf(new Uint8Array(32)), at: MONDAY, files: 1, sizeBytes: 1, holders: [] };
   const data = [{ slot: 0, runs: false, backup }];
-  const tasks = [{ id: 't1', name: 'db', document: { name: 'db' }, desired: 'stopped', data }];
+  const tasks = [{ id: 't1', name: 'db', document: { volumes: [] }, desired: 'stopped', data }];
   const dataKeys = [Buffer.from(DATA_KEY).toString('base64url')];
   const view = { clusterId: 'c1', at: MONDAY + DAY, dataKeys, settings: [], tasks, removed: [] };
   const client = { get: async () => view } as unknown as ApiClient;
