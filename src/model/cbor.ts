@@ -1,4 +1,6 @@
 import { decode, encode } from '@ipld/dag-cbor';
+import { TaskOrgError } from './errors.ts';
+import { LIMITS } from './limits.ts';
 
 // dag-cbor as this project uses it: canonical (the same value gives the same bytes), bounded, and never throwing on what
 // others wrote.
@@ -23,6 +25,19 @@ export function decodeCbor(
   } catch (error) {
     return { ok: false, error: error instanceof Error ? error.message : String(error) };
   }
+}
+
+/** Decodes and checks a message from another machine. Throws invalid_input, with `what` in its text. */
+export function readMessage<T>(
+  bytes: Uint8Array,
+  check: (value: unknown, sizeBytes: number) => { ok: true; value: T } | { ok: false; error: string },
+  what: string,
+  maxBytes = 8 * LIMITS.rpcFrameBytes,
+): T {
+  const decoded = decodeCbor(bytes, maxBytes);
+  const checked = decoded.ok ? check(decoded.value, bytes.length) : decoded;
+  if (!checked.ok) throw new TaskOrgError('invalid_input', `${what}: ${checked.error}`);
+  return checked.value;
 }
 
 function clean(value: unknown): unknown {

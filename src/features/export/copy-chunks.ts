@@ -5,15 +5,13 @@ import { openChunkFiles } from '../../storage/chunks/chunk-files.ts';
 import { DigestSet } from '../../storage/chunks/digest-set.ts';
 import { sweep } from '../../storage/chunks/sweep.ts';
 import type { ApiClient } from '../../client/api-client.ts';
-import { createChunkExchange, slices, takeChunks } from '../../storage/transfer/chunk-exchange.ts';
+import { createChunkExchange, framesIn, slices, takeChunks } from '../../storage/transfer/chunk-exchange.ts';
 import { describeImage, METHOD_BLOCKS, wholeImage } from '../images/service/image-exchange.ts';
 import { encodeCbor } from '../../model/cbor.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { chunkDigest, chunkIdOf } from '../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
-import { splitFrames } from '../../model/framing.ts';
 import { monoMs, nodeId } from '../../model/ids.ts';
-import { LIMITS } from '../../model/limits.ts';
 import type { StoredBytes } from '../../ports/chunk-store.ts';
 import type { PackedImage } from '../../ports/images.ts';
 import type { Transport } from '../../ports/transport.ts';
@@ -113,11 +111,7 @@ export function openCopier(
       BLOCKS_AT_ONCE,
     )) {
       const { source } = await transport.openStream(nodeId(from), METHOD_BLOCKS, encodeCbor(some), broken.signal);
-      await takeChunks(
-        store,
-        splitFrames(source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes }),
-        broken.signal,
-      );
+      await takeChunks(store, framesIn({ source }), broken.signal);
     }
     if (!ids.every((id) => files.has(id)))
       throw new TaskOrgError('unreachable', `${from} sent only part of the image`, { retryable: true });

@@ -7,7 +7,7 @@ import { LIMITS } from '../../model/limits.ts';
 import type { ChunkStore } from '../../ports/chunk-store.ts';
 import type { DataTrees } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
-import { READ_BYTES, slices } from '../transfer/chunk-exchange.ts';
+import { readStored } from '../transfer/chunk-exchange.ts';
 
 // Reading a chunk that is damaged on this disk sets it aside. The reader then fetches it from another machine and continues.
 
@@ -153,10 +153,5 @@ export async function setDamagedAside(
   chunks: readonly ChunkId[],
   signal: AbortSignal,
 ): Promise<void> {
-  for (const ids of slices(chunks, LIMITS.chunkIdsPerCall))
-    for (let at = 0; at < ids.length; ) {
-      const read = await store.raw(ids.slice(at), READ_BYTES, signal);
-      if (read.length === 0) return;
-      at += read.length;
-    }
+  for await (const _ of readStored(store, chunks, signal, LIMITS.chunkIdsPerCall));
 }

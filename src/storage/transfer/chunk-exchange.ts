@@ -31,7 +31,7 @@ const IDS_PER_GET = 64;
 /** Fewer chunks arrive sooner over a stream, which needs no new connection. */
 const MIN_DIRECT_CHUNKS = 16;
 /** Bytes read from the store in one call. */
-export const READ_BYTES = 4 * 1024 * 1024;
+const READ_BYTES = 4 * 1024 * 1024;
 /** More concurrent streams gain nothing, because one already fills a link. */
 const STREAMS_PER_PEER = 2;
 const ASK_TIMEOUT_MS = 10_000;
@@ -40,6 +40,8 @@ export const PIN_MS = 10 * 60_000;
 
 /** The root of a snapshot, which stands for every chunk below it, or an explicit list of chunks. */
 export type Content = ChunkId | readonly ChunkId[];
+
+type RawChunks = Pick<ChunkStore, 'raw'>;
 
 export interface ChunkExchange {
   /**
@@ -130,7 +132,7 @@ export function createChunkExchange(deps: {
     const stream = await transport.openStream(to, METHOD_PUT, new Uint8Array(0), signal);
     let bytes = 0;
     try {
-      for await (const { id, stored } of storedForms(ids, signal)) {
+      for await (const { id, stored } of readStored(store, ids, signal)) {
         if (stored === undefined) throw new TaskOrgError('not_found', `chunk ${id} of the snapshot is not here`);
         await writeChunk(stream, { id, stored });
         bytes += stored.length;
@@ -143,20 +145,6 @@ export function createChunkExchange(deps: {
     } catch (error) {
       stream.abort(toTaskOrgError(error));
       throw error;
-    }
-  }
-
-  /** Yields the chunks in order. `stored` is undefined for one that is missing or damaged. */
-  async function* storedForms(
-    ids: readonly ChunkId[],
-    signal: AbortSignal,
-  ): AsyncGenerator<{ readonly id: ChunkId; readonly stored: Uint8Array | undefined }> {
-    for (let at = 0; at < ids.length; ) {
-      const some = ids.slice(at, at + IDS_PER_GET);
-      const read = await store.raw(some, READ_BYTES, signal);
-      if (read.length === 0) throw new TaskOrgError('internal', 'the chunk store answered with nothing');
-      for (const [i, stored] of read.entries()) yield { id: some[i] as ChunkId, stored };
-      at += read.length;
     }
   }
 
@@ -290,8 +278,7 @@ export function createChunkExchange(deps: {
   }
 
   async function serveGet(payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
-    for await (const { id, stored } of storedForms(idsIn(payload), signal))
-      if (stored !== undefined) await writeChunk(stream, { id, stored });
+    await writeStored(store, idsIn(payload), stream, signal);
     await stream.end();
   }
 
@@ -324,7 +311,29 @@ function notFound(chunks: number, machines: number, lastError: unknown): TaskOrg
   });
 }
 
-const framesIn = ({ source }: Pick<ByteStream, 'source'>): AsyncIterable<Frame> =>
+/** Yields the stored forms in order. `stored` is undefined for a chunk that is missing, or damaged and now set aside. */
+export async function* readStored(
+  store: RawChunks,
+  ids: readonly ChunkId[],
+  signal: AbortSignal,
+  perRead = IDS_PER_GET,
+) {
+  for (let at = 0; at < ids.length; ) {
+    const some = ids.slice(at, at + perRead);
+    const read = await store.raw(some, READ_BYTES, signal);
+    if (read.length === 0) throw new TaskOrgError('internal', 'the chunk store answered with nothing');
+    for (const [i, stored] of read.entries()) yield { id: some[i] as ChunkId, stored };
+    at += read.length;
+  }
+}
+
+/** Sends those of the chunks that the store has. */
+export async function writeStored(store: RawChunks, ids: readonly ChunkId[], to: ByteStream, signal: AbortSignal) {
+  for await (const { id, stored } of readStored(store, ids, signal))
+    if (stored !== undefined) await writeChunk(to, { id, stored });
+}
+
+export const framesIn = ({ source }: Pick<ByteStream, 'source'>): AsyncIterable<Frame> =>
   splitFrames(source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes });
 
 /** Stores one chunk per frame (`encodeChunk`) durably. Returns their bytes. */

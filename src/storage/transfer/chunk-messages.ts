@@ -1,7 +1,6 @@
 import { Type } from 'typebox';
 import { type ChunkId, chunkId } from '../../model/backups.ts';
-import { decodeCbor } from '../../model/cbor.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { readMessage } from '../../model/cbor.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { checker } from '../../model/record-schemas.ts';
 
@@ -18,15 +17,9 @@ export interface Fetched {
 }
 
 export function readFetched(body: Uint8Array): Fetched {
-  const decoded = decodeCbor(body, LIMITS.rpcFrameBytes);
-  const checked = decoded.ok ? FetchedMessage(decoded.value, body.length) : decoded;
-  if (!checked.ok) throw new TaskOrgError('invalid_input', `what was fetched: ${checked.error}`);
-  return { bytes: checked.value.bytes, left: checked.value.left.map(chunkId) };
+  const { bytes, left } = readMessage(body, FetchedMessage, 'what was fetched', LIMITS.rpcFrameBytes);
+  return { bytes, left: left.map(chunkId) };
 }
 
-export function idsIn(payload: Uint8Array): readonly ChunkId[] {
-  const decoded = decodeCbor(payload, LIMITS.rpcFrameBytes);
-  const checked = decoded.ok ? Ids(decoded.value, payload.length) : decoded;
-  if (!checked.ok) throw new TaskOrgError('invalid_input', `a list of chunk ids: ${checked.error}`);
-  return checked.value.map(chunkId);
-}
+export const idsIn = (payload: Uint8Array): readonly ChunkId[] =>
+  readMessage(payload, Ids, 'a list of chunk ids', LIMITS.rpcFrameBytes).map(chunkId);

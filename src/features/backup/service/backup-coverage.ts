@@ -3,9 +3,8 @@ import { type Static, Type } from 'typebox';
 import type { Coverage, Observation } from '../../../core/backup/missing-writes.ts';
 import { lastHolder, ownerOf } from '../../../core/state/state.ts';
 import type { DataSetId } from '../../../model/backups.ts';
-import { decodeCbor } from '../../../model/cbor.ts';
+import { readMessage } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
 import type { MonoMs, NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import {
@@ -41,12 +40,8 @@ const checkNotice = checker(Type.Object({ set: DataSetIdSchema, coverage: Aged }
 const checkQuestion = checker(Type.Object({ set: DataSetIdSchema, node: NodeIdSchema }));
 const checkAnswer = checker(Answer);
 
-function decode<T>(bytes: Uint8Array, check: (value: unknown) => Checked<T>): T {
-  const decoded = decodeCbor(bytes, MESSAGE_BYTES);
-  const checked = decoded.ok ? check(decoded.value) : decoded;
-  if (!checked.ok) throw new TaskOrgError('invalid_input', `the coverage of a backup: ${checked.error}`);
-  return checked.value;
-}
+const decode = <T>(bytes: Uint8Array, check: (value: unknown) => Checked<T>): T =>
+  readMessage(bytes, check, 'the coverage of a backup', MESSAGE_BYTES);
 
 export interface BackupCoverage {
   /** Tells the holders that all writes before `at` are in a backup. A lost notice only makes a report less exact. */

@@ -5,7 +5,7 @@ import { BACKUP_CHECKS_VERSION, checkFailure, type LiveCheck, mayBeDamaged } fro
 import { type DataSetId, newestBackup } from '../../../model/backups.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import type { MonoMs } from '../../../model/ids.ts';
+import { startRounds } from '../../../services/rounds.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { DataPart } from '../../../ports/data-trees.ts';
 import { commit } from '../../../services/commit.ts';
@@ -57,13 +57,11 @@ export async function checkLive(
     contentShare: inBackground ? BACKGROUND_BYTES / Math.max(BACKGROUND_BYTES, backup.sizeBytes) : 1,
     ...(inBackground && { bytesPerSecond: BACKGROUND_BYTES_PER_SECOND }),
   };
-  let result: LiveCheck | undefined;
-  await ctx.blobs.withRefetch(backup.root, signal, async () => {
+  const check: LiveCheck = await ctx.blobs.withRefetch(backup.root, signal, async () => {
     await ctx.blobs.get(backup, signal);
     const found = await ctx.trees.compareLive(request, signal);
-    result = { ...found, root: backup.root, at: clock.wall(), by: peer.self };
+    return { ...found, root: backup.root, at: clock.wall(), by: peer.self };
   });
-  const check = result as LiveCheck;
   // A restore may have replaced the volume.
   if (scheduler.lastCapture(set)?.run !== capture.run)
     throw new TaskOrgError('busy', 'the replica stopped during the comparison', { retryable: true });
@@ -124,19 +122,19 @@ export function startLiveChecks(
   isCurrent: () => Promise<boolean>,
 ): { stop(): Promise<void> } {
   const { peer, clock, log } = ctx;
-  const closing = new AbortController();
   const schedule = new Map<DataSetId, { readonly dueAt: number; readonly retries: number }>();
   /** Data found on this disk at the start that has not been examined yet. */
   let unexamined: Set<DataSetId> | undefined;
-  let working = Promise.resolve();
-  let cancelTimer = clock.at((clock.mono() + ROUND_MS) as MonoMs, begin);
+  const { signal: closing, stop } = startRounds({ clock, pauseMs: ROUND_MS }, round, (error) =>
+    log.warn({ error: String(error) }, 'backups were not compared with their volumes'),
+  );
 
   async function attempt<T>(set: DataSetId, work: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
     try {
-      closing.signal.throwIfAborted();
-      return await work(AbortSignal.any([closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]));
+      closing.throwIfAborted();
+      return await work(AbortSignal.any([closing, AbortSignal.timeout(LIMITS.dataWorkMs)]));
     } catch (error) {
-      if (!closing.signal.aborted) log.debug({ set, error: String(error) }, 'comparison with the volume postponed');
+      if (!closing.aborted) log.debug({ set, error: String(error) }, 'comparison with the volume postponed');
       return undefined;
     }
   }
@@ -160,19 +158,5 @@ export function startLiveChecks(
     }
   }
 
-  function begin(): void {
-    working = round()
-      .catch((error: unknown) => log.warn({ error: String(error) }, 'backups were not compared with their volumes'))
-      .finally(() => {
-        if (!closing.signal.aborted) cancelTimer = clock.at((clock.mono() + ROUND_MS) as MonoMs, begin);
-      });
-  }
-
-  return {
-    stop: async () => {
-      closing.abort();
-      cancelTimer();
-      await working;
-    },
-  };
+  return { stop };
 }

@@ -1,6 +1,6 @@
 import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { newestBackup } from '../../../model/backups.ts';
-import type { MonoMs } from '../../../model/ids.ts';
+import { startRounds } from '../../../services/rounds.ts';
 import { backUpBetweenRuns } from './between-runs.ts';
 import { handOverOwed } from './hand-over.ts';
 import { createHoldingsCheck } from './holdings-check.ts';
@@ -26,23 +26,12 @@ interface MaintenanceDeps {
 }
 
 export function startMaintenance(ctx: BackupContext, deps: MaintenanceDeps): { stop(): Promise<void> } {
-  const closing = new AbortController();
-  const { signal } = closing;
+  const { signal, stop } = startRounds({ clock: ctx.clock, pauseMs: ROUND_MS }, work, (error) =>
+    ctx.log.warn({ error: String(error) }, 'data maintenance failed; retrying later'),
+  );
   const trials = createTrials(ctx, signal);
   const runRound = createRounds(ctx, deps, signal);
   let round = 0;
-  let cancelTimer = ctx.clock.at((ctx.clock.mono() + ROUND_MS) as MonoMs, begin);
-  let working: Promise<void> = Promise.resolve();
-
-  function begin(): void {
-    working = work()
-      .catch((error: unknown) => {
-        if (!signal.aborted) ctx.log.warn({ error: String(error) }, 'data maintenance failed; retrying later');
-      })
-      .finally(() => {
-        if (!signal.aborted) cancelTimer = ctx.clock.at((ctx.clock.mono() + ROUND_MS) as MonoMs, begin);
-      });
-  }
 
   async function work(): Promise<void> {
     round++;
@@ -51,14 +40,7 @@ export function startMaintenance(ctx: BackupContext, deps: MaintenanceDeps): { s
     if (await runRound(due)) trials.begin();
   }
 
-  return {
-    stop: async () => {
-      closing.abort();
-      cancelTimer();
-      await working;
-      await trials.done;
-    },
-  };
+  return { stop: () => stop().then(() => trials.done) };
 }
 
 /** Whether this machine holds the newest backup of a slot that runs elsewhere, and so is a likely failover target. */

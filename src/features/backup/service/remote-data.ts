@@ -14,11 +14,12 @@ import {
   type VerifiedRestore,
 } from '../../../model/backups.ts';
 import { type LiveCheck, LiveCheckSchema } from '../../../model/backup-checks.ts';
-import { decodeCbor } from '../../../model/cbor.ts';
+import { decodeCbor, readMessage } from '../../../model/cbor.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { type NodeId, wallMs } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import {
+  type Checked,
   ChunkIdSchema,
   checker,
   DataSetIdSchema,
@@ -110,9 +111,7 @@ export function createRemoteData(deps: {
     to: NodeId,
     method: string,
     set: DataSetId,
-    check: (
-      value: unknown,
-    ) => { readonly ok: true; readonly value: T } | { readonly ok: false; readonly error: string },
+    check: (value: unknown) => Checked<T>,
     signal: AbortSignal,
   ): Promise<T> {
     // Large data takes long. A dead machine is detected sooner, when its connection closes.
@@ -137,12 +136,8 @@ export function createRemoteData(deps: {
     return await tryRestore(ctx, set, signal);
   }
 
-  const setIn = (payload: Uint8Array): DataSetId => {
-    const decoded = decodeCbor(payload, LIMITS.rpcFrameBytes);
-    const checked = decoded.ok ? SetQuestion(decoded.value) : decoded;
-    if (!checked.ok) throw new TaskOrgError('invalid_input', `the name of a data set: ${checked.error}`);
-    return checked.value.set;
-  };
+  const setIn = (payload: Uint8Array): DataSetId =>
+    readMessage(payload, SetQuestion, 'the name of a data set', LIMITS.rpcFrameBytes).set;
 
   return {
     looks: async () => {

@@ -1,7 +1,7 @@
 import { encode } from '@ipld/dag-cbor';
 import { Type } from 'typebox';
 import type { ChunkId } from '../../../model/backups.ts';
-import { decodeCbor } from '../../../model/cbor.ts';
+import { readMessage } from '../../../model/cbor.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { type Frame, frame, splitFrames } from '../../../model/framing.ts';
 import { GrowingList } from '../../../model/growing-list.ts';
@@ -20,8 +20,8 @@ import {
 } from '../../../ports/images.ts';
 import { type Log, SILENT_LOG } from '../../../ports/log.ts';
 import type { ByteStream, StreamServer, Transport } from '../../../ports/transport.ts';
-import { slices } from '../../../storage/transfer/chunk-exchange.ts';
-import { decodeChunk, writeChunk } from '../../../driver/chunk-frames.ts';
+import { framesIn, slices, writeStored } from '../../../storage/transfer/chunk-exchange.ts';
+import { decodeChunk } from '../../../driver/chunk-frames.ts';
 import { idsIn } from '../../../storage/transfer/chunk-messages.ts';
 import { createDirectChannel } from '../../../storage/transfer/direct-channel.ts';
 
@@ -40,7 +40,6 @@ const MAX_SOURCES = 16;
 const FIND_TIMEOUT_MS = 2_000;
 /** After this time a stream of blocks is aborted, and the blocks are requested elsewhere. */
 const BLOCKS_TIMEOUT_MS = 60_000;
-const READ_BYTES = 4 * 1024 * 1024;
 /** A block is 1 MiB, so this allows an image of 1 TiB. */
 const MAX_BLOCKS = 1024 * 1024;
 
@@ -134,26 +133,6 @@ export function createImageExchange(deps: {
       for (const ids of slices(known, LIMITS.chunkIdsPerCall)) await stream.write(frame(encode(ids)));
   }
 
-  async function serveBlocks(payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
-    const ids = idsIn(payload);
-    for (let at = 0; at < ids.length; ) {
-      const some = await imageStore.raw(ids.slice(at), READ_BYTES, signal);
-      if (some.length === 0) throw new TaskOrgError('internal', 'the image store returned no blocks');
-      for (const [i, stored] of some.entries())
-        if (stored !== undefined) await writeChunk(stream, { id: ids[at + i] as ChunkId, stored });
-      at += some.length;
-    }
-  }
-
-  async function serve(stream: ByteStream, work: Promise<void>): Promise<void> {
-    try {
-      await work;
-      await stream.end();
-    } catch (error) {
-      stream.abort(toTaskOrgError(error));
-    }
-  }
-
   return {
     hasImage: async (reference, at, signal) => {
       const options = { timeoutMs: FIND_TIMEOUT_MS, signal };
@@ -178,7 +157,7 @@ export function createImageExchange(deps: {
         for (const { id } of batch) onBlock(id);
         batch = [];
       };
-      for await (const { body } of splitFrames(stream.source, { prefixBytes: 0, maxBodyBytes: LIMITS.rpcFrameBytes })) {
+      for await (const { body } of framesIn(stream)) {
         const block = decodeChunk(body);
         if (!wanted.delete(block.id))
           throw new TaskOrgError('invalid_input', 'received a block that was not requested');
@@ -195,17 +174,14 @@ export function createImageExchange(deps: {
       return direct.onRequest(method, signal);
     },
     onStream: (from, method, payload, stream, signal) => {
-      if (method === METHOD_DESCRIBE)
-        return serve(
-          stream,
-          deps.using(() => serveDescription(from, payload, stream, signal)),
-        );
-      if (method === METHOD_BLOCKS)
-        return serve(
-          stream,
-          deps.using(() => serveBlocks(payload, stream, signal)),
-        );
-      return undefined;
+      const serve = (work: () => Promise<void>): Promise<void> =>
+        deps
+          .using(work)
+          .then(() => stream.end())
+          .catch((error: unknown) => stream.abort(toTaskOrgError(error)));
+      if (method === METHOD_DESCRIBE) return serve(() => serveDescription(from, payload, stream, signal));
+      if (method !== METHOD_BLOCKS) return undefined;
+      return serve(async () => writeStored(imageStore, idsIn(payload), stream, signal));
     },
   };
 }
@@ -260,14 +236,4 @@ export async function wholeImage({ image, blocks }: DescribedImage, signal: Abor
     blocks: blocks.items.slice(at, (at += count)),
   }));
   return { ...image, layers };
-}
-
-type Check<T> = (value: unknown, sizeBytes?: number) => { ok: true; value: T } | { ok: false; error: string };
-
-/** Throws invalid_input. */
-export function readMessage<T>(payload: Uint8Array, check: Check<T>, what: string): T {
-  const decoded = decodeCbor(payload, 8 * LIMITS.rpcFrameBytes);
-  const checked = decoded.ok ? check(decoded.value, payload.length) : decoded;
-  if (!checked.ok) throw new TaskOrgError('invalid_input', `${what}: ${checked.error}`);
-  return checked.value;
 }

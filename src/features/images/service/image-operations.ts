@@ -1,6 +1,7 @@
 import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
 import type { Peer } from '../../../core/peer/peer.ts';
+import { readMessage } from '../../../model/cbor.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { frame, splitFrames } from '../../../model/framing.ts';
 import type { NodeId } from '../../../model/ids.ts';
@@ -8,7 +9,7 @@ import { LIMITS } from '../../../model/limits.ts';
 import { checker } from '../../../model/record-schemas.ts';
 import type { ImageStore, LocalImage } from '../../../ports/images.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';
-import { readMessage, Wanted } from './image-exchange.ts';
+import { Wanted } from './image-exchange.ts';
 import type { ImageFetcher, OnProgress } from './image-fetcher.ts';
 
 // Peer requests that make another machine fetch an image or list its images.

@@ -3,12 +3,13 @@ import { canRun } from '../../../model/platform.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import type { Peer } from '../../../core/peer/peer.ts';
 import type { NodeFacts } from '../../../model/facts.ts';
-import type { MonoMs, NodeId } from '../../../model/ids.ts';
+import type { NodeId } from '../../../model/ids.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
 import { hashText, rendezvousScore } from '../../../model/rendezvous.ts';
 import type { Clock } from '../../../ports/clock.ts';
 import type { ImageStore } from '../../../ports/images.ts';
 import type { Log } from '../../../ports/log.ts';
+import { startRounds } from '../../../services/rounds.ts';
 import type { ImageOperations } from './image-operations.ts';
 
 // A task cannot fail over if its image exists only on the machine that died. So the sole holder of a running task's
@@ -83,50 +84,30 @@ export function startImageReplication(deps: {
   readonly log: Log;
 }): { stop(): Promise<void> } {
   const { peer, imageStore, operations, clock, log } = deps;
-  const closing = new AbortController();
-  let working: Promise<void> = Promise.resolve();
-  let cancelTimer = clock.at((clock.mono() + ROUND_MS) as MonoMs, begin);
-
-  function begin(): void {
-    let pauseMs = ROUND_MS;
-    working = round()
-      .catch((error: unknown) => {
-        pauseMs = RETRY_MS;
-        if (!closing.signal.aborted) log.warn({ error: String(error) }, 'copying an image to a second machine failed');
-      })
-      .finally(() => {
-        if (!closing.signal.aborted) cancelTimer = clock.at((clock.mono() + pauseMs) as MonoMs, begin);
-      });
-  }
+  const { signal, stop } = startRounds({ clock, pauseMs: ROUND_MS, retryMs: RETRY_MS }, round, (error) =>
+    log.warn({ error: String(error) }, 'copying an image to a second machine failed'),
+  );
 
   async function round(): Promise<void> {
     if (!peer.facts().get(peer.self)?.runtimes.includes('docker')) return;
     for (const job of deps.jobs)
-      await job(closing.signal).catch((error: unknown) =>
-        log.warn({ error: String(error) }, 'image maintenance failed'),
-      );
+      await job(signal).catch((error: unknown) => log.warn({ error: String(error) }, 'image maintenance failed'));
     const unreplicated = imagesOnlyHere(peer);
     if (
       unreplicated.length === 0 ||
       !healthy(peer).some((facts) => facts.nodeId !== peer.self && mayTake(peer, facts, 0))
     )
       return;
-    const here = await imageStore.list(closing.signal);
+    const here = await imageStore.list(signal);
     for (const image of unreplicated) {
       const found = here.find(({ references }) => references.some((one) => normalizeImage(one) === image));
-      const version = await deps.catalog.identify(image, closing.signal);
+      const version = await deps.catalog.identify(image, signal);
       const to = found && version && secondHolder(peer, image, found.sizeBytes, version.platform);
       if (to === undefined) continue;
-      await operations.bring(image, to, () => {}, AbortSignal.any([closing.signal, AbortSignal.timeout(BRING_MS)]));
+      await operations.bring(image, to, () => {}, AbortSignal.any([signal, AbortSignal.timeout(BRING_MS)]));
       log.info({ image, to }, 'image copied to a second machine');
     }
   }
 
-  return {
-    stop: async () => {
-      closing.abort();
-      cancelTimer();
-      await working;
-    },
-  };
+  return { stop };
 }

@@ -1,6 +1,7 @@
 import { encode } from '@ipld/dag-cbor';
 import { Type } from 'typebox';
 import type { Peer } from '../../../core/peer/peer.ts';
+import { readMessage } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
@@ -11,7 +12,7 @@ import { checker } from '../../../model/record-schemas.ts';
 import type { ImageCatalog } from '../../../ports/image-catalog.ts';
 import type { Transport } from '../../../ports/transport.ts';
 import { newestFirst, type TaggedImage } from './choose-pins.ts';
-import { readMessage, Wanted } from './image-exchange.ts';
+import { Wanted } from './image-exchange.ts';
 import type { OnProgress } from './image-fetcher.ts';
 import type { ImageOperations } from './image-operations.ts';
 
