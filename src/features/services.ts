@@ -41,7 +41,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const secrets = createSecretService(ctx);
   const images = createImageService(ctx, secrets.registryLogin);
   const backup = await createBackupService(ctx, blobs, {
-    fetchImage: (spec, signal) => images.tasks.fetch(spec, signal),
+    bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
     withAccess: async (replica, work) =>
       secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, ctx.settings.allow) }, work),
   });

@@ -4,7 +4,6 @@ import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { BlobService } from '../../storage/blobs/types.ts';
 import { createBackupScheduler } from './service/backup-scheduler.ts';
 import { backupBlobUser } from './service/blob-user.ts';
-import type { DrillTools } from './service/drill.ts';
 import { groupWriters } from './service/group-writers.ts';
 import { type FileImport, importFiles } from './service/import-files.ts';
 import { createBackupCoverage } from './service/backup-coverage.ts';
@@ -14,7 +13,7 @@ import { ReuseChecks } from './service/reused-data.ts';
 import { createSetLocks, type SetLocks } from './service/set-locks.ts';
 import { startLiveChecks } from './service/live-check.ts';
 import { startMaintenance } from './service/maintenance.ts';
-import { type AgentDrills, openDrills } from './service/start-drills.ts';
+import { type AgentDrills, type DrillDeps, openDrills } from './service/start-drills.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { backupRoutes } from './routes/index.ts';
@@ -35,18 +34,12 @@ export interface BackupService extends FeatureService {
   importFiles(task: TaskRecord, slot: number, change: FileImport, signal: AbortSignal): ReturnType<typeof importFiles>;
 }
 
-/** A drill starts a replica, so it needs the task's image, host access and secrets. */
-interface DrillDeps {
-  readonly fetchImage: DrillTools['bringImage'];
-  readonly withAccess: NonNullable<DrillTools['withAccess']>;
-}
-
 export async function createBackupService(
   deps: FeatureContext,
   blobs: BlobService,
-  { fetchImage, withAccess }: DrillDeps,
+  drillDeps: DrillDeps,
 ): Promise<BackupService> {
-  const { dataDir, clusterId, driver, transport, clock, log } = deps;
+  const { dataDir, driver, transport, clock, log } = deps;
   const ctx: BackupContext = {
     peer: driver.peer,
     propose: driver.propose,
@@ -69,15 +62,7 @@ export async function createBackupService(
   const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
   const maintenance = startMaintenance(ctx, { current, isBackingUp: scheduler.isBackingUp });
   const liveChecks = startLiveChecks(ctx, scheduler, current);
-  const drills = openDrills({
-    dataDir,
-    clusterId,
-    ctx,
-    current,
-    boot: deps.supervisor,
-    withAccess,
-    bringImage: fetchImage,
-  });
+  const drills = openDrills(deps, ctx, current, drillDeps);
   const remote = createRemoteData({ ctx, scheduler, drills, transport, current });
   deps.notices.subscribe(({ type }) => {
     if (type === 'replicas-changed' || type === 'tasks-changed') scheduler.replicasChanged();

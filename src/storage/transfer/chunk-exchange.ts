@@ -153,12 +153,7 @@ export function createChunkExchange(deps: {
     return ids.filter((_, i) => here[i] !== true);
   }
 
-  async function fetch(
-    content: Content,
-    from: readonly NodeId[],
-    signal: AbortSignal,
-    onBytes: (bytes: number) => void = () => {},
-  ): Promise<number> {
+  const fetch: ChunkExchange['fetch'] = async (content, from, signal, onBytes = () => {}) => {
     // A snapshot is fetched level by level, because an index chunk must be here before its children are known.
     async function* batches(): AsyncGenerator<readonly ChunkId[]> {
       for await (const level of levelsOf(content, signal)) yield* slices(level, LIMITS.chunkIdsPerCall);
@@ -181,7 +176,7 @@ export function createChunkExchange(deps: {
         if (chunk === undefined || damaged.has(chunk)) throw error;
         damaged.add(chunk);
       }
-  }
+  };
 
   /** All holders take batches from one queue. Chunks that a holder lacks or fails to send are queued again for the others. */
   async function get(

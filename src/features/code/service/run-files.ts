@@ -42,11 +42,9 @@ export function createRunFiles({ driver, clock }: FeatureContext, blobs: BlobSer
   }
 
   async function fetch({ files, holders }: FileSet, signal: AbortSignal): Promise<void> {
+    const bounded = AbortSignal.any([signal, AbortSignal.timeout(TRANSFER_MS)]);
     try {
-      await blobs.get(
-        { chunks: chunksOf(files), holders },
-        AbortSignal.any([signal, AbortSignal.timeout(TRANSFER_MS)]),
-      );
+      await blobs.get({ chunks: chunksOf(files), holders }, bounded);
     } catch (cause) {
       if (toTaskOrgError(cause).code !== 'not_found') throw cause;
       const names = holders.map((id) => peerName(peer.state(), id)).join(' or ');
