@@ -7,9 +7,6 @@ import { registerPage } from './page.ts';
 import { terminalRoutes } from './terminals.ts';
 import { ClusterWatch } from './watch.ts';
 
-export type { Failover } from './failover.ts';
-export type { WatchUpdate } from './watch.ts';
-
 const NDJSON = 'application/x-ndjson';
 const schema = {
   summary: 'Follow machines, tasks and the latest failover',

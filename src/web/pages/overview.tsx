@@ -1,4 +1,4 @@
-import type { Failover } from '../../features/web/service.ts';
+import type { Failover } from '../../features/web/client.ts';
 import type { NodeLoad } from '../../model/facts.ts';
 import type { NodeView, SlotView, TaskView } from '../../services/api/schemas.ts';
 import { Exposure, exposureOf, WhatIf } from '../components/exposure.tsx';

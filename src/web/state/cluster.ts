@@ -1,4 +1,4 @@
-import type { WatchUpdate } from '../../features/web/service.ts';
+import type { WatchUpdate } from '../../features/web/client.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import { chunksOf, request, sleep } from './api.ts';
 import { Store, useStore } from './store.ts';

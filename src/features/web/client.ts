@@ -1,0 +1,2 @@
+export type { Failover } from './failover.ts';
+export type { WatchUpdate } from './watch.ts';
