@@ -24,7 +24,7 @@ switch (role) {
     break;
   }
   case 'code': {
-    const { serveCode } = await import('./features/code/worker/code-worker.ts');
+    const { serveCode } = await import('./features/code/worker.ts');
     serveCode(parentPort, options);
     break;
   }

@@ -6,7 +6,7 @@ import type { NodeId } from '../model/ids.ts';
 import { escapeText } from '../model/terminal-text.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
-import type { AgentDrills } from '../features/backup/service/start-drills.ts';
+import type { AgentDrills } from '../features/backup/service.ts';
 import { recoveryOrder, rejoinOrder } from './epochs.ts';
 import { duplicateHint, markDuplicate } from '../adapters/data-dir/format.ts';
 import { UPGRADE_HINT } from '../model/cluster-version.ts';

@@ -65,7 +65,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
     [
       'code',
       'compile and run programs in a sandbox',
-      async () => (await import('../features/code/cli/index.ts')).codeCommands,
+      async () => (await import('../features/code/cli.ts')).codeCommands,
     ],
   ],
   Jobs: [
@@ -123,11 +123,7 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       'test a failover from the newest backup',
       async () => (await import('../features/backup/cli.ts')).loadDrillCommand(),
     ],
-    [
-      'image',
-      'manage images on all machines',
-      async () => (await import('../features/images/cli/index.ts')).imageCommands,
-    ],
+    ['image', 'manage images on all machines', async () => (await import('../features/images/cli.ts')).imageCommands],
   ],
   Cluster: [
     ['ui', 'open the web page, signed in', async () => (await import('../features/web/cli.ts')).uiCommand],

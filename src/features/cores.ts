@@ -1,7 +1,7 @@
 import type { FeatureCore } from '../core/peer/feature.ts';
 import { accessCore } from './access/core.ts';
 import { backupCore } from './backup/core.ts';
-import { codeCore } from './code/core/index.ts';
+import { codeCore } from './code/core.ts';
 import { composeCore, stackSecretsCore } from './compose/core.ts';
 import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';

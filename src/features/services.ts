@@ -1,13 +1,13 @@
 import type { FeatureService } from '../services/feature-service.ts';
 import { openBlobs } from '../storage/blobs/open-blobs.ts';
 import { createAccessService } from './access/service.ts';
-import { type BackupService, createBackupService } from './backup/start.ts';
-import { createCodeService } from './code/start.ts';
+import { type BackupService, createBackupService } from './backup/service.ts';
+import { createCodeService } from './code/service.ts';
 import { createChainService } from './chains/service.ts';
 import { createStrategyService } from './strategies/service.ts';
 import type { FeatureContext } from './context.ts';
 import { createExportService } from './export/service.ts';
-import { createImageService, type ImageService } from './images/start.ts';
+import { createImageService, type ImageService } from './images/service.ts';
 import { SidecarService } from './sidecar/service.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
 import { createRolloutService } from './rollout/service.ts';

@@ -2,7 +2,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Endpoint } from '../../model/endpoint.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import type { ImageService } from '../images/start.ts';
+import type { ImageService } from '../images/service.ts';
 import type { TelemetryService } from '../telemetry/service.ts';
 import { chains } from './core/records.ts';
 import type { Packet, PacketResult } from './model/messages.ts';

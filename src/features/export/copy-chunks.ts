@@ -6,7 +6,7 @@ import { DigestSet } from '../../storage/chunks/digest-set.ts';
 import { sweep } from '../../storage/chunks/sweep.ts';
 import type { ApiClient } from '../../client/api-client.ts';
 import { createChunkExchange, framesIn, slices, takeChunks } from '../../storage/transfer/chunk-exchange.ts';
-import { describeImage, METHOD_BLOCKS, wholeImage } from '../images/service/image-exchange.ts';
+import { describeImage, METHOD_BLOCKS, wholeImage } from '../images/client.ts';
 import { encodeCbor } from '../../model/cbor.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import { chunkDigest, chunkIdOf } from '../../model/chunk-id.ts';

@@ -3,7 +3,7 @@ import type { Frame } from '../../model/framing.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { takeChunks } from '../../storage/transfer/chunk-exchange.ts';
 import type { ForeignChunks } from '../../storage/blobs/open-blobs.ts';
-import type { BackupService } from '../backup/start.ts';
+import type { BackupService } from '../backup/service.ts';
 
 /**
  * Imports another cluster's snapshot as the data of a stopped slot: restores it, then captures it again under this

@@ -11,7 +11,7 @@ import { chunkDigest } from '../../model/chunk-id.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { frame } from '../../model/framing.ts';
 import { type ExportView, FRAMES_TYPE, type ImageHead, type SnapshotHead } from './routes.ts';
-import type { ImageView } from '../images/routes.ts';
+import type { ImageView } from '../images/client.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import { chunksIn, dirError, readHeader, readList, readManifests } from './export-dir.ts';
 import type { ExportedTask, Manifest } from './manifest.ts';

@@ -2,7 +2,7 @@ import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { METHOD_GET, takeChunks } from '../../storage/transfer/chunk-exchange.ts';
 import { importSnapshot } from './import-snapshot.ts';
-import { METHOD_BLOCKS, METHOD_DESCRIBE } from '../images/service/image-exchange.ts';
+import { METHOD_BLOCKS, METHOD_DESCRIBE } from '../images/client.ts';
 import { dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type Frame, splitFrames } from '../../model/framing.ts';
@@ -18,14 +18,13 @@ import { Nullable } from '../../services/api/schemas-data.ts';
 import { streamOf, whileWaited, withBody } from '../../services/api/streaming.ts';
 import { isThere } from '../../services/api/task-data.ts';
 import { findNode, findTask } from '../../services/api/views.ts';
-import type { BackupService } from '../backup/start.ts';
+import type { BackupService } from '../backup/service.ts';
 import { importRecord } from '../../core/state/catalog.ts';
 import { decodeCbor, encodeCbor, readMessage } from '../../model/cbor.ts';
 import { COMMAND_BYTES } from '../../model/command-codec.ts';
 import { SEED_PATTERN } from '../../model/task-mounts.ts';
 import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
-import { SEED_PART } from '../mounts/seeding.ts';
-import type { MountService } from '../mounts/service.ts';
+import { type MountService, SEED_PART } from '../mounts/service.ts';
 
 export type ExportDeps = Pick<AgentBlobs, 'foreign'> &
   Pick<BackupService, 'importFiles'> &

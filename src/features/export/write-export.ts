@@ -6,7 +6,7 @@ import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { wallMs } from '../../model/ids.ts';
 import { normalizeImage } from '../../model/image-reference.ts';
 import type { ExportView } from './routes.ts';
-import type { ImageView } from '../images/routes.ts';
+import type { ImageView } from '../images/client.ts';
 import { type ChunkCopier, openCopier } from './copy-chunks.ts';
 import { dirError, keyFor, readManifests, writeManifest } from './export-dir.ts';
 import { lockExport } from './export-lock.ts';

@@ -15,7 +15,7 @@ import {
   planMounts,
   type ServiceMounts,
   storedVolumes,
-} from './plan.ts';
+} from './document.ts';
 import type { ConflictView, Missing } from './routes.ts';
 
 // The side of `compose up` that reads the project directory and the local engine.

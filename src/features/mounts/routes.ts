@@ -12,7 +12,7 @@ import { unpackFiles, whatIsAt } from '../../services/archive/unpack.ts';
 import { commit } from '../../services/commit.ts';
 import type { MountContext } from './context.ts';
 import { Conflicts, conflictRecords, removeSeeds } from './core.ts';
-import { seedPrefix } from './plan.ts';
+import { seedPrefix } from './document.ts';
 import { volumesWithData } from './project-data.ts';
 import { SEED_PART } from './seeding.ts';
 import { arrangeVolumes, type Holding, newestOf, partsIn, replaceParts } from './stored-volumes.ts';

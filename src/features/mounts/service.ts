@@ -7,11 +7,13 @@ import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { BlobService } from '../../storage/blobs/types.ts';
 import type { MountContext } from './context.ts';
-import type { BackupService } from '../backup/start.ts';
+import type { BackupService } from '../backup/service.ts';
 import type { FeatureContext } from '../context.ts';
 import { projectRoutes, uploadRoutes } from './routes.ts';
 import { seedVolumes } from './seeding.ts';
 import { arrangeVolumes, replaceParts } from './stored-volumes.ts';
+
+export { SEED_PART } from './seeding.ts';
 
 type WithoutContext<F> = F extends (ctx: MountContext, ...args: infer A) => infer R ? (...args: A) => R : never;
 

@@ -15,7 +15,7 @@ import {
   submitRun,
 } from '../../../src/features/code/core/commands.ts';
 import { dispatch, expiredRuns } from '../../../src/features/code/core/dispatch.ts';
-import { codeCore } from '../../../src/features/code/core/index.ts';
+import { codeCore } from '../../../src/features/code/core.ts';
 import { CODE_LIMITS, MIB } from '../../../src/features/code/model.ts';
 import { toSpec } from '../../../src/features/code/schemas.ts';
 import { searchRuns } from '../../../src/features/code/views.ts';

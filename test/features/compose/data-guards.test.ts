@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { keptByDocker } from '../../../src/features/compose/cli/down.ts';
 import { serviceMounts } from '../../../src/features/compose/translate/stack.ts';
 import { abandonedBinds } from '../../../src/features/mounts/client.ts';
-import { planMounts } from '../../../src/features/mounts/plan.ts';
+import { planMounts } from '../../../src/features/mounts/document.ts';
 import { load, web } from './project.ts';
 
 const fileOf = (mounts: string): string =>

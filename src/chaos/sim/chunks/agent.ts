@@ -8,13 +8,16 @@ import type { ClientResult } from '../../../core/peer/types.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { type ChunkExchange, createChunkExchange } from '../../../storage/transfer/chunk-exchange.ts';
-import { createBackupScheduler, type BackupScheduler } from '../../../features/backup/service/backup-scheduler.ts';
+import {
+  backupBlobUser,
+  type BackupContext,
+  type BackupScheduler,
+  createBackupScheduler,
+  createRounds,
+  createSetLocks,
+  ReuseChecks,
+} from '../../../features/backup/service.ts';
 import { createBlobService } from '../../../storage/blobs/blob-service.ts';
-import { backupBlobUser } from '../../../features/backup/service/blob-user.ts';
-import type { BackupContext } from '../../../features/backup/service/context.ts';
-import { ReuseChecks } from '../../../features/backup/service/reused-data.ts';
-import { createSetLocks } from '../../../features/backup/service/set-locks.ts';
-import { createRounds } from '../../../features/backup/service/maintenance.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
 import { type MonoMs, type NodeId, wallMs } from '../../../model/ids.ts';

@@ -5,7 +5,7 @@ import { toTaskOrgError } from '../../../model/errors.ts';
 import type { FeatureContext } from '../../context.ts';
 import { activeRuns, failAttempt, finishRun, markRunning } from '../core/commands.ts';
 import { CODE_LIMITS, isAssigned, type Run } from '../model.ts';
-import type { CodeWorker, Finished } from '../worker/code-worker.ts';
+import type { CodeWorker, Finished } from '../worker.ts';
 import type { Offers } from './offers.ts';
 import type { RunFiles } from './run-files.ts';
 

@@ -3,7 +3,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
 import { projectVolumes, removeProjectFiles } from '../../mounts/client.ts';
-import { isBindVolume, type MountPlan, planMounts } from '../../mounts/plan.ts';
+import { isBindVolume, type MountPlan, planMounts } from '../../mounts/document.ts';
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { StackChange } from '../schemas.ts';
 import { serviceMounts } from '../translate/stack.ts';

@@ -6,7 +6,7 @@ import { errors, query } from '../../../services/api/openapi.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
-import { storedVolumes } from '../../mounts/plan.ts';
+import { storedVolumes } from '../../mounts/document.ts';
 import type { MountService } from '../../mounts/service.ts';
 import { StackName } from '../model.ts';
 import {

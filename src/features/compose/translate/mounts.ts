@@ -1,6 +1,6 @@
 import { resolve } from 'node:path';
 import type { Bind } from '../../../model/task-container.ts';
-import type { Mount as ClusterMount } from '../../mounts/plan.ts';
+import type { Mount as ClusterMount } from '../../mounts/document.ts';
 import type { Mount } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 

@@ -1,7 +1,7 @@
 import { writtenHostPaths } from '../../../model/host-access.ts';
 import { parseTaskDocument } from '../../../model/task-document.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
-import { type MountPlan, planMounts, type ServiceMounts } from '../../mounts/plan.ts';
+import { type MountPlan, planMounts, type ServiceMounts } from '../../mounts/document.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { STACK_LIMITS } from '../model.ts';

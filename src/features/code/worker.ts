@@ -1,15 +1,15 @@
 import type { MessagePort } from 'node:worker_threads';
-import { type ChunkFilesOptions, openChunkFiles } from '../../../storage/chunks/chunk-files.ts';
-import { serve } from '../../../adapters/worker/serve.ts';
-import type { ChunkId } from '../../../model/backups.ts';
-import { LIMITS } from '../../../model/limits.ts';
-import type { ChunkFiles } from '../../../ports/chunks.ts';
-import { CODE_LIMITS, type FileName, type PhaseResult, type Run, type StoredFile, succeeded } from '../model.ts';
-import { type FileUpload, invalid, type RunRequest, tooLarge } from '../schemas.ts';
-import { checkDistinct, type Entry, openTar, readZip, safePath, TAR_END } from './archives.ts';
-import { CompileCache } from './compile-cache.ts';
-import type { PhaseOutput, PhaseRequest } from './phase.ts';
-import { removeStaleCgroups, runProcessPhase } from './process-phase.ts';
+import { type ChunkFilesOptions, openChunkFiles } from '../../storage/chunks/chunk-files.ts';
+import { serve } from '../../adapters/worker/serve.ts';
+import type { ChunkId } from '../../model/backups.ts';
+import { LIMITS } from '../../model/limits.ts';
+import type { ChunkFiles } from '../../ports/chunks.ts';
+import { CODE_LIMITS, type FileName, type PhaseResult, type Run, type StoredFile, succeeded } from './model.ts';
+import { type FileUpload, invalid, type RunRequest, tooLarge } from './schemas.ts';
+import { checkDistinct, type Entry, openTar, readZip, safePath, TAR_END } from './worker/archives.ts';
+import { CompileCache } from './worker/compile-cache.ts';
+import type { PhaseOutput, PhaseRequest } from './worker/phase.ts';
+import { removeStaleCgroups, runProcessPhase } from './worker/process-phase.ts';
 
 interface Options {
   readonly chunks: ChunkFilesOptions;
@@ -82,7 +82,8 @@ export class CodeWorker {
   }
 
   async #sandbox(image: string | null, sandboxed: boolean, signal: AbortSignal) {
-    if (image !== null) return (await import('./container-phase.ts')).containerSandbox(this.#owner, image, signal);
+    if (image !== null)
+      return (await import('./worker/container-phase.ts')).containerSandbox(this.#owner, image, signal);
     await (this.#cleaned ??= removeStaleCgroups(this.#owner));
     return {
       toolchain: 'host',

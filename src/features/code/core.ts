@@ -1,6 +1,6 @@
-import type { LeaderController } from '../../../core/peer/controllers.ts';
-import type { FeatureCore } from '../../../core/peer/feature.ts';
-import { monoMs } from '../../../model/ids.ts';
+import type { LeaderController } from '../../core/peer/controllers.ts';
+import type { FeatureCore } from '../../core/peer/feature.ts';
+import { monoMs } from '../../model/ids.ts';
 import {
   activeRuns,
   announceExecutor,
@@ -14,8 +14,8 @@ import {
   pruneRuns,
   setHolders,
   submitRun,
-} from './commands.ts';
-import { dispatch, expiredRuns } from './dispatch.ts';
+} from './core/commands.ts';
+import { dispatch, expiredRuns } from './core/dispatch.ts';
 
 const PRUNE_INTERVAL_MS = 60_000;
 const PRUNE_BATCH = 1000;

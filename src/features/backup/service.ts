@@ -20,6 +20,14 @@ import { backupRoutes } from './routes/index.ts';
 import { runPrefetches } from './service/prefetch.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
+export { type BackupScheduler, createBackupScheduler } from './service/backup-scheduler.ts';
+export { backupBlobUser } from './service/blob-user.ts';
+export type { BackupContext } from './service/context.ts';
+export { createRounds } from './service/maintenance.ts';
+export { ReuseChecks } from './service/reused-data.ts';
+export { createSetLocks } from './service/set-locks.ts';
+export type { AgentDrills } from './service/start-drills.ts';
+
 export interface BackupService extends FeatureService {
   readonly drills: AgentDrills;
   readonly remote: RemoteData;

@@ -1,11 +1,11 @@
 import { writeFile } from 'node:fs/promises';
 import { Argument, type Command, Option } from 'commander';
-import { clientAction, examples, forEachName, formatOption, whole } from '../../../terminal/command.ts';
-import { type Column, note, print, printList, time } from '../../../terminal/output.ts';
-import { FILE_NAMES, STATUSES } from '../model.ts';
-import { invalid, PHASE_DEFAULTS, type RunPage, type RunView } from '../schemas.ts';
-import { describePhase, download, printRun, runPath, waitForRun, writeOutput } from './results.ts';
-import { readUpload } from './uploads.ts';
+import { clientAction, examples, forEachName, formatOption, whole } from '../../terminal/command.ts';
+import { type Column, note, print, printList, time } from '../../terminal/output.ts';
+import { FILE_NAMES, STATUSES } from './model.ts';
+import { invalid, PHASE_DEFAULTS, type RunPage, type RunView } from './schemas.ts';
+import { describePhase, download, printRun, runPath, waitForRun, writeOutput } from './cli/results.ts';
+import { readUpload } from './cli/uploads.ts';
 
 type Options = Readonly<Record<string, string | undefined>>;
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { type Mount, planMounts, type ServiceMounts } from '../../../src/features/mounts/plan.ts';
+import { type Mount, planMounts, type ServiceMounts } from '../../../src/features/mounts/document.ts';
 import { parseTaskDocument } from '../../../src/model/task-document.ts';
 
 function plan(services: Record<string, string[]>, extra: Partial<ServiceMounts> = {}, directory = '/p') {

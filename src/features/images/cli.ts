@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
-import { bringCommands } from './transfer.ts';
-import { lsCommand } from './ls.ts';
+import { bringCommands } from './cli/transfer.ts';
+import { lsCommand } from './cli/ls.ts';
 
 export function imageCommands(program: Command): void {
   const image = program.command('image').description('manage images on all machines');
