@@ -32,10 +32,7 @@ const layerOf = (file: string): string => {
 };
 const isPureFeatureFile = (file: string): boolean => /^src\/features\/(cores\.ts|[^/]+\/(core|model)\b)/.test(file);
 const targetOf = (file: string, spec: string): string => relative(root, resolve(root, dirname(file), spec));
-const localImports = (file: string): string[] =>
-  imports(file)
-    .filter((spec) => spec.startsWith('.'))
-    .map((spec) => targetOf(file, spec));
+const localImports = (file: string): string[] => importsIn(file, read(file)).map(([, target]) => target);
 
 /** Without comments and quoted text: `keep: any side` in a help text is no type. */
 const codeOf = (text: string): string =>
@@ -44,8 +41,47 @@ const codeOf = (text: string): string =>
     .replace(/\/\/.*$/gm, '')
     .replace(/'(?:[^'\\\n]|\\.)*'/g, "''");
 
-function imports(file: string): string[] {
-  return [...read(file).matchAll(/(?:from|import)\s*\(?\s*'([^']+)'/g)].map((m) => m[1] ?? '');
+const specifiersIn = (text: string): string[] =>
+  [...text.matchAll(/(?:from|import)\s*\(?\s*'([^']+)'/g)].map((m) => m[1] ?? '');
+
+type Import = readonly [file: string, target: string];
+/** Including those of types alone, and dynamic ones. */
+const importsIn = (file: string, text: string): Import[] =>
+  specifiersIn(text)
+    .filter((spec) => spec.startsWith('.'))
+    .map((spec) => [file, targetOf(file, spec)]);
+
+const ENTRY_FILE = /^(model|schemas|document|core|service|client|cli|restore|worker|sidecar)\.ts$/;
+/** A file beside the features' folders counts as a feature, so that a cycle through a registration list is found. */
+const featureOf = (file: string): string | undefined => /^src\/features\/([^/]+)/.exec(file)?.[1];
+
+const deepImports = (all: readonly Import[]): string[] =>
+  all.flatMap(([file, target]) => {
+    const [, feature, inside] = /^src\/features\/([^/]+)\/(.+)/.exec(target) ?? [];
+    return inside === undefined || feature === featureOf(file) || ENTRY_FILE.test(inside)
+      ? []
+      : `${file} imports ${target}`;
+  });
+
+function cyclesIn(nodes: readonly string[], next: (node: string) => Iterable<string>): string[] {
+  const cycles: string[] = [];
+  const done = new Set<string>();
+  const visit = (node: string, path: readonly string[]): void => {
+    if (path.includes(node)) cycles.push([...path.slice(path.indexOf(node)), node].join(' > '));
+    if (path.includes(node) || done.has(node)) return;
+    for (const target of next(node)) visit(target, [...path, node]);
+    done.add(node);
+  };
+  for (const node of nodes) visit(node, []);
+  return cycles;
+}
+
+function featureCycles(all: readonly Import[]): string[] {
+  const graph = new Map<string, Set<string>>();
+  for (const [from, to] of all.map((pair) => pair.map(featureOf)))
+    if (from !== undefined && to !== undefined && from !== to)
+      graph.set(from, (graph.get(from) ?? new Set<string>()).add(to));
+  return cyclesIn([...graph.keys()], (feature) => graph.get(feature) ?? []);
 }
 
 const SKIPS = [
@@ -88,18 +124,12 @@ describe('house rules', () => {
   });
 
   it('modules import each other without cycles', () => {
-    const cycles: string[] = [];
-    const done = new Set<string>();
-    const visit = (file: string, path: readonly string[]): void => {
-      if (path.includes(file)) cycles.push([...path.slice(path.indexOf(file)), file].join(' > '));
-      if (path.includes(file) || done.has(file)) return;
-      // Imports of types alone are erased.
-      for (const [, spec = ''] of read(file).matchAll(/^(?:import|export) (?!type )[^;]*?from '(\.[^']+\.tsx?)';/gm))
-        visit(targetOf(file, spec), [...path, file]);
-      done.add(file);
-    };
-    for (const file of sources) visit(file, []);
-    expect(cycles).toEqual([]);
+    // Imports of types alone are erased.
+    const loadedBy = (file: string): string[] =>
+      [...read(file).matchAll(/^(?:import|export) (?!type )[^;]*?from '(\.[^']+\.tsx?)';/gm)].map(([, spec = '']) =>
+        targetOf(file, spec),
+      );
+    expect(cyclesIn(sources, loadedBy)).toEqual([]);
   });
 
   it('cores are pure: no clock, timer, randomness, process or node module', () => {
@@ -174,5 +204,44 @@ describe('house rules', () => {
     'if (!process.env.TASKORG_TEST_SOAK) return;',
   ])('refuses %s', (code) => {
     expect(bypassesIn('a.test.ts', code)).toHaveLength(1);
+  });
+});
+
+describe('feature boundaries', () => {
+  const all = sources.flatMap((file) => importsIn(file, read(file)));
+  const example = (texts: Record<string, string>): Import[] =>
+    Object.entries(texts).flatMap(([file, text]) => importsIn(`src/${file}`, text));
+
+  it('a feature is imported only through its entry files', () => {
+    expect(deepImports(all), 'see "Features" in docs/architecture.md').toEqual([]);
+  });
+
+  it('features import each other without cycles', () => {
+    expect(featureCycles(all)).toEqual([]);
+  });
+
+  it.each([
+    ['features/a/core.ts', "import { x } from '../b/routes.ts';"],
+    ['features/a/core.ts', "import type { X } from '../b/core/model.ts';"],
+    ['features/cores.ts', "import { x } from './b/core/index.ts';"],
+    ['cli/verbs.ts', "await import('../features/b/cli/ls.ts');"],
+    ['index.ts', "export type * from './features/b/views.ts';"],
+  ])('refuses in %s: %s', (file, text) => {
+    expect(deepImports(example({ [file]: text }))).toHaveLength(1);
+  });
+
+  it.each([
+    ['a > b > a', { 'features/b/model.ts': "import type { X } from '../a/model.ts';" }],
+    ['a > b > a', { 'features/b/cli.ts': "await import('../a/cli.ts');" }],
+    [
+      'a > b > c > a',
+      { 'features/b/core.ts': "import '../c/core.ts';", 'features/c/cli.ts': "import '../a/model.ts';" },
+    ],
+    [
+      'a > b > cores.ts > a',
+      { 'features/b/service.ts': "import '../cores.ts';", 'features/cores.ts': "import './a/core.ts';" },
+    ],
+  ])('refuses the cycle %s', (cycle, others) => {
+    expect(featureCycles(example({ 'features/a/core.ts': "import '../b/core.ts';", ...others }))).toEqual([cycle]);
   });
 });
