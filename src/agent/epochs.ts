@@ -66,7 +66,6 @@ export async function beginEpoch(
   return await store.load();
 }
 
-/** The order to join the epoch of others when this peer next starts. */
 export function rejoinOrder(peer: Peer, epochId: string): EpochFile {
   const incarnation = peer.facts().get(peer.self)?.incarnation ?? 0;
   const peers = peer.topology.peers().map((p) => ({ id: p.id as string, addresses: [...p.addresses] }));

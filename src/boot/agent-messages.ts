@@ -30,7 +30,6 @@ const isPair = (v: unknown): v is readonly [string, number | null] =>
 
 export const isStopAllowance = (v: unknown): v is number => isNumber(v) && v >= 0 && v <= 60_000;
 
-/** Checks a registration, from an agent or from an earlier supervisor's registry file. */
 export const isRegistration = (
   v: unknown,
 ): v is Pick<RegisteredReplica, 'copyId' | 'exclusive' | 'targets' | 'deadlineMs'> =>

@@ -4,7 +4,6 @@ import { fileURLToPath } from 'node:url';
 export interface BootOptions {
   /** The peer's data directory; boot's own files stand in `run/` below it. */
   readonly dataDir: string;
-  /** The agent's program. */
   readonly agentPath: string;
   readonly agentArgs: readonly string[];
   /** Node's own flags for the agent. */

@@ -3,7 +3,6 @@ import { readFileSync, realpathSync } from 'node:fs';
 import type Docker from 'dockerode';
 import { pack } from 'tar-stream';
 
-/** Reference of the demo's image. */
 export const DEMO_IMAGE = 'task-org/demo:1';
 const LIBRARY = /(\/[^ ]+\.so[^ ]*)/g;
 

@@ -27,9 +27,7 @@ const SNAPSHOT_EVERY_MS = 1000;
 export interface CatchUp {
   fetchEntries(from: LogIndex, to: LogIndex, peers: readonly NodeId[]): void;
   fetchSnapshot(effect: Extract<PeerEffect, { type: 'fetch-snapshot' }>): void;
-  /** Serves METHOD_ENTRIES. */
   serveEntries(payload: Uint8Array): Promise<Uint8Array>;
-  /** Serves METHOD_SNAPSHOT. */
   serveSnapshot(from: NodeId, stream: ByteStream): Promise<void>;
 }
 

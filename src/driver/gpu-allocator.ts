@@ -5,7 +5,6 @@ import { TaskOrgError } from '../model/errors.ts';
 export interface GpuSources {
   /** Ids of this machine's GPUs, in order of preference. */
   readonly installed: () => Promise<readonly string[]>;
-  /** The replicas of all runtimes. */
   readonly replicas: () => Promise<readonly Pick<ObservedReplica, 'replicaId' | 'running' | 'gpuIds'>[]>;
 }
 

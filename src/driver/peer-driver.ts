@@ -59,7 +59,6 @@ export interface PeerDriver {
   onGossip(from: NodeId, topic: Topic, payload: Uint8Array): void;
   readonly catchUp: CatchUp;
   readonly persistence: Persistence;
-  /** Rejected peer input by reason. */
   readonly rejects: ReadonlyMap<string, number>;
   stop(): Promise<void>;
 }

@@ -14,7 +14,6 @@ import type { Catalog } from '../core/state/descriptors.ts';
 // A snapshot on its stream: parts of dag-cbor, each `u32 length | bytes`. First {h: header}, then {p: [[key, value], ...]}.
 // All of it is checked before any of it is kept.
 
-/** State pairs in one part. */
 const PAIRS_PER_PART = 64;
 const MAX_PART_BYTES = LIMITS.rpcFrameBytes * 8;
 

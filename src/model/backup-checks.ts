@@ -7,7 +7,6 @@ import { ChunkIdSchema, CLOSED, NodeIdSchema, Str, WallSchema, Whole } from './r
 export const BACKUP_CHECKS_VERSION = 9;
 /** Paths in each list of a comparison. */
 export const CHECK_EXAMPLES = 10;
-/** Held backups of one data set. */
 export const MAX_HELD = 5;
 
 const Examples = Type.Array(Str(512), { maxItems: CHECK_EXAMPLES });

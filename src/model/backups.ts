@@ -83,7 +83,6 @@ export interface Drill {
   readonly at: WallMs;
   readonly by: NodeId;
   readonly sizeBytes: number;
-  /** Time to fetch and restore the data. */
   readonly restoreMs: number;
   /** Time from the start request until the replica was healthy or had exited successfully. */
   readonly startMs: number;
@@ -99,11 +98,8 @@ export interface DataSetRecord {
   readonly backups: readonly BackupRecord[];
   /** Oldest first; at most LIMITS.branchesPerSet. */
   readonly branches: readonly BranchRecord[];
-  /** The last trial restore, if any. */
   readonly verified?: VerifiedRestore;
-  /** The last drill, if any. */
   readonly drilled?: Drill;
-  /** The last comparison with the live volume. */
   readonly compared?: LiveCheck;
   /** The smallest size that recent sudden drops reached, and the time of the last drop. */
   readonly lowMark?: DataSize & { readonly at: WallMs };

@@ -87,7 +87,6 @@ export type BootToAgent =
   | {
       readonly type: 'hello';
       readonly version: number;
-      /** The kernel's id of this boot of the machine. */
       readonly bootId: string;
       readonly bootPid: number;
       /** Times that the agent was started again since boot runs. */

@@ -8,7 +8,6 @@ import { type FieldIssue, TaskOrgError } from './errors.ts';
 const PREFIX = [0x01, 0x55, 0x12, 0x20] as const;
 export const DIGEST_BYTES = 32;
 
-/** Id of the chunk whose stored bytes have this sha2-256. */
 export function chunkIdOf(digest: Uint8Array): ChunkId {
   const bytes = new Uint8Array(PREFIX.length + DIGEST_BYTES);
   bytes.set(PREFIX);

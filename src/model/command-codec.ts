@@ -43,14 +43,12 @@ import { TaskSpec } from './task-spec.ts';
 export const COMMAND_BYTES = LIMITS.gossipFrameBytes;
 
 const InvitationId = Type.String({ pattern: '^[A-Za-z0-9_-]{1,128}$' });
-/** Most backups and branches one set can have. */
 const ROOTS = LIMITS.backupsPerSet + LIMITS.branchesPerSet;
 const meta = { v: Type.Literal(COMMAND_VERSION), by: NodeIdSchema, at: WallSchema } as const;
 const define = <const T extends CommandType, P extends Record<string, TSchema>>(type: T, fields: P) =>
   Type.Object({ ...meta, type: Type.Literal(type), ...fields }, CLOSED);
 const slot = { taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema, reason: Reason } as const;
 
-/** One schema per type of command. */
 export const COMMAND_SCHEMAS = {
   feature: define('feature', { name: Str(64), body: Type.Unknown() }),
   'cluster.init': define('cluster.init', { cluster: ClusterSchema, founder: PeerSchema }),

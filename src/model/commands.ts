@@ -152,7 +152,6 @@ export type Command = CommandMeta &
         /** An operator imported it (`volume cp`, `volume import`) while no replica runs. It becomes the newest backup. */
         readonly laidIn?: true;
       }
-    /** How the last trial restore went. */
     | { readonly type: 'backup.verify'; readonly set: DataSetId; readonly verified: VerifiedRestore }
     /** How the last drill went. */
     | { readonly type: 'backup.drill'; readonly set: DataSetId; readonly drilled: Drill }

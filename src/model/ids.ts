@@ -7,7 +7,6 @@ export type NodeId = Brand<string, 'NodeId'>;
 export type ClusterId = Brand<string, 'ClusterId'>;
 /** 1-64 characters `[A-Za-z0-9_.-]`, or the CID of (spec, nonce, expiry). */
 export type TaskId = Brand<string, 'TaskId'>;
-/** Raft term. */
 export type Term = Brand<number, 'Term'>;
 /** Raft log index, from 1. 0 = before the first entry. */
 export type LogIndex = Brand<number, 'LogIndex'>;

@@ -20,7 +20,6 @@ export const repositoryOf = (reference: string): string =>
     .replace(/@.*$/, '')
     .replace(/:[^/]*$/, '');
 
-/** Host and port of the registry that the reference names. */
 export function registryOf(reference: string): string {
   const [host = '', ...path] = normalizeImage(reference).split('/');
   return path.length > 0 && (/[.:A-Z]/.test(host) || host === 'localhost') ? host : DOCKER_HUB;

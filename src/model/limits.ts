@@ -11,7 +11,6 @@ export const LIMITS = {
   rpcQueueBytes: 16 * 1024 * 1024,
   /** Admitted and known peers. */
   peers: 1000,
-  /** Task records. */
   tasks: 20_000,
   replicasPerTask: 500,
   /** One task document as JSON, bytes. */
@@ -25,7 +24,6 @@ export const LIMITS = {
   /** Recoveries of one cluster that are remembered. */
   epochs: 64,
   invitations: 256,
-  /** Cluster settings. */
   settings: 256,
   decisionsPerTask: 64,
   eventsKept: 10_000,

@@ -34,7 +34,6 @@ import { type WIRE_CHANNELS, type WIRE_TOPICS, WIRE_VERSION } from './wire.ts';
 type Channel = (typeof WIRE_CHANNELS)[number];
 type Topic = (typeof WIRE_TOPICS)[number];
 
-/** Leases in one renewal. */
 const LEASES = 8192;
 /** Removed replicas named in one delta. */
 const REMOVED = LIMITS.tasks;

@@ -22,7 +22,6 @@ const ALSO_RUNS: ReadonlyMap<string, string> = new Map([
   ['arm64', 'arm'],
 ]);
 
-/** Most emulated platforms that a machine reports. */
 export const MAX_EMULATED = 64;
 
 const ociName = (arch: string): string => OCI_NAMES.get(arch) ?? arch;

@@ -2,7 +2,6 @@ import type { TaskSpec } from './task-spec.ts';
 
 export const DEFAULT_STOP_SIGNAL = 'SIGTERM';
 
-/** Whether the task leaves the stop signal to its image's STOPSIGNAL. */
 export const usesImageStopSignal = (spec: TaskSpec): boolean =>
   spec.runtime === 'docker' && spec.stopSignal === DEFAULT_STOP_SIGNAL && spec.stopSignalExplicit !== true;
 

@@ -13,7 +13,6 @@ type BackupWords = Extract<TaskDocument['backup'], object>;
 /** Words of one hook, as the cluster keeps it. */
 const HOOK_WORDS = 64;
 
-/** Whether the document itself asks for backups. */
 export const asksForBackup = (value: unknown): boolean => value !== undefined && value !== 'off' && value !== false;
 
 /** Undefined: no backup. `hasVolumes` decides where the document says nothing. */

@@ -4,8 +4,6 @@ import type { TaskDocument } from './task-document-schema.ts';
 import { shellWords } from './shell-words.ts';
 import type { HealthCheck, TaskSpec } from './task-spec.ts';
 
-// The `healthCheck` field of a task document, read and written.
-
 type HealthDocument = NonNullable<TaskDocument['healthCheck']>;
 type HealthFields = Pick<TaskSpec, 'healthCheck' | 'imageHealthCheck'>;
 type Timing = Partial<Omit<HealthCheck, 'check'>>;

@@ -85,7 +85,6 @@ export function parseTaskDocument(document: unknown, source?: string): TaskDocum
   };
 }
 
-/** The document's JSON Schema, for the documentation and OpenAPI. */
 export function taskDocumentSchemaJson(): Readonly<Record<string, unknown>> {
   return JSON.parse(JSON.stringify(TaskDocument)) as Record<string, unknown>;
 }

@@ -75,7 +75,6 @@ export interface RepairResult {
   readonly mismatch: string;
   /** A part whose index is lost counts as one. */
   readonly uncheckedFiles: number;
-  /** Bytes read from the files. */
   readonly bytes: number;
 }
 

@@ -1,6 +1,5 @@
 import type { ImageVersion } from '../model/image-pin.ts';
 
-/** Names and identities of the images in this machine's engine. */
 export interface ImageCatalog {
   /** Undefined when the engine has no image by this name or id. */
   identify(reference: string, signal: AbortSignal): Promise<ImageVersion | undefined>;
@@ -9,6 +8,5 @@ export interface ImageCatalog {
   tag(image: string, as: string, signal: AbortSignal): Promise<void>;
   /** Removing the last tag removes the image, unless a container uses it. */
   untag(reference: string, signal: AbortSignal): Promise<void>;
-  /** Asks the registry which platforms the image is available for. */
   registryPlatforms(reference: string, signal: AbortSignal): Promise<readonly string[]>;
 }

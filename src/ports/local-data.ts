@@ -23,6 +23,5 @@ export interface LocalData {
 export interface AsideData {
   readonly id: string;
   readonly stamp: LocalStamp;
-  /** The data's new location. */
   readonly parts: readonly DataPart[];
 }

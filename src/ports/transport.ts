@@ -47,7 +47,6 @@ export interface Misconduct {
   readonly peer: NodeId;
   /** In plain words, after its name. */
   readonly what: string;
-  /** Messages dropped. */
   readonly dropped: number;
   /** Not connected to, nor let in, for so long from now; 0 = it is connected, and throttled. */
   readonly heldOffMs: number;

@@ -3,7 +3,6 @@ import { ApiClient, resolveTarget } from '../client/api-client.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { printError } from './output.ts';
 
-/** Options every command understands. */
 export interface GlobalOptions {
   readonly host?: string;
   readonly dataDir?: string;
@@ -35,7 +34,6 @@ export async function forEachName(names: readonly string[], act: (name: string) 
 export const formatOption = (description: string): Option =>
   new Option('--format <format>', description).choices(['table', 'json']).default('table', 'table');
 
-/** Parser of a whole number within bounds, for commander. */
 export const whole =
   (minimum: number, maximum = Number.MAX_SAFE_INTEGER) =>
   (text: string): number => {
@@ -47,7 +45,6 @@ export const whole =
     return n;
   };
 
-/** NAME=VALUE pairs of a repeated option. */
 export function pairs(option: string, texts: readonly string[]): Record<string, string> {
   return Object.fromEntries(
     texts.map((text) => {
@@ -69,7 +66,6 @@ export function finish(command: Command, path: string): void {
 
 export const collect = (value: string, before: readonly string[]): string[] => [...before, value];
 
-/** The options of every listing. */
 export function listOptions(command: Command): Command {
   return command
     .addOption(formatOption('table, or json (one object a line)'))

@@ -79,7 +79,6 @@ export function applyFilters<T extends object>(items: readonly T[], filters: rea
   );
 }
 
-/** Prints a listing in the form asked for. */
 export function printList<T extends object>(
   listing: Listing<T>,
   columns: readonly Column<T>[],

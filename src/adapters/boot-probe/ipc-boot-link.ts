@@ -70,7 +70,6 @@ const hello = Compile(Type.Object({ type: Type.Literal('hello'), version: Type.N
 const isFromBoot = (message: unknown): message is BootToAgent =>
   words.Check(message) || (hello.Check(message) && message.version !== BOOT_PROTOCOL_VERSION);
 
-/** The agent's end of the line to boot, over the IPC channel it was started with. */
 export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   readonly #channel: IpcChannel;
   readonly #registered = new Map<ReplicaId, MonoMs | undefined>();

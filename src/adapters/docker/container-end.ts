@@ -4,8 +4,6 @@ import { targetStands } from './container-cgroup.ts';
 import { dockerClient } from './docker-client.ts';
 import { CALL_TIMEOUT_MS, type EngineApi, EngineError, runtimeFailed } from './engine-api.ts';
 
-// The end of a container that was told to stop.
-
 /** Longest wait for an engine to pass a stop signal on. */
 const SIGNAL_PATIENCE_MS = 2_000;
 /** First pause between two looks at its processes, and by how much each is longer than the one before. */

@@ -10,7 +10,6 @@ const AGAIN_MS = 500;
 /** Attempts, each with a kill, before an engine that is gone is no longer waited for: containerd may still finish a start. */
 const ATTEMPTS_WITHOUT_ENGINE = 16;
 
-/** Removes containers, also those that nobody waits for. */
 export class ContainerRemovals {
   readonly #api: EngineApi;
   readonly #closing: AbortSignal;

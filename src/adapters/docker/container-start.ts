@@ -45,7 +45,6 @@ const WARNING_LIMIT = 1024;
 
 interface Created {
   readonly id: string;
-  /** Set when the replica was running already. */
   readonly running?: ObservedReplica;
   /** For example, about a limit that the kernel cannot enforce. */
   readonly warning?: string;

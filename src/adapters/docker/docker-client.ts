@@ -8,7 +8,6 @@ export interface ClientOptions {
   readonly stream?: boolean;
 }
 
-/** A request as dockerode hands it to its modem. */
 interface ModemRequest {
   readonly method: Call['method'];
   /** Ends in `?` if the endpoint takes a query. */

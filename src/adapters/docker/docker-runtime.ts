@@ -255,7 +255,6 @@ class DockerRuntime implements Runtime {
     });
   }
 
-  /** The container of a replica, from memory or by label. */
   async #find(replicaId: ReplicaId, signal: AbortSignal): Promise<string | undefined> {
     const known = this.#state.containers.get(replicaId);
     if (known) return known.id;

@@ -214,7 +214,6 @@ function translate(error: unknown, call: Call): Error {
   );
 }
 
-/** An engine's refusal as an error of ours. */
 export function runtimeFailed(error: unknown, doing: string): TaskOrgError {
   if (error instanceof TaskOrgError) return error;
   if (!(error instanceof EngineError))

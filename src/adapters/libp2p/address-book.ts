@@ -121,7 +121,6 @@ export function withoutPeerId(text: string): string | null {
 export const ipOf = (address: string): string | null => /^\/ip[46]\/([^/]+)\//.exec(address)?.[1] ?? null;
 export const isLoopback = (address: string): boolean => /^\/ip4\/127\.|^\/ip6\/::1\//.test(address);
 
-/** The PeerId an address names, if any. */
 export const peerIdOf = (text: string): string | null =>
   parse(text)
     ?.getComponents()

@@ -208,7 +208,6 @@ export function refuse(channel: FrameChannel, code: string, message: string): vo
   }
 }
 
-/** The other end refused this one. */
 export class RemoteRefusal extends TaskOrgError {}
 
 export function throwIfRefused(message: Readonly<Record<string, unknown>>): void {

@@ -65,7 +65,6 @@ export interface GateHooks {
   onAdmitted(connection: Connection, peer: NodeId): void;
   /** A peer that has proven a secret of the cluster says that this one is not in its allow-list. */
   onStruck(by: NodeId): void;
-  /** A connection ended, admitted or not. */
   onGone(connection: Connection, peer: NodeId, wasAdmitted: boolean): void;
   onJoinRequest(request: JoinRequest, signal: AbortSignal): Promise<JoinGrant>;
   wallNow(): number;

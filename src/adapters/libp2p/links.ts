@@ -134,7 +134,6 @@ export class PeerLinks {
     });
   }
 
-  /** Cuts every connection to a peer. */
   cut(peer: NodeId): void {
     const pair = this.#pairs.get(peer);
     if (!pair) return;

@@ -30,7 +30,6 @@ export interface MdnsServiceOptions {
   records(address: string): Answer[];
   /** Answers that may be sent without the gap between them. */
   readonly burst: number;
-  /** The least delay of an answer. */
   delayMs?(): number;
   /** Called for each query for `name`. False: it gets no answer. */
   onQuery?(packet: multicastDns.QueryPacket): boolean;

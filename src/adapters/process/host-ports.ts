@@ -40,7 +40,6 @@ export class HostPorts {
     }
   }
 
-  /** Ports of a replica that an earlier agent started. */
   restore(replicaId: ReplicaId, ports: ObservedReplica['ports']): void {
     for (const { protocol, host } of ports) this.#holders.set(`${protocol} ${host}`, replicaId);
   }

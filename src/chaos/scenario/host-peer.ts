@@ -22,7 +22,6 @@ export async function launchPeer(
   return await lab.spawn(node, 'task-org-peer', [...peerCommand(start), ...flags]);
 }
 
-/** One peer per host, each with flags of its own. */
 export function fleetOnHosts(lab: HostLab, flagsOf: (node: number) => readonly string[] = () => []): Fleet {
   return new Fleet({
     socketPath: (node) => apiSocket(peerDataDir(lab, node)),

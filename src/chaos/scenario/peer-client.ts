@@ -87,7 +87,6 @@ export class PeerClient {
     await this.#call('POST', `/v1/volumes/${encodeURIComponent(slot)}/verify`, {}, timeoutMs);
   }
 
-  /** A join token good for `uses` peers and an hour. */
   async createToken(uses: number): Promise<string> {
     return ((await this.#call('POST', '/v1/tokens', { uses })) as { token: string }).token;
   }

@@ -3,8 +3,6 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { TaskOrgError } from '../../model/errors.ts';
 
-// How a peer is started, in one place.
-
 export interface PeerStart {
   readonly dataDir: string;
   readonly name: string;
@@ -44,7 +42,6 @@ export function peerCommand(start: PeerStart): string[] {
 
 export const apiSocket = (dataDir: string): string => join(dataDir, 'api.sock');
 
-/** True for the command line of an agent, as boot starts it. */
 export function isAgentCommand(commandLine: readonly string[]): boolean {
   return commandLine.some((word) => /(^|\/)agent(-main)?\.(js|ts)$/.test(word));
 }

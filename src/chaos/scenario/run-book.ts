@@ -12,7 +12,6 @@ interface OpenRun {
   readonly spans: { fromMs: number; toMs: number }[];
   /** Known end: seen, or the machine's power was cut. */
   endedAtMs: number | null;
-  /** Set while its cgroup is frozen. */
   frozenAtMs?: number | undefined;
   /** True: lives until told otherwise (engine events); false: lives while it is heard (heartbeat lines). */
   readonly lasting: boolean;

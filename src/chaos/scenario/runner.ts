@@ -329,7 +329,6 @@ class Run {
   }
 }
 
-/** Machines that a partition separates from its largest group. */
 function outsideLargest(groups: readonly (readonly number[])[], all: readonly number[]): readonly number[] {
   const largest = groups.reduce((best, group) => (group.length > best.length ? group : best), [] as readonly number[]);
   return all.filter((node) => !largest.includes(node));

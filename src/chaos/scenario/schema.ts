@@ -244,7 +244,6 @@ export function targetsOf(fault: FaultDocument): readonly (number | string)[] {
   return Array.isArray(fault.target) ? fault.target : [fault.target];
 }
 
-/** Names of the tasks a load entry publishes. */
 export function loadNames(load: LoadDocument): readonly string[] {
   const count = load.count ?? 1;
   return count === 1 ? [load.run.name] : Array.from({ length: count }, (_, index) => `${load.run.name}-${index + 1}`);

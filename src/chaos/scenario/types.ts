@@ -11,7 +11,6 @@ export type StageFault =
   | { readonly do: 'kill-agent'; readonly nodes: readonly number[] }
   /** Powers a killed peer on again, on the same disk. */
   | { readonly do: 'start'; readonly nodes: readonly number[] }
-  /** Network silence. */
   | { readonly do: 'cut'; readonly nodes: readonly number[] }
   /** Empty = the whole network. */
   | { readonly do: 'heal'; readonly nodes: readonly number[] }
@@ -85,7 +84,6 @@ export interface ReplicaRun {
   /** Container id, or `pid:N`. */
   readonly replica: string;
   readonly spans: readonly { readonly fromMs: number; readonly toMs: number }[];
-  /** Null while it lives. */
   readonly endedAtMs: number | null;
   /** Fenced or paused now: it lives, but does not run. */
   readonly isFrozen?: boolean;

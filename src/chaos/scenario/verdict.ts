@@ -103,7 +103,6 @@ export function recoveriesOf(runs: readonly ReplicaRun[], faults: readonly DoneF
 /** A heartbeat lies up to this far behind the end of a replica that beats ten times a second. */
 const GRACE_MS = 1_000;
 
-/** Slots of accepted tasks without a living replica. */
 export function lostSlots(accepted: ReadonlyMap<string, number>, runs: readonly ReplicaRun[]): readonly string[] {
   const living = new Set(runs.filter((run) => run.endedAtMs === null).map((run) => slotKey(run.task, run.slot)));
   return [...accepted].flatMap(([task, replicas]) =>

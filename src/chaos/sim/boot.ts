@@ -98,7 +98,6 @@ export class SimBoot {
     }
   }
 
-  /** The runtime is about to kill a replica. */
   beforeKill(replica: RunningReplica): void {
     if (this.#machine.world.has('thaw-before-kill')) this.#thaw(replica.leaseName);
   }

@@ -40,7 +40,6 @@ const RECORDS_EVERY = 8;
 /** Joins of a further machine, at most, where the number of machines is left to the seed, and where it is given. */
 const JOINS = { mixed: 2, given: 1 };
 
-/** Share of the seeds that end with a rollback. */
 const ROLLBACK_SHARE = 0.3;
 
 export interface CampaignOptions {

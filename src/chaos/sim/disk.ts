@@ -81,7 +81,6 @@ export class Disk {
     this.#written = [];
   }
 
-  /** Last index of the durable log. */
   get lastIndex(): number {
     return this.entries.at(-1)?.index ?? this.snapshot.index;
   }

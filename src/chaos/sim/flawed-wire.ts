@@ -55,7 +55,6 @@ function flawedRaft(world: World, from: Machine, message: Raft): Raft {
   }
 }
 
-/** What planted defects make of a message as it arrives. */
 export function flawedArrival(world: World, at: Machine, event: PeerEvent): PeerEvent {
   if (world.defects.size === 0 || event.type !== 'message' || event.channel !== 'raft') return event;
   const { message } = event;

@@ -46,7 +46,6 @@ export class Invariants implements Bystander {
   readonly #commit = new Map<NodeId, number>();
   readonly #kept = new Set<TaskId>();
   readonly #told: [LogRules, TaskId, string][] = [];
-  /** Live replicas of exclusive slots. */
   readonly #live = new Map<string, Set<RunInterval>>();
   /** Replicas that were frozen when another of their slot started. */
   readonly #overtaken = new WeakSet<RunInterval>();

@@ -275,7 +275,6 @@ export function createPlan(self: NodeId, config: CaretakerConfig): Plan {
     return new Map([...nodes].map((id) => [id, { starts: starts.get(id) ?? [], drops: drops.get(id) ?? [] }] as const));
   }
 
-  /** Machines whose orders differ from those of the last plan. */
   function changedMachines(): Set<NodeId> {
     const now = new Map([...ordersNow()].map(([id, orders]) => [id, JSON.stringify(orders)]));
     const changed = new Set([...now].filter(([id, text]) => sent.get(id) !== text).map(([id]) => id));

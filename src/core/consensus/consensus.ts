@@ -43,7 +43,6 @@ export interface Consensus {
   view(): ConsensusView;
   /** Entries [from, to) as far as memory holds them; empty when `from` is compacted away. */
   entries(from: LogIndex, to: LogIndex): LogEntry[];
-  /** Index of the first entry held in memory. */
   firstIndex(): number;
   /** Term of an entry held or of the snapshot's last entry. */
   termAt(index: LogIndex): number | undefined;

@@ -77,7 +77,6 @@ function adopt(c: Core): void {
 
 const currentIndex = (c: Core): number => (c.history[c.history.length - 1] as { index: number }).index;
 
-/** Tells of a membership entry newly committed. */
 export function noteCommittedMembership(c: Core): void {
   if (c.memberCommitted >= c.commit) return;
   const from = c.memberCommitted;

@@ -55,7 +55,6 @@ export function becomeFollower(c: Core, term: number, leader: NodeId | null): vo
   else if (restart) resetElection(c);
 }
 
-/** The live leader of this term was heard. */
 export function heardLeader(c: Core): void {
   c.lastHeard = c.now;
   c.quietSince = c.now;

@@ -7,7 +7,6 @@ import type { LeaseConfig, LeaseKey, SlotKey } from './types.ts';
 /** Leases (and releases) in one renewal; more than that on one machine are left out, hence never started. */
 export const LEASES_PER_RENEWAL = 4096;
 
-/** The record of a slot, if the task has it. */
 export function slotRecord(state: ClusterState, key: SlotKey): SlotRecord | undefined {
   const slots = state.tasks.get(key.taskId)?.slots;
   const direct = slots?.[key.slot];

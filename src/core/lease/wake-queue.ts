@@ -2,13 +2,11 @@
 // however many replicas, slots or leases there are. Used by the cores that must say when they want to be called next.
 
 export interface WakeQueue {
-  /** Sets or moves the wake-up of `key`. */
   set(key: string, at: number): void;
   /** As `set`, but never later than what is already set. */
   setEarlier(key: string, at: number): void;
   delete(key: string): void;
   get(key: string): number | undefined;
-  /** Earliest time set, if any. */
   next(): number | undefined;
   /** Takes out all keys whose time has come, earliest first. */
   due(now: number): string[];

@@ -30,7 +30,6 @@ const RECHECK_MS = 1000;
 const HAND_OVER_PAUSE_MS = 60_000;
 
 export interface Leadership {
-  /** A new term begins with this peer as master. */
   begin(self: NodeId, now: MonoMs): void;
   /** Voters and transfer. Cheap, but O(peers): called when machines changed and at `nextWake`. */
   evaluate(ctx: MasterContext, self: NodeId, now: MonoMs): MasterEffect[];

@@ -50,7 +50,6 @@ export class MasterState {
   readonly known = new Map<TaskId, readonly string[]>();
   /** By owner, as last evaluated. */
   readonly groupMembers = new Map<TaskId, readonly TaskId[]>();
-  /** Provisional replicas by machine, from its facts. */
   readonly provisionals = new Map<NodeId, readonly ReplicaFact[]>();
   /** Runtimes that do not answer, by `NODE/RUNTIME`. */
   readonly outages = new Map<string, { readonly since: MonoMs; readonly incarnation: number }>();
@@ -117,7 +116,6 @@ export class MasterState {
     if (this.fleet.hold(text, node, task, placed)) this.capacityFreed = true;
   }
 
-  /** All tasks with a slot on this machine are to be decided upon. */
   touchSlotsOn(node: NodeId): void {
     for (const text of this.fleet.slotsOn(node)) this.dirtyTasks.add(text.slice(0, text.lastIndexOf('.')) as TaskId);
   }

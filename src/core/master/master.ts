@@ -96,7 +96,6 @@ export function createMaster(
     retryWaiting(now);
   }
 
-  /** Retries waiting slots after capacity was freed, at most every retryWaitingMs. */
   function retryWaiting(now: MonoMs): void {
     if (!m.capacityFreed) return;
     if (m.waiting.size > 0 && now - m.retriedAt < config.retryWaitingMs) {

@@ -76,7 +76,6 @@ export interface Context {
   readonly views: Map<NodeId, MemberView>;
   /** Open connections, also to peers not (yet) admitted here. */
   readonly connected: Set<NodeId>;
-  /** Members that this peer accuses. */
   readonly accused: Set<Member>;
   /** Members with a deadline: monitored, under inquiry, or asked for by others. */
   readonly active: Set<Member>;

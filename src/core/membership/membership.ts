@@ -54,7 +54,6 @@ export interface Membership {
   members(): ReadonlyMap<NodeId, MemberView>;
   /** Lifeguard's local health, 0 = healthy, up to config.maxLocalHealth. */
   localHealth(): number;
-  /** This peer's own incarnation. */
   incarnation(): Incarnation;
   /** Whom this peer probes: everybody up to config.fullMeshPeers, else its neighbours on a ring of hashes. A new array when it changes. */
   monitored(): readonly NodeId[];

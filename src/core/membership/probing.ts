@@ -61,7 +61,6 @@ export function ping(ctx: Context, m: Member): void {
   send(ctx, m.id, { type: 'ping', seq: ctx.seq, incarnation: ctx.incarnation, updates: piggyback(ctx, m) });
 }
 
-/** The regular probe of a monitored member. */
 export function probe(ctx: Context, m: Member): void {
   m.nextProbeAt = ctx.now + ctx.probeIntervalMs + m.slackMs;
   if (settled(m.view.status)) {
@@ -73,7 +72,6 @@ export function probe(ctx: Context, m: Member): void {
   } else inquire(ctx, m);
 }
 
-/** Begins an inquiry, if there is none. */
 export function inquire(ctx: Context, m: Member): void {
   if (m.check !== undefined || settled(m.view.status)) return;
   // Connected: what a ping already sent has left. Never connected: time to connect. Closed or refused: at once.

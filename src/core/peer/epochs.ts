@@ -35,7 +35,6 @@ export interface Epochs {
   unconfirmed(): boolean;
   /** What this peer says of itself. */
   own(): EpochFact | undefined;
-  /** Facts of a peer came in. */
   met(peer: NodeId, facts: NodeFacts | undefined): void;
   leaderChanged(leader: NodeId | null): void;
   /** Publishes a new epoch at once: a returning sole voter takes facts without it as proof that nobody recovered. */

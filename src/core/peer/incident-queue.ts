@@ -56,7 +56,6 @@ export class IncidentQueue {
     if (this.#waiting.length > INCIDENT_LIMITS.queued) this.#waiting.shift();
   }
 
-  /** The report to propose now, if any. */
   take(now: MonoMs): IncidentReport | undefined {
     const dueAt = this.nextWake();
     if (dueAt === undefined || now < dueAt) return undefined;

@@ -18,7 +18,6 @@ export interface LogApplier {
 }
 
 export interface RecordListeners {
-  /** A slot was given to this node. */
   assigned(node: NodeId): void;
   ended(command: Extract<Applied['command'], { type: 'slot.end' }>): void;
   incident(command: Extract<Applied['command'], { type: 'slot.incident' }>): void;

@@ -33,7 +33,6 @@ export interface Proposals {
   propose(commands: readonly Command[], origin: Origin): void;
   changeVoters(voters: readonly NodeId[]): void;
   onProposal(effect: Extract<ConsensusEffect, { type: 'proposal' }>): void;
-  /** The entry at `index` was applied with this result. */
   applied(index: LogIndex, result: ApplyResult): void;
   fromClients(asked: readonly ClientProposal[]): void;
   /** A run of this machine ended for good: the master is to commit it. Repeated by reconcile until it is. */

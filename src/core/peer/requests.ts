@@ -19,7 +19,6 @@ interface Committed {
 const RECENT_RESULTS = 8192;
 
 export interface Requests {
-  /** A new proposal id for consensus. */
   proposed(origin: Origin): number;
   /** Consensus took proposal at `index`; returns the origin when its result is known already. */
   committed(

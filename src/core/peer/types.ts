@@ -95,7 +95,6 @@ export type PeerEvent =
   | { readonly type: 'persisted'; readonly persistId: number }
   /** The state batch with puts up to `index` is written. */
   | { readonly type: 'state-written'; readonly index: LogIndex }
-  /** The submission asked to be kept is durable. */
   | { readonly type: 'submission-kept'; readonly id: TaskId }
   /** What this machine is (everything of NodeFacts but identity, version and replicas). */
   | { readonly type: 'host-facts'; readonly head: HostFacts }
@@ -200,7 +199,6 @@ export type PeerNotice =
   /** The slot's newest backup is to be restored on that machine ahead of its start. */
   | { readonly type: 'prefetch'; readonly slot: SlotKey; readonly node: NodeId }
   | { readonly type: 'replicas-changed' }
-  /** Another machine has reported on its replicas. */
   | { readonly type: 'remote-replicas-changed' }
   /** Another recovery of this cluster, or one that left a majority behind, is in reach: an operator must choose. */
   | { readonly type: 'epoch-conflict'; readonly peer: NodeId; readonly epoch: EpochFact; readonly at: WallMs }

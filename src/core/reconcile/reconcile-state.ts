@@ -32,7 +32,6 @@ export class ReconcileState {
   readonly released = new Map<string, LeaseKey>();
   readonly timers: WakeQueue = createWakeQueue();
   readonly dirty = new Set<Replica>();
-  /** Wanted replicas in phase `waiting`. */
   readonly waiting = new Set<Replica>();
   /** Ended replicas whose end is committed, oldest first. */
   readonly kept = new Set<Replica>();
@@ -94,7 +93,6 @@ export class ReconcileState {
     for (const s of this.bySlot.get(c.slotText) ?? []) this.touch(s);
   }
 
-  /** Records what happened to a replica, for `why` and `events`. */
   report(c: Replica, kind: IncidentKind, reason: string): void {
     this.effects.push({ type: 'incident', incident: { ...c.key, kind, reason } });
   }

@@ -370,7 +370,6 @@ export function backupDrill(c: Change, { set, drilled }: Of<'backup.drill'>): Ap
 
 const hasEnded = ({ state }: SlotRecord): boolean => state.kind === 'finished' || state.kind === 'failed';
 
-/** The backup that the slot's next replica starts from. */
 export function nextBase(state: ClusterState, task: TaskRecord, slot: number): DataBase | undefined {
   if (task.spec.backup === undefined) return undefined;
   const newest = newestBackup(state.dataSets.get(dataSetOf(task.spec.name, slot)));

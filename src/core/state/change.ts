@@ -157,7 +157,6 @@ export function decided(c: Change, task: TaskRecord, ...drafts: readonly Decisio
   return { ...task, decisions: [...task.decisions, ...added].slice(-LIMITS.decisionsPerTask) };
 }
 
-/** The record with one slot replaced. */
 export function withSlot(task: TaskRecord, slot: SlotRecord): TaskRecord {
   return { ...task, slots: task.slots.with(slot.slot, slot) };
 }

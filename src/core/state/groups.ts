@@ -44,7 +44,6 @@ export function groupMachine(state: ClusterState, member: TaskSpec): { node?: No
   return { reason: `${its} has no machine; see task-org why ${member.group}` };
 }
 
-/** Why assigning the task to `node` would split its group. */
 export function splitsGroup(state: ClusterState, { spec }: TaskRecord, node: NodeId): string | undefined {
   if (spec.group !== undefined) {
     const machine = groupMachine(state, spec);

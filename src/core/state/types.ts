@@ -38,7 +38,6 @@ export interface ClusterState {
 
   /** Slots assigned to each node. No entry for a node without any. */
   readonly assignments: Map<NodeId, Map<SlotText, SlotRef>>;
-  /** Every assigned slot. */
   readonly openSlots: Map<SlotText, SlotRef>;
   /** Pending slots of tasks that are to run: what the scheduler has to place. */
   readonly pendingSlots: Map<SlotText, SlotRef>;
@@ -77,7 +76,6 @@ export interface StatePut {
   readonly value: unknown;
 }
 
-/** Decodes the bytes of a log entry. */
 export type ReadCommand = (bytes: Uint8Array) => DecodedCommand;
 
 export interface Applied {

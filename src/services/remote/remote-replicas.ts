@@ -101,7 +101,6 @@ export interface RemoteReplicas {
     input: AsyncIterable<StreamFrame>,
     signal: AbortSignal,
   ): AsyncIterable<Uint8Array>;
-  /** Stats of every running replica on every reachable node. */
   stats(signal: AbortSignal): Promise<readonly { readonly node: NodeId; readonly rows: readonly ReplicaStatsRow[] }[]>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
   onStream(method: string, payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> | undefined;

@@ -7,7 +7,6 @@ import { onlyChild } from './processes.ts';
 import { LAB_PATH } from './requirements.ts';
 import { HostLabError } from './types.ts';
 
-/** What a host is made from. */
 export interface HostBirth {
   /** Marks its pid 1. */
   readonly tag: string;
@@ -62,7 +61,6 @@ export async function startInit(host: HostBirth): Promise<number> {
   return pid;
 }
 
-/** Whether the other end spoke or closed first. */
 export function firstData(stream: NodeJS.ReadableStream): Promise<'data' | 'end'> {
   return new Promise((resolve) => {
     stream.once('data', () => resolve('data'));

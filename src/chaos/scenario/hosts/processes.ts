@@ -55,7 +55,6 @@ export function memoryOf(pid: number): { readonly pssBytes: number; readonly rss
   return { pssBytes: kib('Pss') * 1024, rssBytes: kib('Rss') * 1024 };
 }
 
-/** Counters of eth0 where the process lives. */
 export function trafficOf(pid: number): InterfaceCounters {
   const line = readFileSync(`/proc/${pid}/net/dev`, 'utf8')
     .split('\n')

@@ -136,7 +136,6 @@ export interface HostLab {
   initPid(host: number): number;
   /** CPU seconds used so far: daemons and containers apart. */
   cpuSeconds(host: number): { readonly daemons: number; readonly containers: number };
-  /** Counters of eth0 inside the host. */
   counters(host: number): InterfaceCounters;
 }
 

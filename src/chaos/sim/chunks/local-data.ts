@@ -8,7 +8,6 @@ import type { Actor, Turns } from './turns.ts';
 export interface Memory {
   readonly stamps: Map<DataSetId, LocalStamp>;
   readonly aside: AsideData[];
-  /** A counter for the ids of data that is set aside. */
   asides: number;
 }
 

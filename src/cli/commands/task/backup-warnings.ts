@@ -3,7 +3,6 @@ import { note, shortId } from '../../../terminal/output.ts';
 
 const MAX_WARNINGS = 10;
 
-/** Names the tasks whose newest backups may not hold their data. */
 export function warnOfBackups(tasks: readonly TaskView[]): void {
   const warnings = tasks.flatMap(({ name, data }) => [
     ...(data?.comparedError

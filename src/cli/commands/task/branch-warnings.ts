@@ -3,7 +3,6 @@ import { note } from '../../../terminal/output.ts';
 
 const MAX_WARNINGS = 10;
 
-/** Names the tasks that have writes in a branch, which their current data lacks. */
 export function warnOfBranches(tasks: readonly TaskView[]): void {
   const branched = tasks.filter(({ data }) => data !== null && data.branches > 0);
   for (const { name, data } of branched.slice(0, MAX_WARNINGS)) {
