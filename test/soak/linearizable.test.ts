@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createRng } from '../../src/model/random.ts';
-import { checkLinearizable, REGISTER, withoutUnseen } from '../../src/chaos/scenario/linearizability.ts';
+import { checkLinearizable, REGISTER, withoutUnseen } from '../fixtures/linearizability.ts';
 import { PeerClient } from '../../src/chaos/scenario/peer-client.ts';
-import { recordHistory, type SettingsUser } from '../../src/chaos/scenario/register-history.ts';
+import { recordHistory, type SettingsUser } from '../fixtures/register-history.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { TestCluster, WAIT_MS } from '../fixtures/cluster.ts';
 
