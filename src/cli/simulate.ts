@@ -3,7 +3,6 @@ import { parseArgs } from 'node:util';
 import { type CampaignResult, runCampaign } from '../chaos/sim/campaign.ts';
 import { DEFECTS, type Defect } from '../chaos/sim/defects.ts';
 import { HUNT_SEEDS, findDefect } from '../chaos/sim/find-defect.ts';
-import { findChunkDefects, replayChunks, simulateChunks, workOnChunks } from '../chaos/sim/chunks/command.ts';
 import { runWorkerPool } from '../chaos/sim/worker-pool.ts';
 import { runStalls, type StallResult } from '../chaos/sim/stalls.ts';
 import { createTrace } from '../chaos/sim/trace.ts';
@@ -271,6 +270,9 @@ const settings: Settings = {
 };
 if (values.help) process.stdout.write(USAGE);
 else if (values.chunks) {
+  const { findChunkDefects, replayChunks, simulateChunks, workOnChunks } = await import(
+    '../chaos/sim/chunks/command.ts'
+  );
   if (values.worker) workOnChunks();
   else if (values.defects) process.exitCode = await findChunkDefects(positionals);
   else if (values.replay !== undefined) process.exitCode = await replayChunks(values.replay);
