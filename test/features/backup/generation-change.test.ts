@@ -20,8 +20,8 @@ it("backups continue after the replica's generation changed during one", async (
   const replicas = () =>
     ctx.peer.replicas().map((one) => (isAdopted ? one : { ...one, generation: { ...one.generation, g: 0 } }));
   let now = ctx.clock.mono();
-  const timers = new Set<() => void>();
-  const at = (_: unknown, run: () => void) => {
+  const timers = new Set<(lateMs: number) => void>();
+  const at = (_: unknown, run: (lateMs: number) => void) => {
     timers.add(run);
     return () => void timers.delete(run);
   };
@@ -38,7 +38,7 @@ it("backups continue after the replica's generation changed during one", async (
   writeFileSync(join(cluster.volume('source'), 'a'), '1');
   expect(timers.size).toBe(1);
   now = (now + 3_600_000) as typeof now;
-  for (const run of [...timers]) run();
+  for (const run of [...timers]) run(0);
   await vi.waitFor(() => expect(cluster.newest?.files).toBe(1), { timeout: 30_000 });
 
   writeFileSync(join(cluster.volume('source'), 'b'), '2');
