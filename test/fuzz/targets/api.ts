@@ -1,5 +1,5 @@
 import type { FastifyInstance } from 'fastify';
-import { wallMs } from '../../../src/model/ids.ts';
+import { monoMs, wallMs } from '../../../src/model/ids.ts';
 import { LIMITS } from '../../../src/model/limits.ts';
 import { createApi } from '../../../src/services/api/server.ts';
 import { type ApiContext, createNoticeBus } from '../../../src/services/api/context.ts';
@@ -23,11 +23,12 @@ function context(): ApiContext {
   const machine = world.machines[0] as Machine;
   const { peer } = machine;
   const yes = async () => committed;
+  const clusterView = () => peer?.clusterView(monoMs(world.now), wallMs(world.wallNow()));
   return {
     version: '0',
     clusterId: 'c1',
     self: machine.id,
-    driver: { peer, submit: yes, propose: yes, readCurrent: yes },
+    driver: { peer, clusterView, submit: yes, propose: yes, readCurrent: yes },
     remote: {
       expectReplica: () => {},
       logs: async function* () {},
