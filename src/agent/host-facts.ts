@@ -1,5 +1,6 @@
 import { createHostMetrics } from '../adapters/host/host-metrics.ts';
 import { otherTerms } from '../core/lease/terms.ts';
+import type { HostFacts } from '../core/peer/types.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import type { Log } from '../ports/log.ts';
 import type { NoticeBus } from '../services/api/context.ts';
@@ -33,6 +34,19 @@ export async function publishHostFacts(deps: {
     runtimes.some((r) => r.kind === 'docker') && !runtimeDriver.available().includes('docker') ? [NO_ENGINE] : [];
   const leaseProblems = (): readonly string[] => otherTerms(settings.lease, driver.peer.state().cluster);
   let version = clusterVersion(driver.peer.state());
+  let latest: HostFacts | undefined;
+  function post(head: HostFacts): void {
+    latest = head;
+    const isSupported = clusterSupports(driver.peer.state(), 8);
+    const hostAccess = isSupported && deps.hostAccess();
+    const onlyProcesses = isSupported && !head.canFence && boot?.facts.selfTest.processGroup;
+    const resources = {
+      ...head.resources,
+      ...(onlyProcesses && { canFenceProcesses: true as const }),
+      ...(hostAccess && { hostAccess }),
+    };
+    driver.post({ type: 'host-facts', head: { ...head, resources } });
+  }
   const watch = await watchHost({
     settings,
     name,
@@ -51,22 +65,14 @@ export async function publishHostFacts(deps: {
     emulates: () => (clusterSupports(driver.peer.state(), 8) ? emulatedPlatforms() : []),
     canFence: () => boot?.facts.selfTest.ok === true,
     log,
-    post: (head) => {
-      const hostAccess = deps.hostAccess();
-      const onlyProcesses =
-        !head.canFence && boot?.facts.selfTest.processGroup && clusterSupports(driver.peer.state(), 8);
-      const resources = {
-        ...head.resources,
-        ...(onlyProcesses && { canFenceProcesses: true as const }),
-        ...(hostAccess && { hostAccess }),
-      };
-      driver.post({ type: 'host-facts', head: { ...head, resources } });
-    },
+    post,
   });
   // Some facts depend on the cluster version, which a joining peer learns only after its first report.
   deps.notices.subscribe(({ type }) => {
     if (type !== 'records-changed' || clusterVersion(driver.peer.state()) === version) return;
     version = clusterVersion(driver.peer.state());
+    // At once, because a task that is submitted now is checked against the allow-list.
+    if (latest !== undefined) post(latest);
     watch.changed();
   });
   return watch;

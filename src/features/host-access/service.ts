@@ -1,5 +1,4 @@
 import { access } from 'node:fs/promises';
-import { clusterSupports } from '../../model/cluster-version.ts';
 import {
   bindGrants,
   ENGINE_SOCKETS,
@@ -26,7 +25,8 @@ export function createHostAccessService({
   driver: { peer },
   onHostChanged,
 }: FeatureContext): HostAccessService {
-  let facts: HostAccess | undefined;
+  // Known before the first scan, or a task that is submitted right after the start would be refused.
+  let facts: HostAccess | undefined = allow.length > 0 ? { allow, paths: [] } : undefined;
   let timer: NodeJS.Timeout | undefined;
   let stopped = false;
   const listed = [
@@ -49,7 +49,7 @@ export function createHostAccessService({
       );
     }
     if (stopped) return;
-    if (clusterSupports(peer.state(), 8) && facts?.paths.join('\0') !== paths.join('\0')) {
+    if (facts?.paths.join('\0') !== paths.join('\0')) {
       facts = { allow, paths };
       onHostChanged();
     }

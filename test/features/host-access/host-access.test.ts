@@ -7,6 +7,7 @@ import type { Candidate, PlacementRequest } from '../../../src/core/scheduling/t
 import { withHostPins } from '../../../src/core/state/host-pins.ts';
 import { checkDrillable } from '../../../src/features/backup/service/drill.ts';
 import { enforceAllowList } from '../../../src/features/host-access/enforce.ts';
+import { createHostAccessService } from '../../../src/features/host-access/service.ts';
 import { resolveConfig } from '../../../src/model/config.ts';
 import { allowLine, missingGrants, requiredGrants } from '../../../src/model/host-access.ts';
 import { nodeId } from '../../../src/model/ids.ts';
@@ -134,4 +135,11 @@ describe('placement', () => {
     run(remove('again', true));
     expect(elsewhere()?.ok).toBe(true);
   });
+});
+
+it('a peer knows its allow-list before it has looked for the paths', () => {
+  const driver = { peer: { state: () => story(init).state } };
+  const service = createHostAccessService({ settings: { allow: ['/srv'] }, driver, onHostChanged: () => {} } as never);
+  onTestFinished(() => service.stop?.());
+  expect(service.facts()?.allow).toEqual(['/srv']);
 });
