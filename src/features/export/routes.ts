@@ -1,9 +1,8 @@
 import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
 import { METHOD_GET, takeChunks } from '../../storage/transfer/chunk-exchange.ts';
-import { importSnapshot } from './import-snapshot.ts';
 import { METHOD_BLOCKS, METHOD_DESCRIBE } from '../images/client.ts';
-import { dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
+import { type ChunkId, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type Frame, splitFrames } from '../../model/framing.ts';
 import { LIMITS } from '../../model/limits.ts';
@@ -23,7 +22,7 @@ import { importRecord } from '../../core/state/catalog.ts';
 import { decodeCbor, encodeCbor, readMessage } from '../../model/cbor.ts';
 import { COMMAND_BYTES } from '../../model/command-codec.ts';
 import { SEED_PATTERN } from '../../model/task-mounts.ts';
-import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
+import type { AgentBlobs, ForeignChunks } from '../../storage/blobs/open-blobs.ts';
 import { type MountService, SEED_PART } from '../mounts/service.ts';
 
 export type ExportDeps = Pick<AgentBlobs, 'foreign'> &
@@ -258,16 +257,15 @@ function importRoutes(app: FastifyInstance, ctx: ExportApiContext): void {
             hint: `task-org stop ${task.spec.name}`,
           });
         await untilGone(ctx, task);
-        const [head, chunks] = await headOf(source);
-        const { dataKeys, root } = readMessage(head, SnapshotHead, 'the description of a snapshot');
-        const foreign = await ctx.foreign.chunks(dataKeys);
-        try {
-          const to = { task, slot, root };
-          const { files, sizeBytes } = await importSnapshot(ctx.importFiles, foreign, to, chunks, signal);
+        // Restored with the exported cluster's keys, then captured again under this cluster's.
+        return await withSnapshot(ctx, source, signal, async (trees, root) => {
+          const names = await trees.parts(root, signal);
+          const change = async (parts: Parameters<typeof trees.restore>[1]): Promise<void> => {
+            await trees.restore(root, parts, signal);
+          };
+          const { files, sizeBytes } = await ctx.importFiles(task, slot, { onNewest: false, names, change }, signal);
           return { files, sizeBytes };
-        } finally {
-          await foreign.close();
-        }
+        });
       }),
   );
 
@@ -314,21 +312,33 @@ function seedImportRoute(app: FastifyInstance, ctx: ExportApiContext): void {
     (request, reply) =>
       withBody(request, FRAMES_TYPE, async (source) => {
         const signal = whileWaited(reply);
-        const [head, chunks] = await headOf(source);
-        const { dataKeys, root } = readMessage(head, SnapshotHead, 'the description of a snapshot');
-        const foreign = await ctx.foreign.chunks(dataKeys);
-        try {
-          await takeChunks(foreign.store, chunks, signal);
+        await withSnapshot(ctx, source, signal, (trees, root) => {
           const create = async (path: string): Promise<void> => {
-            await foreign.trees.restore(root, [{ name: SEED_PART, path }], signal);
+            await trees.restore(root, [{ name: SEED_PART, path }], signal);
           };
-          await ctx.replaceParts(request.params.seed, new Map([[SEED_PART, create]]), signal);
-          return {};
-        } finally {
-          await foreign.close();
-        }
+          return ctx.replaceParts(request.params.seed, new Map([[SEED_PART, create]]), signal);
+        });
+        return {};
       }),
   );
+}
+
+/** Receives a snapshot into a temporary store, which is deleted after `work`. `source` must contain all of its chunks. */
+async function withSnapshot<T>(
+  ctx: ExportApiContext,
+  source: AsyncIterable<Uint8Array>,
+  signal: AbortSignal,
+  work: (trees: ForeignChunks['trees'], root: ChunkId) => Promise<T>,
+): Promise<T> {
+  const [head, chunks] = await headOf(source);
+  const { dataKeys, root } = readMessage(head, SnapshotHead, 'the description of a snapshot');
+  const foreign = await ctx.foreign.chunks(dataKeys);
+  try {
+    await takeChunks(foreign.store, chunks, signal);
+    return await work(foreign.trees, root);
+  } finally {
+    await foreign.close();
+  }
 }
 
 async function headOf(source: AsyncIterable<Uint8Array>): Promise<readonly [Uint8Array, AsyncIterable<Frame>]> {
