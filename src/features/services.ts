@@ -39,7 +39,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const blobs = await openBlobs({ ...ctx, peer: driver.peer, isCurrent: async () => (await driver.readCurrent()).ok });
   const hostAccess = createHostAccessService(ctx);
   const secrets = createSecretService(ctx);
-  const images = createImageService(ctx, secrets.registryLogin);
+  const images = createImageService(ctx, blobs, secrets.registryLogin);
   const backup = await createBackupService(ctx, blobs, {
     bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
     withAccess: async (replica, work) =>

@@ -1,10 +1,8 @@
-import { join } from 'node:path';
 import { createImageCatalog } from '../../adapters/docker/images/image-catalog.ts';
 import { createImageTags } from './service/image-tags.ts';
 import { createPinCleanup } from './service/pin-cleanup.ts';
 import { TaskImages } from './service/task-images.ts';
-import { directListen } from '../../storage/transfer/direct-server.ts';
-import { openImageStore } from '../../storage/images/image-store.ts';
+import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
 import { createImageFetcher } from './service/image-fetcher.ts';
 import { createImageOperations } from './service/image-operations.ts';
 import { startImageReplication } from './service/image-replication.ts';
@@ -23,16 +21,10 @@ export interface ImageService extends FeatureService {
 }
 
 /** Exchanges Docker images with other machines. The worker thread starts when the first image is needed. */
-export function createImageService(deps: FeatureContext, login: ClusterLogin): ImageService {
+export function createImageService(deps: FeatureContext, blobs: AgentBlobs, login: ClusterLogin): ImageService {
   const { settings, transport, clock, log } = deps;
   const { peer } = deps.driver;
-  const blocks = {
-    dir: join(deps.dataDir, 'images'),
-    dataKeys: deps.dataKeys,
-    quotaBytes: null,
-    ballastBytes: settings.data.keepFreeBytes || null,
-  };
-  const imageStore = openImageStore({ blocks, direct: directListen(settings.listen, 2) }, log, login);
+  const imageStore = blobs.openImageCache(login);
   const { registry } = settings.images;
   const fetcher = createImageFetcher({
     peer,

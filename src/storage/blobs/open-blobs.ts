@@ -1,6 +1,7 @@
 import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
+import type { ClusterLogin } from '../../adapters/docker/images/registry-credentials.ts';
 import type { PeerSettings } from '../../model/config-schema.ts';
 import type { ImageStore } from '../../ports/images.ts';
 import type { Transport } from '../../ports/transport.ts';
@@ -20,6 +21,8 @@ import type { BlobDeps, BlobService } from './types.ts';
 export interface AgentBlobs extends BlobService, FeatureService {
   /** Opens the same store on a worker thread (`openChunkFiles`), which is where a feature puts and reads plain chunks. */
   readonly chunkOptions: ChunkFilesOptions;
+  /** Opens the cache of image blocks, which the caller closes. It has no holders or quota, because an engine can supply them again. */
+  openImageCache(login: ClusterLogin): ImageStore;
   /** Empty temporary stores for data that is encrypted with another cluster's keys. Closing one deletes it. */
   readonly foreign: {
     chunks(dataKeys: readonly Uint8Array[]): Promise<ForeignChunks>;
@@ -58,6 +61,10 @@ export async function openBlobs(
   return {
     ...createBlobService({ ...deps, store, trees, exchange, scratchDir }),
     chunkOptions,
+    openImageCache: (login) => {
+      const blocks = { dir: join(dataDir, 'images'), dataKeys, ...limits, quotaBytes: null };
+      return openImageStore({ blocks, direct: directListen(settings.listen, 2) }, log, login);
+    },
     foreign: {
       chunks: async (keys) => {
         const { options, remove } = await temporary(keys);
