@@ -10,7 +10,7 @@ import { type ArrivedChunk, DIRECT_OFFER_MS, type DirectChunks, type DirectOffer
 import { type Log, SILENT_LOG } from '../../ports/log.ts';
 import type { Transport } from '../../ports/transport.ts';
 
-// Fetches chunks over a direct connection (`ports/direct-chunks.ts`) where cached is possible. The peer is asked for an offer, which is
+// Fetches chunks over a direct connection (`ports/direct-chunks.ts`) where one is possible. The peer is asked for an offer, which is
 // cached. A firewall, a forwarded port or an older version only costs one failed attempt per `RETRY_MS`.
 
 const ASK_TIMEOUT_MS = 2_000;
