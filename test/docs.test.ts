@@ -24,6 +24,20 @@ const anchorsOf = (page: string): string[] =>
       .replaceAll(' ', '-'),
   );
 
+const SOURCE_FILE = /^[\w.*/-]+\.(tsx?|[mc]js|md)$/;
+const REPOSITORY_PATH = /^(\.\.|src|test|config|docs)\/[\w.*/-]*$/;
+const withAncestors = (dir: string): string[] => (dir === '.' ? [dir] : [dir, ...withAncestors(dirname(dir))]);
+
+/** A README may name files in or below its folder, beside its tests, and by a path from any folder above it or from src. */
+function missingFiles(readme: string, text: string): string[] {
+  const dir = dirname(readme);
+  const bases = [...withAncestors(dir), 'src', dir.replace(/^src/, 'test'), ...(dir === '.' ? [] : [`${dir}/**`])];
+  return [...text.matchAll(/`([^`\n]+)`/g)]
+    .map(([, name = '']) => name)
+    .filter((name) => SOURCE_FILE.test(name) || REPOSITORY_PATH.test(name))
+    .filter((name) => !bases.some((base) => globSync(join(base, name)).length > 0));
+}
+
 function resolves(page: string, link: string): boolean {
   const [path, anchor] = link.split('#');
   const target = path ? join(dirname(page), path) : page;
@@ -38,6 +52,25 @@ it('relative links and their anchors resolve', () => {
   const links = pages.flatMap((page) => linksOf(page).map((link) => ({ page, link })));
   expect(links.length).toBeGreaterThan(0);
   expect(links.filter(({ page, link }) => !resolves(page, link))).toEqual([]);
+});
+
+it('the files that READMEs name exist', () => {
+  const readmes = pages.filter((page) => /(README|CONTRIBUTING)\.md$/.test(page));
+  expect(readmes).toContain('src/boot/README.md');
+  const missing = readmes.flatMap((page) =>
+    missingFiles(page, withoutCodeBlocks(page)).map((name) => ({ page, name })),
+  );
+  expect(missing).toEqual([]);
+});
+
+it('notices a file that is gone or belongs to another folder, and a dead link or anchor', () => {
+  const readme = 'src/chaos/scenario/README.md';
+  const present = ['runner.ts', 'hosts/host-lab.ts', 'schema.test.ts', 'model/wire.ts', '../sim', 'test/tidy.test.ts'];
+  const absent = ['gone.ts', 'wire.ts', 'hosts/runner.ts', '../gone', 'src/gone/'];
+  const text = [...present, ...absent].map((name) => `\`${name}\``).join(', ');
+  expect(missingFiles(readme, text)).toEqual(absent);
+  const links = ['runner.ts', '#lab-hosts', 'gone.ts', '#gone'];
+  expect(links.filter((link) => !resolves(readme, link))).toEqual(['gone.ts', '#gone']);
 });
 
 it('the README links to every page of the manual', () => {
