@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import {
   mkdirSync,
   mkdtempSync,
@@ -5,16 +6,22 @@ import {
   readFileSync,
   readlinkSync,
   rmSync,
+  statSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
+import { buffer } from 'node:stream/consumers';
+import fc from 'fast-check';
 import { type Header, pack } from 'tar-stream';
-import { afterAll, describe, expect, it } from 'vitest';
+import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
+import { bytesOfName, printableOf } from '../../src/model/file-names.ts';
 import { type Packable, packFiles, readFiles } from '../../src/services/archive/pack.ts';
+import { tarHeader } from '../../src/services/archive/tar-header.ts';
 import { unpackFiles } from '../../src/services/archive/unpack.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
 import { all } from '../fixtures/trees.ts';
 
 const dir = mkdtempSync(join(tmpdir(), 'archive-'));
@@ -125,6 +132,14 @@ describe('an archive that breaks off', () => {
     expect(readdirSync(into)).toEqual([]);
   });
 
+  it('closes its source when it is destroyed unread', async () => {
+    const closed = Promise.withResolvers<void>();
+    const source = items(64, closed.resolve);
+    await source.next();
+    packFiles(source, (path) => path).destroy();
+    await expect(closed.promise).resolves.toBeUndefined();
+  });
+
   it('closes its source when the reader leaves within a file', async () => {
     const closed = Promise.withResolvers<void>();
     let bytes = 0;
@@ -133,5 +148,72 @@ describe('an archive that breaks off', () => {
       if (bytes > MIB) break;
     }
     await expect(closed.promise).resolves.toBeUndefined();
+  });
+});
+
+describe.skipIf(lacks('linux', 'program:tar'))('unusual files', () => {
+  const names = ['caf\xe9', 'unit\\x2dname', 'caf\xc3\xa9', `${'n'.repeat(200)}\xff`, 'n'.repeat(95), 'n'.repeat(96)];
+  const sh = (script: string, cwd: string, input?: Buffer) => execFileSync('sh', ['-ec', script], { cwd, input });
+  /** Every entry's name, type, mode and link target, and the files' times and contents, as other programs see them. */
+  const listing = (cwd: string): string =>
+    sh(
+      `find top -printf '%p %y %m %l\\n' -type f -printf '%p %Ts\\n' | sort; find top -type f -size +0 -exec cksum {} + | sort`,
+      cwd,
+    ).toString('latin1');
+
+  function tree(name: string): string {
+    const root = fresh(name);
+    const raw = (path: string) => Buffer.from(join(root, 'top', path), 'latin1');
+    mkdirSync(raw('sub\xfe'), { recursive: true });
+    for (const [i, file] of names.entries()) {
+      writeFileSync(raw(file), 'x'.repeat(511 + i));
+      symlinkSync(Buffer.from(file, 'latin1'), raw(`sub\xfe/link${i}`));
+    }
+    sh('touch -d @-86400 top/old; touch -d @9000000000 top/late', root);
+    return root;
+  }
+
+  it('keep their names and times when tar unpacks our archive', async () => {
+    const [from, to] = [tree('ours'), fresh('by-tar')];
+    sh('tar -xp --warning=no-timestamp', to, await buffer(packFiles(readFiles(join(from, 'top'), 'top'), (p) => p)));
+    expect(listing(to)).toBe(listing(from));
+  });
+
+  it("keep their names, times and modes when we unpack tar's archive, with pipes and a read-only directory", async () => {
+    const [from, to] = [tree('theirs'), fresh('by-us')];
+    sh('mkfifo -m 640 top/pipe; mkdir top/locked; touch top/locked/file; chmod 555 top/locked', from);
+    onTestFinished(() => void sh('chmod 755 */top/locked', dir));
+    await unpackFiles(Readable.from([sh('tar -c --format=gnu top', from)]), to, {}, never);
+    expect(listing(to)).toBe(listing(from));
+  });
+
+  it('are listed by tar with the mode 0, a large owner and a large size', async () => {
+    const entry = { path: 'f', kind: 'file', mode: 0, uid: 3e9, gid: 7, modifiedAt: 0, target: '' } as const;
+    const header = tarHeader({ ...entry, sizeBytes: 2 ** 33 + 1 });
+    const shown = sh('tar -tv --numeric-owner 2>/dev/null || true', dir, header).toString();
+    expect(shown).toMatch(/^-{10} 3000000000\/7 +8589934593 /);
+  });
+
+  it('keep their names in an archive of an earlier release, which has pax records', async () => {
+    const to = fresh('pax');
+    await unpackFiles(tarOf({ name: 'café' }, { name: 'ü', type: 'symlink', linkname: 'café' }), to, {}, never);
+    expect(readdirSync(to).sort()).toEqual(['café', 'ü']);
+    expect(readlinkSync(join(to, 'ü'))).toBe('café');
+  });
+
+  it('lose setuid and setgid unless their owner stays the same', async () => {
+    const to = fresh('setuid');
+    const { uid, gid } = statSync(to);
+    const entries = [
+      { name: 'foreign', mode: 0o6755, uid: uid + 1, gid: gid + 1 },
+      { name: 'own', mode: 0o6755, uid, gid },
+    ];
+    await unpackFiles(tarOf(...entries), to, {}, never);
+    expect(entries.map(({ name }) => statSync(join(to, name)).mode & 0o7777)).toEqual([0o755, 0o6755]);
+  });
+
+  it('have a printable name that maps back to the same bytes', () => {
+    const bytes = fc.array(fc.oneof(fc.integer({ min: 1, max: 255 }), fc.constantFrom(...Buffer.from('\\x5cé\ufffd'))));
+    fc.assert(fc.property(bytes, (name) => bytesOfName(printableOf(Buffer.from(name))).equals(Buffer.from(name))));
   });
 });

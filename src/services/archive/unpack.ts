@@ -1,15 +1,18 @@
+import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { chmod, chown, link, lstat, mkdir, open, rename, rm, symlink, utimes } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { Readable } from 'node:stream';
+import { promisify } from 'node:util';
 import { extract, type Header } from 'tar-stream';
 import { TaskOrgError } from '../../model/errors.ts';
+import { bytesOfName as raw, printable, printableOf } from '../../model/file-names.ts';
 
-// A tar stream into a directory that nobody else writes to meanwhile. An archive may say anything: nothing is made outside the
-// directory, and nothing is written through a link, be it from the archive or there before.
+// Unpacks a tar stream into a directory that nothing else writes to meanwhile. The archive is not trusted: nothing is created outside
+// the directory or written through a link. Paths are kept in printable form, and become bytes again at each system call.
 
 export interface UnpackOptions {
-  /** The name that an entry's first word is to have; as it is unless told. */
+  /** Replaces the first component of every name. */
   readonly top?: string;
   /** `kept`: as the archive says, where this process may. Else files belong to whom the directory belongs to. */
   readonly owner?: 'kept';
@@ -30,16 +33,22 @@ export async function whatIsAt(dir: string, names: readonly string[]): Promise<'
 }
 
 const isRoot = process.getuid?.() === 0;
+const SETUID = 0o4000;
+const SETGID = 0o2000;
+const partialIn = (dir: string): Buffer => raw(join(dir, `.task-org-${randomBytes(6).toString('hex')}.partial`));
 
 /** Returns how many files there were. Throws invalid_input for an archive that is none, or leads out. */
 export async function unpackFiles(
   source: AsyncIterable<Uint8Array>,
-  dir: string,
+  into: string,
   options: UnpackOptions,
   signal: AbortSignal,
 ): Promise<number> {
-  const owner = await lstat(dir);
-  const tar = extract();
+  const owner = await lstat(into);
+  const dir = printableOf(into);
+  const top = options.top === undefined ? undefined : printableOf(options.top);
+  const directories: { readonly path: string; readonly mode: number }[] = [];
+  const tar = extract({ filenameEncoding: 'latin1' } as Parameters<typeof extract>[0]);
   const input = Readable.from(source, { objectMode: false });
   input.on('error', (error) => tar.destroy(error));
   input.pipe(tar as unknown as NodeJS.WritableStream);
@@ -47,9 +56,9 @@ export async function unpackFiles(
   try {
     for await (const entry of tar) {
       signal.throwIfAborted();
-      const { header } = entry;
+      const header = decoded(entry.header);
       const names = namesOf(header.name);
-      if (options.top !== undefined && names.length > 0) names[0] = options.top;
+      if (top !== undefined && names.length > 0) names[0] = top;
       if (names.length > 0) {
         if (options.accepts?.(names.join('/')) === false)
           throw new TaskOrgError(
@@ -57,16 +66,24 @@ export async function unpackFiles(
             `the archive holds ${names.join('/')}, which is no part of this data`,
           );
         const path = await place(dir, names, header.type);
-        await make(entry as AsyncIterable<Uint8Array>, header, dir, path, options);
+        await make(entry as AsyncIterable<Uint8Array>, header, dir, path, top);
         if (isRoot && header.type !== 'symlink') {
           const { uid, gid } = options.owner === 'kept' ? { uid: header.uid ?? 0, gid: header.gid ?? 0 } : owner;
-          await chown(path, uid, gid);
+          await chown(raw(path), uid, gid);
         }
-        if (header.type === 'file' || header.type === 'directory') await chmod(path, (header.mode ?? 0o644) & 0o7777);
+        const mode = (header.mode ?? 0o644) & 0o7777;
+        if (header.type === 'file' || header.type === 'fifo')
+          await chmod(raw(path), await safeMode(path, mode, header));
         if (header.type !== 'directory') files++;
+        else {
+          await chmod(raw(path), mode | 0o700);
+          if ((mode & 0o700) !== 0o700) directories.push({ path, mode });
+        }
       }
       entry.resume();
     }
+    // Last, and children first, because a directory's mode may forbid writing.
+    for (const { path, mode } of directories.reverse()) await chmod(raw(path), mode);
   } catch (cause) {
     input.destroy();
     if (cause instanceof TaskOrgError || signal.aborted || (cause as NodeJS.ErrnoException).errno !== undefined)
@@ -76,6 +93,25 @@ export async function unpackFiles(
   return files;
 }
 
+/** With names in printable form. tar-stream decodes pax records as UTF-8, and reads a negative time as one second later. */
+function decoded(header: Header): Header {
+  const pax = (header as { readonly pax?: Readonly<Record<string, string>> | null }).pax;
+  const ms = header.mtime?.getTime() ?? 0;
+  return {
+    ...header,
+    name: pax?.path ? printableOf(pax.path) : printable(header.name),
+    linkname: pax?.linkpath ? printableOf(pax.linkpath) : printable(header.linkname ?? ''),
+    mtime: new Date(ms < 0 ? ms - 1000 : ms),
+  };
+}
+
+/** Drops setuid and setgid if the file has another owner than in the archive, because the program would run as that owner. */
+async function safeMode(path: string, mode: number, { uid, gid }: Header): Promise<number> {
+  if ((mode & (SETUID | SETGID)) === 0) return mode;
+  const now = await lstat(raw(path));
+  return mode & ~(now.uid === uid ? 0 : SETUID) & ~(now.gid === gid ? 0 : SETGID);
+}
+
 function namesOf(path: string): string[] {
   const names = path.split('/').filter((name) => name !== '' && name !== '.');
   if (names.includes('..') || path.includes('\0'))
@@ -83,22 +119,22 @@ function namesOf(path: string): string[] {
   return names;
 }
 
-/** Where it goes, with real directories all the way; what stands there gives way unless both are directories, to a file once that is complete. */
+/** Creates the entry's parents, and removes what is at its path. A directory stays, and so does what a file replaces once it is complete. */
 async function place(dir: string, names: readonly string[], type: Header['type']): Promise<string> {
   let at = dir;
   for (const name of names.slice(0, -1)) {
     at = join(at, name);
-    const there = await lstat(at).catch(() => undefined);
-    if (there === undefined) await mkdir(at, 0o755);
+    const there = await lstat(raw(at)).catch(() => undefined);
+    if (there === undefined) await mkdir(raw(at), 0o755);
     else if (!there.isDirectory())
       throw new TaskOrgError('refused', `${names.join('/')} cannot be written: ${name} is no directory there`);
   }
   const path = join(at, names.at(-1) as string);
-  const there = await lstat(path).catch(() => undefined);
+  const there = await lstat(raw(path)).catch(() => undefined);
   if (there?.isDirectory() === true && type !== 'directory')
     throw new TaskOrgError('refused', `${names.join('/')} is a directory there, and a file in the archive`);
   const isFile = type === 'file' || type === 'contiguous-file';
-  if (there !== undefined && !there.isDirectory() && !isFile) await rm(path);
+  if (there !== undefined && !there.isDirectory() && !isFile) await rm(raw(path));
   return path;
 }
 
@@ -107,25 +143,32 @@ async function make(
   { type, name, linkname, mtime }: Header,
   dir: string,
   path: string,
-  { top }: UnpackOptions,
+  top: string | undefined,
 ): Promise<void> {
   switch (type) {
     case 'directory':
-      await mkdir(path, { recursive: true });
+      await mkdir(raw(path), { recursive: true });
       return;
     case 'symlink':
-      await symlink(linkname ?? '', path);
+      await symlink(raw(linkname ?? ''), raw(path));
       return;
+    case 'fifo': {
+      // Node cannot create a pipe, and can pass only UTF-8 to a program.
+      const partial = partialIn(dir);
+      await promisify(execFile)('mkfifo', ['-m', '600', '--', partial.toString()]);
+      await rename(partial, raw(path));
+      return;
+    }
     case 'link': {
       const names = namesOf(linkname ?? '');
       if (top !== undefined && names.length > 0) names[0] = top;
-      await link(await existing(dir, names), path);
+      await link(raw(await existing(dir, names)), raw(path));
       return;
     }
     case 'file':
     case 'contiguous-file': {
       // An archive that breaks off leaves no truncated file under the real name.
-      const partial = join(dirname(path), `.task-org-${randomBytes(6).toString('hex')}.partial`);
+      const partial = partialIn(dirname(path));
       const file = await open(partial, 'wx', 0o600);
       try {
         try {
@@ -134,7 +177,7 @@ async function make(
           await file.close();
         }
         if (mtime != null) await utimes(partial, mtime, mtime);
-        await rename(partial, path);
+        await rename(partial, raw(path));
       } catch (error) {
         await rm(partial, { force: true });
         throw error;
@@ -142,7 +185,10 @@ async function make(
       return;
     }
     default:
-      throw new TaskOrgError('invalid_input', `the archive holds ${name}, which is neither file, directory nor link`);
+      throw new TaskOrgError(
+        'invalid_input',
+        `the archive holds ${name}, which is not a file, directory, link or pipe`,
+      );
   }
 }
 
@@ -151,7 +197,7 @@ async function existing(dir: string, names: readonly string[]): Promise<string> 
   let at = dir;
   for (const [i, name] of names.entries()) {
     at = join(at, name);
-    const there = await lstat(at).catch(() => undefined);
+    const there = await lstat(raw(at)).catch(() => undefined);
     if (i === names.length - 1 ? there?.isFile() : there?.isDirectory()) continue;
     throw new TaskOrgError('invalid_input', `the archive links to ${names.join('/')}, which is no file in it`);
   }

@@ -6,7 +6,7 @@ import { type Entry, entriesOf, LoadedChunks, partNamed, type Piece, piecesOf, r
 import type { RestoreJob } from './restore.ts';
 import { readerOf } from './read-at.ts';
 import type { Part } from './snapshot-format.ts';
-import { printable } from './system-calls.ts';
+import { printable } from '../../model/file-names.ts';
 
 // Compares a snapshot with another, or with a directory. Contents and link targets count; owners, modes and times do not.
 

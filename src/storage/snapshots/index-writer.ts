@@ -14,7 +14,7 @@ import {
   type Row,
   type RowKind,
 } from './snapshot-format.ts';
-import { printable } from './system-calls.ts';
+import { printable } from '../../model/file-names.ts';
 import type { FileContent, Piece, TreeNode } from './tree.ts';
 
 /** Leaf weights, roughly in bytes. From the first, a name's hash may end the leaf; at the second, it always ends. */

@@ -1,4 +1,5 @@
 import { ftruncateSync } from 'node:fs';
+import { printable } from '../../model/file-names.ts';
 import type { ChunkLoader } from '../../ports/chunks.ts';
 import { codeOf } from '../chunks/layout.ts';
 import { type FileRows, fileRowsOf } from './comparing.ts';
@@ -27,7 +28,6 @@ import {
   openDirectory,
   openFile,
   openForWriting,
-  printable,
   punchHole,
   removeXattr,
   setMode,

@@ -15,7 +15,8 @@ import type { ChunkLoader } from '../../ports/chunks.ts';
 import type { LiveRequest } from '../../ports/data-trees.ts';
 import { compareNames, type FileRows, fileRowsOf } from './comparing.ts';
 import { LoadedChunks, partNamed, piecesOf, readRoot } from './index-reader.ts';
-import { printable, xattrsOf } from './system-calls.ts';
+import { printable } from '../../model/file-names.ts';
+import { xattrsOf } from './system-calls.ts';
 import { isKeptXattr } from './tree.ts';
 
 // Compares a backup with the volume it was taken from, while the replica keeps writing. The directory walk is deliberately separate

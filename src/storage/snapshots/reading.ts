@@ -4,7 +4,7 @@ import type { ChunkLoader } from '../../ports/chunks.ts';
 import type { TreeEntry, TreeFile } from '../../ports/data-trees.ts';
 import { type Entry, entriesOf, firstPathOf, LoadedChunks, piecesOf, readRoot, targetOf } from './index-reader.ts';
 import { decodeIndex, idsOf, type Part, type Root } from './snapshot-format.ts';
-import { printable } from './system-calls.ts';
+import { printable } from '../../model/file-names.ts';
 
 // Queries that read a snapshot without restoring it. They are generators, so the worker produces each batch on demand.
 

@@ -2,6 +2,7 @@ import { constants, readdirSync, writeSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { endianness } from 'node:os';
 import { getSystemErrorName } from 'node:util';
+import { printable } from '../../model/file-names.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { bindLibc } from './libc-symbols.ts';
 
@@ -161,24 +162,6 @@ const check = (value: number, name: string): number => {
 export const byteString = (path: string): string => Buffer.from(path, 'utf8').toString('latin1');
 export const textOf = (bytes: Uint8Array): string =>
   Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
-
-/** Converts a byte string for display. Bytes that are not UTF-8 become \xNN. */
-export function printable(name: string): string {
-  const bytes = Buffer.from(name, 'latin1');
-  const text = bytes.toString('utf8');
-  if (!text.includes('\ufffd') && !text.includes('\\x')) return text;
-  // Escapes only where needed, so that valid characters stay readable.
-  let out = '';
-  for (let at = 0; at < bytes.length; ) {
-    const lead = bytes[at] as number;
-    const length = lead < 0x80 ? 1 : lead >= 0xf0 ? 4 : lead >= 0xe0 ? 3 : 2;
-    const piece = bytes.subarray(at, at + length).toString('utf8');
-    const whole = piece.length > 0 && !piece.includes('\ufffd') && !(lead === 0x5c && bytes[at + 1] === 0x78);
-    out += whole ? piece : `\\x${lead.toString(16).padStart(2, '0')}`;
-    at += whole ? length : 1;
-  }
-  return out;
-}
 
 /** Undefined if the entry is missing. Does not follow links. An empty name means the open descriptor itself. */
 export function statAt(directory: number, name: string): FileStat | undefined {
