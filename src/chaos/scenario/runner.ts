@@ -264,7 +264,7 @@ class Run {
       if (!holder)
         throw new TaskOrgError(
           'not_found',
-          `${this.#scenario.name}: no replica of ${task} is witnessed anywhere; say whenSettled for the fault`,
+          `${this.#scenario.name}: no replica of ${task} runs; check its task document, and set whenSettled on the fault`,
         );
       return [holder.node];
     }

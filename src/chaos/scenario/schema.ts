@@ -207,6 +207,10 @@ function checkMeaning(scenario: ScenarioDocument): FieldIssue[] {
     issues.push({ path: 'topology.witnesses', message: `must leave a peer that runs tasks: less than ${peers}` });
   if (scenario.expectations.jobsLost !== undefined && scenario.stress === undefined)
     issues.push({ path: 'expectations.jobsLost', message: 'needs a stress section that submits jobs' });
+  scenario.load.forEach(({ run }, index) => {
+    for (const field of Object.keys(run).filter((key) => !(key in TaskDocument.properties)))
+      issues.push({ path: `load[${index}].run.${field}`, message: 'is not a field of a task' });
+  });
   const names = new Set(scenario.load.flatMap((load) => loadNames(load)));
   scenario.faults.forEach((fault, index) => {
     const path = `faults[${index}]`;

@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { listScenarios, scenarioMain } from '../../../src/chaos/scenario/main.ts';
 import { parseScenario } from '../../../src/chaos/scenario/schema.ts';
@@ -60,4 +61,9 @@ describe('scenario files', () => {
     expect(await scenarioMain(['run', 'cut-and-heal', '--runtime', 'process'], io)).toBe(2);
     expect(said.at(-1)).toMatch(/needs cut, heal, partition/);
   });
+});
+
+test('names a misspelt field of a task', () => {
+  const text = readFileSync('scenarios/kill-one.yaml', 'utf8').replace('onPartition', 'onPartiton');
+  expect(() => parseScenario(text, 'typo.yaml')).toThrow('load[0].run.onPartiton (line 6): is not a field of a task');
 });
