@@ -7,7 +7,7 @@ export function whyCommand(program: Command): void {
   const command = program
     .command('why <task>')
     .description("explain a task's placement, restarts and failovers")
-    .addOption(formatOption('text, or json'));
+    .addOption(formatOption('table (plain text), or json'));
   command.addHelpText('after', examples('task-org why web', 'task-org why web --format json'));
   clientAction(command, async (client, task: string, options: { format?: string }) => {
     const why = await client.get<WhyView>(`/v1/tasks/${encodeURIComponent(task)}/why`);

@@ -30,7 +30,7 @@ export function exportCommands(backup: Command): void {
     .option('--keep <n>', 'number of exports to keep', whole(1, 10_000), KEPT)
     .option('--key-file <file>', 'recovery key file; created if missing')
     .option('--without-images', 'do not export images')
-    .addOption(formatOption('text, or json'));
+    .addOption(formatOption('table (plain text), or json'));
   command.addHelpText(
     'after',
     examples(

@@ -26,7 +26,7 @@ export function restoreCommand(cluster: Command, loadRestores: () => Promise<Fea
     .option('--key <key>', 'the recovery key itself; other users of this machine may see it')
     .option('--at <time>', 'the last export at or before this time, e.g. 2026-05-31T08:00Z (default: the newest)')
     .option('--only <task...>', 'these tasks alone, and no settings')
-    .addOption(formatOption('text, or json (one task a line)'));
+    .addOption(formatOption('table (plain text), or json (one task a line)'));
   command.addHelpText(
     'after',
     examples(

@@ -13,7 +13,7 @@ export function bringCommands(image: Command): void {
   const push = image
     .command('push <image> <node...>')
     .description('copy the newest build of an image to machines that lack it or have another one')
-    .addOption(formatOption('text, or json (progress as one object per line)'));
+    .addOption(formatOption('table (plain text), or json (progress as one object per line)'));
   push.addHelpText('after', examples('task-org image push shop:3 node2 node3'));
   clientAction(push, async (client, name: string, nodes: string[], options: Options) => {
     await bring(client, { image: name, nodes }, options);
@@ -21,7 +21,7 @@ export function bringCommands(image: Command): void {
   const pull = image
     .command('pull <image>')
     .description("copy the newest build of an image to this peer's machine, or pull it if no machine has one")
-    .addOption(formatOption('text, or json (progress as one object per line)'));
+    .addOption(formatOption('table (plain text), or json (progress as one object per line)'));
   pull.addHelpText('after', examples('task-org image pull shop:3'));
   clientAction(pull, async (client, name: string, options: Options) => {
     await bring(client, { image: name }, options);
