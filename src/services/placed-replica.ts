@@ -34,7 +34,7 @@ export function provisionalReplicas(peer: Sight): ReadonlyMap<string, readonly P
   return found;
 }
 
-/** `copyOf`: the fact of a machine under a copyKey. */
+/** `replicaOf` returns the fact that a machine has under a `replicaKey`. */
 export function placedReplica(
   peer: Sight,
   task: TaskRecord,

@@ -1,3 +1,5 @@
+import { finished } from 'node:stream/promises';
+import { setTimeout as delay } from 'node:timers/promises';
 import type { FastifyInstance, FastifyReply } from 'fastify';
 import { Type } from 'typebox';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -8,6 +10,9 @@ import type { ApiContext } from './context.ts';
 import { bytesOf, errors, query, TaskParam } from './openapi.ts';
 import { listOf, StatsView } from './schemas.ts';
 import { findTask, listing, nodeName } from './views.ts';
+
+/** How long a response stays open after its last frame, for a client that has not ended its input. */
+const INPUT_WAIT_MS = 5000;
 
 /** Body of an exec request: frames both ways (services/remote/stream-frames.ts). */
 export const FRAMES_TYPE = 'application/x-task-org-frames';
@@ -152,6 +157,10 @@ async function sendFrames(reply: FastifyReply, gone: AbortController, frames: ()
   } catch (error) {
     if (!gone.signal.aborted) reply.raw.write(encodeError(error));
   }
+  // Ending the response closes the connection. A client that is still sending would fail with EPIPE before it reads the last frame.
+  const input = reply.request.raw;
+  if (!input.complete)
+    await Promise.race([finished(input), delay(INPUT_WAIT_MS, undefined, { signal: gone.signal })]).catch(() => {});
   reply.raw.end();
   return reply;
 }

@@ -1,8 +1,12 @@
+import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { request } from 'node:http';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { apiSocket } from '../../../src/chaos/scenario/peer-command.ts';
 import type { BackupView, VolumeView } from '../../../src/services/api/schemas-data.ts';
 import type { TaskView } from '../../../src/services/api/schemas.ts';
+import { decodeFrames, encodeFrame, FRAME } from '../../../src/services/remote/stream-frames.ts';
 import { TestCluster } from '../../fixtures/cluster.ts';
 
 // What people do with the data of a task, as they type it, on three real peers: each step goes on from the one before.
@@ -15,7 +19,7 @@ afterAll(() => cluster?.dispose());
 
 async function ok(...args: string[]): Promise<string> {
   const ran = await cluster.cli(1, args);
-  expect(ran, args.join(' ')).toMatchObject({ code: 0 });
+  expect(ran, `${args.join(' ')}: ${ran.stderr}`).toMatchObject({ code: 0 });
   return ran.stdout;
 }
 const refused = async (...args: string[]): Promise<string> => {
@@ -56,6 +60,29 @@ describe('the data of a task', { timeout: 180_000 }, () => {
       recoveryMs: expect.any(Number),
     });
     expect(await ok('ps')).toContain('RECOVERY POINT');
+  });
+
+  it('reports the exit code of a command to a client that is still sending its input', async () => {
+    const options = { command: ['true'], env: {}, tty: false, interactive: false, user: '', workdir: '', size: null };
+    const sending = request({
+      socketPath: apiSocket(cluster.dataDir(1)),
+      agent: false,
+      method: 'POST',
+      path: '/v1/tasks/notes/exec',
+      headers: {
+        'content-type': 'application/x-task-org-frames',
+        'x-task-org-exec': Buffer.from(JSON.stringify(options)).toString('base64url'),
+      },
+    });
+    sending.flushHeaders();
+    const [response] = await once(sending, 'response');
+    const frames = decodeFrames(response);
+    expect((await frames.next()).value).toMatchObject({ kind: FRAME.exit });
+    // A round trip, during which the peer would have closed the connection.
+    await cluster.cluster(1);
+    expect(response.complete).toBe(false);
+    sending.end(encodeFrame(FRAME.endOfInput));
+    expect((await frames.next()).done).toBe(true);
   });
 
   it('is backed up by another policy without a restart', async () => {
