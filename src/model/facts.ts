@@ -15,6 +15,8 @@ export interface NodeResources {
   readonly hostAccess?: HostAccess;
   /** Exclusive process tasks can run although `canFence` is false. Since version 8. */
   readonly canFenceProcesses?: true;
+  /** It has the devices, programs and privileges that replicated volumes need. Since version 9. */
+  readonly canReplicate?: true;
 }
 
 export interface NodeLoad {

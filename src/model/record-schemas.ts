@@ -216,6 +216,7 @@ const Resources = Type.Object(
     gpus: Type.Array(Type.Object({ name: Str(256), memoryBytes: Amount }, CLOSED), { maxItems: 64 }),
     devices: Type.Array(Str(128), { maxItems: 256 }),
     canFenceProcesses: Type.Optional(Type.Literal(true)),
+    canReplicate: Type.Optional(Type.Literal(true)),
     hostAccess: Type.Optional(Type.Object({ allow: HostPaths, paths: HostPaths }, CLOSED)),
   },
   CLOSED,

@@ -8,6 +8,7 @@ import { NETWORK_SPEC_FIELDS } from './task-network.ts';
 import { MOUNT_OPTIONS } from './task-mounts.ts';
 import { CONTAINER_SPEC_FIELDS } from './task-container.ts';
 import { SECRET_SPEC_FIELDS } from './task-secrets.ts';
+import { ReplicationPolicy } from './task-replication.ts';
 import { UpdatePolicy } from './update-policy.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
@@ -152,6 +153,8 @@ export const TaskSpec = Type.Object(
     onPartition: Type.Union([Type.Literal('stop'), Type.Literal('keep')]),
     /** Absent: its data is not backed up and does not follow it. */
     backup: Type.Optional(BackupPolicy),
+    /** Its volumes are replicated synchronously. Needs `backup` and `onPartition: stop`. Since version 9. */
+    replication: Type.Optional(ReplicationPolicy),
     /** `reschedule`: run elsewhere; `wait`: stay down until the machine is back. */
     onNodeLoss: Type.Union([Type.Literal('reschedule'), Type.Literal('wait')]),
     /** Docker's form, all must hold: `node.labels.x==y`, `node.name!=n`, `node.id==..`, `node.platform.arch==..`. */

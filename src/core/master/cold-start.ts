@@ -1,7 +1,9 @@
+import { dataSetOf } from '../../model/backups.ts';
 import { formatDuration } from '../../model/human-units.ts';
 import type { MonoMs } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { dataOf } from '../backup/data-locations.ts';
+import { activeVolume } from '../state/replicated-volumes.ts';
 import { type MasterState, nameOf } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
@@ -39,6 +41,8 @@ export function awaitNewestData(
   const { backup, name, onNodeLoss } = task.spec;
   const { state } = slot;
   if (m.unseenNodes.size === 0 || backup === undefined || task.desired !== 'running') return false;
+  // Any copy that is in sync will do, and placement accepts no other.
+  if (activeVolume(ctx.state, dataSetOf(name, slot.slot)) !== undefined) return false;
   // A released slot was backed up in full, and `onNodeLoss: wait` waits without a limit anyway.
   const mayFailOver = state.kind === 'assigned' ? onNodeLoss !== 'wait' : state.kind === 'closed' && !state.released;
   // With a forced recovery the operator has decided to continue without the missing machines.

@@ -207,6 +207,7 @@ export function createFleet(): Fleet {
         images: facts.images,
         canFence: facts.canFence,
         canFenceProcesses: facts.resources.canFenceProcesses,
+        canReplicate: facts.resources.canReplicate,
         used,
         replicasOf,
         load: facts.load.cpuUsage,

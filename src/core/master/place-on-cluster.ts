@@ -3,6 +3,7 @@ import { slotText } from '../lease/keys.ts';
 import { place } from '../scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
 import { withHostPins } from '../state/host-pins.ts';
+import { withInSyncCopies } from '../state/replicated-volumes.ts';
 import type { ClusterState } from '../state/types.ts';
 import { createFleet, type Fleet } from './fleet.ts';
 import { withGroups } from './groups.ts';
@@ -51,7 +52,7 @@ export function placeOnCluster(
   schedule: (...args: Required<Parameters<typeof place>>) => readonly Placement[] = place,
 ): Map<string, Placement> {
   const { candidates, imagesElsewhere } = placeable(ctx, on);
-  const grouped = withHostPins(ctx.state, withGroups(ctx.state, requests));
+  const grouped = withHostPins(ctx.state, withGroups(ctx.state, requests)).map((r) => withInSyncCopies(ctx.state, r));
   return new Map(
     schedule(grouped, candidates, { imagesElsewhere }).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),
   );

@@ -11,6 +11,7 @@ import { takesHostPort } from '../../model/task-network.ts';
 import { reserved } from '../../model/reservations.ts';
 import { requiredGrants } from '../../model/host-access.ts';
 import { HOST_FILTERS } from './host-filters.ts';
+import { REPLICATION_FILTERS } from './replication-filters.ts';
 
 // What keeps a machine from running a slot, in the order in which it is asked (swarmkit's pipeline of filters). A filter
 // says whether it passes; its words are made only when somebody must be told.
@@ -199,6 +200,7 @@ export const FILTERS: readonly Filter[] = [
   runtime,
   fence,
   ...HOST_FILTERS,
+  ...REPLICATION_FILTERS,
   platformFilter,
   image,
   cpu,

@@ -19,6 +19,7 @@ export interface Candidate {
   readonly images: readonly string[];
   readonly canFence: boolean;
   readonly canFenceProcesses?: true | undefined;
+  readonly canReplicate?: true | undefined;
   /** Reserved by assignments that stand (this batch's included as it goes on). */
   readonly used: { cpus: number; memoryBytes: number; gpus: number; replicas: number; hostPorts: Set<string> };
   /** Replicas of each task already here. */
@@ -31,6 +32,8 @@ export interface Candidate {
 export interface PlacementRequest {
   /** The only machines that will do, and where its data is, for messages. */
   readonly pin?: { readonly nodes: readonly NodeId[]; readonly data: string };
+  /** Of a slot with a replicated volume: the only machines that have all of its writes. */
+  readonly inSync?: { readonly nodes: readonly NodeId[]; readonly names: string };
   readonly taskId: string;
   readonly slot: number;
   readonly spec: TaskSpec;

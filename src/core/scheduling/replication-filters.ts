@@ -1,0 +1,17 @@
+import type { Filter } from './filters.ts';
+
+export const REPLICATION_FILTERS: readonly Filter[] = [
+  {
+    name: 'replication',
+    passes: (r, { candidate }) => r.spec.replication === undefined || candidate.canReplicate === true,
+    reason: () => 'cannot hold replicated volumes; task-org doctor there says what is missing',
+    summary: () => 'cannot hold replicated volumes (task-org doctor says what is missing)',
+  },
+  {
+    name: 'in-sync copy',
+    passes: (r, { candidate }) => r.request.inSync?.nodes.includes(candidate.id) ?? true,
+    reason: (r) => `has no in-sync copy of its volumes, which are on ${r.request.inSync?.names}`,
+    summary: (r, one) =>
+      `${one ? 'has' : 'have'} no in-sync copy of its volumes, which are on ${r.request.inSync?.names}`,
+  },
+];

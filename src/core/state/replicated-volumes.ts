@@ -1,0 +1,75 @@
+import { type Static, Type } from 'typebox';
+import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
+import { formatGeneration } from '../../model/generation.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
+import { REPLICATION_VERSION } from '../../model/task-replication.ts';
+import type { PlacementRequest } from '../scheduling/types.ts';
+import { defineRecord } from './descriptors.ts';
+import { peerName } from './peer-name.ts';
+import type { ClusterState } from './types.ts';
+
+// The records of replicated volumes, and what placement needs of them. features/replication has the commands and the safety argument.
+
+export const MAX_LISTED_COPIES = 8;
+export const RandomIdSchema = Type.String({ pattern: '^[0-9a-f]{32}$' });
+export const CopyList = Type.Array(NodeIdSchema, { maxItems: MAX_LISTED_COPIES });
+
+const VolumeRecordSchema = Type.Object(
+  {
+    /** Names one history of blocks. Copies with different ids are never compared or overwritten. */
+    id: RandomIdSchema,
+    /** The id that the primary's copy had before a forced recovery of the cluster. */
+    parent: Type.Optional(RandomIdSchema),
+    epochId: Str(128),
+    /** Rises each time that a primary opens the volume. */
+    term: Whole(1),
+    /** Rises with every change of `term` or `inSync`. A change names the revision that it expects. */
+    revision: Whole(1),
+    primary: NodeIdSchema,
+    /** Names the primary's mount. */
+    mountId: RandomIdSchema,
+    /** Each of these machines has every acknowledged flush on disk. */
+    inSync: CopyList,
+    /** Machines that were in sync before, most recent last. They need only what has changed. */
+    stale: CopyList,
+    /** A copy that has not reached this period comes from a disk that was rolled back. */
+    checkpoint: Whole(),
+    /** Absent while the volume is being filled from a backup. `chosen` names the last backup that an operator chose for it. */
+    active: Type.Optional(Type.Object({ chosen: Str(256) }, CLOSED)),
+  },
+  CLOSED,
+);
+export type VolumeRecord = Static<typeof VolumeRecordSchema>;
+
+/** By data set. */
+export const replicatedVolumes = defineRecord({
+  prefix: 'replicated-volume',
+  since: REPLICATION_VERSION,
+  schema: VolumeRecordSchema,
+});
+
+/** Identifies an operator's choice of a backup. Empty for any other backup. */
+export const choiceOf = (
+  backup: Pick<BackupRecord, 'chosen' | 'root' | 'generation' | 'sequence'> | undefined,
+): string => (backup?.chosen ? `${backup.root} ${formatGeneration(backup.generation)} ${backup.sequence}` : '');
+
+/**
+ * The volume, if it has the data that the slot must continue from. Otherwise the newest backup has: the volume does not
+ * exist, is still being filled, or an operator has chosen a backup since.
+ */
+export function activeVolume(state: ClusterState, set: DataSetId): VolumeRecord | undefined {
+  const volume = replicatedVolumes.get(state, set);
+  if (volume?.active === undefined) return undefined;
+  const choice = choiceOf(newestBackup(state.dataSets.get(set)));
+  return choice === '' || choice === volume.active.chosen ? volume : undefined;
+}
+
+/** Restricts a slot with an active volume to the machines that are in sync. */
+export function withInSyncCopies(state: ClusterState, request: PlacementRequest): PlacementRequest {
+  if (replicatedVolumes.all(state).size === 0) return request;
+  const volume = activeVolume(state, dataSetOf(request.spec.name, request.slot));
+  if (volume === undefined) return request;
+  const names = volume.inSync.map((node: NodeId) => peerName(state, node)).join(', ');
+  return { ...request, inSync: { nodes: volume.inSync, names } };
+}

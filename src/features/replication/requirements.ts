@@ -1,0 +1,50 @@
+import { accessSync, constants, readFileSync } from 'node:fs';
+import { release } from 'node:os';
+import { delimiter, join } from 'node:path';
+
+/** A service's PATH may lack the directories of system programs. */
+export const SYSTEM_PATH = [process.env.PATH ?? '', '/usr/sbin', '/sbin', '/usr/bin', '/bin'].join(delimiter);
+
+const PROGRAMS = {
+  'mkfs.ext4': 'e2fsprogs',
+  e2fsck: 'e2fsprogs',
+  resize2fs: 'e2fsprogs',
+  dumpe2fs: 'e2fsprogs',
+  mount: 'mount',
+  umount: 'mount',
+  sleep: 'coreutils',
+};
+const DEVICES = { '/dev/fuse': 'fuse', '/dev/loop-control': 'loop' };
+const CAP_SYS_ADMIN = 21n;
+/** LOOP_CONFIGURE and pidfd_getfd. */
+const OLDEST_KERNEL = { major: 5, minor: 8 };
+
+function canAccess(path: string, mode: number): boolean {
+  try {
+    accessSync(path, mode);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+function mayMount(): boolean {
+  const effective = /^CapEff:\s*([0-9a-f]+)$/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1] ?? '0';
+  return process.geteuid?.() === 0 && ((BigInt(`0x${effective}`) >> CAP_SYS_ADMIN) & 1n) === 1n;
+}
+
+/** What this machine lacks for replicated volumes, each with its remedy. Empty if it can hold them. */
+export function missingForReplication(): string[] {
+  const [major = 0, minor = 0] = release().split('.').map(Number);
+  const { major: needed, minor: neededMinor } = OLDEST_KERNEL;
+  if (process.platform !== 'linux' || major < needed || (major === needed && minor < neededMinor))
+    return [`Linux ${needed}.${neededMinor} or newer`];
+  if (!mayMount()) return ['a peer that runs as root and may mount file systems'];
+  const devices = Object.entries(DEVICES)
+    .filter(([path]) => !canAccess(path, constants.R_OK | constants.W_OK))
+    .map(([path, module]) => `${path} (modprobe ${module})`);
+  const programs = Object.entries(PROGRAMS)
+    .filter(([name]) => !SYSTEM_PATH.split(delimiter).some((dir) => canAccess(join(dir, name), constants.X_OK)))
+    .map(([name, from]) => `${name} (install ${from})`);
+  return [...devices, ...programs];
+}
