@@ -5,6 +5,7 @@ import { codeCore } from './code/core.ts';
 import { composeCore, stackSecretsCore } from './compose/core.ts';
 import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';
+import { replicationCore } from './replication/core.ts';
 import { rolloutCore } from './rollout/core.ts';
 import { hostAccessCore } from './host-access/core.ts';
 import { secretsCore } from './secrets/core.ts';
@@ -30,4 +31,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   webhooksCore,
   chainsCore,
   strategiesCore,
+  replicationCore,
 ];

@@ -23,6 +23,7 @@ import { inheritReplicas } from '../../model/task-stack.ts';
 import { featureRefusal } from './descriptors.ts';
 import { nextSpecVersion } from '../../model/task-update.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
+import { discardVolumesOf } from './replicated-volumes.ts';
 import { dropPins } from './host-pins.ts';
 
 // Tasks: taken in, refused, updated, stopped, started, removed. A task's slots follow what is wanted; who runs them is
@@ -231,6 +232,7 @@ export function taskRemove(c: Change, { taskId, data }: Of<'task.remove'>, reaso
   if (before === undefined) return verdict?.verdict === 'removed' ? OK : refused('not_found', `no task ${taskId}`);
   putTask(c, before, undefined);
   if (data) dropPins(c, before.spec.name);
+  if (data) discardVolumesOf(c, before.spec.name);
   if (data) for (const set of dataSetsOf(c.state, before.spec.name)) deleteDataSet(c, set);
   putVerdict(c, {
     id: taskId,

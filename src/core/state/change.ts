@@ -1,4 +1,4 @@
-import type { BackupRecord, DataSetId, DataSetRecord } from '../../model/backups.ts';
+import { type BackupRecord, type DataSetId, type DataSetRecord, partsOfDataSet } from '../../model/backups.ts';
 import type { LogIndex, NodeId, TaskId, WallMs } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type {
@@ -12,6 +12,7 @@ import type {
 import { dataKey, decisionKey, eventKey, peerKey, slotKey, taskKey, taskMeta, verdictKey } from './keys.ts';
 import type { ClusterState, SlotRef, SlotText } from './types.ts';
 import { invalidateGroups } from './groups.ts';
+import { discardVolume } from './replicated-volumes.ts';
 
 // One command's change while it is made: the maps, their indexes and the durable puts move together, here and nowhere else.
 // Records are never changed in place (puts hand them to the store, which writes later); a new record replaces the old.
@@ -175,6 +176,7 @@ export function deleteDataSet(c: Change, set: DataSetRecord): void {
   c.state.dataSets.delete(set.id);
   c.puts.set(dataKey(set.id), null);
   c.dataSets.add(set.id);
+  if (!c.state.taskNames.has(partsOfDataSet(set.id).taskName)) discardVolume(c, set.id);
 }
 
 export function indexData(state: ClusterState, set: DataSetRecord): void {

@@ -1,10 +1,12 @@
 import { type Static, Type } from 'typebox';
-import { type BackupRecord, type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
+import { type BackupRecord, type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { LIMITS } from '../../model/limits.ts';
 import { CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
 import { REPLICATION_VERSION } from '../../model/task-replication.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
+import type { Change } from './change.ts';
 import { defineRecord } from './descriptors.ts';
 import { peerName } from './peer-name.ts';
 import type { ClusterState } from './types.ts';
@@ -48,6 +50,30 @@ export const replicatedVolumes = defineRecord({
   since: REPLICATION_VERSION,
   schema: VolumeRecordSchema,
 });
+
+/** By id: volumes whose copies may be deleted. A copy of any other unknown volume is saved as a branch first. */
+export const discardedVolumes = defineRecord({
+  prefix: 'discarded-volume',
+  since: REPLICATION_VERSION,
+  schema: Type.Object({ index: Whole() }, CLOSED),
+});
+
+export function discardVolume(change: Change, set: string): void {
+  const volume = replicatedVolumes.get(change.state, set);
+  if (volume === undefined) return;
+  replicatedVolumes.delete(change, set);
+  discardedVolumes.put(change, volume.id, { index: change.index });
+  const all = discardedVolumes.all(change.state);
+  if (all.size <= LIMITS.dataSets) return;
+  const [oldest] = [...all].sort(([a, x], [b, y]) => x.index - y.index || (a < b ? -1 : 1));
+  if (oldest !== undefined) discardedVolumes.delete(change, oldest[0]);
+}
+
+/** Also those that have no backup yet, and so no data set. */
+export function discardVolumesOf(change: Change, taskName: string): void {
+  const sets = [...replicatedVolumes.all(change.state).keys()] as DataSetId[];
+  for (const set of sets.filter((one) => partsOfDataSet(one).taskName === taskName).sort()) discardVolume(change, set);
+}
 
 /** Identifies an operator's choice of a backup. Empty for any other backup. */
 export const choiceOf = (

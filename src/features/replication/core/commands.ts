@@ -1,0 +1,172 @@
+import { Type } from 'typebox';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { addEvent, type Change } from '../../../core/state/change.ts';
+import { defineCommand } from '../../../core/state/descriptors.ts';
+import { peerName } from '../../../core/state/peer-name.ts';
+import {
+  activeVolume,
+  CopyList,
+  discardVolume,
+  MAX_LISTED_COPIES,
+  RandomIdSchema,
+  replicatedVolumes,
+  type VolumeRecord,
+} from '../../../core/state/replicated-volumes.ts';
+import { OK, refused } from '../../../core/state/results.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import type { DataSetId } from '../../../model/backups.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import { CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
+import { REPLICATION_VERSION as since } from '../../../model/task-replication.ts';
+
+// The commands that change a volume's record. Each names the id and the revision or term that it expects.
+
+const SetSchema = Type.Unsafe<DataSetId>(Str(128));
+
+/** The machine that the slot is assigned to. */
+export function assignedTo(state: ClusterState, set: DataSetId): NodeId | undefined {
+  const held = ownerOf(state, set)?.slot.state;
+  return held?.kind === 'assigned' ? held.node : undefined;
+}
+
+const changed = (set: DataSetId) => refused('stale', `the replicated volume of ${set} has changed meanwhile`);
+const notHere = (set: DataSetId) => refused('stale', `${set} is not assigned to this machine`);
+const epochIdIn = (state: ClusterState): string => state.cluster?.epochId ?? '';
+
+function putMembers(c: Change, set: DataSetId, volume: VolumeRecord, inSync: readonly NodeId[], reason: string): void {
+  const left = volume.inSync.filter((node) => !inSync.includes(node));
+  const stale = [...volume.stale.filter((node) => !inSync.includes(node)), ...left].slice(-MAX_LISTED_COPIES);
+  replicatedVolumes.put(c, set, { ...volume, revision: volume.revision + 1, inSync: [...inSync], stale });
+  const copyOn = (node: NodeId): string => `${set}: the copy on ${peerName(c.state, node)}`;
+  for (const node of left) addEvent(c, 'replication.dropped', set, `${copyOn(node)} is no longer in sync: ${reason}`);
+  for (const node of inSync)
+    if (!volume.inSync.includes(node)) addEvent(c, 'replication.in-sync', set, `${copyOn(node)} is in sync`);
+}
+
+/**
+ * Begins a volume whose only copy is on the proposer: an empty one, unless another is active, or after a forced recovery the
+ * proposer's copy of `parent`. The records of the old epoch may have been behind, so its other copies must never be overwritten.
+ */
+export const createVolume = defineCommand({
+  name: 'replication.create',
+  since,
+  schema: Type.Object(
+    { set: SetSchema, id: RandomIdSchema, mountId: RandomIdSchema, parent: Type.Optional(RandomIdSchema) },
+    CLOSED,
+  ),
+  apply: (c, { set, id, mountId, parent }) => {
+    const { state, by } = c;
+    const before = replicatedVolumes.get(state, set);
+    if (assignedTo(state, set) !== by) return notHere(set);
+    if (before?.id === id) return changed(set);
+    if (parent === undefined ? activeVolume(state, set) : before?.id !== parent || !before.inSync.includes(by))
+      return changed(set);
+    if (before === undefined && replicatedVolumes.all(state).size >= LIMITS.dataSets)
+      return refused('limit', `there are ${LIMITS.dataSets} replicated volumes already; remove some first`);
+    // It was never used, so it holds nothing but a backup.
+    if (before !== undefined && parent === undefined && before.active === undefined) discardVolume(c, set);
+    const inherited = parent === undefined ? {} : { parent, ...(before?.active && { active: before.active }) };
+    const first = { term: 1, revision: 1, primary: by, inSync: [by], stale: [], checkpoint: 0 };
+    replicatedVolumes.put(c, set, { id, mountId, epochId: epochIdIn(state), ...first, ...inherited });
+    return OK;
+  },
+});
+
+/**
+ * Makes the proposer the primary of the next term, without the members in `drop`. A new mount needs the slot. A restarted volume
+ * server continues its mount, which no other primary can have followed.
+ */
+export const openVolume = defineCommand({
+  name: 'replication.open',
+  since,
+  schema: Type.Object(
+    { set: SetSchema, id: RandomIdSchema, revision: Whole(1), mountId: RandomIdSchema, drop: CopyList },
+    CLOSED,
+  ),
+  apply: (c, { set, id, revision, mountId, drop }) => {
+    const { state, by } = c;
+    const volume = replicatedVolumes.get(state, set);
+    if (volume?.id !== id || volume.revision !== revision) return changed(set);
+    if (!volume.inSync.includes(by)) return refused('refused', `this machine has no in-sync copy of ${set}`);
+    const continues = volume.mountId === mountId && volume.primary === by;
+    if ((assignedTo(state, set) ?? (continues ? by : undefined)) !== by) return notHere(set);
+    if (volume.epochId !== epochIdIn(state)) return changed(set);
+    const inSync = volume.inSync.filter((node) => node === by || !drop.includes(node));
+    putMembers(c, set, { ...volume, term: volume.term + 1, primary: by, mountId }, inSync, 'its machine was lost');
+    return OK;
+  },
+});
+
+/** The primary changes the members. Once the slot is assigned elsewhere it may not, because it could drop its successor. */
+export const changeMembers = defineCommand({
+  name: 'replication.members',
+  since,
+  schema: Type.Object(
+    {
+      set: SetSchema,
+      id: RandomIdSchema,
+      term: Whole(1),
+      revision: Whole(1),
+      inSync: CopyList,
+      checkpoint: Whole(),
+      reason: Str(512),
+    },
+    CLOSED,
+  ),
+  apply: (c, { set, id, term, revision, inSync, checkpoint, reason }) => {
+    const { state, by } = c;
+    const volume = replicatedVolumes.get(state, set);
+    if (volume?.id !== id || volume.term !== term || volume.revision !== revision) return changed(set);
+    if (volume.primary !== by || !inSync.includes(by) || volume.epochId !== epochIdIn(state)) return changed(set);
+    if ((assignedTo(state, set) ?? by) !== by) return notHere(set);
+    putMembers(c, set, { ...volume, checkpoint: Math.max(checkpoint, volume.checkpoint) }, inSync, reason);
+    return OK;
+  },
+});
+
+/** A member has found its own copy missing or rolled back. The set may become empty; the task then waits for an operator. */
+export const withdrawCopy = defineCommand({
+  name: 'replication.withdraw',
+  since,
+  schema: Type.Object({ set: SetSchema, id: RandomIdSchema, revision: Whole(1), reason: Str(512) }, CLOSED),
+  apply: (c, { set, id, revision, reason }) => {
+    const volume = replicatedVolumes.get(c.state, set);
+    if (volume?.id !== id || volume.revision !== revision) return changed(set);
+    // Only the slot's holder may, so no other primary is running.
+    if (assignedTo(c.state, set) !== c.by) return notHere(set);
+    const others = volume.inSync.filter((node) => node !== c.by);
+    putMembers(c, set, { ...volume, term: volume.term + 1 }, others, reason);
+    return OK;
+  },
+});
+
+/** The volume has been filled, and from now on the slot continues from it. */
+export const activateVolume = defineCommand({
+  name: 'replication.activate',
+  since,
+  schema: Type.Object({ set: SetSchema, mountId: RandomIdSchema, chosen: Str(256) }, CLOSED),
+  apply: (c, { set, mountId, chosen }) => {
+    const volume = replicatedVolumes.get(c.state, set);
+    if (volume?.mountId !== mountId) return changed(set);
+    if (assignedTo(c.state, set) !== c.by) return notHere(set);
+    replicatedVolumes.put(c, set, { ...volume, active: { chosen } });
+    return OK;
+  },
+});
+
+/** The volume holds nothing that is not in a backup, and the slot continues without replication. */
+export const retireVolume = defineCommand({
+  name: 'replication.retire',
+  since,
+  schema: Type.Object({ set: SetSchema, id: RandomIdSchema, term: Whole(1), isSaved: Type.Boolean() }, CLOSED),
+  apply: (c, { set, id, term, isSaved }) => {
+    const volume = replicatedVolumes.get(c.state, set);
+    if (volume?.id !== id || volume.term !== term) return changed(set);
+    if (assignedTo(c.state, set) !== c.by) return notHere(set);
+    if (!isSaved && activeVolume(c.state, set) !== undefined) return changed(set);
+    if (isSaved || volume.active === undefined) discardVolume(c, set);
+    else replicatedVolumes.delete(c, set);
+    return OK;
+  },
+});

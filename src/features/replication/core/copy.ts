@@ -1,0 +1,180 @@
+import { assertNever } from '../../../model/ids.ts';
+import {
+  type ExtentStamp,
+  type FromCopy,
+  type Geometry,
+  type Period,
+  stampsSince,
+  type ToCopy,
+  type Write,
+} from './messages.ts';
+
+// One copy of a volume on one disk, for one connection: applies a primary's messages in order. ../README.md has the safety argument.
+
+export interface CopyHeader {
+  /** Primaries of earlier terms are refused. */
+  readonly term: number;
+  /** The latest period in which it was flushed with everything that the primary had. */
+  readonly period: Period;
+  /** It differs from its primary only in extents that either has stamped with this period or later. 0: it was never complete. */
+  readonly checkpoint: Period;
+}
+
+export const EMPTY_HEADER: CopyHeader = { term: 0, period: 0, checkpoint: 0 };
+/** Of the copy that a new volume begins with: all zeros, and complete. */
+export const FIRST_HEADER: CopyHeader = { term: 0, period: 1, checkpoint: 1 };
+
+/** A member's copy fails this only if its disk was replaced or rolled back. */
+export const isPromotable = (header: CopyHeader, recordedCheckpoint: Period): boolean =>
+  header.checkpoint > 0 && header.period >= recordedCheckpoint;
+
+export interface CopyState {
+  readonly geometry: Geometry;
+  /** As on disk. */
+  header: CopyHeader;
+  /** As on disk. */
+  readonly stamps: Map<number, Period>;
+  /** The first is being applied. The sender's window bounds the rest. */
+  readonly queue: ToCopy[];
+  /** The first message waits for the disk. */
+  isWaiting: boolean;
+  /** The header to save with the next sync, and the flushes that it answers. */
+  next: { header: CopyHeader; flushes: number } | undefined;
+  syncing: { readonly header: CopyHeader; readonly flushes: number } | undefined;
+}
+
+export type CopyEvent =
+  | { readonly type: 'message'; readonly message: ToCopy }
+  | { readonly type: 'stamps-saved'; readonly stamps: readonly ExtentStamp[] }
+  | { readonly type: 'written' }
+  | { readonly type: 'synced' };
+
+/** A disk operation that fails is retried, or ends the connection. It is never reported as done. */
+export type CopyEffect =
+  /** Make them durable, then post `stamps-saved`. */
+  | { readonly type: 'save-stamps'; readonly stamps: readonly ExtentStamp[] }
+  /** Post `written` once a read would see it. */
+  | { readonly type: 'write'; readonly write: Write }
+  /** Make all writes so far durable, then the header if there is one, then post `synced`. */
+  | { readonly type: 'sync'; readonly header: CopyHeader | undefined }
+  /** Read the piece now, and reply with its digest or its data. */
+  | { readonly type: 'reply-digest' | 'reply-data'; readonly piece: number }
+  | { readonly type: 'reply'; readonly message: FromCopy }
+  /** The primary is of an earlier term. End the connection. */
+  | { readonly type: 'refuse' };
+
+export const createCopy = (geometry: Geometry, header: CopyHeader, stamps: Map<number, Period>): CopyState => ({
+  geometry,
+  header,
+  stamps,
+  queue: [],
+  isWaiting: false,
+  next: undefined,
+  syncing: undefined,
+});
+
+export function stepCopy(state: CopyState, event: CopyEvent): CopyEffect[] {
+  const effects: CopyEffect[] = [];
+  switch (event.type) {
+    case 'message':
+      state.queue.push(event.message);
+      break;
+    case 'stamps-saved':
+      for (const [extent, period] of event.stamps) state.stamps.set(extent, period);
+      state.isWaiting = false;
+      break;
+    case 'written':
+      state.queue.shift();
+      state.isWaiting = false;
+      break;
+    case 'synced':
+      onSynced(state, effects);
+      break;
+    default:
+      assertNever(event, 'copy event');
+  }
+  for (let message = state.queue[0]; message !== undefined && !state.isWaiting; message = state.queue[0])
+    if (apply(state, message, effects)) state.queue.shift();
+    else state.isWaiting = true;
+  if (state.next !== undefined && state.syncing === undefined) {
+    const { header } = state.next;
+    state.syncing = state.next;
+    state.next = undefined;
+    effects.push({ type: 'sync', header: header === state.header ? undefined : header });
+  }
+  return effects;
+}
+
+function onSynced(state: CopyState, effects: CopyEffect[]): void {
+  if (state.syncing === undefined) return;
+  const { header, flushes } = state.syncing;
+  state.syncing = undefined;
+  state.header = header;
+  if (flushes > 0) effects.push({ type: 'reply', message: { type: 'flushed', count: flushes } });
+  if (state.queue[0]?.type === 'hello') state.isWaiting = false;
+}
+
+/** False if the message must wait for the disk. */
+function apply(state: CopyState, message: ToCopy, effects: CopyEffect[]): boolean {
+  switch (message.type) {
+    case 'hello':
+      return greet(state, message.term, effects);
+    case 'stamps':
+      return hasStamps(state, message.stamps, effects);
+    case 'write':
+      // The stamp is durable first: an unflushed write may reach the disk at any time.
+      if (hasStamps(state, stampsOf(state, message), effects)) effects.push({ type: 'write', write: message });
+      return false;
+    case 'flush':
+      requestSync(state, message).flushes++;
+      return true;
+    case 'digest':
+    case 'read':
+      effects.push({ type: message.type === 'digest' ? 'reply-digest' : 'reply-data', piece: message.piece });
+      return true;
+    default:
+      return assertNever(message, 'message to a copy');
+  }
+}
+
+function greet(state: CopyState, term: number, effects: CopyEffect[]): boolean {
+  const { header, stamps } = state;
+  if (term < header.term) effects.push({ type: 'refuse' });
+  else if (term > header.term) requestSync(state, { term });
+  else {
+    const { checkpoint } = header;
+    effects.push({ type: 'reply', message: { type: 'state', checkpoint, changed: stampsSince(stamps, checkpoint) } });
+  }
+  return term === header.term;
+}
+
+function requestSync(state: CopyState, atLeast: Partial<CopyHeader>): { flushes: number } {
+  state.next ??= { header: state.syncing?.header ?? state.header, flushes: 0 };
+  const { header } = state.next;
+  const { term = 0, period = 0, checkpoint = 0 } = atLeast;
+  if (term > header.term || period > header.period || checkpoint > header.checkpoint)
+    state.next.header = {
+      term: Math.max(term, header.term),
+      period: Math.max(period, header.period),
+      checkpoint: Math.max(checkpoint, header.checkpoint),
+    };
+  return state.next;
+}
+
+function stampsOf({ geometry }: CopyState, { offset, length, period }: Write & { period: Period }): ExtentStamp[] {
+  const stamps: ExtentStamp[] = [];
+  for (
+    let extent = Math.floor(offset / geometry.extentBytes);
+    extent * geometry.extentBytes < offset + length;
+    extent++
+  )
+    stamps.push([extent, period]);
+  return stamps;
+}
+
+/** Whether the disk has these stamps or later ones. If not, they are saved. */
+function hasStamps(state: CopyState, wanted: readonly ExtentStamp[], effects: CopyEffect[]): boolean {
+  const stamps = wanted.filter(([extent, period]) => period > (state.stamps.get(extent) ?? 0));
+  if (stamps.length > 0) effects.push({ type: 'save-stamps', stamps });
+  return stamps.length === 0;
+}

@@ -1,0 +1,58 @@
+// What a primary and a copy say to each other, in order, over one connection. The primary's own disk gets the same messages.
+
+/**
+ * Logical time: the primary's term and a counter within it, in one number that only rises. 0 is "never".
+ * A _checkpoint_ is a period such that every write of an earlier period has been flushed on every member.
+ */
+export type Period = number;
+
+const PERIODS_PER_TERM = 2 ** 24;
+export const firstPeriodOf = (term: number): Period => term * PERIODS_PER_TERM;
+
+/** An extent's number, and the latest period in which it may have been written. */
+export type ExtentStamp = readonly [extent: number, period: Period];
+
+export interface Geometry {
+  /** The unit of change tracking. */
+  readonly extentBytes: number;
+  /** The unit of comparison and transfer in a resync. It divides `extentBytes`. */
+  readonly pieceBytes: number;
+}
+
+export const GEOMETRY: Geometry = { extentBytes: 16 * 1024 ** 2, pieceBytes: 256 * 1024 };
+
+export interface Write {
+  readonly offset: number;
+  readonly length: number;
+  /** Undefined: the range reads as zeros afterwards, and its space is freed. */
+  readonly data: Uint8Array | undefined;
+}
+
+export interface Digest {
+  /** Empty for a piece of zeros. */
+  readonly hash: string;
+  /** A block does not match the checksum that was stored when it was written. */
+  readonly isDamaged: boolean;
+}
+
+export type ToCopy =
+  | { readonly type: 'hello'; readonly term: number }
+  /** The primary's stamps, which the copy merges into its own before a resync. */
+  | { readonly type: 'stamps'; readonly stamps: readonly ExtentStamp[] }
+  /** `period` is 0 in a resync, whose extents are stamped already. */
+  | ({ readonly type: 'write'; readonly period: Period } & Write)
+  /** Both are 0 for a copy that is still being resynced. */
+  | { readonly type: 'flush'; readonly period: Period; readonly checkpoint: Period }
+  | { readonly type: 'digest'; readonly piece: number }
+  | { readonly type: 'read'; readonly piece: number };
+
+export type FromCopy =
+  /** Answers `hello`. `changed`: the extents that it may have written since its checkpoint. */
+  | { readonly type: 'state'; readonly checkpoint: Period; readonly changed: readonly ExtentStamp[] }
+  /** Answers the `count` oldest unanswered flushes. */
+  | { readonly type: 'flushed'; readonly count: number }
+  | ({ readonly type: 'digest'; readonly piece: number } & Digest)
+  | { readonly type: 'data'; readonly piece: number; readonly data: Uint8Array };
+
+export const stampsSince = (stamps: ReadonlyMap<number, Period>, checkpoint: Period): ExtentStamp[] =>
+  [...stamps].filter(([, period]) => period >= checkpoint);

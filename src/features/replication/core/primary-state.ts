@@ -1,0 +1,195 @@
+import type { NodeId } from '../../../model/ids.ts';
+import {
+  type Digest,
+  type FromCopy,
+  GEOMETRY,
+  type Geometry,
+  type Period,
+  type ToCopy,
+  type Write,
+} from './messages.ts';
+
+export interface PrimaryConfig extends Geometry {
+  /** A copy that holds up the application for this long without progress is dropped. */
+  readonly stallMs: number;
+  /** The same while the volume is being opened, when every member still has to connect and compare. */
+  readonly openStallMs: number;
+  /** A member that is disconnected for this long is dropped although nothing waits for it. */
+  readonly downMs: number;
+  /** A connection on which a question stays unanswered for this long is closed. */
+  readonly silenceMs: number;
+  /** Writes wait while any copy has this much unflushed. It bounds memory, and the time that a flush takes. */
+  readonly windowBytes: number;
+  /** A copy is told to flush after this much. */
+  readonly flushBytes: number;
+  /** Time from a period's first write to its checkpoint. A returning copy compares the extents of about one period too many. */
+  readonly periodMs: number;
+  /** Pieces whose digests may be outstanding on one connection. */
+  readonly piecesInFlight: number;
+  /** From the moment that a copy is in sync to its first comparison, between comparisons, and between their batches of pieces. */
+  readonly firstScrubMs: number;
+  readonly scrubEveryMs: number;
+  readonly scrubPauseMs: number;
+}
+
+export const PRIMARY_CONFIG: PrimaryConfig = {
+  ...GEOMETRY,
+  stallMs: 1000,
+  openStallMs: 3000,
+  downMs: 3000,
+  silenceMs: 15_000,
+  windowBytes: 16 * 1024 ** 2,
+  flushBytes: 4 * 1024 ** 2,
+  periodMs: 30_000,
+  piecesInFlight: 8,
+  firstScrubMs: 600_000,
+  scrubEveryMs: 86_400_000,
+  scrubPauseMs: 125,
+};
+
+/** What the task and the cluster ask for. None of it affects which flushes are safe to acknowledge, except `minCopies`. */
+export interface CopyPlan {
+  readonly copies: number;
+  readonly minCopies: number;
+  /** The other machines that should hold a copy. */
+  readonly targets: readonly NodeId[];
+  /** Machines that the cluster has given up. */
+  readonly lost: readonly NodeId[];
+}
+
+/** A change of the committed set. It is applied only at `revision` of `term`. */
+export interface Proposal {
+  readonly term: number;
+  readonly revision: number;
+  readonly inSync: readonly NodeId[];
+  readonly checkpoint: Period;
+  readonly reason: string;
+}
+
+/** A pass over extents that compares two copies piece by piece. */
+export interface Scan {
+  readonly kind: 'resync' | 'scrub';
+  readonly extents: readonly number[];
+  /** Counts pieces of `extents`. */
+  asked: number;
+  /** By piece: whether it was written after its digest was requested. */
+  readonly inFlight: Map<number, boolean>;
+  /** No piece is requested before this time. Undefined: as fast as possible. */
+  resumeAt: number | undefined;
+}
+
+/** The primary's view of one copy, its own included. */
+export interface Link {
+  readonly node: NodeId;
+  /** Writes are sent while `resyncing` and `streaming`. Only a `streaming` copy can acknowledge a flush. */
+  phase: 'down' | 'connecting' | 'greeting' | 'resyncing' | 'streaming';
+  /** When it entered `streaming`, or was last in it. */
+  since: number;
+  retryAt: number;
+  failures: number;
+  error: string;
+  /** The highest flush that it has acknowledged on this connection. */
+  acked: number;
+  /** Unanswered flushes, oldest first. `seq` is 0 for those that only open the window. */
+  flushes: { readonly seq: number; readonly bytes: number }[];
+  unflushedBytes: number;
+  bytesSinceFlush: number;
+  /** Since when the application has waited for it without progress. */
+  blockingSince: number | undefined;
+  /** Since when an answer has been outstanding. */
+  silentSince: number | undefined;
+  scan: Scan | undefined;
+  scrubAt: number;
+  /** Pieces that differ, of which neither copy is known to be the good one. */
+  readonly differing: Set<number>;
+}
+
+export interface Waiter {
+  readonly seq: number;
+  /** Answered on completion. */
+  readonly request: number | undefined;
+  /** Becomes the checkpoint on completion. */
+  readonly checkpoint: Period | undefined;
+  readonly since: number;
+}
+
+export interface PrimaryState {
+  readonly config: PrimaryConfig;
+  readonly term: number;
+  /** The stamps of its own copy, which keeps them current. */
+  readonly stamps: ReadonlyMap<number, Period>;
+  plan: CopyPlan;
+  /** As committed. */
+  record: { readonly revision: number; readonly inSync: readonly NodeId[]; readonly checkpoint: Period };
+  /** May be committed at any time, until a later revision is seen. */
+  proposal: Proposal | undefined;
+  proposeAt: number;
+  readonly local: Link;
+  readonly links: Map<NodeId, Link>;
+  period: Period;
+  checkpoint: Period;
+  /** When to end the period. Undefined while it has no write. */
+  checkpointAt: number | undefined;
+  /** Whether the first checkpoint of this term is complete. */
+  isOpen: boolean;
+  /** Number of the latest flush, and of the latest that every member has acknowledged. */
+  seq: number;
+  completed: number;
+  isDirty: boolean;
+  readonly waiters: Waiter[];
+  /** The one write in progress. `period` is set once its own copy has been given it. */
+  write: { readonly request: number; readonly write: Write; readonly since: number; period?: Period } | undefined;
+  readonly counts: Record<'writtenBytes' | 'flushes' | 'resyncedBytes' | 'comparedBytes' | 'repairedPieces', number>;
+}
+
+export interface Comparison {
+  readonly node: NodeId;
+  readonly piece: number;
+  /** The copy's digest from its reply, and the primary's at the time of this event. */
+  readonly theirs: Digest;
+  readonly ours: Digest;
+  /** Set if the reply was the piece's data: whether blocks of it replaced damaged ones of the primary. */
+  readonly hasHealed?: boolean;
+}
+
+export type PrimaryEvent =
+  /** One at a time: the next may follow once this one is answered. No flush or checkpoint may be requested meanwhile. */
+  | { readonly type: 'write'; readonly request: number; readonly write: Write }
+  /** Its own copy has applied the write. Must be posted before any other event can see the written data. */
+  | { readonly type: 'written' }
+  | { readonly type: 'flush'; readonly request: number }
+  /** A flush after which no extent counts as changed. Required before a device is first read, and useful before it is closed. */
+  | { readonly type: 'checkpoint'; readonly request: number }
+  | { readonly type: 'connected'; readonly node: NodeId }
+  | { readonly type: 'disconnected'; readonly node: NodeId; readonly error: string }
+  | {
+      readonly type: 'reply';
+      readonly node: NodeId;
+      readonly message: Extract<FromCopy, { type: 'state' | 'flushed' }>;
+    }
+  | ({ readonly type: 'compared' } & Comparison)
+  /** A committed record of this term. Old ones are ignored. */
+  | { readonly type: 'record'; readonly record: PrimaryState['record'] }
+  | { readonly type: 'plan'; readonly plan: CopyPlan }
+  /** Compare all copies now, at full speed. */
+  | { readonly type: 'scrub' }
+  | { readonly type: 'tick' };
+
+export type PrimaryEffect =
+  /** Also to its own copy. */
+  | { readonly type: 'send'; readonly node: NodeId; readonly message: ToCopy }
+  /** Read the piece now and send it as a write of `period`. */
+  | { readonly type: 'send-piece'; readonly node: NodeId; readonly piece: number; readonly period: Period }
+  /** Post `connected` or `disconnected`. */
+  | { readonly type: 'connect'; readonly node: NodeId }
+  /** Post nothing more of that connection. */
+  | { readonly type: 'disconnect'; readonly node: NodeId; readonly error: string }
+  | { readonly type: 'propose'; readonly proposal: Proposal }
+  | { readonly type: 'answer'; readonly request: number };
+
+/** One step in progress. */
+export interface Step {
+  readonly state: PrimaryState;
+  readonly now: number;
+  readonly effects: PrimaryEffect[];
+}

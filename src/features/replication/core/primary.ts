@@ -1,0 +1,238 @@
+import { assertNever, type NodeId } from '../../../model/ids.ts';
+import {
+  countSent,
+  createLink,
+  disconnect,
+  getsWrites,
+  isMember,
+  maintainLinks,
+  onDisconnected,
+  onFlushed,
+  sendFlush,
+  stalledAt,
+  watchLink,
+} from './links.ts';
+import { downAt, proposeChanges } from './members.ts';
+import { firstPeriodOf, type Period } from './messages.ts';
+import type { CopyPlan, Link, PrimaryEffect, PrimaryEvent, PrimaryState, Step } from './primary-state.ts';
+import { advanceScan, noteWrite, onCompared, startResync, startScrub } from './scan.ts';
+
+// The primary of one term: mirrors writes, and acknowledges a flush once every member has it. This is DRBD's protocol C for flushes
+// only, with the member set kept in Raft as in Vertical Paxos (Lamport et al. 2009). ../README.md has the safety argument.
+
+/** A discard carries no data, but must not be free to queue. */
+const DISCARD_BYTES = 4096;
+
+/** `checkpoint` and `stamps` are those of its own copy, which must have answered the `hello` of `term`. */
+export function createPrimary(
+  init: Pick<PrimaryState, 'config' | 'term' | 'record' | 'plan' | 'stamps' | 'checkpoint'> & { readonly self: NodeId },
+  now: number,
+): PrimaryState {
+  const { self, ...given } = init;
+  return {
+    ...given,
+    proposal: undefined,
+    proposeAt: now,
+    local: createLink(self, 'streaming', now),
+    links: new Map(),
+    period: firstPeriodOf(init.term),
+    checkpointAt: undefined,
+    isOpen: false,
+    seq: 1,
+    completed: 0,
+    isDirty: true,
+    waiters: [],
+    write: undefined,
+    counts: { writtenBytes: 0, flushes: 0, resyncedBytes: 0, comparedBytes: 0, repairedPieces: 0 },
+  };
+}
+
+export function stepPrimary(state: PrimaryState, event: PrimaryEvent, now: number): PrimaryEffect[] {
+  const step: Step = { state, now, effects: [] };
+  handle(step, event);
+  maintainLinks(step);
+  completeFlushes(step);
+  // A period ends only between writes, so that no write of it follows the flush that ends it.
+  if (state.write === undefined && now >= (state.checkpointAt ?? Number.POSITIVE_INFINITY)) checkpoint(step, undefined);
+  startWrite(step);
+  for (const link of state.links.values()) {
+    advanceScan(step, link);
+    watchLink(step, link, isBlocking(state, link));
+  }
+  proposeChanges(step);
+  return step.effects;
+}
+
+function handle(step: Step, event: PrimaryEvent): void {
+  const { state, now } = step;
+  switch (event.type) {
+    case 'write':
+      state.write = { request: event.request, write: event.write, since: now };
+      break;
+    case 'written':
+      mirrorWrite(step);
+      break;
+    case 'flush':
+      state.counts.flushes++;
+      if (state.isDirty) flushAll(step);
+      state.waiters.push({ seq: state.seq, request: event.request, checkpoint: undefined, since: now });
+      break;
+    case 'checkpoint':
+      checkpoint(step, event.request);
+      break;
+    case 'record':
+      if (event.record.revision <= state.record.revision) break;
+      state.record = event.record;
+      state.proposal = undefined;
+      break;
+    case 'plan':
+      changePlan(step, event.plan);
+      break;
+    case 'scrub':
+      for (const link of state.links.values()) startScrub(step, link, 'fast');
+      break;
+    case 'tick':
+      break;
+    default: {
+      const link = event.node === state.local.node ? state.local : state.links.get(event.node);
+      if (link !== undefined && link.phase !== 'down') handleLink(step, link, event);
+    }
+  }
+}
+
+function handleLink(step: Step, link: Link, event: Extract<PrimaryEvent, { node: NodeId }>): void {
+  link.silentSince = undefined;
+  switch (event.type) {
+    case 'connected':
+      link.phase = 'greeting';
+      step.effects.push({ type: 'send', node: link.node, message: { type: 'hello', term: step.state.term } });
+      break;
+    case 'disconnected':
+      onDisconnected(step, link, event.error);
+      break;
+    case 'reply':
+      if (event.message.type === 'flushed') onFlushed(step, link, event.message.count);
+      else if (link.phase === 'greeting') startResync(step, link, event.message);
+      break;
+    case 'compared':
+      onCompared(step, link, event);
+      break;
+    default:
+      assertNever(event, 'primary event');
+  }
+}
+
+function changePlan(step: Step, plan: CopyPlan): void {
+  const { state, now } = step;
+  for (const link of state.links.values()) {
+    const [was, is] = [state.plan.lost.includes(link.node), plan.lost.includes(link.node)];
+    // A power cut closes no connection.
+    if (is && !was) disconnect(step, link, 'its machine was lost');
+    if (was && !is) link.retryAt = now;
+  }
+  state.plan = plan;
+}
+
+const isFull = ({ config }: PrimaryState, link: Link): boolean => link.unflushedBytes >= config.windowBytes;
+
+function startWrite({ state, effects }: Step): void {
+  const { write, local } = state;
+  if (write === undefined || write.period !== undefined || isFull(state, local)) return;
+  for (const link of state.links.values()) if (isFull(state, link)) return;
+  write.period = state.period;
+  effects.push({ type: 'send', node: local.node, message: { type: 'write', period: write.period, ...write.write } });
+}
+
+function mirrorWrite(step: Step): void {
+  const { state, now, effects } = step;
+  if (state.write?.period === undefined) return;
+  const { request, write, period } = state.write;
+  const bytes = write.data?.length ?? Math.min(DISCARD_BYTES, write.length);
+  state.write = undefined;
+  state.isDirty = true;
+  state.checkpointAt ??= now + state.config.periodMs;
+  state.counts.writtenBytes += write.data?.length ?? 0;
+  for (const link of state.links.values()) {
+    if (!getsWrites(link)) continue;
+    effects.push({ type: 'send', node: link.node, message: { type: 'write', period, ...write } });
+    noteWrite(state.config, link, write);
+    countSent(step, link, bytes);
+  }
+  countSent(step, state.local, bytes);
+  effects.push({ type: 'answer', request });
+}
+
+function flushAll(step: Step): void {
+  const { state } = step;
+  state.seq++;
+  state.isDirty = false;
+  for (const link of state.links.values()) if (link.phase === 'streaming') sendFlush(step, link);
+  sendFlush(step, state.local);
+}
+
+function checkpoint(step: Step, request: number | undefined): void {
+  const { state, now } = step;
+  const period: Period = ++state.period;
+  state.checkpointAt = undefined;
+  flushAll(step);
+  state.waiters.push({ seq: state.seq, request, checkpoint: period, since: now });
+}
+
+/** A copy that streams is waited for before it is a member, so that it lacks nothing when it becomes one. */
+const lacks = (state: PrimaryState, link: Link, seq: number): boolean =>
+  link.acked < seq && (link.phase === 'streaming' || isMember(state, link.node));
+
+function isComplete(state: PrimaryState, seq: number): boolean {
+  if (seq <= state.completed) return true;
+  if (state.local.acked < seq || state.record.inSync.length < state.plan.minCopies) return false;
+  for (const link of state.links.values()) if (lacks(state, link, seq)) return false;
+  return true;
+}
+
+function completeFlushes(step: Step): void {
+  const { state, effects } = step;
+  const { waiters } = state;
+  for (let first = waiters[0]; first !== undefined && isComplete(state, first.seq); first = waiters[0]) {
+    waiters.shift();
+    state.completed = first.seq;
+    if (first.checkpoint !== undefined) {
+      state.checkpoint = first.checkpoint;
+      state.isOpen = true;
+      // The next flush tells the copies.
+      flushAll(step);
+      waiters.push({ ...first, seq: state.seq, checkpoint: undefined });
+    } else if (first.request !== undefined) effects.push({ type: 'answer', request: first.request });
+  }
+}
+
+/** A copy is not blamed for as long as the primary's own disk is as slow. */
+function isBlocking(state: PrimaryState, link: Link): boolean {
+  const { write, local } = state;
+  if (write !== undefined && write.period === undefined && isFull(state, link) && !isFull(state, local)) return true;
+  const seq = state.waiters[0]?.seq;
+  return seq !== undefined && local.acked >= seq && lacks(state, link, seq);
+}
+
+/** When to post `tick`. Infinite while nothing is due. */
+export function nextTick(state: PrimaryState, now: number): number {
+  let at = Number.POSITIVE_INFINITY;
+  const consider = (time: number | undefined): void => {
+    // What is overdue waits for an event: a write's end, a commit, or another member.
+    if (time !== undefined && time > now && time < at) at = time;
+  };
+  consider(state.checkpointAt);
+  consider(state.proposal && state.proposeAt);
+  for (const link of state.links.values()) {
+    consider(stalledAt(state, link));
+    consider(downAt(state, link));
+    consider(link.silentSince === undefined ? undefined : link.silentSince + state.config.silenceMs);
+    consider(link.phase === 'down' ? link.retryAt : (link.scan?.resumeAt ?? link.scrubAt));
+  }
+  return at;
+}
+
+/** Since when the oldest unanswered write or flush has waited. */
+export function waitingSince({ write, waiters }: PrimaryState): number | undefined {
+  const times = [write?.since, ...waiters.map(({ since }) => since)].filter((time) => time !== undefined);
+  return times.length === 0 ? undefined : Math.min(...times);
+}
