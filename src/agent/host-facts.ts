@@ -13,6 +13,11 @@ import { NO_ENGINE } from './runtimes.ts';
 import type { HostAccess } from '../model/host-access.ts';
 import { emulatedPlatforms } from '../adapters/host/emulation.ts';
 import { clusterSupports, clusterVersion } from '../model/cluster-version.ts';
+import { REPLICATION_VERSION } from '../model/task-replication.ts';
+import { missingForReplication } from '../features/replication/client.ts';
+
+/** Facts are published more often than programs are installed or modules loaded. */
+const REPLICATION_CHECK_MS = 10_000;
 
 /** What this machine is and can do, and why not all, told to the others by its peer. */
 export async function publishHostFacts(deps: {
@@ -35,6 +40,13 @@ export async function publishHostFacts(deps: {
   const leaseProblems = (): readonly string[] => otherTerms(settings.lease, driver.peer.state().cluster);
   let version = clusterVersion(driver.peer.state());
   let latest: HostFacts | undefined;
+  let replication = { isPossible: false, checkedAt: Number.NEGATIVE_INFINITY };
+  function canReplicate(): boolean {
+    if (settings.witness || !clusterSupports(driver.peer.state(), REPLICATION_VERSION)) return false;
+    if (performance.now() - replication.checkedAt > REPLICATION_CHECK_MS)
+      replication = { isPossible: missingForReplication().length === 0, checkedAt: performance.now() };
+    return replication.isPossible;
+  }
   function post(head: HostFacts): void {
     latest = head;
     const isSupported = clusterSupports(driver.peer.state(), 8);
@@ -43,6 +55,7 @@ export async function publishHostFacts(deps: {
     const resources = {
       ...head.resources,
       ...(onlyProcesses && { canFenceProcesses: true as const }),
+      ...(canReplicate() && { canReplicate: true as const }),
       ...(hostAccess && { hostAccess }),
     };
     driver.post({ type: 'host-facts', head: { ...head, resources } });

@@ -8,8 +8,8 @@ export const RESTORE_REPORT_VERSION = 9;
 
 export const RestoreReportSchema = Type.Object(
   {
-    /** `local`: data on its machine that is newer than any backup. `empty`: there was no backup. */
-    source: Type.Enum(['backup', 'local', 'empty']),
+    /** `replica`: an in-sync copy of a replicated volume. `local`: data on its machine that is newer than any backup. `empty`: there was no backup. */
+    source: Type.Enum(['backup', 'local', 'empty', 'replica']),
     /** Set when the source is a backup. `at` is by the clock of the machine that took it. */
     backup: Null(Type.Object({ root: ChunkIdSchema, at: WallSchema }, CLOSED)),
     previousNode: NodeIdSchema,
@@ -26,6 +26,7 @@ export function describeRestore(
   previous: string,
   isSame: boolean,
 ): string {
+  if (source === 'replica') return 'continued from an in-sync copy of its volumes; no acknowledged writes are missing';
   if (source === 'empty' && missingMs === 0) return `started with no data, as none was written on ${previous}`;
   if (source === 'empty') return `started with no data, as there was no backup; all writes on ${previous} are missing`;
   if (source === 'local' && isSame) return 'continued from its own local data; no backup was restored';

@@ -1,6 +1,6 @@
 import type { NodeId } from '../../model/ids.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
-import type { VolumeStatus } from './schemas.ts';
+import type { VolumeStatus } from '../../model/volume-status.ts';
 
 export interface ReplicationService extends FeatureService {
   /** The volumes that are mounted on this machine. Updated every second while anything changes. */

@@ -12,6 +12,7 @@ import {
   type WaitingTasks,
 } from '../../services/api/views.ts';
 import { quorumOf } from '../../services/api/quorum.ts';
+import { askPrimaries, type StatusesBySet } from '../../services/api/replication-view.ts';
 import { type Failover, traceFailover } from './failover.ts';
 import type { MemberHistory } from './member-history.ts';
 
@@ -45,6 +46,7 @@ export class ClusterWatch {
   #sent = new Map<string, string>();
   #waiting: WaitingTasks = new Map();
   #backups: LastLooks = new Map();
+  #volumes: StatusesBySet = new Map();
   #heartbeat: NodeJS.Timeout | undefined;
   #scheduled: NodeJS.Timeout | undefined;
   #nextAt = 0;
@@ -94,10 +96,15 @@ export class ClusterWatch {
     this.changed();
     if (this.#isAsking) return;
     this.#isAsking = true;
-    const [waiting, backups] = await Promise.allSettled([this.#api.waiting(null), this.#api.data.looks()]);
+    const [waiting, backups, volumes] = await Promise.allSettled([
+      this.#api.waiting(null),
+      this.#api.data.looks(),
+      askPrimaries(this.#api),
+    ]);
     this.#isAsking = false;
     if (waiting.status === 'fulfilled') this.#waiting = waiting.value;
     if (backups.status === 'fulfilled') this.#backups = backups.value;
+    if (volumes.status === 'fulfilled') this.#volumes = volumes.value;
   }
 
   #send(): void {
@@ -106,7 +113,7 @@ export class ClusterWatch {
       clock,
     } = this.#api;
     const state = peer.state();
-    const context = look(peer, this.#waiting, this.#backups);
+    const context = look(peer, this.#waiting, this.#backups, this.#volumes);
     const pairs = [...state.tasks.values()].map((record) => ({ record, view: viewTask(context, record) }));
     const tasks = pairs.map(({ view }) => view);
     const before = this.#sent;

@@ -10,6 +10,7 @@ import type { Clock, RandomSource } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { TaskBackups } from '../../ports/task-backups.ts';
 import type { Misconduct, RejectedPeer, Transport } from '../../ports/transport.ts';
+import type { VolumeStatuses } from '../../ports/volume-statuses.ts';
 import type { RemoteReplicas } from '../remote/remote-replicas.ts';
 import type { ChangeView } from './schemas.ts';
 
@@ -21,6 +22,7 @@ export interface ApiContext {
   readonly driver: PeerDriver;
   readonly remote: RemoteReplicas;
   readonly data: TaskBackups;
+  readonly volumes: VolumeStatuses;
   /** Pins the image that a spec's tag names now. `before`: the spec that it replaces. */
   readonly images: { resolve(spec: TaskSpec, before?: TaskSpec): Promise<TaskSpec> };
   /** Checks a submitted spec against allow-lists and secrets, and encrypts a stack's env. */

@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { FastifyInstance } from 'fastify';
 import { Type } from 'typebox';
 import { blockedHere } from '../../core/master/slots.ts';
+import { groupOwner } from '../../core/state/groups.ts';
 import { sameValue } from '../../core/state/stable.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -15,6 +16,7 @@ import type { TaskSpec } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { withDefaultRetention } from './default-retention.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
+import { askPrimaries } from './replication-view.ts';
 import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyView } from './schemas.ts';
 import { stopInOrder, untilGone } from './stop-task.ts';
 import { isThere } from './task-data.ts';
@@ -78,12 +80,15 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       return facts?.runtimes.includes(task.spec.runtime) === false || blockedHere(facts, task, slot) !== undefined;
     });
   /** One task, with every machine's reason when it waits. */
-  const lookAtOne = async (task: TaskRecord): Promise<Look> =>
-    look(
-      peer,
-      waits(ctx, task) || isStuck(task) ? await ctx.waiting(task.id) : new Map(),
-      task.spec.backup === undefined ? new Map() : await ctx.data.looks(),
-    );
+  const lookAtOne = async (task: TaskRecord): Promise<Look> => {
+    const { replication } = (groupOwner(peer.state(), task.spec) ?? task).spec;
+    const answers = await Promise.all([
+      waits(ctx, task) || isStuck(task) ? ctx.waiting(task.id) : new Map(),
+      task.spec.backup === undefined ? new Map() : ctx.data.looks(),
+      replication === undefined ? new Map() : askPrimaries(ctx),
+    ]);
+    return look(peer, ...answers);
+  };
 
   app.get<{ Querystring: { all?: boolean } }>(
     '/tasks',
@@ -98,7 +103,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
     async (request) => {
       const waiting = [...peer.state().tasks.values()].some((task) => waits(ctx, task)) ? ctx.waiting(null) : new Map();
-      const l = look(peer, await waiting, await ctx.data.looks());
+      const l = look(peer, ...(await Promise.all([waiting, ctx.data.looks(), askPrimaries(ctx)])));
       const items = [...peer.state().tasks.values()].map((t) => viewTask(l, t));
       return listing(ctx, request.query.all === false ? items.filter((t) => !ended(t)) : items);
     },

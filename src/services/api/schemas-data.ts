@@ -38,6 +38,24 @@ export const TaskDataView = Type.Object({
 });
 export type TaskDataView = Static<typeof TaskDataView>;
 
+/** A slot's replicated volume. The optional fields come from the primary, and are absent if it has not reported. */
+export const ReplicationView = Type.Object({
+  state: Type.String({ description: 'starting | in-sync | catching-up | degraded' }),
+  primary: Nullable(Type.String({ description: 'the machine that mounts the volume, or did so last' })),
+  inSync: Type.Array(Type.String(), { description: 'live machines that have every acknowledged write' }),
+  copies: Type.Number({ description: 'copies wanted, including the primary' }),
+  minCopies: Type.Number(),
+  catchingUp: Type.Array(Type.Object({ node: Type.String(), percent: Type.Number() })),
+  reason: Type.String({ description: 'why it is degraded; otherwise empty' }),
+  writesWaiting: Type.String({ description: 'why writes wait; empty if they are not known to' }),
+  stalledMs: Type.Optional(Type.Number({ description: 'how long a write or flush has been waiting' })),
+  error: Type.Optional(Type.String({ description: "a failure of the primary's disk; empty if there is none" })),
+  differingPieces: Type.Optional(Type.Number({ description: 'pieces of 256 KiB that differ and are not repaired' })),
+  sizeBytes: Type.Optional(Type.Number({ description: 'of the file system' })),
+  usedBytes: Type.Optional(Type.Number()),
+});
+export type ReplicationView = Static<typeof ReplicationView>;
+
 export const BackupView = Type.Object({
   id: Type.String(),
   set: Type.String({ description: 'the slot that it is of: TASK.SLOT' }),
@@ -76,6 +94,7 @@ export const VolumeView = Type.Object({
   sizeBytes: Type.Number(),
   backups: Type.Number(),
   ...TaskDataView.properties,
+  replication: Type.Optional(ReplicationView),
 });
 export type VolumeView = Static<typeof VolumeView>;
 
@@ -163,7 +182,9 @@ export type WhatIfView = Static<typeof WhatIfView>;
 
 export const RestoreReportView = Type.Object(
   {
-    source: Type.String({ description: 'backup | local (data on its machine) | empty (there was no backup)' }),
+    source: Type.String({
+      description: 'backup | replica (an in-sync copy) | local (data on its machine) | empty (there was no backup)',
+    }),
     backup: Nullable(Type.String({ description: 'id of the backup that was restored' })),
     backupAt: Nullable(Type.Number({ description: 'epoch ms' })),
     previousNode: Type.String(),

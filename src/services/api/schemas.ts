@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { Nullable, RestoreReportView, TaskDataView } from './schemas-data.ts';
+import { Nullable, ReplicationView, RestoreReportView, TaskDataView } from './schemas-data.ts';
 
 // The API's words: stable field names, one schema for validation, the OpenAPI document and the client's types.
 
@@ -43,6 +43,7 @@ export const SlotView = Type.Object({
   error: Type.String(),
   handle: Type.String(),
   restore: Type.Optional(RestoreReportView),
+  replication: Type.Optional(ReplicationView),
   ports: Type.Array(
     Type.Object({
       container: Type.Number(),

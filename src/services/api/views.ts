@@ -1,6 +1,7 @@
 import type { Waiting } from '../../core/master/types.ts';
 import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
+import type { ReplicationSources } from '../../core/state/replication-health.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ReplicaFact } from '../../model/facts.ts';
 import { formatGeneration } from '../../model/generation.ts';
@@ -14,6 +15,7 @@ import { placedReplica, provisionalReplicas } from '../placed-replica.ts';
 import type { ApiContext } from './context.ts';
 import { nodeCondition } from './node-condition.ts';
 import { quorumOf } from './quorum.ts';
+import { replicationField, replicationSources, type StatusesBySet } from './replication-view.ts';
 import { restoreField } from './restore-view.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
 import { type LastLooks, viewTaskData } from './task-data.ts';
@@ -33,14 +35,21 @@ export interface Look {
   readonly provisional: ReturnType<typeof provisionalReplicas>;
   /** How the last backup of running replicas went. */
   readonly looks: LastLooks;
+  readonly replication: ReplicationSources;
 }
 
-export function look(peer: Look['peer'], waiting: WaitingTasks, looks: LastLooks = new Map()): Look {
+export function look(
+  peer: Look['peer'],
+  waiting: WaitingTasks,
+  looks: LastLooks = new Map(),
+  statuses: StatusesBySet = new Map(),
+): Look {
   const replicas = new Map<NodeId, ReadonlyMap<string, ReplicaFact>>();
   return {
     peer,
     waiting,
     looks,
+    replication: replicationSources(peer, statuses),
     provisional: provisionalReplicas(peer),
     replicaOf: (node, key) => {
       let known = replicas.get(node);
@@ -182,6 +191,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     handle: replica?.handle ?? '',
     ports: (replica?.ports ?? []).map((port) => viewPort(task, port)),
     ...restoreField(provisional ? undefined : slot.restore, (id) => nodeName(l.peer, id)),
+    ...replicationField(l.replication, task, slot.slot),
   };
 }
 

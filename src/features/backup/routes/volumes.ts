@@ -11,6 +11,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { proposeOrThrow } from '../../../services/api/context.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { errors, NodeParam, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
+import { askPrimaries } from '../../../services/api/replication-view.ts';
 import { ChangeView, listOf } from '../../../services/api/schemas.ts';
 import {
   BackupView,
@@ -78,8 +79,8 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       },
     },
     async (request) => {
-      const looks = await ctx.data.looks();
-      return listing(slots(request.query.task).map((s) => viewVolume(peer, looks, s)));
+      const [looks, statuses] = await Promise.all([ctx.data.looks(), askPrimaries(ctx)]);
+      return listing(slots(request.query.task).map((s) => viewVolume(peer, looks, statuses, s)));
     },
   );
 
@@ -96,7 +97,7 @@ export function dataRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
       const slot = findSlot(peer, request.params.volume);
       const { id, set } = slot;
       return {
-        ...viewVolume(peer, await ctx.data.looks(), slot),
+        ...viewVolume(peer, await ctx.data.looks(), await askPrimaries(ctx), slot),
         drill: set?.drilled === undefined ? null : viewDrill(peer, id, set.drilled),
         kept: viewBackups(peer, slot),
       };

@@ -21,6 +21,7 @@ const RESTORED: Column<Pick<SlotView, 'restore'>> = {
     if (restore === undefined) return '';
     const { source, backup, missingSeconds } = restore;
     if (source === 'empty') return 'nothing: no backup';
+    if (source === 'replica') return 'in-sync copy, nothing missing';
     const from = backup === null ? 'local data' : `backup ${shortId(backup)}`;
     if (missingSeconds === null) return backup === null ? from : `${from}, later writes missing`;
     return `${from}, ${missingSeconds === 0 ? 'nothing' : `up to ${missingSeconds} s`} missing`;

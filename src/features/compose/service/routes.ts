@@ -3,6 +3,7 @@ import { Type } from 'typebox';
 import type { TaskRecord } from '../../../model/records.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { errors, query } from '../../../services/api/openapi.ts';
+import { askPrimaries } from '../../../services/api/replication-view.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
@@ -76,7 +77,8 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
       const isWaiting = findStack(api, name).some(({ slots }) =>
         slots.some(({ state }) => state.kind === 'pending' || state.kind === 'closed'),
       );
-      return viewStack(look(peer, isWaiting ? await api.waiting(null) : new Map()), name, findStack(api, name));
+      const [waiting, statuses] = await Promise.all([isWaiting ? api.waiting(null) : new Map(), askPrimaries(api)]);
+      return viewStack(look(peer, waiting, new Map(), statuses), name, findStack(api, name));
     },
   );
 }

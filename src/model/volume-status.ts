@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
+import { CLOSED, NodeIdSchema, Str, Whole } from './record-schemas.ts';
 
 export const CopyStatus = Type.Object(
   {

@@ -1,0 +1,106 @@
+import { dataSetOf } from '../../model/backups.ts';
+import { formatDuration } from '../../model/human-units.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { TaskRecord } from '../../model/records.ts';
+import { taskAt } from '../../model/task-update.ts';
+import type { CopyStatus, VolumeStatus } from '../../model/volume-status.ts';
+import { groupOwner } from './groups.ts';
+import { peerName } from './peer-name.ts';
+import { activeVolume, type VolumeRecord } from './replicated-volumes.ts';
+import type { ClusterState } from './types.ts';
+
+// The one place that decides how a slot's replication is reported. The records say which copies are in sync; the primary's
+// status only adds progress and reasons.
+
+export const REPLICATION_STATES = ['degraded', 'catching-up', 'starting', 'in-sync'] as const;
+
+export interface ReplicationSources {
+  readonly state: ClusterState;
+  readonly isAlive: (node: NodeId) => boolean;
+  readonly canReplicate: (node: NodeId) => boolean;
+  /** By data set. A volume that is not mounted, or whose primary did not answer, has none. */
+  readonly statuses: ReadonlyMap<string, VolumeStatus>;
+}
+
+export interface ReplicationHealth {
+  readonly state: (typeof REPLICATION_STATES)[number];
+  readonly primary: NodeId | null;
+  /** Only machines that are alive. */
+  readonly inSync: readonly NodeId[];
+  readonly copies: number;
+  readonly minCopies: number;
+  /** Can be filled in the state `in-sync` too: the target of a move is an additional copy. */
+  readonly catchingUp: readonly { readonly node: NodeId; readonly percent: number }[];
+  /** Why it is degraded; otherwise empty. */
+  readonly reason: string;
+  /** Why writes wait; empty if they are not known to. */
+  readonly writesWaiting: string;
+  readonly status: VolumeStatus | undefined;
+}
+
+/** Undefined for a slot without replication. A member of a group has its owner's. */
+export function replicationHealth(
+  sources: ReplicationSources,
+  task: TaskRecord,
+  slot: number,
+): ReplicationHealth | undefined {
+  const { state, isAlive } = sources;
+  const owner = groupOwner(state, task.spec);
+  if (owner !== undefined && owner.spec.group === undefined) return replicationHealth(sources, owner, 0);
+  const policy = taskAt(task, slot).spec.replication;
+  if (policy === undefined) return undefined;
+  const { copies, minCopies } = policy;
+  const set = dataSetOf(task.spec.name, slot);
+  const volume = activeVolume(state, set);
+  const held = task.slots[slot]?.state;
+  const runsOn = held?.kind === 'assigned' && isAlive(held.node) ? held.node : null;
+  // A caller may have kept the status from before a failover.
+  const status = runsOn !== null && runsOn === (volume?.primary ?? runsOn) ? sources.statuses.get(set) : undefined;
+  const inSync = volume?.inSync.filter(isAlive) ?? [];
+  const others = status?.copies.filter(({ node }) => isAlive(node)) ?? [];
+  const catchingUp = others
+    .filter((copy) => copy.state !== 'connecting' && !inSync.includes(copy.node))
+    .map((copy) => ({ node: copy.node, percent: percentOf(copy) }));
+  const common = { inSync, copies, minCopies, catchingUp, status, reason: '' };
+  if (volume === undefined) return { ...common, state: 'starting', primary: runsOn, writesWaiting: '' };
+
+  const isMounted = runsOn === volume.primary;
+  const writesWaiting = isMounted ? whyWritesWait(inSync.length, minCopies, status?.stalledMs ?? 0) : '';
+  const active = { ...common, primary: volume.primary, writesWaiting };
+  if (inSync.length >= copies) return { ...active, state: 'in-sync' };
+  if (catchingUp.length > 0) return { ...active, state: 'catching-up' };
+  return { ...active, state: 'degraded', reason: whyDegraded(sources, volume, others, isMounted) };
+}
+
+/** 100 is left to copies that the records list as in sync. */
+function percentOf({ state, doneBytes, totalBytes }: CopyStatus): number {
+  if (state === 'streaming') return 99;
+  return totalBytes === 0 ? 0 : Math.min(99, Math.floor((100 * doneBytes) / totalBytes));
+}
+
+function whyWritesWait(inSync: number, minCopies: number, stalledMs: number): string {
+  const waited =
+    stalledMs > 0 ? `writes have been waiting for ${formatDuration(Math.ceil(stalledMs / 1000) * 1000)}` : '';
+  if (inSync >= minCopies) return waited;
+  return `${waited || 'writes wait'}: minCopies is ${minCopies}, and ${inSync} ${inSync === 1 ? 'is' : 'are'} in sync`;
+}
+
+function whyDegraded(
+  { state, isAlive, canReplicate }: ReplicationSources,
+  volume: VolumeRecord,
+  others: readonly CopyStatus[],
+  isMounted: boolean,
+): string {
+  const name = (node: NodeId): string => peerName(state, node);
+  const lost = volume.inSync.filter((node) => !isAlive(node)).map((node) => `${name(node)} is not alive`);
+  if (!isMounted) return [...lost, 'copies are added only while the task runs'].join('; ');
+  const connecting = others
+    .filter((copy) => copy.state === 'connecting')
+    .map(({ node, error }) => (error === '' ? `connecting to ${name(node)}` : `${name(node)}: ${error}`));
+  if (connecting.length > 0) return [...lost, ...connecting].join('; ');
+  const hasSpare = [...state.peers.values()].some(
+    ({ nodeId, availability }) =>
+      availability === 'active' && isAlive(nodeId) && canReplicate(nodeId) && !volume.inSync.includes(nodeId),
+  );
+  return [...lost, hasSpare ? 'no resync has been reported yet' : 'no spare machine can hold a copy'].join('; ');
+}

@@ -1,0 +1,1 @@
+export { missingForReplication } from './requirements.ts';
