@@ -8,27 +8,28 @@ import { BACKED_UP, type BackupPolicy } from './task-spec.ts';
 
 // `backup` of a task document: `off`, an interval, or everything one by one.
 
-const DEFAULT: BackupPolicy = { everyMs: 10_000, copies: 2, keep: 5, before: [], after: [] };
+export const DEFAULT_BACKUP: BackupPolicy = { everyMs: 10_000, copies: 2, keep: 5, before: [], after: [] };
 type BackupWords = Extract<TaskDocument['backup'], object>;
 /** Words of one hook, as the cluster keeps it. */
 const HOOK_WORDS = 64;
 
 export const asksForBackup = (value: unknown): boolean => value !== undefined && value !== 'off' && value !== false;
 
-/** Undefined: no backup. `hasVolumes` decides where the document says nothing. */
+/** Undefined: no backup. `isDefault` decides where the document says nothing. */
 export function readBackup(
   value: TaskDocument['backup'],
   runtime: TaskDocument['runtime'],
-  hasVolumes: boolean,
+  isDefault: boolean,
   issues: FieldIssue[],
+  everyMs = DEFAULT_BACKUP.everyMs,
 ): BackupPolicy | undefined {
-  if (value === undefined) return hasVolumes ? DEFAULT : undefined;
+  if (value === undefined) return isDefault ? { ...DEFAULT_BACKUP, everyMs } : undefined;
   if (value === 'off' || value === false) return undefined;
   const what = typeof value === 'object' ? readWhat(value.what, runtime, issues) : undefined;
-  if (typeof value !== 'object') return { ...DEFAULT, everyMs: parseDurationMs(value) ?? 0 };
+  if (typeof value !== 'object') return { ...DEFAULT_BACKUP, everyMs: parseDurationMs(value) ?? 0 };
   return {
-    everyMs: value.every === undefined ? DEFAULT.everyMs : (parseDurationMs(value.every) ?? 0),
-    copies: value.copies ?? DEFAULT.copies,
+    everyMs: value.every === undefined ? everyMs : (parseDurationMs(value.every) ?? 0),
+    copies: value.copies ?? DEFAULT_BACKUP.copies,
     ...readKeep(value.keep, issues),
     ...(value.powerCutWait === undefined ? {} : { powerCutWaitMs: parseDurationMs(value.powerCutWait) ?? 0 }),
     before: readHook(value.before, 'backup.before', issues),
@@ -39,9 +40,9 @@ export function readBackup(
 
 /** Without `keep`, the API adds the default tiers: they depend on the cluster version. */
 function readKeep(value: BackupWords['keep'], issues: FieldIssue[]): Pick<BackupPolicy, 'keep' | 'tiers'> {
-  if (value === 'tiered') return { keep: DEFAULT.keep, tiers: DEFAULT_TIERS };
-  if (typeof value !== 'object') return { keep: value ?? DEFAULT.keep };
-  const { last = DEFAULT.keep, minutely = 0, hourly = 0, daily = 0, weekly = 0 } = value;
+  if (value === 'tiered') return { keep: DEFAULT_BACKUP.keep, tiers: DEFAULT_TIERS };
+  if (typeof value !== 'object') return { keep: value ?? DEFAULT_BACKUP.keep };
+  const { last = DEFAULT_BACKUP.keep, minutely = 0, hourly = 0, daily = 0, weekly = 0 } = value;
   const total = last + minutely + hourly + daily + weekly;
   if (total > LIMITS.backupsPerSet)
     issues.push({

@@ -1,5 +1,6 @@
 import { backupDocumentOf } from './task-document-backup.ts';
 import { withoutPins } from './image-pin.ts';
+import { replicationDocumentOf } from './task-document-replication.ts';
 import type { TaskDocument } from './task-document-schema.ts';
 import type { TaskSpec } from './task-spec.ts';
 import { usesImageStopSignal } from './stop-signal.ts';
@@ -22,6 +23,7 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     stopSignal,
     stopSignalExplicit,
     backup,
+    replication,
     memoryBytes,
     stopGraceMs,
     restart,
@@ -49,5 +51,6 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     ...(usesImageStopSignal(spec) ? {} : { stopSignal }),
     ...healthDocumentOf(healthCheck, imageHealthCheck),
     backup: backup === undefined ? 'off' : backupDocumentOf(backup),
+    ...(replication && { replication: replicationDocumentOf(replication) }),
   };
 }

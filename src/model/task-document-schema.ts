@@ -7,6 +7,7 @@ import { NETWORK_DOCUMENT_FIELDS } from './task-network.ts';
 import { MOUNT_OPTIONS } from './task-mounts.ts';
 import { CONTAINER_DOCUMENT_FIELDS } from './task-container.ts';
 import { SECRET_DOCUMENT_FIELDS } from './task-secrets.ts';
+import { MAX_COPIES, MAX_VOLUME_BYTES, MIN_VOLUME_BYTES } from './task-replication.ts';
 import { MAX_UPDATE_MS } from './update-policy.ts';
 
 // The task document as people write it. One schema: the types, the checks (schema-check.ts) and the documentation.
@@ -242,6 +243,27 @@ const BackupDoc = Type.Union(
   },
 );
 
+const ReplicationDoc = Type.Union(
+  [
+    Type.Literal('sync'),
+    Type.Literal('none'),
+    Type.Partial(
+      Type.Object({
+        mode: OneOf(['sync', 'none'], 'sync by default.'),
+        copies: Whole(2, MAX_COPIES, 'Machines that hold the volumes, including the one it runs on; 2 by default.'),
+        minCopies: Whole(1, MAX_COPIES, 'With fewer copies in sync, writes wait; 1 by default.'),
+        size: Size(MIN_VOLUME_BYTES, MAX_VOLUME_BYTES, 'Limit for all volumes of a replica together; none by default.'),
+      }),
+      { ...closed, aliases: { replicas: 'copies', min_copies: 'minCopies', sizeBytes: 'size, such as 20g' } },
+    ),
+  ],
+  {
+    description:
+      "sync: a write is on other machines before fsync returns. Turns backups on, every 1m by default. Left out: an existing task keeps its setting, and a new one gets the cluster's default.",
+    expected: 'sync, none, or {mode, copies, minCopies, size}',
+  },
+);
+
 const Name = Type.String({
   pattern: NAME_PATTERN,
   description: 'Unique among the live tasks of the cluster.',
@@ -365,10 +387,11 @@ export const TaskDocument = Type.Object(
     ),
     healthCheck: Type.Optional(HealthCheckDoc),
     backup: Type.Optional(BackupDoc),
+    replication: Type.Optional(ReplicationDoc),
     onPartition: Type.Optional(
       OneOf(
         ['stop', 'keep'],
-        'stop (default with volumes or backup): a replica never runs twice. keep: it may run on both sides of a partition.',
+        'stop (default with volumes, backup or replication): a replica never runs twice. keep: it may run on both sides of a partition.',
       ),
     ),
     onNodeLoss: Type.Optional(

@@ -9,6 +9,8 @@ import { didYouMean } from './suggest.ts';
 import { asksForBackup, readBackup } from './task-document-backup.ts';
 import { readEnv } from './task-document-env.ts';
 import { readPorts } from './task-document-ports.ts';
+import { readReplication } from './task-document-replication.ts';
+import { REPLICATED_BACKUP_EVERY_MS, replicationIssues } from './task-replication.ts';
 import { TaskDocument } from './task-document-schema.ts';
 import { readWords } from './task-document-words.ts';
 import { NAME_PATTERN, TaskSpec } from './task-spec.ts';
@@ -65,7 +67,7 @@ export function parseTaskDocument(document: unknown, source?: string): TaskDocum
     const spec = withNetworking(readDocument(doc, input, issues), doc, issues);
     issues.push(...targetIssues(spec));
     if (issues.length === 0) {
-      issues.push(...mountIssues(spec));
+      issues.push(...mountIssues(spec), ...replicationIssues(spec));
       for (const e of specValidator.Errors(spec))
         issues.push({ path: pointerPath(e.instancePath), message: e.message });
       if (new TextEncoder().encode(JSON.stringify(spec)).length > LIMITS.taskSpecBytes) {
@@ -108,7 +110,10 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
   const runtime = doc.runtime ?? (raw.image === undefined ? 'process' : 'docker');
   const volumes = readVolumes(doc, issues);
   const hasVolumes = Array.isArray(raw.volumes) && raw.volumes.length > volumes.filter(isReproducible).length;
-  const backup = readBackup(doc.backup, runtime, hasVolumes && doc.group === undefined, issues);
+  const replication = readReplication(doc.replication, issues);
+  const hasData = hasVolumes || replication !== undefined;
+  const everyMs = replication && REPLICATED_BACKUP_EVERY_MS;
+  const backup = readBackup(doc.backup, runtime, hasData && doc.group === undefined, issues, everyMs);
   const command = readWords(doc.command, 'command', issues);
   const health = readHealth(doc.healthCheck, runtime, issues);
   const stopSignal = readSignal(doc.stopSignal, issues);
@@ -137,14 +142,14 @@ function readDocument(doc: Doc, raw: Record<string, unknown>, issues: FieldIssue
     ...(doc.group === undefined ? {} : { group: doc.group }),
     replicas: doc.replicas ?? 1,
     ...(doc.update && { update: readUpdatePolicy(doc.update) }),
-    ...readExitPolicy(doc, backup !== undefined, issues),
+    ...readExitPolicy(doc, backup !== undefined && replication === undefined, issues),
     stopSignal,
     ...(overridesImage ? { stopSignalExplicit: true } : {}),
     stopGraceMs: parseDurationMs(doc.stopGrace ?? '10s') ?? 0,
     ...health,
-    onPartition:
-      doc.onPartition ?? (hasVolumes || doc.group !== undefined || asksForBackup(raw.backup) ? 'stop' : 'keep'),
+    onPartition: doc.onPartition ?? (hasData || doc.group !== undefined || asksForBackup(raw.backup) ? 'stop' : 'keep'),
     ...(backup === undefined ? {} : { backup }),
+    ...(replication && { replication }),
     onNodeLoss: doc.onNodeLoss ?? (writtenHostPaths(container).length > 0 ? 'wait' : 'reschedule'),
     constraints: readConstraints(doc, issues),
     priority: doc.priority ?? 0,

@@ -1,4 +1,6 @@
 import { type Static, Type } from 'typebox';
+import type { FieldIssue } from './errors.ts';
+import type { TaskSpec } from './task-spec.ts';
 
 // Synchronous replication of a task's volumes. See src/features/replication/README.md.
 
@@ -22,3 +24,31 @@ export const ReplicationPolicy = Type.Object(
   { additionalProperties: false },
 );
 export type ReplicationPolicy = Static<typeof ReplicationPolicy>;
+
+/** Backups no longer bound what a failover loses, so they can be less frequent. */
+export const REPLICATED_BACKUP_EVERY_MS = 60_000;
+
+const OR_NONE = 'or set replication to none';
+
+/** What keeps a spec from being replicated as it asks. */
+export function replicationIssues(spec: TaskSpec): FieldIssue[] {
+  const { replication, backup, group } = spec;
+  if (replication === undefined) return [];
+  if (group !== undefined)
+    return [{ path: 'replication', message: `set it on ${group}, which owns the volumes of the whole group` }];
+  const { copies, minCopies } = replication;
+  const extra = backup?.what?.findLast((part) => part !== 'volumes');
+  const rules: [broken: boolean, path: string, message: string][] = [
+    [backup === undefined, 'backup', `cannot be off for a replicated task; keep backups on, ${OR_NONE}`],
+    [extra !== undefined, 'backup.what', `${extra} is not replicated, only volumes are; leave it out, ${OR_NONE}`],
+    [spec.onPartition !== 'stop', 'onPartition', `a replicated task never runs twice; use stop, ${OR_NONE}`],
+    [spec.mode === 'global', 'mode', `a global task's data stays on each machine; leave out global, ${OR_NONE}`],
+    [spec.autoRemove === true, 'autoRemove', `conflicts with replication; leave out autoRemove (--rm), ${OR_NONE}`],
+    [
+      minCopies > copies,
+      'replication.minCopies',
+      `expected at most copies (${copies}), found ${minCopies}; lower it, or raise copies`,
+    ],
+  ];
+  return rules.filter(([broken]) => broken).map(([, path, message]) => ({ path, message }));
+}

@@ -3,12 +3,13 @@ import type { TaskRecord } from './records.ts';
 
 // What the kernel knows of rolling updates: which version each slot runs. src/features/rollout decides when that changes.
 
-/** The task as one slot runs it. Backup policy and replica count are never held back. */
+/** The task as one slot runs it. The backup policy, the settings of replication and the replica count are never held back. */
 export function taskAt(task: TaskRecord, slot: number): TaskRecord {
   const held = task.rollout?.held.find(({ slots }) => slots.includes(slot));
   if (held === undefined) return task;
-  const { backup, replicas } = task.spec;
-  return { ...task, specVersion: held.specVersion, spec: { ...held.spec, replicas, ...(backup && { backup }) } };
+  const { backup, replicas, replication } = task.spec;
+  const policies = { ...(backup && { backup }), ...(replication && held.spec.replication && { replication }) };
+  return { ...task, specVersion: held.specVersion, spec: { ...held.spec, replicas, ...policies } };
 }
 
 /** A number never names two specs, also after a rollback has returned to a lower one. */

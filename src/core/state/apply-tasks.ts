@@ -17,6 +17,7 @@ import {
   putVerdict,
   WHOLE_TASK,
 } from './change.ts';
+import { replicationRefusal } from './replication-refusal.ts';
 import { OK, refused } from './results.ts';
 import { sameValue } from './stable.ts';
 import { inheritReplicas } from '../../model/task-stack.ts';
@@ -47,7 +48,10 @@ export function taskSubmit(c: Change, { submission }: Of<'task.submit'>): ApplyR
     return refuse({ ok: false, code: 'name_in_use', reason: `a task called ${spec.name} exists` });
   if (state.tasks.size >= LIMITS.tasks)
     return refuse({ ok: false, code: 'limit', reason: `the cluster holds ${LIMITS.tasks} tasks already` });
-  const refusal = checkDataSetLimit(state, spec) ?? (c.isChecked ? undefined : featureRefusal(state, id, spec));
+  const refusal =
+    replicationRefusal(spec) ??
+    checkDataSetLimit(state, spec) ??
+    (c.isChecked ? undefined : featureRefusal(state, id, spec));
   if (refusal !== undefined) return refuse(refusal);
   const slots = firstSlots(c, submission);
   const record: TaskRecord = {
@@ -129,7 +133,7 @@ export const wasChanged = ({ specVersion, amended }: TaskRecord): boolean => spe
 
 /**
  * The spec is replaced as a whole; ended slots run again; the highest slots go when fewer are wanted. A change to only the backup
- * policy or the owning job leaves the replicas running, because neither affects how they are created.
+ * policy, the settings of replication or the owning job leaves the replicas running, because none affects how they are created.
  */
 export function taskUpdate(c: Change, { taskId, spec: proposed }: Of<'task.update'>): ApplyResult {
   const before = c.state.tasks.get(taskId);
@@ -139,11 +143,18 @@ export function taskUpdate(c: Change, { taskId, spec: proposed }: Of<'task.updat
   if (bearer !== undefined && bearer !== taskId) return refused('name_in_use', `a task called ${spec.name} exists`);
   const unfit =
     renameFault(c, before, spec) ??
+    replicationRefusal(spec, before.spec) ??
     checkDataSetLimit(c.state, spec) ??
     (c.isChecked ? undefined : featureRefusal(c.state, taskId, spec));
   if (unfit !== undefined) return unfit;
   const change = describeUpdate(before, spec);
-  const made = (s: TaskRecord['spec']): object => ({ ...s, backup: undefined, job: undefined, imagePins: undefined });
+  const made = (s: TaskRecord['spec']): object => ({
+    ...s,
+    backup: undefined,
+    replication: s.replication !== undefined,
+    job: undefined,
+    imagePins: undefined,
+  });
   if (sameValue(made(before.spec), made(spec)) && !replacesImage(before.spec, spec)) {
     putTask(c, before, decided(c, { ...before, spec, amended: true }, forTask('updated', change)));
     addEvent(c, 'task.updated', spec.name, `task ${spec.name}: ${change}`);

@@ -65,6 +65,7 @@ export const heldSlots = (task: TaskRecord): number[] =>
 const replicaFields = (spec: TaskSpec): object => ({
   ...spec,
   backup: undefined,
+  replication: spec.replication !== undefined,
   job: undefined,
   imagePins: undefined,
   replicas: undefined,

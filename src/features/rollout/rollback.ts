@@ -4,7 +4,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from '../../services/api/context.ts';
 import { untilGone } from '../../services/api/stop-task.ts';
-import { checkKeptData, rollBackTask } from './core/commands.ts';
+import { checkKeptData, revertedSpec, rollBackTask } from './core/commands.ts';
 import { historyOf, previousRevision, revisionOf, specOf } from './core/history.ts';
 import { sameReplicas } from './model.ts';
 import { referencesOf, type SecretKind } from '../../model/task-secrets.ts';
@@ -31,7 +31,8 @@ export async function rollBack(
       `task ${name} has no ${to === undefined ? 'earlier revision' : `revision ${to}`}`,
       { hint },
     );
-  if (!withData && sameReplicas(task.spec, { ...spec, name })) return { revision: target.revision, changed: false };
+  if (!withData && sameReplicas(task.spec, revertedSpec(task.spec, spec)))
+    return { revision: target.revision, changed: false };
   for (const { kind, source } of referencesOf(spec))
     if (!hasSecret(state, kind, source))
       throw new TaskOrgError('refused', `revision ${target.revision} of ${name} uses the removed ${kind} ${source}`, {

@@ -3,13 +3,18 @@ import type { SubmitView } from '../../../services/api/schemas.ts';
 import { clientAction, collect, examples, pairs, whole } from '../../../terminal/command.ts';
 import { resolveEnvironment } from '../../../terminal/environment.ts';
 import { note, print } from '../../../terminal/output.ts';
+import {
+  addReplicationOptions,
+  type ReplicationOptions,
+  replicationDocument,
+} from '../../../terminal/replication-options.ts';
 import { addContainerOptions, containerDocument } from './container-options.ts';
 import { addHealthOptions, type HealthOptions, healthDocument } from './health-options.ts';
 import { addNetworkOptions, type NetworkOptions, networkDocument } from './network-options.ts';
 import { noteImageVolumes } from './volume-notes.ts';
 import { waitForTask } from './wait.ts';
 
-interface RunOptions extends NetworkOptions, HealthOptions {
+interface RunOptions extends NetworkOptions, HealthOptions, ReplicationOptions {
   name?: string;
   runtime?: string;
   env: string[];
@@ -28,6 +33,7 @@ interface RunOptions extends NetworkOptions, HealthOptions {
   stopSignal?: string;
   stopTimeout?: string;
   backup?: string;
+  replication?: string;
   onPartition?: string;
   onNodeLoss?: string;
   priority?: string;
@@ -94,6 +100,7 @@ export function documentOf(words: readonly string[], o: RunOptions): Record<stri
       o.stopTimeout === undefined ? undefined : /^\d+$/.test(o.stopTimeout) ? `${o.stopTimeout}s` : o.stopTimeout,
     healthCheck: healthDocument(o),
     backup: o.backup,
+    replication: replicationDocument(o.replication, o),
     onPartition: o.onPartition,
     onNodeLoss: o.onNodeLoss,
     priority: number(o.priority),
@@ -145,6 +152,7 @@ export function runCommand(program: Command): void {
     .option('--stop-signal <signal>', 'signal that asks it to stop')
     .option('--stop-timeout <duration>', 'time to stop before it is killed')
     .option('--backup <interval|off>', 'back up to other machines, e.g. every 5s (default with volumes: every 10s)')
+    .option('--replication <sync|none>', 'sync: a write is on another machine before fsync returns')
     .option('--on-partition <stop|keep>', 'stop: never runs twice; keep: may run on both sides of a partition')
     .option('--on-node-loss <reschedule|wait>', 'when its machine dies: run elsewhere, or wait for it')
     .option('--priority <n>', 'higher priorities are scheduled first')
@@ -154,6 +162,7 @@ export function runCommand(program: Command): void {
     .option('--wait', 'return when it has run for a second, or ended')
     .option('--wait-timeout <seconds>', 'timeout for --wait', whole(1), 60)
     .option('-d, --detach', 'accepted for compatibility; tasks always run detached');
+  addReplicationOptions(command);
   addNetworkOptions(command);
   addHealthOptions(command);
   addContainerOptions(command);
@@ -162,6 +171,7 @@ export function runCommand(program: Command): void {
     examples(
       'task-org run --name web -p 8080:80 nginx:1',
       'task-org run --name db -v data:/data --backup 5s redis:7',
+      'task-org run --name orders -v data:/data --replication sync redis:7 --appendonly yes --appendfsync always',
       'task-org run --runtime process --name ticker -- sh -c "while :; do date; sleep 1; done"',
     ),
   );

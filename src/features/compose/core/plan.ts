@@ -1,4 +1,5 @@
 import { inheritPins } from '../../../core/state/apply-image-pins.ts';
+import { replicationRefusal } from '../../../core/state/replication-refusal.ts';
 import { type Refusal, refused } from '../../../core/state/results.ts';
 import { sameValue } from '../../../core/state/stable.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
@@ -66,7 +67,7 @@ function checkFeatures(state: ClusterState, steps: readonly PlanStep[]): Refusal
     }
   }
   for (const { id, spec } of changed) {
-    const refusal = featureRefusal(after, id, spec);
+    const refusal = replicationRefusal(spec, state.tasks.get(id)?.spec) ?? featureRefusal(after, id, spec);
     if (refusal !== undefined) return refused(refusal.code, `${spec.name}: ${refusal.reason}`);
   }
   return undefined;

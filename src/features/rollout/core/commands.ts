@@ -10,6 +10,7 @@ import type { ApplyResult } from '../../../model/commands.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { ChunkIdSchema, CLOSED, Null, SlotNumber, Str, TaskIdSchema, Whole } from '../../../model/record-schemas.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
+import { replicationIssues } from '../../../model/task-replication.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { heldSlots, histories, MAX_MESSAGE, type Revision, type Rollout, rollouts, Slots } from '../model.ts';
 import { dataSetAt, historyOf, keepBackup, revisionOf, specOf } from './history.ts';
@@ -111,14 +112,25 @@ function fail(change: Change, task: TaskRecord, rollout: Rollout, reason: string
   else record(change, withStatus(withDraining(failed, []), 'paused', message), 'rollout.paused', `${message}; paused`);
 }
 
-/** Updates the task to an earlier revision. Its name, replica count and backup policy stay. */
+/** The spec after a rollback to `old`. The name, replica count, backup policy and replication stay, if `old` can have them. */
+export function revertedSpec(now: TaskSpec, { replication: _, ...old }: TaskSpec): TaskSpec {
+  const { name, replicas, backup, replication } = now;
+  const spec = { ...old, name, replicas };
+  if (backup === undefined) return spec;
+  if (replication !== undefined) {
+    const policy = old.runtime === now.runtime ? backup : (old.backup ?? { ...backup, before: [], after: [] });
+    const replicated: TaskSpec = { ...spec, backup: policy, replication, onPartition: 'stop' };
+    if (replicationIssues(replicated).length === 0) return replicated;
+  }
+  return old.onPartition === now.onPartition && old.runtime === now.runtime && !(replication && old.group)
+    ? { ...spec, backup }
+    : spec;
+}
+
 function revert(change: Change, task: TaskRecord, to: number): ApplyResult {
   const old = specOf(change.state, task, to);
   if (old === undefined) return refused('not_found', `revision ${to} is not in the history`);
-  const { name, replicas, backup } = task.spec;
-  const keepsPolicy =
-    backup !== undefined && old.onPartition === task.spec.onPartition && old.runtime === task.spec.runtime;
-  const result = update(change, task, { ...old, name, replicas, ...(keepsPolicy && { backup }) });
+  const result = update(change, task, revertedSpec(task.spec, old));
   const label = (one: Revision): Revision =>
     one.revision > revisionOf(task) ? { ...one, change: `rollback to ${to}` } : one;
   if (result.ok) histories.put(change, task.id, historyOf(change.state, current(change, task)).map(label));

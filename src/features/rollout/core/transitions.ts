@@ -10,9 +10,13 @@ import { addRevision, dataSetAt, deleteHistory, disownBackup, keepBackup, revisi
 
 // How a rollout begins, advances and ends in the records. Each function returns the task's new record for its caller to store.
 
-/** Leases, fencing and data names follow the task's current spec, so versions that differ in them never run side by side. */
+/** Leases, fencing, data names and replication follow the task's current spec, so versions that differ in them never run side by side. */
 const canCoexist = (a: TaskSpec, b: TaskSpec): boolean =>
-  a.name === b.name && a.runtime === b.runtime && a.onPartition === b.onPartition && a.group === b.group;
+  a.name === b.name &&
+  a.runtime === b.runtime &&
+  a.onPartition === b.onPartition &&
+  a.group === b.group &&
+  (a.replication === undefined) === (b.replication === undefined);
 
 const onlySlots = (versions: readonly HeldVersion[], keep: (slot: number) => boolean): HeldVersion[] =>
   versions.map((one) => ({ ...one, slots: one.slots.filter(keep) })).filter(({ slots }) => slots.length > 0);

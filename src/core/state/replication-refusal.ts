@@ -1,0 +1,16 @@
+import { replicationIssues } from '../../model/task-replication.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import { type Refusal, refused } from './results.ts';
+
+/** Checked when a command is applied, because not every spec comes from a task document. `before`: the spec that it replaces. */
+export function replicationRefusal(spec: TaskSpec, before?: TaskSpec): Refusal | undefined {
+  const [issue] = replicationIssues(spec);
+  if (issue !== undefined) return refused('refused', `${issue.path}: ${issue.message}`);
+  // The data leaves a replicated volume through a backup. A group's owner takes over that of a new member.
+  if (before?.replication !== undefined && spec.backup === undefined && spec.group === undefined)
+    return refused(
+      'refused',
+      `backup: is needed to take the data out of the replicated volume; first run task-org volume convert ${before.name} --to none`,
+    );
+  return undefined;
+}
