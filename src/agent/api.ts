@@ -56,7 +56,7 @@ export async function openApi(deps: {
     waiting: waiting.ask,
     rejectedPeers: () => transport.rejected(),
     misconduct: () => transport.misconduct(),
-    metrics: createMetrics({ driver, transport, dataChecks: backup.dataChecks }),
+    metrics: createMetrics({ driver, transport, dataChecks: backup.dataChecks, volumes }),
     makeToken,
     recover: exits.recover,
     rejoin: async (epochId) => driver.post({ type: 'rejoin', epochId }),

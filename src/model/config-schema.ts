@@ -91,7 +91,7 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       minItems: 1,
       maxItems: 32,
       description:
-        'Addresses to listen on, as multiaddrs; port 0 means a free one. Data and images travel faster where the next two ports are open, too.',
+        'Addresses to listen on, as multiaddrs; port 0 means a free one. Data and images travel faster where the next two ports are open, too. Replicated volumes need the third.',
       expected: 'a list of addresses such as /ip4/0.0.0.0/tcp/7420',
     },
   ),

@@ -1,6 +1,7 @@
 import type { ApiClient } from '../client/api-client.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import type { TaskSpec } from '../model/task-spec.ts';
+import { describeProgress } from '../services/api/replication-text.ts';
 import type { SlotView, TaskDetail, TaskView } from '../services/api/schemas.ts';
 import { note, print, printError } from './output.ts';
 import { Poll } from './poll.ts';
@@ -76,6 +77,7 @@ export async function move(
     clearTimeout(told);
     clearInterval(copying);
   });
+  if (before?.replication !== undefined) await untilTargetInSync(client, path, before, timeout, progress);
   let progressAt = PLACING_MS;
   let downSince: number | undefined;
   for (const poll = new Poll(POLL_MS, timeout * 1000); ; await poll.pause()) {
@@ -115,17 +117,63 @@ export async function move(
   }
 }
 
+/**
+ * Waits while the master holds a move back only because the target is not in sync. The timeout counts from the last progress of the
+ * resync, which may take much longer than a move. Cancels the move and throws if there is none.
+ */
+async function untilTargetInSync(
+  client: ApiClient,
+  path: string,
+  { slot, generation }: SlotView,
+  timeout: number,
+  progress: (what: string) => void,
+): Promise<void> {
+  let showAt = Date.now() + QUIET_MS;
+  for (const poll = new Poll(POLL_MS, timeout * 1000); ; await poll.pause()) {
+    const task = await client.get<TaskDetail>(path);
+    const now = task.slots[slot];
+    if (now?.replication === undefined || now.state !== 'running' || now.generation !== generation) return;
+    // A new master reports no reasons at first, and that must not end the wait.
+    const reasons = (await whyItWaits(client, task, slot))?.reasons;
+    if (reasons?.length === 0 || reasons?.some(({ filter }) => filter !== 'in-sync copy')) return;
+    const resyncs = describeProgress(now.replication);
+    if (resyncs !== '' && poll.isNew(resyncs)) poll.restart();
+    const failures = now.replication.connecting.flatMap(({ node, error }) => (error ? `${node}: ${error}` : []));
+    const state = resyncs ? `catching up: ${resyncs}` : ['waiting for the target', ...failures].join('; ');
+    if (poll.isOverdue) {
+      await client.json('POST', `${path}/move`, { slot, cancel: true });
+      throw new TaskOrgError(
+        'timeout',
+        `${task.name} keeps running where it is: no progress in ${timeout} s (${state})`,
+        {
+          hint: 'check the free disk space on the target, and that its replication port (7423/tcp) is open',
+        },
+      );
+    }
+    if (Date.now() < showAt) continue;
+    progress(state);
+    showAt = Date.now() + PROGRESS_MS;
+  }
+}
+
 /** A failed start has no exit code, and is tried on another machine. */
 const hasEnded = ({ state, exitCode }: SlotView): boolean =>
   state === 'finished' || (state === 'failed' && exitCode !== null);
 
-async function callOff(client: ApiClient, path: string, slot: number, task: TaskDetail): Promise<void> {
+/** Undefined unless the master has failed to place the slot, or the owner of its group. */
+async function whyItWaits(client: ApiClient, task: TaskDetail, slot: number) {
   const group = groupOf(task);
   const { name, waiting } = group === undefined ? task : await client.get<TaskDetail>(taskPath(group));
-  if (waiting === null || !waiting.slots.includes(group === undefined ? slot : 0)) return;
-  await client.json('POST', `${path}/move`, { slot, cancel: true });
+  if (waiting === null || !waiting.slots.includes(group === undefined ? slot : 0)) return undefined;
   // That the others were not asked for is no news.
-  const reasons = waiting.rejections.filter(({ filter }) => filter !== 'target');
+  return { name, reasons: waiting.rejections.filter(({ filter }) => filter !== 'target') };
+}
+
+async function callOff(client: ApiClient, path: string, slot: number, task: TaskDetail): Promise<void> {
+  const found = await whyItWaits(client, task, slot);
+  if (found === undefined) return;
+  const { name, reasons } = found;
+  await client.json('POST', `${path}/move`, { slot, cancel: true });
   for (const { reason } of reasons) note(`  ${reason}`);
   if (reasons.length === 0) note('  no machine that it could go to is alive and takes tasks: task-org node ls');
   throw new TaskOrgError('refused', `no machine takes ${name}; it keeps running where it is`, {

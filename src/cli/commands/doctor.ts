@@ -13,7 +13,17 @@ import {
   checkTools,
   hasDelegatedCgroup,
 } from '../../features/install/service.ts';
-import { error, type Finding, judgeFencing, judgePlatform, ok, warning } from '../../features/install/model.ts';
+import {
+  error,
+  type Finding,
+  judgeFencing,
+  judgePlatform,
+  judgeReplication,
+  ok,
+  warning,
+} from '../../features/install/model.ts';
+import { missingForReplication } from '../../features/replication/client.ts';
+import type { NodeResources } from '../../model/facts.ts';
 import type { ClusterView, NodeView } from '../../services/api/schemas.ts';
 import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
 import { print } from '../../terminal/output.ts';
@@ -30,13 +40,27 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
         : (quorum.ok ? warning : error)(
             'ports',
             `cannot reach ${away.join(', ')}`,
-            'start those peers, and open the peer port (7420/tcp) between machines',
+            'start those peers, and open the peer port (7420/tcp) and the three after it between machines',
           ),
       ...problems.map((problem) => warning('peer', problem, `see task-org node inspect ${name}, and the peer's log`)),
     ];
   } catch (cause) {
     return [error('peer', (cause as Error).message, 'wait for it to start, or read its log')];
   }
+}
+
+/** The running peer's own answer counts first, since it may have rights that this command lacks. */
+async function checkReplication(dataDir: string, isRunning: boolean): Promise<Finding> {
+  const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
+  const askPeer = async (): Promise<boolean> => {
+    const { self } = await client.get<ClusterView>('/v1/cluster');
+    const { resources } = await client.get<NodeView>(`/v1/nodes/${self}`);
+    return (resources as NodeResources | null)?.canReplicate === true;
+  };
+  const missing = missingForReplication();
+  // checkPeer reports a peer that does not answer.
+  const isAble = missing.length > 0 && isRunning && (await askPeer().catch(() => false));
+  return judgeReplication(isAble ? [] : missing);
 }
 
 export function doctorCommand(program: Command): void {
@@ -59,6 +83,7 @@ export function doctorCommand(program: Command): void {
       judgeFencing(await selfTest((target) => killTarget(target)), hasDelegatedCgroup(pid ?? 'self')),
       ...checkTools(`${process.env.PATH}:/usr/sbin:/sbin`),
       ...(await (pid === undefined ? checkPorts(settings.listen, settings.mdns) : checkPeer(dataDir))),
+      ...(settings.witness ? [] : [await checkReplication(dataDir, pid !== undefined)]),
       await checkClock(),
       checkDisk(dataDir),
     ];

@@ -22,6 +22,8 @@ interface Scope {
   readonly fleet: Fleet;
   readonly isReachable: (id: NodeId) => boolean;
   readonly only?: NodeId | undefined;
+  /** For a replica that gets its data some other way than from an in-sync copy. */
+  readonly ignoreInSync?: true;
 }
 
 /** The machines that take tasks. A reachable machine that takes none, or is not `only`, still supplies its images. */
@@ -52,7 +54,9 @@ export function placeOnCluster(
   schedule: (...args: Required<Parameters<typeof place>>) => readonly Placement[] = place,
 ): Map<string, Placement> {
   const { candidates, imagesElsewhere } = placeable(ctx, on);
-  const grouped = withHostPins(ctx.state, withGroups(ctx.state, requests)).map((r) => withInSyncCopies(ctx.state, r));
+  const grouped = withHostPins(ctx.state, withGroups(ctx.state, requests)).map((r) =>
+    on.ignoreInSync ? r : withInSyncCopies(ctx.state, r),
+  );
   return new Map(
     schedule(grouped, candidates, { imagesElsewhere }).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),
   );

@@ -7,6 +7,7 @@ import { dataOf } from '../backup/data-locations.ts';
 import { copiesHeld, type DataDistance, recoveryMs } from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
 import type { Placement, PlacementRequest, Rejection } from '../scheduling/types.ts';
+import { activeVolume, replicatedVolumes } from '../state/replicated-volumes.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { ClusterView } from './cluster-view.ts';
 import { createFleet } from './fleet.ts';
@@ -24,7 +25,8 @@ export interface Loss {
   readonly to: NodeId | null;
   readonly reason: string;
   readonly rejections: readonly Rejection[];
-  readonly data: DataDistance | 'only-there';
+  /** Of a replicated volume: `in-sync` if another in-sync copy would be left, else `backup-only` or `only-there`. */
+  readonly data: DataDistance | 'only-there' | 'in-sync' | 'backup-only';
   readonly expectedMs: DurationMs | null;
 }
 
@@ -74,7 +76,7 @@ export function whatIf(now: WhatIfView, node: NodeId): WhatIf {
     const set = state.dataSets.get(dataSetOf(task.spec.name, slot.slot));
     const newest = newestBackup(set);
     const data = v.data.kind === 'elsewhere' && newest?.holders.includes(placement.node) ? 'held' : v.data.kind;
-    const distance = data === 'only-there' ? 'none' : data;
+    const distance = data === 'held' || data === 'elsewhere' ? data : 'none';
     const decided = recoveryMs(isExclusive(task.spec), distance, newest?.sizeBytes ?? 0, set);
     const expectedMs = (decided + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;
     return { ...of, to: placement.node, reason: placement.reason, rejections: [], data, expectedMs };
@@ -92,14 +94,20 @@ const requestOf = (state: ClusterState, { task, slot }: Victim): PlacementReques
 
 /**
  * Where a slot would restart if its machine died now: the best place for a drill, and for prefetching before a move. A slot that
- * would have to wait (for a majority, say) is placed wherever it fits. `on`: consider only that machine.
+ * would have to wait (for a majority, say) is placed wherever it fits. `on`: consider only that machine. The machine
+ * need not have an in-sync copy of a replicated volume.
  */
 export function placeElsewhere(now: WhatIfView, task: TaskRecord, slot: SlotRecord, on: NodeId | undefined): Placement {
   const runsOn = slot.state.kind === 'assigned' ? slot.state.node : undefined;
   const isOther = (id: NodeId): boolean => id !== runsOn && now.isAlive(id);
   const losses = runsOn === undefined ? [] : whatIf(now, runsOn).losses;
   const next = on ?? losses.find((l) => l.task.id === task.id && l.slot === slot.slot)?.to;
-  const where = { fleet: fleetOf(now.state), isReachable: isOther, only: next ?? undefined };
+  const where = {
+    fleet: fleetOf(now.state),
+    isReachable: isOther,
+    only: next ?? undefined,
+    ignoreInSync: true as const,
+  };
   const [placement] = placeOnCluster(now, [requestOf(now.state, { task, slot })], where).values();
   return placement as Placement;
 }
@@ -130,7 +138,7 @@ function victimsOn(state: ClusterState, node: NodeId): Victim[] {
   return found.sort((a, b) => a.task.acceptedIndex - b.task.acceptedIndex || a.slot.slot - b.slot.slot);
 }
 
-/** `stuck`: no remaining machine holds the backup, so the replica waits for one that does. */
+/** `stuck`: no remaining machine holds the backup or an in-sync copy, so the replica waits for one that does. */
 function dataLeft(
   state: ClusterState,
   { task, slot }: Victim,
@@ -139,10 +147,11 @@ function dataLeft(
   const { backup, name } = task.spec;
   if (backup === undefined) return { kind: unprotectedPaths(task).length > 0 ? 'only-there' : 'none', stuck: false };
   const newest = newestBackup(state.dataSets.get(dataSetOf(name, slot.slot)));
-  if (newest === undefined) return { kind: 'only-there', stuck: false };
-  return copiesHeld(newest, isLeft, null) > 0
-    ? { kind: 'elsewhere', stuck: false }
-    : { kind: 'only-there', stuck: true };
+  const hasBackup = newest !== undefined && copiesHeld(newest, isLeft, null) > 0;
+  const volume = activeVolume(state, dataSetOf(name, slot.slot));
+  if (volume?.inSync.some(isLeft)) return { kind: 'in-sync', stuck: false };
+  if (volume !== undefined) return { kind: hasBackup ? 'backup-only' : 'only-there', stuck: true };
+  return hasBackup ? { kind: 'elsewhere', stuck: false } : { kind: 'only-there', stuck: newest !== undefined };
 }
 
 function whyNot(
@@ -150,6 +159,7 @@ function whyNot(
   hasMajority: boolean,
 ): string | undefined {
   if (task.spec.onNodeLoss === 'wait') return 'it waits for its machine (onNodeLoss: wait)';
+  if (data.kind === 'backup-only') return 'no other live machine has an in-sync copy of its volumes';
   if (data.stuck) return 'no other machine in reach holds its data';
   if (!hasMajority && isExclusive(task.spec))
     return 'no majority of the voters would be left, which onPartition: stop needs';
@@ -159,8 +169,12 @@ function whyNot(
 /** Sets of running slots are told with their tasks. */
 function onlyThere(state: ClusterState, node: NodeId, isLeft: (id: NodeId) => boolean): DataSetId[] {
   const running = new Set(victimsOn(state, node).map((v) => dataSetOf(v.task.spec.name, v.slot.slot)));
-  return [...(state.heldData.get(node) ?? [])].filter((id) => {
+  const replicated = [...replicatedVolumes.all(state).keys()] as DataSetId[];
+  return [...new Set([...(state.heldData.get(node) ?? []), ...replicated])].filter((id) => {
+    const inSync = activeVolume(state, id)?.inSync;
+    if (running.has(id) || inSync?.some(isLeft)) return false;
+    if (inSync?.includes(node)) return true;
     const newest = newestBackup(state.dataSets.get(id));
-    return !running.has(id) && newest?.holders.includes(node) === true && copiesHeld(newest, isLeft, null) === 0;
+    return newest?.holders.includes(node) === true && copiesHeld(newest, isLeft, null) === 0;
   });
 }

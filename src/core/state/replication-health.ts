@@ -12,8 +12,6 @@ import type { ClusterState } from './types.ts';
 // The one place that decides how a slot's replication is reported. The records say which copies are in sync; the primary's
 // status only adds progress and reasons.
 
-export const REPLICATION_STATES = ['degraded', 'catching-up', 'starting', 'in-sync'] as const;
-
 export interface ReplicationSources {
   readonly state: ClusterState;
   readonly isAlive: (node: NodeId) => boolean;
@@ -23,7 +21,7 @@ export interface ReplicationSources {
 }
 
 export interface ReplicationHealth {
-  readonly state: (typeof REPLICATION_STATES)[number];
+  readonly state: 'starting' | 'in-sync' | 'catching-up' | 'degraded';
   readonly primary: NodeId | null;
   /** Only machines that are alive. */
   readonly inSync: readonly NodeId[];
@@ -31,6 +29,8 @@ export interface ReplicationHealth {
   readonly minCopies: number;
   /** Can be filled in the state `in-sync` too: the target of a move is an additional copy. */
   readonly catchingUp: readonly { readonly node: NodeId; readonly percent: number }[];
+  /** Live machines that should hold a copy and have no connection to the primary. */
+  readonly connecting: readonly Pick<CopyStatus, 'node' | 'error'>[];
   /** Why it is degraded; otherwise empty. */
   readonly reason: string;
   /** Why writes wait; empty if they are not known to. */
@@ -61,7 +61,8 @@ export function replicationHealth(
   const catchingUp = others
     .filter((copy) => copy.state !== 'connecting' && !inSync.includes(copy.node))
     .map((copy) => ({ node: copy.node, percent: percentOf(copy) }));
-  const common = { inSync, copies, minCopies, catchingUp, status, reason: '' };
+  const connecting = others.filter((copy) => copy.state === 'connecting').map(({ node, error }) => ({ node, error }));
+  const common = { inSync, copies, minCopies, catchingUp, connecting, status, reason: '' };
   if (volume === undefined) return { ...common, state: 'starting', primary: runsOn, writesWaiting: '' };
 
   const isMounted = runsOn === volume.primary;
@@ -69,7 +70,7 @@ export function replicationHealth(
   const active = { ...common, primary: volume.primary, writesWaiting };
   if (inSync.length >= copies) return { ...active, state: 'in-sync' };
   if (catchingUp.length > 0) return { ...active, state: 'catching-up' };
-  return { ...active, state: 'degraded', reason: whyDegraded(sources, volume, others, isMounted) };
+  return { ...active, state: 'degraded', reason: whyDegraded(sources, volume, connecting, isMounted) };
 }
 
 /** 100 is left to copies that the records list as in sync. */
@@ -88,16 +89,17 @@ function whyWritesWait(inSync: number, minCopies: number, stalledMs: number): st
 function whyDegraded(
   { state, isAlive, canReplicate }: ReplicationSources,
   volume: VolumeRecord,
-  others: readonly CopyStatus[],
+  connecting: ReplicationHealth['connecting'],
   isMounted: boolean,
 ): string {
   const name = (node: NodeId): string => peerName(state, node);
   const lost = volume.inSync.filter((node) => !isAlive(node)).map((node) => `${name(node)} is not alive`);
+  if (lost.length === volume.inSync.length) return [...lost, 'no in-sync copy is available'].join('; ');
   if (!isMounted) return [...lost, 'copies are added only while the task runs'].join('; ');
-  const connecting = others
-    .filter((copy) => copy.state === 'connecting')
-    .map(({ node, error }) => (error === '' ? `connecting to ${name(node)}` : `${name(node)}: ${error}`));
-  if (connecting.length > 0) return [...lost, ...connecting].join('; ');
+  const attempts = connecting.map(({ node, error }) =>
+    error === '' ? `connecting to ${name(node)}` : `${name(node)}: ${error}`,
+  );
+  if (attempts.length > 0) return [...lost, ...attempts].join('; ');
   const hasSpare = [...state.peers.values()].some(
     ({ nodeId, availability }) =>
       availability === 'active' && isAlive(nodeId) && canReplicate(nodeId) && !volume.inSync.includes(nodeId),

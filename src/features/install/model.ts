@@ -2,7 +2,7 @@ import type { SelfTestResult } from '../../model/boot-protocol.ts';
 
 export interface Finding {
   readonly check: string;
-  readonly status: 'ok' | 'warning' | 'error';
+  readonly status: 'ok' | 'note' | 'warning' | 'error';
   readonly detail: string;
   readonly remedy?: string;
 }
@@ -20,6 +20,12 @@ export const error = (check: string, detail: string, remedy: string): Finding =>
   detail,
   remedy,
 });
+
+/** Only a note: a machine without these runs every task that has no replication. */
+export const judgeReplication = (missing: readonly string[]): Finding =>
+  missing.length === 0
+    ? ok('volumes', 'this machine can hold replicated volumes')
+    : { check: 'volumes', status: 'note', detail: `replicated volumes need ${missing.join(', ')}` };
 
 /** From the engine's /version and /info. */
 export interface EngineFacts {

@@ -89,8 +89,8 @@ export async function checkPorts(listen: readonly string[], mdns: boolean): Prom
   for (const address of listen) {
     const [, , host = '', , text] = address.split('/');
     const port = Number(text);
-    if (!(port > 0 && port < 65_534) || (host === '::' && listen.length > 1)) continue;
-    for (const next of [port, port + 1, port + 2]) {
+    if (!(port > 0 && port < 65_533) || (host === '::' && listen.length > 1)) continue;
+    for (const next of [port, port + 1, port + 2, port + 3]) {
       const code = await bindError(host, next);
       if (code)
         findings.push((next === port ? error : warning)('ports', `cannot listen on ${host}:${next} (${code})`, remedy));

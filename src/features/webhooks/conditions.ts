@@ -1,5 +1,6 @@
 import { checkFailure } from '../../model/backup-checks.ts';
-import type { DataSetRecord } from '../../model/backups.ts';
+import { type DataSetRecord, dataSetOf } from '../../model/backups.ts';
+import { describeDifference, describeProgress } from '../../services/api/replication-text.ts';
 import type { NodeView, TaskView } from '../../services/api/schemas.ts';
 import { type Alert, WEBHOOK_LIMITS } from './model.ts';
 
@@ -33,6 +34,25 @@ export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): 
     alerts.push(alert('backup.stale', name, data.error ? `${message}: ${data.error}` : message));
   }
   return alerts;
+}
+
+/** A volume counts as degraded until it is in sync again, so that a resync that has only begun does not resolve the alert. */
+export function replicationAlerts({ name, group, desired, slots }: TaskView): Alert[] {
+  if (group !== undefined || desired !== 'running') return [];
+  return slots.flatMap(({ slot, state: slotState, replication: view }) => {
+    if (view === undefined || slotState === 'finished') return [];
+    const { state, inSync, copies, reason, writesWaiting, primary, error } = view;
+    const id = dataSetOf(name, slot);
+    const cause = reason || `catching up: ${describeProgress(view)}`;
+    const isShort = state === 'degraded' || state === 'catching-up';
+    const problems = [
+      ['replication.degraded', isShort && `${inSync.length} of ${copies} copies are in sync; ${cause}`],
+      ['replication.stalled', writesWaiting],
+      ['replication.error', error && `${primary}: ${error}`],
+      ['replication.mismatch', describeDifference(view)],
+    ] as const;
+    return problems.flatMap(([type, problem]) => (problem ? alert(type, id, `volume ${id}: ${problem}`) : []));
+  });
 }
 
 /** One alert per held backup, until it is released, and one while the last verification has failed. */

@@ -2,8 +2,15 @@ import { type Alert, type AlertStatus, WEBHOOK_LIMITS } from './model.ts';
 
 /** A condition must be gone for this long, so that a crash loop is one alert. */
 const RESOLVE_AFTER_MS = 30_000;
-/** A machine that is slow to answer makes its backups look stale for a moment. */
-const STALE_AFTER_MS = 30_000;
+/** How long a condition must last. Others fire at once. */
+const FIRE_AFTER_MS: Partial<Record<Alert['type'], number>> = {
+  // A machine that is slow to answer makes its backups look stale for a moment.
+  'backup.stale': 30_000,
+  // Every new volume and every failover is short of a copy for a while.
+  'replication.degraded': 60_000,
+  // Writes wait for about a second whenever a replica is dropped.
+  'replication.stalled': 10_000,
+};
 
 export interface Delivery {
   readonly alert: Alert;
@@ -27,11 +34,11 @@ export class AlertTracker {
     for (const { alert } of this.#waiting.values()) count(alert);
     for (const alert of conditions)
       if (!open.has(alert.key) && !this.#waiting.has(alert.key) && count(alert) <= WEBHOOK_LIMITS.openAlerts)
-        this.#waiting.set(alert.key, { alert, since: now, isDue: alert.type !== 'backup.stale' });
+        this.#waiting.set(alert.key, { alert, since: now, isDue: false });
 
     const due: Delivery[] = [];
     for (const entry of this.#waiting.values()) {
-      entry.isDue ||= now - entry.since >= STALE_AFTER_MS;
+      entry.isDue ||= now - entry.since >= (FIRE_AFTER_MS[entry.alert.type] ?? 0);
       if (entry.isDue) due.push({ alert: entry.alert, status: 'firing' });
     }
     const gone = [...open.values()].filter(({ key }) => !current.has(key));

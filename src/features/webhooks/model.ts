@@ -4,7 +4,15 @@ import { Name } from '../access/model.ts';
 
 /** All that a cluster below records version 9 has. */
 export const FIRST_ALERT_TYPES = ['machine.lost', 'task.failing', 'backup.stale', 'branch.created'] as const;
-export const ALERT_TYPES = [...FIRST_ALERT_TYPES, 'backup.shrunk', 'backup.mismatch'] as const;
+export const ALERT_TYPES = [
+  ...FIRST_ALERT_TYPES,
+  'backup.shrunk',
+  'backup.mismatch',
+  'replication.degraded',
+  'replication.stalled',
+  'replication.error',
+  'replication.mismatch',
+] as const;
 export const WEBHOOK_LIMITS = { webhooks: 16, openAlerts: 256, messageLength: 512 } as const;
 
 /** `key` identifies the condition. */

@@ -1,11 +1,12 @@
 import { BACKUP_CHECKS_VERSION } from '../../model/backup-checks.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ApiContext } from '../../services/api/context.ts';
+import { askPrimaries } from '../../services/api/replication-view.ts';
 import type { LastLooks } from '../../services/api/task-data.ts';
 import { look, viewNode, viewTask } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import { backupAlerts, branchAlerts, machineAlerts, taskAlerts } from './conditions.ts';
+import { backupAlerts, branchAlerts, machineAlerts, replicationAlerts, taskAlerts } from './conditions.ts';
 import { webhooks } from './core.ts';
 import { type Alert, eventsOf } from './model.ts';
 import { Outbox } from './outbox.ts';
@@ -28,14 +29,15 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
 
   async function conditions(api: ApiContext): Promise<Alert[]> {
     if (checks++ % BACKUPS_EVERY_CHECKS === 0) lastBackups = await api.data.looks();
-    const view = look(peer, new Map(), lastBackups);
+    const view = look(peer, new Map(), lastBackups, await askPrimaries(api));
     const { peers, tasks, dataSets } = peer.state();
     return [
       ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
       ...[...peers.keys()].flatMap((id) => machineAlerts(viewNode(peer, id, clock.mono()))),
-      ...[...tasks.values()].flatMap((task) =>
-        taskAlerts(viewTask(view, task), task.spec.backup?.everyMs ?? 0, clock.wall()),
-      ),
+      ...[...tasks.values()].flatMap((task) => {
+        const shown = viewTask(view, task);
+        return [...taskAlerts(shown, task.spec.backup?.everyMs ?? 0, clock.wall()), ...replicationAlerts(shown)];
+      }),
     ];
   }
 

@@ -1,12 +1,16 @@
 import { collectDefaultMetrics, Counter, Gauge, Registry } from 'prom-client';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import type { Transport } from '../../ports/transport.ts';
+import type { VolumeStatuses } from '../../ports/volume-statuses.ts';
+import { replicationMetrics } from './replication-metrics.ts';
+import { replicationSources } from './replication-view.ts';
 
 /** Prometheus text: what the peer holds, sends and rejects. Gathered only when asked for. */
 export function createMetrics(deps: {
   readonly driver: PeerDriver;
   readonly transport: Transport;
   readonly dataChecks: Readonly<Record<string, number>>;
+  readonly volumes: VolumeStatuses;
 }): () => Promise<string> {
   let registry: Registry | undefined;
   const make = (): Registry => {
@@ -67,8 +71,9 @@ export function createMetrics(deps: {
     labelled('taskorg_rejected_input', 'peer input rejected, by reason', 'reason', () => deps.driver.rejects);
     return r;
   };
-  return () => {
+  return async () => {
     registry ??= make();
-    return registry.metrics();
+    const mounted = new Map(deps.volumes.statuses().map((status) => [status.set, status]));
+    return (await registry.metrics()) + (await replicationMetrics(replicationSources(deps.driver.peer, mounted)));
   };
 }

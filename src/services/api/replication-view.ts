@@ -1,10 +1,14 @@
 import type { Peer } from '../../core/peer/peer.ts';
+import type { Rejection } from '../../core/scheduling/types.ts';
+import { groupOwner } from '../../core/state/groups.ts';
 import { peerName } from '../../core/state/peer-name.ts';
-import { replicatedVolumes } from '../../core/state/replicated-volumes.ts';
+import { activeVolume, replicatedVolumes } from '../../core/state/replicated-volumes.ts';
 import { type ReplicationSources, replicationHealth } from '../../core/state/replication-health.ts';
+import { dataSetOf } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { ApiContext } from './context.ts';
+import { replicationProblems, summarizeReplication } from './replication-text.ts';
 import type { ReplicationView } from './schemas-data.ts';
 import { isThere } from './task-data.ts';
 
@@ -37,20 +41,50 @@ export function replicationField(
   const health = replicationHealth(sources, task, slot);
   if (health === undefined) return {};
   const name = (node: NodeId): string => peerName(sources.state, node);
-  const { status, primary, inSync, catchingUp, ...rest } = health;
+  const { status, primary, inSync, catchingUp, connecting, ...rest } = health;
   return {
     replication: {
       ...rest,
       primary: primary === null ? null : name(primary),
       inSync: inSync.map(name),
       catchingUp: catchingUp.map(({ node, percent }) => ({ node: name(node), percent })),
+      connecting: connecting.map(({ node, error }) => ({ node: name(node), error })),
       ...(status && {
         stalledMs: status.stalledMs,
         error: status.error,
         differingPieces: status.differingPieces,
+        repairedPieces: status.repairedPieces,
         sizeBytes: status.sizeBytes,
         usedBytes: status.usedBytes,
       }),
     },
   };
+}
+
+/** The lines of `why` about a task's replicated volumes. `rejections`: of the master's last attempt to place it. */
+export function explainReplication(
+  sources: ReplicationSources,
+  task: TaskRecord,
+  rejections: readonly Pick<Rejection, 'filter'>[],
+): string[] {
+  const { state, isAlive } = sources;
+  const owner = groupOwner(state, task.spec) ?? task;
+  return owner.slots.flatMap(({ slot, state: held }) => {
+    const { replication: view } = replicationField(sources, owner, slot);
+    if (view === undefined) return [];
+    const set = dataSetOf(owner.spec.name, slot);
+    const where = view.inSync.length === 0 ? '' : `, on ${view.inSync.join(', ')}`;
+    const lines = [`${summarizeReplication(view)}${where}`, ...replicationProblems(view)];
+    const holders = activeVolume(state, set)?.inSync.map((node) => peerName(state, node));
+    const needsMachine = owner.desired === 'running' && !(held.kind === 'assigned' && isAlive(held.node));
+    const isBlocked = view.inSync.length === 0 || rejections.some(({ filter }) => filter === 'in-sync copy');
+    if (holders !== undefined && needsMachine && isBlocked)
+      lines.push(
+        holders.length === 0
+          ? 'no machine has all of its writes'
+          : `its data is on ${holders.join(', ')}, and the task waits until it can run there`,
+        `task-org backup restore ${owner.slots.length > 1 ? set : owner.spec.name} starts from the last backup instead, without later writes`,
+      );
+    return lines.map((line) => `volume ${set}: ${line}`);
+  });
 }

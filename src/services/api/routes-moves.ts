@@ -9,12 +9,14 @@ import { unprotectedPaths } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { prefetchForMove } from './prefetch-for-move.ts';
+import { replicatedMoveTarget } from './replicated-move.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
 import { errors, TaskParam } from './openapi.ts';
 import { ChangeView } from './schemas.ts';
 import { findNode, findTask } from './views.ts';
 import { groupOwner, membersOf } from '../../core/state/groups.ts';
 import { pinningPaths } from '../../core/state/host-pins.ts';
+import { activeVolume } from '../../core/state/replicated-volumes.ts';
 
 const TELL_MS = 5_000;
 /** The master closes a slot that is to move as soon as it reads of it. */
@@ -73,6 +75,14 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
         proposeOrThrow(ctx, `move of ${task.spec.name}`, { type: 'slot.move', taskId: task.id, slot, to });
       if (cancel) return await move(state.node);
       if (!withoutData) [task, ...membersOf(peer.state(), task.spec.name)].forEach(expectDataGoesAlong);
+      if (activeVolume(peer.state(), dataSetOf(task.spec.name, slot)) !== undefined) {
+        // Saved memory is part of a backup, and this move restores none.
+        if (memory)
+          throw new TaskOrgError('refused', `${task.spec.name} has replicated volumes, so its memory cannot be moved`, {
+            hint: 'leave out --memory',
+          });
+        return await move(await replicatedMoveTarget(ctx, task, record, target));
+      }
       const ahead = await prefetchForMove(ctx, task, record, target);
       // The machine that runs it is told before the move stops it there.
       if (memory) await ctx.data.keepMemory(dataSetOf(task.spec.name, slot), state.node, AbortSignal.timeout(TELL_MS));

@@ -16,7 +16,7 @@ import type { TaskSpec } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
 import { withDefaultRetention } from './default-retention.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
-import { askPrimaries } from './replication-view.ts';
+import { askPrimaries, explainReplication } from './replication-view.ts';
 import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyView } from './schemas.ts';
 import { stopInOrder, untilGone } from './stop-task.ts';
 import { isThere } from './task-data.ts';
@@ -226,11 +226,13 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const l = await lookAtOne(task);
       const view = viewTask(l, task);
       const cause = (isStuck(task) ? viewWaiting(l, task)?.reason : undefined) ?? view.error;
+      const replication = explainReplication(l.replication, task, l.waiting.get(task.id)?.rejections ?? []);
       return {
         id: task.id,
         name: task.spec.name,
         now: cause ? `${view.state}: ${cause}` : view.state,
         rejections: (viewWaiting(l, task)?.rejections ?? []).map((r) => r.reason),
+        ...(replication.length > 0 && { replication }),
         decisions: viewDecisions(peer, task),
       };
     },

@@ -46,11 +46,15 @@ export const ReplicationView = Type.Object({
   copies: Type.Number({ description: 'copies wanted, including the primary' }),
   minCopies: Type.Number(),
   catchingUp: Type.Array(Type.Object({ node: Type.String(), percent: Type.Number() })),
+  connecting: Type.Array(Type.Object({ node: Type.String(), error: Type.String() }), {
+    description: 'copies without a connection to the primary, and why the last attempt failed',
+  }),
   reason: Type.String({ description: 'why it is degraded; otherwise empty' }),
   writesWaiting: Type.String({ description: 'why writes wait; empty if they are not known to' }),
   stalledMs: Type.Optional(Type.Number({ description: 'how long a write or flush has been waiting' })),
   error: Type.Optional(Type.String({ description: "a failure of the primary's disk; empty if there is none" })),
   differingPieces: Type.Optional(Type.Number({ description: 'pieces of 256 KiB that differ and are not repaired' })),
+  repairedPieces: Type.Optional(Type.Number({ description: 'since the primary opened the volume' })),
   sizeBytes: Type.Optional(Type.Number({ description: 'of the file system' })),
   usedBytes: Type.Optional(Type.Number()),
 });
@@ -163,7 +167,7 @@ export const LossView = Type.Object({
   rejections: Type.Array(Type.String({ description: 'machine: why it will not do' })),
   data: Type.String({
     description:
-      'none | ready | held (there already) | elsewhere (fetched first) | only-there (on the lost machine alone)',
+      'none | ready | held (there already) | elsewhere (fetched first) | only-there (on the lost machine alone) | in-sync (another in-sync copy has every write) | backup-only (no in-sync copy would be left)',
   }),
   recoveryPointAt: Nullable(Type.Number()),
   expectedMs: Nullable(Type.Number()),

@@ -202,6 +202,7 @@ export const WhyView = Type.Object({
   name: Type.String(),
   now: Type.String({ description: 'state, and its error if any' }),
   rejections: Type.Array(Type.String({ description: 'machine: why it will not do' })),
+  replication: Type.Optional(Type.Array(Type.String(), { description: 'the state of its replicated volumes' })),
   decisions: Type.Array(DecisionView),
 });
 export type WhyView = Static<typeof WhyView>;

@@ -1,6 +1,13 @@
-import { copiesHeld, DEFAULT_COPIES, expectedRecoveryMs, runsOn } from '../../core/backup/recovery-estimate.ts';
+import {
+  copiesHeld,
+  DEFAULT_COPIES,
+  expectedRecoveryMs,
+  recoveryMs,
+  runsOn,
+} from '../../core/backup/recovery-estimate.ts';
 import type { WhatIfView } from '../../core/master/what-if.ts';
 import type { Peer } from '../../core/peer/peer.ts';
+import { activeVolume } from '../../core/state/replicated-volumes.ts';
 import type { PeerDriver } from '../../driver/peer-driver.ts';
 import { checkFailure } from '../../model/backup-checks.ts';
 import { type DataSetId, type DataSetRecord, dataSetOf, newestBackup } from '../../model/backups.ts';
@@ -33,6 +40,18 @@ const checksOf = (comparedAt: number | null, comparedError: string, held: NonNul
   ...(held.length > 0 && { held }),
 });
 
+/** A replicated volume is not restored: another in-sync copy takes over, or the task waits. */
+function recoveryMsOf(
+  peer: Sight,
+  set: DataSetId,
+  known: DataSetRecord | undefined,
+  exclusive: boolean,
+): number | null {
+  const volume = activeVolume(peer.state(), set);
+  if (volume === undefined) return expectedRecoveryMs(known, exclusive);
+  return volume.inSync.filter(isThere(peer)).length < 2 ? null : recoveryMs(exclusive, 'ready', 0, known);
+}
+
 /** `task` undefined: it was removed. */
 export function viewSlotData(
   peer: Sight,
@@ -58,7 +77,7 @@ export function viewSlotData(
     ),
     drilledAt: known?.drilled?.at ?? null,
     drilledError: known?.drilled?.error ?? '',
-    recoveryMs: expectedRecoveryMs(known, task !== undefined && isExclusive(task.spec)),
+    recoveryMs: recoveryMsOf(peer, set, known, task !== undefined && isExclusive(task.spec)),
     branches: known?.branches.length ?? 0,
     error: look?.error ?? '',
   };

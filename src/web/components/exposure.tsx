@@ -1,3 +1,4 @@
+import { replicationProblems, taskLosesNothing, worstReplication } from '../../services/api/replication-text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import type { WhatIfView } from '../../services/api/schemas-data.ts';
 import { age, duration } from '../format.ts';
@@ -8,8 +9,15 @@ import { Link, Loaded, Notice, type Tone } from './layout.tsx';
 import { Table } from './table.tsx';
 
 /** What a task loses if its machine dies now. */
-export function exposureOf({ data, unprotected = [], group, state }: TaskView): { tone: Tone; text: string } {
+export function exposureOf(task: TaskView): { tone: Tone; text: string } {
+  const { data, unprotected = [], group, state } = task;
+  const replication = worstReplication(task);
   if (unprotected.length > 0) return { tone: 'bad', text: `all of ${unprotected.join(', ')}: no backup` };
+  if (taskLosesNothing(task)) {
+    const problem = task.slots.flatMap((slot) => (slot.replication ? replicationProblems(slot.replication) : []))[0];
+    const caveat = problem ?? data?.error;
+    return caveat ? { tone: 'warn', text: `nothing; ${caveat}` } : { tone: 'good', text: 'nothing' };
+  }
   if (!data) return { tone: 'plain', text: group ? `see ${group}` : 'no volumes' };
   if (data.recoveryPointAt === null || data.copies === 0)
     return { tone: 'bad', text: 'everything: no backup elsewhere' };
@@ -17,6 +25,7 @@ export function exposureOf({ data, unprotected = [], group, state }: TaskView): 
     state === 'stopped' || state === 'finished'
       ? `backed up ${age(data.recoveryPointAt)} ago`
       : `last ${age(data.recoveryPointAt)} of writes`;
+  if (replication) return { tone: 'warn', text: `${text}: no second copy is in sync` };
   return data.error ? { tone: 'warn', text: `${text}: ${data.error}` } : { tone: 'good', text };
 }
 
@@ -47,6 +56,7 @@ export function WhatIf({ node }: { node: string }) {
               'Would lose': (loss) => {
                 if (loss.data === 'only-there')
                   return <span class="tinted bad">everything: its data is only there</span>;
+                if (loss.data === 'in-sync') return <span class="tinted good">nothing</span>;
                 const task = tasks.find(({ name }) => name === loss.task);
                 return task && <Exposure task={task} />;
               },

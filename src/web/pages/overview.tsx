@@ -1,9 +1,11 @@
 import type { Failover } from '../../features/web/client.ts';
 import type { NodeLoad } from '../../model/facts.ts';
+import { taskLosesNothing, worstReplication } from '../../services/api/replication-text.ts';
 import type { NodeView, SlotView, TaskView } from '../../services/api/schemas.ts';
 import { Exposure, exposureOf, WhatIf } from '../components/exposure.tsx';
 import { Choice } from '../components/forms.tsx';
 import { Badge, Card, Heading, Link, Meter, Notice, Stat, toneOf } from '../components/layout.tsx';
+import { ReplicationBadge } from '../components/replication.tsx';
 import { Table } from '../components/table.tsx';
 import { age, ago, bytes, count, duration } from '../format.ts';
 import { useCluster } from '../state/cluster.ts';
@@ -118,8 +120,15 @@ function Losses() {
           columns={{
             Task: (task) => <a href={href('tasks', task.name, 'backups')}>{task.name}</a>,
             'Would lose': (task) => <Exposure task={task} />,
-            Copies: ({ data }) => (data ? `${data.copies} of ${data.copiesWanted}` : 'none'),
-            'Back in': ({ data }) => (hasSpare ? duration(data?.copies ? data.recoveryMs : null) : 'needs quorum'),
+            Copies: (task) => {
+              const view = worstReplication(task);
+              if (view) return <ReplicationBadge view={view} />;
+              return task.data ? `${task.data.copies} of ${task.data.copiesWanted}` : 'none';
+            },
+            'Back in': (task) =>
+              hasSpare
+                ? duration(task.data?.copies || taskLosesNothing(task) ? task.data?.recoveryMs : null)
+                : 'needs quorum',
           }}
         />
       ) : (
@@ -134,7 +143,9 @@ function Summary({ active }: { active: readonly TaskView[] }) {
   const alive = nodes.filter(({ status }) => status === 'alive').length;
   const running = active.filter(({ state }) => state === 'running').length;
   const exposed = tasks.filter((task) => exposureOf(task).tone === 'bad').length;
-  const oldest = Math.min(...active.map(({ data }) => data?.recoveryPointAt ?? Infinity));
+  const unreplicated = active.filter((task) => !taskLosesNothing(task));
+  const whyNone = unreplicated.length < active.length ? 'every volume in use is replicated' : 'no volume is in use';
+  const oldest = Math.min(...unreplicated.map(({ data }) => data?.recoveryPointAt ?? Infinity));
   const master = nodes.find(({ role }) => role === 'master');
   return (
     <div class="stats">
@@ -157,7 +168,7 @@ function Summary({ active }: { active: readonly TaskView[] }) {
         </Stat>
       ) : (
         <Stat label="Data at risk" value={oldest === Infinity ? 'None' : age(oldest)}>
-          {oldest === Infinity ? 'no volume is in use' : 'of writes, at most'}
+          {oldest === Infinity ? whyNone : 'of writes, at most'}
         </Stat>
       )}
     </div>

@@ -4,6 +4,7 @@ import type { BackupView } from '../../services/api/schemas-data.ts';
 import { Exposure } from '../components/exposure.tsx';
 import { Action, Check } from '../components/forms.tsx';
 import { Badge, Card, Facts, Loaded } from '../components/layout.tsx';
+import { Replication } from '../components/replication.tsx';
 import { Table } from '../components/table.tsx';
 import { ago, bytes, count, dateTime, NONE } from '../format.ts';
 import { call, v1 } from '../state/api.ts';
@@ -22,7 +23,14 @@ const Restore = ({ backup }: { backup: BackupView }) => (
   </Action>
 );
 
-export function Backups({ task }: { task: TaskView }) {
+export const Backups = ({ task }: { task: TaskView }) => (
+  <>
+    <Replication task={task} />
+    <BackupList task={task} />
+  </>
+);
+
+function BackupList({ task }: { task: TaskView }) {
   const owner = task.group ?? task.name;
   const query = useQuery<{ items: BackupView[] }>(v1`/backups?task=${owner}`);
   const { data } = task;

@@ -1,7 +1,9 @@
+import { worstReplication } from '../../services/api/replication-text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import { Exposure } from '../components/exposure.tsx';
 import { Choice, Search } from '../components/forms.tsx';
 import { Badge, Card, Heading, Link } from '../components/layout.tsx';
+import { ReplicationBadge } from '../components/replication.tsx';
 import { Table } from '../components/table.tsx';
 import { ago, count, matches, NONE } from '../format.ts';
 import { useCluster } from '../state/cluster.ts';
@@ -47,6 +49,12 @@ export function TaskList({ tasks }: { tasks: readonly TaskView[] }) {
           Image: (task) => task.image || task.runtime,
           Replicas: ({ slots }) => `${slots.filter((slot) => slot.state === 'running').length} of ${slots.length}`,
           Machines: (task) => task.node.replaceAll(',', ', ') || NONE,
+          ...(tasks.some(worstReplication) && {
+            Replication: (task: TaskView) => {
+              const view = worstReplication(task);
+              return view ? <ReplicationBadge view={view} /> : NONE;
+            },
+          }),
           'Would lose': (task) => <Exposure task={task} />,
           Started: (task) => ago(task.startedAt),
         }}

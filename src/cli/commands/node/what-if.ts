@@ -12,6 +12,8 @@ const DATA: Readonly<Record<string, string>> = {
   held: 'is there',
   elsewhere: 'fetched first',
   'only-there': 'ON THIS MACHINE ALONE',
+  'in-sync': 'in sync',
+  'backup-only': 'NO IN-SYNC COPY',
 };
 
 interface Options {
@@ -20,6 +22,19 @@ interface Options {
 }
 
 const name = (l: LossView): string => `${l.task}.${l.slot}`;
+
+const isReplicated = ({ data }: LossView): boolean => data === 'in-sync' || data === 'backup-only';
+
+function asOf({ data, recoveryPointAt }: LossView): string {
+  if (data === 'none') return '-';
+  return data === 'in-sync' ? 'now' : age(recoveryPointAt) || 'never backed up';
+}
+
+function wouldLose({ data }: LossView): string {
+  if (data === 'none') return '-';
+  if (data === 'in-sync') return 'nothing';
+  return data === 'only-there' ? 'everything' : 'writes since the backup';
+}
 
 export function whatIfCommand(program: Command): void {
   const command = program
@@ -58,7 +73,8 @@ function printLosses(found: WhatIfView, { format, stack }: Options): void {
         { title: 'WOULD RUN ON', value: (l) => l.runsOn ?? 'nowhere' },
         { title: 'AFTER', value: (l) => (l.expectedMs === null ? '-' : `${(l.expectedMs / 1000).toFixed(0)} s`) },
         { title: 'ITS DATA', value: (l) => DATA[l.data] ?? l.data },
-        { title: 'AS OF', value: (l) => (l.data === 'none' ? '-' : age(l.recoveryPointAt) || 'never backed up') },
+        { title: 'AS OF', value: asOf },
+        ...(found.items.some(isReplicated) ? [{ title: 'WOULD LOSE', value: wouldLose }] : []),
         { title: 'WHY', value: (l) => l.reason },
       ],
       found.items,

@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { summarizeReplication, taskLosesNothing, worstReplication } from '../../../services/api/replication-text.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
 import {
@@ -12,6 +13,7 @@ import {
 } from '../../../terminal/output.ts';
 import { warnOfBackups } from './backup-warnings.ts';
 import { warnOfBranches } from './branch-warnings.ts';
+import { warnOfReplication } from './replication-warnings.ts';
 
 const addressPrefix = (ip: string | undefined): string =>
   ip === undefined ? '' : ip.includes(':') ? `[${ip}]:` : `${ip}:`;
@@ -32,8 +34,18 @@ function verifiedOf({ data }: TaskView): string {
   return data.comparedAt === undefined ? `${age(data.verifiedAt)} (restore only)` : age(data.verifiedAt);
 }
 
+function recoveryPointOf(task: TaskView): string {
+  if (task.data === null) return '';
+  return taskLosesNothing(task) ? 'now' : age(task.data.recoveryPointAt) || 'none yet';
+}
+
+function replicationOf(task: TaskView): string {
+  const worst = worstReplication(task);
+  return worst === undefined ? '' : summarizeReplication(worst);
+}
+
 const DATA_COLUMNS: readonly Column<TaskView>[] = [
-  { title: 'RECOVERY POINT', value: ({ data }) => (data === null ? '' : age(data.recoveryPointAt) || 'none yet') },
+  { title: 'RECOVERY POINT', value: recoveryPointOf },
   { title: 'COPIES', value: ({ data }) => (data === null ? '' : `${data.copies}/${data.copiesWanted}`) },
   { title: 'VERIFIED', value: verifiedOf },
   {
@@ -91,6 +103,7 @@ export function psCommand(program: Command): void {
         { title: 'STARTED', value: (t) => age(t.startedAt) },
         { title: 'GENERATION', value: (t) => t.generation },
         ...(listing.items.some(updateOf) ? [{ title: 'UPDATE', value: updateOf }] : []),
+        ...(listing.items.some(replicationOf) ? [{ title: 'REPLICATION', value: replicationOf }] : []),
         ...(listing.items.some((t) => t.data !== null) ? DATA_COLUMNS : []),
         ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
         ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),
@@ -100,7 +113,10 @@ export function psCommand(program: Command): void {
       (t) => t.id,
       options,
     );
-    if (!options.quiet && options.format !== 'json') warnOfBackups(applyFilters(listing.items, options.filter));
-    if (!options.quiet && options.format !== 'json') warnOfBranches(applyFilters(listing.items, options.filter));
+    if (options.quiet || options.format === 'json') return;
+    const shown = applyFilters(listing.items, options.filter);
+    warnOfReplication(shown);
+    warnOfBackups(shown);
+    warnOfBranches(shown);
   });
 }

@@ -14,6 +14,7 @@ export function whyCommand(program: Command): void {
     if (options.format === 'json') return print(JSON.stringify(why));
     print(`${why.name}: ${why.now}`);
     for (const r of why.rejections) print(`  - ${r}`);
+    for (const line of why.replication ?? []) print(line);
     for (const d of why.decisions) {
       print(
         `${time(d.at)}  #${d.index}  ${d.what}${d.node ? ` ${d.what === 'assigned' ? 'to' : 'on'} ${d.node}` : ''}${d.generation ? `, generation ${d.generation}` : ''} (${d.slot < 0 ? 'whole task' : `slot ${d.slot}`}), by ${d.by}`,

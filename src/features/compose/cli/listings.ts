@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import { hasCode } from '../../../model/errors.ts';
+import { summarizeReplication } from '../../../services/api/replication-text.ts';
 import type { SlotView } from '../../../services/api/schemas.ts';
 import { clientAction, listOptions } from '../../../terminal/command.ts';
 import {
@@ -26,6 +27,11 @@ const RESTORED: Column<Pick<SlotView, 'restore'>> = {
     if (missingSeconds === null) return backup === null ? from : `${from}, later writes missing`;
     return `${from}, ${missingSeconds === 0 ? 'nothing' : `up to ${missingSeconds} s`} missing`;
   },
+};
+
+const REPLICATION: Column<Pick<SlotView, 'replication'>> = {
+  title: 'REPLICATION',
+  value: ({ replication }) => (replication ? summarizeReplication(replication) : ''),
 };
 
 export function psCommand(compose: Command): void {
@@ -64,6 +70,7 @@ export function psCommand(compose: Command): void {
         { title: 'STATE', value: stateWithHealth },
         { title: 'STARTED', value: ({ startedAt }) => age(startedAt) },
         { title: 'PORTS', value: (row) => portsOf(row).join(', '), width: 40 },
+        ...(items.some(({ replication }) => replication) ? [REPLICATION] : []),
         ...(items.some(({ restore }) => restore) ? [RESTORED] : []),
         { title: 'ERROR', value: ({ error }) => error, width: 60 },
       ],

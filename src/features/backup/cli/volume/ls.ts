@@ -1,10 +1,15 @@
 import type { Command } from 'commander';
+import { losesNothing, replicationProblems, summarizeReplication } from '../../../../services/api/replication-text.ts';
 import type { VolumeView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples, listOptions } from '../../../../terminal/command.ts';
 import { age, bytes, type Listing, type ListOptions, print, printList } from '../../../../terminal/output.ts';
 import { copiesOf } from '../backup/ls.ts';
 
 const trial = (at: number | null, error: string): string => (error === '' ? age(at) : `FAILED ${age(at)}`);
+
+const replicationOf = ({ replication }: VolumeView): string => (replication ? summarizeReplication(replication) : '');
+const errorOf = ({ replication, error }: VolumeView): string =>
+  [...(replication ? replicationProblems(replication) : []), error].filter((one) => one !== '').join('; ');
 
 export function lsCommand(volume: Command): void {
   const ls = listOptions(volume.command('ls [task]').description('list the data of tasks, also of removed ones'));
@@ -14,19 +19,24 @@ export function lsCommand(volume: Command): void {
   );
   clientAction(ls, async (client, task: string | undefined, options: ListOptions) => {
     const query = task === undefined ? '' : `?task=${encodeURIComponent(task)}`;
+    const listing = await client.get<Listing<VolumeView>>(`/v1/volumes${query}`);
     printList(
-      await client.get<Listing<VolumeView>>(`/v1/volumes${query}`),
+      listing,
       [
         { title: 'DATA OF', value: (v) => v.id, width: 32 },
         { title: 'VOLUMES', value: (v) => v.volumes.map((m) => `${m.name}:${m.path}`).join(','), width: 36 },
         { title: 'NODE', value: (v) => v.node ?? (v.removed ? '(task removed)' : '-'), width: 24 },
         { title: 'SIZE', value: (v) => bytes(v.sizeBytes) },
-        { title: 'RECOVERY POINT', value: (v) => age(v.recoveryPointAt) || 'none' },
+        ...(listing.items.some(replicationOf) ? [{ title: 'REPLICATION', value: replicationOf }] : []),
+        {
+          title: 'RECOVERY POINT',
+          value: (v) => (losesNothing(v.replication) ? 'now' : age(v.recoveryPointAt) || 'none'),
+        },
         { title: 'COPIES', value: copiesOf },
         { title: 'BRANCHES', value: (v) => String(v.branches) },
         { title: 'VERIFIED', value: (v) => trial(v.verifiedAt, v.verifiedError || (v.comparedError ?? '')) },
         { title: 'DRILLED', value: (v) => trial(v.drilledAt, v.drilledError) },
-        { title: 'ERROR', value: (v) => v.error, width: 48 },
+        { title: 'ERROR', value: errorOf, width: 48 },
       ],
       (v) => v.id,
       options,
