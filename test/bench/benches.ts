@@ -16,6 +16,7 @@ import { benchPartition } from './partition.ts';
 import { benchPage } from './page.ts';
 import { benchPause } from './pause.ts';
 import { benchRedis } from './redis.ts';
+import { benchReplication, REPLICATION_PARTS } from './replication.ts';
 import { benchRestore } from './restore.ts';
 import type { BenchReport } from './report.ts';
 import type { BenchContext } from './rig.ts';
@@ -27,7 +28,12 @@ import { benchTelemetry } from './telemetry.ts';
 /** Every measurement, by the name it is asked for. */
 export const BENCHES: ReadonlyMap<
   string,
-  { readonly about: string; readonly run: (context: BenchContext) => Promise<BenchReport>; readonly trials: number }
+  {
+    readonly about: string;
+    readonly run: (context: BenchContext) => Promise<BenchReport>;
+    readonly trials: number;
+    readonly parts?: readonly string[];
+  }
 > = new Map([
   [
     'recovery',
@@ -93,6 +99,15 @@ export const BENCHES: ReadonlyMap<
   [
     'pause',
     { about: 'how long a task stands still for its backups, with 1 GB that it writes to', run: benchPause, trials: 30 },
+  ],
+  [
+    'replication',
+    {
+      about: "replicated volumes (against a plain volume, and PostgreSQL's synchronous standby)",
+      run: benchReplication,
+      trials: 3,
+      parts: REPLICATION_PARTS,
+    },
   ],
   [
     'network',

@@ -12,6 +12,8 @@ ${[...BENCHES].map(([name, { about }]) => `  ${name.padEnd(16)} ${about}`).join(
   --reference-trials N      how often the reference (default: as often as ours)
   --hosts N                 instead of the bench's own number
   --only ours|reference     one side alone
+  --parts A,B               of replication: ${BENCHES.get('replication')?.parts?.join(', ')} (default: all)
+  --scale FACTOR            of replication's sizes and durations, such as 0.1 for a first look (default: 1)
   --dir DIR                 the hosts' disks (default: ${DEFAULT_DIR})
   --prefix NAME             of the hosts; benches side by side need different ones, and subnets (default: ${DEFAULT_PREFIX})
   --subnet CIDR             default ${DEFAULT_SUBNET}
@@ -26,6 +28,8 @@ async function main(argv: readonly string[]): Promise<number> {
     'reference-trials': { type: 'string' },
     hosts: { type: 'string' },
     only: { type: 'string' },
+    parts: { type: 'string' },
+    scale: { type: 'string' },
     dir: { type: 'string' },
     prefix: { type: 'string', default: DEFAULT_PREFIX },
     subnet: { type: 'string', default: DEFAULT_SUBNET },
@@ -41,6 +45,16 @@ async function main(argv: readonly string[]): Promise<number> {
   if (values.only !== undefined && values.only !== 'ours' && values.only !== 'reference')
     throw new Error(`--only is ours or reference, not '${values.only}'`);
   const sides: ReadonlySet<Side> = new Set(values.only === undefined ? ['ours', 'reference'] : [values.only]);
+  const parts = values.parts?.split(',') ?? null;
+  const scale = Number(values.scale ?? 1);
+  if (!(scale > 0 && scale <= 100)) throw new Error(`--scale is a number above 0 and up to 100, not '${values.scale}'`);
+  for (const name of positionals) {
+    const known = BENCHES.get(name)?.parts;
+    if (known === undefined && (values.parts ?? values.scale) !== undefined)
+      throw new Error(`${name} takes neither --parts nor --scale`);
+    if (parts?.some((part) => !known?.includes(part)))
+      throw new Error(`--parts of ${name} are ${known?.join(', ')}, not '${values.parts}'`);
+  }
   const reports = [];
   for (const name of positionals) {
     const bench = BENCHES.get(name);
@@ -52,6 +66,8 @@ async function main(argv: readonly string[]): Promise<number> {
       trials,
       referenceTrials: count('reference-trials', values['reference-trials']) ?? trials,
       hosts: count('hosts', values.hosts) ?? null,
+      parts,
+      scale,
       dir: values.dir ?? DEFAULT_DIR,
       prefix: values.prefix,
       subnet: values.subnet,

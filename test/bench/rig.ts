@@ -13,6 +13,10 @@ export interface BenchContext {
   readonly referenceTrials: number;
   /** Null: the bench's own default. */
   readonly hosts: number | null;
+  /** Of a bench that has parts. Null: all. */
+  readonly parts: readonly string[] | null;
+  /** Factor for the sizes and durations of a bench that has parts. */
+  readonly scale: number;
   readonly dir: string;
   /** Of the hosts' names, and their network: the same prefix means the same hosts. */
   readonly prefix: string;

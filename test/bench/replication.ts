@@ -1,0 +1,50 @@
+import { mkdirSync } from 'node:fs';
+import { OurCluster } from './ours.ts';
+import { BACKUP_EVERY, type PartReport, ReplicationCluster } from './replication-cluster.ts';
+import { measureFailover, requireDiskForFailover } from './replication-failover.ts';
+import { measureFiles } from './replication-files.ts';
+import { measureFootprint } from './replication-footprint.ts';
+import { measurePgbench } from './replication-postgres.ts';
+import type { BenchReport } from './report.ts';
+import { type BenchContext, onHosts } from './rig.ts';
+
+const PARTS = [
+  { name: 'pgbench', measure: measurePgbench, hasReference: true },
+  { name: 'files', measure: measureFiles, hasReference: true },
+  { name: 'footprint', measure: measureFootprint, hasReference: false },
+  { name: 'failover', measure: measureFailover, hasReference: false },
+];
+export const REPLICATION_PARTS = PARTS.map(({ name }) => name);
+
+export async function benchReplication(context: BenchContext): Promise<BenchReport> {
+  const parts = PARTS.filter(
+    ({ name, hasReference }) => (context.parts?.includes(name) ?? true) && (hasReference || context.sides.has('ours')),
+  );
+  mkdirSync(context.dir, { recursive: true });
+  if (parts.some(({ name }) => name === 'failover')) requireDiskForFailover(context);
+  return await onHosts(context, 3, true, async (lab, all) => {
+    const peers = new OurCluster(lab, all);
+    try {
+      await peers.form();
+      const cluster = new ReplicationCluster(context, lab, peers, await peers.lastingMaster());
+      const reports: PartReport[] = [];
+      for (const { name, measure } of parts) {
+        const start = performance.now();
+        reports.push(await measure(cluster));
+        await cluster.removeTasks();
+        context.log(`${name} took ${Math.round((performance.now() - start) / 1000)} s`);
+      }
+      return {
+        name: 'replication',
+        setting: [
+          `3 hosts that share one disk: the master runs the clients, two workers the tasks; backups every ${BACKUP_EVERY}`,
+          ...reports.flatMap(({ setting }) => setting),
+        ],
+        series: reports.flatMap(({ series }) => series),
+        comparisons: [...reports.flatMap(({ comparisons }) => comparisons), cluster.discardedSamples()],
+      };
+    } finally {
+      peers.close();
+    }
+  });
+}
