@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { namedDataDir } from '../../../src/cli/peer-data-dir.ts';
 import { checkDisk, checkPorts, checkTools } from '../../../src/features/install/service.ts';
-import { judgeEngine } from '../../../src/features/install/model.ts';
+import { judgeEngine, judgeReplication } from '../../../src/features/install/model.ts';
 import { renderUnit, UNIT } from '../../../src/features/install/unit.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
@@ -58,6 +58,21 @@ it('doctor finds a taken port, a missing tool and an unusable directory', async 
   expect(port).toMatchObject({ status: 'error', detail: expect.stringContaining('EADDRINUSE') });
   expect(checkTools(dir).map(({ remedy }) => remedy)).toContain('install the package nftables');
   expect(checkDisk(join(import.meta.filename, 'data')).status).toBe('error');
+});
+
+it('doctor checks the replication port, and only notes what replicated volumes lack', async () => {
+  const server = createServer().listen(0, '127.0.0.1');
+  onTestFinished(() => void server.close());
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  expect(await checkPorts([`/ip4/127.0.0.1/tcp/${port - 3}`], false)).toContainEqual(
+    expect.objectContaining({ status: 'warning', detail: expect.stringContaining(`:${port} `) }),
+  );
+  expect(judgeReplication([]).status).toBe('ok');
+  expect(judgeReplication(['/dev/fuse (modprobe fuse)'])).toMatchObject({
+    status: 'note',
+    detail: 'replicated volumes need /dev/fuse (modprobe fuse)',
+  });
 });
 
 it('dataDir in a settings file applies, unless that would abandon an existing peer', async () => {

@@ -1,8 +1,14 @@
 import { expect, it } from 'vitest';
-import { branchAlerts, machineAlerts, taskAlerts } from '../../../src/features/webhooks/conditions.ts';
+import {
+  branchAlerts,
+  machineAlerts,
+  replicationAlerts,
+  taskAlerts,
+} from '../../../src/features/webhooks/conditions.ts';
 import { AlertTracker } from '../../../src/features/webhooks/core-tracker.ts';
 import type { DataSetRecord } from '../../../src/model/backups.ts';
 import type { TaskView } from '../../../src/services/api/schemas.ts';
+import { copyStatus, N1, N2, N3, replicatedCluster } from '../../fixtures/replicated-cluster.ts';
 
 const lost = machineAlerts({ name: 'a', status: 'dead' });
 const task = (state: string, name = 'db') =>
@@ -36,4 +42,30 @@ it('reports a lost machine among any number of failing tasks', () => {
   const due = new AlertTracker().step([...failing, ...lost], new Map(), 0);
   expect(due).toHaveLength(257);
   expect(due.at(-1)?.alert.type).toBe('machine.lost');
+});
+
+const ofVolume = (options: Parameters<typeof replicatedCluster>[0]) =>
+  replicationAlerts(replicatedCluster(options).taskView());
+
+it('reports a volume that stays degraded, and resolves that only once it is in sync', () => {
+  const degraded = ofVolume({ inSync: [N1], dead: [N2, N3] });
+  const tracker = new AlertTracker();
+  expect([0, 59_000].flatMap((now) => tracker.step(degraded, new Map(), now))).toEqual([]);
+  const message = 'volume db.0: 1 of 2 copies are in sync; no spare machine can hold a copy';
+  expect(tracker.step(degraded, new Map(), 60_000)).toMatchObject([{ status: 'firing', alert: { message } }]);
+  const open = new Map(degraded.map((alert) => [alert.key, alert]));
+  const catchingUp = ofVolume({ inSync: [N1], status: { copies: [copyStatus(N2)] } });
+  expect([70_000, 200_000].flatMap((now) => tracker.step(catchingUp, open, now))).toEqual([]);
+  expect([210_000, 240_000].flatMap((now) => tracker.step(ofVolume({}), open, now))).toMatchObject([
+    { status: 'resolved', alert: { key: 'replication.degraded/db.0' } },
+  ]);
+});
+
+it('reports differing copies and disk errors at once, and writes that keep waiting', () => {
+  const alerts = ofVolume({ status: { stalledMs: 1000, differingPieces: 1, error: 'disk full' } });
+  const tracker = new AlertTracker();
+  const dueAt = (now: number) => tracker.step(alerts, new Map(), now).map(({ alert }) => alert.type);
+  expect(dueAt(0)).toEqual(['replication.error', 'replication.mismatch']);
+  expect(dueAt(10_000)).toContain('replication.stalled');
+  expect(ofVolume({ inSync: null })).toEqual([]);
 });

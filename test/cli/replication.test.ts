@@ -1,0 +1,55 @@
+import { Command } from 'commander';
+import { afterEach, expect, test, vi } from 'vitest';
+import { whatIfCommand } from '../../src/cli/commands/node/what-if.ts';
+import { psCommand } from '../../src/cli/commands/task/ps.ts';
+import { ApiClient } from '../../src/client/api-client.ts';
+import { whatIf } from '../../src/core/master/what-if.ts';
+import { lsCommand } from '../../src/features/backup/cli/volume/ls.ts';
+import { allSlotData, viewVolume, viewWhatIf } from '../../src/services/api/views-data.ts';
+import { copyStatus, N1, N2, N3, replicatedCluster } from '../fixtures/replicated-cluster.ts';
+
+afterEach(() => void vi.restoreAllMocks());
+
+/** Runs a listing against made-up records. Returns its first row by column title, and its warnings. */
+async function list(args: string[], options?: Parameters<typeof replicatedCluster>[0]) {
+  const { driver, view, statuses, taskView } = replicatedCluster(options);
+  const { peer } = driver;
+  const answers: Record<string, unknown> = {
+    '/v1/tasks?all=false': { items: [taskView()] },
+    '/v1/volumes': { items: allSlotData(peer).map((slot) => viewVolume(peer, new Map(), statuses, slot)) },
+    '/v1/nodes/n1/what-if': viewWhatIf(peer, new Map(), 'n1', whatIf(view, N1)),
+  };
+  vi.spyOn(ApiClient.prototype, 'get').mockImplementation(async (path) => answers[path]);
+  const [stdout, stderr] = [process.stdout, process.stderr].map((to) => vi.spyOn(to, 'write').mockReturnValue(true));
+  const program = new Command().option('--host <host>', '', 'unix:/nonexistent/api.sock');
+  for (const add of [psCommand, lsCommand, whatIfCommand]) add(program);
+  await program.parseAsync(args, { from: 'user' });
+  const [out = '', warnings] = [stdout, stderr].map((spy) => spy?.mock.calls.map(([text]) => text).join(''));
+  vi.restoreAllMocks();
+  const [header = '', line = ''] = out.split('\n');
+  const titles = [...header.matchAll(/\S+( \S+)*/g)];
+  const cells = titles.map((title, i) => [title[0], line.slice(title.index, titles[i + 1]?.index).trim()]);
+  return { row: Object.fromEntries(cells), warnings };
+}
+
+test.each(['ps', 'ls'])('%s shows the age of the backup only while writes since then are at risk', async (verb) => {
+  expect((await list([verb])).row).toMatchObject({ REPLICATION: 'in sync 2/2', 'RECOVERY POINT': 'now' });
+  expect((await list([verb], { inSync: [N1], status: { copies: [copyStatus(N2)] } })).row).toMatchObject({
+    REPLICATION: 'catching up 1/2 (n2 40%)',
+    'RECOVERY POINT': expect.stringMatching(/\d/),
+  });
+});
+
+test('ps says why a volume is degraded', async () => {
+  expect((await list(['ps'], { dead: [N2, N3] })).warnings).toContain(
+    'warning: volume db.0: degraded: n2 is not alive; no spare machine can hold a copy',
+  );
+});
+
+test('what-if says what would be lost', async () => {
+  expect((await list(['what-if', 'n1'])).row).toMatchObject({ 'WOULD RUN ON': 'n2', 'WOULD LOSE': 'nothing' });
+  expect((await list(['what-if', 'n1'], { dead: [N2] })).row).toMatchObject({
+    'WOULD RUN ON': 'nowhere',
+    'WOULD LOSE': 'writes since the backup',
+  });
+});

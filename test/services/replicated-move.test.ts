@@ -1,0 +1,48 @@
+import Fastify from 'fastify';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import type { ApiContext } from '../../src/services/api/context.ts';
+import { moveRoutes } from '../../src/services/api/routes-moves.ts';
+import { copyStatus, N1, N2, N3, replicatedCluster } from '../fixtures/replicated-cluster.ts';
+
+/** Returns the target that is proposed, or the refusal. A prefetch would begin with a backup. */
+async function migrate(body: object, options?: Parameters<typeof replicatedCluster>[0]) {
+  const { driver, statuses } = replicatedCluster(options);
+  const propose = vi.fn().mockResolvedValue({ ok: true, result: { ok: true }, index: 1, copies: 3 });
+  const backUpNow = vi.fn();
+  const app = Fastify();
+  onTestFinished(() => app.close());
+  moveRoutes(app, {
+    driver: { ...driver, propose },
+    clock: { wall: () => 0, mono: () => 0 },
+    data: { backUpNow },
+    volumes: { statusesOn: async () => statuses },
+  } as unknown as ApiContext);
+  app.setErrorHandler((error: Error, _request, reply) => reply.code(418).send({ refused: error.message }));
+  const response = await app.inject({ method: 'POST', url: '/tasks/db/move', body });
+  expect(backUpNow).not.toHaveBeenCalled();
+  return response.statusCode === 200 ? { to: propose.mock.lastCall?.[0].to } : response.json();
+}
+
+it('leaves the choice among in-sync copies to the master', async () => {
+  expect(await migrate({})).toEqual({ to: null });
+});
+
+it('accepts a target that is not in sync yet', async () => {
+  expect(await migrate({ to: 'n3' })).toEqual({ to: N3 });
+});
+
+it('chooses a target when no in-sync copy can take the task, first one that is catching up', async () => {
+  expect(await migrate({}, { spec: { constraints: ['node.name!=n2'] } })).toEqual({ to: N3 });
+  for (const node of [N2, N3])
+    expect(await migrate({}, { inSync: [N1], status: { copies: [copyStatus(node)] } })).toEqual({ to: node });
+});
+
+it.each([
+  [{ to: 'n4' }, {}, 'n4: cannot hold replicated volumes'],
+  [{ to: 'n3' }, { spec: { constraints: ['node.name!=n3'] } }, 'n3: does not match'],
+  [{ to: 'n3' }, { dead: [N3] }, 'n3 is not available'],
+  [{}, { dead: [N2, N3] }, 'n4: cannot hold replicated volumes'],
+  [{ memory: true }, {}, 'its memory cannot be moved'],
+])('refuses %j in %j', async (body, options, reason) => {
+  expect(await migrate(body, options)).toEqual({ refused: expect.stringContaining(reason) });
+});

@@ -1,0 +1,154 @@
+import { readFileSync } from 'node:fs';
+import { describe, expect, it, vi } from 'vitest';
+import { createState } from '../../src/core/state/state.ts';
+import { describeRestore } from '../../src/model/restore-report.ts';
+import { replicationMetrics } from '../../src/services/api/replication-metrics.ts';
+import {
+  replicationProblems,
+  summarizeReplication,
+  taskLosesNothing,
+} from '../../src/services/api/replication-text.ts';
+import { askPrimaries, explainReplication } from '../../src/services/api/replication-view.ts';
+import type { ReplicationView } from '../../src/services/api/schemas-data.ts';
+import { choose, commit, desire, submit, taken } from '../core/state/fixtures.ts';
+import { copyStatus, N1, N2, N3, replicatedCluster } from '../fixtures/replicated-cluster.ts';
+
+type Options = Parameters<typeof replicatedCluster>[0];
+const shown = (options: Options) => replicatedCluster(options).taskView().slots[0]?.replication as ReplicationView;
+
+describe("a slot's replication", () => {
+  const refused = copyStatus(N2, { state: 'connecting', error: 'connection refused' });
+  it.each<[Options, string, string]>([
+    [{ inSync: null }, 'starting', ''],
+    [{}, 'in sync 2/2', ''],
+    [{ status: { copies: [copyStatus(N3)] } }, 'in sync 2/2 (n3 40%)', ''],
+    [{ inSync: [N1], status: { copies: [copyStatus(N2)] } }, 'catching up 1/2 (n2 40%)', ''],
+    [{ inSync: [N1], status: { copies: [copyStatus(N2, { state: 'streaming' })] } }, 'catching up 1/2 (n2 99%)', ''],
+    [{ inSync: [N1], status: { copies: [copyStatus(N2, { totalBytes: 0 })] } }, 'catching up 1/2 (n2 0%)', ''],
+    [{ inSync: [N1], status: { copies: [refused] } }, 'degraded 1/2', 'n2: connection refused'],
+    [{ inSync: [N1] }, 'degraded 1/2', 'no resync has been reported yet'],
+    [
+      { inSync: [N1], dead: [N2, N3], status: { copies: [copyStatus(N2)] } },
+      'degraded 1/2',
+      'no spare machine can hold a copy',
+    ],
+    [{ dead: [N1, N2] }, 'degraded 0/2', 'n1 is not alive; n2 is not alive; no in-sync copy is available'],
+  ])('%j is %s', (options, summary, reason) => {
+    const view = shown(options);
+    expect([summarizeReplication(view), view.reason]).toEqual([summary, reason]);
+  });
+
+  it('never counts a copy on a machine that is not alive, whatever the records and the primary say', () => {
+    for (const status of ['suspect', 'agent-down', 'dead', 'left']) {
+      const cluster = replicatedCluster({ status: { copies: [copyStatus(N2, { state: 'streaming' })] } });
+      expect(taskLosesNothing(cluster.taskView())).toBe(true);
+      cluster.members.set(N2, { status });
+      const task = cluster.taskView();
+      expect(task.slots[0]?.replication).toMatchObject({ state: 'degraded', primary: 'n1', inSync: ['n1'] });
+      expect([taskLosesNothing(task), task.data?.recoveryMs]).toEqual([false, null]);
+    }
+  });
+
+  it("ignores a dead primary's last status", () => {
+    const view = shown({ dead: [N1], status: { copies: [copyStatus(N3)], stalledMs: 5000 } });
+    expect(view).toMatchObject({ state: 'degraded', inSync: ['n2'], catchingUp: [], writesWaiting: '' });
+    expect(view).not.toHaveProperty('stalledMs');
+  });
+
+  it('names waiting writes, a disk error and differing pieces', () => {
+    expect(replicationProblems(shown({ status: {} }))).toEqual([]);
+    expect(replicationProblems(shown({ status: { stalledMs: 2500, error: 'disk full', differingPieces: 3 } }))).toEqual(
+      ['writes have been waiting for 3s', 'n1: disk full', 'its copies differ in 3 pieces'],
+    );
+    expect(shown({ dead: [N2], spec: { replication: { copies: 2, minCopies: 2 } } }).writesWaiting).toBe(
+      'writes wait: minCopies is 2, and 1 is in sync',
+    );
+  });
+
+  it('is shown for a stopped task and for the members of a group, and absent without replication', () => {
+    const cluster = replicatedCluster();
+    cluster.run(submit('app', { group: 'db', onPartition: 'stop' }));
+    cluster.run(submit('web'));
+    cluster.run(desire('db', 'stopped'));
+    for (const name of ['db', 'app'])
+      expect(cluster.taskView(name).slots[0]?.replication).toMatchObject({ state: 'in-sync', inSync: ['n1', 'n2'] });
+    expect(cluster.taskView('web').slots[0]).not.toHaveProperty('replication');
+  });
+
+  it('starts again when an operator chooses a backup', () => {
+    const cluster = replicatedCluster();
+    cluster.run(commit('db', 0, taken(2, 6, 2)));
+    cluster.run(desire('db', 'stopped'));
+    expect(cluster.run(choose('db', 0, 1)).result.ok).toBe(true);
+    expect(cluster.taskView().slots[0]?.replication).toMatchObject({ state: 'starting', inSync: [] });
+  });
+
+  it('expects no restore in the time to recover', () => {
+    expect(replicatedCluster().taskView().data?.recoveryMs).toBe(5000);
+    expect(replicatedCluster({ inSync: null }).taskView().data?.recoveryMs).toBeGreaterThan(100_000);
+  });
+});
+
+it('only live primaries are asked for their status', async () => {
+  const volumes = { statuses: () => [], statusesOn: vi.fn(async () => new Map()) };
+  await askPrimaries({ driver: replicatedCluster({ dead: [N1] }).driver, volumes });
+  await askPrimaries({ driver: replicatedCluster().driver, volumes });
+  expect(volumes.statusesOn.mock.calls).toEqual([[[N1]]]);
+});
+
+describe('why', () => {
+  const why = (options: Options, filters: string[] = []) => {
+    const cluster = replicatedCluster(options);
+    return explainReplication(
+      cluster.seen().replication,
+      cluster.task('db'),
+      filters.map((filter) => ({ filter })),
+    );
+  };
+  const wayOut = [
+    'volume db.0: its data is on n1, n2, and the task waits until it can run there',
+    'volume db.0: task-org backup restore db starts from the last backup instead, without later writes',
+  ];
+
+  it('says where the data is, and the way out, when no in-sync machine can take the task', () => {
+    expect(why({ dead: [N1, N2] }).slice(-2)).toEqual(wayOut);
+    expect(why({ dead: [N1] }, ['memory', 'in-sync copy']).slice(-2)).toEqual(wayOut);
+  });
+
+  it('suggests no restore during an ordinary failover or move', () => {
+    expect(why({ dead: [N1] }).join()).not.toContain('restore');
+    expect(why({}, ['in-sync copy'])).toEqual(['volume db.0: in sync 2/2, on n1, n2']);
+  });
+
+  it('reports that a replica continued from an in-sync copy', () => {
+    expect(describeRestore({ source: 'replica', backup: null, previousNode: N1, missingMs: 0 }, 'n1', false)).toBe(
+      'continued from an in-sync copy of its volumes; no acknowledged writes are missing',
+    );
+  });
+});
+
+describe('metrics', () => {
+  const sources = replicatedCluster({
+    dead: [N2],
+    status: { copies: [copyStatus(N3)], stalledMs: 1500, flushes: 7 },
+  }).seen().replication;
+
+  it('have the values of the records and the primary', async () => {
+    expect((await replicationMetrics(sources)).split('\n')).toEqual(
+      expect.arrayContaining([
+        'taskorg_volume_copies_in_sync{volume="db.0"} 1',
+        'taskorg_volume_copies_wanted{volume="db.0"} 2',
+        'taskorg_volume_resync_remaining_bytes{volume="db.0"} 60',
+        'taskorg_volume_stalled_seconds{volume="db.0"} 1.5',
+        'taskorg_volume_flushes_total{volume="db.0"} 7',
+      ]),
+    );
+  });
+
+  it('are those that the manual lists, and none without replicated volumes', async () => {
+    const exposed = (await replicationMetrics(sources)).match(/(?<=^# TYPE )\w+/gm);
+    const listed = readFileSync('docs/metrics.md', 'utf8').match(/taskorg_volume_\w+/g);
+    expect(exposed?.sort()).toEqual(listed?.sort());
+    expect(await replicationMetrics({ ...sources, state: createState() })).toBe('');
+  });
+});
