@@ -43,7 +43,12 @@ async function moveReplicated(percentAt: (seconds: number) => number, filter = '
     const rejections = [{ filter: 'target' }, { filter, reason: 'n3 does not fit' }];
     // The master changes meanwhile.
     const waiting = seconds > 14 && seconds < 16 ? null : { slots: [0], rejections };
-    return { name: 'db', desired: 'running', slots: [{ state: 'running', error: '', replication, ...place }], waiting };
+    return {
+      name: 'db',
+      desired: 'running',
+      slots: [{ slot: 0, state: 'running', error: '', replication, ...place }],
+      waiting,
+    };
   };
   const json = vi.fn().mockResolvedValue({});
   const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);

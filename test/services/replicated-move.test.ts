@@ -1,8 +1,12 @@
 import Fastify from 'fastify';
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { changeMembers } from '../../src/features/replication/core/commands.ts';
+import { planRebalance } from '../../src/features/rollout/core/rebalance.ts';
 import type { ApiContext } from '../../src/services/api/context.ts';
 import { moveRoutes } from '../../src/services/api/routes-moves.ts';
+import { assign, submit } from '../core/state/fixtures.ts';
 import { copyStatus, N1, N2, N3, replicatedCluster } from '../fixtures/replicated-cluster.ts';
+import { taskSpec } from '../model/fixtures.ts';
 
 /** Returns the target that is proposed, or the refusal. A prefetch would begin with a backup. */
 async function migrate(body: object, options?: Parameters<typeof replicatedCluster>[0]) {
@@ -17,7 +21,12 @@ async function migrate(body: object, options?: Parameters<typeof replicatedClust
     data: { backUpNow },
     volumes: { statusesOn: async () => statuses },
   } as unknown as ApiContext);
-  app.setErrorHandler((error: Error, _request, reply) => reply.code(418).send({ refused: error.message }));
+  app.setErrorHandler((error: Error, _request, reply) =>
+    reply
+      .code(409)
+      .type('application/json')
+      .send(JSON.stringify({ refused: error.message })),
+  );
   const response = await app.inject({ method: 'POST', url: '/tasks/db/move', body });
   expect(backUpNow).not.toHaveBeenCalled();
   return response.statusCode === 200 ? { to: propose.mock.lastCall?.[0].to } : response.json();
@@ -45,4 +54,30 @@ it.each([
   [{ memory: true }, {}, 'its memory cannot be moved'],
 ])('refuses %j in %j', async (body, options, reason) => {
   expect(await migrate(body, options)).toEqual({ refused: expect.stringContaining(reason) });
+});
+
+it('has the master look at the task again once the target is in sync', () => {
+  const { state } = replicatedCluster();
+  const change = { state, by: N1, puts: new Map(), events: [], tasks: new Set() };
+  const body = {
+    set: 'db.0',
+    id: 'a'.repeat(32),
+    term: 1,
+    revision: 1,
+    inSync: [N1, N2, N3],
+    checkpoint: 0,
+    reason: '',
+  };
+  expect(changeMembers.apply(change as never, body as never).ok).toBe(true);
+  expect([...change.tasks]).toEqual(['db']);
+});
+
+it('is planned by a rebalance only to an in-sync copy', () => {
+  const targets = (inSync: (typeof N1)[]) => {
+    const cluster = replicatedCluster({ inSync, spec: { restart: { ...taskSpec().restart, policy: 'always' } } });
+    cluster.run(submit('web', { runtime: 'process', constraints: ['node.name==n1'] }));
+    expect(cluster.run(assign('web', 0, 1, 'n1')).result.ok).toBe(true);
+    return planRebalance(cluster.view as never).map(({ to }) => to);
+  };
+  expect([targets([N1, N3]), targets([N1])]).toEqual([[N3], []]);
 });

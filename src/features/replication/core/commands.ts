@@ -38,6 +38,9 @@ function putMembers(c: Change, set: DataSetId, volume: VolumeRecord, inSync: rea
   const left = volume.inSync.filter((node) => !inSync.includes(node));
   const stale = [...volume.stale.filter((node) => !inSync.includes(node)), ...left].slice(-MAX_LISTED_COPIES);
   replicatedVolumes.put(c, set, { ...volume, revision: volume.revision + 1, inSync: [...inSync], stale });
+  // A move or a drain may be waiting for this copy, and the master looks only at tasks that have changed.
+  const owner = ownerOf(c.state, set);
+  if (owner !== undefined) c.tasks.add(owner.task.id);
   const copyOn = (node: NodeId): string => `${set}: the copy on ${peerName(c.state, node)}`;
   for (const node of left) addEvent(c, 'replication.dropped', set, `${copyOn(node)} is no longer in sync: ${reason}`);
   for (const node of inSync)
