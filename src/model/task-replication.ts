@@ -36,13 +36,14 @@ export function replicationIssues(spec: TaskSpec): FieldIssue[] {
   if (replication === undefined) return [];
   if (group !== undefined)
     return [{ path: 'replication', message: `set it on ${group}, which owns the volumes of the whole group` }];
+  if (spec.mode === 'global')
+    return [{ path: 'replication', message: "a global task's data stays on each machine; set replication to none" }];
   const { copies, minCopies } = replication;
   const extra = backup?.what?.findLast((part) => part !== 'volumes');
   const rules: [broken: boolean, path: string, message: string][] = [
     [backup === undefined, 'backup', `cannot be off for a replicated task; keep backups on, ${OR_NONE}`],
     [extra !== undefined, 'backup.what', `${extra} is not replicated, only volumes are; leave it out, ${OR_NONE}`],
     [spec.onPartition !== 'stop', 'onPartition', `a replicated task never runs twice; use stop, ${OR_NONE}`],
-    [spec.mode === 'global', 'mode', `a global task's data stays on each machine; leave out global, ${OR_NONE}`],
     [spec.autoRemove === true, 'autoRemove', `conflicts with replication; leave out autoRemove (--rm), ${OR_NONE}`],
     [
       minCopies > copies,

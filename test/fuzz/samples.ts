@@ -60,6 +60,7 @@ export const DOCUMENTS: readonly Readonly<Record<string, unknown>>[] = [
   },
   { name: 'tick', command: 'sh -c "while :; do date; sleep 1; done"', env: ['A=1', 'B='], restart: 'on-failure:3' },
   { name: 'log', command: ['true'], backup: '500ms' },
+  { name: 'orders', command: ['true'], replication: { mode: 'sync', copies: 3, minCopies: 2, size: '20GiB' } },
   {
     name: 'one',
     runtime: 'process',

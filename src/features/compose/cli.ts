@@ -1,4 +1,4 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { LIMITS } from '../../model/limits.ts';
 import { clientAction, collect, examples, formatOption, whole } from '../../terminal/command.ts';
 import { type ExecFlags, execInTask } from '../../terminal/exec.ts';
@@ -62,6 +62,12 @@ function upCommand(compose: Command): void {
     .option('--force-recreate', 'also replace unchanged containers')
     .option('--remove-orphans', 'remove services that are no longer in the file; their data stays')
     .option('--import-volumes', "fill new volumes from the local engine's volumes of this project")
+    .addOption(
+      new Option('--replication <mode>', 'for services with data and no setting of their own').choices([
+        'sync',
+        'none',
+      ]),
+    )
     .option('-y, --yes', "do not ask when a bind's data would no longer be mounted")
     .addOption(formatOption('table, or json'));
   clientAction(command, async (client, services: string[], flags: UpFlags) =>

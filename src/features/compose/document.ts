@@ -1,6 +1,7 @@
 import { resolve } from 'node:path';
 import { loadProject } from './loader/load-project.ts';
 import type { ComposeText, StackValue } from './schemas.ts';
+import { setProjectReplication } from './translate/replication.ts';
 import { type StackDraft, translateProject } from './translate/stack.ts';
 import { projectValues } from './translate/values.ts';
 
@@ -17,7 +18,7 @@ export interface TextStack extends StackDraft {
 }
 
 /** A stack from Compose text alone. Pure: it reads neither this machine's files nor its environment. Throws invalid_input. */
-export function stackFromText({ compose, env, name, profiles }: ComposeText): TextStack {
+export function stackFromText({ compose, env, name, profiles, replication }: ComposeText): TextStack {
   const files = new Map([
     ['/compose.yaml', compose],
     ['/.env', env],
@@ -31,6 +32,7 @@ export function stackFromText({ compose, env, name, profiles }: ComposeText): Te
     for (const mount of service.volumes ?? [])
       if (project.relativePaths.has(mount.source ?? '')) diagnostics.error(diagnostics.locate(mount), message);
   }
+  setProjectReplication(project, replication);
   const draft = translateProject(project);
   const values = projectValues(project, readFile, 'error');
   return {

@@ -49,6 +49,9 @@ export const ComposeText = Type.Object(
     env: Type.Optional(Type.String({ maxLength: 32 * 1024, description: 'the text of its .env file' })),
     name: Type.Optional(StackName),
     profiles: Names('profiles to enable'),
+    replication: Type.Optional(
+      Type.Enum(['sync', 'none'], { description: "replaces the project's x-task-org.replication" }),
+    ),
     ...DEPLOY_OPTIONS,
   },
   CLOSED,

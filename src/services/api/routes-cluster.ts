@@ -8,6 +8,7 @@ import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { RECORDS_VERSION } from '../../model/wire.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
+import { replicatesByDefault } from './default-replication.ts';
 import { errors, NodeParam, query } from './openapi.ts';
 import { hasMajorityWithout, isNeededForMajority, mayVote, quorumOf } from './quorum.ts';
 import { recoveryRoutes } from './routes-recovery.ts';
@@ -71,6 +72,7 @@ export function clusterRoutes(app: FastifyInstance, ctx: ApiContext): void {
           catchingUp: view.membership.voters.filter((v) => !mayVote(peer, v)).map((v) => nodeName(peer, v)),
           shrink: shrinksVoters(state.settings),
         },
+        ...(replicatesByDefault(state) && { defaultReplication: 'sync' }),
         commit: view.commit,
         applied: state.applied,
         peers: [...state.peers.keys()].map((id) => ({

@@ -3,6 +3,7 @@ import { Type } from 'typebox';
 import { SHRINK_VOTERS_SETTING } from '../../core/consensus/voters.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
+import { expectReplicationSupported, REPLICATION_SETTING } from './default-replication.ts';
 import { errors } from './openapi.ts';
 import { ChangeView } from './schemas.ts';
 
@@ -19,24 +20,32 @@ const Body = Type.Object(
 const OWN = 'user.';
 
 export function settingRoutes(app: FastifyInstance, ctx: ApiContext): void {
-  app.put<{ Body: { shrinkVoters: boolean } }>(
+  app.put<{ Body: { shrinkVoters?: boolean; replication?: 'sync' | 'none' } }>(
     '/cluster/settings',
     {
       schema: {
         summary: 'Change settings of the whole cluster',
         body: Type.Object(
-          { shrinkVoters: Type.Boolean({ description: 'leave one voter while only two machines are up' }) },
-          { additionalProperties: false },
+          {
+            shrinkVoters: Type.Optional(
+              Type.Boolean({ description: 'leave one voter while only two machines are up' }),
+            ),
+            replication: Type.Optional(
+              Type.Enum(['sync', 'none'], { description: 'default for new tasks with backups' }),
+            ),
+          },
+          { additionalProperties: false, minProperties: 1 },
         ),
         response: { 200: ChangeView, ...errors },
       },
     },
-    ({ body }) =>
-      proposeOrThrow(ctx, 'cluster configure', {
-        type: 'setting.set',
-        key: SHRINK_VOTERS_SETTING,
-        value: body.shrinkVoters ? 'on' : '',
-      }),
+    async ({ body: { shrinkVoters, replication } }) => {
+      const set = (key: string, value: string) =>
+        proposeOrThrow(ctx, 'cluster configure', { type: 'setting.set', key, value });
+      if (replication === 'sync') expectReplicationSupported(ctx.driver.peer.state());
+      const change = replication && (await set(REPLICATION_SETTING, replication === 'sync' ? 'sync' : ''));
+      return shrinkVoters === undefined ? change : set(SHRINK_VOTERS_SETTING, shrinkVoters ? 'on' : '');
+    },
   );
 
   app.get(

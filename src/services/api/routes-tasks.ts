@@ -4,6 +4,7 @@ import { Type } from 'typebox';
 import { blockedHere } from '../../core/master/slots.ts';
 import { groupOwner } from '../../core/state/groups.ts';
 import { sameValue } from '../../core/state/stable.ts';
+import { taskNamed } from '../../core/state/task-named.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { type TaskId, taskId, wallMs } from '../../model/ids.ts';
@@ -14,9 +15,11 @@ import { submissionId } from '../../model/submission-id.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from './context.ts';
+import { withDefaultReplication } from './default-replication.ts';
 import { withDefaultRetention } from './default-retention.ts';
 import { errors, query, TaskDocumentBody, TaskParam } from './openapi.ts';
 import { askPrimaries, explainReplication } from './replication-view.ts';
+import { replicationWarnings } from './replication-warnings.ts';
 import { ChangeView, listOf, SubmitView, TaskDetail, TaskView, VerdictView, WhyView } from './schemas.ts';
 import { stopInOrder, untilGone } from './stop-task.ts';
 import { isThere } from './task-data.ts';
@@ -27,8 +30,11 @@ import { hiddenVolumeWarnings, reusedVolumeWarnings } from './volume-warnings.ts
 export const SUBMISSION_EXPIRY_MS = 24 * 3_600_000;
 type TaskParams = { Params: { task: string } };
 
-/** `id`: the client's own. A task that got it before the upgrade is the same task, although it lacks the newer defaults. */
-export function parseTask(ctx: ApiContext, document: unknown, id?: string): TaskSpec {
+/**
+ * `id`: the client's own. A task that got it before the upgrade is the same task, although it lacks the newer defaults.
+ * `before`: the spec that it replaces, by default that of the task with its name.
+ */
+export function parseTask(ctx: ApiContext, document: unknown, id?: string, before?: TaskSpec): TaskSpec {
   const parsed = parseTaskDocument(document);
   if (!parsed.ok)
     throw new TaskOrgError('invalid_input', 'the task document is not as expected', {
@@ -36,9 +42,10 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string): Task
       hint: 'nothing was changed; fix the fields and submit again',
     });
   const state = ctx.driver.peer.state();
-  const released = withoutExplicitSignal(parsed.spec);
+  const spec = withDefaultReplication(state, parsed.spec, document, before ?? taskNamed(state, parsed.spec.name)?.spec);
+  const released = withoutExplicitSignal(spec);
   if (!clusterSupports(state, 8)) return released;
-  const admitted = ctx.admit(parsed.spec);
+  const admitted = ctx.admit(spec);
   const earlier = id === undefined ? undefined : state.tasks.get(taskId(id));
   if (earlier !== undefined && sameValue(withoutPins(earlier.spec), released)) return released;
   return withDefaultRetention(state, admitted, document);
@@ -138,10 +145,10 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
     },
     async (request) => {
       const task = findTask(peer, request.params.task);
-      const spec = await ctx.images.resolve(parseTask(ctx, request.body), task.spec);
+      const spec = await ctx.images.resolve(parseTask(ctx, request.body, undefined, task.spec), task.spec);
       if (isDeepStrictEqual(stored(spec), stored(task.spec)))
         return { index: peer.state().applied, copies: 0, changed: false };
-      const warnings = hiddenVolumeWarnings(task, spec);
+      const warnings = [...hiddenVolumeWarnings(task, spec), ...replicationWarnings(peer, spec)];
       const change = await proposeOrThrow(ctx, `task ${task.spec.name}`, {
         type: 'task.update',
         taskId: task.id,
@@ -274,7 +281,11 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const { id } = request.query;
       const submission = makeSubmission(ctx, await ctx.images.resolve(parseTask(ctx, request.body, id)), id);
       const { index } = expectOk(await ctx.driver.submit(submission), `task ${submission.spec.name}`);
-      const warnings = reusedVolumeWarnings(ctx.driver.peer.state().tasks.values(), submission.spec);
+      const { peer } = ctx.driver;
+      const warnings = [
+        ...reusedVolumeWarnings(peer.state().tasks.values(), submission.spec),
+        ...replicationWarnings(peer, submission.spec),
+      ];
       return {
         id: submission.id,
         name: submission.spec.name,

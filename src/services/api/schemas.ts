@@ -129,6 +129,7 @@ export const ClusterView = Type.Object({
       shrink: Type.Boolean({ description: 'the setting shrinkVoters' }),
     }),
   ),
+  defaultReplication: Type.Optional(Type.String({ description: 'sync: new tasks with backups are replicated' })),
   commit: Type.Number(),
   applied: Type.Number(),
   peers: Type.Array(

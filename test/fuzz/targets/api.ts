@@ -8,6 +8,7 @@ import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { DOCUMENTS } from '../samples.ts';
 import { bytesOf, FuzzFailure, type FuzzTarget, LIMIT_MS, textOf } from '../target.ts';
 import { exportRoutes } from '../../../src/features/export/routes.ts';
+import { convertRoutes } from '../../../src/features/replication/routes/convert.ts';
 import { backupRoutes } from '../../../src/features/backup/routes/index.ts';
 import { imageRoutes } from '../../../src/features/images/routes.ts';
 
@@ -124,6 +125,7 @@ export function apiTargets(): FuzzTarget[] {
         call('GET', '/v1/volumes/web.0'),
         call('GET', '/v1/nodes/node1/what-if'),
         call('PUT', '/v1/tasks/web/backup', { backup: { every: '5s', copies: 1 } }),
+        call('PUT', '/v1/tasks/web/replication?dryRun=true', { replication: { copies: 3, size: '1g' } }),
         call('POST', '/v1/volumes/web.1/restore', { backup: 'bafkrei', stop: true }),
         call('DELETE', '/v1/volumes/web'),
         call('GET', '/v1/export?task=web'),
@@ -137,7 +139,12 @@ export function apiTargets(): FuzzTarget[] {
         const request = callOf(bytes);
         // A stream that is followed has no end.
         if (request === undefined || request.url.includes('follow')) return 'refused';
-        app ??= createApi(context(), [{ routes: imageRoutes }, { routes: backupRoutes }, { routes: exportRoutes }]);
+        app ??= createApi(context(), [
+          { routes: imageRoutes },
+          { routes: backupRoutes },
+          { routes: exportRoutes },
+          { routes: convertRoutes },
+        ]);
         const { method, url, body, headers } = request;
         const reply = await (await app).inject({
           method,

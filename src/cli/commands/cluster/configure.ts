@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander';
+import { TaskOrgError } from '../../../model/errors.ts';
 import { clientAction, examples } from '../../../terminal/command.ts';
 import { note } from '../../../terminal/output.ts';
 
@@ -10,13 +11,23 @@ export function configureCommand(cluster: Command): void {
       new Option(
         '--shrink-voters <state>',
         'on: while only two machines are up, the master alone votes, and its loss stops exclusive tasks until it returns',
-      )
-        .choices(['on', 'off'])
-        .makeOptionMandatory(),
-    );
-  command.addHelpText('after', examples('task-org cluster configure --shrink-voters on'));
-  clientAction(command, async (client, { shrinkVoters }: { shrinkVoters: string }) => {
-    await client.json('PUT', '/v1/cluster/settings', { shrinkVoters: shrinkVoters === 'on' });
-    note(`shrink-voters is ${shrinkVoters}`);
+      ).choices(['on', 'off']),
+    )
+    .addOption(new Option('--replication <mode>', 'default for new tasks with backups').choices(['sync', 'none']));
+  command.addHelpText(
+    'after',
+    examples('task-org cluster configure --shrink-voters on', 'task-org cluster configure --replication sync'),
+  );
+  clientAction(command, async (client, options: { shrinkVoters?: string; replication?: string }) => {
+    const { shrinkVoters, replication } = options;
+    if (shrinkVoters === undefined && replication === undefined)
+      throw new TaskOrgError('invalid_input', 'expected --shrink-voters or --replication');
+    await client.json('PUT', '/v1/cluster/settings', {
+      ...(shrinkVoters && { shrinkVoters: shrinkVoters === 'on' }),
+      replication,
+    });
+    if (shrinkVoters) note(`shrink-voters is ${shrinkVoters}`);
+    if (replication)
+      note(`replication is ${replication} for new tasks; to change an existing one, run task-org volume convert TASK`);
   });
 }

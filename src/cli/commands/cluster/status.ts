@@ -30,6 +30,7 @@ export function clusterCommands(program: Command, restoreCommand: (cluster: Comm
     print(`quorum    ${quorumText(c)}`);
     for (const line of voterNotes(c)) print(`voters    ${line}`);
     printVersion(c);
+    if (c.defaultReplication) print(`default   replication ${c.defaultReplication} for new tasks with backups`);
     // A peer of the first release has neither a version nor this route.
     if (c.version !== undefined) printNetworkSummary(await client.get<NetworkStatus>('/v1/network'));
     if (c.side && !c.quorum.ok)

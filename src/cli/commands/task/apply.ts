@@ -43,7 +43,10 @@ export function applyCommand(program: Command): void {
           done = done === 'updated' ? 'updated and started' : 'started';
         }
       }
-      const id = existing?.id ?? (await client.json<SubmitView>('POST', '/v1/tasks', document)).id;
+      const { id, warnings = [] }: Pick<SubmitView, 'id' | 'warnings'> =
+        existing ?? (await client.json<SubmitView>('POST', '/v1/tasks', document));
+      // The other warnings are for people who come from docker run.
+      printWarnings(warnings.filter((warning) => warning.startsWith('replication ')));
       ids.push(id);
       print(`${name} ${done}`);
     }

@@ -7,6 +7,7 @@ import { note, print, printError, printTable, printWarnings } from '../../../ter
 import { abandonedBinds, deliverMounts, mountConflicts, prepareMounts, projectVolumes } from '../../mounts/client.ts';
 import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
+import { setProjectReplication } from '../translate/replication.ts';
 import { type StackDraft, serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
 import { buildImages } from './build.ts';
@@ -24,6 +25,7 @@ export interface UpFlags {
   readonly forceRecreate?: boolean;
   readonly removeOrphans?: boolean;
   readonly importVolumes?: boolean;
+  readonly replication?: 'sync' | 'none';
   readonly yes?: boolean;
   readonly format?: string;
 }
@@ -46,6 +48,7 @@ async function prepare(options: LoadOptions, named: readonly string[], flags: Up
     named.length === 0
       ? selected
       : loadProject({ ...options, services: [...named, ...loadProject(options).services.keys()] });
+  setProjectReplication(project, flags.replication);
   const mountPlan = await prepareMounts(project, serviceMounts(project));
   const whole = translateProject(project, mountPlan);
   const groups = [...selected.services.keys()].flatMap((name) => mountPlan.fields.get(name)?.group ?? []);

@@ -188,6 +188,7 @@ const settings = struct({
   onNodeLoss: anything,
   onPartition: anything,
   priority: anything,
+  replication: anything,
   update: anything,
 });
 

@@ -7,6 +7,7 @@ import type { Diagnostics, Location } from './diagnostics.ts';
 import { parseEnvFile } from './env-file.ts';
 import { type ComposeFile, composeFile, RESOURCE_KINDS, type Service } from './file-schema.ts';
 import { interpolate, type Variables } from './interpolate.ts';
+import { keepsData } from './keeps-data.ts';
 import { type KeyPath, merge } from './merge.ts';
 import { type Cursor, isMap } from './readers.ts';
 
@@ -98,6 +99,15 @@ export class ProjectReader {
     });
   }
 
+  #hasVolumes({ volumes = [], volumes_from = [] }: Service): boolean {
+    return (
+      volumes_from.length > 0 ||
+      volumes.some(
+        ({ type, source = '', read_only }) => type === 'volume' || (!read_only && this.relativePaths.has(source)),
+      )
+    );
+  }
+
   #isCycle({ trail }: Origin, next: string, where: Location): boolean {
     const isCycle = trail.includes(next) || trail.length > MAX_TRAIL;
     if (isCycle) this.diagnostics.error(where, `refers back to itself, or is more than ${MAX_TRAIL} levels deep`);
@@ -137,7 +147,9 @@ export class ProjectReader {
       const project = this.read(entry.path, { ...origin, directory, variables }, where);
       for (const [name, service] of Object.entries(project.services ?? {})) {
         if (service.build) service.build.context ??= directory;
-        if (project['x-task-org']) service['x-task-org'] = { ...project['x-task-org'], ...service['x-task-org'] };
+        const { replication, ...defaults } = project['x-task-org'] ?? {};
+        const reaching = replication !== undefined && keepsData(service, this.#hasVolumes(service)) && { replication };
+        if (project['x-task-org']) service['x-task-org'] = { ...defaults, ...reaching, ...service['x-task-org'] };
         if (!this.includedVariables.has(name)) this.includedVariables.set(name, variables);
         if (!sameValue(all.services?.[name] ?? service, service))
           this.diagnostics.warn(where, `the service ${name} is in two included files; they are merged`);

@@ -1,11 +1,15 @@
+import { activeVolume } from '../../../core/state/replicated-volumes.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { dataSetOf } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
+import { replicationWarnings } from '../../../services/api/replication-warnings.ts';
 import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
 import { checkAllowed } from '../../secrets/service.ts';
 import { deploymentCommands } from '../core/commands.ts';
-import { planDeployment } from '../core/plan.ts';
-import { stackTasks } from '../model.ts';
+import { type PlanStep, planDeployment } from '../core/plan.ts';
+import { dataOwnersOf, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 
@@ -38,6 +42,8 @@ export async function deploy(
       `stack ${name} was not changed: ${plan.reason}`,
     );
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
+  warnings.push(...specs.flatMap((spec) => replicationWarnings(peer, spec, specs)));
+  warnings.push(...endedReplication(peer.state(), name, plan.steps));
   const changed = !request.dryRun && plan.steps.some(({ action }) => action !== 'unchanged');
   if (changed) {
     await prepare?.();
@@ -56,6 +62,19 @@ export async function deploy(
     hasImage: spec.imagePins !== undefined,
   }));
   return { name, changed, steps, warnings, ...(blocked && { blocked }) };
+}
+
+/** Replication is kept by task name, so it does not follow a volume whose service is renamed or starts or stops sharing it. */
+function endedReplication(state: ClusterState, stack: string, steps: readonly PlanStep[]): string[] {
+  const former = dataOwnersOf(state, stack).find(
+    (name) => activeVolume(state, dataSetOf(name, 0)) && !steps.some(({ spec }) => spec.name === name && spec.backup),
+  );
+  if (former === undefined) return [];
+  return steps
+    .filter(({ action, spec }) => action === 'create' && spec.backup !== undefined && spec.replication === undefined)
+    .map(
+      ({ spec }) => `${spec.name} is not replicated, although ${former} was; to change that, add --replication sync`,
+    );
 }
 
 /** Throws, except in a dry run, which still shows its plan. */

@@ -7,6 +7,7 @@ import type { Project } from '../loader/load-project.ts';
 import { STACK_LIMITS } from '../model.ts';
 import { sortMounts } from './mounts.ts';
 import { taskNameOf } from './names.ts';
+import { asksForReplication, decidingMember, replicationOf } from './replication.ts';
 import { type Fields, replicasOf, serviceFields } from './service.ts';
 import { checkSupport } from './support.ts';
 
@@ -65,9 +66,14 @@ export function serviceMounts(project: Project): ServiceMounts[] {
 export function translateProject(project: Project, plan = planMounts(project, serviceMounts(project))): StackDraft {
   const sorted = sortMounts(project);
   const tasks = plan.owners.flatMap((owner) => {
-    const member = [...project.services].find(([name]) => plan.fields.get(name)?.group === owner.name)?.[1] ?? {};
-    const { onNodeLoss, priority } = settingsOf(project, member, false);
-    return checked(project, member, { onNodeLoss, priority, ...owner, stack: project.name });
+    const members = [...project.services].flatMap(([name, one]) =>
+      plan.fields.get(name)?.group === owner.name ? one : [],
+    );
+    const [first = {}] = members;
+    const { onNodeLoss, priority } = settingsOf(project, first, false);
+    const decider = decidingMember(project, members);
+    const replication = decider && replicationOf(project, decider, true);
+    return checked(project, decider ?? first, { onNodeLoss, priority, ...owner, replication, stack: project.name });
   });
   const mounts = [...plan.verdicts];
   for (const [name, service] of project.services) {
@@ -77,7 +83,9 @@ export function translateProject(project: Project, plan = planMounts(project, se
       plan.verdicts.some((mount) => mount.service === name && !mount.survives) ||
       plan.holdings.some(({ task, backedUp }) => backedUp && task === taskNameOf(project.name, name));
     const settings = settingsOf(project, service, hasData);
+    settings.replication = replicationOf(project, service, hasData);
     if (fields.group !== undefined) delete settings.backup;
+    if (fields.group !== undefined) settings.replication &&= 'none';
     if (service.deploy?.mode === 'global' && service['x-task-org']?.backup)
       project.diagnostics.warn(
         project.diagnostics.locate(service, 'x-task-org'),
@@ -97,7 +105,21 @@ export function translateProject(project: Project, plan = planMounts(project, se
       mounts.push({ service: name, target: entry.replace(/:.*/, ''), survives: false, reason: 'in memory' });
   }
   project.diagnostics.throwErrors();
-  return { tasks, mounts, holdings: plan.holdings };
+  if (asksForReplication(project.model['x-task-org']?.replication) && !tasks.some(({ spec }) => spec.replication))
+    project.diagnostics.warn(
+      project.diagnostics.locate(project.model, 'services'),
+      "replication reaches no service; mount a volume, or set x-task-org.replication on a service with an image's VOLUME",
+    );
+  const isReplicated = (service: string): boolean => {
+    const holder = plan.fields.get(service)?.group ?? taskNameOf(project.name, service);
+    return tasks.some(({ spec }) => spec.name === holder && spec.replication !== undefined);
+  };
+  const described = mounts.map((mount) =>
+    mount.reason.startsWith('backed up') && isReplicated(mount.service)
+      ? { ...mount, reason: `replicated, ${mount.reason}` }
+      : mount,
+  );
+  return { tasks, mounts: described, holdings: plan.holdings };
 }
 
 function checked({ diagnostics, model }: Project, service: Service, fields: Fields): StackDraft['tasks'] {

@@ -134,7 +134,9 @@ export function startPhase(
     const files = { name: DATA_VOLUME, path: entity.dataPath, readOnly: true, subPath: SEED_CONTENT, seed };
     return { ...spec, volumes: [...spec.volumes, files] };
   };
-  const specs = entities.filter((entity) => entity.phase === phase).map(specOf);
+  const specs = entities
+    .filter((entity) => entity.phase === phase)
+    .map((entity) => keepReplication(state, specOf(entity)));
   const source = `architecture ${architecture}`;
   const deployment = { name, id: `architecture.${change.index}`, source, parts: 0, specs, recreate: false, remove: [] };
   let result = specs.length === 0 ? OK : deployStack.apply(change, deployment);
@@ -171,4 +173,10 @@ export function desireTask(change: Change, name: string, order: 'stop' | 'restar
   const desired = order === 'stop' ? 'stopped' : 'running';
   const meta = { by: change.by, at: change.at };
   taskDesire(change, { type: 'task.desire', ...meta, taskId: task.id, desired, restart: order === 'restart' });
+}
+
+/** A task that was converted since it was configured stays replicated. */
+function keepReplication(state: ClusterState, spec: TaskSpec): TaskSpec {
+  const { replication, backup } = taskNamed(state, spec.name)?.spec ?? {};
+  return replication && backup ? { ...spec, replication, backup, onPartition: 'stop' } : spec;
 }

@@ -1,3 +1,4 @@
+import { taskNamed } from '../../../core/state/task-named.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
 import { clusterVersion } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -6,6 +7,7 @@ import { checkValue } from '../../../model/schema-check.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
 import { SECRET_KINDS } from '../../../model/task-secrets.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
+import { withDefaultReplication } from '../../../services/api/default-replication.ts';
 import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { storeValues } from '../../compose/service.ts';
 import { configOf } from '../../network/core.ts';
@@ -37,7 +39,8 @@ async function admit(api: ApiContext, draft: Draft): Promise<Configuration> {
   const state = api.driver.peer.state();
   const stored = await storeValues(api, draft.name, { tasks: [], values }, true);
   const entities = draft.entities.map(({ path: _path, outputDocument: _output, document, ...entity }) => {
-    const spec = withQuickStart(withDefaultRetention(state, entity.spec, document));
+    const replicated = withDefaultReplication(state, entity.spec, document, taskNamed(state, entity.spec.name)?.spec);
+    const spec = withQuickStart(withDefaultRetention(state, replicated, document));
     const files = SECRET_KINDS.flatMap((kind) => {
       const references = spec[`${kind}s`]?.map((one) => {
         const source = stored.get(`${kind}/${one.source}`);

@@ -5,7 +5,7 @@ import { archiveCommands } from './archive.ts';
 import { lsCommand } from './ls.ts';
 import { rmCommand } from './rm.ts';
 
-export function volumeCommands(program: Command, importCommand: (volume: Command) => void): void {
+export function volumeCommands(program: Command, ...others: ((volume: Command) => void)[]): void {
   const volume = program.command('volume').description('manage volumes and branches');
-  for (const add of [lsCommand, branchCommands, cpCommand, archiveCommands, importCommand, rmCommand]) add(volume);
+  for (const add of [lsCommand, branchCommands, cpCommand, archiveCommands, ...others, rmCommand]) add(volume);
 }

@@ -1,0 +1,1 @@
+export { convertCommand } from './cli/convert.ts';

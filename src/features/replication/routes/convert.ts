@@ -1,0 +1,88 @@
+import type { FastifyInstance } from 'fastify';
+import { type Static, Type } from 'typebox';
+import { groupOwner } from '../../../core/state/groups.ts';
+import { sameValue } from '../../../core/state/stable.ts';
+import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
+import { checkValue } from '../../../model/schema-check.ts';
+import { coerceValue } from '../../../model/schema-coerce.ts';
+import { DEFAULT_BACKUP } from '../../../model/task-document-backup.ts';
+import { readReplication, replicationDocumentOf } from '../../../model/task-document-replication.ts';
+import { TaskDocument } from '../../../model/task-document-schema.ts';
+import { REPLICATED_BACKUP_EVERY_MS, ReplicationPolicy, replicationIssues } from '../../../model/task-replication.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
+import { expectReplicationSupported } from '../../../services/api/default-replication.ts';
+import { withDefaultRetention } from '../../../services/api/default-retention.ts';
+import { errors, query, TaskDocumentBody, TaskParam } from '../../../services/api/openapi.ts';
+import { replicationMachines, replicationWarnings } from '../../../services/api/replication-warnings.ts';
+import { findTask } from '../../../services/api/views.ts';
+
+const ConvertRequest = Type.Required(Type.Pick(TaskDocument, ['replication']), { additionalProperties: false });
+
+export const ConvertView = Type.Object({
+  id: Type.String({ description: "of the task, or of its group's owner" }),
+  name: Type.String(),
+  action: Type.String({ description: 'convert: restarts the task | adjust: changes only the settings | unchanged' }),
+  replication: Type.Optional(ReplicationPolicy),
+  machines: Type.Number({ description: 'machines that can hold a copy' }),
+  warnings: Type.Array(Type.String()),
+});
+export type ConvertView = Static<typeof ConvertView>;
+
+export function convertRoutes(app: FastifyInstance, ctx: ApiContext): void {
+  const { peer } = ctx.driver;
+  app.put<{ Params: { task: string }; Querystring: { dryRun?: boolean } }>(
+    '/tasks/:task/replication',
+    {
+      schema: {
+        summary: "Turn replication on or off, or change its settings; takes a task document's `replication` field",
+        params: TaskParam,
+        querystring: query({ dryRun: Type.Optional(Type.Boolean({ description: 'only check the change' })) }),
+        body: TaskDocumentBody,
+        response: { 200: ConvertView, ...errors },
+      },
+    },
+    async (request): Promise<ConvertView> => {
+      const named = findTask(peer, request.params.task);
+      const { id, spec: before } = groupOwner(peer.state(), named.spec) ?? named;
+      const spec = convertedSpec(ctx, before, request.body);
+      const { name, replication } = spec;
+      const converts = (before.replication === undefined) !== (replication === undefined);
+      const action = converts ? 'convert' : sameValue(before.replication, replication) ? 'unchanged' : 'adjust';
+      if (action !== 'unchanged' && request.query.dryRun !== true) {
+        const meta = { by: ctx.self, at: ctx.clock.wall() };
+        await commitAndApply(ctx, `replication of ${name}`, { type: 'task.update', ...meta, taskId: id, spec });
+      }
+      const warnings = replicationWarnings(peer, spec);
+      if (action === 'adjust' && sizeOf(spec) < sizeOf(before))
+        warnings.push('an existing file system never shrinks; to apply a lower size, convert to none and back');
+      return { id, name, action, ...(replication && { replication }), machines: replicationMachines(peer), warnings };
+    },
+  );
+}
+
+const sizeOf = ({ replication }: TaskSpec): number => replication?.sizeBytes ?? Number.POSITIVE_INFINITY;
+
+/** Settings that the request omits keep their values. */
+function convertedSpec(ctx: ApiContext, { replication: current, ...spec }: TaskSpec, body: unknown): TaskSpec {
+  const request = coerceValue(ConvertRequest, body) as Static<typeof ConvertRequest>;
+  const issues = checkValue(ConvertRequest, request);
+  throwIssues(spec, issues);
+  const asked = typeof request.replication === 'string' ? { mode: request.replication } : request.replication;
+  const kept = asked.mode === 'none' ? undefined : current && replicationDocumentOf(current);
+  const replication = readReplication({ ...kept, ...asked }, issues);
+  throwIssues(spec, issues);
+  if (replication === undefined) return spec;
+  const state = ctx.driver.peer.state();
+  expectReplicationSupported(state);
+  const backup = { ...DEFAULT_BACKUP, everyMs: REPLICATED_BACKUP_EVERY_MS };
+  const backedUp = spec.backup === undefined ? withDefaultRetention(state, { ...spec, backup }, {}) : spec;
+  const replicated: TaskSpec = { ...backedUp, replication, onPartition: 'stop' };
+  throwIssues(spec, replicationIssues(replicated));
+  return replicated;
+}
+
+function throwIssues({ name }: TaskSpec, details: FieldIssue[]): void {
+  if (details.length > 0)
+    throw new TaskOrgError('invalid_input', `the replication of ${name} was not changed`, { details });
+}

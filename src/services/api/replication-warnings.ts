@@ -1,0 +1,36 @@
+import { groupOwner } from '../../core/state/groups.ts';
+import type { ClusterState } from '../../core/state/types.ts';
+import type { NodeFacts } from '../../model/facts.ts';
+import { writtenHostPaths } from '../../model/host-access.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+
+interface Peer {
+  state(): ClusterState;
+  facts(): ReadonlyMap<NodeId, NodeFacts>;
+}
+
+/** How many machines can hold a copy of a replicated volume. */
+export const replicationMachines = (peer: Peer): number =>
+  [...peer.state().peers.values()].filter(
+    ({ nodeId, witness, availability }) =>
+      !witness && availability === 'active' && peer.facts().get(nodeId)?.resources.canReplicate === true,
+  ).length;
+
+/** Where a task gets less than it asks for. `others`: the specs that are deployed with it. */
+export function replicationWarnings(peer: Peer, spec: TaskSpec, others: readonly TaskSpec[] = []): string[] {
+  const owner = others.find(({ name }) => name === spec.group) ?? groupOwner(peer.state(), spec)?.spec ?? spec;
+  if (owner.replication === undefined) return [];
+  const warnings = writtenHostPaths(spec).map(
+    (path) => `does not cover ${path}, a path of the machine; keep that data in a volume`,
+  );
+  const machines = replicationMachines(peer);
+  const { copies, minCopies } = owner.replication;
+  if (owner === spec && machines < copies) {
+    const effect = machines === 0 ? 'it cannot start' : machines < minCopies ? 'its writes wait' : 'it runs degraded';
+    warnings.push(
+      `needs ${copies} machines, but ${machines} can hold a copy, so ${effect}; add a machine, or run task-org doctor on the others`,
+    );
+  }
+  return warnings.map((warning) => `replication of ${spec.name} ${warning}`);
+}
