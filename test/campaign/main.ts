@@ -4,14 +4,17 @@ import { parseArgs } from 'node:util';
 import { DISK_LAYOUTS, FILE_SYSTEMS } from '../../src/chaos/scenario/hosts/types.ts';
 import { runCampaign } from './campaign.ts';
 import { playRows, ROWS } from './few-machines.ts';
+import { number, oneOf } from './options.ts';
 import { runPowerCuts } from './power-cuts/campaign.ts';
 import { formatPowerCuts, powerCutsPassed } from './power-cuts/report.ts';
+import { replicationMain } from './replication/main.ts';
 import { campaignHeld, formatCampaign } from './report.ts';
 
 const DEFAULTS = { hosts: '5', kills: '300', partitions: '60', freezes: '20' };
 
 export const CAMPAIGN_USAGE = `usage: npm run campaign -- [options]
 
+  replication        instead: faults under replicated volumes; see 'replication --help'
   --kills N          of agent, boot, both, engine, host, leader in turn (default ${DEFAULTS.kills})
   --partitions N     cut, half, ring, one-way, flapping in turn (default ${DEFAULTS.partitions})
   --freezes N        hosts frozen and thawed (default ${DEFAULTS.freezes})
@@ -40,6 +43,7 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
   const out = io.out ?? ((text) => process.stdout.write(`${text}\n`));
   const err = io.err ?? ((text) => process.stderr.write(`${text}\n`));
   try {
+    if (argv[0] === 'replication') return await replicationMain(argv.slice(1), out, err);
     const { values } = parseArgs({
       args: [...argv],
       options: {
@@ -109,17 +113,4 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
     err(`campaign: ${error instanceof Error ? error.message : String(error)}`);
     return 2;
   }
-}
-
-function oneOf<T extends string>(name: string, text: string, choices: readonly T[]): T {
-  const choice = choices.find((one) => one === text);
-  if (choice === undefined) throw new Error(`--${name} is one of ${choices.join(', ')}, not '${text}'`);
-  return choice;
-}
-
-function number(name: string, text: string, least: number, most: number): number {
-  const value = Number(text);
-  if (!/^\d+$/.test(text) || value < least || value > most)
-    throw new Error(`--${name} is a number from ${least} to ${most}, not '${text}'`);
-  return value;
 }

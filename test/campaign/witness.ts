@@ -17,7 +17,7 @@ import type { ReplicaLife, Span } from './overlap.ts';
 // and container, and no peer is asked. All hosts of a lab share the kernel, hence one clock (`/proc/uptime`, 10 ms).
 
 export const TICK_MS = 20;
-const SEEN_INSIDE = '/witness';
+export const SEEN_INSIDE = '/witness';
 /** A pause this long between two ticks is looked at; shorter ones are the machine's scheduler. */
 const PAUSE_MS = 100;
 /** A replica on a machine short of CPU was seen to be silent for a minute. */
@@ -55,7 +55,10 @@ export class TickFiles {
     this.#now = now;
     this.root = join(dir, 'witness');
     this.#hostnames = hostnames;
-    for (const name of hostnames.keys()) mkdirSync(join(this.root, name), { recursive: true });
+    for (const name of hostnames.keys()) {
+      mkdirSync(join(this.root, name), { recursive: true });
+      chmodSync(join(this.root, name), 0o1777); // a container's user need not be root
+    }
     const mount = `{"destination":"${SEEN_INSIDE}","type":"bind","source":"'"$dir"'","options":["rbind","rw"]},`;
     const wrapper = `#!/bin/sh
 # runc, with the witness's directory mounted in every container it makes.
@@ -95,6 +98,7 @@ exec runc "$@"
     const now = this.#now();
     for (const [hostname, host] of this.#hostnames) {
       for (const name of readdirSync(join(this.root, hostname))) {
+        if (name.endsWith('.log')) continue;
         const path = join(this.root, hostname, name);
         const known = this.#files.get(path) ?? new Growing(path, host, name);
         this.#files.set(path, known);

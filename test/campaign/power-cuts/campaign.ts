@@ -1,11 +1,12 @@
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { nodeName } from '../../../src/chaos/scenario/fleet.ts';
+import { busyboxImage } from '../../../src/chaos/scenario/hosts/image.ts';
 import type { DiskOptions } from '../../../src/chaos/scenario/hosts/types.ts';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { createRng } from '../../../src/model/random.ts';
-import { POSTGRES, SQLITE } from './databases.ts';
+import { POSTGRES, SQLITE, sqliteImage } from './databases.ts';
 import { FILE_TREE } from './file-tree.ts';
 import { entriesBackedUp } from './oracle.ts';
 import { type PowerCutReport, powerCutsPassed, type RoundResult } from './report.ts';
@@ -35,14 +36,20 @@ const FRESH_WRITES = 5;
 
 /** Runs the campaign on hosts of its own. Throws only when the hosts or the cluster cannot be made. */
 export async function runPowerCuts(options: PowerCutOptions): Promise<PowerCutReport> {
+  return await interruptible((signal) => {
+    const campaign = new PowerCutCampaign(options, signal);
+    return campaign.run().finally(() => campaign.close());
+  });
+}
+
+/** SIGINT and SIGTERM abort the signal instead of ending the process, so that `run` can remove its hosts. */
+export async function interruptible<T>(run: (signal: AbortSignal) => Promise<T>): Promise<T> {
   const interruption = new AbortController();
   const interrupt = (signal: NodeJS.Signals): void => interruption.abort(new Error(`interrupted by ${signal}`));
   process.once('SIGINT', interrupt).once('SIGTERM', interrupt);
-  const campaign = new PowerCutCampaign(options, interruption.signal);
   try {
-    return await campaign.run();
+    return await run(interruption.signal);
   } finally {
-    await campaign.close();
     process.off('SIGINT', interrupt).off('SIGTERM', interrupt);
   }
 }
@@ -63,7 +70,7 @@ class PowerCutCampaign {
   async run(): Promise<PowerCutReport> {
     const { seed, cuts, disks, log } = this.#options;
     const startedAt = Date.now();
-    await this.#site.up();
+    await this.#site.up([busyboxImage(), sqliteImage()]);
     const rounds: RoundResult[] = [];
     let failure: string | undefined;
     let step = 'start';
@@ -104,7 +111,7 @@ class PowerCutCampaign {
       const writer = new Writer(workload, {
         rng: createRng(`${this.#options.seed} ${name}`),
         containers: () => site.containers(name),
-        backedUp: async (history) => {
+        required: async (history) => {
           await site.noteBackups();
           return entriesBackedUp(history, this.#backupsOf(name), site.cuts);
         },
@@ -232,7 +239,10 @@ class PowerCutCampaign {
     try {
       return await until<T>(`${task} ${what}`, WAIT_MS, askUnlessEnded, POLL_MS, () => reasonToEnd() !== undefined);
     } catch (error) {
-      throw reasonToEnd() ?? new Error(`${(error as Error).message}; its client said: ${this.#writer(task).lastError}`);
+      throw (
+        reasonToEnd() ??
+        new Error(`${(error as Error).message}; its client said: ${this.#writer(task).errors.at(-1) ?? 'nothing'}`)
+      );
     }
   }
 
@@ -245,16 +255,10 @@ class PowerCutCampaign {
   }
 
   async #saveEvidence(report: PowerCutReport): Promise<void> {
-    const dir = join(this.#options.dir, `failed-${report.seed.replaceAll(/[^A-Za-z0-9]/g, '-')}`);
-    rmSync(dir, { recursive: true, force: true });
-    mkdirSync(dir, { recursive: true });
-    await this.#site.saveEvidence(dir);
+    const dir = await this.#site.saveEvidence(this.#options.dir, report.seed);
     const { cuts, backups } = this.#site;
     writeFileSync(join(dir, 'report.json'), JSON.stringify({ ...report, cuts, backups }, null, 1));
-    for (const [task, { history }] of this.#writers) {
-      const lines = history.map((entry) => JSON.stringify({ ...entry, changes: Object.fromEntries(entry.changes) }));
-      writeFileSync(join(dir, `writes-${task}.jsonl`), `${lines.join('\n')}\n`);
-    }
+    for (const [task, writer] of this.#writers) writer.saveHistory(join(dir, `writes-${task}.jsonl`));
     this.#options.log(`logs and writes are kept in ${dir}`);
   }
 }

@@ -1,14 +1,16 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { basename } from 'node:path';
 import { buildImage, type TarEntry } from '../../../src/chaos/scenario/hosts/image.ts';
 import { requireTool } from '../../../src/chaos/scenario/hosts/requirements.ts';
 import { POSTGRES_IMAGE, postgresProgram } from '../../fixtures/postgres-image.ts';
+import type { Changes } from './oracle.ts';
 import type { Session } from './session.ts';
 import { filler, IDLE_CONTAINER, type Workload } from './workload.ts';
 
 const SQLITE_IMAGE = 'taskorg/sqlite:1';
 const CELLS = 200;
-const TABLE = `create table if not exists kv (k text primary key, v text not null);
+export const TABLE = `create table if not exists kv (k text primary key, v text not null);
 create index if not exists kv_v on kv (v);`;
 
 /** A transaction inserts a row, updates one, and may delete one. */
@@ -19,16 +21,18 @@ const write: Workload['write'] = (n, _, rng) => {
     [`cell-${rng.int(1, CELLS)}`, value],
   ]);
   if (n % 3 === 0) changes.set(`row-${rng.int(1, n - 1)}`, null);
-  const statements = [...changes].map(([k, v]) =>
-    v === null
-      ? `delete from kv where k = '${k}';`
-      : `insert into kv values ('${k}', '${v}') on conflict (k) do update set v = excluded.v;`,
-  );
-  return { commands: `begin; ${statements.join(' ')} commit;`, changes };
+  return { commands: transactionOf(changes), changes };
 };
 
-async function rows(session: Session): Promise<Map<string, string>> {
-  return new Map((await session.ask('select k, v from kv;')).map((line) => line.split('|') as [string, string]));
+export function transactionOf(changes: Changes, onConflict = 'on conflict (k) do update set v = excluded.v'): string {
+  const statements = [...changes].map(([k, v]) =>
+    v === null ? `delete from kv where k = '${k}';` : `insert into kv values ('${k}', '${v}') ${onConflict};`,
+  );
+  return `begin; ${statements.join(' ')} commit;`;
+}
+
+export async function rows(session: Session, query = 'select k, v from kv;'): Promise<Map<string, string>> {
+  return new Map((await session.ask(query)).map((line) => line.split('|') as [string, string]));
 }
 
 /** Reads every page of every table and B-tree, catalogs too, which also verifies the page checksums. */
@@ -39,7 +43,7 @@ export const POSTGRES: Workload = {
   document: { image: POSTGRES_IMAGE },
   client: {
     command: [postgresProgram('psql'), '-XAtq', '--host=127.0.0.1', '--set=ON_ERROR_STOP=1'],
-    print: '\\echo',
+    print: (line) => `\\echo ${line}`,
   },
   guarantee: 'transactions',
   setUp: `set client_min_messages = error; create extension if not exists amcheck; ${TABLE}`,
@@ -53,7 +57,7 @@ export const POSTGRES: Workload = {
 /** With these settings SQLite flushes only at checkpoints: a power cut takes the last commits and leaves it consistent. */
 export const SQLITE: Workload = {
   document: { image: SQLITE_IMAGE, ...IDLE_CONTAINER },
-  client: { command: ['sqlite3', '-batch', '-bail', '/data/db'], print: '.print' },
+  client: { command: ['sqlite3', '-batch', '-bail', '/data/db'], print: (line) => `.print ${line}` },
   guarantee: 'transactions',
   setUp: `pragma journal_mode = wal; pragma synchronous = normal; pragma wal_autocheckpoint = 200; ${TABLE}`,
   write,
@@ -63,20 +67,22 @@ export const SQLITE: Workload = {
   }),
 };
 
-/** An image of this machine's sqlite3. */
-export function sqliteImage(): Buffer {
-  const program = requireTool('sqlite3', 'sqlite3');
-  const libraries = execFileSync('ldd', [program], { encoding: 'utf8' }).match(/\/\S+(?= \(0x)/g) ?? [];
+/** An image of these programs of this machine in /bin, with their libraries, `files`, and busybox as `sh` and `sleep`. */
+export function imageOfPrograms(name: string, programs: readonly string[], files: readonly string[] = []): Buffer {
+  const libraries = execFileSync('ldd', programs, { encoding: 'utf8' }).match(/\/\S+(?= \(0x)/g) ?? [];
   const file = (path: string, from: string): TarEntry => ({
     kind: 'file',
     path,
     mode: 0o755,
     data: readFileSync(from),
   });
-  const files = [
-    file('bin/sqlite3', program),
-    file('bin/sleep', requireTool('busybox', 'busybox-static')),
-    ...libraries.map((path) => file(path.slice(1), path)),
+  const entries = [
+    file('bin/busybox', requireTool('busybox', 'busybox-static')),
+    ...['sh', 'sleep'].map((applet): TarEntry => ({ kind: 'symlink', path: `bin/${applet}`, target: 'busybox' })),
+    ...programs.map((path) => file(`bin/${basename(path)}`, path)),
+    ...[...new Set([...libraries, ...files])].map((path) => file(path.slice(1), path)),
   ];
-  return buildImage(SQLITE_IMAGE, files, ['sqlite3']);
+  return buildImage(name, entries, ['sh']);
 }
+
+export const sqliteImage = (): Buffer => imageOfPrograms(SQLITE_IMAGE, [requireTool('sqlite3', 'sqlite3')]);

@@ -77,7 +77,7 @@ function dataOf(tar: Buffer): Data {
 
 export const FILE_TREE: Workload = {
   document: { image: BUSYBOX_IMAGE, ...IDLE_CONTAINER },
-  client: { command: ['sh', '-e', '-o', 'pipefail'], print: 'echo' },
+  client: { command: ['sh', '-e', '-o', 'pipefail'], print: (line) => `echo ${line}` },
   guarantee: 'unsynced',
   setUp: `cd /data; mkdir -p old ${DIRECTORIES.join(' ')}`,
   write,

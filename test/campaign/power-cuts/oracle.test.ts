@@ -72,7 +72,7 @@ describe('data after two backed-up writes and two later ones', () => {
     const history = [...HISTORY, { ...write(50, {}, 2), changes }, write(60, { d: '6' }, 2)];
     expect(compare(history, 6, data({ old: 'o', a: '2', d: '6' }), 'transactions')).toEqual([]);
     expect(compare(history, 6, successor, 'transactions')).toEqual([
-      { kind: 'missing', text: 'd is absent, but was 6 when the backup started' },
+      { kind: 'missing', text: 'd is absent, but must be 6 or newer' },
     ]);
   });
 });

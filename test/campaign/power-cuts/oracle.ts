@@ -11,6 +11,7 @@ export interface Entry {
   /** Undefined: no answer came, so it may or may not have happened. */
   readonly acknowledgedAt: number | undefined;
   readonly changes: Changes;
+  readonly isReading?: true;
 }
 
 /** All that the oracle takes from a backup's record. */
@@ -66,15 +67,17 @@ export function compare(history: readonly Entry[], required: number, found: Data
   const [earlier, later] = [history.slice(0, required), history.slice(required)];
   const backedUp = new Map<string, string>();
   for (const { changes } of earlier) applyChanges(backedUp, changes);
-  const [older, newer] = [valuesByKey(earlier), valuesByKey(later)];
+  const newer = valuesByKey(later);
+  let older: typeof newer | undefined;
   const problems: Problem[] = [];
   for (const [key, value] of changesBetween(backedUp, found)) {
     if (newer.get(key)?.has(value)) continue;
     // Space that was allocated but not flushed may hold anything.
     if (guarantee === 'unsynced' && !backedUp.has(key) && newer.has(key)) continue;
+    older ??= valuesByKey(earlier);
     problems.push({
       kind: value === null || older.get(key)?.has(value) ? 'missing' : 'corrupt',
-      text: `${key} is ${value ?? 'absent'}, but was ${backedUp.get(key) ?? 'absent'} when the backup started`,
+      text: `${key} is ${value ?? 'absent'}, but must be ${backedUp.get(key) ?? 'absent'} or newer`,
     });
   }
   if (problems.length === 0 && guarantee === 'transactions' && !isReached(backedUp, later, found))

@@ -11,21 +11,23 @@ const ERROR_CHARACTERS = 1_000;
 export interface Client {
   readonly command: readonly string[];
   /** Its command for printing a line. */
-  readonly print: string;
+  readonly print: (line: string) => string;
+  /** For a program that continues after an error: the lines of output that report one. */
+  readonly failure?: RegExp;
 }
 
 /** A client inside one container, through `docker exec`. It ends with that container. */
 export class Session {
   readonly #child: ChildProcessWithoutNullStreams;
   readonly #lines: AsyncIterator<string>;
-  readonly #print: string;
+  readonly #client: Client;
   readonly #closed: Promise<void>;
   #errors = '';
 
   constructor(engineSocket: string, container: string, client: Client) {
     const args = ['--host', `unix://${engineSocket}`, 'exec', '--interactive', container, ...client.command];
     this.#child = spawn(requireTool('docker', 'docker.io'), args);
-    this.#print = client.print;
+    this.#client = client;
     this.#lines = createInterface({ input: this.#child.stdout })[Symbol.asyncIterator]();
     this.#closed = new Promise((resolve) => this.#child.once('close', () => resolve()));
     this.#child.stdin.on('error', () => {}); // `ask` reports the exit
@@ -38,10 +40,11 @@ export class Session {
   async ask(commands: string): Promise<string[]> {
     const timeout = setTimeout(() => this.close(), ANSWER_TIMEOUT_MS);
     try {
-      this.#child.stdin.write(`${commands}\n${this.#print} ${END}\n`);
+      this.#child.stdin.write(`${commands}\n${this.#client.print(END)}\n`);
       const lines: string[] = [];
       for (let line = await this.#lines.next(); !line.done; line = await this.#lines.next()) {
         if (line.value === END) return lines;
+        if (this.#client.failure?.test(line.value)) throw new Error(line.value);
         lines.push(line.value);
       }
       await this.#closed;

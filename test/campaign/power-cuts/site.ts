@@ -1,15 +1,13 @@
-import { cpSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Fleet } from '../../../src/chaos/scenario/fleet.ts';
 import { fleetOnHosts } from '../../../src/chaos/scenario/host-peer.ts';
 import { EngineApi } from '../../../src/chaos/scenario/hosts/engine-api.ts';
 import { createHostLab } from '../../../src/chaos/scenario/hosts/host-lab.ts';
-import { busyboxImage } from '../../../src/chaos/scenario/hosts/image.ts';
 import type { HostLab, HostLabOptions } from '../../../src/chaos/scenario/hosts/types.ts';
 import type { PeerClient } from '../../../src/chaos/scenario/peer-client.ts';
 import type { BackupView } from '../../../src/services/api/schemas-data.ts';
 import { loadPostgresImage } from '../../fixtures/postgres-image.ts';
-import { sqliteImage } from './databases.ts';
 import type { Backup, Cut } from './oracle.ts';
 import type { Container } from './writer.ts';
 
@@ -23,60 +21,65 @@ export class Site {
   readonly fleet: Fleet;
   readonly cuts: Cut[] = [];
   readonly backups: (Backup & { readonly task: string; readonly id: string })[] = [];
-  readonly #lab: HostLab;
+  readonly lab: HostLab;
   readonly #on = new Set<number>(HOSTS);
 
-  constructor(options: Pick<HostLabOptions, 'dir' | 'prefix' | 'subnet' | 'disks'>) {
-    this.#lab = createHostLab({ ...options, hosts: HOSTS.length, docker: true });
-    this.fleet = fleetOnHosts(this.#lab);
+  constructor(options: Pick<HostLabOptions, 'dir' | 'prefix' | 'subnet' | 'disks' | 'engineArgs'>) {
+    this.lab = createHostLab({ ...options, hosts: HOSTS.length, docker: true });
+    this.fleet = fleetOnHosts(this.lab);
   }
 
-  async up(): Promise<void> {
-    await this.#lab.up();
-    await loadPostgresImage(this.#lab, HOSTS);
-    for (const image of [busyboxImage(), sqliteImage()])
-      await Promise.all(HOSTS.map((host) => this.#lab.loadImage(host, image)));
+  /** Every host gets PostgreSQL's image and these. */
+  async up(images: readonly Buffer[]): Promise<void> {
+    await this.lab.up();
+    await loadPostgresImage(this.lab, HOSTS);
+    for (const image of images) await Promise.all(HOSTS.map((host) => this.lab.loadImage(host, image)));
     await this.fleet.form({ peers: HOSTS.length, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
   }
 
   async down(): Promise<void> {
-    await this.#lab.down();
+    await this.lab.down();
   }
 
   /** The peer of a host that has power. */
-  peer(): PeerClient {
-    return this.fleet.client([...this.#on][0] ?? 1);
+  peer(except?: number): PeerClient {
+    return this.fleet.client([...this.#on].find((host) => host !== except) ?? 1);
   }
 
   async powerOff(hosts: readonly number[]): Promise<void> {
     for (const host of hosts) this.#on.delete(host);
     this.fleet.setReachable(hosts, false);
     this.cuts.push({ hosts, at: Date.now() });
-    await this.#lab.kill(...hosts);
+    await this.lab.kill(...hosts);
   }
 
   /** Boots every host that is off, and waits until all peers see each other. */
   async powerOn(): Promise<void> {
+    await this.boot(HOSTS);
+    await this.fleet.untilAlive(HOSTS.length);
+  }
+
+  /** Boots those that are off, and waits until their peers answer. */
+  async boot(hosts: readonly number[]): Promise<void> {
     const boot = async (host: number): Promise<void> => {
-      await this.#lab.start(host);
+      await this.lab.start(host);
       this.#on.add(host);
       await this.fleet.restart(host);
     };
     // Settled first: the lab must not be taken down while a host is still booting.
-    const results = await Promise.allSettled(HOSTS.filter((host) => !this.#on.has(host)).map(boot));
+    const results = await Promise.allSettled(hosts.filter((host) => !this.#on.has(host)).map(boot));
     for (const result of results) if (result.status === 'rejected') throw result.reason;
-    await this.fleet.untilAlive(HOSTS.length);
   }
 
   async containers(task: string): Promise<Container[]> {
     const on = async (host: number): Promise<Container[]> => {
-      const engineSocket = this.#lab.socketPath(host);
+      const engineSocket = this.lab.socketPath(host);
       const engine = new EngineApi(engineSocket);
       const listed = await engine.call('GET', '/containers/json', undefined, ASK_TIMEOUT_MS).catch(() => []);
       engine.close();
-      return (listed as { Id: string; Names: string[] }[])
+      return (listed as { Id: string; Names: string[]; Created: number }[])
         .filter(({ Names }) => Names[0]?.startsWith(`/taskorg-${task}-`))
-        .map(({ Id }) => ({ host, id: Id, engineSocket }));
+        .map(({ Id, Created }) => ({ host, id: Id, engineSocket, created: Created }));
     };
     return (await Promise.all([...this.#on].map(on))).flat();
   }
@@ -94,12 +97,16 @@ export class Site {
           this.backups.push({ task, id, host: hostOf(source), startedAt: at });
   }
 
-  /** The hosts' logs and what the cluster says about its tasks. */
-  async saveEvidence(dir: string): Promise<void> {
-    for (const host of HOSTS) cpSync(this.#lab.paths(host).log, join(dir, `host-${host}`), { recursive: true });
+  /** The hosts' logs and what the cluster says about its tasks, in a new directory below `parent`, which it returns. */
+  async saveEvidence(parent: string, seed: string): Promise<string> {
+    const dir = join(parent, `failed-${seed.replaceAll(/[^A-Za-z0-9]/g, '-')}`);
+    rmSync(dir, { recursive: true, force: true });
+    mkdirSync(dir, { recursive: true });
+    for (const host of HOSTS) cpSync(this.lab.paths(host).log, join(dir, `host-${host}`), { recursive: true });
     for (const name of ['tasks', 'backups', 'events']) {
       const answer = await this.peer().request('GET', `/v1/${name}`, undefined, ASK_TIMEOUT_MS).catch(String);
       writeFileSync(join(dir, `${name}.json`), JSON.stringify(answer, null, 1));
     }
+    return dir;
   }
 }

@@ -1,3 +1,4 @@
+import { writeFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Rng } from '../../../src/model/random.ts';
 import { applyChanges, changesBetween, compare, type Entry, type Problem } from './oracle.ts';
@@ -11,14 +12,18 @@ export interface Container {
   readonly host: number;
   readonly id: string;
   readonly engineSocket: string;
+  /** Epoch seconds. */
+  readonly created: number;
 }
 
 export interface WriterDeps {
   readonly rng: Rng;
   /** The task's running containers, according to the engines. */
   readonly containers: () => Promise<readonly Container[]>;
-  /** How many entries of this history the recorded backups hold. */
-  readonly backedUp: (history: readonly Entry[]) => Promise<number>;
+  /** How many entries of this history must have survived. */
+  readonly required: (history: readonly Entry[]) => Promise<number>;
+  /** Between two writes. */
+  readonly pauseMs?: number;
 }
 
 /** A task's only client. It follows the task from container to container, and checks all data before it writes to a new one. */
@@ -33,7 +38,10 @@ export class Writer {
   acknowledged = 0;
   /** No write is started once this many are acknowledged. */
   limit = Infinity;
-  lastError = 'no container runs';
+  /** The next session sets `limit` to 0. */
+  pausesInNextSession = false;
+  /** Why each session ended. */
+  readonly errors: string[] = [];
   readonly #workload: Workload;
   readonly #deps: WriterDeps;
   readonly #running: Promise<void>;
@@ -55,6 +63,16 @@ export class Writer {
     return this.#checkAfter;
   }
 
+  /** Gives up the session at once, instead of waiting for a fenced container's answer. */
+  reconnect(): void {
+    this.#session?.close();
+  }
+
+  saveHistory(path: string): void {
+    const line = (entry: Entry): string => JSON.stringify({ ...entry, changes: Object.fromEntries(entry.changes) });
+    writeFileSync(path, `${this.history.map(line).join('\n')}\n`);
+  }
+
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#session?.close();
@@ -74,6 +92,7 @@ export class Writer {
   async #use({ host, id, engineSocket }: Container): Promise<void> {
     const session = new Session(engineSocket, id, this.#workload.client);
     this.#session = session;
+    if (this.pausesInNextSession) this.limit = 0;
     try {
       await session.ask(this.#workload.setUp);
       await this.#check(session, host);
@@ -82,11 +101,11 @@ export class Writer {
         if (this.checkedAt < this.#checkAfter) await this.#check(session, host);
         else if (this.acknowledged < this.limit) await this.#write(session, host);
         else await session.ask(''); // notices the end of the container
-        await delay(WRITE_EVERY_MS);
+        await delay(this.#deps.pauseMs ?? WRITE_EVERY_MS);
       }
       this.#stopped = true;
     } catch (error) {
-      this.lastError = `host ${host}: ${error instanceof Error ? error.message : String(error)}`;
+      this.errors.push(`host ${host}: ${error instanceof Error ? error.message : String(error)}`);
     } finally {
       this.host = undefined;
       session.close();
@@ -95,14 +114,15 @@ export class Writer {
 
   async #check(session: Session, host: number): Promise<void> {
     const sentAt = Date.now();
-    const required = await this.#deps.backedUp(this.history);
+    const required = await this.#deps.required(this.history);
     const { data, damage } = await this.#workload.read(session);
     const problems = [
       ...damage.map((text): Problem => ({ kind: 'corrupt', text })),
       ...compare(this.history, required, data, this.#workload.guarantee),
     ];
     for (const { kind, text } of problems) this.problems.push({ kind, text: `on host ${host}, ${text}` });
-    this.history.push({ host, sentAt, acknowledgedAt: Date.now(), changes: changesBetween(this.#data, data) });
+    const changes = changesBetween(this.#data, data);
+    this.history.push({ host, sentAt, acknowledgedAt: Date.now(), changes, isReading: true });
     this.#data = new Map(data);
     this.checkedAt = sentAt;
     this.checks++;

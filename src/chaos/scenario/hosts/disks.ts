@@ -162,7 +162,7 @@ export async function removeDisks(prefix: string, host?: number): Promise<void> 
   for (const loop of loops) rmSync(loop.image, { force: true });
 }
 
-interface LoopDevice {
+export interface LoopDevice {
   readonly device: string;
   readonly image: string;
   readonly name: string;
@@ -200,7 +200,7 @@ async function unmount(mountPoint: string): Promise<void> {
   rmdirSync(mountPoint);
 }
 
-function loopDevices(): LoopDevice[] {
+export function loopDevices(): LoopDevice[] {
   return readdirSync('/sys/block')
     .filter((name) => name.startsWith('loop'))
     .flatMap((name) => {
