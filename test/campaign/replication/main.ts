@@ -21,7 +21,7 @@ const USAGE = `usage: npm run campaign -- replication [options]
   --defect NAME    must make the campaign fail: early-ack (flushes do not wait for replicas),
                    or no-replication (plain volumes; use it with --kinds primary)
   --prefix NAME    of the hosts; campaigns side by side need different ones, and subnets (default torepl)
-  --subnet CIDR    default 10.74.0.0/24; containers get the next second octet
+  --subnet CIDR    default 10.78.0.0/24; containers get the next second octet
   --dir DIR        disks and logs (default: under ${tmpdir()})
   --keep           leave the hosts as they are at the end
   --json           the report as JSON
@@ -44,7 +44,7 @@ export async function replicationMain(args: readonly string[], out: Print, err: 
       seed: { type: 'string', default: String(Math.floor(Math.random() * 1e9)) },
       defect: { type: 'string' },
       prefix: { type: 'string', default: 'torepl' },
-      subnet: { type: 'string', default: '10.74.0.0/24' },
+      subnet: { type: 'string', default: '10.78.0.0/24' },
       dir: { type: 'string' },
       keep: { type: 'boolean', default: false },
       json: { type: 'boolean', default: false },
