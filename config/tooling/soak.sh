@@ -19,6 +19,7 @@ npm run -s build
 if [ $# -eq 0 ]; then
   simulate cluster --hours 15 --min-seeds 30 --machines mixed
   simulate chunk --chunks
+  simulate volume --volumes --hours 50
 fi
 
 TASKORG_TEST_SOAK=1 vitest run --config config/tooling/vitest.config.ts \

@@ -26,6 +26,7 @@ const USAGE = `Usage: npm run simulate -- [options]
   --defects        look for every planted defect (with NAME after it: for these), and print a table of what found it
   --chunks         instead: backups, collections and failures of chunk stores in any order; with --seed, --workers, --replay,
                    --defects, and --runs N (default 10000)
+  --volumes        instead: the protocol of replicated volumes; with --hours, --seed, --workers, --replay and --defects
   --stalls         break nothing, but let agents stand still for 2 s at random, 30 % of the time, and count false deaths
 `;
 
@@ -255,6 +256,7 @@ const { values, positionals } = parseArgs({
     defects: { type: 'boolean' },
     stalls: { type: 'boolean' },
     chunks: { type: 'boolean' },
+    volumes: { type: 'boolean' },
     runs: { type: 'string', default: '10000' },
     worker: { type: 'boolean' },
     help: { type: 'boolean' },
@@ -280,6 +282,14 @@ else if (values.chunks) {
     const { runs, seed, workers } = values;
     process.exitCode = await simulateChunks({ runs: Number(runs), seed, workers: Number(workers) });
   }
+} else if (values.volumes) {
+  const { findVolumeDefects, replayVolumes, simulateVolumes, workOnVolumes } = await import(
+    '../chaos/sim/volumes/command.ts'
+  );
+  if (values.worker) workOnVolumes();
+  else if (values.defects) process.exitCode = findVolumeDefects(positionals);
+  else if (values.replay !== undefined) process.exitCode = replayVolumes(values.replay);
+  else process.exitCode = await simulateVolumes(settings.hours, settings.seed, Number(values.workers));
 } else if (values.worker && values.stalls) workOnStalls();
 else if (values.worker) work();
 else if (values.defects) process.exitCode = findDefects(positionals);

@@ -9,11 +9,11 @@ import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 
 type DistributiveOmit<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never;
-type Draft = DistributiveOmit<Command, keyof CommandMeta>;
+export type Draft = DistributiveOmit<Command, keyof CommandMeta>;
 
 export const SETS = 2;
 const TASK = taskId('db');
-const specOf = (copies: number): TaskSpec => ({
+export const specOf = (copies: number): TaskSpec => ({
   ...{ name: 'db', runtime: 'process', image: '', command: ['db'], args: [], env: {}, workdir: '', user: '' },
   ...{ cpus: 0, memoryBytes: 0, gpus: 0, devices: [], ports: [], volumes: [], replicas: SETS, priority: 0, labels: {} },
   ...{ restart: { policy: 'always', maxAttempts: 0, backoffMs: 100, backoffCapMs: 1000 }, constraints: [] },

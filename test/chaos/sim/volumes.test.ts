@@ -1,0 +1,42 @@
+import { expect, test } from 'vitest';
+import { findVolumeDefect, runSeed, runSeeds } from '../../../src/chaos/sim/volumes/campaign.ts';
+import type { VolumeDefect } from '../../../src/chaos/sim/volumes/defects.ts';
+
+// The replication protocol under faults: src/chaos/sim/volumes/README.md.
+
+test('a seed replays to the same trace', () => {
+  const traceOf = (seed: string): string => {
+    const lines: string[] = [];
+    runSeed(seed, undefined, (line) => void lines.push(line));
+    return lines.join('\n');
+  };
+  const once = traceOf('same');
+  expect(traceOf('another') === once).toBe(false);
+  expect(traceOf('same') === once).toBe(true);
+});
+
+test('every invariant holds for a cluster-hour in which every kind of event happens', { timeout: 60_000 }, () => {
+  const { counts, broken } = runSeeds('short', 0, 30);
+  expect(broken).toBeUndefined();
+  expect(Object.entries(counts).filter(([, count]) => count === 0)).toEqual([]);
+});
+
+const LOST_DATA = /: (acknowledged|committed|first-read|read-is-stable|member-write): /;
+const FOUND_BY: Record<VolumeDefect, RegExp> = {
+  'early-ack': LOST_DATA,
+  'stale-promoted': LOST_DATA,
+  'uncommitted-removal': LOST_DATA,
+  'write-before-stamp': LOST_DATA,
+  'read-before-checkpoint': LOST_DATA,
+  'newcomer-not-awaited': LOST_DATA,
+  'old-term-accepted': LOST_DATA,
+  'rollback-unnoticed': LOST_DATA,
+  'damage-ignored': /: (good-block|scrub): /,
+  'no-window': /: bounded-queue: /,
+  'full-resync': /: only-changes: /,
+  'late-tick': /: next-tick: /,
+};
+
+test.each(Object.keys(FOUND_BY) as VolumeDefect[])('planted: %s is caught', { timeout: 60_000 }, (defect) => {
+  expect(findVolumeDefect(defect).broken?.error).toMatch(FOUND_BY[defect]);
+});
