@@ -18,6 +18,7 @@ export interface Client {
 
 /** A client inside one container, through `docker exec`. It ends with that container. */
 export class Session {
+  readonly container: string;
   readonly #child: ChildProcessWithoutNullStreams;
   readonly #lines: AsyncIterator<string>;
   readonly #client: Client;
@@ -27,6 +28,7 @@ export class Session {
   constructor(engineSocket: string, container: string, client: Client) {
     const args = ['--host', `unix://${engineSocket}`, 'exec', '--interactive', container, ...client.command];
     this.#child = spawn(requireTool('docker', 'docker.io'), args);
+    this.container = container;
     this.#client = client;
     this.#lines = createInterface({ input: this.#child.stdout })[Symbol.asyncIterator]();
     this.#closed = new Promise((resolve) => this.#child.once('close', () => resolve()));

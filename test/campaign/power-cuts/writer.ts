@@ -63,9 +63,11 @@ export class Writer {
     return this.#checkAfter;
   }
 
-  /** Gives up the session at once, instead of waiting for a fenced container's answer. */
-  reconnect(): void {
-    this.#session?.close();
+  /** Gives up the session if its container has been replaced: a fenced one never answers. */
+  async leaveReplacedContainer(): Promise<void> {
+    const session = this.#session;
+    const containers = await this.#deps.containers();
+    if (containers.length > 0 && !containers.some(({ id }) => id === session?.container)) session?.close();
   }
 
   saveHistory(path: string): void {

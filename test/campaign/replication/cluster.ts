@@ -30,6 +30,7 @@ export type Mode = 'sync' | 'none';
 export const WAIT_MS = 90_000;
 const ASK_TIMEOUT_MS = 3_000;
 const POLL_MS = 50;
+const SUCCESSOR_POLL_MS = 500;
 const WRITE_PAUSE_MS = 15;
 const FRESH_WRITES = 5;
 
@@ -124,8 +125,13 @@ export class Cluster {
   async untilWritten(task: TaskName, writes = FRESH_WRITES): Promise<void> {
     const writer = this.writer(task);
     const goal = writer.acknowledged + writes;
-    await this.until(`${task} takes writes`, () => {
+    let lookedAt = Date.now();
+    await this.until(`${task} takes writes`, async () => {
       if (writer.acknowledged >= goal) return true;
+      if (Date.now() - lookedAt > SUCCESSOR_POLL_MS) {
+        lookedAt = Date.now();
+        await writer.leaveReplacedContainer();
+      }
       throw new Error(`its client said: ${writer.errors.at(-1) ?? 'nothing'}`);
     });
   }

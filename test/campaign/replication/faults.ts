@@ -176,14 +176,11 @@ async function cutDuringMove({ cluster, task, primary, replica, spare, moment, .
 }
 
 /** The clients of the isolated host's tasks stay connected to it until a successor runs. */
-async function isolate({ cluster, task, moment, isEarly }: Fault, host: number): Promise<string> {
+async function isolate({ cluster, moment, isEarly }: Fault, host: number): Promise<string> {
   const { lab, fleet } = cluster.site;
   const follow = async (name: Round['task']): Promise<void> => {
-    if (cluster.writer(name).host === host) {
-      await cluster.successor(name, host);
-      if (cluster.writer(name).host === host) cluster.writer(name).reconnect();
-    }
-    if (name === task) await cluster.untilWritten(name);
+    if (cluster.writer(name).host === host) await cluster.successor(name, host);
+    await cluster.untilWritten(name);
   };
   await lab.cut(host);
   await (isEarly ? delay(moment * MAX_MS.partition) : Promise.all(cluster.tasks.map(follow)));

@@ -24,7 +24,7 @@ export function lostWrites(history: readonly Entry[]): number {
 /** The longest time between `fromMs` and `toMs` in which no write was acknowledged. */
 export function longestStallMs(history: readonly Entry[], fromMs: number, toMs: number): number {
   let [longest, previous] = [0, fromMs];
-  for (const { acknowledgedAt = 0, isReading } of history) {
+  for (const { acknowledgedAt = Infinity, isReading } of history) {
     if (isReading || acknowledgedAt < fromMs || acknowledgedAt > toMs) continue;
     longest = Math.max(longest, acknowledgedAt - previous);
     previous = acknowledgedAt;
