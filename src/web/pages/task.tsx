@@ -88,9 +88,10 @@ function Why({ task }: Props) {
   return (
     <Card title="Decisions, newest first">
       <Loaded query={query}>
-        {({ rejections, decisions }) => (
+        {({ rejections, replication, decisions }) => (
           <>
             {rejections.length > 0 && <Notice>{rejections.join('\n')}</Notice>}
+            {replication && <Notice tone="plain">{replication.join('\n')}</Notice>}
             <ol class="timeline">
               {decisions.toReversed().map((one) => (
                 <li key={`${one.at}/${one.slot}/${one.what}`}>
