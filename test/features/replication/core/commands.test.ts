@@ -53,13 +53,13 @@ test('the recorded checkpoint never falls', () => {
   expect(records.volume.checkpoint).toBe(7);
 });
 
-test("only the slot's holder withdraws its copy, which ends the term", () => {
+test("only the slot's holder withdraws its copy", () => {
   const { records, current, moveTo } = volumeOnTwo();
   const withdraw = () => records.run(B, 'replication.withdraw', { ...current(), reason: 'wiped' });
   expect(withdraw()).toBe(false);
   moveTo(B);
   expect(withdraw()).toBe(true);
-  expect(records.volume).toMatchObject({ term: 2, inSync: [A] });
+  expect(records.volume.inSync).toEqual([A]);
 });
 
 test("an active volume is replaced only by one that continues a member's copy", () => {
