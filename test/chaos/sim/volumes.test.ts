@@ -32,6 +32,7 @@ const FOUND_BY: Record<VolumeDefect, RegExp> = {
   'old-term-accepted': LOST_DATA,
   'rollback-unnoticed': LOST_DATA,
   'damage-ignored': /: (good-block|scrub): /,
+  'new-checksums': /: good-block: /,
   'no-window': /: bounded-queue: /,
   'full-resync': /: only-changes: /,
   'late-tick': /: next-tick: /,

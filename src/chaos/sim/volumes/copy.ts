@@ -119,7 +119,7 @@ export class Copy {
     this.writing = write;
     machine.onDisk(() => {
       this.writing = undefined;
-      for (const [block, value] of blocksOf(write)) machine.writeBlock(block, value);
+      for (const [block, value, checksum] of blocksOf(write)) machine.writeBlock(block, value, checksum);
       if (machine.copy !== this) return;
       this.#post({ type: 'written' });
       this.#client.written(write);

@@ -10,6 +10,7 @@ export const VOLUME_DEFECTS = {
   'old-term-accepted': 'a copy accepts a primary of an earlier term',
   'rollback-unnoticed': 'a member is promoted without a check of its header',
   'damage-ignored': 'the primary ignores the checksums of its own blocks',
+  'new-checksums': 'a copy computes new checksums for the pieces that it is sent',
   'no-window': 'writes never wait for a slow copy',
   'full-resync': 'a returning copy is compared in full',
   'late-tick': 'the primary is woken a second late',

@@ -15,9 +15,11 @@ export const decode = (data: Uint8Array): number[] => [...new Int32Array(data.bu
 export const blocksOfPiece = (piece: number): number[] =>
   Array.from({ length: PIECE_BLOCKS }, (_, i) => piece * PIECE_BLOCKS + i);
 
-export function blocksOf({ offset, length, data }: Write): (readonly [block: number, value: number])[] {
+export function blocksOf(write: Write): (readonly [block: number, value: number, checksum: number])[] {
+  const { offset, length, data } = write;
   const values = data === undefined ? new Array<number>(length / BLOCK_BYTES).fill(0) : decode(data);
-  return values.map((value, i) => [offset / BLOCK_BYTES + i, value]);
+  const checksums = write.checksums === undefined ? values : decode(write.checksums);
+  return values.map((value, i) => [offset / BLOCK_BYTES + i, value, checksums[i] ?? value]);
 }
 
 /** A file of cells that reach the disk one by one, in any order, until they are synced. */
@@ -67,9 +69,9 @@ export class Disk {
     this.checksums = [...(from?.checksums ?? this.image.durable)];
   }
 
-  write(block: number, value: number): void {
+  write(block: number, value: number, checksum: number): void {
     this.image.write(block, value);
-    this.checksums[block] = value;
+    this.checksums[block] = checksum;
   }
   isDamaged(block: number): boolean {
     return (this.checksums[block] ?? this.image.read(block)) !== this.image.read(block);

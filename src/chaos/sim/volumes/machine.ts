@@ -51,9 +51,9 @@ export class Machine {
     });
   }
 
-  writeBlock(block: number, value: number): void {
-    this.world.oracle.beforeWrite(this, block, value);
-    this.disk.write(block, value);
+  writeBlock(block: number, value: number, checksum = value): void {
+    this.world.oracle.beforeWrite(this, block, value, checksum);
+    this.disk.write(block, value, checksum);
   }
 
   /** It does not check the term against its records, so that the copy core has to refuse. */
@@ -76,8 +76,8 @@ export class Machine {
 
   killServer(): void {
     const writing = this.copy?.writing;
-    for (const [block, value] of writing === undefined ? [] : blocksOf(writing))
-      if (this.world.rng.next() < 0.5) this.writeBlock(block, value);
+    for (const [block, value, checksum] of writing === undefined ? [] : blocksOf(writing))
+      if (this.world.rng.next() < 0.5) this.writeBlock(block, value, checksum);
     this.#stopPrimary();
     this.copy?.end();
     this.#process++;

@@ -75,12 +75,12 @@ export class Oracle {
     }
   }
 
-  beforeWrite(machine: Machine, block: number, value: number): void {
+  beforeWrite(machine: Machine, block: number, value: number, checksum: number): void {
     if (value < 0) {
       const isLoss = this.corruptions.get(value) === true && machine.disk.image.read(block) === ~value;
       check(!isLoss, 'good-block', () => `block ${block} on ${machine.id} is overwritten with a corrupted one`);
-      // The receiver computes a new checksum.
-      this.corruptions.set(value, false);
+      const isHidden = this.corruptions.get(value) === true && checksum === value;
+      check(!isHidden, 'good-block', () => `corrupted block ${block} gets a valid checksum on ${machine.id}`);
     }
     if (this.#isAccountable(machine)) this.history.check(block, value, 'member-write', `in a write to ${machine.id}`);
   }

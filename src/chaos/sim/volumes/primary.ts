@@ -101,7 +101,9 @@ export class Primary {
         check(isNeeded, 'only-changes', () => `${node} is sent piece ${piece}, which it has`);
         world.counts.resyncedPieces++;
         const [length, data] = [GEOMETRY.pieceBytes, encode(machine.disk.piece(piece))];
-        return this.connections.get(node)?.send({ type: 'write', period, offset: piece * length, length, data });
+        const checksums = encode(blocksOfPiece(piece).map((block) => machine.disk.checksums[block] ?? 0));
+        const write = { offset: piece * length, length, data, ...(world.defect !== 'new-checksums' && { checksums }) };
+        return this.connections.get(node)?.send({ type: 'write', period, ...write });
       }
       case 'connect': {
         const { node } = effect;

@@ -26,6 +26,8 @@ export interface Write {
   readonly length: number;
   /** Undefined: the range reads as zeros afterwards, and its space is freed. */
   readonly data: Uint8Array | undefined;
+  /** Of a piece that is copied: the checksums that its blocks were written with, so that damage stays recognizable. */
+  readonly checksums?: Uint8Array;
 }
 
 export interface Digest {
