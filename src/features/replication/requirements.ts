@@ -12,12 +12,14 @@ const PROGRAMS = {
   dumpe2fs: 'e2fsprogs',
   mount: 'mount',
   umount: 'mount',
+  losetup: 'mount',
+  sync: 'coreutils',
   sleep: 'coreutils',
 };
 const DEVICES = { '/dev/fuse': 'fuse', '/dev/loop-control': 'loop' };
-const CAP_SYS_ADMIN = 21n;
-/** LOOP_CONFIGURE and pidfd_getfd. */
-const OLDEST_KERNEL = { major: 5, minor: 8 };
+const CAP_SYS_ADMIN = 21;
+/** It has pidfd_getfd. */
+const OLDEST_KERNEL = { major: 5, minor: 6 };
 
 function canAccess(path: string, mode: number): boolean {
   try {
@@ -28,9 +30,9 @@ function canAccess(path: string, mode: number): boolean {
   }
 }
 
-function mayMount(): boolean {
+export function hasCapability(number: number): boolean {
   const effective = /^CapEff:\s*([0-9a-f]+)$/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1] ?? '0';
-  return process.geteuid?.() === 0 && ((BigInt(`0x${effective}`) >> CAP_SYS_ADMIN) & 1n) === 1n;
+  return ((BigInt(`0x${effective}`) >> BigInt(number)) & 1n) === 1n;
 }
 
 /** What this machine lacks for replicated volumes, each with its remedy. Empty if it can hold them. */
@@ -39,7 +41,7 @@ export function missingForReplication(): string[] {
   const { major: needed, minor: neededMinor } = OLDEST_KERNEL;
   if (process.platform !== 'linux' || major < needed || (major === needed && minor < neededMinor))
     return [`Linux ${needed}.${neededMinor} or newer`];
-  if (!mayMount()) return ['a peer that runs as root and may mount file systems'];
+  if (process.geteuid?.() !== 0 || !hasCapability(CAP_SYS_ADMIN)) return ['a peer that runs as root and may mount file systems'];
   const devices = Object.entries(DEVICES)
     .filter(([path]) => !canAccess(path, constants.R_OK | constants.W_OK))
     .map(([path, module]) => `${path} (modprobe ${module})`);

@@ -1,0 +1,118 @@
+import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import type { AddressInfo } from 'node:net';
+import { connect, createServer, type TLSSocket } from 'node:tls';
+import { splitFrames } from '../../../model/framing.ts';
+import { free } from '../../../storage/chunks/free.ts';
+import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
+import { TLS } from '../../../storage/transfer/wire.ts';
+import type { Grant, Offer } from './control.ts';
+import type { CopyFiles } from './copy-files.ts';
+import { CopyRunner } from './copy-runner.ts';
+import { decodeToCopy, encodeFromCopy, FRAME_LIMITS } from './wire.ts';
+
+// Connections from primaries to replicas: TLS 1.3 with a pre-shared key, which the agents exchange for one term of one volume.
+
+const HANDSHAKE_MS = 3000;
+const MAX_CONNECTIONS = 1024;
+/** A primary whose machine has lost power closes nothing. */
+const KEEPALIVE_MS = 30_000;
+
+export const sendFrame = (socket: TLSSocket, frame: Buffer): void =>
+  void socket.write(frame, (error) => error || free(frame));
+
+/** `signal` also ends the established connection. */
+export async function dial({ host, port, key }: Offer, id: string, signal: AbortSignal): Promise<TLSSocket> {
+  const pskCallback = () => ({ psk: Buffer.from(key, 'hex'), identity: id });
+  // A server that does not know the key cannot get through with a certificate either.
+  const socket = connect({ ...TLS, host, port, pskCallback, ca: [], checkServerIdentity: () => undefined });
+  socket.on('error', () => {}).setNoDelay(true);
+  signal.addEventListener('abort', () => socket.destroy());
+  try {
+    await once(socket, 'secureConnect', { signal: AbortSignal.any([signal, AbortSignal.timeout(HANDSHAKE_MS)]) });
+    return socket;
+  } catch (error) {
+    socket.destroy();
+    const { code } = error as NodeJS.ErrnoException;
+    throw new Error(`cannot connect to ${host} on TCP port ${port} (${code === 'ABORT_ERR' ? 'timeout' : code})`);
+  }
+}
+
+/** Accepts the primaries that the agent has granted access. Listens from the first grant on. */
+export class ReplicaListener {
+  readonly #grants = new Map<string, Grant & { readonly key: Buffer }>();
+  readonly #onConnection: (grant: Grant, socket: TLSSocket) => void;
+  #port: Promise<number> | undefined;
+
+  constructor(onConnection: (grant: Grant, socket: TLSSocket) => void) {
+    this.#onConnection = onConnection;
+  }
+
+  /** Replaces the volume's earlier grant, unless that is for the same term. */
+  async grant(grant: Grant, listen: DirectListen): Promise<Omit<Offer, 'host'>> {
+    const known = this.#grants.get(grant.id);
+    const key = known?.term === grant.term ? known.key : randomBytes(32);
+    this.#grants.set(grant.id, { ...grant, key });
+    this.#port ??= this.#listen(listen).catch(() => this.#listen({ ...listen, port: 0 }));
+    return { port: await this.#port, key: key.toString('hex') };
+  }
+
+  revoke(id: string): void {
+    this.#grants.delete(id);
+  }
+
+  async #listen({ host, port }: DirectListen): Promise<number> {
+    const used = new WeakMap<TLSSocket, Grant>();
+    const pskCallback = (socket: TLSSocket, id: string): Buffer | null => {
+      const grant = this.#grants.get(id);
+      if (grant !== undefined) used.set(socket, grant);
+      return grant?.key ?? null;
+    };
+    const server = createServer({ ...TLS, pskCallback, handshakeTimeout: HANDSHAKE_MS, noDelay: true });
+    server.maxConnections = MAX_CONNECTIONS;
+    server.on('tlsClientError', (_error, socket) => socket.destroy());
+    server.on('secureConnection', (socket) => {
+      socket.on('error', () => {}).setKeepAlive(true, KEEPALIVE_MS);
+      const grant = used.get(socket);
+      if (grant !== undefined && this.#grants.get(grant.id)?.term === grant.term) this.#onConnection(grant, socket);
+      else socket.destroy();
+    });
+    await once(server.listen({ port, host }), 'listening');
+    server.on('error', () => {});
+    return (server.address() as AddressInfo).port;
+  }
+}
+
+/** Applies a primary's stream to a copy. Settles when the connection has ended and the files are closed. */
+export async function serveCopy(socket: TLSSocket, files: CopyFiles, term: number): Promise<void> {
+  let failure: Error | undefined;
+  let wake = (): void => {};
+  const copy = new CopyRunner(files, {
+    onReply: (message) => sendFrame(socket, encodeFromCopy(message)),
+    onWritten: ({ data }) => data && free(data),
+    onError: (error) => {
+      failure = error;
+      socket.destroy();
+    },
+    onIdle: () => wake(),
+  });
+  socket.on('close', () => wake()).on('drain', () => wake());
+  try {
+    let isGreeted = false;
+    for await (const { body } of splitFrames(socket, FRAME_LIMITS)) {
+      const message = decodeToCopy(body);
+      if (message.type === 'hello' ? message.term !== term : !isGreeted) throw new Error('unexpected greeting');
+      isGreeted = true;
+      copy.receive(message);
+      while ((copy.state.queue.length > 0 || socket.writableNeedDrain) && !socket.destroyed)
+        await new Promise<void>((resolve) => (wake = resolve));
+      if (socket.destroyed) break;
+    }
+  } catch (error) {
+    if ((error as { code?: string }).code === 'invalid_input') failure ??= error as Error;
+  } finally {
+    socket.destroy();
+    await copy.close();
+  }
+  if (failure !== undefined) throw failure;
+}

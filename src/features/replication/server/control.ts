@@ -1,0 +1,85 @@
+import { join } from 'node:path';
+import type { DataSetId } from '../../../model/backups.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { VolumeStatus } from '../../../model/volume-status.ts';
+import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
+import type { CopyPlan, PrimaryState, Proposal } from '../core/primary-state.ts';
+
+// What the agent and its volume server say to each other, as lines of JSON. Both are of one build: the agent replaces any other.
+
+export const controlSocket = (dataDir: string): string => join(dataDir, 'volumes.sock');
+export const serverPidFile = (dataDir: string): string => join(dataDir, 'run', 'volume-server.pid');
+export const mountsDir = (dataDir: string): string => join(dataDir, 'mounts');
+export const mountPoint = (dataDir: string, set: DataSetId): string => join(mountsDir(dataDir), set);
+/**
+ * The directory in a volume that holds the slot's data. Under the mount, a file has this name, so that nothing can create the
+ * directory on the machine's own disk while the volume is not mounted.
+ */
+export const DATA_NAME = 'data';
+
+/** Lets the primary of one term write to this machine's copy. */
+export interface Grant {
+  readonly set: DataSetId;
+  readonly id: string;
+  readonly term: number;
+}
+
+export interface Offer {
+  readonly host: string;
+  readonly port: number;
+  readonly key: string;
+}
+
+/** What may change within a term. */
+export interface MountSettings {
+  readonly record: PrimaryState['record'];
+  readonly plan: CopyPlan;
+  /** Null: as large as the disk. */
+  readonly sizeBytes: number | null;
+}
+
+export interface OpenRequest extends Grant, MountSettings {
+  readonly self: NodeId;
+  readonly mountId: string;
+  /** `create` formats a new volume. `resume` continues the mount that an earlier server left. */
+  readonly mode: 'create' | 'mount' | 'resume';
+  /** The id that the copy has on disk, if it has not been renamed yet. */
+  readonly parent: string | undefined;
+}
+
+export interface MountView {
+  readonly set: DataSetId;
+  readonly id: string;
+  readonly mountId: string;
+  readonly term: number;
+  /** `orphaned`: an earlier server left it, and it waits for a new term. */
+  readonly phase: 'opening' | 'mounted' | 'orphaned' | 'closing';
+  /** Its own disk fails or is full. */
+  readonly hasDiskError: boolean;
+  /** It has to be mounted again to reach the size that it should have. */
+  readonly awaitsGrowth: boolean;
+  readonly status: VolumeStatus;
+}
+
+export interface ServerCalls {
+  /** Resolves when the volume is mounted and every member has been compared or dropped. */
+  open(request: OpenRequest): Promise<void>;
+  update(request: { readonly set: DataSetId; readonly term: number } & MountSettings): Promise<void>;
+  /** With `force`, whatever still uses the volume gets I/O errors. Without it, this rejects if the volume is in use. */
+  close(request: { readonly mountId: string; readonly force: boolean }): Promise<void>;
+  /** Resolves when everything written to the file system so far is on every member. */
+  flush(request: { readonly set: DataSetId }): Promise<void>;
+  /** Compares every copy that is in sync, and resolves when that is done. */
+  scrub(request: { readonly set: DataSetId }): Promise<VolumeStatus>;
+  grant(request: Grant & { readonly listen: DirectListen }): Promise<Omit<Offer, 'host'>>;
+  /** Deletes a copy. One that is merely surplus stays while a primary is connected to it. */
+  remove(request: { readonly id: string; readonly isSurplus: boolean }): Promise<void>;
+}
+
+export interface AgentCalls {
+  /** The agent's answer also shows that it is responsive. */
+  report(request: { readonly mounts: readonly MountView[] }): Promise<void>;
+  propose(request: { readonly set: DataSetId; readonly id: string; readonly proposal: Proposal }): Promise<void>;
+  offer(request: Grant & { readonly node: NodeId }): Promise<Offer>;
+  log(request: { readonly level: 'info' | 'warn' | 'error'; readonly fields: object; readonly message: string }): Promise<void>;
+}

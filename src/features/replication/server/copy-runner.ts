@@ -1,0 +1,116 @@
+import { assertNever } from '../../../model/ids.ts';
+import { type CopyEffect, type CopyEvent, type CopyState, createCopy, stepCopy } from '../core/copy.ts';
+import { type FromCopy, GEOMETRY, type ToCopy, type Write } from '../core/messages.ts';
+import type { CopyFiles } from './copy-files.ts';
+
+const RETRY_MS = 250;
+
+export interface CopyHandlers {
+  /** The message's data is valid during the call only. */
+  onReply(message: FromCopy): void;
+  onWritten(write: Write): void;
+  /** `isRetried`: the operation is repeated until it succeeds. Otherwise the copy does nothing more. */
+  onError(error: Error, isRetried: boolean): void;
+  /** All messages so far have been applied. */
+  onIdle?(): void;
+}
+
+/** Runs the copy core on the files of one copy, and closes them when it ends. */
+export class CopyRunner {
+  readonly state: CopyState;
+  readonly files: CopyFiles;
+  readonly #handlers: CopyHandlers;
+  readonly #events: CopyEvent[] = [];
+  readonly #pending = new Set<Promise<unknown>>();
+  #isStopped = false;
+  #closing: Promise<void> | undefined;
+
+  constructor(files: CopyFiles, handlers: CopyHandlers) {
+    this.files = files;
+    this.#handlers = handlers;
+    this.state = createCopy(GEOMETRY, files.header, files.stamps);
+  }
+
+  receive(message: ToCopy): void {
+    this.#post({ type: 'message', message });
+  }
+
+  /** Keeps the files open until `work` has ended. */
+  track<T>(work: Promise<T>): Promise<T> {
+    const forget = (): boolean => this.#pending.delete(work);
+    this.#pending.add(work);
+    work.then(forget, forget);
+    return work;
+  }
+
+  /** Resolves when no disk operation is left. */
+  close(): Promise<void> {
+    this.#isStopped = true;
+    this.#closing ??= Promise.allSettled(this.#pending).then(() => this.files.close());
+    return this.#closing;
+  }
+
+  #post(event: CopyEvent): void {
+    if (this.#isStopped || this.#events.push(event) > 1) return;
+    for (let next = this.#events[0]; next !== undefined; next = this.#events[0]) {
+      for (const effect of stepCopy(this.state, next)) this.#attempt(effect);
+      this.#events.shift();
+    }
+    if (this.state.queue.length === 0) this.#handlers.onIdle?.();
+  }
+
+  #attempt(effect: CopyEffect): void {
+    if (this.#isStopped) return;
+    try {
+      this.#run(effect);
+    } catch (error) {
+      this.#failed(effect, error as Error);
+    }
+  }
+
+  /** A failed sync is never repeated: the kernel may have dropped the pages, and would report success the second time. */
+  #failed(effect: CopyEffect, error: Error): void {
+    if (this.#isStopped) return;
+    const isRetried = effect.type === 'write' || effect.type === 'save-stamps';
+    if (isRetried) setTimeout(() => this.#attempt(effect), RETRY_MS);
+    else this.#isStopped = true;
+    this.#handlers.onError(error, isRetried);
+  }
+
+  #run(effect: CopyEffect): void {
+    const { files } = this;
+    const later = (work: Promise<void>, event: CopyEvent): void =>
+      void this.track(work).then(
+        () => this.#post(event),
+        (error: Error) => this.#failed(effect, error),
+      );
+    switch (effect.type) {
+      case 'write':
+        files.write(effect.write);
+        this.#post({ type: 'written' });
+        this.#handlers.onWritten(effect.write);
+        break;
+      case 'save-stamps':
+        later(files.saveStamps(effect.stamps), { type: 'stamps-saved', stamps: effect.stamps });
+        break;
+      case 'sync':
+        later(files.sync(effect.header), { type: 'synced' });
+        break;
+      case 'reply-digest':
+        this.#handlers.onReply({ type: 'digest', piece: effect.piece, ...files.digest(effect.piece) });
+        break;
+      case 'reply-data': {
+        const data = files.readPiece(effect.piece) ?? new Uint8Array(GEOMETRY.pieceBytes);
+        this.#handlers.onReply({ type: 'data', piece: effect.piece, data });
+        break;
+      }
+      case 'reply':
+        this.#handlers.onReply(effect.message);
+        break;
+      case 'refuse':
+        throw new Error('the copy belongs to a newer primary');
+      default:
+        assertNever(effect, 'copy effect');
+    }
+  }
+}

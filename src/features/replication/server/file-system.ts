@@ -1,0 +1,103 @@
+import { execFile, spawn } from 'node:child_process';
+import { readFileSync, statfsSync } from 'node:fs';
+import { createInterface } from 'node:readline';
+import { text } from 'node:stream/consumers';
+import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES } from '../../../model/task-replication.ts';
+import { hasCapability, SYSTEM_PATH } from '../requirements.ts';
+
+// The loop device and the ext4 file system on it. Everything that waits for the device runs in a child process: a thread that
+// waits for its own server could not be killed, and would keep the FUSE connection open for ever.
+
+const BLOCK_BYTES = 4096;
+const ENV = { PATH: SYSTEM_PATH, LC_ALL: 'C' };
+const CAP_SYS_RESOURCE = 24;
+/** Named one by one, so that every supported kernel and e2fsprogs can use what any other made. */
+const FEATURES =
+  'none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum';
+/** The default for a large file system is 1 GiB, which would be allocated on every copy. */
+const JOURNAL_MIB = 128;
+/** The device is marked to be released with its last user, and held open until standard input ends. */
+const ATTACH = `d=$(losetup --find --show --sector-size ${BLOCK_BYTES} --direct-io=on "$0") || exit
+exec 3<"$d"; losetup --detach "$d"; echo "$d"; read _`;
+
+/** Resolves with the program's output. Rejects with its error output if it exits with more than `highestCode`. */
+export function run(program: string, args: readonly string[], highestCode = 0): Promise<string> {
+  return new Promise((resolve, reject) => {
+    execFile(program, args, { env: ENV, cwd: '/' }, (error, stdout, stderr) => {
+      if (error === null || (typeof error.code === 'number' && error.code <= highestCode)) resolve(stdout);
+      else reject(new Error(`${program} failed: ${`${stderr} ${stdout}`.trim().slice(0, 300) || error.message}`));
+    });
+  });
+}
+
+/** Gives `work` a loop device for the file. It is released when `work` has ended and nothing has it mounted. */
+export async function withLoopDevice(file: string, work: (device: string) => Promise<void>): Promise<void> {
+  const child = spawn('sh', ['-c', ATTACH, file], { env: ENV, cwd: '/' });
+  child.on('error', () => {}).stdin.on('error', () => {});
+  try {
+    const errors = text(child.stderr);
+    const { value: device } = await createInterface({ input: child.stdout })[Symbol.asyncIterator]().next();
+    if (device === undefined) throw new Error(`no loop device: ${(await errors).trim()}`);
+    await work(device);
+  } finally {
+    child.stdin.end();
+  }
+}
+
+export interface Usage {
+  readonly sizeBytes: number;
+  readonly usedBytes: number;
+}
+
+/** Without a limit, the volume may take the whole disk. Its image is sparse. */
+export function wantedBytes(limit: number | null, dataDir: string): number {
+  const { blocks, bsize } = statfsSync(dataDir);
+  return Math.max(MIN_VOLUME_BYTES, Math.min(MAX_VOLUME_BYTES, limit ?? blocks * bsize));
+}
+
+/** A raised limit applies at once. Otherwise a volume that has moved to a larger disk grows when it is half full. */
+export function shouldGrow({ sizeBytes, usedBytes }: Usage, limit: number | null, wanted: number): boolean {
+  // The last block group is left out if it would be too small.
+  return wanted - sizeBytes > 16 * 1024 ** 2 && (limit !== null || usedBytes > sizeBytes / 2);
+}
+
+export const canGrowMounted = (): boolean => hasCapability(CAP_SYS_RESOURCE);
+
+const blocksOf = (bytes: number): string => String(Math.floor(bytes / BLOCK_BYTES));
+
+/** The device must read as zeros. */
+export async function format(device: string, bytes: number): Promise<void> {
+  const journal = bytes >= 32 * JOURNAL_MIB * 1024 ** 2 ? ['-J', `size=${JOURNAL_MIB}`] : [];
+  const layout = ['-b', String(BLOCK_BYTES), '-I', '256', '-i', '16384', '-m', '0', '-O', FEATURES, ...journal];
+  const lazy = ['-E', 'nodiscard,lazy_itable_init=1,lazy_journal_init=1'];
+  await run('mkfs.ext4', ['-q', '-F', ...layout, ...lazy, device, blocksOf(bytes)]);
+}
+
+/** Replays the journal, and makes the repairs that are safe if errors were recorded. Exit codes 1 and 2 mean "repaired". */
+export const check = (device: string, isFull = false): Promise<string> => run('e2fsck', [isFull ? '-fp' : '-p', device], 2);
+
+export async function usageOf(device: string): Promise<Usage> {
+  const header = await run('dumpe2fs', ['-h', device]);
+  const field = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+)$`, 'm').exec(header)?.[1] ?? 0) * BLOCK_BYTES;
+  return { sizeBytes: field('Block count'), usedBytes: field('Block count') - field('Free blocks') };
+}
+
+export const grow = (device: string, bytes: number): Promise<string> => run('resize2fs', [device, blocksOf(bytes)]);
+
+export const mount = (device: string, dir: string): Promise<string> =>
+  run('mount', ['-t', 'ext4', '-o', 'discard,noinit_itable,errors=remount-ro', device, dir]);
+
+export const unmount = (dir: string, isLazy: boolean): Promise<string> =>
+  run('umount', ['--no-canonicalize', ...(isLazy ? ['--lazy'] : []), dir]);
+
+export const flush = (dir: string): Promise<string> => run('sync', ['-f', dir]);
+
+/** Maps the mount points below `dir`, which must be a real path, to their devices. */
+export function mountsBelow(dir: string): Map<string, string> {
+  const unescaped = (field = ''): string => field.replaceAll(/\\([0-7]{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8)));
+  const mounts = readFileSync('/proc/self/mounts', 'utf8')
+    .split('\n')
+    .map((line) => line.split(' '))
+    .map(([device, path]) => [unescaped(path), unescaped(device)] as const);
+  return new Map(mounts.filter(([path]) => path.startsWith(`${dir}/`)));
+}

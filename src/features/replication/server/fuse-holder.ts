@@ -1,0 +1,85 @@
+import { spawn } from 'node:child_process';
+import { closeSync, constants, ftruncateSync, openSync } from 'node:fs';
+import { isRunning, killNamed, nameProcess, type ProcessName } from '../../../adapters/process/process-file.ts';
+import { SYSTEM_PATH } from '../requirements.ts';
+import { createMemoryFile, duplicateFrom, openProcess, type Poll, pollReadable } from './libc.ts';
+
+/** The holder's numbers for the two descriptors. */
+const [FUSE_FD, MEMORY_FD] = [3, 4];
+/** 68 years. Not every `sleep` knows `infinity`. */
+const SECONDS = String(2 ** 31 - 1);
+
+/**
+ * A FUSE connection and the memory that holds its open requests. An idle process keeps both open, so that they outlive the server.
+ * The kernel aborts the connection when its last descriptor is closed.
+ */
+export class FuseHolder {
+  readonly fuseFd: number;
+  readonly memoryFd: number;
+  name!: ProcessName;
+  /** Called when the process was killed and has been replaced. */
+  onReplaced: () => void = () => {};
+  #watch: { readonly fd: number; readonly poll: Poll } | undefined;
+
+  private constructor(fuseFd: number, memoryFd: number) {
+    this.fuseFd = fuseFd;
+    this.memoryFd = memoryFd;
+  }
+
+  static create(memoryBytes: number): FuseHolder {
+    const holder = new FuseHolder(openSync('/dev/fuse', constants.O_RDWR | constants.O_NONBLOCK), createMemoryFile('requests'));
+    try {
+      ftruncateSync(holder.memoryFd, memoryBytes);
+      holder.#spawn();
+    } catch (error) {
+      holder.close();
+      throw error;
+    }
+    return holder;
+  }
+
+  /** Undefined if the process is gone, and with it the connection. */
+  static adopt(name: ProcessName): FuseHolder | undefined {
+    if (!isRunning(name)) return undefined;
+    const pidfd = openProcess(name.pid);
+    const holder = new FuseHolder(duplicateFrom(pidfd, FUSE_FD), duplicateFrom(pidfd, MEMORY_FD));
+    holder.#follow(name, pidfd);
+    return holder;
+  }
+
+  /** Aborts the connection: its open and future requests fail. */
+  close(): void {
+    this.#unwatch();
+    killNamed(this.name);
+    closeSync(this.fuseFd);
+    closeSync(this.memoryFd);
+  }
+
+  #spawn(): void {
+    const stdio = ['ignore', 'ignore', 'ignore', this.fuseFd, this.memoryFd] as const;
+    const child = spawn('sleep', [SECONDS], { detached: true, cwd: '/', env: { PATH: SYSTEM_PATH }, stdio: [...stdio] });
+    child.on('error', () => {}).unref();
+    if (child.pid === undefined) throw new Error('cannot start sleep');
+    this.#follow(nameProcess(child.pid), openProcess(child.pid));
+  }
+
+  #follow(name: ProcessName, fd: number): void {
+    this.name = name;
+    const poll = pollReadable(fd, () => {
+      this.#unwatch();
+      try {
+        this.#spawn();
+        this.onReplaced();
+      } catch {
+        // The connection lives for as long as this server does.
+      }
+    });
+    this.#watch = { fd, poll };
+  }
+
+  #unwatch(): void {
+    this.#watch?.poll.close();
+    if (this.#watch !== undefined) closeSync(this.#watch.fd);
+    this.#watch = undefined;
+  }
+}

@@ -1,0 +1,81 @@
+import { createRequire } from 'node:module';
+import { getSystemErrorName } from 'node:util';
+import { SystemError } from '../../../storage/snapshots/system-calls.ts';
+
+// The Linux calls of the volume server that Node lacks.
+
+const koffi = createRequire(import.meta.url)('koffi') as typeof import('koffi');
+const library = koffi.load(null);
+const calls = {
+  mount: library.func('int mount(str, str, str, unsigned long, str)'),
+  umount2: library.func('int umount2(str, int)'),
+  memfd: library.func('int memfd_create(str, unsigned int)'),
+  mmap: library.func('void *mmap(void *, size_t, int, int, int, long)'),
+  munmap: library.func('int munmap(void *, size_t)'),
+  mlock: library.func('int mlock(void *, size_t)'),
+  prctl: library.func('int prctl(int, ...)'),
+  syscall: library.func('long syscall(long, ...)'),
+};
+
+const MS_NOSUID_NODEV_NOEXEC = 2 | 4 | 8;
+const MNT_DETACH = 2;
+const MFD_CLOEXEC = 1;
+const PROT_READ_WRITE = 3;
+const MAP_SHARED = 1;
+const PR_SET_IO_FLUSHER = 57;
+/** The same on every architecture. */
+const SYS_PIDFD_OPEN = 434;
+const SYS_PIDFD_GETFD = 438;
+
+function check(result: number, what: string): number {
+  if (result < 0) throw new SystemError(getSystemErrorName(-koffi.errno()), what);
+  return result;
+}
+
+/** Mounts a FUSE file system that consists of one file over the file `path`. */
+export function mountFuseFile(fd: number, path: string): void {
+  const options = `fd=${fd},rootmode=100000,user_id=0,group_id=0`;
+  check(calls.mount('task-org', path, 'fuse.task-org', MS_NOSUID_NODEV_NOEXEC, options), `mount ${path}`);
+}
+
+/** Removes a FUSE mount from the tree without asking its server. Open files stay usable. No error if there is none. */
+export const detachMount = (path: string): void => void calls.umount2(path, MNT_DETACH);
+
+export const createMemoryFile = (name: string): number => check(calls.memfd(name, MFD_CLOEXEC), 'memfd_create');
+
+/** Maps a file and keeps it resident. Nothing may use the bytes after `unmap`. */
+export function mapShared(fd: number, length: number): { readonly bytes: Buffer; unmap(): void } {
+  const address = calls.mmap(null, length, PROT_READ_WRITE, MAP_SHARED, fd, 0);
+  if (BigInt.asIntN(process.arch === 'arm' ? 32 : 64, koffi.address(address)) === -1n) check(-1, 'mmap');
+  calls.mlock(address, length);
+  return { bytes: Buffer.from(koffi.view(address, length)), unmap: () => void calls.munmap(address, length) };
+}
+
+const syscall = (number: number, ...args: number[]): number =>
+  Number(calls.syscall(number, ...args.flatMap((arg) => ['long', arg])));
+
+/** A descriptor that becomes readable when the process has ended. */
+export const openProcess = (pid: number): number => check(syscall(SYS_PIDFD_OPEN, pid, 0), 'pidfd_open');
+
+export const duplicateFrom = (pidfd: number, fd: number): number =>
+  check(syscall(SYS_PIDFD_GETFD, pidfd, fd, 0), 'pidfd_getfd');
+
+/** Keeps memory reclaim from waiting for writes that only this process can complete. It needs CAP_SYS_RESOURCE. */
+export const becomeIoFlusher = (): void =>
+  void calls.prctl(PR_SET_IO_FLUSHER, ...[1, 0, 0, 0].flatMap((arg) => ['long', arg]));
+
+export interface Poll {
+  start(): void;
+  stop(): void;
+  close(): void;
+}
+
+/** Calls `onReady` while the descriptor is readable or has failed. */
+export function pollReadable(fd: number, onReady: () => void): Poll {
+  const handle = koffi.node.poll(fd, { readable: true }, onReady);
+  return {
+    start: () => handle.start({ readable: true }, onReady),
+    stop: () => handle.stop(),
+    close: () => handle.close(),
+  };
+}

@@ -1,0 +1,93 @@
+import { type ChildProcess, spawn } from 'node:child_process';
+import { realpathSync, rmSync, statSync } from 'node:fs';
+import { createServer, type Socket } from 'node:net';
+import { fileURLToPath } from 'node:url';
+import { writeText } from '../../../adapters/host/sysfs.ts';
+import { Channel } from './channel.ts';
+import { type AgentCalls, controlSocket } from './control.ts';
+import { becomeIoFlusher } from './libc.ts';
+import { VolumeServer } from './volume-server.ts';
+
+// The volume server's program: `volume-server.js DATA-DIR`. See ../README.md.
+
+const TICK_MS = 1000;
+/**
+ * A flush that has waited this long while the agent was silent is aborted. Its task has lost its lease by then, and the agent itself
+ * may be waiting for the volume, where no signal reaches it.
+ */
+const ABANDONED_MS = 30_000;
+/** With nothing to serve, it exits after this time. */
+const IDLE_MS = 60_000;
+const WRITEBACK = new URL(import.meta.url.endsWith('.ts') ? './writeback-main.ts' : './volume-writeback.js', import.meta.url);
+
+const dataDir = realpathSync(process.argv[2] ?? '');
+const socketPath = controlSocket(process.argv[2] ?? '');
+let agent: { readonly socket: Socket; readonly channel: Channel<AgentCalls> } | undefined;
+let heardAt = performance.now();
+let busyAt = performance.now();
+let reported = '';
+let writeback: ChildProcess | undefined;
+let flushed = '';
+
+const callAgent =
+  <Method extends keyof AgentCalls>(method: Method) =>
+  (request: Parameters<AgentCalls[Method]>[0]) =>
+    (agent?.channel.call(method, request) ?? Promise.reject(new Error('the agent is not running'))) as ReturnType<AgentCalls[Method]>;
+const calls: AgentCalls = { report: callAgent('report'), propose: callAgent('propose'), offer: callAgent('offer'), log: callAgent('log') };
+const server = new VolumeServer(dataDir, calls, report);
+
+function report(): void {
+  updateWriteback();
+  const mounts = server.views();
+  // The periodic writeback flushes idle volumes too, which is no news.
+  const text = JSON.stringify(mounts, (key, value) => (key === 'flushes' ? undefined : value));
+  if (text === reported) return;
+  reported = text;
+  calls.report({ mounts }).then(() => (heardAt = performance.now()), () => {});
+}
+
+function updateWriteback(): void {
+  const dirs = server.mounts().flatMap(({ phase, dir }) => (phase === 'mounted' ? [dir] : []));
+  if (writeback === undefined && dirs.length > 0) {
+    const child = spawn(process.execPath, ['--jitless', '--max-semi-space-size=1', fileURLToPath(WRITEBACK)], { stdio: ['pipe', 'ignore', 'ignore'] });
+    const forget = (): void => void (writeback === child && (writeback = undefined));
+    child.on('error', forget).on('exit', forget).stdin.on('error', () => {});
+    [writeback, flushed] = [child, ''];
+  }
+  if (JSON.stringify(dirs) !== flushed) writeback?.stdin?.write(`${JSON.stringify(dirs)}\n`);
+  flushed = JSON.stringify(dirs);
+}
+
+function tick(): void {
+  const now = performance.now();
+  report();
+  for (const volume of server.mounts()) {
+    void volume.growIfDue();
+    const isStuck = volume.phase === 'orphaned' || volume.stalledMs() > ABANDONED_MS;
+    if (isStuck && now - heardAt > ABANDONED_MS) void volume.abort();
+  }
+  if (!server.isIdle()) busyAt = now;
+  if (now - busyAt > IDLE_MS) process.exit(0);
+}
+
+becomeIoFlusher();
+writeText('/proc/self/oom_score_adj', '-1000');
+await server.adoptMounts();
+const umask = process.umask(0o077);
+rmSync(socketPath, { force: true });
+createServer((socket) => {
+  agent?.socket.destroy();
+  agent = { socket, channel: new Channel(socket, server.calls) };
+  socket.on('data', () => (busyAt = performance.now()));
+  reported = '';
+  report();
+}).listen(socketPath, () => {
+  process.umask(umask);
+  const inode = (): number | undefined => statSync(socketPath, { throwIfNoEntry: false })?.ino;
+  const own = inode();
+  setInterval(() => {
+    if (inode() === own) tick();
+    // The data directory has been removed.
+    else void Promise.all(server.mounts().map((volume) => volume.abort())).finally(() => process.exit(0));
+  }, TICK_MS);
+});

@@ -1,0 +1,321 @@
+import { mkdirSync, renameSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
+import { readdir, readFile, rm, rmdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { bootId } from '../../../adapters/process/proc-fs.ts';
+import { killNamed, type ProcessName } from '../../../adapters/process/process-file.ts';
+import type { DataSetId } from '../../../model/backups.ts';
+import { formatBytes } from '../../../model/human-units.ts';
+import { unlessAborted } from '../../../model/unless-aborted.ts';
+import type { CopyFiles } from './copy-files.ts';
+import { type AgentCalls, DATA_NAME, type MountSettings, type MountView, mountPoint, mountsDir, type OpenRequest } from './control.ts';
+import * as ext4 from './file-system.ts';
+import { FuseDevice, REQUEST_MEMORY_BYTES } from './fuse-device.ts';
+import { FuseHolder } from './fuse-holder.ts';
+import { detachMount, mountFuseFile } from './libc.ts';
+import { PrimaryRunner } from './primary-runner.ts';
+import { stalledMs, statusOf } from './status.ts';
+
+// One mount of a volume on its primary, from the first checkpoint to the last. It can outlive a server, and then spans several terms.
+
+/** How long an unmount is retried: the engine removes a container's mounts a moment after its end. */
+const BUSY_MS = 3000;
+const BUSY_RETRY_MS = 50;
+const LAST_CHECKPOINT_MS = 3000;
+const GROW_RETRY_MS = 60_000;
+
+/** What a successor needs, in `DATA-DIR/run/mounts/SET.json`. It is written once the volume is mounted, and void after a reboot. */
+interface SavedMount extends Pick<MountView, 'set' | 'id' | 'mountId'> {
+  readonly holder: ProcessName;
+  readonly sizeBytes: number;
+}
+
+const savedDir = (dataDir: string): string => join(dataDir, 'run', 'mounts');
+
+export interface MountDependencies {
+  readonly dataDir: string;
+  readonly agent: AgentCalls;
+  /** Its phase has changed, or it has ended. */
+  onChange(): void;
+}
+
+export class MountedVolume {
+  readonly set: DataSetId;
+  readonly id: string;
+  readonly mountId: string;
+  readonly dir: string;
+  phase: MountView['phase'] | 'closed';
+  term = 0;
+  runner: PrimaryRunner | undefined;
+  readonly #deps: MountDependencies;
+  readonly #aborted = new AbortController();
+  /** The loop device has let go of the file. */
+  readonly #released = Promise.withResolvers<void>();
+  #holder: FuseHolder | undefined;
+  #device: FuseDevice | undefined;
+  #settings: MountSettings | undefined;
+  #setUp: Promise<unknown> = Promise.resolve();
+  #ended: Promise<void> | undefined;
+  #sizeBytes = 0;
+  #growth = { error: '', retryAt: 0 };
+  #hasFailed = false;
+
+  constructor(deps: MountDependencies, { set, id, mountId }: Pick<MountView, 'set' | 'id' | 'mountId'>) {
+    this.#deps = deps;
+    this.set = set;
+    this.id = id;
+    this.mountId = mountId;
+    this.dir = mountPoint(deps.dataDir, set);
+    this.phase = 'opening';
+  }
+
+  /** Takes over the mounts of an earlier server, and removes what is left of those that cannot continue. */
+  static async adoptAll(deps: MountDependencies): Promise<MountedVolume[]> {
+    const dir = savedDir(deps.dataDir);
+    const mounted = ext4.mountsBelow(mountsDir(deps.dataDir));
+    const adopted: MountedVolume[] = [];
+    for (const path of ext4.mountsBelow(dir).keys()) detachMount(path);
+    for (const name of await readdir(dir).catch(() => [])) {
+      const saved = await readFile(join(dir, name), 'utf8').then(JSON.parse).catch(() => undefined) as SavedMount | undefined;
+      const volume = saved && new MountedVolume(deps, saved);
+      if (saved && volume && saved.sizeBytes > 0 && mounted.has(volume.dir) && volume.#adopt(saved)) adopted.push(volume);
+      else {
+        killNamed(saved?.holder);
+        await rm(join(dir, name), { force: true });
+      }
+    }
+    for (const path of mounted.keys()) if (!adopted.some((volume) => volume.dir === path)) await ext4.unmount(path, true).catch(() => {});
+    return adopted;
+  }
+
+  #adopt(saved: SavedMount): boolean {
+    try {
+      this.#hold(FuseHolder.adopt(saved.holder));
+    } catch {
+      return false;
+    }
+    this.#sizeBytes = saved.sizeBytes;
+    this.phase = 'orphaned';
+    return this.#holder !== undefined;
+  }
+
+  #hold(holder: FuseHolder | undefined): void {
+    this.#holder = holder;
+    if (holder !== undefined) holder.onReplaced = () => this.#save();
+  }
+
+  /** `sizeBytes` is saved as 0 while the mount must not be continued: before it is complete, and after a failed sync. */
+  #save(): void {
+    if (this.#holder === undefined) return;
+    const { set, id, mountId } = this;
+    const sizeBytes = this.#hasFailed ? 0 : this.#sizeBytes;
+    const saved: SavedMount = { set, id, mountId, holder: { ...this.#holder.name, boot: bootId() }, sizeBytes };
+    const path = this.#savedFile();
+    mkdirSync(savedDir(this.#deps.dataDir), { recursive: true, mode: 0o700 });
+    writeFileSync(`${path}.tmp`, JSON.stringify(saved));
+    renameSync(`${path}.tmp`, path);
+  }
+
+  #savedFile = (): string => join(savedDir(this.#deps.dataDir), `${this.set}.json`);
+
+  /** Begins a term. The mount is aborted if that fails. */
+  async open(request: OpenRequest, openFiles: () => Promise<CopyFiles>): Promise<void> {
+    const isResumed = this.phase === 'orphaned';
+    const { signal } = this.#aborted;
+    this.phase = 'opening';
+    this.term = request.term;
+    this.#settings = request;
+    const setUp = async (): Promise<void> => {
+      const runner = await this.#startRunner(await openFiles(), request);
+      // What a member lacks of the unflushed writes of earlier terms must not be read here.
+      await unlessAborted(runner.checkpoint(), signal);
+      if (isResumed) this.#serve(runner);
+      else await this.#mount(runner, request);
+      signal.throwIfAborted();
+    };
+    this.#setUp = setUp();
+    try {
+      await this.#setUp;
+    } catch (error) {
+      await this.abort();
+      throw error;
+    }
+    this.phase = 'mounted';
+    this.#deps.onChange();
+  }
+
+  async #startRunner(files: CopyFiles, request: OpenRequest): Promise<PrimaryRunner> {
+    const { agent } = this.#deps;
+    const { set, id, term } = request;
+    const runner = new PrimaryRunner(files, request, {
+      offer: (node) => agent.offer({ set, id, term, node }),
+      propose: (proposal) => void agent.propose({ set, id, proposal }).catch(() => {}),
+      onLinkDown: (node, error) => this.#log('warn', { node, error }, 'the connection to a copy has ended'),
+      onDiskFailed: () => {
+        this.#hasFailed = true;
+        rmSync(this.#savedFile(), { force: true });
+      },
+    });
+    try {
+      await runner.ready;
+      this.#aborted.signal.throwIfAborted();
+    } catch (error) {
+      await runner.close();
+      throw error;
+    }
+    this.runner = runner;
+    this.update(this.#settings ?? request);
+    return runner;
+  }
+
+  #log(level: 'info' | 'warn' | 'error', fields: object, message: string): void {
+    this.#deps.agent.log({ level, fields: { set: this.set, ...fields }, message }).catch(() => {});
+  }
+
+  #serve(runner: PrimaryRunner): void {
+    this.#aborted.signal.throwIfAborted();
+    this.#device = new FuseDevice(this.#holder as FuseHolder, {
+      read: (into, offset) => runner.read(into, offset),
+      write: (write, done) => runner.write(write, done),
+      flush: (done) => runner.flush(done),
+      onEnd: () => {
+        this.#released.resolve();
+        if (this.phase === 'mounted') void this.abort();
+      },
+    });
+  }
+
+  async #mount(runner: PrimaryRunner, { mode, sizeBytes: limit }: OpenRequest): Promise<void> {
+    const { dataDir } = this.#deps;
+    const file = join(savedDir(dataDir), `${this.mountId}.device`);
+    this.#hold(FuseHolder.create(REQUEST_MEMORY_BYTES));
+    this.#save();
+    mkdirSync(this.dir, { recursive: true });
+    writeFileSync(join(this.dir, DATA_NAME), '');
+    writeFileSync(file, '');
+    try {
+      mountFuseFile((this.#holder as FuseHolder).fuseFd, file);
+      this.#serve(runner);
+      await ext4.withLoopDevice(file, async (device) => {
+        // The loop device keeps the file system alive, and nothing else should open it.
+        detachMount(file);
+        const wanted = ext4.wantedBytes(limit, dataDir);
+        if (mode === 'create') await ext4.format(device, wanted);
+        else await ext4.check(device);
+        let usage = await ext4.usageOf(device);
+        if (ext4.shouldGrow(usage, limit, wanted) && !ext4.canGrowMounted()) {
+          await ext4.check(device, true);
+          await ext4.grow(device, wanted);
+          usage = await ext4.usageOf(device);
+        }
+        if (runner.state.counts.flushes === 0) throw new Error('this kernel does not pass flushes through a loop device');
+        await ext4.mount(device, this.dir);
+        this.#sizeBytes = usage.sizeBytes;
+      });
+    } finally {
+      detachMount(file);
+      rmSync(file, { force: true });
+    }
+    this.#save();
+  }
+
+  update(settings: MountSettings): void {
+    if (settings.sizeBytes !== this.#settings?.sizeBytes) this.#growth = { error: '', retryAt: 0 };
+    this.#settings = settings;
+    this.runner?.post({ type: 'record', record: settings.record });
+    this.runner?.post({ type: 'plan', plan: settings.plan });
+  }
+
+  #usage(): ext4.Usage {
+    if (this.phase !== 'mounted') return { sizeBytes: this.#sizeBytes, usedBytes: 0 };
+    const { bavail, bsize } = statfsSync(this.dir);
+    return { sizeBytes: this.#sizeBytes, usedBytes: Math.max(0, this.#sizeBytes - bavail * bsize) };
+  }
+
+  /** Grows the mounted file system if it should. */
+  async growIfDue(): Promise<void> {
+    if (this.phase !== 'mounted' || this.#settings === undefined || performance.now() < this.#growth.retryAt) return;
+    const limit = this.#settings.sizeBytes;
+    const wanted = ext4.wantedBytes(limit, this.#deps.dataDir);
+    if (!ext4.shouldGrow(this.#usage(), limit, wanted)) return;
+    const growth = { error: this.#growth.error, retryAt: Number.POSITIVE_INFINITY };
+    this.#growth = growth;
+    try {
+      if (!ext4.canGrowMounted()) throw new Error('this machine cannot grow a mounted file system; restart the task');
+      const device = ext4.mountsBelow(mountsDir(this.#deps.dataDir)).get(this.dir) ?? '';
+      await ext4.grow(device, wanted);
+      this.#sizeBytes = wanted;
+      this.#save();
+      growth.error = '';
+      this.#log('info', { sizeBytes: wanted }, 'a replicated volume has grown');
+    } catch (error) {
+      growth.error = `it has not grown to ${formatBytes(wanted)}: ${(error as Error).message}`.slice(0, 400);
+    }
+    growth.retryAt = performance.now() + GROW_RETRY_MS;
+  }
+
+  stalledMs = (): number => (this.runner === undefined ? 0 : stalledMs(this.runner.state));
+
+  view(): MountView {
+    const { set, id, mountId, term, runner } = this;
+    const diskError = runner?.diskError ?? '';
+    const status = statusOf(set, runner?.state, this.#usage(), diskError || this.#growth.error);
+    const phase = this.phase === 'closed' ? 'closing' : this.phase;
+    return { set, id, mountId, term, phase, hasDiskError: diskError !== '', awaitsGrowth: this.#growth.error !== '', status };
+  }
+
+  /** Unmounts, and takes a checkpoint so that the next primary has nothing to compare. Rejects if the volume is in use. */
+  async close(): Promise<void> {
+    if (this.phase !== 'mounted') return await this.abort();
+    const { signal } = this.#aborted;
+    this.phase = 'closing';
+    this.#deps.onChange();
+    try {
+      // A mount elsewhere, such as a container's, would keep the unmount from writing anything.
+      await unlessAborted(ext4.flush(this.dir).then(() => this.#unmount()), signal);
+    } catch (error) {
+      if (signal.aborted) return await this.abort();
+      this.phase = 'mounted';
+      this.#deps.onChange();
+      throw error;
+    }
+    const checkpoint = this.#released.promise.then(() => this.runner?.checkpoint());
+    await Promise.race([checkpoint, delay(LAST_CHECKPOINT_MS, undefined, { signal }).catch(() => {})]);
+    await this.abort();
+  }
+
+  async #unmount(): Promise<void> {
+    for (const until = performance.now() + BUSY_MS; ; await delay(BUSY_RETRY_MS, undefined, { signal: this.#aborted.signal }))
+      try {
+        await ext4.unmount(this.dir, false);
+        return;
+      } catch (error) {
+        if (!this.#isMounted()) return;
+        if (performance.now() > until) throw error;
+      }
+  }
+
+  #isMounted = (): boolean => ext4.mountsBelow(mountsDir(this.#deps.dataDir)).has(this.dir);
+
+  /** Ends the mount at once, like a power cut: waiting and later requests fail. Resolves when nothing is left of it. */
+  abort(): Promise<void> {
+    this.#ended ??= this.#end();
+    return this.#ended;
+  }
+
+  async #end(): Promise<void> {
+    this.phase = 'closing';
+    this.#aborted.abort(new Error('the volume was closed'));
+    const closed = this.runner?.close();
+    this.#device?.close();
+    this.#holder?.close();
+    this.#holder = undefined;
+    await this.#setUp.catch(() => {});
+    await closed;
+    if (this.#isMounted()) await ext4.unmount(this.dir, true).catch(() => {});
+    await rm(this.#savedFile(), { force: true });
+    if (!this.#isMounted()) await rm(join(this.dir, DATA_NAME), { force: true }).then(() => rmdir(this.dir)).catch(() => {});
+    this.phase = 'closed';
+    this.#deps.onChange();
+  }
+}

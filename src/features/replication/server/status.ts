@@ -1,0 +1,37 @@
+import type { CopyStatus, VolumeStatus } from '../../../model/volume-status.ts';
+import type { Link, PrimaryState } from '../core/primary-state.ts';
+import { waitingSince } from '../core/primary.ts';
+import { piecesOf } from '../core/scan.ts';
+import type { Usage } from './file-system.ts';
+
+const NO_COUNTS = { writtenBytes: 0, flushes: 0, resyncedBytes: 0, comparedBytes: 0, repairedPieces: 0 };
+
+function copyStatus({ config }: PrimaryState, { node, phase, scan, error }: Link): CopyStatus {
+  const resync = scan?.kind === 'resync' ? scan : undefined;
+  return {
+    node,
+    state: phase === 'resyncing' || phase === 'streaming' ? phase : 'connecting',
+    doneBytes: resync === undefined ? 0 : (resync.asked - resync.inFlight.size) * config.pieceBytes,
+    totalBytes: resync === undefined ? 0 : piecesOf(config, resync) * config.pieceBytes,
+    error,
+  };
+}
+
+export function stalledMs(state: PrimaryState): number {
+  const waitedMs = performance.now() - (waitingSince(state) ?? Number.POSITIVE_INFINITY);
+  return waitedMs >= state.config.stallMs ? Math.round(waitedMs) : 0;
+}
+
+/** `state` is undefined between terms. */
+export function statusOf(set: string, state: PrimaryState | undefined, usage: Usage, error: string): VolumeStatus {
+  const links = [...(state?.links.values() ?? [])];
+  return {
+    set,
+    copies: state === undefined ? [] : links.map((link) => copyStatus(state, link)),
+    stalledMs: state === undefined ? 0 : stalledMs(state),
+    error,
+    ...usage,
+    ...(state?.counts ?? NO_COUNTS),
+    differingPieces: links.reduce((sum, { differing }) => sum + differing.size, 0),
+  };
+}

@@ -1,0 +1,142 @@
+import { TaskOrgError } from '../../../model/errors.ts';
+import { assertNever } from '../../../model/ids.ts';
+import { MAX_VOLUME_BYTES } from '../../../model/task-replication.ts';
+import { type ExtentStamp, type FromCopy, GEOMETRY, type ToCopy } from '../core/messages.ts';
+
+// The replication stream, version 1. A frame (`model/framing.ts`) holds a type byte, three numbers as little-endian doubles, and a
+// payload. A list of stamps is pairs of such numbers.
+
+export const WIRE_VERSION = 1;
+const LENGTH_BYTES = 4;
+const HEAD_BYTES = 25;
+const STAMP_BYTES = 16;
+const MAX_EXTENTS = MAX_VOLUME_BYTES / GEOMETRY.extentBytes;
+export const MAX_WRITE_BYTES = 1024 ** 2;
+const MAX_HASH_BYTES = 64;
+export const FRAME_LIMITS = { prefixBytes: 0, maxBodyBytes: HEAD_BYTES + MAX_EXTENTS * STAMP_BYTES } as const;
+
+const TO_COPY = { hello: 1, stamps: 2, write: 3, discard: 4, flush: 5, digest: 6, read: 7 } as const;
+const FROM_COPY = { state: 65, flushed: 66, digest: 67, data: 68 } as const;
+
+function frameOf(type: number, numbers: readonly number[], payload?: Uint8Array): Buffer {
+  const bytes = Buffer.allocUnsafe(LENGTH_BYTES + HEAD_BYTES + (payload?.length ?? 0));
+  bytes.writeUInt32BE(bytes.length - LENGTH_BYTES);
+  bytes[LENGTH_BYTES] = type;
+  for (let i = 0; i < 3; i++) bytes.writeDoubleLE(numbers[i] ?? 0, LENGTH_BYTES + 1 + 8 * i);
+  if (payload !== undefined) bytes.set(payload, LENGTH_BYTES + HEAD_BYTES);
+  return bytes;
+}
+
+function stampBytes(stamps: readonly ExtentStamp[]): Buffer {
+  const bytes = Buffer.allocUnsafe(stamps.length * STAMP_BYTES);
+  for (const [i, [extent, period]] of stamps.entries()) {
+    bytes.writeDoubleLE(extent, i * STAMP_BYTES);
+    bytes.writeDoubleLE(period, i * STAMP_BYTES + 8);
+  }
+  return bytes;
+}
+
+/** The frame has its own copy of the message's data. */
+export function encodeToCopy(message: ToCopy): Buffer {
+  switch (message.type) {
+    case 'hello':
+      return frameOf(TO_COPY.hello, [message.term, WIRE_VERSION]);
+    case 'stamps':
+      return frameOf(TO_COPY.stamps, [], stampBytes(message.stamps));
+    case 'write': {
+      const { offset, length, period, data } = message;
+      return frameOf(data === undefined ? TO_COPY.discard : TO_COPY.write, [offset, length, period], data);
+    }
+    case 'flush':
+      return frameOf(TO_COPY.flush, [message.period, message.checkpoint]);
+    case 'digest':
+    case 'read':
+      return frameOf(TO_COPY[message.type], [message.piece]);
+    default:
+      return assertNever(message, 'message to a copy');
+  }
+}
+
+export function encodeFromCopy(message: FromCopy): Buffer {
+  switch (message.type) {
+    case 'state':
+      return frameOf(FROM_COPY.state, [message.checkpoint], stampBytes(message.changed));
+    case 'flushed':
+      return frameOf(FROM_COPY.flushed, [message.count]);
+    case 'digest':
+      return frameOf(FROM_COPY.digest, [message.piece, Number(message.isDamaged)], Buffer.from(message.hash, 'latin1'));
+    case 'data':
+      return frameOf(FROM_COPY.data, [message.piece], message.data);
+    default:
+      return assertNever(message, 'message from a copy');
+  }
+}
+
+function check(isValid: boolean, what: string): void {
+  if (!isValid) throw new TaskOrgError('invalid_input', `malformed replication message: ${what}`);
+}
+
+function whole(value: number, limit = Number.MAX_SAFE_INTEGER): number {
+  check(Number.isInteger(value) && value >= 0 && value <= limit, 'a number is out of range');
+  return value;
+}
+
+const pieceOf = (value: number): number => whole(value, MAX_VOLUME_BYTES / GEOMETRY.pieceBytes - 1);
+
+function split(body: Uint8Array): { type: number; a: number; b: number; c: number; payload: Buffer } {
+  check(body.length >= HEAD_BYTES, 'it is too short');
+  const bytes = Buffer.from(body.buffer, body.byteOffset, body.length);
+  const [a, b, c] = [whole(bytes.readDoubleLE(1)), whole(bytes.readDoubleLE(9)), whole(bytes.readDoubleLE(17))];
+  return { type: bytes.readUInt8(0), a, b, c, payload: bytes.subarray(HEAD_BYTES) };
+}
+
+function stampsIn(payload: Buffer): ExtentStamp[] {
+  check(payload.length % STAMP_BYTES === 0, 'a stamp is cut short');
+  return Array.from({ length: payload.length / STAMP_BYTES }, (_, i) => [
+    whole(payload.readDoubleLE(i * STAMP_BYTES), MAX_EXTENTS - 1),
+    whole(payload.readDoubleLE(i * STAMP_BYTES + 8)),
+  ]);
+}
+
+/** Throws invalid_input. The message's data is a view of `body`. */
+export function decodeToCopy(body: Uint8Array): ToCopy {
+  const { type, a, b, c, payload } = split(body);
+  switch (type) {
+    case TO_COPY.hello:
+      check(b === WIRE_VERSION, `version ${b}`);
+      return { type: 'hello', term: a };
+    case TO_COPY.stamps:
+      return { type: 'stamps', stamps: stampsIn(payload) };
+    case TO_COPY.write:
+    case TO_COPY.discard: {
+      const data = type === TO_COPY.write ? payload : undefined;
+      const isInside = b > 0 && a + b <= MAX_VOLUME_BYTES;
+      check(isInside && (data === undefined ? b <= GEOMETRY.extentBytes : data.length === b && b <= MAX_WRITE_BYTES), 'range');
+      return { type: 'write', offset: a, length: b, period: c, data };
+    }
+    case TO_COPY.flush:
+      return { type: 'flush', period: a, checkpoint: b };
+    case TO_COPY.digest:
+      return { type: 'digest', piece: pieceOf(a) };
+    default:
+      check(type === TO_COPY.read, `type ${type}`);
+      return { type: 'read', piece: pieceOf(a) };
+  }
+}
+
+/** Throws invalid_input. */
+export function decodeFromCopy(body: Uint8Array): FromCopy {
+  const { type, a, b, payload } = split(body);
+  switch (type) {
+    case FROM_COPY.state:
+      return { type: 'state', checkpoint: a, changed: stampsIn(payload) };
+    case FROM_COPY.flushed:
+      return { type: 'flushed', count: a };
+    case FROM_COPY.digest:
+      check(payload.length <= MAX_HASH_BYTES, 'the hash is too long');
+      return { type: 'digest', piece: pieceOf(a), isDamaged: b !== 0, hash: payload.toString('latin1') };
+    default:
+      check(type === FROM_COPY.data && payload.length === GEOMETRY.pieceBytes, `type ${type}`);
+      return { type: 'data', piece: pieceOf(a), data: payload };
+  }
+}
