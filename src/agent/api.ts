@@ -2,7 +2,6 @@ import { join } from 'node:path';
 import { showConfig } from '../model/config.ts';
 import { VERSION } from '../model/version.ts';
 import type { Log } from '../ports/log.ts';
-import type { VolumeStatuses } from '../ports/volume-statuses.ts';
 import { type ApiContext, expectOk, type NoticeBus } from '../services/api/context.ts';
 import { createMetrics } from '../services/api/metrics.ts';
 import { type ApiServer, startApi } from '../services/api/server.ts';
@@ -31,7 +30,7 @@ export async function openApi(deps: {
   const { clock, random, credentials, transport } = deps.adapters;
   const { driver } = deps.peer;
   const { backup, images, all } = deps.features;
-  const volumes: VolumeStatuses = { statuses: () => [], statusesOn: async () => new Map() };
+  const volumes = features.replication;
   const { remote, views, waiting, openStream, makeToken } = deps.others;
   const { self } = transport;
   const { clusterId, dataKeys } = credentials.current();

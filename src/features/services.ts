@@ -10,6 +10,7 @@ import { createExportService } from './export/service.ts';
 import { createImageService, type ImageService } from './images/service.ts';
 import { SidecarService } from './sidecar/service.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
+import { createReplicationService, openMountedVolumes, type ReplicationService } from './replication/service.ts';
 import { createRolloutService } from './rollout/service.ts';
 import { dataOwnersOf } from './compose/model.ts';
 import { createComposeService } from './compose/service.ts';
@@ -27,6 +28,7 @@ export interface FeatureServices {
   /** These also implement ports of the kernel. */
   readonly images: ImageService;
   readonly backup: BackupService;
+  readonly replication: ReplicationService;
   readonly mounts: MountService;
   readonly hostAccess: HostAccessService;
   /** In start order, which is also the order of their pre-start hooks. */
@@ -40,12 +42,25 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const hostAccess = createHostAccessService(ctx);
   const secrets = createSecretService(ctx);
   const images = createImageService(ctx, blobs, secrets.registryLogin);
-  const backup = await createBackupService(ctx, blobs, {
-    bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
-    withAccess: async (replica, work) =>
-      secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, ctx.settings.allow) }, work),
-  });
-  const mounts = createMountService(ctx, blobs, backup, dataOwnersOf);
+  const volumes = await openMountedVolumes(ctx);
+  const backup = await createBackupService(
+    ctx,
+    blobs,
+    {
+      bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
+      withAccess: async (replica, work) =>
+        secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, ctx.settings.allow) }, work),
+    },
+    volumes,
+  );
+  const replication = createReplicationService(ctx, volumes, backup);
+  const mounts = createMountService(
+    ctx,
+    blobs,
+    { ...backup, hooks: replication.hooks },
+    dataOwnersOf,
+    replication.withActiveRoot,
+  );
   const network = await createNetworkService(ctx);
   const telemetry = createTelemetryService(ctx);
   const chains = createChainService(ctx, { telemetry, images });
@@ -56,6 +71,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     images,
     blobs,
     backup,
+    replication,
     createExportService({ foreign: blobs.foreign, importFiles: backup.importFiles, replaceParts: mounts.replaceParts }),
     createComposeService(ctx, mounts.arrangeVolumes),
     mounts,
@@ -68,5 +84,5 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   all.push(createRolloutService(ctx, images, hasSecret), createJobService(ctx), chains);
   all.push(createStrategyService(ctx));
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
-  return { images, hostAccess, backup, mounts, all: [hostAccess, ...all, secrets] };
+  return { images, hostAccess, backup, replication, mounts, all: [hostAccess, ...all, secrets] };
 }

@@ -53,9 +53,14 @@ const stampCheck = Compile(Type.Intersect([Stamp, Placed]));
 const asideCheck = Compile(Aside);
 
 export async function openLocalData(dataDir: string, log: Log): Promise<LocalData> {
+  await mkdir(join(dataDir, 'data', 'aside'), { recursive: true, mode: 0o700 });
+  return localDataIn(dataDir, log);
+}
+
+/** For a directory that `openLocalData` has prepared. */
+export function localDataIn(dataDir: string, log: Log): LocalData {
   const dir = join(dataDir, 'data');
   const asideDir = join(dir, 'aside');
-  await mkdir(asideDir, { recursive: true, mode: 0o700 });
   const stampFile = (set: DataSetId): string => join(dir, `${set}.json`);
   const json = (value: unknown): Uint8Array => new TextEncoder().encode(`${JSON.stringify(value)}\n`);
 

@@ -1,7 +1,10 @@
 import { accessSync, constants } from 'node:fs';
+import { chmod, mkdir } from 'node:fs/promises';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import { dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
+import { partDirectory } from '../data-dir/data-root.ts';
 import { type Owner, volumeLabels, volumeName } from './container-spec.ts';
 import type { EngineApi } from './engine-api.ts';
 
@@ -27,7 +30,22 @@ export async function volumeDirectory(
   name: string,
   signal: AbortSignal,
 ): Promise<string> {
-  return await engineVolumeDirectory(api, owner, volumeName(owner, replica, name), signal);
+  return (
+    (await replicatedDirectory(replica, name)) ??
+    (await engineVolumeDirectory(api, owner, volumeName(owner, replica, name), signal))
+  );
+}
+
+/** The directory of a volume inside the replica's replicated volume, created if it is missing. Undefined without one. */
+export async function replicatedDirectory(
+  { dataRoot, spec, slot }: DesiredReplica,
+  name: string,
+): Promise<string | undefined> {
+  if (dataRoot === undefined) return undefined;
+  const dir = partDirectory(dataRoot, dataSetOf(spec.name, slot), `volume/${name}`);
+  // The engine's mode for a new volume, whatever the umask.
+  if ((await mkdir(dir, { recursive: true })) !== undefined) await chmod(dir, 0o755);
+  return dir;
 }
 
 /** Creates the volume that the engine knows as `name` if it is missing, and returns its directory. */

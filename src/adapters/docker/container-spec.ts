@@ -38,6 +38,8 @@ const NANO = 1e9;
 
 /** The engine's volume `source`, at a VOLUME path of the image. */
 export interface ImageMount {
+  /** As a volume of the task. */
+  readonly name: string;
   readonly source: string;
   readonly path: string;
 }

@@ -129,7 +129,7 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
     return { id: Id, warning: `engine warning: ${Warnings.join(' ')}`.slice(0, WARNING_LIMIT) };
   };
   try {
-    await resolveMounts(api, owner, replica, body);
+    await resolveMounts(api, owner, replica, body, deps.imageMounts);
     return await create();
   } catch (error) {
     if (error instanceof EngineError && error.status === 409) {

@@ -5,7 +5,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { imageFor } from '../../model/image-pin.ts';
 import { MAX_IMAGE_VOLUMES, type Volume } from '../../model/image-volumes.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
-import { engineVolumeDirectory } from './container-data.ts';
+import { engineVolumeDirectory, replicatedDirectory } from './container-data.ts';
 import {
   type ContainerSummary,
   type ImageMount,
@@ -85,7 +85,8 @@ export class ImageVolumes {
     const volumes = await this.of(replica, signal);
     if (volumes === undefined) throw imageMissing(replica.spec.image, undefined);
     const mounts: ImageMount[] = [];
-    for (const { name, path } of volumes) mounts.push({ source: await this.#source(replica, name, signal), path });
+    for (const { name, path } of volumes)
+      mounts.push({ name, source: await this.#source(replica, name, signal), path });
     return mounts;
   }
 
@@ -96,8 +97,10 @@ export class ImageVolumes {
     for (const { name } of replica.spec.volumes) names.delete(name);
     const parts: DataPart[] = [];
     for (const name of [...names].sort()) {
-      const source = await this.#source(replica, name, signal);
-      parts.push({ name: `volume/${name}`, path: await engineVolumeDirectory(this.#api, this.#owner, source, signal) });
+      const path =
+        (await replicatedDirectory(replica, name)) ??
+        (await engineVolumeDirectory(this.#api, this.#owner, await this.#source(replica, name, signal), signal));
+      parts.push({ name: `volume/${name}`, path });
     }
     return parts;
   }

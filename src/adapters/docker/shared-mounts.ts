@@ -2,22 +2,24 @@ import { hash } from 'node:crypto';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { resolveSubPath } from '../data-dir/sub-path.ts';
-import { volumeDirectory } from './container-data.ts';
-import { type Owner, volumeLabels, volumeName } from './container-spec.ts';
+import { replicatedDirectory, volumeDirectory } from './container-data.ts';
+import { type ImageMount, type Owner, volumeLabels, volumeName } from './container-spec.ts';
 import type { EngineApi } from './engine-api.ts';
 
 const ENGINE_TIMEOUT_MS = 30_000;
 
-/** Rewrites, in a container's create request, the mounts of its group's volumes and of parts of volumes. */
+/** Rewrites, in a container's create request, the mounts of its group's volumes, of replicated ones and of parts of volumes. */
 export async function resolveMounts(
   api: EngineApi,
   owner: Owner,
   replica: DesiredReplica,
   body: object,
+  imageMounts: readonly ImageMount[],
 ): Promise<void> {
   const { Mounts } = (body as { HostConfig: { Mounts: Record<string, unknown>[] } }).HostConfig;
-  for (const { name, path, readOnly, subPath } of replica.spec.volumes) {
-    const shared = replica.sharedVolumes?.get(name);
+  const adopted = imageMounts.map((mount) => ({ ...mount, readOnly: false, subPath: undefined }));
+  for (const { name, path, readOnly, subPath } of [...replica.spec.volumes, ...adopted]) {
+    const shared = replica.sharedVolumes?.get(name) ?? (await replicatedDirectory(replica, name));
     const at = Mounts.findIndex((mount) => mount.Target === path);
     const plain = Mounts[at];
     if (subPath !== undefined) {

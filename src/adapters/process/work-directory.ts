@@ -8,6 +8,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import { resolveUser } from './users.ts';
+import { partDirectory } from '../data-dir/data-root.ts';
 import { resolveSubPath } from '../data-dir/sub-path.ts';
 
 export interface Environment {
@@ -68,7 +69,7 @@ export async function setAside(dataDir: string, replicaId: string, replicaDir: s
   await mkdir(branch, { recursive: true, mode: 0o700 });
   const name = parseReplicaId(replicaId);
   const moves: [string, string][] = [[replicaDir, join(branch, 'logs')]];
-  if (name) moves.push([workDirectory(dataDir, name), join(branch, 'work')]);
+  if (name) moves.push([ownWorkDirectory(dataDir, name), join(branch, 'work')]);
   for (const [from, to] of moves) await moveBeside(from, to);
 }
 
@@ -86,7 +87,7 @@ async function moveBeside(from: string, to: string): Promise<void> {
 
 /** Each slot has volumes of its own: they move with it. */
 const volumeDirectory = (dataDir: string, replica: DesiredReplica, name: string): string =>
-  join(dataDir, 'volumes', dataSetOf(replica.spec.name, replica.slot), name);
+  partDirectory(replica.dataRoot ?? dataDir, dataSetOf(replica.spec.name, replica.slot), `volume/${name}`);
 
 /** The directories that hold the slot's data. Their part names are the same on every machine. */
 export function dataParts(dataDir: string, replica: DesiredReplica): DataPart[] {
@@ -102,7 +103,12 @@ export function dataParts(dataDir: string, replica: DesiredReplica): DataPart[] 
   return parts;
 }
 
-const workDirectory = (dataDir: string, replica: Pick<DesiredReplica, 'taskId' | 'slot'>): string =>
+const workDirectory = (dataDir: string, replica: DesiredReplica): string =>
+  replica.dataRoot === undefined
+    ? ownWorkDirectory(dataDir, replica)
+    : partDirectory(replica.dataRoot, dataSetOf(replica.spec.name, replica.slot), 'work');
+
+const ownWorkDirectory = (dataDir: string, replica: Pick<DesiredReplica, 'taskId' | 'slot'>): string =>
   join(dataDir, 'work', `${replica.taskId}.${replica.slot}`);
 
 function makeFor(dir: string, user: { readonly uid: number | null; readonly gid: number | null }): void {

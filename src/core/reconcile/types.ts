@@ -27,6 +27,8 @@ export interface DesiredReplica {
   readonly ignoreImageHealth?: true;
   /** Directories of its group's volumes on this machine, by name. Set just before the start. */
   readonly sharedVolumes?: ReadonlyMap<string, string>;
+  /** The directory in a replicated volume that holds its data. Absent: the runtime keeps it. Set just before the start. */
+  readonly dataRoot?: string;
   /** Variables that were decrypted for this start. A runtime must not store their values. */
   readonly secretEnv?: readonly string[];
   /** Chosen for this start: the engine's network, the container's address on it, and its DNS server. */

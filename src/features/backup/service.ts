@@ -8,7 +8,8 @@ import { groupWriters } from './service/group-writers.ts';
 import { type FileImport, importFiles } from './service/import-files.ts';
 import { createBackupCoverage } from './service/backup-coverage.ts';
 import { createRestoreReporter } from './service/restore-reporter.ts';
-import type { BackupContext } from './service/context.ts';
+import type { BackupContext, MountedVolumes } from './service/context.ts';
+import { createVolumeData, type VolumeData } from './service/volume-data.ts';
 import { ReuseChecks } from './service/reused-data.ts';
 import { createSetLocks, type SetLocks } from './service/set-locks.ts';
 import { startLiveChecks } from './service/live-check.ts';
@@ -22,7 +23,8 @@ import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
 export { type BackupScheduler, createBackupScheduler } from './service/backup-scheduler.ts';
 export { backupBlobUser } from './service/blob-user.ts';
-export type { BackupContext } from './service/context.ts';
+export type { BackupContext, MountedVolumes } from './service/context.ts';
+export type { VolumeData } from './service/volume-data.ts';
 export { createRounds } from './service/maintenance.ts';
 export { ReuseChecks } from './service/reused-data.ts';
 export { createSetLocks } from './service/set-locks.ts';
@@ -35,6 +37,7 @@ export interface BackupService extends FeatureService {
   readonly dataChecks: ReuseChecks['counts'];
   /** Restores a replica's data before its start, and backs it up after its stop. */
   readonly hooks: DataHooks;
+  readonly volumeData: VolumeData;
   readonly groupWriters: Pick<ReturnType<typeof groupWriters>, 'start' | 'untilStopped'>;
   /** Takes a data set's lock, cancelling background work that holds it. */
   readonly withLock: SetLocks['urgent'];
@@ -46,6 +49,7 @@ export async function createBackupService(
   deps: FeatureContext,
   blobs: BlobService,
   drillDeps: DrillDeps,
+  volumes: MountedVolumes,
 ): Promise<BackupService> {
   const { dataDir, driver, transport, clock, log } = deps;
   const ctx: BackupContext = {
@@ -56,6 +60,7 @@ export async function createBackupService(
     trees: blobs.trees,
     reuse: new ReuseChecks(),
     local: await openLocalData(dataDir, log),
+    volumes,
     locks: createSetLocks(),
     unconfirmed: new Map(),
     trials: new Map(),
@@ -65,7 +70,8 @@ export async function createBackupService(
   };
   const closing = new AbortController();
   const coverage = createBackupCoverage(ctx, transport);
-  const scheduler = createBackupScheduler(ctx, createRestoreReporter(ctx, coverage, closing.signal));
+  const reporter = createRestoreReporter(ctx, coverage, closing.signal);
+  const scheduler = createBackupScheduler(ctx, reporter);
   blobs.register(backupBlobUser(ctx, scheduler.isBackingUp));
   const current = async (): Promise<boolean> => (await driver.readCurrent()).ok;
   const maintenance = startMaintenance(ctx, { current, isBackingUp: scheduler.isBackingUp });
@@ -81,6 +87,7 @@ export async function createBackupService(
     remote,
     dataChecks: ctx.reuse.counts,
     hooks: scheduler,
+    volumeData: createVolumeData(ctx, scheduler, reporter),
     groupWriters: groupWriters(ctx),
     withLock: (...args) => ctx.locks.urgent(...args),
     importFiles: (...args) => importFiles(ctx, ...args),

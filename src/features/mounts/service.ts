@@ -29,6 +29,7 @@ export function createMountService(
   blobs: BlobService,
   { hooks, groupWriters: writers, withLock }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock'>,
   dataOwnersOf: MountContext['dataOwnersOf'],
+  withDataRoot: (replica: DesiredReplica) => DesiredReplica,
 ): MountService {
   const ctx: MountContext = { peer: driver.peer, propose: driver.propose, runtime, blobs, clock, log, dataOwnersOf };
   return {
@@ -38,7 +39,7 @@ export function createMountService(
       projectRoutes(app, ctx, async () => (await driver.readCurrent()).ok);
       uploadRoutes(app, ctx);
     },
-    preStart: (replica, { signal }) => withSharedVolumes(ctx, replica, signal),
+    preStart: (replica, { signal }) => withSharedVolumes(ctx, replica, withDataRoot, signal),
     dataHooks: {
       ...hooks,
       beforeStart: async (replica, runtime, signal, onProgress) => {
@@ -60,12 +61,13 @@ export function createMountService(
 async function withSharedVolumes(
   ctx: MountContext,
   replica: DesiredReplica,
+  withDataRoot: (owner: DesiredReplica) => DesiredReplica,
   signal: AbortSignal,
 ): Promise<DesiredReplica> {
   const { spec } = replica;
   if (spec.group === undefined) return replica;
   const owner = groupOwner(ctx.peer.state(), spec);
-  const ownerReplica = owner && { ...replica, taskId: owner.id, slot: 0, spec: owner.spec };
+  const ownerReplica = owner && withDataRoot({ ...replica, taskId: owner.id, slot: 0, spec: owner.spec });
   const parts = ownerReplica && (await ctx.runtime(ownerReplica.spec.runtime)?.dataParts(ownerReplica, signal));
   const sharedVolumes = new Map<string, string>();
   for (const { name } of spec.volumes.filter((volume) => isShared(spec, volume))) {

@@ -1,8 +1,10 @@
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import { discardedVolumes, replicatedVolumes } from '../../core/state/replicated-volumes.ts';
+import { REPLICATION_VERSION } from '../../model/task-replication.ts';
 import {
   activateVolume,
   changeMembers,
+  checkVolumeAccess,
   createVolume,
   openVolume,
   retireVolume,
@@ -12,4 +14,5 @@ import {
 export const replicationCore: FeatureCore = {
   records: [replicatedVolumes, discardedVolumes],
   commands: [createVolume, openVolume, changeMembers, withdrawCopy, activateVolume, retireVolume],
+  afterApply: { since: REPLICATION_VERSION, run: () => {}, checkTask: checkVolumeAccess },
 };

@@ -41,7 +41,8 @@ export function missingForReplication(): string[] {
   const { major: needed, minor: neededMinor } = OLDEST_KERNEL;
   if (process.platform !== 'linux' || major < needed || (major === needed && minor < neededMinor))
     return [`Linux ${needed}.${neededMinor} or newer`];
-  if (process.geteuid?.() !== 0 || !hasCapability(CAP_SYS_ADMIN)) return ['a peer that runs as root and may mount file systems'];
+  if (process.geteuid?.() !== 0 || !hasCapability(CAP_SYS_ADMIN))
+    return ['a peer that runs as root and may mount file systems'];
   const devices = Object.entries(DEVICES)
     .filter(([path]) => !canAccess(path, constants.R_OK | constants.W_OK))
     .map(([path, module]) => `${path} (modprobe ${module})`);

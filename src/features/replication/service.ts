@@ -1,10 +1,106 @@
-import type { NodeId } from '../../model/ids.ts';
+import { existsSync } from 'node:fs';
+import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import { replicatedVolumes } from '../../core/state/replicated-volumes.ts';
+import { type DataSetId, dataSetOf } from '../../model/backups.ts';
+import { unlessAborted } from '../../model/unless-aborted.ts';
+import type { DataHooks } from '../../ports/replica-hooks.ts';
+import type { VolumeStatuses } from '../../ports/volume-statuses.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
-import type { VolumeStatus } from '../../model/volume-status.ts';
+import type { BackupService, MountedVolumes } from '../backup/service.ts';
+import type { FeatureContext } from '../context.ts';
+import { copiesDir, dataRootOf } from './server/control.ts';
+import { volumeRoutes } from './service/routes.ts';
+import type { RunningReplication } from './service/running.ts';
+import type { ServerLink } from './service/server-link.ts';
 
-export interface ReplicationService extends FeatureService {
-  /** The volumes that are mounted on this machine. Updated every second while anything changes. */
-  statuses(): readonly VolumeStatus[];
-  /** The volumes that are mounted on these machines, by data set. A machine that does not answer in time is left out. */
-  statusesOn(nodes: readonly NodeId[]): Promise<ReadonlyMap<string, VolumeStatus>>;
+export interface ReplicationService extends FeatureService, VolumeStatuses {
+  /** The backup service's hooks, extended by replicated volumes. */
+  readonly hooks: DataHooks;
+  /** The replica of a group's owner, with the directory that its data is in now. */
+  withActiveRoot(owner: DesiredReplica): DesiredReplica;
+}
+
+export interface LocalVolumes extends MountedVolumes {
+  /** Undefined until it is needed. */
+  readonly link: ServerLink | undefined;
+  openLink(): Promise<ServerLink>;
+}
+
+/** Finds the volumes that are mounted already, because the backup service may need them at once. */
+export async function openMountedVolumes({ dataDir, driver, log }: FeatureContext): Promise<LocalVolumes> {
+  let link: ServerLink | undefined;
+  let opening: Promise<ServerLink> | undefined;
+  const openLink = (): Promise<ServerLink> =>
+    (opening ??= import('./service/server-link.ts').then(async ({ ServerLink }) => {
+      link = new ServerLink(dataDir, log);
+      await link.adopt();
+      return link;
+    }));
+  if (existsSync(copiesDir(dataDir))) await openLink();
+  const mountOf = (set: DataSetId) => link?.mounts.find((mount) => mount.set === set);
+  return {
+    get link() {
+      return link;
+    },
+    openLink,
+    rootOf: (set) => {
+      const mount = mountOf(set);
+      const isCurrent =
+        mount?.phase === 'mounted' && mount.mountId === replicatedVolumes.get(driver.peer.state(), set)?.mountId;
+      return isCurrent && mount.status.stalledMs === 0 ? dataRootOf(dataDir, set) : undefined;
+    },
+    close: async (set, signal) => {
+      const mountId = mountOf(set)?.mountId;
+      if (link !== undefined && mountId !== undefined)
+        await unlessAborted(link.call('close', { mountId, force: false }), signal);
+    },
+  };
+}
+
+export function createReplicationService(
+  ctx: FeatureContext,
+  volumes: LocalVolumes,
+  backup: BackupService,
+): ReplicationService {
+  let loading: Promise<RunningReplication> | undefined;
+  let loaded: RunningReplication | undefined;
+  const running = (): Promise<RunningReplication> =>
+    (loading ??= Promise.all([import('./service/running.ts'), volumes.openLink()]).then(
+      ([{ startReplication }, link]) => (loaded = startReplication(ctx, link, backup)),
+    ));
+  const setOf = ({ spec, slot }: DesiredReplica): DataSetId => dataSetOf(spec.name, slot);
+  const recordOf = (replica: DesiredReplica) => replicatedVolumes.get(ctx.driver.peer.state(), setOf(replica));
+  const isConcerned = (replica: DesiredReplica): boolean =>
+    replica.spec.replication !== undefined || recordOf(replica) !== undefined;
+  const withRoot = (replica: DesiredReplica): DesiredReplica => ({
+    ...replica,
+    dataRoot: dataRootOf(ctx.dataDir, setOf(replica)),
+  });
+  return {
+    hooks: {
+      ...backup.hooks,
+      beforeStart: async (replica, runtime, signal, onProgress = () => {}) => {
+        const isInPlace =
+          isConcerned(replica) && (await (await running()).beforeStart({ replica, runtime, signal, onProgress }));
+        if (!isInPlace) await backup.hooks.beforeStart(replica, runtime, signal, onProgress);
+      },
+      // The container can be created only once its directories exist.
+      bringsAll: async (replica, signal) => !isConcerned(replica) && (await backup.hooks.bringsAll(replica, signal)),
+    },
+    preStart: async (replica) => (replica.spec.replication === undefined ? replica : withRoot(replica)),
+    withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
+    statuses: () => volumes.link?.mounts.map(({ status }) => status) ?? [],
+    statusesOn: async (nodes) => (await running()).statusesOn(nodes),
+    routes: (app, api) => volumeRoutes(app, api, running),
+    onRequest: (method, ...rest) =>
+      method.startsWith('volumes.') ? running().then(({ answer }) => answer(method, ...rest)) : undefined,
+    problems: () => loaded?.problems() ?? [],
+    start: async () => {
+      if (volumes.link !== undefined) await running();
+    },
+    onRemoved: async () => {
+      for (const { mountId } of volumes.link?.mounts ?? []) await volumes.link?.call('close', { mountId, force: true });
+    },
+    stop: async () => (await loading)?.stop(),
+  };
 }

@@ -18,6 +18,7 @@ import { hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { noteStopped } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
+import { dataOf, isInVolume } from './volume-context.ts';
 import type { Writer } from './snapshots.ts';
 import type { Instant } from '../../../ports/data-trees.ts';
 import type { DataHooks } from '../../../ports/replica-hooks.ts';
@@ -180,7 +181,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         };
         const writer = { ...of, rescan, generation: of.replica.generation, ...(memory ? { onMemoryMissing } : {}) };
         const stamp = await stampOf(of, s);
-        const backup = await backUp(ctx, stamp, writer, s);
+        const backup = await backUp(dataOf(ctx, of.set), stamp, writer, s);
         if (stamp.parts.length === 0) {
           error = NOTHING_TO_BACK_UP;
           if (entry.status.error !== error) log.warn({ set: of.set }, error);
@@ -206,13 +207,14 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
 
   /** The stamp that was written before the replica started. Writes one if there is none. */
   async function stampOf({ set, replica, runtime }: RunningReplica, signal: AbortSignal): Promise<LocalStamp> {
-    const stamp = await local.stamp(set);
-    if (stamp !== undefined) return await withImageParts(ctx, runtime, replica, stamp, signal);
+    const data = dataOf(ctx, set);
+    const stamp = await data.local.stamp(set);
+    if (stamp !== undefined) return await withImageParts(data, runtime, replica, stamp, signal);
     const { taskId, generation } = replica;
-    const parts = await partsOf(ctx, runtime, replica, {}, signal);
+    const parts = await partsOf(data, runtime, replica, {}, signal);
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
     const first = { set, taskId, parts, generation, epochId, root: null, parent: null, settled: false };
-    await local.write(first);
+    await data.local.write(first);
     return first;
   }
 
@@ -247,13 +249,14 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       if (set === undefined) return;
       const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(FINAL_BACKUP_TIMEOUT_MS)]);
       await ctx.locks.urgent(set, signal, async (s) => {
+        if (owed !== undefined && isInVolume(ctx, set)) return await handOver(ctx, owed, s);
         const stamp = of && (await stampOf(of, s));
         if (owed !== undefined) await handOver(ctx, owed, s);
         else if (of !== undefined && stamp !== undefined) {
-          const backup = await backUp(ctx, stamp, undefined, s);
+          const backup = await backUp(dataOf(ctx, set), stamp, undefined, s);
           reporter?.backedUp(of.replica, backup, clock.mono(), true);
         }
-        await noteStopped(ctx, set);
+        await noteStopped(dataOf(ctx, set), set);
       });
     } catch (error) {
       log.warn({ set, error: String(error) }, 'the last backup of a stopped replica failed; its data stays here');
@@ -286,7 +289,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       // This backup cancels a periodic one, and is itself cancelled by a stop.
       const backup = await ctx.locks.soon(set, signal, async (s) => {
         const stamp = await stampOf(entry.of, s);
-        return await backUp(ctx, stamp, undefined, s);
+        return await backUp(dataOf(ctx, set), stamp, undefined, s);
       });
       requireNotBranch(ctx, set, backup);
     } else if (peer.state().tasks.get(replica.taskId)?.spec.backup !== undefined)

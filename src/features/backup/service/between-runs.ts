@@ -4,20 +4,22 @@ import { newestBackup, partsOfDataSet } from '../../../model/backups.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import { backUp } from './back-up.ts';
 import type { BackupContext } from './context.ts';
+import { allStamps, dataOf } from './volume-context.ts';
 
 // A replica that exits soon after each start, such as a periodic script or a crashing server, never runs until its next backup is
 // due. Its data is backed up while it waits to be restarted. The restart takes the data set's lock, which cancels such a backup.
 
 export async function backUpBetweenRuns(ctx: BackupContext, signal: AbortSignal): Promise<void> {
-  const { peer, local, locks, log } = ctx;
+  const { peer, locks, log } = ctx;
   if (!peer.replicas().some(({ state }) => state === 'backoff')) return;
-  for (const found of await local.stamps()) {
+  for (const found of await allStamps(ctx)) {
     signal.throwIfAborted();
     if (!isDue(ctx, found)) continue;
     await locks
       .run(found.set, signal, async (s) => {
-        const stamp = await local.stamp(found.set);
-        if (stamp !== undefined && isDue(ctx, stamp)) await backUp(ctx, stamp, undefined, s);
+        const data = dataOf(ctx, found.set);
+        const stamp = await data.local.stamp(found.set);
+        if (stamp !== undefined && isDue(ctx, stamp)) await backUp(data, stamp, undefined, s);
       })
       .catch((error: unknown) => log.debug({ set: found.set, error: String(error) }, 'backup between runs postponed'));
   }

@@ -11,6 +11,14 @@ import type { BlobService } from '../../../storage/blobs/types.ts';
 import type { ReuseChecks } from './reused-data.ts';
 import type { SetLocks } from './set-locks.ts';
 
+/** The replicated volumes that are mounted on this machine. */
+export interface MountedVolumes {
+  /** The directory with the set's data. Undefined unless its volume is mounted here and completes flushes. */
+  rootOf(set: DataSetId): string | undefined;
+  /** Flushes and unmounts the set's volume, if it is mounted here. */
+  close(set: DataSetId, signal: AbortSignal): Promise<void>;
+}
+
 export interface BackupContext {
   readonly peer: Peer;
   readonly propose: (command: Command) => Promise<ClientResult>;
@@ -19,6 +27,9 @@ export interface BackupContext {
   /** `blobs.trees`. */
   readonly trees: DataTrees;
   readonly local: LocalData;
+  /** Set if `local` describes the data in a replicated volume, which is below this directory. */
+  readonly dataRoot?: string;
+  readonly volumes?: MountedVolumes;
   readonly locks: SetLocks;
   readonly reuse: ReuseChecks;
   /** The last backup of each data set that was proposed here and is not known to be recorded. It may still be committed. */

@@ -4,6 +4,7 @@ import { type BackupRecord, type DataSetId, dataSetOf } from '../../../model/bac
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { BackupContext } from './context.ts';
 import { isSavedHere } from './orphaned-data.ts';
+import { dataOf, isInVolume } from './volume-context.ts';
 
 // Checks for the backup that a run needs before it counts as finished.
 
@@ -19,6 +20,7 @@ export async function unsavedGroupData(ctx: BackupContext, { spec }: DesiredRepl
   const owner = groupOwner(ctx.peer.state(), spec);
   if (owner?.spec.backup === undefined) return undefined;
   const set = dataSetOf(owner.spec.name, 0);
-  const stamp = await ctx.local.stamp(set);
+  const isUnmounted = isInVolume(ctx, set) && ctx.volumes?.rootOf(set) === undefined;
+  const stamp = isUnmounted ? undefined : await dataOf(ctx, set).local.stamp(set);
   return stamp !== undefined && isSavedHere(ctx, stamp) ? undefined : set;
 }

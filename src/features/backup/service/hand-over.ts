@@ -7,9 +7,11 @@ import type { SlotRecord } from '../../../model/records.ts';
 import { isExclusive } from '../../../model/task-spec.ts';
 import { commit } from '../../../services/commit.ts';
 import { backUp } from './back-up.ts';
+import { groupWriters } from './group-writers.ts';
 import { isInUse } from './orphaned-data.ts';
 import type { BackupContext } from './context.ts';
 import { trustedStamp } from './trusted-stamp.ts';
+import { isInVolume } from './volume-context.ts';
 
 // The last step of a planned move, on the machine that the slot leaves. `core/backup/hand-over.ts` has the rule.
 
@@ -18,12 +20,17 @@ export async function handOver(ctx: BackupContext, { set, task, slot }: OwedSlot
   const { peer, clock } = ctx;
   const { generation } = slot;
   let isReleased = false;
-  const release = (backup?: TakenBackup): Command => {
+  const release = (backup?: TakenBackup, reason = 'all its writes are backed up'): Command => {
     isReleased = true;
     const key = { taskId: task.id, slot: slot.slot, generation };
-    const reason = 'all its writes are backed up';
     return { type: 'slot.release', by: peer.self, at: clock.wall(), ...key, reason, ...(backup && { backup }) };
   };
+  if (isInVolume(ctx, set)) {
+    // The next machine has an in-sync copy, so it needs no backup.
+    await groupWriters(ctx).untilStopped(task.spec.name, signal);
+    await ctx.volumes?.close(set, signal);
+    return await commit(ctx, `the hand-over of ${set}`, release(undefined, 'its replicated volume is closed'));
+  }
   const stamp = await trustedStamp(ctx, set, 'save');
   if (stamp !== undefined && isDataToHandOver(peer.state(), task, slot, stamp)) {
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);

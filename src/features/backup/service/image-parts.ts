@@ -19,6 +19,11 @@ const isNamedVolumePart = (name: string): boolean => VOLUME_PART.test(name) && !
 export const NOTHING_TO_BACK_UP =
   "it has no volume to back up; add volumes: ['data:/data'], or set backup: {what: layer}";
 
+/** During a conversion a slot has data both in a replicated volume and outside it. The context says which is meant. */
+function inPlaceOf({ dataRoot }: BackupContext, { dataRoot: _, ...replica }: DesiredReplica): DesiredReplica {
+  return dataRoot === undefined ? replica : { ...replica, dataRoot };
+}
+
 /** Empty while the snapshot's index is not on this machine. */
 async function volumePartsIn(ctx: BackupContext, root: ChunkId | undefined, signal: AbortSignal): Promise<string[]> {
   const names = root === undefined ? [] : await ctx.trees.parts(root, signal).catch(() => []);
@@ -32,10 +37,11 @@ async function volumePartsIn(ctx: BackupContext, root: ChunkId | undefined, sign
 export async function partsOf(
   ctx: BackupContext,
   runtime: Runtime,
-  replica: DesiredReplica,
+  assigned: DesiredReplica,
   { stamp, root }: { readonly stamp?: LocalStamp | undefined; readonly root?: ChunkId | undefined },
   signal: AbortSignal,
 ): Promise<readonly DataPart[]> {
+  const replica = inPlaceOf(ctx, assigned);
   const stored = await volumePartsIn(ctx, root, signal);
   const removed = stored
     .filter(isNamedVolumePart)
@@ -125,7 +131,7 @@ export async function withImageParts(
   const missing = recorded.map(({ name }) => `volume/${name}`).filter(isMissing);
   if (missing.length === 0) return stamp;
   const limited = AbortSignal.any([signal, AbortSignal.timeout(ENGINE_TIMEOUT_MS)]);
-  const found = await runtime.imageVolumeParts(replica, missing, limited);
+  const found = await runtime.imageVolumeParts(inPlaceOf(ctx, replica), missing, limited);
   const extended = { ...stamp, parts: [...stamp.parts, ...found.filter(({ name }) => isMissing(name))] };
   await ctx.local.write(extended);
   return extended;

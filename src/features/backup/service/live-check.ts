@@ -13,6 +13,7 @@ import { recordLiveCheck } from '../core-checks.ts';
 import { backUp } from './back-up.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
+import { dataOf } from './volume-context.ts';
 import { instantNow } from './instant.ts';
 import { isInUse } from './orphaned-data.ts';
 
@@ -44,7 +45,7 @@ export async function checkLive(
 ): Promise<LiveCheck> {
   const { peer, clock, log } = ctx;
   const capture = scheduler.lastCapture(set);
-  const stamp = await ctx.local.stamp(set);
+  const stamp = capture && (await dataOf(ctx, set).local.stamp(set));
   if (capture === undefined || stamp === undefined)
     throw new TaskOrgError('busy', 'the replica is not running, or has had no backup since it or its peer started', {
       retryable: true,

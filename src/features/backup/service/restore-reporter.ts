@@ -95,7 +95,7 @@ export function createRestoreReporter(
           source,
           backup: source === 'backup' && base !== undefined ? { root: base.root, at: base.at } : null,
           previousNode: previous.node,
-          missingMs: isOwnData ? null : await (early ?? estimate(replica, previous)),
+          missingMs: source === 'replica' ? 0 : isOwnData ? null : await (early ?? estimate(replica, previous)),
         });
       };
     },

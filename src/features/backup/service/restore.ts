@@ -39,7 +39,7 @@ const LARGE_BYTES = 1024 ** 3;
 const PARALLEL_RESTORE_BYTES = 64 * 1024 * 1024;
 
 /** What a replica starts from. `resumed`: its own data before a restart. `local`: other data that is in no backup. */
-export type RestoreOutcome = 'backup' | 'local' | 'empty' | 'resumed';
+export type RestoreOutcome = 'backup' | 'local' | 'empty' | 'resumed' | 'replica';
 
 /** Throws if the replica needs a backup that is unavailable. No local data is lost in that case. */
 export async function restoreData(

@@ -11,5 +11,6 @@ export function isStandby({ peer, standbyBytes }: BackupContext, set: DataSetId)
   const held = owner?.slot.state;
   if (newest === undefined || newest.sizeBytes > standbyBytes || !newest.holders.includes(peer.self)) return false;
   if (owner === undefined || held?.kind !== 'assigned' || held.node === peer.self) return false;
+  if (owner.task.spec.replication !== undefined) return false;
   return couldGoOn({ state, facts: peer.facts() }, owner.task, owner.slot, peer.self);
 }

@@ -12,13 +12,14 @@ import {
   replicatedVolumes,
   type VolumeRecord,
 } from '../../../core/state/replicated-volumes.ts';
-import { OK, refused } from '../../../core/state/results.ts';
+import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
-import type { DataSetId } from '../../../model/backups.ts';
-import type { NodeId } from '../../../model/ids.ts';
+import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
 import { REPLICATION_VERSION as since } from '../../../model/task-replication.ts';
+import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 
 // The commands that change a volume's record. Each names the id and the revision or term that it expects.
 
@@ -173,3 +174,15 @@ export const retireVolume = defineCommand({
     return OK;
   },
 });
+
+/** Data leaves a replicated volume through a backup, which an exclusive replica takes when it starts. */
+export function checkVolumeAccess(state: ClusterState, _id: TaskId, spec: TaskSpec): Refusal | undefined {
+  if (replicatedVolumes.all(state).size === 0 || (spec.backup !== undefined && isExclusive(spec))) return undefined;
+  for (let slot = 0; slot < spec.replicas; slot++)
+    if (replicatedVolumes.get(state, dataSetOf(spec.name, slot))?.active !== undefined)
+      return refused(
+        'refused',
+        `the data of ${spec.name} is in a replicated volume, which needs backup and onPartition: stop. Run it once with those and replication: none, or delete the data`,
+      );
+  return undefined;
+}

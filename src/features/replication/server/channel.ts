@@ -27,7 +27,10 @@ export class Channel<Remote extends Calls<Remote>> {
       .on('error', () => {});
   }
 
-  call<Method extends keyof Remote & string>(method: Method, value: Parameters<Remote[Method]>[0]): ReturnType<Remote[Method]> {
+  call<Method extends keyof Remote & string>(
+    method: Method,
+    value: Parameters<Remote[Method]>[0],
+  ): ReturnType<Remote[Method]> {
     const answer = Promise.withResolvers<unknown>();
     const n = this.#next++;
     if (this.#socket.destroyed) answer.reject(new Error('the agent and its volume server are not connected'));

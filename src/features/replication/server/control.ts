@@ -9,6 +9,7 @@ import type { CopyPlan, PrimaryState, Proposal } from '../core/primary-state.ts'
 
 export const controlSocket = (dataDir: string): string => join(dataDir, 'volumes.sock');
 export const serverPidFile = (dataDir: string): string => join(dataDir, 'run', 'volume-server.pid');
+export const copiesDir = (dataDir: string): string => join(dataDir, 'replicated');
 export const mountsDir = (dataDir: string): string => join(dataDir, 'mounts');
 export const mountPoint = (dataDir: string, set: DataSetId): string => join(mountsDir(dataDir), set);
 /**
@@ -16,6 +17,7 @@ export const mountPoint = (dataDir: string, set: DataSetId): string => join(moun
  * directory on the machine's own disk while the volume is not mounted.
  */
 export const DATA_NAME = 'data';
+export const dataRootOf = (dataDir: string, set: DataSetId): string => join(mountPoint(dataDir, set), DATA_NAME);
 
 /** Lets the primary of one term write to this machine's copy. */
 export interface Grant {
@@ -62,6 +64,10 @@ export interface MountView {
 }
 
 export interface ServerCalls {
+  /** `build` is the one that the server was started as. Every release must understand this call. */
+  hello(
+    request: object,
+  ): Promise<{ readonly build: string; readonly pid: number; readonly mounts: readonly MountView[] }>;
   /** Resolves when the volume is mounted and every member has been compared or dropped. */
   open(request: OpenRequest): Promise<void>;
   update(request: { readonly set: DataSetId; readonly term: number } & MountSettings): Promise<void>;
@@ -72,8 +78,10 @@ export interface ServerCalls {
   /** Compares every copy that is in sync, and resolves when that is done. */
   scrub(request: { readonly set: DataSetId }): Promise<VolumeStatus>;
   grant(request: Grant & { readonly listen: DirectListen }): Promise<Omit<Offer, 'host'>>;
-  /** Deletes a copy. One that is merely surplus stays while a primary is connected to it. */
-  remove(request: { readonly id: string; readonly isSurplus: boolean }): Promise<void>;
+  /** Ends any use of a copy whose volume no longer exists, and refuses all primaries from now on. */
+  seize(request: { readonly id: string }): Promise<void>;
+  /** Deletes a copy. It stays while it is mounted, or while a primary is connected to it. */
+  remove(request: { readonly id: string }): Promise<void>;
 }
 
 export interface AgentCalls {
@@ -81,5 +89,9 @@ export interface AgentCalls {
   report(request: { readonly mounts: readonly MountView[] }): Promise<void>;
   propose(request: { readonly set: DataSetId; readonly id: string; readonly proposal: Proposal }): Promise<void>;
   offer(request: Grant & { readonly node: NodeId }): Promise<Offer>;
-  log(request: { readonly level: 'info' | 'warn' | 'error'; readonly fields: object; readonly message: string }): Promise<void>;
+  log(request: {
+    readonly level: 'info' | 'warn' | 'error';
+    readonly fields: object;
+    readonly message: string;
+  }): Promise<void>;
 }

@@ -1,5 +1,15 @@
 import { hash } from 'node:crypto';
-import { closeSync, fdatasync, fstatSync, openSync, read, readFileSync, readSync, statfsSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  fdatasync,
+  fstatSync,
+  openSync,
+  read,
+  readFileSync,
+  readSync,
+  statfsSync,
+  writeSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { crc32 } from 'node:zlib';
@@ -56,7 +66,9 @@ export class CopyFiles {
 
   private constructor(dir: string) {
     this.#dir = dir;
-    const [image = -1, stamps = -1, checksums = -1, header = -1] = COPY_FILES.map((name) => openSync(join(dir, name), 'r+'));
+    const [image = -1, stamps = -1, checksums = -1, header = -1] = COPY_FILES.map((name) =>
+      openSync(join(dir, name), 'r+'),
+    );
     this.#fd = { image, stamps, checksums, header };
     ({ header: this.header, slot: this.#headerSlot } = decodeHeader(readFileSync(header)));
   }

@@ -5,6 +5,7 @@ import { readJson, readOptional, syncDirectory, writeWhole } from '../../../adap
 import type { DataSetId } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { type CopyHeader, EMPTY_HEADER } from '../core/copy.ts';
+import { copiesDir } from './control.ts';
 
 // The directory of one copy, `DATA-DIR/replicated/ID`. docs/formats.md describes its files.
 
@@ -14,7 +15,6 @@ export const COPY_FILES = ['image', 'stamps', 'checksums', 'header'] as const;
 export const HEADER_SLOT_BYTES = 4096;
 const FIELDS_BYTES = 24;
 
-export const copiesDir = (dataDir: string): string => join(dataDir, 'replicated');
 export const copyDir = (dataDir: string, id: string): string => join(copiesDir(dataDir), id);
 
 export function encodeHeader({ term, period, checkpoint }: CopyHeader): Buffer {
@@ -33,7 +33,8 @@ export function decodeHeader(file: Uint8Array): { readonly header: CopyHeader; r
     if (bytes.length < FIELDS_BYTES + 4 || bytes.readUInt32LE(FIELDS_BYTES) !== crc32(bytes.subarray(0, FIELDS_BYTES)))
       continue;
     const header = { term: bytes.readDoubleLE(0), period: bytes.readDoubleLE(8), checkpoint: bytes.readDoubleLE(16) };
-    if (Object.values(header).every(Number.isSafeInteger) && sum(header) > sum(newest.header)) newest = { header, slot };
+    if (Object.values(header).every(Number.isSafeInteger) && sum(header) > sum(newest.header))
+      newest = { header, slot };
   }
   return newest;
 }

@@ -74,11 +74,13 @@ export async function format(device: string, bytes: number): Promise<void> {
 }
 
 /** Replays the journal, and makes the repairs that are safe if errors were recorded. Exit codes 1 and 2 mean "repaired". */
-export const check = (device: string, isFull = false): Promise<string> => run('e2fsck', [isFull ? '-fp' : '-p', device], 2);
+export const check = (device: string, isFull = false): Promise<string> =>
+  run('e2fsck', [isFull ? '-fp' : '-p', device], 2);
 
 export async function usageOf(device: string): Promise<Usage> {
   const header = await run('dumpe2fs', ['-h', device]);
-  const field = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+)$`, 'm').exec(header)?.[1] ?? 0) * BLOCK_BYTES;
+  const field = (name: string): number =>
+    Number(new RegExp(`^${name}:\\s+(\\d+)$`, 'm').exec(header)?.[1] ?? 0) * BLOCK_BYTES;
   return { sizeBytes: field('Block count'), usedBytes: field('Block count') - field('Free blocks') };
 }
 
@@ -94,7 +96,8 @@ export const flush = (dir: string): Promise<string> => run('sync', ['-f', dir]);
 
 /** Maps the mount points below `dir`, which must be a real path, to their devices. */
 export function mountsBelow(dir: string): Map<string, string> {
-  const unescaped = (field = ''): string => field.replaceAll(/\\([0-7]{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8)));
+  const unescaped = (field = ''): string =>
+    field.replaceAll(/\\([0-7]{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8)));
   const mounts = readFileSync('/proc/self/mounts', 'utf8')
     .split('\n')
     .map((line) => line.split(' '))

@@ -27,7 +27,10 @@ export class FuseHolder {
   }
 
   static create(memoryBytes: number): FuseHolder {
-    const holder = new FuseHolder(openSync('/dev/fuse', constants.O_RDWR | constants.O_NONBLOCK), createMemoryFile('requests'));
+    const holder = new FuseHolder(
+      openSync('/dev/fuse', constants.O_RDWR | constants.O_NONBLOCK),
+      createMemoryFile('requests'),
+    );
     try {
       ftruncateSync(holder.memoryFd, memoryBytes);
       holder.#spawn();
@@ -57,7 +60,12 @@ export class FuseHolder {
 
   #spawn(): void {
     const stdio = ['ignore', 'ignore', 'ignore', this.fuseFd, this.memoryFd] as const;
-    const child = spawn('sleep', [SECONDS], { detached: true, cwd: '/', env: { PATH: SYSTEM_PATH }, stdio: [...stdio] });
+    const child = spawn('sleep', [SECONDS], {
+      detached: true,
+      cwd: '/',
+      env: { PATH: SYSTEM_PATH },
+      stdio: [...stdio],
+    });
     child.on('error', () => {}).unref();
     if (child.pid === undefined) throw new Error('cannot start sleep');
     this.#follow(nameProcess(child.pid), openProcess(child.pid));

@@ -1,14 +1,24 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { realpathSync, rmSync, statSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
+import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { writeText } from '../../../adapters/host/sysfs.ts';
+import { readProcStat } from '../../../adapters/process/proc-fs.ts';
+import {
+  isRunning,
+  killNamed,
+  nameProcess,
+  type ProcessName,
+  readProcessFile,
+  writeProcessFile,
+} from '../../../adapters/process/process-file.ts';
 import { Channel } from './channel.ts';
-import { type AgentCalls, controlSocket } from './control.ts';
+import { type AgentCalls, type ServerCalls, controlSocket, serverPidFile } from './control.ts';
 import { becomeIoFlusher } from './libc.ts';
 import { VolumeServer } from './volume-server.ts';
 
-// The volume server's program: `volume-server.js DATA-DIR`. See ../README.md.
+// The volume server's program: `volume-server.js DATA-DIR BUILD`. See ../README.md.
 
 const TICK_MS = 1000;
 /**
@@ -18,7 +28,10 @@ const TICK_MS = 1000;
 const ABANDONED_MS = 30_000;
 /** With nothing to serve, it exits after this time. */
 const IDLE_MS = 60_000;
-const WRITEBACK = new URL(import.meta.url.endsWith('.ts') ? './writeback-main.ts' : './volume-writeback.js', import.meta.url);
+const WRITEBACK = new URL(
+  import.meta.url.endsWith('.ts') ? './writeback-main.ts' : './volume-writeback.js',
+  import.meta.url,
+);
 
 const dataDir = realpathSync(process.argv[2] ?? '');
 const socketPath = controlSocket(process.argv[2] ?? '');
@@ -29,12 +42,30 @@ let reported = '';
 let writeback: ChildProcess | undefined;
 let flushed = '';
 
+async function endProcess(name: ProcessName | undefined): Promise<void> {
+  if (name === undefined || !killNamed(name)) return;
+  while (isRunning(name) && readProcStat(name.pid)?.state !== 'Z') await delay(5);
+}
+
 const callAgent =
   <Method extends keyof AgentCalls>(method: Method) =>
   (request: Parameters<AgentCalls[Method]>[0]) =>
-    (agent?.channel.call(method, request) ?? Promise.reject(new Error('the agent is not running'))) as ReturnType<AgentCalls[Method]>;
-const calls: AgentCalls = { report: callAgent('report'), propose: callAgent('propose'), offer: callAgent('offer'), log: callAgent('log') };
+    (agent?.channel.call(method, request) ?? Promise.reject(new Error('the agent is not running'))) as ReturnType<
+      AgentCalls[Method]
+    >;
+const calls: AgentCalls = {
+  report: callAgent('report'),
+  propose: callAgent('propose'),
+  offer: callAgent('offer'),
+  log: callAgent('log'),
+};
 const server = new VolumeServer(dataDir, calls, report);
+
+const hello: ServerCalls['hello'] = async () => ({
+  build: process.argv[3] ?? '',
+  pid: process.pid,
+  mounts: server.views(),
+});
 
 function report(): void {
   updateWriteback();
@@ -43,15 +74,23 @@ function report(): void {
   const text = JSON.stringify(mounts, (key, value) => (key === 'flushes' ? undefined : value));
   if (text === reported) return;
   reported = text;
-  calls.report({ mounts }).then(() => (heardAt = performance.now()), () => {});
+  calls.report({ mounts }).then(
+    () => (heardAt = performance.now()),
+    () => {},
+  );
 }
 
 function updateWriteback(): void {
   const dirs = server.mounts().flatMap(({ phase, dir }) => (phase === 'mounted' ? [dir] : []));
   if (writeback === undefined && dirs.length > 0) {
-    const child = spawn(process.execPath, ['--jitless', '--max-semi-space-size=1', fileURLToPath(WRITEBACK)], { stdio: ['pipe', 'ignore', 'ignore'] });
+    const child = spawn(process.execPath, ['--jitless', '--max-semi-space-size=1', fileURLToPath(WRITEBACK)], {
+      stdio: ['pipe', 'ignore', 'ignore'],
+    });
     const forget = (): void => void (writeback === child && (writeback = undefined));
-    child.on('error', forget).on('exit', forget).stdin.on('error', () => {});
+    child
+      .on('error', forget)
+      .on('exit', forget)
+      .stdin.on('error', () => {});
     [writeback, flushed] = [child, ''];
   }
   if (JSON.stringify(dirs) !== flushed) writeback?.stdin?.write(`${JSON.stringify(dirs)}\n`);
@@ -63,13 +102,19 @@ function tick(): void {
   report();
   for (const volume of server.mounts()) {
     void volume.growIfDue();
-    const isStuck = volume.phase === 'orphaned' || volume.stalledMs() > ABANDONED_MS;
-    if (isStuck && now - heardAt > ABANDONED_MS) void volume.abort();
+    if (volume.stalledMs() > ABANDONED_MS && now - heardAt > ABANDONED_MS) void volume.abort();
   }
   if (!server.isIdle()) busyAt = now;
   if (now - busyAt > IDLE_MS) process.exit(0);
 }
 
+// Only one server may have a copy open.
+await endProcess(readProcessFile(serverPidFile(dataDir)));
+try {
+  writeProcessFile(serverPidFile(dataDir), nameProcess(process.pid));
+} catch {
+  // The disk is full, and the mounts must be served nevertheless.
+}
 becomeIoFlusher();
 writeText('/proc/self/oom_score_adj', '-1000');
 await server.adoptMounts();
@@ -77,8 +122,7 @@ const umask = process.umask(0o077);
 rmSync(socketPath, { force: true });
 createServer((socket) => {
   agent?.socket.destroy();
-  agent = { socket, channel: new Channel(socket, server.calls) };
-  socket.on('data', () => (busyAt = performance.now()));
+  agent = { socket, channel: new Channel(socket, { ...server.calls, hello }) };
   reported = '';
   report();
 }).listen(socketPath, () => {

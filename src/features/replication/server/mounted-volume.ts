@@ -8,7 +8,15 @@ import type { DataSetId } from '../../../model/backups.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { CopyFiles } from './copy-files.ts';
-import { type AgentCalls, DATA_NAME, type MountSettings, type MountView, mountPoint, mountsDir, type OpenRequest } from './control.ts';
+import {
+  type AgentCalls,
+  DATA_NAME,
+  type MountSettings,
+  type MountView,
+  mountPoint,
+  mountsDir,
+  type OpenRequest,
+} from './control.ts';
 import * as ext4 from './file-system.ts';
 import { FuseDevice, REQUEST_MEMORY_BYTES } from './fuse-device.ts';
 import { FuseHolder } from './fuse-holder.ts';
@@ -59,6 +67,7 @@ export class MountedVolume {
   #sizeBytes = 0;
   #growth = { error: '', retryAt: 0 };
   #hasFailed = false;
+  #adoptedAt: number | undefined;
 
   constructor(deps: MountDependencies, { set, id, mountId }: Pick<MountView, 'set' | 'id' | 'mountId'>) {
     this.#deps = deps;
@@ -76,15 +85,19 @@ export class MountedVolume {
     const adopted: MountedVolume[] = [];
     for (const path of ext4.mountsBelow(dir).keys()) detachMount(path);
     for (const name of await readdir(dir).catch(() => [])) {
-      const saved = await readFile(join(dir, name), 'utf8').then(JSON.parse).catch(() => undefined) as SavedMount | undefined;
+      const saved = (await readFile(join(dir, name), 'utf8')
+        .then(JSON.parse)
+        .catch(() => undefined)) as SavedMount | undefined;
       const volume = saved && new MountedVolume(deps, saved);
-      if (saved && volume && saved.sizeBytes > 0 && mounted.has(volume.dir) && volume.#adopt(saved)) adopted.push(volume);
+      if (saved && volume && saved.sizeBytes > 0 && mounted.has(volume.dir) && volume.#adopt(saved))
+        adopted.push(volume);
       else {
         killNamed(saved?.holder);
         await rm(join(dir, name), { force: true });
       }
     }
-    for (const path of mounted.keys()) if (!adopted.some((volume) => volume.dir === path)) await ext4.unmount(path, true).catch(() => {});
+    for (const path of mounted.keys())
+      if (!adopted.some((volume) => volume.dir === path)) await ext4.unmount(path, true).catch(() => {});
     return adopted;
   }
 
@@ -96,6 +109,7 @@ export class MountedVolume {
     }
     this.#sizeBytes = saved.sizeBytes;
     this.phase = 'orphaned';
+    this.#adoptedAt = performance.now();
     return this.#holder !== undefined;
   }
 
@@ -208,7 +222,8 @@ export class MountedVolume {
           await ext4.grow(device, wanted);
           usage = await ext4.usageOf(device);
         }
-        if (runner.state.counts.flushes === 0) throw new Error('this kernel does not pass flushes through a loop device');
+        if (runner.state.counts.flushes === 0)
+          throw new Error('this kernel does not pass flushes through a loop device');
         await ext4.mount(device, this.dir);
         this.#sizeBytes = usage.sizeBytes;
       });
@@ -254,14 +269,29 @@ export class MountedVolume {
     growth.retryAt = performance.now() + GROW_RETRY_MS;
   }
 
-  stalledMs = (): number => (this.runner === undefined ? 0 : stalledMs(this.runner.state));
+  stalledMs = (): number =>
+    this.runner === undefined
+      ? Math.round(performance.now() - (this.#adoptedAt ?? performance.now()))
+      : stalledMs(this.runner.state);
 
   view(): MountView {
     const { set, id, mountId, term, runner } = this;
     const diskError = runner?.diskError ?? '';
-    const status = statusOf(set, runner?.state, this.#usage(), diskError || this.#growth.error);
+    const status = {
+      ...statusOf(set, runner?.state, this.#usage(), diskError || this.#growth.error),
+      stalledMs: this.stalledMs(),
+    };
     const phase = this.phase === 'closed' ? 'closing' : this.phase;
-    return { set, id, mountId, term, phase, hasDiskError: diskError !== '', awaitsGrowth: this.#growth.error !== '', status };
+    return {
+      set,
+      id,
+      mountId,
+      term,
+      phase,
+      hasDiskError: diskError !== '',
+      awaitsGrowth: this.#growth.error !== '',
+      status,
+    };
   }
 
   /** Unmounts, and takes a checkpoint so that the next primary has nothing to compare. Rejects if the volume is in use. */
@@ -272,7 +302,10 @@ export class MountedVolume {
     this.#deps.onChange();
     try {
       // A mount elsewhere, such as a container's, would keep the unmount from writing anything.
-      await unlessAborted(ext4.flush(this.dir).then(() => this.#unmount()), signal);
+      await unlessAborted(
+        ext4.flush(this.dir).then(() => this.#unmount()),
+        signal,
+      );
     } catch (error) {
       if (signal.aborted) return await this.abort();
       this.phase = 'mounted';
@@ -285,7 +318,11 @@ export class MountedVolume {
   }
 
   async #unmount(): Promise<void> {
-    for (const until = performance.now() + BUSY_MS; ; await delay(BUSY_RETRY_MS, undefined, { signal: this.#aborted.signal }))
+    for (
+      const until = performance.now() + BUSY_MS;
+      ;
+      await delay(BUSY_RETRY_MS, undefined, { signal: this.#aborted.signal })
+    )
       try {
         await ext4.unmount(this.dir, false);
         return;
@@ -314,7 +351,10 @@ export class MountedVolume {
     await closed;
     if (this.#isMounted()) await ext4.unmount(this.dir, true).catch(() => {});
     await rm(this.#savedFile(), { force: true });
-    if (!this.#isMounted()) await rm(join(this.dir, DATA_NAME), { force: true }).then(() => rmdir(this.dir)).catch(() => {});
+    if (!this.#isMounted())
+      await rm(join(this.dir, DATA_NAME), { force: true })
+        .then(() => rmdir(this.dir))
+        .catch(() => {});
     this.phase = 'closed';
     this.#deps.onChange();
   }

@@ -2,7 +2,13 @@ import type { TLSSocket } from 'node:tls';
 import { splitFrames } from '../../../model/framing.ts';
 import { assertNever, type NodeId } from '../../../model/ids.ts';
 import { type Digest, type FromCopy, GEOMETRY, type ToCopy, type Write } from '../core/messages.ts';
-import { PRIMARY_CONFIG, type PrimaryEffect, type PrimaryEvent, type PrimaryState, type Proposal } from '../core/primary-state.ts';
+import {
+  PRIMARY_CONFIG,
+  type PrimaryEffect,
+  type PrimaryEvent,
+  type PrimaryState,
+  type Proposal,
+} from '../core/primary-state.ts';
 import { createPrimary, nextTick, stepPrimary } from '../core/primary.ts';
 import { dial, sendFrame } from './connections.ts';
 import type { Offer, OpenRequest } from './control.ts';
@@ -58,7 +64,15 @@ export class PrimaryRunner {
       onReply: (message) => {
         if (message.type === 'flushed') this.post({ type: 'reply', node: self, message });
         if (message.type !== 'state') return;
-        const init = { config: PRIMARY_CONFIG, self, term, record, plan, stamps: files.stamps, checkpoint: message.checkpoint };
+        const init = {
+          config: PRIMARY_CONFIG,
+          self,
+          term,
+          record,
+          plan,
+          stamps: files.stamps,
+          checkpoint: message.checkpoint,
+        };
         this.state = createPrimary(init, performance.now());
         this.#greeted.resolve();
       },
@@ -189,7 +203,13 @@ export class PrimaryRunner {
   #sendPiece({ node, piece, period }: Extract<PrimaryEffect, { type: 'send-piece' }>): void {
     const length = GEOMETRY.pieceBytes;
     try {
-      this.#send(node, { type: 'write', offset: piece * length, length, period, data: this.#copy.files.readPiece(piece) });
+      this.#send(node, {
+        type: 'write',
+        offset: piece * length,
+        length,
+        period,
+        data: this.#copy.files.readPiece(piece),
+      });
     } catch (error) {
       this.#fail(node, `the primary cannot read its own copy: ${(error as Error).message}`);
     }

@@ -23,12 +23,16 @@ export function stalledMs(state: PrimaryState): number {
 }
 
 /** `state` is undefined between terms. */
-export function statusOf(set: string, state: PrimaryState | undefined, usage: Usage, error: string): VolumeStatus {
+export function statusOf(
+  set: string,
+  state: PrimaryState | undefined,
+  usage: Usage,
+  error: string,
+): Omit<VolumeStatus, 'stalledMs'> {
   const links = [...(state?.links.values() ?? [])];
   return {
     set,
     copies: state === undefined ? [] : links.map((link) => copyStatus(state, link)),
-    stalledMs: state === undefined ? 0 : stalledMs(state),
     error,
     ...usage,
     ...(state?.counts ?? NO_COUNTS),

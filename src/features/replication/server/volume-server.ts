@@ -60,6 +60,12 @@ export class VolumeServer {
     return free;
   }
 
+  async #seize(id: string): Promise<void> {
+    this.#listener.revoke(id);
+    const free: Promise<void> = this.#take(id, { term: Number.POSITIVE_INFINITY, end: () => free });
+    await free;
+  }
+
   #follow({ set, id, term }: Grant, socket: TLSSocket): void {
     const dir = copyDir(this.#deps.dataDir, id);
     const serve = async (): Promise<void> => {
@@ -89,11 +95,12 @@ export class VolumeServer {
     const dir = copyDir(this.#deps.dataDir, id);
     if (mode === 'create') await createCopyDir(dir, set, FIRST_HEADER);
     else if (parent !== undefined && !existsSync(dir)) {
-      await this.#take(parent, { term: Number.POSITIVE_INFINITY, end: async () => {} });
+      await this.#seize(parent);
       await renameCopyDir(copyDir(this.#deps.dataDir, parent), dir);
     }
     const header = await readHeader(dir);
-    if (header === undefined || !isPromotable(header, record.checkpoint)) throw new Error('the copy on this machine is incomplete');
+    if (header === undefined || !isPromotable(header, record.checkpoint))
+      throw new Error('the copy on this machine is incomplete');
     return await CopyFiles.open(dir);
   }
 
@@ -103,7 +110,7 @@ export class VolumeServer {
     return volume;
   }
 
-  readonly calls: ServerCalls = {
+  readonly calls: Omit<ServerCalls, 'hello'> = {
     open: async (request) => {
       const { set, id, term, mountId, mode } = request;
       const before = this.#mounts.get(set);
@@ -135,7 +142,8 @@ export class VolumeServer {
       const links = [...(volume.runner?.state.links.values() ?? [])].filter(({ phase }) => phase === 'streaming');
       const since = links.map((link) => link.since);
       if (links.length === 0) throw new Error('no other copy is in sync, so there is nothing to compare');
-      const isInterrupted = (): boolean => volume.phase !== 'mounted' || links.some((link, i) => link.since !== since[i]);
+      const isInterrupted = (): boolean =>
+        volume.phase !== 'mounted' || links.some((link, i) => link.since !== since[i]);
       while (!isInterrupted() && links.some(({ scan }) => scan !== undefined)) await delay(SCRUB_POLL_MS);
       if (isInterrupted()) throw new Error('the comparison was interrupted; try again');
       return volume.view().status;
@@ -145,9 +153,9 @@ export class VolumeServer {
       if (this.#errors.delete(grant.id)) throw new Error(error);
       return await this.#listener.grant(grant, listen);
     },
-    remove: async ({ id, isSurplus }) => {
-      // Its primary may be about to count on it again.
-      if (isSurplus && this.#followed.has(id)) return;
+    seize: ({ id }) => this.#seize(id),
+    remove: async ({ id }) => {
+      if (this.#followed.has(id) || this.mounts().some((volume) => volume.id === id)) return;
       const { promise: removed, resolve } = Promise.withResolvers<void>();
       const free = this.#take(id, { term: this.#users.get(id)?.term ?? 0, end: () => removed });
       this.#listener.revoke(id);

@@ -111,7 +111,10 @@ export function decodeToCopy(body: Uint8Array): ToCopy {
     case TO_COPY.discard: {
       const data = type === TO_COPY.write ? payload : undefined;
       const isInside = b > 0 && a + b <= MAX_VOLUME_BYTES;
-      check(isInside && (data === undefined ? b <= GEOMETRY.extentBytes : data.length === b && b <= MAX_WRITE_BYTES), 'range');
+      check(
+        isInside && (data === undefined ? b <= GEOMETRY.extentBytes : data.length === b && b <= MAX_WRITE_BYTES),
+        'range',
+      );
       return { type: 'write', offset: a, length: b, period: c, data };
     }
     case TO_COPY.flush:

@@ -1,0 +1,191 @@
+import { readdir } from 'node:fs/promises';
+import { openLocalData } from '../../../adapters/data-dir/local-data.ts';
+import { canReuseLocalData, isSameReplica, type LocalStamp, withNewestBase } from '../../../core/backup/start.ts';
+import type { DesiredReplica } from '../../../core/reconcile/types.ts';
+import { epochIdOf } from '../../../core/state/epoch-id.ts';
+import { ownerOf } from '../../../core/state/state.ts';
+import { backupOf, baseOf, type DataBase, type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { sameGeneration } from '../../../model/generation.ts';
+import type { Runtime } from '../../../ports/runtime.ts';
+import { backUp } from './back-up.ts';
+import type { BackupScheduler } from './backup-scheduler.ts';
+import type { BackupContext } from './context.ts';
+import { requireNotBranch } from './final-backup.ts';
+import { partsOf, partsToBackUp, withRemovedVolumes } from './image-parts.ts';
+import { isSavedHere, removeData } from './orphaned-data.ts';
+import { prefetchData, type RestoreOutcome, restoreData } from './restore.ts';
+import type { RestoreReporter } from './restore-reporter.ts';
+import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
+import { inVolume } from './volume-context.ts';
+
+// Moves a slot's data into and out of a replicated volume, always through a recorded backup. `root` is the volume's data directory.
+
+/** The passes of a prefetch end once one was this quick. */
+const PREFETCH = { passes: 4, quickMs: 1000 };
+
+export interface VolumeStart {
+  readonly replica: DesiredReplica;
+  readonly runtime: Runtime;
+  readonly root: string;
+  readonly signal: AbortSignal;
+  readonly onProgress: (words: string) => void;
+}
+
+/** The caller of the first three holds the data set's lock, and no replica is running. */
+export interface VolumeData {
+  /** The replica continues with whatever the volume holds. No backup replaces any of it. */
+  resume(start: VolumeStart): Promise<void>;
+  /** Fills a volume that no replica has used. Returns the backup that it then equals. */
+  moveIn(start: VolumeStart): Promise<DataBase | undefined>;
+  /** Backs the volume up and restores that on this machine's own disk. */
+  moveOut(start: VolumeStart): Promise<void>;
+  /** While the replica runs, restores its data into `root`, or without one out of its volume. */
+  prefetch(set: DataSetId, root: string | undefined, signal: AbortSignal): Promise<void>;
+  /** Deletes the directories that a slot has left for its volume, once a backup has been taken from the volume. */
+  removeDirectories(set: DataSetId, signal: AbortSignal): Promise<void>;
+  /** Keeps what an abandoned copy holds as a branch, unless a backup has all of it. */
+  saveAsBranch(set: DataSetId, root: string, signal: AbortSignal): Promise<void>;
+}
+
+const setOf = ({ spec, slot }: DesiredReplica): DataSetId => dataSetOf(spec.name, slot);
+const newestOf = ({ peer }: BackupContext, set: DataSetId) => newestBackup(peer.state().dataSets.get(set));
+
+function fromNewest(ctx: BackupContext, replica: DesiredReplica): DesiredReplica {
+  const newest = newestOf(ctx, setOf(replica));
+  return newest === undefined ? replica : { ...replica, base: baseOf(newest) };
+}
+
+function restore(ctx: BackupContext, { replica, runtime, signal, onProgress }: VolumeStart): Promise<RestoreOutcome> {
+  const work = () => restoreData(ctx, replica, runtime, signal, onProgress);
+  return ctx.blobs.withRefetch(replica.base?.root, signal, work, onProgress);
+}
+
+/** Stamps the volume for this replica. Returns the stamp, and whether the same replica had the volume before. */
+async function stampVolume(
+  ctx: BackupContext,
+  { replica, runtime, signal }: VolumeStart,
+): Promise<[LocalStamp, boolean]> {
+  const set = setOf(replica);
+  const { taskId, generation } = replica;
+  const state = ctx.peer.state();
+  const before = await ctx.local.stamp(set);
+  const epochId = epochIdOf(state.cluster, generation.epoch);
+  const isSame = before !== undefined && isSameReplica(replica, epochId, before);
+  const parts = withRemovedVolumes(ctx, before, await partsOf(ctx, runtime, replica, { stamp: before }, signal));
+  // The volume descends from every backup that is recorded, whichever of them its stamp knows.
+  const parent = newestOf(ctx, set)?.root ?? null;
+  const root = (before?.root && backupOf(state.dataSets.get(set), before.root)?.root) ?? null;
+  const stamp: LocalStamp = {
+    ...{ set, taskId, generation, epochId, root, parent, settled: false, parts: partsToBackUp(ctx, replica, parts) },
+    ...(parent !== null && { recorded: true }),
+    ...(isSame && { sequence: before.sequence ?? 0 }),
+  };
+  await ctx.local.write(stamp);
+  return [stamp, isSame];
+}
+
+async function holdsAnything({ parts }: LocalStamp): Promise<boolean> {
+  for (const { path } of parts) if ((await readdir(path)).length > 0) return true;
+  return false;
+}
+
+/** Makes the directories on this machine the newest backup, if the replica would have continued with them. */
+async function saveDirectories(ctx: BackupContext, start: VolumeStart): Promise<RestoreOutcome | undefined> {
+  const { replica, signal } = start;
+  const set = setOf(replica);
+  const found = await trustedStamp(ctx, set);
+  const epochId = epochIdOf(ctx.peer.state().cluster, replica.generation.epoch);
+  const isUsed =
+    found === undefined ? replica.base === undefined : !found.partial && canReuseLocalData(replica, epochId, found);
+  if (!isUsed) return undefined;
+  const isSaved = found?.settled === true && found.root === newestOf(ctx, set)?.root;
+  const outcome = isSaved ? 'resumed' : await restore(ctx, start);
+  let stamp = await ctx.local.stamp(set);
+  if (stamp === undefined)
+    throw new TaskOrgError('internal', `the data of ${set} has changed during its conversion`, { retryable: true });
+  if (newestOf(ctx, set) === undefined && !(await holdsAnything(stamp))) {
+    await ctx.local.forget(set);
+    return outcome;
+  }
+  if (!isSaved) {
+    requireNotBranch(ctx, set, await backUp(ctx, stamp, undefined, signal));
+    stamp = (await ctx.local.stamp(set)) ?? stamp;
+  }
+  // From here on they are only a restored backup, so that no later start can take them for newer than the volume.
+  await ctx.local.write({ ...stamp, partial: true });
+  return outcome;
+}
+
+export function createVolumeData(
+  ctx: BackupContext,
+  scheduler: Pick<BackupScheduler, 'backUpNow' | 'lastCapture'>,
+  reporter: RestoreReporter,
+): VolumeData {
+  const report = (replica: DesiredReplica): ((outcome: RestoreOutcome) => void) => {
+    const record = reporter.beforeRestore(replica);
+    return (outcome) =>
+      void record(outcome).catch((error: unknown) => ctx.log.warn({ error: String(error) }, 'restore not reported'));
+  };
+  return {
+    resume: async (start) => {
+      const [, isSame] = await stampVolume(inVolume(ctx, start.root), start);
+      if (!isSame) report(start.replica)('replica');
+    },
+    moveIn: async (start) => {
+      const set = setOf(start.replica);
+      const assigned = withNewestBase(start.replica, newestOf(ctx, set), ownerOf(ctx.peer.state(), set)?.slot);
+      const done = report(assigned);
+      const outcome = await saveDirectories(ctx, { ...start, replica: assigned });
+      const replica = fromNewest(ctx, assigned);
+      await openLocalData(start.root, ctx.log);
+      const volume = inVolume(ctx, start.root);
+      // An earlier attempt may have restored another backup.
+      const earlier = await volume.local.stamp(set);
+      if (earlier !== undefined && !earlier.partial)
+        await volume.local.write({ ...earlier, partial: true, settled: true });
+      const restored = await restore(volume, { ...start, replica });
+      const isRestart = replica.base !== undefined && sameGeneration(replica.base.generation, replica.generation);
+      if (!isRestart || outcome !== undefined) done(outcome ?? restored);
+      return replica.base;
+    },
+    moveOut: async (start) => {
+      const volume = inVolume(ctx, start.root);
+      const [stamp] = await stampVolume(volume, start);
+      requireNotBranch(ctx, stamp.set, await backUp(volume, stamp, undefined, start.signal));
+      // An earlier attempt may have restored it already, and the volume may have been used since.
+      const earlier = await ctx.local.stamp(stamp.set);
+      if (earlier !== undefined && !earlier.partial && isSameReplica(start.replica, stamp.epochId, earlier))
+        await ctx.local.write({ ...earlier, partial: true, settled: true });
+      await restore(ctx, { ...start, replica: fromNewest(ctx, start.replica) });
+    },
+    prefetch: async (set, root, signal) => {
+      if (root !== undefined) await openLocalData(root, ctx.log);
+      for (let pass = 1; pass <= PREFETCH.passes; pass++) {
+        const begun = ctx.clock.mono();
+        await scheduler.backUpNow(set);
+        await prefetchData(root === undefined ? ctx : inVolume(ctx, root), set, signal, 'soon');
+        if (ctx.clock.mono() - begun < PREFETCH.quickMs) break;
+      }
+    },
+    removeDirectories: async (set, signal) => {
+      if (scheduler.lastCapture(set) === undefined || (await ctx.local.stamp(set))?.partial !== true) return;
+      await ctx.locks.run(set, signal, async () => {
+        const stamp = await ctx.local.stamp(set);
+        if (stamp?.partial) await removeData(ctx, stamp);
+      });
+    },
+    saveAsBranch: async (set, root, signal) => {
+      const volume = inVolume(ctx, root);
+      const stamp = await volume.local.stamp(set);
+      if (stamp === undefined || stamp.partial) return;
+      if (isSavedHere(ctx, stamp) || (stamp.settled && stamp.recorded && stamp.parent === stamp.root)) return;
+      // Under the slot's current generation it would become the newest backup.
+      const slot = ownerOf(ctx.peer.state(), set)?.slot;
+      const isPast = slot !== undefined && slot.generation.g > stamp.generation.g;
+      const origin = isPast ? { ...stamp, root: null } : unknownStamp(set, stamp.taskId, stamp.parts);
+      const readOnly = { ...ctx, local: { ...volume.local, write: async () => {} } };
+      await backUp(readOnly, origin, undefined, signal);
+    },
+  };
+}

@@ -1,0 +1,76 @@
+import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import type { VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { hashText, rendezvousScore } from '../../../model/rendezvous.ts';
+import type { ReplicationPolicy } from '../../../model/task-replication.ts';
+import type { CopyPlan } from './primary-state.ts';
+
+// Chooses the machines that should hold a volume's other copies. The primary decides this alone: a poor choice costs a resync, not data.
+
+export interface PlanInput {
+  readonly view: ClusterView;
+  readonly volume: VolumeRecord;
+  readonly policy: ReplicationPolicy;
+  /** The machine that an operator wants the task on. */
+  readonly moveTo: NodeId | undefined;
+  /** The targets so far. */
+  readonly current: readonly NodeId[];
+  /** Machines that have failed to follow this volume of late. */
+  readonly failing: readonly NodeId[];
+  /** False while too many other volumes of this machine are being resynced. */
+  readonly mayAdd: boolean;
+  readonly usedBytes: number;
+  /** Whether the task could take over there. Expensive. */
+  canRun(node: NodeId): boolean;
+}
+
+export function planCopies(input: PlanInput): CopyPlan {
+  const { view, volume, policy, moveTo, current } = input;
+  const isMember = (node: NodeId): boolean => volume.inSync.includes(node);
+  const isLost = (node: NodeId): boolean => view.condition(node).kind === 'lost';
+  const zoneOf = (node: NodeId) => view.state.peers.get(node)?.labels.zone ?? view.facts.get(node)?.labels.zone;
+  const canHold = (node: NodeId): boolean => {
+    if (node === volume.primary || isLost(node)) return false;
+    const isKnown = isMember(node) || current.includes(node);
+    if (!isKnown && !(view.isAlive(node) && view.facts.get(node)?.resources.canReplicate)) return false;
+    return isMember(node) || (input.mayAdd && view.state.peers.get(node)?.availability === 'active');
+  };
+  const hasSpace = (node: NodeId): boolean => {
+    const facts = view.facts.get(node);
+    return facts !== undefined && facts.resources.diskBytes - facts.load.diskUsedBytes > input.usedBytes;
+  };
+  const zones = new Set([zoneOf(volume.primary)]);
+  // Most important first.
+  const rankOf = (node: NodeId): number[] =>
+    [
+      node === moveTo,
+      view.state.peers.get(node)?.availability === 'active',
+      !input.failing.includes(node),
+      isMember(node),
+      volume.stale.includes(node),
+      current.includes(node),
+      hasSpace(node),
+      !zones.has(zoneOf(node)),
+      rendezvousScore(hashText(node), hashText(volume.id)),
+    ].map(Number);
+  const byRank = (a: { rank: number[] }, b: { rank: number[] }): number =>
+    a.rank.reduce((order, value, i) => order || (b.rank[i] ?? 0) - value, 0);
+  const targets: NodeId[] = [];
+  const candidates = new Set([...view.state.peers.keys()].filter(canHold));
+  while (targets.length < policy.copies - 1 && candidates.size > 0) {
+    const ranked = [...candidates]
+      .map((node) => ({ node, rank: rankOf(node) }))
+      .sort(byRank)
+      .map(({ node }) => node);
+    // A copy where the task cannot run still protects the data.
+    const best =
+      ranked.find((node) => !input.failing.includes(node) && input.canRun(node)) ??
+      ranked.find(isMember) ??
+      (ranked[0] as NodeId);
+    targets.push(best);
+    candidates.delete(best);
+    zones.add(zoneOf(best));
+  }
+  const lost = [...new Set([...volume.inSync, ...current])].filter((node) => node !== volume.primary && isLost(node));
+  return { copies: policy.copies, minCopies: policy.minCopies, targets, lost };
+}

@@ -1,0 +1,17 @@
+import type { DataSetId } from '../../../model/backups.ts';
+import type { ReplicationPolicy } from '../../../model/task-replication.ts';
+import type { VolumeData } from '../../backup/service.ts';
+import type { FeatureContext } from '../../context.ts';
+import type { Mounter } from './mounter.ts';
+import type { ServerLink } from './server-link.ts';
+
+export interface ReplicationContext extends FeatureContext {
+  readonly link: ServerLink;
+  readonly mounter: Mounter;
+  readonly data: VolumeData;
+  /** Slots whose replica is being started. Their mounts are left alone. */
+  readonly starting: Set<DataSetId>;
+  /** Conversions that have been prepared, and when they are given up. Without `policy`, the data leaves its volume. */
+  readonly prepared: Map<DataSetId, { readonly policy: ReplicationPolicy | undefined; readonly until: number }>;
+  readonly closing: AbortSignal;
+}

@@ -1,0 +1,109 @@
+import { mkdir, realpath } from 'node:fs/promises';
+import { join } from 'node:path';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { activeVolume, discardedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import type { DataSetId } from '../../../model/backups.ts';
+import { DEFAULT_REPLICATION } from '../../../model/task-replication.ts';
+import { DATA_NAME } from '../server/control.ts';
+import { copyDir, listCopies, readHeader } from '../server/copy-layout.ts';
+import * as ext4 from '../server/file-system.ts';
+import type { ReplicationContext } from './context.ts';
+
+// Frees the space of copies and directories that are no longer needed. Each deletion needs positive evidence in current records.
+
+/** A copy that has been replaced is kept this long, because it would need only a short resync. */
+const SURPLUS_MS = 600_000;
+/** Delay after an attempt to save a copy has failed, because each one checks the whole file system. */
+const RETRY_MS = 600_000;
+
+export class Leftovers {
+  /** By copy: why it can be neither used nor deleted. */
+  readonly problems = new Map<string, string>();
+  readonly #ctx: ReplicationContext;
+  readonly #surplusSince = new Map<string, number>();
+  readonly #retryAt = new Map<string, number>();
+
+  constructor(ctx: ReplicationContext) {
+    this.#ctx = ctx;
+  }
+
+  async run(): Promise<void> {
+    const { dataDir, driver, clock, log, link, data, prepared, closing } = this.#ctx;
+    // Listed first: the records that follow then know every volume in the list.
+    const copies = await listCopies(dataDir);
+    const before = [...this.problems.values()].join();
+    for (const id of this.problems.keys()) if (!copies.some((copy) => copy.id === id)) this.problems.delete(id);
+    if (copies.length > 0 && !(await driver.readCurrent()).ok) return;
+    for (const { id, set } of copies) {
+      if (closing.aborted || clock.mono() < (this.#retryAt.get(id) ?? 0)) continue;
+      try {
+        if (await this.#mayDelete(id, set)) await link.call('remove', { id });
+        this.problems.delete(id);
+      } catch (error) {
+        const { message, retryable } = error as Error & { retryable?: boolean };
+        if (retryable) continue;
+        log.warn({ set, id, error: message }, 'an abandoned copy of a replicated volume is kept');
+        this.problems.set(
+          id,
+          `${copyDir(dataDir, id)} holds abandoned data of ${set ?? 'an unknown task'}: ${message}`.slice(0, 500),
+        );
+        this.#retryAt.set(id, clock.mono() + RETRY_MS);
+      }
+    }
+    if ([...this.problems.values()].join() !== before) this.#ctx.onHostChanged();
+    for (const { set } of link.mounts)
+      if (!prepared.has(set) && (activeVolume(driver.peer.state(), set)?.inSync.length ?? 0) > 1)
+        await data.removeDirectories(set, closing);
+  }
+
+  async #mayDelete(id: string, set: DataSetId | undefined): Promise<boolean> {
+    const { driver, mounter, link, dataDir, clock } = this.#ctx;
+    const state = driver.peer.state();
+    if (discardedVolumes.get(state, id) !== undefined) return true;
+    if (set === undefined) throw new Error('its description cannot be read');
+    const volume = mounter.recordOf(set);
+    if (volume?.id === id) {
+      if (!this.#isSurplus(set, volume)) this.#surplusSince.delete(id);
+      else if (!this.#surplusSince.has(id)) this.#surplusSince.set(id, clock.mono());
+      return clock.mono() - (this.#surplusSince.get(id) ?? Number.POSITIVE_INFINITY) > SURPLUS_MS;
+    }
+    const isToBeRenamed = volume?.parent === id && volume.primary === driver.peer.self && volume.checkpoint === 0;
+    if (
+      isToBeRenamed ||
+      (volume !== undefined && volume.active === undefined) ||
+      link.mounts.some((mount) => mount.id === id)
+    )
+      return false;
+    await link.call('seize', { id });
+    const dir = copyDir(dataDir, id);
+    // It never had all blocks, so it is no file system.
+    if (((await readHeader(dir))?.checkpoint ?? 0) === 0) return true;
+    if (!state.dataSets.has(set) && ownerOf(state, set) === undefined)
+      throw new Error('the cluster has no such task; delete the directory if it is not needed');
+    await this.#saveAsBranch(set, await realpath(dir));
+    return true;
+  }
+
+  /** Enough other copies are in sync, on machines that are alive. */
+  #isSurplus(set: DataSetId, { inSync, epochId, active }: VolumeRecord): boolean {
+    const view = this.#ctx.driver.clusterView();
+    const { copies } = ownerOf(view.state, set)?.task.spec.replication ?? DEFAULT_REPLICATION;
+    if (active === undefined || epochId !== view.state.cluster?.epochId || inSync.includes(this.#ctx.driver.peer.self))
+      return false;
+    return inSync.filter((node) => view.isAlive(node)).length >= copies;
+  }
+
+  async #saveAsBranch(set: DataSetId, dir: string): Promise<void> {
+    const [image, mountPoint] = [join(dir, 'image'), join(dir, 'mount')];
+    if (!ext4.mountsBelow(dir).has(mountPoint)) {
+      await ext4.check(image, true);
+      await mkdir(mountPoint, { recursive: true });
+      await ext4.run('mount', ['-t', 'ext4', '-o', 'loop,ro', image, mountPoint]);
+    }
+    try {
+      await this.#ctx.data.saveAsBranch(set, join(mountPoint, DATA_NAME), this.#ctx.closing);
+    } finally {
+      await ext4.unmount(mountPoint, true);
+    }
+  }
+}

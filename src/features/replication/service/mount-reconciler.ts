@@ -1,0 +1,183 @@
+import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { membersOf } from '../../../core/state/groups.ts';
+import { replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import { type DataSetId, partsOfDataSet } from '../../../model/backups.ts';
+import type { TaskId } from '../../../model/ids.ts';
+import { assignedTo } from '../core/commands.ts';
+import type { MountView } from '../server/control.ts';
+import type { ReplicationContext } from './context.ts';
+
+// Brings this machine's mounts in line with the records. Level-triggered, and only ever run on records that have been current.
+
+/** A stalled volume that is no longer wanted here is aborted this long after its task's stop grace. */
+const ABORT_AFTER_GRACE_MS = 2000;
+/** A task leaves a machine whose disk has taken no writes for this long, if another copy is in sync. */
+const DISK_ERROR_MS = 3000;
+const RETRY_MS = 500;
+const DEFAULT_GRACE_MS = 10_000;
+
+interface Tracked {
+  /** The tasks that use the mount, and their longest stop grace. Remembered, because their records may be removed first. */
+  readonly users: Set<TaskId>;
+  graceMs: number;
+  unwantedSince: number | undefined;
+  diskErrorSince: number | undefined;
+  sent: string;
+  /** No other action is begun before this time. */
+  busyUntil: number;
+}
+
+export class MountReconciler {
+  readonly #ctx: ReplicationContext;
+  readonly #tracked = new Map<string, Tracked>();
+
+  constructor(ctx: ReplicationContext) {
+    this.#ctx = ctx;
+  }
+
+  run(): void {
+    const { link, prepared, clock } = this.#ctx;
+    if (!link.isSettled) return;
+    for (const [set, { until }] of prepared) if (clock.mono() > until) prepared.delete(set);
+    for (const mountId of this.#tracked.keys())
+      if (!link.mounts.some((mount) => mount.mountId === mountId)) this.#tracked.delete(mountId);
+    for (const mount of link.mounts) this.#reconcile(mount, this.#track(mount));
+    this.#killWithoutMount();
+  }
+
+  #track({ set, mountId }: MountView): Tracked {
+    const fresh = {
+      users: new Set<TaskId>(),
+      graceMs: DEFAULT_GRACE_MS,
+      unwantedSince: undefined,
+      diskErrorSince: undefined,
+      sent: '',
+      busyUntil: 0,
+    };
+    const tracked = this.#tracked.get(mountId) ?? fresh;
+    this.#tracked.set(mountId, tracked);
+    const state = this.#ctx.driver.peer.state();
+    const owner = ownerOf(state, set)?.task;
+    const tasks = owner === undefined ? [] : [owner, ...membersOf(state, owner.spec.name)];
+    for (const { id } of tasks) tracked.users.add(id);
+    if (tasks.length > 0) tracked.graceMs = Math.max(...tasks.map(({ spec }) => spec.stopGraceMs));
+    return tracked;
+  }
+
+  #reconcile(mount: MountView, tracked: Tracked): void {
+    const { driver, mounter, link, clock, starting, prepared, log } = this.#ctx;
+    const { set, mountId, phase, term } = mount;
+    const state = driver.peer.state();
+    const volume = mounter.recordOf(set);
+    const holder = assignedTo(state, set);
+    const abort = (reason: string): void => {
+      if (tracked.sent !== reason) log.warn({ set, reason }, 'a replicated volume is aborted');
+      tracked.sent = reason;
+      link.call('close', { mountId, force: true }).catch(() => {});
+    };
+    // In both cases the lease of the replica here has ended, so nothing that runs can see an error.
+    if (holder !== undefined && holder !== driver.peer.self) return abort('the task runs elsewhere');
+    if (volume !== undefined && volume.mountId !== mountId) return abort('it has another primary');
+    const isUsed =
+      volume?.active !== undefined || ownerOf(state, set)?.task.spec.replication !== undefined || prepared.has(set);
+    const isWanted = holder !== undefined && (starting.has(set) || (volume !== undefined && isUsed));
+    tracked.unwantedSince = isWanted ? undefined : (tracked.unwantedSince ?? clock.mono());
+    // A process that waits for a flush cannot be killed.
+    const unwantedMs = clock.mono() - (tracked.unwantedSince ?? Number.POSITIVE_INFINITY);
+    if (mount.status.stalledMs > ABORT_AFTER_GRACE_MS && unwantedMs > tracked.graceMs + ABORT_AFTER_GRACE_MS)
+      return abort('its task has stopped, and its last writes cannot be completed');
+    if (volume?.term === term) this.#update(mount, volume, tracked);
+    if (clock.mono() < tracked.busyUntil || phase === 'closing') return;
+    if (phase === 'orphaned' && volume !== undefined)
+      this.#act(mount, tracked, 'resume', mounter.resume(mount, this.#ctx.closing));
+    else if (!isWanted && !this.#isInUse(mount, volume, tracked))
+      this.#act(mount, tracked, 'unmount', link.call('close', { mountId, force: false }));
+    else if (isWanted && volume !== undefined) this.#leaveFailingDisk(mount, volume, tracked);
+  }
+
+  #update({ set, term }: MountView, volume: VolumeRecord, tracked: Tracked): void {
+    const { mounter, link, prepared } = this.#ctx;
+    const update = { set, term, ...mounter.planner.settingsFor(set, volume, link.mounts, prepared.get(set)?.policy) };
+    if (JSON.stringify(update) !== tracked.sent) link.call('update', update).catch(() => {});
+    tracked.sent = JSON.stringify(update);
+  }
+
+  #act({ set }: MountView, tracked: Tracked, action: string, work: Promise<unknown>): void {
+    const { clock, log, closing } = this.#ctx;
+    tracked.busyUntil = Number.POSITIVE_INFINITY;
+    work
+      .catch(
+        (error: unknown) =>
+          closing.aborted ||
+          log.warn({ set, action, error: String(error) }, 'work on a replicated volume failed; retrying'),
+      )
+      .finally(() => {
+        tracked.busyUntil = clock.mono() + RETRY_MS;
+      });
+  }
+
+  /** A replica is present until its last backup has been taken. */
+  #isInUse({ set }: MountView, volume: VolumeRecord | undefined, { users }: Tracked): boolean {
+    const { driver, starting } = this.#ctx;
+    if (starting.has(set)) return true;
+    // It was being filled, so no replica has used it.
+    if (volume !== undefined && volume.active === undefined) return false;
+    const { slot } = partsOfDataSet(set);
+    const { tasks } = driver.peer.state();
+    const isUser = (id: TaskId, number: number): boolean =>
+      // After a restart of the agent, a replica whose task has been removed could be anybody's.
+      tasks.has(id)
+        ? users.has(id) && (number === slot || tasks.get(id)?.spec.group !== undefined)
+        : users.has(id) || users.size === 0;
+    return driver.peer
+      .replicas()
+      .some((c) => isUser(c.taskId, c.slot) && !['stopped', 'finished', 'failed'].includes(c.state));
+  }
+
+  #leaveFailingDisk(mount: MountView, volume: VolumeRecord, tracked: Tracked): void {
+    const { driver, clock, log } = this.#ctx;
+    tracked.diskErrorSince = mount.hasDiskError ? (tracked.diskErrorSince ?? clock.mono()) : undefined;
+    if (clock.mono() - (tracked.diskErrorSince ?? Number.POSITIVE_INFINITY) < DISK_ERROR_MS) return;
+    const view = driver.clusterView();
+    const owner = ownerOf(view.state, mount.set);
+    if (owner?.slot.state.kind !== 'assigned' || owner.slot.state.move !== undefined || volume.active === undefined)
+      return;
+    if (!volume.inSync.some((node) => node !== volume.primary && view.isAlive(node))) return;
+    log.error({ set: mount.set, error: mount.status.error }, 'a task moves to another copy of its volumes');
+    const key = { taskId: owner.task.id, slot: owner.slot.slot };
+    this.#act(
+      mount,
+      tracked,
+      'move',
+      driver.propose({ type: 'slot.move', by: driver.peer.self, at: clock.wall(), ...key, to: null }),
+    );
+  }
+
+  /** If the server and the holder are killed together, the mount is lost and the replica gets only errors until it is restarted. */
+  #killWithoutMount(): void {
+    const { driver, mounter, supervisor, starting, log } = this.#ctx;
+    const state = driver.peer.state();
+    for (const [key, { primary, active }] of replicatedVolumes.all(state)) {
+      const set = key as DataSetId;
+      if (
+        primary !== driver.peer.self ||
+        active === undefined ||
+        starting.has(set) ||
+        mounter.mountOf(set) !== undefined
+      )
+        continue;
+      const owner = ownerOf(state, set);
+      const isOwners = (replica: { taskId: TaskId; slot: number } | undefined): boolean =>
+        replica !== undefined && replica.taskId === owner?.task.id && replica.slot === owner.slot.slot;
+      if (
+        assignedTo(state, set) !== primary ||
+        !driver.peer.replicas().some((c) => isOwners(c) && c.state === 'running')
+      )
+        continue;
+      log.error({ set }, 'a replicated volume is no longer mounted; its task is killed so that it can start again');
+      for (const replicaId of supervisor.registered().keys())
+        if (isOwners(parseReplicaId(replicaId))) supervisor.deadline(replicaId, undefined);
+    }
+  }
+}

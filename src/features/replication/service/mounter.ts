@@ -1,0 +1,166 @@
+import { randomBytes } from 'node:crypto';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { CommandDescriptor } from '../../../core/state/descriptors.ts';
+import { replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import type { DataSetId } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { ReplicationPolicy } from '../../../model/task-replication.ts';
+import { unlessAborted } from '../../../model/unless-aborted.ts';
+import { commit } from '../../../services/commit.ts';
+import type { FeatureContext } from '../../context.ts';
+import { createVolume, openVolume, withdrawCopy } from '../core/commands.ts';
+import { isPromotable } from '../core/copy.ts';
+import type { MountView, OpenRequest } from '../server/control.ts';
+import { copyDir, readHeader } from '../server/copy-layout.ts';
+import { Planner } from './planner.ts';
+import type { ServerLink } from './server-link.ts';
+
+const POLL_MS = 10;
+const APPLY_MS = 5000;
+/** The old primary may change the record until this machine's assignment is applied everywhere. */
+const ATTEMPTS = 3;
+
+const randomId = (): string => randomBytes(16).toString('hex');
+
+/** Makes this machine the primary of a volume: commits a new term, and has the server mount it. */
+export class Mounter {
+  readonly planner: Planner;
+  readonly #ctx: FeatureContext;
+  readonly #link: ServerLink;
+
+  constructor(ctx: FeatureContext, link: ServerLink) {
+    this.#ctx = ctx;
+    this.#link = link;
+    this.planner = new Planner(ctx.driver, ctx.clock);
+  }
+
+  recordOf(set: DataSetId): VolumeRecord | undefined {
+    return replicatedVolumes.get(this.#ctx.driver.peer.state(), set);
+  }
+
+  mountOf(set: DataSetId): MountView | undefined {
+    return this.#link.mounts.find((mount) => mount.set === set);
+  }
+
+  /** Resolves once `isApplied` holds for the local record. */
+  async commit<T>(
+    set: DataSetId,
+    command: CommandDescriptor<T>,
+    body: T,
+    isApplied: (volume: VolumeRecord | undefined) => boolean,
+  ): Promise<void> {
+    const { driver, clock } = this.#ctx;
+    await commit(
+      driver,
+      `a change of the replicated volume of ${set}`,
+      command.create({ by: driver.peer.self, at: clock.wall() }, body),
+    );
+    for (const until = clock.mono() + APPLY_MS; !isApplied(this.recordOf(set)); await delay(POLL_MS))
+      if (clock.mono() > until)
+        throw new TaskOrgError('no_quorum', `the record of ${set} has not arrived here`, { retryable: true });
+  }
+
+  /** The mount, if this machine has the current one. Waits while it is being opened, resumed or closed. */
+  async current(set: DataSetId, signal: AbortSignal): Promise<MountView | undefined> {
+    for (; ; await delay(POLL_MS, undefined, { signal })) {
+      const mount = this.mountOf(set);
+      if (!this.#link.isSettled) continue;
+      if (mount === undefined || mount.mountId !== this.recordOf(set)?.mountId) return undefined;
+      if (mount.phase === 'mounted') return mount;
+    }
+  }
+
+  /** Mounts the recorded volume. Throws no_runtime if this machine's copy cannot be used, so that another machine is tried. */
+  async mount(set: DataSetId, signal: AbortSignal): Promise<void> {
+    const mount = await this.current(set, signal);
+    const isOfThisEpoch = this.recordOf(set)?.epochId === this.#ctx.driver.peer.state().cluster?.epochId;
+    if (mount !== undefined && isOfThisEpoch && !mount.awaitsGrowth) return;
+    if (mount !== undefined)
+      await unlessAborted(this.#link.call('close', { mountId: mount.mountId, force: !isOfThisEpoch }), signal);
+    const mountId = randomId();
+    for (let attempt = 1; ; attempt++)
+      try {
+        await this.#beginTerm(set, mountId);
+        break;
+      } catch (error) {
+        if (attempt === ATTEMPTS || (error as TaskOrgError).code !== 'refused') throw error;
+        await this.#ctx.driver.readCurrent();
+      }
+    await this.#open(set, mountId, 'mount', signal);
+  }
+
+  /** Mounts a new, empty volume in place of the recorded one. */
+  async create(set: DataSetId, signal: AbortSignal, policy?: ReplicationPolicy): Promise<void> {
+    const [id, mountId] = [randomId(), randomId()];
+    this.planner.forget(set);
+    await this.commit(set, createVolume, { set, id, mountId }, (volume) => volume?.id === id);
+    await this.#open(set, mountId, 'create', signal, policy);
+  }
+
+  /** Continues a mount that an earlier server has left. */
+  async resume({ set, mountId }: MountView, signal: AbortSignal): Promise<void> {
+    await this.#commitTerm(set, this.#require(set), mountId);
+    await this.#open(set, mountId, 'resume', signal);
+  }
+
+  #require(set: DataSetId): VolumeRecord {
+    const volume = this.recordOf(set);
+    if (volume === undefined) throw new TaskOrgError('not_found', `the replicated volume of ${set} has been removed`);
+    return volume;
+  }
+
+  async #beginTerm(set: DataSetId, mountId: string): Promise<void> {
+    const { dataDir, driver } = this.#ctx;
+    const volume = this.#require(set);
+    const { id, parent, revision } = volume;
+    if (!volume.inSync.includes(driver.peer.self))
+      throw new TaskOrgError('no_runtime', 'this machine has no in-sync copy of its volumes');
+    const own = await readHeader(copyDir(dataDir, id));
+    const header =
+      own ?? (parent === undefined || volume.checkpoint > 0 ? undefined : await readHeader(copyDir(dataDir, parent)));
+    if (header === undefined || !isPromotable(header, volume.checkpoint)) {
+      const reason = header === undefined ? 'it is missing from the disk' : 'the disk holds an older state of it';
+      await this.commit(set, withdrawCopy, { set, id, revision, reason }, (now) => now?.revision !== revision);
+      throw new TaskOrgError('no_runtime', `this machine's copy of its volumes cannot be used: ${reason}`);
+    }
+    if (volume.epochId === driver.peer.state().cluster?.epochId) return await this.#commitTerm(set, volume, mountId);
+    const next = { set, id: randomId(), mountId, parent: id };
+    await this.commit(set, createVolume, next, (now) => now?.id === next.id);
+  }
+
+  async #commitTerm(set: DataSetId, volume: VolumeRecord, mountId: string): Promise<void> {
+    const { id, revision, inSync, term } = volume;
+    const asPrimary = { ...volume, primary: this.#ctx.driver.peer.self };
+    const { lost, minCopies } = this.planner.settingsFor(set, asPrimary, this.#link.mounts).plan;
+    // The first flush would otherwise wait for them.
+    const drop = lost.filter((node) => inSync.includes(node)).slice(0, Math.max(0, inSync.length - minCopies));
+    await this.commit(set, openVolume, { set, id, revision, mountId, drop }, (now) => (now?.term ?? 0) > term);
+  }
+
+  async #open(
+    set: DataSetId,
+    mountId: string,
+    mode: OpenRequest['mode'],
+    signal: AbortSignal,
+    policy?: ReplicationPolicy,
+  ): Promise<void> {
+    const volume = this.#require(set);
+    if (volume.mountId !== mountId)
+      throw new TaskOrgError('no_quorum', `another machine has taken over ${set}`, { retryable: true });
+    const { id, term, parent } = volume;
+    const settings = this.planner.settingsFor(set, volume, this.#link.mounts, policy);
+    const request = { set, id, term, parent, mountId, mode, self: this.#ctx.driver.peer.self, ...settings };
+    const begun = this.#ctx.clock.mono();
+    const opened = this.#link.call('open', request).catch((cause: Error) => {
+      throw new TaskOrgError('runtime_failed', `its replicated volume cannot be mounted: ${cause.message}`, {
+        retryable: true,
+        cause,
+      });
+    });
+    await unlessAborted(opened, signal);
+    this.#ctx.log.info(
+      { set, id, term, mode, ms: Math.round(this.#ctx.clock.mono() - begun) },
+      'replicated volume mounted',
+    );
+  }
+}

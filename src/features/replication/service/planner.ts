@@ -1,0 +1,103 @@
+import { couldGoOn } from '../../../core/master/what-if.ts';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import type { VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import type { PeerDriver } from '../../../driver/peer-driver.ts';
+import type { DataSetId } from '../../../model/backups.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { DEFAULT_REPLICATION, type ReplicationPolicy } from '../../../model/task-replication.ts';
+import type { Clock } from '../../../ports/clock.ts';
+import { planCopies } from '../core/plan.ts';
+import type { MountSettings, MountView } from '../server/control.ts';
+
+/** Volumes of one primary machine that may be resynced at a time. */
+const MAX_RESYNCS = 2;
+/** A machine that cannot be connected to for this long is passed over for AVOID_MS, if there is another. */
+const FAILING_MS = 5000;
+const AVOID_MS = 600_000;
+/** A copy is moved only if the task could not have run there for this long. An engine's restart must not cause a resync. */
+const UNFIT_MS = 120_000;
+
+interface Memory {
+  targets: readonly NodeId[];
+  /** The last one that was known: it outlives the task's record, and a conversion back. */
+  policy: ReplicationPolicy;
+  readonly errorSince: Map<NodeId, number>;
+  readonly avoidedUntil: Map<NodeId, number>;
+  readonly unfitSince: Map<NodeId, number>;
+}
+
+/** Works out the settings of this machine's mounts, and remembers what the choice of copies needs over time. */
+export class Planner {
+  readonly #driver: PeerDriver;
+  readonly #clock: Clock;
+  readonly #memory = new Map<DataSetId, Memory>();
+
+  constructor(driver: PeerDriver, clock: Clock) {
+    this.#driver = driver;
+    this.#clock = clock;
+  }
+
+  forget(set: DataSetId): void {
+    this.#memory.delete(set);
+  }
+
+  /** `fallback` applies while the task has no policy. */
+  settingsFor(
+    set: DataSetId,
+    volume: VolumeRecord,
+    mounts: readonly MountView[],
+    fallback?: ReplicationPolicy,
+  ): MountSettings {
+    const view = this.#driver.clusterView();
+    const now = this.#clock.mono();
+    const owner = ownerOf(view.state, set);
+    const memory = this.#memory.get(set) ?? {
+      targets: [],
+      policy: DEFAULT_REPLICATION,
+      errorSince: new Map(),
+      avoidedUntil: new Map(),
+      unfitSince: new Map(),
+    };
+    this.#memory.set(set, memory);
+    memory.policy = owner?.task.spec.replication ?? fallback ?? { ...memory.policy, minCopies: 1 };
+    const status = mounts.find((mount) => mount.set === set)?.status;
+    for (const { node, state, error } of status?.copies ?? []) {
+      if (error === '' || state === 'streaming') memory.errorSince.delete(node);
+      else if (!memory.errorSince.has(node)) memory.errorSince.set(node, now);
+      if (now - (memory.errorSince.get(node) ?? now) >= FAILING_MS) memory.avoidedUntil.set(node, now + AVOID_MS);
+      if (state === 'streaming') memory.avoidedUntil.delete(node);
+    }
+    for (const node of [...memory.errorSince.keys(), ...memory.avoidedUntil.keys()]) {
+      if (!memory.targets.includes(node) || !view.isAlive(node)) memory.errorSince.delete(node);
+      // After a reboot it deserves another try, because it needs only what has changed.
+      if (!view.isAlive(node) || now > (memory.avoidedUntil.get(node) ?? now)) memory.avoidedUntil.delete(node);
+    }
+    const held = owner?.slot.state;
+    const resyncing = mounts.filter((mount) => mount.status.copies.some(({ state }) => state === 'resyncing'));
+    const plan = planCopies({
+      view,
+      volume,
+      policy: memory.policy,
+      moveTo: (held && 'move' in held && held.move?.to) || undefined,
+      current: memory.targets,
+      failing: [...memory.avoidedUntil.keys()],
+      // With too few copies the application waits, so such a volume never does.
+      mayAdd:
+        resyncing.length < MAX_RESYNCS ||
+        resyncing.slice(0, MAX_RESYNCS).some((mount) => mount.set === set) ||
+        memory.policy.minCopies > 1 ||
+        status?.copies.some(({ node, state }) => state === 'streaming' && !volume.inSync.includes(node)) === true,
+      usedBytes: status?.usedBytes ?? 0,
+      canRun: (node) => {
+        const fits = owner === undefined || couldGoOn(view, owner.task, owner.slot, node);
+        if (fits) memory.unfitSince.delete(node);
+        else if (!memory.unfitSince.has(node)) memory.unfitSince.set(node, now);
+        const isHolding = volume.inSync.includes(node) && view.state.peers.get(node)?.availability === 'active';
+        return fits || (isHolding && now - (memory.unfitSince.get(node) ?? now) < UNFIT_MS);
+      },
+    });
+    memory.targets = plan.targets;
+    const { revision, inSync, checkpoint } = volume;
+    return { record: { revision, inSync, checkpoint }, plan, sizeBytes: memory.policy.sizeBytes ?? null };
+  }
+}

@@ -1,0 +1,127 @@
+import { type Static, type TSchema, Type } from 'typebox';
+import { ownerOf } from '../../../core/state/apply-data.ts';
+import { activeVolume, RandomIdSchema } from '../../../core/state/replicated-volumes.ts';
+import type { DataSetId } from '../../../model/backups.ts';
+import { encodeCbor, readMessage } from '../../../model/cbor.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import { CLOSED, checker, Null, Str, Whole } from '../../../model/record-schemas.ts';
+import { ReplicationPolicy } from '../../../model/task-replication.ts';
+import { VolumeStatus } from '../../../model/volume-status.ts';
+import { directListen } from '../../../storage/transfer/direct-server.ts';
+import { assignedTo } from '../core/commands.ts';
+import { missingForReplication } from '../requirements.ts';
+import { dataRootOf } from '../server/control.ts';
+import type { ReplicationContext } from './context.ts';
+import { mountUnused } from './start.ts';
+
+// What agents ask each other about replicated volumes.
+
+/** The volume server listens on this port after the agent's. */
+const PORT_OFFSET = 3;
+/** A prepared conversion that is not carried out is given up after this time. */
+const PREPARED_MS = 3_600_000;
+
+const SetSchema = Type.Unsafe<DataSetId>(Str(128));
+const Nothing = Type.Object({}, CLOSED);
+
+function method<Question extends TSchema, Answer extends TSchema>(
+  question: Question,
+  answer: Answer,
+  timeoutMs: number,
+  serve: (
+    ctx: ReplicationContext,
+    question: Static<Question>,
+    from: NodeId,
+    signal: AbortSignal,
+  ) => Promise<Static<Answer>>,
+) {
+  return { question: checker(question), answer: checker(answer), timeoutMs, serve };
+}
+
+const refusal = (message: string): TaskOrgError => new TaskOrgError('refused', message, { retryable: true });
+
+export const METHODS = {
+  /** Only the recorded primary of the current term gets the key to a copy. */
+  'volumes.offer': method(
+    Type.Object({ set: SetSchema, id: RandomIdSchema, term: Whole(1) }, CLOSED),
+    Type.Object({ port: Whole(1, 65535), key: Type.String({ pattern: '^[0-9a-f]{64}$' }) }, CLOSED),
+    10_000,
+    async ({ mounter, driver, link, settings }, grant, from) => {
+      const isPrimary = (): boolean => {
+        const volume = mounter.recordOf(grant.set);
+        return volume?.id === grant.id && volume.term === grant.term && volume.primary === from;
+      };
+      if (!isPrimary()) await driver.readCurrent();
+      if (!isPrimary()) throw refusal('it does not know this machine as the primary');
+      const listen = directListen(settings.listen, PORT_OFFSET);
+      const [missing] = listen === undefined ? ['an address to listen on'] : missingForReplication();
+      if (listen === undefined || missing !== undefined) throw refusal(`it lacks ${missing}`);
+      return await link
+        .call('grant', { ...grant, listen })
+        .catch(({ message }: Error) => Promise.reject(refusal(message)));
+    },
+  ),
+  'volumes.status': method(Nothing, Type.Array(VolumeStatus, { maxItems: LIMITS.dataSets }), 1000, async ({ link }) =>
+    link.isSettled ? link.mounts.map(({ status }) => status) : [],
+  ),
+  'volumes.scrub': method(
+    Type.Object({ set: SetSchema }, CLOSED),
+    VolumeStatus,
+    LIMITS.dataWorkMs,
+    ({ link }, request) => link.call('scrub', request).catch(({ message }: Error) => Promise.reject(refusal(message))),
+  ),
+  /** Fills the other form of a running slot's data in advance. */
+  'volumes.prepare': method(
+    Type.Object({ set: SetSchema, policy: Null(ReplicationPolicy) }, CLOSED),
+    Nothing,
+    LIMITS.dataWorkMs,
+    async (ctx, { set, policy }, _from, signal) => {
+      const state = ctx.driver.peer.state();
+      const spec = ownerOf(state, set)?.task.spec;
+      if (assignedTo(state, set) !== ctx.driver.peer.self) throw refusal(`${set} has moved; try again`);
+      const isActive = activeVolume(state, set) !== undefined;
+      if (spec?.backup === undefined || isActive !== (spec.replication !== undefined) || isActive === (policy !== null))
+        return {};
+      // The task will move to a machine that can.
+      if (missingForReplication().length > 0) return {};
+      ctx.prepared.set(set, { policy: policy ?? undefined, until: ctx.clock.mono() + LIMITS.dataWorkMs + PREPARED_MS });
+      if (policy !== null) await mountUnused(ctx, set, signal);
+      await ctx.data.prefetch(set, policy === null ? undefined : dataRootOf(ctx.dataDir, set), signal);
+      if (ctx.prepared.has(set))
+        ctx.prepared.set(set, { policy: policy ?? undefined, until: ctx.clock.mono() + PREPARED_MS });
+      return {};
+    },
+  ),
+};
+
+type Methods = typeof METHODS;
+type Serve<Name extends keyof Methods> = Methods[Name]['serve'];
+
+export async function answer(
+  ctx: ReplicationContext,
+  name: string,
+  payload: Uint8Array,
+  signal: AbortSignal,
+  from: NodeId,
+): Promise<Uint8Array> {
+  if (!Object.hasOwn(METHODS, name)) throw new TaskOrgError('not_found', `unknown method ${name}`);
+  const { question, serve } = METHODS[name as keyof Methods];
+  return encodeCbor(await serve(ctx, readMessage<unknown>(payload, question, name) as never, from, signal));
+}
+
+/** Also of this machine itself. */
+export async function ask<Name extends keyof Methods>(
+  ctx: ReplicationContext,
+  node: NodeId,
+  name: Name,
+  question: Parameters<Serve<Name>>[1],
+): Promise<Awaited<ReturnType<Serve<Name>>>> {
+  const { timeoutMs, answer: check } = METHODS[name];
+  const payload = encodeCbor(question);
+  const bytes = await (node === ctx.driver.peer.self
+    ? answer(ctx, name, payload, ctx.closing, node)
+    : ctx.transport.request(node, name, payload, { timeoutMs, signal: ctx.closing }));
+  return readMessage<unknown>(bytes, check, `the answer to ${name}`) as Awaited<ReturnType<Serve<Name>>>;
+}

@@ -1,0 +1,71 @@
+import type { FastifyInstance } from 'fastify';
+import { type Static, Type } from 'typebox';
+import { groupOwner } from '../../../core/state/groups.ts';
+import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { CLOSED } from '../../../model/record-schemas.ts';
+import { DEFAULT_REPLICATION, REPLICATION_VERSION, ReplicationPolicy } from '../../../model/task-replication.ts';
+import { VolumeStatus } from '../../../model/volume-status.ts';
+import type { ApiContext } from '../../../services/api/context.ts';
+import { errors, TaskParam } from '../../../services/api/openapi.ts';
+import { findTask } from '../../../services/api/views.ts';
+import type { RunningReplication } from './running.ts';
+
+const PrepareBody = Type.Object(
+  { to: Type.Enum(['sync', 'none']), sizeBytes: ReplicationPolicy.properties.sizeBytes },
+  CLOSED,
+);
+
+/** The slots that hold the task's data and have a machine. A group's data is its owner's. */
+function assignedSlots({ driver: { peer } }: ApiContext, name: string): { set: DataSetId; node: NodeId }[] {
+  const named = findTask(peer, name);
+  const { spec, slots } = groupOwner(peer.state(), named.spec) ?? named;
+  return slots.flatMap(({ slot, state }) =>
+    state.kind === 'assigned' ? [{ set: dataSetOf(spec.name, slot), node: state.node }] : [],
+  );
+}
+
+export function volumeRoutes(app: FastifyInstance, api: ApiContext, running: () => Promise<RunningReplication>): void {
+  app.post<{ Params: { task: string }; Body: Static<typeof PrepareBody> }>(
+    '/tasks/:task/replication/prepare',
+    {
+      schema: {
+        summary:
+          "Copy a running task's data into or out of a replicated volume, so that its conversion takes a short restart",
+        params: TaskParam,
+        body: PrepareBody,
+        response: { 200: Type.Object({}), ...errors },
+      },
+    },
+    async ({ params, body: { to, sizeBytes } }) => {
+      if (!clusterSupports(api.driver.peer.state(), REPLICATION_VERSION))
+        throw new TaskOrgError('refused', 'replication needs every machine to be upgraded', {
+          hint: 'task-org node ls shows the versions',
+        });
+      const policy = to === 'none' ? null : { ...DEFAULT_REPLICATION, ...(sizeBytes !== undefined && { sizeBytes }) };
+      for (const { set, node } of assignedSlots(api, params.task))
+        await (await running()).ask(node, 'volumes.prepare', { set, policy });
+      return {};
+    },
+  );
+  app.post<{ Params: { task: string } }>(
+    '/tasks/:task/replication/verify',
+    {
+      schema: {
+        summary: "Compare the copies of a running task's replicated volumes, and repair damage",
+        params: TaskParam,
+        response: { 200: Type.Object({ items: Type.Array(VolumeStatus) }), ...errors },
+      },
+    },
+    async ({ params }) => {
+      const slots = assignedSlots(api, params.task);
+      if (slots.length === 0)
+        throw new TaskOrgError('refused', `${params.task} is not running`, { hint: `task-org start ${params.task}` });
+      const items: VolumeStatus[] = [];
+      for (const { set, node } of slots) items.push(await (await running()).ask(node, 'volumes.scrub', { set }));
+      return { items };
+    },
+  );
+}

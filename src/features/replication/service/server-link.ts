@@ -1,0 +1,153 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { statSync } from 'node:fs';
+import { readdir } from 'node:fs/promises';
+import { connect, type Socket } from 'node:net';
+import { setTimeout as delay } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { unlessAborted } from '../../../model/unless-aborted.ts';
+import { VERSION } from '../../../model/version.ts';
+import type { Log } from '../../../ports/log.ts';
+import { Channel } from '../server/channel.ts';
+import { type AgentCalls, controlSocket, type MountView, mountsDir, type ServerCalls } from '../server/control.ts';
+
+const POLL_MS = 10;
+/** A server that does not answer for this long is replaced. Its thread may wait for a slow disk. */
+const ANSWER_MS = 15_000;
+const WATCHDOG_MS = 10_000;
+const RESTART_PAUSE_MS = 500;
+const PROGRAM = fileURLToPath(
+  new URL(import.meta.url.endsWith('.ts') ? '../server/main.ts' : './volume-server.js', import.meta.url),
+);
+
+/** The agent's end of the control socket. It starts the volume server on demand, and replaces one that dies, hangs or is outdated. */
+export class ServerLink {
+  /** As last reported. */
+  mounts: readonly MountView[] = [];
+  /** Answers the server's calls. */
+  handlers: Pick<AgentCalls, 'propose' | 'offer'> & { onChange(): void } = {
+    propose: async () => {},
+    offer: () => Promise.reject(new Error('the peer is starting')),
+    onChange: () => {},
+  };
+  readonly #dataDir: string;
+  readonly #log: Log;
+  #build: string | undefined;
+  #connected: { readonly socket: Socket; readonly channel: Channel<ServerCalls> } | undefined;
+  #starting: Promise<Channel<ServerCalls>> | undefined;
+  #isClosed = false;
+
+  constructor(dataDir: string, log: Log) {
+    this.#dataDir = dataDir;
+    this.#log = log;
+  }
+
+  /** False while `mounts` may be out of date. */
+  get isSettled(): boolean {
+    return this.#starting === undefined && (this.#connected !== undefined || this.mounts.length === 0);
+  }
+
+  /** Takes over a running server, or starts one if an earlier one may have left mounts. */
+  async adopt(): Promise<void> {
+    const hasMounts = (await readdir(mountsDir(this.#dataDir)).catch(() => [])).length > 0;
+    const found = await this.#connect();
+    if (found === 'outdated' || (found === 'absent' && hasMounts)) await this.#keepRunning(1);
+  }
+
+  async call<Method extends keyof ServerCalls>(
+    method: Method,
+    request: Parameters<ServerCalls[Method]>[0],
+  ): Promise<Awaited<ReturnType<ServerCalls[Method]>>> {
+    const channel = this.#connected?.channel ?? (await this.#ensure());
+    return (await channel.call(method, request)) as Awaited<ReturnType<ServerCalls[Method]>>;
+  }
+
+  /** The server keeps running. */
+  close(): void {
+    this.#isClosed = true;
+    this.#connected?.socket.destroy();
+  }
+
+  #ensure(): Promise<Channel<ServerCalls>> {
+    this.#starting ??= this.#start().finally(() => {
+      this.#starting = undefined;
+      this.handlers.onChange();
+    });
+    return this.#starting;
+  }
+
+  #ownBuild(): string {
+    this.#build ??= `${VERSION} ${statSync(PROGRAM).mtimeMs}`;
+    return this.#build;
+  }
+
+  /** The new server ends the old one. */
+  async #start(): Promise<Channel<ServerCalls>> {
+    if (this.#isClosed) throw new TaskOrgError('busy', 'the peer is shutting down', { retryable: true });
+    const args = ['--max-semi-space-size=4', PROGRAM, this.#dataDir, this.#ownBuild()];
+    const env = { ...process.env, UV_THREADPOOL_SIZE: '64' };
+    const child = spawn(process.execPath, args, { detached: true, stdio: ['ignore', 'ignore', 'pipe'], env });
+    let errors = '';
+    (child.stderr as Socket).unref().on('data', (data) => (errors = `${errors}${data}`.slice(0, 2000)));
+    child.on('error', () => {}).unref();
+    child.on('close', (code) => code && this.#log.error({ code, errors }, 'the volume server has failed'));
+    for (const until = performance.now() + 2 * ANSWER_MS; !this.#isClosed; await delay(POLL_MS)) {
+      await this.#connect(child.pid);
+      if (this.#connected !== undefined) return this.#connected.channel;
+      if (child.exitCode !== null || child.signalCode !== null || performance.now() > until) break;
+    }
+    throw new TaskOrgError('runtime_failed', 'the volume server did not start', {
+      retryable: true,
+      hint: "see the peer's log",
+    });
+  }
+
+  async #connect(pid?: number): Promise<'connected' | 'outdated' | 'absent'> {
+    const socket = connect(controlSocket(this.#dataDir)).on('error', () => {});
+    if (!(await once(socket, 'connect').catch(() => false))) return 'absent';
+    let isOwn = false;
+    const onReport = (mounts: readonly MountView[]): void => {
+      this.mounts = mounts;
+      this.handlers.onChange();
+    };
+    const calls: AgentCalls = {
+      report: async ({ mounts }) => void (isOwn && onReport(mounts)),
+      propose: (request) => this.handlers.propose(request),
+      offer: (request) => this.handlers.offer(request),
+      log: async ({ level, fields, message }) => this.#log[level]({ ...fields }, message),
+    };
+    const channel = new Channel<ServerCalls>(socket, calls);
+    const hello = (ms: number) =>
+      unlessAborted(channel.call('hello', {}), AbortSignal.timeout(ms)).catch(() => undefined);
+    const first = await hello(pid === undefined ? 2000 : 200);
+    isOwn = first?.build === this.#ownBuild() && (pid ?? first.pid) === first.pid;
+    // Asked again, because a report may have followed the first answer.
+    const answer = isOwn ? await hello(ANSWER_MS) : undefined;
+    if (answer === undefined || socket.destroyed) {
+      socket.destroy();
+      return 'outdated';
+    }
+    const watchdog = setInterval(async () => (await hello(ANSWER_MS)) ?? socket.destroy(), WATCHDOG_MS).unref();
+    this.#connected = { socket, channel };
+    socket.once('close', () => {
+      clearInterval(watchdog);
+      this.#connected = undefined;
+      if (this.#isClosed || this.mounts.length === 0) return;
+      this.#log.warn({}, 'the volume server is not running; restarting it');
+      void this.#keepRunning(Number.POSITIVE_INFINITY);
+    });
+    onReport(answer.mounts);
+    return 'connected';
+  }
+
+  async #keepRunning(attempts: number): Promise<void> {
+    try {
+      if (this.#connected === undefined) await this.#ensure();
+    } catch (error) {
+      if (this.#isClosed) return;
+      this.#log.error({ error: String(error) }, 'the volume server did not start');
+      if (attempts > 1) setTimeout(() => void this.#keepRunning(attempts - 1), RESTART_PAUSE_MS).unref();
+    }
+  }
+}
