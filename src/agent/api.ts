@@ -29,8 +29,7 @@ export async function openApi(deps: {
   const { settings, origins, dataDir } = deps.loaded;
   const { clock, random, credentials, transport } = deps.adapters;
   const { driver } = deps.peer;
-  const { backup, images, all } = deps.features;
-  const volumes = features.replication;
+  const { backup, images, replication: volumes, all } = deps.features;
   const { remote, views, waiting, openStream, makeToken } = deps.others;
   const { self } = transport;
   const { clusterId, dataKeys } = credentials.current();

@@ -9,7 +9,8 @@ import type { FeatureService } from '../../services/feature-service.ts';
 import type { BackupService, MountedVolumes } from '../backup/service.ts';
 import type { FeatureContext } from '../context.ts';
 import { copiesDir, dataRootOf } from './server/control.ts';
-import { volumeRoutes } from './service/routes.ts';
+import { convertRoutes } from './routes/convert.ts';
+import { volumeRoutes } from './routes/volumes.ts';
 import type { RunningReplication } from './service/running.ts';
 import type { ServerLink } from './service/server-link.ts';
 
@@ -91,7 +92,10 @@ export function createReplicationService(
     withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
     statuses: () => volumes.link?.mounts.map(({ status }) => status) ?? [],
     statusesOn: async (nodes) => (await running()).statusesOn(nodes),
-    routes: (app, api) => volumeRoutes(app, api, running),
+    routes: (app, api) => {
+      convertRoutes(app, api);
+      volumeRoutes(app, api, running);
+    },
     onRequest: (method, ...rest) =>
       method.startsWith('volumes.') ? running().then(({ answer }) => answer(method, ...rest)) : undefined,
     problems: () => loaded?.problems() ?? [],

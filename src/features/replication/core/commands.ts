@@ -140,7 +140,7 @@ export const withdrawCopy = defineCommand({
     // Only the slot's holder may, so no other primary is running.
     if (assignedTo(c.state, set) !== c.by) return notHere(set);
     const others = volume.inSync.filter((node) => node !== c.by);
-    putMembers(c, set, { ...volume, term: volume.term + 1 }, others, reason);
+    putMembers(c, set, volume, others, reason);
     return OK;
   },
 });

@@ -1,4 +1,4 @@
-import { hash } from 'node:crypto';
+import { hash, randomUUID } from 'node:crypto';
 import {
   closeSync,
   fdatasync,
@@ -109,7 +109,7 @@ export class CopyFiles {
   }
 
   /** Throws ENOSPC, also a little before the disk is full. */
-  write({ offset, length, data }: Write): void {
+  write({ offset, length, data, checksums: given }: Write): void {
     const first = Math.floor(offset / BLOCK_BYTES);
     const blocks = Math.ceil((offset + length) / BLOCK_BYTES) - first;
     const isAligned = offset % BLOCK_BYTES === 0 && length % BLOCK_BYTES === 0;
@@ -118,6 +118,10 @@ export class CopyFiles {
       this.#requireSpace(offset, length);
       writeAll(this.#fd.image, data, offset);
       this.#cachedBytes += length;
+    }
+    if (given !== undefined) {
+      writeAll(this.#fd.checksums, given, first * CHECKSUM_BYTES);
+      return;
     }
     if (data === undefined && isAligned) {
       punchHole(this.#fd.checksums, first * CHECKSUM_BYTES, blocks * CHECKSUM_BYTES);
@@ -157,6 +161,13 @@ export class CopyFiles {
     return ZEROS.equals(scratch) ? undefined : scratch;
   }
 
+  /** A piece as a write to another copy. Valid until the next call on any copy. */
+  pieceAsWrite(piece: number): Write {
+    const { stored: checksums } = this.#checksums(piece);
+    const data = this.readPiece(piece) ?? (checksums.some((byte) => byte !== 0) ? ZEROS : undefined);
+    return { offset: piece * pieceBytes, length: pieceBytes, data, ...(data && { checksums }) };
+  }
+
   #countRead(bytes: number): void {
     this.#cachedBytes += bytes;
     if (this.#cachedBytes >= 2 * CACHE_BYTES) this.#dropCache();
@@ -179,7 +190,7 @@ export class CopyFiles {
     try {
       data = this.readPiece(piece);
     } catch {
-      return { hash: 'unreadable', isDamaged: true };
+      return { hash: `unreadable ${randomUUID()}`, isDamaged: true };
     }
     let [isDamaged, isFilled] = [false, false];
     for (let i = 0; i < pieceBytes / BLOCK_BYTES; i++) {

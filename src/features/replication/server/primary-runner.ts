@@ -201,15 +201,8 @@ export class PrimaryRunner {
   }
 
   #sendPiece({ node, piece, period }: Extract<PrimaryEffect, { type: 'send-piece' }>): void {
-    const length = GEOMETRY.pieceBytes;
     try {
-      this.#send(node, {
-        type: 'write',
-        offset: piece * length,
-        length,
-        period,
-        data: this.#copy.files.readPiece(piece),
-      });
+      this.#send(node, { type: 'write', period, ...this.#copy.files.pieceAsWrite(piece) });
     } catch (error) {
       this.#fail(node, `the primary cannot read its own copy: ${(error as Error).message}`);
     }

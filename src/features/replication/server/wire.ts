@@ -12,18 +12,21 @@ const HEAD_BYTES = 25;
 const STAMP_BYTES = 16;
 const MAX_EXTENTS = MAX_VOLUME_BYTES / GEOMETRY.extentBytes;
 export const MAX_WRITE_BYTES = 1024 ** 2;
+/** 4 bytes for each block of 4 KiB. */
+const PIECE_CHECKSUM_BYTES = GEOMETRY.pieceBytes / 1024;
 const MAX_HASH_BYTES = 64;
 export const FRAME_LIMITS = { prefixBytes: 0, maxBodyBytes: HEAD_BYTES + MAX_EXTENTS * STAMP_BYTES } as const;
 
-const TO_COPY = { hello: 1, stamps: 2, write: 3, discard: 4, flush: 5, digest: 6, read: 7 } as const;
+const TO_COPY = { hello: 1, stamps: 2, write: 3, discard: 4, flush: 5, digest: 6, read: 7, piece: 8 } as const;
 const FROM_COPY = { state: 65, flushed: 66, digest: 67, data: 68 } as const;
 
-function frameOf(type: number, numbers: readonly number[], payload?: Uint8Array): Buffer {
-  const bytes = Buffer.allocUnsafe(LENGTH_BYTES + HEAD_BYTES + (payload?.length ?? 0));
+function frameOf(type: number, numbers: readonly number[], payload?: Uint8Array, trailer?: Uint8Array): Buffer {
+  const bytes = Buffer.allocUnsafe(LENGTH_BYTES + HEAD_BYTES + (payload?.length ?? 0) + (trailer?.length ?? 0));
   bytes.writeUInt32BE(bytes.length - LENGTH_BYTES);
   bytes[LENGTH_BYTES] = type;
   for (let i = 0; i < 3; i++) bytes.writeDoubleLE(numbers[i] ?? 0, LENGTH_BYTES + 1 + 8 * i);
   if (payload !== undefined) bytes.set(payload, LENGTH_BYTES + HEAD_BYTES);
+  if (trailer !== undefined) bytes.set(trailer, bytes.length - trailer.length);
   return bytes;
 }
 
@@ -44,7 +47,8 @@ export function encodeToCopy(message: ToCopy): Buffer {
     case 'stamps':
       return frameOf(TO_COPY.stamps, [], stampBytes(message.stamps));
     case 'write': {
-      const { offset, length, period, data } = message;
+      const { offset, length, period, data, checksums } = message;
+      if (checksums !== undefined) return frameOf(TO_COPY.piece, [offset / length, period], data, checksums);
       return frameOf(data === undefined ? TO_COPY.discard : TO_COPY.write, [offset, length, period], data);
     }
     case 'flush':
@@ -116,6 +120,12 @@ export function decodeToCopy(body: Uint8Array): ToCopy {
         'range',
       );
       return { type: 'write', offset: a, length: b, period: c, data };
+    }
+    case TO_COPY.piece: {
+      const length = GEOMETRY.pieceBytes;
+      check(payload.length === length + PIECE_CHECKSUM_BYTES, 'the length of a piece');
+      const [data, checksums] = [payload.subarray(0, length), payload.subarray(length)];
+      return { type: 'write', offset: pieceOf(a) * length, length, period: b, data, checksums };
     }
     case TO_COPY.flush:
       return { type: 'flush', period: a, checkpoint: b };

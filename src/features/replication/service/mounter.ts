@@ -99,7 +99,10 @@ export class Mounter {
 
   /** Continues a mount that an earlier server has left. */
   async resume({ set, mountId }: MountView, signal: AbortSignal): Promise<void> {
-    await this.#commitTerm(set, this.#require(set), mountId);
+    const volume = this.#require(set);
+    // The page cache of this mount knows nothing of what another primary has written.
+    if (volume.mountId !== mountId) throw new TaskOrgError('refused', `${set} has had another primary`);
+    await this.#commitTerm(set, volume, mountId);
     await this.#open(set, mountId, 'resume', signal);
   }
 

@@ -51,7 +51,7 @@ export class Planner {
     const view = this.#driver.clusterView();
     const now = this.#clock.mono();
     const owner = ownerOf(view.state, set);
-    const memory = this.#memory.get(set) ?? {
+    const memory: Memory = this.#memory.get(set) ?? {
       targets: [],
       policy: DEFAULT_REPLICATION,
       errorSince: new Map(),

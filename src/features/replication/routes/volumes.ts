@@ -11,7 +11,7 @@ import { VolumeStatus } from '../../../model/volume-status.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { errors, TaskParam } from '../../../services/api/openapi.ts';
 import { findTask } from '../../../services/api/views.ts';
-import type { RunningReplication } from './running.ts';
+import type { RunningReplication } from '../service/running.ts';
 
 const PrepareBody = Type.Object(
   { to: Type.Enum(['sync', 'none']), sizeBytes: ReplicationPolicy.properties.sizeBytes },

@@ -1,0 +1,121 @@
+import { closeSync, openSync, readFileSync, readSync, writeFileSync, writeSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, onTestFailed, beforeEach, test } from 'vitest';
+import { until } from '../../../src/chaos/scenario/until.ts';
+import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+import { Counter, volumeServerPid } from '../../fixtures/replicated-counter.ts';
+
+// Replicated volumes on local peers. Their kills keep the page cache; test/e2e/hosts/replication.test.ts cuts the power.
+
+describe.skipIf(lacks('volumes'))('a replicated volume', () => {
+  let cluster: TestCluster;
+  let db: Counter;
+  const kill = (pid: number, signal: NodeJS.Signals = 'SIGKILL') => void process.kill(pid, signal);
+  const dataOn = (node: number) => join(cluster.dataDir(node), 'mounts/db.0/data/volumes/db.0/data');
+
+  beforeAll(async () => {
+    cluster = await TestCluster.start(3);
+    db = await new Counter(cluster, 'db').run();
+  });
+  beforeEach(() =>
+    onTestFailed(() => [1, 2, 3].forEach((node) => writeFileSync(`/tmp/w/peer${node}.log`, cluster.peer(node).text))),
+  );
+  afterAll(() => cluster.dispose());
+
+  test('goes on when the volume server of either side is killed, or the agent', async () => {
+    const { primary, replica } = await db.inSync();
+    for (let i = 0; i < 3; i++) await db.survives(() => kill(volumeServerPid(cluster, primary)));
+    await db.inSync();
+    await db.survives(() => kill(volumeServerPid(cluster, replica)));
+    await db.inSync();
+    await db.survives(() => cluster.killAgent(primary));
+    await cluster.fleet.untilAlive(3);
+  });
+
+  test('drops a replica that hangs, and fills a spare machine', async () => {
+    const { replica } = await db.inSync();
+    const pid = volumeServerPid(cluster, replica);
+    await db.survives(() => kill(pid, 'SIGSTOP'));
+    await db.untilState('in-sync', (names) => !names.includes(`node${replica}`));
+    kill(pid);
+  });
+
+  test('repairs a damaged block on either side from the other', async () => {
+    const { primary, replica } = await db.inSync();
+    const content = randomBytes(8192);
+    writeFileSync(join(dataOn(primary), 'cold'), content, { flush: true });
+    const extents = execFileSync('filefrag', ['-e', join(dataOn(primary), 'cold')], { encoding: 'utf8' });
+    const offset = Number(/^ +0: +0\.\. +1: +(\d+)/m.exec(extents)?.[1]) * 4096;
+    const onImage = (node: number, work: (fd: number) => unknown) => {
+      const fd = openSync(join(db.copiesOn(node)[0] ?? '', 'image'), 'r+');
+      work(fd);
+      closeSync(fd);
+    };
+    for (const [i, damaged] of [primary, replica].entries()) {
+      onImage(damaged, (fd) => writeSync(fd, 'damage', offset + 4096 * i));
+      const { items } = await cluster.call<{ items: unknown[] }>(1, 'POST', '/v1/tasks/db/replication/verify');
+      expect(items).toMatchObject([{ repairedPieces: i + 1, differingPieces: 0 }]);
+      await db.counts();
+      for (const node of [primary, replica]) {
+        const found = Buffer.alloc(content.length);
+        onImage(node, (fd) => readSync(fd, found, 0, found.length, offset));
+        expect(found.equals(content)).toBe(true);
+      }
+    }
+  });
+
+  test('moves to a machine that has no copy', async () => {
+    const { primary, replica } = await db.inSync();
+    const spare = 6 - primary - replica;
+    await db.cli('migrate', 'db', '--to', `node${spare}`);
+    await db.counts();
+    expect((await db.inSync()).primary).toBe(spare);
+    expect(cluster.mounts()).toEqual([join(cluster.dataDir(spare), 'mounts/db.0')]);
+  });
+
+  test('fails over with every acknowledged write', async () => {
+    const { primary, replica } = await db.inSync();
+    db.via = replica;
+    await cluster.kill(primary);
+    await db.counts();
+    expect((await db.inSync()).primary).toBe(replica);
+    expect(await db.cli('why', 'db')).toContain('no acknowledged writes are missing');
+    await cluster.restart(primary);
+    await until('the old mount is gone', WAIT_MS, () => cluster.mounts().length === 1);
+  });
+
+  test('is converted to a plain volume and back', async () => {
+    await db.cli('volume', 'convert', 'db', '--to', 'none');
+    await db.counts();
+    expect(cluster.mounts()).toEqual([]);
+    await db.cli('volume', 'convert', 'db');
+    await db.counts();
+    await db.inSync();
+  });
+
+  test('is backed up, and an older backup can be restored', async () => {
+    const marker = join(dataOn((await db.inSync()).primary), 'marker');
+    writeFileSync(marker, 'before');
+    await db.cli('backup', 'now', 'db');
+    const [backup] = (await cluster.client(db.via).backups('db')).items.sort((a, b) => b.at - a.at);
+    writeFileSync(marker, 'mistake');
+    await db.cli('stop', 'db');
+    await db.cli('backup', 'restore', 'db', backup?.id ?? '', '--force');
+    await db.cli('start', 'db');
+    await cluster.untilRunning(db.via, 'db');
+    expect(readFileSync(join(dataOn((await db.inSync()).primary), 'marker'), 'utf8')).toBe('before');
+    expect(db.reported('error')).toEqual([]);
+  });
+
+  test('leaves nothing behind when it is removed', async () => {
+    await db.cli('rm', '--force', '--volumes', 'db');
+    await until(
+      'nothing is left',
+      WAIT_MS,
+      () => cluster.mounts().length === 0 && [1, 2, 3].every((node) => db.copiesOn(node).length === 0),
+    );
+  });
+});
