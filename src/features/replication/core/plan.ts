@@ -64,7 +64,7 @@ export function planCopies(input: PlanInput): CopyPlan {
       .map(({ node }) => node);
     // A copy where the task cannot run still protects the data.
     const best =
-      ranked.find((node) => !input.failing.includes(node) && input.canRun(node)) ??
+      ranked.find((node) => (node === moveTo || !input.failing.includes(node)) && input.canRun(node)) ??
       ranked.find(isMember) ??
       (ranked[0] as NodeId);
     targets.push(best);

@@ -1,13 +1,26 @@
 import { spawn } from 'node:child_process';
 import { closeSync, constants, ftruncateSync, openSync } from 'node:fs';
-import { isRunning, killNamed, nameProcess, type ProcessName } from '../../../adapters/process/process-file.ts';
+import { isRunning, nameProcess, type ProcessName } from '../../../adapters/process/process-file.ts';
 import { SYSTEM_PATH } from '../requirements.ts';
 import { createMemoryFile, duplicateFrom, openProcess, type Poll, pollReadable } from './libc.ts';
 
 /** The holder's numbers for the two descriptors. */
 const [FUSE_FD, MEMORY_FD] = [3, 4];
-/** 68 years. Not every `sleep` knows `infinity`. */
-const SECONDS = String(2 ** 31 - 1);
+/** `$0` is the server's pid file. Without a server for a minute it exits, so that whatever waits for the volume can be killed. */
+const SCRIPT = `n=0
+while [ $n -lt 3 ]; do
+  sleep 20 3>&- 4>&-
+  if read pid _ <"$0" && [ -d "/proc/$pid" ]; then n=0; else n=$((n + 1)); fi
+done`;
+
+/** With its `sleep`. */
+export function killHolder(name: ProcessName | undefined): void {
+  try {
+    if (name !== undefined && isRunning(name)) process.kill(-name.pid, 'SIGKILL');
+  } catch {
+    // It has just ended.
+  }
+}
 
 /**
  * A FUSE connection and the memory that holds its open requests. An idle process keeps both open, so that they outlive the server.
@@ -19,15 +32,18 @@ export class FuseHolder {
   name!: ProcessName;
   /** Called when the process was killed and has been replaced. */
   onReplaced: () => void = () => {};
+  readonly #pidFile: string;
   #watch: { readonly fd: number; readonly poll: Poll } | undefined;
 
-  private constructor(fuseFd: number, memoryFd: number) {
+  private constructor(pidFile: string, fuseFd: number, memoryFd: number) {
+    this.#pidFile = pidFile;
     this.fuseFd = fuseFd;
     this.memoryFd = memoryFd;
   }
 
-  static create(memoryBytes: number): FuseHolder {
+  static create(pidFile: string, memoryBytes: number): FuseHolder {
     const holder = new FuseHolder(
+      pidFile,
       openSync('/dev/fuse', constants.O_RDWR | constants.O_NONBLOCK),
       createMemoryFile('requests'),
     );
@@ -42,10 +58,10 @@ export class FuseHolder {
   }
 
   /** Undefined if the process is gone, and with it the connection. */
-  static adopt(name: ProcessName): FuseHolder | undefined {
+  static adopt(pidFile: string, name: ProcessName): FuseHolder | undefined {
     if (!isRunning(name)) return undefined;
     const pidfd = openProcess(name.pid);
-    const holder = new FuseHolder(duplicateFrom(pidfd, FUSE_FD), duplicateFrom(pidfd, MEMORY_FD));
+    const holder = new FuseHolder(pidFile, duplicateFrom(pidfd, FUSE_FD), duplicateFrom(pidfd, MEMORY_FD));
     holder.#follow(name, pidfd);
     return holder;
   }
@@ -53,21 +69,21 @@ export class FuseHolder {
   /** Aborts the connection: its open and future requests fail. */
   close(): void {
     this.#unwatch();
-    killNamed(this.name);
+    killHolder(this.name);
     closeSync(this.fuseFd);
     closeSync(this.memoryFd);
   }
 
   #spawn(): void {
     const stdio = ['ignore', 'ignore', 'ignore', this.fuseFd, this.memoryFd] as const;
-    const child = spawn('sleep', [SECONDS], {
+    const child = spawn('sh', ['-c', SCRIPT, this.#pidFile], {
       detached: true,
       cwd: '/',
       env: { PATH: SYSTEM_PATH },
       stdio: [...stdio],
     });
     child.on('error', () => {}).unref();
-    if (child.pid === undefined) throw new Error('cannot start sleep');
+    if (child.pid === undefined) throw new Error('cannot start sh');
     this.#follow(nameProcess(child.pid), openProcess(child.pid));
   }
 

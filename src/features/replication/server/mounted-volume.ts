@@ -3,7 +3,7 @@ import { readdir, readFile, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { bootId } from '../../../adapters/process/proc-fs.ts';
-import { killNamed, type ProcessName } from '../../../adapters/process/process-file.ts';
+import type { ProcessName } from '../../../adapters/process/process-file.ts';
 import type { DataSetId } from '../../../model/backups.ts';
 import { formatBytes } from '../../../model/human-units.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
@@ -16,10 +16,11 @@ import {
   mountPoint,
   mountsDir,
   type OpenRequest,
+  serverPidFile,
 } from './control.ts';
 import * as ext4 from './file-system.ts';
 import { FuseDevice, REQUEST_MEMORY_BYTES } from './fuse-device.ts';
-import { FuseHolder } from './fuse-holder.ts';
+import { FuseHolder, killHolder } from './fuse-holder.ts';
 import { detachMount, mountFuseFile } from './libc.ts';
 import { PrimaryRunner } from './primary-runner.ts';
 import { stalledMs, statusOf } from './status.ts';
@@ -92,7 +93,7 @@ export class MountedVolume {
       if (saved && volume && saved.sizeBytes > 0 && mounted.has(volume.dir) && volume.#adopt(saved))
         adopted.push(volume);
       else {
-        killNamed(saved?.holder);
+        killHolder(saved?.holder);
         await rm(join(dir, name), { force: true });
       }
     }
@@ -103,7 +104,7 @@ export class MountedVolume {
 
   #adopt(saved: SavedMount): boolean {
     try {
-      this.#hold(FuseHolder.adopt(saved.holder));
+      this.#hold(FuseHolder.adopt(serverPidFile(this.#deps.dataDir), saved.holder));
     } catch {
       return false;
     }
@@ -202,7 +203,7 @@ export class MountedVolume {
   async #mount(runner: PrimaryRunner, { mode, sizeBytes: limit }: OpenRequest): Promise<void> {
     const { dataDir } = this.#deps;
     const file = join(savedDir(dataDir), `${this.mountId}.device`);
-    this.#hold(FuseHolder.create(REQUEST_MEMORY_BYTES));
+    this.#hold(FuseHolder.create(serverPidFile(dataDir), REQUEST_MEMORY_BYTES));
     this.#save();
     mkdirSync(this.dir, { recursive: true });
     writeFileSync(join(this.dir, DATA_NAME), '');
