@@ -6,10 +6,13 @@ import { createMemoryFile, duplicateFrom, openProcess, type Poll, pollReadable }
 
 /** The holder's numbers for the two descriptors. */
 const [FUSE_FD, MEMORY_FD] = [3, 4];
-/** `$0` is the server's pid file. Without a server for a minute it exits, so that whatever waits for the volume can be killed. */
+/**
+ * `$0` is the server's pid file. Without a server for a minute it exits, so that whatever waits for the volume can be killed.
+ * The subshell keeps the shell from renumbering its own descriptors.
+ */
 const SCRIPT = `n=0
 while [ $n -lt 3 ]; do
-  sleep 20 3>&- 4>&-
+  (exec sleep 20 3>&- 4>&-)
   if read pid _ <"$0" && [ -d "/proc/$pid" ]; then n=0; else n=$((n + 1)); fi
 done`;
 
