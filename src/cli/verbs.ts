@@ -110,8 +110,8 @@ export const VERBS: Readonly<Record<string, readonly Verb[]>> = {
       async () => {
         const volumeCommands = await (await import('../features/backup/cli.ts')).loadVolumeCommands();
         const { importDockerCommand } = await import('../features/mounts/cli.ts');
-        const { convertCommand } = await import('../features/replication/cli.ts');
-        return (program) => volumeCommands(program, importDockerCommand, convertCommand);
+        const { convertCommand, verifyCommand } = await import('../features/replication/cli.ts');
+        return (program) => volumeCommands(program, importDockerCommand, convertCommand, verifyCommand);
       },
     ],
     [

@@ -1,1 +1,2 @@
 export { convertCommand } from './cli/convert.ts';
+export { verifyCommand } from './cli/verify.ts';

@@ -56,8 +56,7 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     };
     for (const [i, damaged] of [primary, replica].entries()) {
       onImage(damaged, (fd) => writeSync(fd, 'damage', offset + 4096 * i));
-      const { items } = await cluster.call<{ items: unknown[] }>(1, 'POST', '/v1/tasks/db/replication/verify');
-      expect(items).toMatchObject([{ repairedPieces: i + 1, differingPieces: 0 }]);
+      expect(await db.cli('volume', 'verify', 'db')).toContain('1 pieces repaired, 0 still differ');
       await db.counts();
       for (const node of [primary, replica]) {
         const found = Buffer.alloc(content.length);
@@ -102,9 +101,7 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     await db.cli('backup', 'now', 'db');
     const [backup] = (await cluster.client(db.via).backups('db')).items.sort((a, b) => b.at - a.at);
     writeFileSync(marker, 'mistake');
-    await db.cli('stop', 'db');
-    await db.cli('backup', 'restore', 'db', backup?.id ?? '', '--force');
-    await db.cli('start', 'db');
+    await db.cli('backup', 'restore', 'db', backup?.id ?? '', '--yes');
     await cluster.untilRunning(db.via, 'db');
     expect(readFileSync(join(dataOn((await db.inSync()).primary), 'marker'), 'utf8')).toBe('before');
     expect(db.reported('error')).toEqual([]);

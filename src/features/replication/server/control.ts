@@ -75,7 +75,7 @@ export interface ServerCalls {
   close(request: { readonly mountId: string; readonly force: boolean }): Promise<void>;
   /** Resolves when everything written to the file system so far is on every member. */
   flush(request: { readonly set: DataSetId }): Promise<void>;
-  /** Compares every copy that is in sync, and resolves when that is done. */
+  /** Compares every copy that is in sync, and resolves when that is done, with the counts of this pass. */
   scrub(request: { readonly set: DataSetId }): Promise<VolumeStatus>;
   grant(request: Grant & { readonly listen: DirectListen }): Promise<Omit<Offer, 'host'>>;
   /** Ends any use of a copy whose volume no longer exists, and refuses all primaries from now on. */

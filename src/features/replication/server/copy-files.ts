@@ -236,9 +236,16 @@ export class CopyFiles {
     await sync(this.#fd.stamps);
   }
 
+  /** An open file still takes writes after it has been deleted, and loses them when it is closed. */
+  requireLinked(): void {
+    for (const fd of [this.#fd.image, this.#fd.header])
+      if (fstatSync(fd).nlink === 0) throw new Error(`${this.#dir} has been deleted`);
+  }
+
   /** After a failure, nothing is known about earlier writes until the copy is opened again. */
   async sync(header: CopyHeader | undefined): Promise<void> {
     await sync(this.#fd.image);
+    this.requireLinked();
     if (this.#cachedBytes >= CACHE_BYTES) this.#dropCache();
     if (header === undefined) return;
     await sync(this.#fd.checksums);

@@ -4,6 +4,8 @@ import { type FromCopy, GEOMETRY, type ToCopy, type Write } from '../core/messag
 import type { CopyFiles } from './copy-files.ts';
 
 const RETRY_MS = 250;
+/** How soon the deletion of an idle copy is noticed. */
+const CHECK_MS = 10_000;
 
 export interface CopyHandlers {
   /** The message's data is valid during the call only. */
@@ -22,6 +24,7 @@ export class CopyRunner {
   readonly #handlers: CopyHandlers;
   readonly #events: CopyEvent[] = [];
   readonly #pending = new Set<Promise<unknown>>();
+  readonly #check = setInterval(() => this.#checkFiles(), CHECK_MS);
   #isStopped = false;
   #closing: Promise<void> | undefined;
 
@@ -46,8 +49,17 @@ export class CopyRunner {
   /** Resolves when no disk operation is left. */
   close(): Promise<void> {
     this.#isStopped = true;
+    clearInterval(this.#check);
     this.#closing ??= Promise.allSettled(this.#pending).then(() => this.files.close());
     return this.#closing;
+  }
+
+  #checkFiles(): void {
+    try {
+      this.files.requireLinked();
+    } catch (error) {
+      this.#failed(undefined, error as Error);
+    }
   }
 
   #post(event: CopyEvent): void {
@@ -69,9 +81,9 @@ export class CopyRunner {
   }
 
   /** A failed sync is never repeated: the kernel may have dropped the pages, and would report success the second time. */
-  #failed(effect: CopyEffect, error: Error): void {
+  #failed(effect: CopyEffect | undefined, error: Error): void {
     if (this.#isStopped) return;
-    const isRetried = effect.type === 'write' || effect.type === 'save-stamps';
+    const isRetried = effect?.type === 'write' || effect?.type === 'save-stamps';
     if (isRetried) setTimeout(() => this.#attempt(effect), RETRY_MS);
     else this.#isStopped = true;
     this.#handlers.onError(error, isRetried);

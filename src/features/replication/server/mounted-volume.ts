@@ -165,7 +165,9 @@ export class MountedVolume {
     const runner = new PrimaryRunner(files, request, {
       offer: (node) => agent.offer({ set, id, term, node }),
       propose: (proposal) => void agent.propose({ set, id, proposal }).catch(() => {}),
-      onLinkDown: (node, error) => this.#log('warn', { node, error }, 'the connection to a copy has ended'),
+      onRepaired: (node, piece) =>
+        this.#log('error', { on: node, piece }, 'a damaged piece was repaired from another copy; check this disk'),
+      onLinkDown: (node, error) => this.#log('warn', { on: node, error }, 'the connection to a copy has ended'),
       onDiskFailed: () => {
         this.#hasFailed = true;
         rmSync(this.#savedFile(), { force: true });

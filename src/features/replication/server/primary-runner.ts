@@ -25,6 +25,8 @@ const EARLY_ACK_DELAY_MS = 200;
 export interface PrimaryHandlers {
   offer(node: NodeId): Promise<Offer>;
   propose(proposal: Proposal): void;
+  /** `node` has the damaged copy. */
+  onRepaired(node: NodeId, piece: number): void;
   onLinkDown(node: NodeId, error: string): void;
   /** A sync of its own disk has failed. No flush will complete any more. */
   onDiskFailed(): void;
@@ -201,6 +203,8 @@ export class PrimaryRunner {
   }
 
   #sendPiece({ node, piece, period }: Extract<PrimaryEffect, { type: 'send-piece' }>): void {
+    // A resync's pieces have no period.
+    if (period > 0) this.#handlers.onRepaired(node, piece);
     try {
       this.#send(node, { type: 'write', period, ...this.#copy.files.pieceAsWrite(piece) });
     } catch (error) {
@@ -257,6 +261,7 @@ export class PrimaryRunner {
       const theirs = { hash: hashOf(data), isDamaged: digests.get(piece)?.isDamaged ?? false };
       digests.delete(piece);
       const hasHealed = files.heal(piece, data);
+      if (hasHealed) this.#handlers.onRepaired(this.state.local.node, piece);
       this.post({ type: 'compared', node, piece, ours: files.digest(piece), theirs, hasHealed });
     } else this.post({ type: 'reply', node, message });
   }

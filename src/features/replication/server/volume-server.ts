@@ -138,6 +138,7 @@ export class VolumeServer {
     flush: async ({ set }) => void (await flush(this.#mounted(set).dir)),
     scrub: async ({ set }) => {
       const volume = this.#mounted(set);
+      const before = volume.view().status;
       volume.runner?.post({ type: 'scrub' });
       const links = [...(volume.runner?.state.links.values() ?? [])].filter(({ phase }) => phase === 'streaming');
       const since = links.map((link) => link.since);
@@ -146,7 +147,9 @@ export class VolumeServer {
         volume.phase !== 'mounted' || links.some((link, i) => link.since !== since[i]);
       while (!isInterrupted() && links.some(({ scan }) => scan !== undefined)) await delay(SCRUB_POLL_MS);
       if (isInterrupted()) throw new Error('the comparison was interrupted; try again');
-      return volume.view().status;
+      const after = volume.view().status;
+      const comparedBytes = after.comparedBytes - before.comparedBytes;
+      return { ...after, comparedBytes, repairedPieces: after.repairedPieces - before.repairedPieces };
     },
     grant: async ({ listen, ...grant }) => {
       const error = this.#errors.get(grant.id);
