@@ -33,7 +33,7 @@ export const seriesOf = (metric: string, unit: string, measured: ReadonlyMap<str
     [...measured].map(([subject, all]) => [subject, { subject, metric, unit, samples: all.filter(Number.isFinite) }]),
   );
 
-/** Three hosts. The master runs the clients and no task, so that a failover includes no election. */
+/** Three hosts. The master is drained and runs the clients, so that a failover includes no election. */
 export class ReplicationCluster {
   readonly context: BenchContext;
   readonly lab: HostLab;
@@ -56,12 +56,12 @@ export class ReplicationCluster {
 
   /** Returns the primary. */
   async runReplicated(document: TaskDocument): Promise<number> {
-    await this.#submit({ ...document, replication: 'sync' }, `node.name!=${nodeName(this.client)}`);
+    await this.#submit({ ...document, replication: 'sync' });
     return await this.untilInSync(document.name);
   }
 
   async runPlain(document: TaskDocument, host: number): Promise<void> {
-    await this.#submit(document, `node.name==${nodeName(host)}`);
+    await this.#submit({ ...document, constraints: [`node.name==${nodeName(host)}`] });
     await until(`${document.name} runs`, WAIT_MS, async () => (await this.#slot(document.name))?.state === 'running');
   }
 
@@ -113,12 +113,11 @@ export class ReplicationCluster {
     await until('every task is gone', WAIT_MS, async () => (await fleet.tasks()).length === 0, 250);
   }
 
-  async #submit(document: TaskDocument, constraint: string): Promise<void> {
+  async #submit(document: TaskDocument): Promise<void> {
     await this.peers.fleet.submit({
       ...document,
       labels: { bench: document.name },
       backup: BACKUP_EVERY,
-      constraints: [constraint],
     });
   }
 

@@ -1,4 +1,5 @@
 import { mkdirSync } from 'node:fs';
+import { nodeName } from '../../src/chaos/scenario/fleet.ts';
 import { OurCluster } from './ours.ts';
 import { BACKUP_EVERY, type PartReport, ReplicationCluster } from './replication-cluster.ts';
 import { measureFailover, requireDiskForFailover } from './replication-failover.ts';
@@ -26,7 +27,10 @@ export async function benchReplication(context: BenchContext): Promise<BenchRepo
     const peers = new OurCluster(lab, all);
     try {
       await peers.form();
-      const cluster = new ReplicationCluster(context, lab, peers, await peers.lastingMaster());
+      const master = await peers.lastingMaster();
+      // Otherwise it would receive a full copy after each power cut.
+      await peers.fleet.request('POST', `/v1/nodes/${nodeName(master)}/drain`, {});
+      const cluster = new ReplicationCluster(context, lab, peers, master);
       const reports: PartReport[] = [];
       for (const { name, measure } of parts) {
         const start = performance.now();
