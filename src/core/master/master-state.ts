@@ -53,6 +53,8 @@ export class MasterState {
   readonly provisionals = new Map<NodeId, readonly ReplicaFact[]>();
   /** Runtimes that do not answer, by `NODE/RUNTIME`. */
   readonly outages = new Map<string, { readonly since: MonoMs; readonly incarnation: number }>();
+  /** When the lease of an assigned slot was first seen expired (unrenewed.ts). */
+  readonly unrenewedSince = new WeakMap<SlotRecord, MonoMs>();
   readonly nodeStates = new Map<NodeId, string>();
   /** Draining machine -> the one slot that is on its way elsewhere. */
   readonly drains = new Map<

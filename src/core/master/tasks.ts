@@ -20,6 +20,7 @@ import { exclusiveBar } from './recovery.ts';
 import { blockedHere, type Need, needOf, type ProvisionalReplica } from './slots.ts';
 import { closeLeaseUnlessStopping } from './stop-grace.ts';
 import type { MasterContext } from './types.ts';
+import { isUnrenewed, UNRENEWED } from './unrenewed.ts';
 import { groupOutage } from './groups.ts';
 import { groupMachine } from '../state/groups.ts';
 
@@ -101,6 +102,8 @@ function lookAtSlot(
   if (leaving !== undefined) m.wakes.setEarlier(`t${task.id}`, now + LEAVING_LOOK_MS);
   if (provisional.length > 0 && now < since + REPORT_MS) m.wakes.setEarlier(`t${task.id}`, since + REPORT_MS);
   const stopping = closeLeaseUnlessStopping(m, ctx, task, slot, now);
+  const unrenewedOn = isUnrenewed(m, ctx, task, slot, now) ? at : undefined;
+  if (unrenewedOn !== undefined) m.avoidance.add(text, unrenewedOn, slot.generation, `it ${UNRENEWED}`, now);
   const need = needOf({
     task,
     slot,
@@ -109,7 +112,8 @@ function lookAtSlot(
     epoch: ctx.state.cluster?.epoch ?? 0,
     barred: exclusiveBar(ctx) !== undefined || now < m.barredUntil(ctx),
     settled: now >= since + REPORT_MS,
-    condition: (id) => m.condition(ctx, id, now),
+    condition: (id) =>
+      id === unrenewedOn ? { kind: 'lost', why: UNRENEWED, removed: false } : m.condition(ctx, id, now),
     nameOf: (id) => nameOf(ctx, id),
     draining: (id) => isDrainedFrom(ctx, task, id),
     outage: at === undefined ? undefined : groupOutage(m, ctx, task, at, now),
@@ -189,6 +193,7 @@ function leavingFrom(
 ): NodeId | undefined {
   const { state, generation } = slot;
   if (task.spec.backup === undefined || state.kind === 'assigned' || task.desired === 'stopped') return undefined;
+  if (state.kind === 'closed' && state.reason.endsWith(UNRENEWED)) return undefined;
   if (isAddedSlot(slot)) return scaledAwayOn(m, ctx, task, slot, now);
   const node = dataOf(ctx.state, task, slot).data?.ranLast;
   if (node === undefined || m.condition(ctx, node, now).kind !== 'ok') return undefined;

@@ -99,7 +99,7 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     const marker = join(dataOn((await db.inSync()).primary), 'marker');
     writeFileSync(marker, 'before');
     await db.cli('backup', 'now', 'db');
-    const [backup] = (await cluster.client(db.via).backups('db')).items.sort((a, b) => b.at - a.at);
+    const [backup] = (await cluster.client(db.via).backups('db')).items.toSorted((a, b) => b.at - a.at);
     writeFileSync(marker, 'mistake');
     await db.cli('backup', 'restore', 'db', backup?.id ?? '', '--yes');
     await cluster.untilRunning(db.via, 'db');

@@ -246,8 +246,8 @@ export class MountedVolume {
 
   #usage(): ext4.Usage {
     if (this.phase !== 'mounted') return { sizeBytes: this.#sizeBytes, usedBytes: 0 };
-    const { bavail, bsize } = statfsSync(this.dir);
-    return { sizeBytes: this.#sizeBytes, usedBytes: Math.max(0, this.#sizeBytes - bavail * bsize) };
+    const { blocks, bfree, bsize } = statfsSync(this.dir);
+    return { sizeBytes: this.#sizeBytes, usedBytes: (blocks - bfree) * bsize };
   }
 
   /** Grows the mounted file system if it should. */

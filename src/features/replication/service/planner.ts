@@ -23,7 +23,8 @@ interface Memory {
   policy: ReplicationPolicy;
   readonly errorSince: Map<NodeId, number>;
   readonly avoidedUntil: Map<NodeId, number>;
-  readonly unfitSince: Map<NodeId, number>;
+  /** When the task could last have run on each machine. */
+  readonly fittedAt: Map<NodeId, number>;
 }
 
 /** Works out the settings of this machine's mounts, and remembers what the choice of copies needs over time. */
@@ -56,7 +57,7 @@ export class Planner {
       policy: DEFAULT_REPLICATION,
       errorSince: new Map(),
       avoidedUntil: new Map(),
-      unfitSince: new Map(),
+      fittedAt: new Map(volume.inSync.map((node) => [node, now])),
     };
     this.#memory.set(set, memory);
     memory.policy = owner?.task.spec.replication ?? fallback ?? { ...memory.policy, minCopies: 1 };
@@ -90,10 +91,9 @@ export class Planner {
       usedBytes: status?.usedBytes ?? 0,
       canRun: (node) => {
         const fits = owner === undefined || couldGoOn(view, owner.task, owner.slot, node);
-        if (fits) memory.unfitSince.delete(node);
-        else if (!memory.unfitSince.has(node)) memory.unfitSince.set(node, now);
+        if (fits) memory.fittedAt.set(node, now);
         const isHolding = volume.inSync.includes(node) && view.state.peers.get(node)?.availability === 'active';
-        return fits || (isHolding && now - (memory.unfitSince.get(node) ?? now) < UNFIT_MS);
+        return fits || (isHolding && now < (memory.fittedAt.get(node) ?? Number.NEGATIVE_INFINITY) + UNFIT_MS);
       },
     });
     memory.targets = plan.targets;

@@ -70,7 +70,11 @@ export const METHODS = {
     Type.Object({ set: SetSchema }, CLOSED),
     VolumeStatus,
     LIMITS.dataWorkMs,
-    ({ link }, request) => link.call('scrub', request).catch(({ message }: Error) => Promise.reject(refusal(message))),
+    async ({ link, mounter }, { set }) => {
+      if (mounter.mountOf(set) === undefined)
+        throw refusal(`${set} has no mounted replicated volume; task-org volume ls shows its state`);
+      return await link.call('scrub', { set }).catch(({ message }: Error) => Promise.reject(refusal(message)));
+    },
   ),
   /** Fills the other form of a running slot's data in advance. */
   'volumes.prepare': method(

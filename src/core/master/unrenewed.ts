@@ -1,0 +1,32 @@
+import { dataSetOf } from '../../model/backups.ts';
+import type { MonoMs } from '../../model/ids.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import { activeVolume } from '../state/replicated-volumes.ts';
+import type { MasterState } from './master-state.ts';
+import type { MasterContext } from './types.ts';
+
+// A machine that reaches the others but not the master stays alive, while its exclusive replicas are frozen. One with another
+// in-sync copy is restarted there, which loses nothing. Any other would lose writes, and so waits for the link to return.
+
+export const UNRENEWED = 'has stopped renewing the lease, and may not reach the master';
+
+/** Whether the slot's lease has stayed expired for another lease's time while its machine was alive. Sets a wake-up to look again. */
+export function isUnrenewed(
+  m: MasterState,
+  ctx: MasterContext,
+  task: TaskRecord,
+  record: SlotRecord,
+  now: MonoMs,
+): boolean {
+  const { slot, state, generation } = record;
+  const volume = state.kind === 'assigned' ? activeVolume(ctx.state, dataSetOf(task.spec.name, slot)) : undefined;
+  if (volume === undefined || state.kind !== 'assigned') return false;
+  const { waitMs } = ctx.granter;
+  const expiresAt = ctx.granter.expiresAt({ taskId: task.id, slot, generation }, now);
+  const alive = volume.inSync.filter((node) => m.condition(ctx, node, now).kind === 'ok');
+  if (expiresAt > now || alive.length < 2 || !alive.includes(state.node)) m.unrenewedSince.delete(record);
+  else if (!m.unrenewedSince.has(record)) m.unrenewedSince.set(record, now);
+  const since = Math.max(m.unrenewedSince.get(record) ?? now, m.masterSince);
+  m.wakes.setEarlier(`t${task.id}`, expiresAt > now ? expiresAt : Math.max(since + waitMs, now + waitMs / 4));
+  return now >= since + waitMs;
+}
