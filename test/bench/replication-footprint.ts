@@ -1,7 +1,7 @@
 import { readlinkSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { list, readText } from '../../src/adapters/host/sysfs.ts';
-import { allPids, commandLine, commandName, memoryOf } from '../../src/chaos/scenario/hosts/processes.ts';
+import { allPids, commandLine, commandName, memoryOf, onlyChild } from '../../src/chaos/scenario/hosts/processes.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import {
   busyboxTask,
@@ -17,7 +17,8 @@ const VOLUMES = 20;
 /** Written to each volume first, so that its buffers have been used. */
 const WRITTEN_MB = 50;
 const REST_MS = 10_000;
-const WINDOW_MS = 10_000;
+/** A holder wakes every 20 s. */
+const WINDOW_MS = 20_000;
 const LIMIT = { machineMB: 100, volumeMB: 10, cpuPercent: 0.1 };
 
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
@@ -40,7 +41,7 @@ function volumeProcesses(lab: HostLab, host: number) {
   return {
     server: running('/volume-server.js'),
     writeback: running('/volume-writeback.js'),
-    holders: pids.filter((pid) => commandName(pid) === 'sleep' && holdsFuse(pid)),
+    holders: pids.filter((pid) => commandName(pid) === 'sh' && holdsFuse(pid)),
   };
 }
 
@@ -62,7 +63,10 @@ async function measureIdle({ lab, workers, context }: ReplicationCluster, volume
   const [before, windowMs] = [usedMs(), WINDOW_MS * context.scale];
   await delay(windowMs);
   const cpu = usedMs().map((after, index) => (100 * (after - (before[index] ?? Number.NaN))) / windowMs);
-  const pssMB = (some: readonly number[]): number => sum(some.map((pid) => memoryOf(pid).pssBytes)) / MB;
+  // A holder is a shell that waits for a `sleep`.
+  const withSleep = (pid: number): number[] => [pid, (commandName(pid) === 'sh' && onlyChild(pid)) || []].flat();
+  const pssMB = (some: readonly number[]): number =>
+    sum(some.flatMap(withSleep).map((pid) => memoryOf(pid).pssBytes)) / MB;
   const memory = pids.map(pssMB);
   const suffix = volumes === 1 ? '1 volume' : `${volumes} volumes`;
   const of = (metric: string, unit: string, samples: readonly number[]): Series => ({
