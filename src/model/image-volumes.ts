@@ -9,6 +9,9 @@ export const MAX_IMAGE_VOLUMES = 16;
 /** The records version from which image volumes are recorded and backed up. Older peers cannot restore such a backup. */
 export const KNOWS_IMAGE_VOLUMES = 8;
 
+/** The volume of a group's owner that holds the image volumes of its members. The name is stored in backups. */
+export const MEMBER_VOLUMES = 'task-org.members';
+
 export type Volume = TaskSpec['volumes'][number];
 
 /** Whether a part of a snapshot is named like an image volume: `volume/image-PATH-HASH`. */

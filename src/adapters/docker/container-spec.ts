@@ -42,6 +42,8 @@ export interface ImageMount {
   readonly name: string;
   readonly source: string;
   readonly path: string;
+  /** Set if the files are in its group's data instead of `source`. */
+  readonly directory?: string;
 }
 
 export interface Owner {

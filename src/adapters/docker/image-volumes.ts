@@ -1,10 +1,12 @@
 import { hash } from 'node:crypto';
-import { posix } from 'node:path';
+import { join, posix } from 'node:path';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import { dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { imageFor } from '../../model/image-pin.ts';
 import { MAX_IMAGE_VOLUMES, type Volume } from '../../model/image-volumes.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
+import { copyOnce } from '../data-dir/copy-once.ts';
 import { engineVolumeDirectory, replicatedDirectory } from './container-data.ts';
 import {
   type ContainerSummary,
@@ -85,8 +87,10 @@ export class ImageVolumes {
     const volumes = await this.of(replica, signal);
     if (volumes === undefined) throw imageMissing(replica.spec.image, undefined);
     const mounts: ImageMount[] = [];
-    for (const { name, path } of volumes)
-      mounts.push({ name, source: await this.#source(replica, name, signal), path });
+    for (const { name, path } of volumes) {
+      const directory = await this.#inGroup(replica, name, signal);
+      mounts.push({ name, source: await this.#source(replica, name, signal), path, ...(directory && { directory }) });
+    }
     return mounts;
   }
 
@@ -98,6 +102,7 @@ export class ImageVolumes {
     const parts: DataPart[] = [];
     for (const name of [...names].sort()) {
       const path =
+        (await this.#inGroup(replica, name, signal)) ??
         (await replicatedDirectory(replica, name)) ??
         (await engineVolumeDirectory(this.#api, this.#owner, await this.#source(replica, name, signal), signal));
       parts.push({ name: `volume/${name}`, path });
@@ -118,6 +123,18 @@ export class ImageVolumes {
         // A full disk must not fail the listing. The pointer is written again whenever the volume is used.
         await this.#writePointer(volume, source, signal).catch(() => {});
       }
+  }
+
+  /** A member's volume in its group's data. It begins as a copy of the engine's volume, which is not used afterwards. */
+  async #inGroup(replica: DesiredReplica, name: string, signal: AbortSignal): Promise<string | undefined> {
+    if (replica.memberRoot === undefined) return undefined;
+    const directory = join(replica.memberRoot, dataSetOf(replica.spec.name, replica.slot), name);
+    const findInEngine = async (): Promise<string | undefined> => {
+      const volume = dockerClient(this.#api, { signal }).getVolume(await this.#source(replica, name, signal));
+      return (await this.#get<{ Mountpoint: string }>(volume.inspect()))?.Mountpoint;
+    };
+    await copyOnce(directory, findInEngine, signal);
+    return directory;
   }
 
   #engineName({ taskId, slot }: Slot, name: string): string {

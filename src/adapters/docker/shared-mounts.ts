@@ -1,5 +1,6 @@
 import { hash } from 'node:crypto';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import { MEMBER_VOLUMES } from '../../model/image-volumes.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { resolveSubPath } from '../data-dir/sub-path.ts';
 import { replicatedDirectory, volumeDirectory } from './container-data.ts';
@@ -19,7 +20,8 @@ export async function resolveMounts(
   const { Mounts } = (body as { HostConfig: { Mounts: Record<string, unknown>[] } }).HostConfig;
   const adopted = imageMounts.map((mount) => ({ ...mount, readOnly: false, subPath: undefined }));
   for (const { name, path, readOnly, subPath } of [...replica.spec.volumes, ...adopted]) {
-    const shared = replica.sharedVolumes?.get(name) ?? (await replicatedDirectory(replica, name));
+    const inGroup = replica.sharedVolumes?.get(name) ?? imageMounts.find((mount) => mount.path === path)?.directory;
+    const shared = inGroup ?? (await replicatedDirectory(replica, name));
     const at = Mounts.findIndex((mount) => mount.Target === path);
     const plain = Mounts[at];
     if (subPath !== undefined) {
@@ -35,4 +37,10 @@ export async function resolveMounts(
       Mounts[at] = { ...plain, Source, VolumeOptions: { Labels: volumeLabels(owner), DriverConfig } };
     }
   }
+  // Once a container that owns a group is no longer replicated, this is an engine volume, which `docker volume prune` would remove.
+  const { spec, memberRoot } = replica;
+  if (spec.group === undefined || imageMounts.length === 0) return;
+  const Source = volumeName(owner, { ...replica, slot: 0, spec: { ...spec, name: spec.group } }, MEMBER_VOLUMES);
+  if (memberRoot?.includes(`/${Source}/`))
+    Mounts.push({ Type: 'volume', Source, Target: '/dev/.task-org-members', ReadOnly: true });
 }

@@ -1,6 +1,5 @@
 import type { Command } from '../../model/commands.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
-import { unprotectedPaths } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { dataOf } from '../backup/data-locations.ts';
@@ -21,6 +20,7 @@ import type { MasterContext } from './types.ts';
 import { placeOnCluster } from './place-on-cluster.ts';
 import { unfencedMember } from './groups.ts';
 import { groupMachine, membersOf } from '../state/groups.ts';
+import { pathsLeftBehind } from '../state/replicated-volumes.ts';
 import { taskAt } from '../../model/task-update.ts';
 
 // All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
@@ -117,7 +117,7 @@ function targetOf(
 
 /** A clause for the reason of an assignment that leaves volumes without backup on another machine; otherwise empty. */
 function leftBehind(ctx: MasterContext, { task, slot }: PendingPlacement, to: NodeId): string {
-  const paths = unprotectedPaths(task);
+  const paths = pathsLeftBehind(ctx.state, task);
   const from = paths.length === 0 ? undefined : lastHolder(task, slot);
   if (from === undefined || from === to) return '';
   return `; starts without its data in ${paths.join(', ')}, which has no backup and stays on ${nameOf(ctx, from)}`;

@@ -1,13 +1,12 @@
 import { type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts';
 import type { DurationMs, NodeId } from '../../model/ids.ts';
-import { unprotectedPaths } from '../../model/image-volumes.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { dataOf } from '../backup/data-locations.ts';
 import { copiesHeld, type DataDistance, recoveryMs } from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
 import type { Placement, PlacementRequest, Rejection } from '../scheduling/types.ts';
-import { activeVolume, replicatedVolumes } from '../state/replicated-volumes.ts';
+import { activeVolume, pathsLeftBehind, replicatedVolumes } from '../state/replicated-volumes.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { ClusterView } from './cluster-view.ts';
 import { createFleet } from './fleet.ts';
@@ -145,7 +144,8 @@ function dataLeft(
   isLeft: (id: NodeId) => boolean,
 ): { readonly kind: Loss['data']; readonly stuck: boolean } {
   const { backup, name } = task.spec;
-  if (backup === undefined) return { kind: unprotectedPaths(task).length > 0 ? 'only-there' : 'none', stuck: false };
+  if (backup === undefined)
+    return { kind: pathsLeftBehind(state, task).length > 0 ? 'only-there' : 'none', stuck: false };
   const newest = newestBackup(state.dataSets.get(dataSetOf(name, slot.slot)));
   const hasBackup = newest !== undefined && copiesHeld(newest, isLeft, null) > 0;
   const volume = activeVolume(state, dataSetOf(name, slot.slot));

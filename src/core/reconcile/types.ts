@@ -29,6 +29,8 @@ export interface DesiredReplica {
   readonly sharedVolumes?: ReadonlyMap<string, string>;
   /** The directory in a replicated volume that holds its data. Absent: the runtime keeps it. Set just before the start. */
   readonly dataRoot?: string;
+  /** The directory in its group's data that holds the members' image volumes. Set just before the start. */
+  readonly memberRoot?: string;
   /** Variables that were decrypted for this start. A runtime must not store their values. */
   readonly secretEnv?: readonly string[];
   /** Chosen for this start: the engine's network, the container's address on it, and its DNS server. */

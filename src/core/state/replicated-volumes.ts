@@ -2,8 +2,10 @@ import { type Static, Type } from 'typebox';
 import { type BackupRecord, type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { unprotectedPaths } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
+import type { TaskRecord } from '../../model/records.ts';
 import { REPLICATION_VERSION } from '../../model/task-replication.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
 import type { Change } from './change.ts';
@@ -89,6 +91,13 @@ export function activeVolume(state: ClusterState, set: DataSetId): VolumeRecord 
   if (volume?.active === undefined) return undefined;
   const choice = choiceOf(newestBackup(state.dataSets.get(set)));
   return choice === '' || choice === volume.active.chosen ? volume : undefined;
+}
+
+/** Mount paths whose data exists on one machine only. A replicated group's volume holds those of its members. */
+export function pathsLeftBehind(state: ClusterState, task: TaskRecord): string[] {
+  const { group } = task.spec;
+  const isCovered = group !== undefined && replicatedVolumes.get(state, dataSetOf(group, 0))?.active !== undefined;
+  return isCovered ? [] : unprotectedPaths(task);
 }
 
 /** Restricts a slot with an active volume to the machines that are in sync. */

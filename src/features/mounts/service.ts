@@ -27,7 +27,12 @@ export interface MountService extends FeatureService {
 export function createMountService(
   { driver, runtime, clock, log }: FeatureContext,
   blobs: BlobService,
-  { hooks, groupWriters: writers, withLock }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock'>,
+  {
+    hooks,
+    groupWriters: writers,
+    withLock,
+    volumeData,
+  }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock' | 'volumeData'>,
   dataOwnersOf: MountContext['dataOwnersOf'],
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
 ): MountService {
@@ -39,7 +44,13 @@ export function createMountService(
       projectRoutes(app, ctx, async () => (await driver.readCurrent()).ok);
       uploadRoutes(app, ctx);
     },
-    preStart: (replica, { signal }) => withSharedVolumes(ctx, replica, withDataRoot, signal),
+    preStart: async (replica, { signal }) => {
+      const { group, runtime } = replica.spec;
+      const shared = await withSharedVolumes(ctx, replica, withDataRoot, signal);
+      if (group === undefined || runtime !== 'docker') return shared;
+      const memberRoot = await volumeData.memberRoot(dataSetOf(group, 0), signal);
+      return memberRoot === undefined ? shared : { ...shared, memberRoot };
+    },
     dataHooks: {
       ...hooks,
       beforeStart: async (replica, runtime, signal, onProgress) => {

@@ -5,7 +5,6 @@ import { dataSetOf } from '../../model/backups.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
-import { unprotectedPaths } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { prefetchForMove } from './prefetch-for-move.ts';
@@ -16,7 +15,8 @@ import { ChangeView } from './schemas.ts';
 import { findNode, findTask } from './views.ts';
 import { groupOwner, membersOf } from '../../core/state/groups.ts';
 import { pinningPaths } from '../../core/state/host-pins.ts';
-import { activeVolume } from '../../core/state/replicated-volumes.ts';
+import { activeVolume, pathsLeftBehind } from '../../core/state/replicated-volumes.ts';
+import type { ClusterState } from '../../core/state/types.ts';
 
 const TELL_MS = 5_000;
 /** The master closes a slot that is to move as soon as it reads of it. */
@@ -74,7 +74,8 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const move = (to: NodeId | null): Promise<Static<typeof ChangeView>> =>
         proposeOrThrow(ctx, `move of ${task.spec.name}`, { type: 'slot.move', taskId: task.id, slot, to });
       if (cancel) return await move(state.node);
-      if (!withoutData) [task, ...membersOf(peer.state(), task.spec.name)].forEach(expectDataGoesAlong);
+      if (!withoutData)
+        for (const one of [task, ...membersOf(peer.state(), task.spec.name)]) expectDataGoesAlong(peer.state(), one);
       if (activeVolume(peer.state(), dataSetOf(task.spec.name, slot)) !== undefined) {
         // Saved memory is part of a backup, and this move restores none.
         if (memory)
@@ -94,7 +95,7 @@ export function moveRoutes(app: FastifyInstance, ctx: ApiContext): void {
   );
 }
 
-function expectDataGoesAlong(task: TaskRecord): void {
+function expectDataGoesAlong(state: ClusterState, task: TaskRecord): void {
   const { name, group } = task.spec;
   const hostPaths = pinningPaths(task.spec);
   if (hostPaths.length > 0)
@@ -105,7 +106,7 @@ function expectDataGoesAlong(task: TaskRecord): void {
         hint: `copy the files yourself, then: task-org migrate ${name} --to NODE --without-data`,
       },
     );
-  const paths = unprotectedPaths(task);
+  const paths = pathsLeftBehind(state, task);
   if (paths.length === 0) return;
   if (group !== undefined)
     throw new TaskOrgError('refused', `${paths.join(', ')} of ${name} would stay behind`, {

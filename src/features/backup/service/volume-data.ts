@@ -18,6 +18,7 @@ import { prefetchData, type RestoreOutcome, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 import { inVolume } from './volume-context.ts';
+import { memberRoot, moveMembersIn } from './volume-members.ts';
 
 // Moves a slot's data into and out of a replicated volume, always through a recorded backup. `root` is the volume's data directory.
 
@@ -44,6 +45,8 @@ export interface VolumeData {
   prefetch(set: DataSetId, root: string | undefined, signal: AbortSignal): Promise<void>;
   /** Deletes the directories that a slot has left for its volume, once a backup has been taken from the volume. */
   removeDirectories(set: DataSetId, signal: AbortSignal): Promise<void>;
+  /** The directory for the image volumes of the members of a running owner, if its data has one or is replicated. */
+  memberRoot(set: DataSetId, signal: AbortSignal): Promise<string | undefined>;
   /** Keeps what an abandoned copy holds as a branch, unless a backup has all of it. */
   saveAsBranch(set: DataSetId, root: string, signal: AbortSignal): Promise<void>;
 }
@@ -145,6 +148,7 @@ export function createVolumeData(
       if (earlier !== undefined && !earlier.partial)
         await volume.local.write({ ...earlier, partial: true, settled: true });
       const restored = await restore(volume, { ...start, replica });
+      await moveMembersIn(volume, start.root, set, replica.base?.root, start.signal);
       const isRestart = replica.base !== undefined && sameGeneration(replica.base.generation, replica.generation);
       if (!isRestart || outcome !== undefined) done(outcome ?? restored);
       return replica.base;
@@ -175,6 +179,7 @@ export function createVolumeData(
         if (stamp?.partial) await removeData(ctx, stamp);
       });
     },
+    memberRoot: (set, signal) => memberRoot(ctx, set, signal),
     saveAsBranch: async (set, root, signal) => {
       const volume = inVolume(ctx, root);
       const stamp = await volume.local.stamp(set);

@@ -1,0 +1,32 @@
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { chmod, mkdir, rename, rm } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { promisify } from 'node:util';
+import { syncDirectory } from './data-dir.ts';
+
+const run = promisify(execFile);
+
+/**
+ * Creates the directory `target` unless it exists: as a copy of the one that `findSource` names, or empty. After a crash it is
+ * complete or absent.
+ */
+export async function copyOnce(
+  target: string,
+  findSource: () => Promise<string | undefined>,
+  signal: AbortSignal,
+): Promise<void> {
+  if (existsSync(target)) return;
+  const source = await findSource();
+  const partial = `${target}.partial`;
+  await rm(partial, { recursive: true, force: true });
+  await mkdir(partial, { recursive: true });
+  await chmod(partial, 0o755);
+  if (source !== undefined) {
+    // Node's own copy loses owners, hard links, holes and extended attributes.
+    await run('cp', ['-a', `${source}/.`, partial], { signal });
+    await run('sync', ['-f', partial], { signal });
+  }
+  await rename(partial, target);
+  await syncDirectory(dirname(target));
+}
