@@ -1,6 +1,8 @@
 import { execFile, execFileSync } from 'node:child_process';
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { PowerCutReport } from '../campaign/power-cuts/report.ts';
+import type { ReplicationReport } from '../campaign/replication/report.ts';
+import { KINDS } from '../campaign/replication/schedule.ts';
 import type { CampaignReport } from '../campaign/report.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
@@ -12,12 +14,13 @@ const APART = ['--prefix', 'tocampt', '--subnet', '10.72.0.0/24'];
 /** Runs the test build, the only one whose peers can be told not to enforce leases. */
 async function campaign<Report = CampaignReport>(
   args: readonly string[],
+  timeout = 380_000,
 ): Promise<{ code: unknown; report: Report; said: string }> {
   const { code, stdout, stderr } = await new Promise<{ code: unknown; stdout: string; stderr: string }>((resolve) => {
     execFile(
       process.execPath,
       ['dist-test/campaign.js', ...args, '--json', ...APART],
-      { timeout: 380_000 },
+      { timeout },
       (error, stdout, stderr) => resolve({ code: error ? error.code : 0, stdout, stderr }),
     );
   });
@@ -76,4 +79,33 @@ describe.skipIf(lacks('lab'))('the safety campaign on real hosts', () => {
       expect(report.tasks.filter(({ checks }) => checks > report.rounds.length)).toHaveLength(3);
     },
   );
+
+  const databases = ['program:mariadbd', 'program:mariadb', 'program:sqlite3', 'program:redis-server'] as const;
+  describe.skipIf(lacks('postgres', 'file:/dev/fuse', ...databases))('with replicated volumes', () => {
+    it('one fault of every kind loses no acknowledged write', { timeout: 920_000 }, async () => {
+      const { code, report, said } = await campaign<ReplicationReport>(
+        ['replication', '--once', '--seed', 'ci'],
+        900_000,
+      );
+      expect(code, said).toBe(0);
+      expect(report.rounds.map(({ kind }) => kind).sort()).toEqual(KINDS.toSorted());
+      expect(report.tasks.filter(({ checks }) => checks > 3)).toHaveLength(4);
+      expect(report.imagesChecked).toBeGreaterThanOrEqual(8);
+    });
+
+    it('a build that acknowledges early loses writes', { timeout: 400_000 }, async () => {
+      const faults = ['--kinds', 'primary', '--cuts', '5', '--seed', 'ci'];
+      const { code, report, said } = await campaign<ReplicationReport>([
+        'replication',
+        '--defect',
+        'early-ack',
+        ...faults,
+      ]);
+      expect(code, said).toBe(1);
+      expect(
+        report.tasks.some(({ lost }) => lost > 0),
+        said,
+      ).toBe(true);
+    });
+  });
 });

@@ -1,0 +1,31 @@
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { runReplication } from '../../campaign/replication/campaign.ts';
+import { formatReplication, replicationPassed } from '../../campaign/replication/report.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+
+// One round of `npm run campaign -- replication`.
+
+describe.skipIf(lacks('lab', 'postgres', 'file:/dev/fuse'))('PostgreSQL on a replicated volume', () => {
+  it('loses no acknowledged commit when its machine loses power', { timeout: 240_000 }, async () => {
+    const lines: string[] = [];
+    const report = await runReplication({
+      seed: 'ci',
+      tasks: ['postgres'],
+      kinds: ['primary'],
+      cuts: 1,
+      partitions: 0,
+      kills: 0,
+      isReplicated: true,
+      dir: join(tmpdir(), 'task-org-campaign-toreplci'),
+      prefix: 'toreplci',
+      subnet: '10.76.0.0/24',
+      keep: false,
+      log: (line) => lines.push(line),
+    });
+    expect(replicationPassed(report), [...lines, formatReplication(report)].join('\n')).toBe(true);
+    expect(report).toMatchObject({ rounds: [{ moved: 1 }], tasks: [{ lost: 0 }], imagesChecked: 2 });
+    expect(report.tasks[0]?.acknowledged).toBeGreaterThan(20);
+  });
+});
