@@ -13,6 +13,7 @@ const PROGRAMS = {
   mount: 'mount',
   umount: 'mount',
   losetup: 'mount',
+  stat: 'coreutils',
   sync: 'coreutils',
   sleep: 'coreutils',
 };

@@ -5,7 +5,9 @@ import type { Link, PrimaryState, Step } from './primary-state.ts';
 // A primary's connections: their flow control, their timeouts and their retries.
 
 const FIRST_RETRY_MS = 100;
-const LONGEST_RETRY_MS = 30_000;
+const LONGEST_RETRY_MS = 5000;
+/** A copy that fails while it streams has held up the application each time. */
+const LONGEST_FLAPPING_RETRY_MS = 30_000;
 /** The application may be waiting for a member. */
 const LONGEST_MEMBER_RETRY_MS = 1000;
 /** Earlier failures are forgotten once a connection has streamed for this long. */
@@ -64,7 +66,8 @@ export function onDisconnected({ state, now }: Step, link: Link, error: string):
     if (now - link.since >= STABLE_MS) link.failures = 0;
     link.since = now;
   }
-  const longestMs = isMember(state, link.node) ? LONGEST_MEMBER_RETRY_MS : LONGEST_RETRY_MS;
+  const otherMs = link.phase === 'streaming' ? LONGEST_FLAPPING_RETRY_MS : LONGEST_RETRY_MS;
+  const longestMs = isMember(state, link.node) ? LONGEST_MEMBER_RETRY_MS : otherMs;
   link.retryAt = now + backoffMs(FIRST_RETRY_MS, longestMs, link.failures++);
   link.phase = 'down';
   link.error = error;

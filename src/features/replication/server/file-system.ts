@@ -16,8 +16,12 @@ const FEATURES =
   'none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum';
 /** The default for a large file system is 1 GiB, which would be allocated on every copy. */
 const JOURNAL_MIB = 128;
-/** The device is marked to be released with its last user, and held open until standard input ends. */
-const ATTACH = `d=$(losetup --find --show --sector-size ${BLOCK_BYTES} --direct-io=on "$0") || exit
+/**
+ * The device is marked to be released with its last user, and held open until standard input ends. Without the `stat`, most kernels
+ * do not ask for the file's size, and make a device of size zero.
+ */
+const ATTACH = `stat "$0" >/dev/null || exit
+d=$(losetup --find --show --sector-size ${BLOCK_BYTES} --direct-io=on "$0") || exit
 exec 3<"$d"; losetup --detach "$d"; echo "$d"; read _`;
 
 /** Resolves with the program's output. Rejects with its error output if it exits with more than `highestCode`. */
@@ -25,7 +29,12 @@ export function run(program: string, args: readonly string[], highestCode = 0): 
   return new Promise((resolve, reject) => {
     execFile(program, args, { env: ENV, cwd: '/' }, (error, stdout, stderr) => {
       if (error === null || (typeof error.code === 'number' && error.code <= highestCode)) resolve(stdout);
-      else reject(new Error(`${program} failed: ${`${stderr} ${stdout}`.trim().slice(0, 300) || error.message}`));
+      else
+        reject(
+          new Error(
+            `${program} failed: ${`${stderr} ${stdout}`.replaceAll(/\s+/g, ' ').trim().slice(0, 300) || error.message}`,
+          ),
+        );
     });
   });
 }
