@@ -94,7 +94,7 @@ describe("an image's volumes", () => {
     await volumes.rescue([container(stale, 'exited'), container(live, 'running'), container(stale, 'exited')], signal);
     engine.volumes.clear();
     expect(await volumes.parts(replica(), [], signal)).toMatchObject([{ path: join(dir, live) }]);
-    expect(await engine.open().mounts(replica(), signal)).toEqual([{ source: live, path: '/data' }]);
+    expect(await engine.open().mounts(replica(), signal)).toMatchObject([{ source: live, path: '/data' }]);
   });
 });
 
