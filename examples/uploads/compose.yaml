@@ -5,6 +5,10 @@
 #   curl MACHINE:8080/                list the uploads, with the worker's checksums
 #   curl MACHINE:8080/note            download it
 
+# A second machine has every write that a service has synced. Docker ignores this key.
+x-task-org:
+  replication: sync
+
 x-application: &application
   build: ./app
   init: true
@@ -55,7 +59,7 @@ services:
   redis:
     image: redis:7-bookworm
     restart: unless-stopped
-    command: redis-server --appendonly yes --protected-mode no
+    command: redis-server --appendonly yes --appendfsync always --protected-mode no
     volumes:
       - queue:/data
 

@@ -29,7 +29,7 @@ export async function benchCompose(context: BenchContext): Promise<BenchReport> 
   return {
     name: 'compose',
     setting: [
-      'examples/uploads with its images in place',
+      'examples/uploads with its images in place and replicated volumes',
       'up: one host, empty volumes',
       "power cut: the database's host, of three",
     ],
@@ -89,7 +89,7 @@ const powerCuts = (context: BenchContext): Promise<readonly number[]> =>
         if (image) await app.taskOrg(1, 'image', 'push', image, 'node2', 'node3');
       return await repeat(context, POWER_CUT, context.trials, async (round) => {
         await app.upload(1, `round-${round}`);
-        await app.protect(1);
+        await app.untilProtected(1);
         const victim = Number(
           (await app.tasks(1)).find(({ name }) => name === 'uploads-db')?.node.slice('node'.length),
         );

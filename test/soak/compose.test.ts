@@ -36,7 +36,7 @@ describe.skipIf(lacks(...EXAMPLE_NEEDS))('examples/uploads', { timeout: 300_000 
     const entry = (victim % 3) + 1;
     await app.upload(entry, `before-${victim}`);
     uploads.push(`before-${victim}`);
-    await app.protect(entry);
+    await app.untilProtected(entry);
     const lost = (await app.tasks(entry)).filter(({ node }) => node === `node${victim}`).map(({ name }) => name);
     cluster.fleet.setReachable([victim], false);
     const cutAt = await lab.kill(victim);

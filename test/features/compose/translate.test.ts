@@ -73,6 +73,12 @@ it('runs the example without a warning, and every mount survives', () => {
   const project = load(readFileSync('examples/uploads/compose.yaml', 'utf8'));
   const { tasks, mounts } = translateProject(project);
   expect(tasks.flatMap(({ spec }) => (spec.group ? spec.service : []))).toEqual(['app', 'worker']);
+  expect(
+    tasks
+      .filter(({ spec }) => spec.replication)
+      .map(({ spec }) => spec.name.replace(/^[a-z]+-/, ''))
+      .sort(),
+  ).toEqual(['app.volumes', 'db', 'redis']);
   expect(mounts.map(({ survives }) => survives)).toEqual(Array(6).fill(true));
   expect([...project.diagnostics.warnings]).toEqual([]);
 });
