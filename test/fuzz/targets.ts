@@ -7,6 +7,7 @@ import { documentTargets } from './targets/documents.ts';
 import { exportTargets } from './targets/export.ts';
 import { messageTargets } from './targets/messages.ts';
 import { nameTargets } from './targets/names.ts';
+import { replicationTargets } from './targets/replication.ts';
 import { serviceTargets } from './targets/services.ts';
 import { streamTargets } from './targets/streams.ts';
 
@@ -22,4 +23,5 @@ export const allTargets = (): FuzzTarget[] => [
   ...nameTargets(),
   ...documentTargets(),
   ...chainTargets(),
+  ...replicationTargets(),
 ];

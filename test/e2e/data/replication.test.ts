@@ -2,7 +2,7 @@ import { closeSync, openSync, readFileSync, readSync, writeFileSync, writeSync }
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, onTestFailed, beforeEach, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -20,9 +20,6 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     cluster = await TestCluster.start(3);
     db = await new Counter(cluster, 'db').run();
   });
-  beforeEach(() =>
-    onTestFailed(() => [1, 2, 3].forEach((node) => writeFileSync(`/tmp/w/peer${node}.log`, cluster.peer(node).text))),
-  );
   afterAll(() => cluster.dispose());
 
   test('goes on when the volume server of either side is killed, or the agent', async () => {

@@ -1,4 +1,4 @@
-import { mkdir, realpath } from 'node:fs/promises';
+import { mkdir, realpath, stat, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { activeVolume, discardedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
@@ -96,6 +96,8 @@ export class Leftovers {
   async #saveAsBranch(set: DataSetId, dir: string): Promise<void> {
     const [image, mountPoint] = [join(dir, 'image'), join(dir, 'mount')];
     if (!ext4.mountsBelow(dir).has(mountPoint)) {
+      // An image ends with its last written block, which e2fsck takes for damage.
+      await truncate(image, Math.max((await stat(image)).size, (await ext4.usageOf(image)).sizeBytes));
       await ext4.check(image, true);
       await mkdir(mountPoint, { recursive: true });
       await ext4.run('mount', ['-t', 'ext4', '-o', 'loop,ro', image, mountPoint]);

@@ -1,0 +1,66 @@
+import { expect, test } from 'vitest';
+import { type PlanInput, planCopies } from '../../../../src/features/replication/core/plan.ts';
+
+interface Machines {
+  lost?: string;
+  drained?: string;
+  unable?: string;
+  unfit?: string;
+  zones?: Record<string, string>;
+  inSync?: string;
+  stale?: string;
+}
+
+/** Machines are the letters a to e, and a is the primary. */
+function plan(machines: Machines, more: object = {}) {
+  const { lost = '', drained = '', unable = '', unfit = '', zones = {}, inSync = 'a', stale = '' } = machines;
+  const each = (value: (id: string) => object) => new Map([...'abcde'].map((id) => [id, value(id)]));
+  const view = {
+    state: {
+      peers: each((id) => ({ availability: drained.includes(id) ? 'drain' : 'active', labels: { zone: zones[id] } })),
+    },
+    facts: each((id) => ({
+      labels: {},
+      resources: { canReplicate: !unable.includes(id), diskBytes: 9 },
+      load: { diskUsedBytes: 0 },
+    })),
+    isAlive: (id: string) => !lost.includes(id),
+    condition: (id: string) => ({ kind: lost.includes(id) ? 'lost' : 'ok' }),
+  };
+  const volume = { id: 'v', primary: 'a', inSync: [...inSync], stale: [...stale] };
+  const rest = { policy: { copies: 2, minCopies: 1 }, current: [], failing: [], mayAdd: true, usedBytes: 0 };
+  return planCopies({
+    view,
+    volume,
+    ...rest,
+    canRun: (id: string) => !unfit.includes(id),
+    ...more,
+  } as unknown as PlanInput);
+}
+
+test.each<[string, Machines, object, string]>([
+  ['a member stays', { inSync: 'ad', stale: 'b' }, {}, 'd'],
+  ['a machine that returns comes before a new one', { stale: 'c' }, { current: ['b'] }, 'c'],
+  ['a resync is not begun twice', {}, { current: ['e'] }, 'e'],
+  [
+    'the target of a move comes first, even if it failed before',
+    { inSync: 'ab' },
+    { moveTo: 'c', failing: ['c'] },
+    'c',
+  ],
+  ['a move to where the task cannot run moves no copy', { inSync: 'ab', unfit: 'c' }, { moveTo: 'c' }, 'b'],
+  ['lost, drained and unable machines are left out', { inSync: 'ab', lost: 'b', drained: 'c', unable: 'd' }, {}, 'e'],
+  ['a drained member is replaced', { inSync: 'ab', drained: 'b', unable: 'de' }, {}, 'c'],
+  ['a drained member stays while nothing can replace it', { inSync: 'ab', drained: 'b', unable: 'cde' }, {}, 'b'],
+  ['a failing machine is passed over', { stale: 'b', unable: 'de' }, { failing: ['b'] }, 'c'],
+  ['another zone is preferred', { zones: { a: 'x', b: 'x', c: 'x', d: 'y', e: 'x' } }, {}, 'd'],
+  ['a copy where the task cannot run is better than none', { unfit: 'bcde', unable: 'bcd' }, {}, 'e'],
+  ['no resync begins while too many are under way', {}, { mayAdd: false }, ''],
+])('%s', (_, machines, more, targets) => {
+  expect(plan(machines, more).targets).toEqual([...targets]);
+});
+
+test('names the members that are lost, and as many targets as there are copies to make', () => {
+  const { targets, lost } = plan({ inSync: 'abc', lost: 'b', unable: 'e' }, { policy: { copies: 3, minCopies: 2 } });
+  expect([targets, lost]).toEqual([['c', 'd'], ['b']]);
+});

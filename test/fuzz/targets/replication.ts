@@ -1,0 +1,88 @@
+import type { ToCopy } from '../../../src/features/replication/core/messages.ts';
+import { decodeHeader, encodeHeader } from '../../../src/features/replication/server/copy-layout.ts';
+import {
+  decodeFromCopy,
+  decodeToCopy,
+  encodeFromCopy,
+  encodeToCopy,
+} from '../../../src/features/replication/server/wire.ts';
+import { METHODS } from '../../../src/features/replication/service/remote.ts';
+import { encodeCbor, readMessage } from '../../../src/model/cbor.ts';
+import { FuzzFailure, type FuzzTarget, LIMIT_MS, sameValue } from '../target.ts';
+
+const common = { weight: 1, maxBytes: 300 * 1024, limitMs: LIMIT_MS };
+const bodyOf = (frame: Buffer): Buffer => frame.subarray(4);
+
+function stream<T>(
+  name: string,
+  samples: readonly T[],
+  encode: (message: T) => Buffer,
+  decode: (body: Uint8Array) => T,
+): FuzzTarget {
+  return {
+    ...common,
+    name,
+    grammar: 'bytes',
+    seeds: samples.map((sample) => bodyOf(encode(sample))),
+    decode: (bytes) => {
+      const message = decode(bytes);
+      if (JSON.stringify(decode(bodyOf(encode(message)))) !== JSON.stringify(message))
+        throw new FuzzFailure('a message changes when it is sent again');
+      return 'accepted';
+    },
+  };
+}
+
+const TO_COPY: ToCopy[] = [
+  { type: 'hello', term: 3 },
+  { type: 'stamps', stamps: [[1, 7]] },
+  { type: 'write', offset: 4096, length: 16, period: 7, data: new Uint8Array(16) },
+  { type: 'write', offset: 4096, length: 8192, period: 7, data: undefined },
+  { type: 'flush', period: 7, checkpoint: 6 },
+  { type: 'read', piece: 9 },
+];
+
+const header: FuzzTarget = {
+  ...common,
+  name: 'volume-header',
+  grammar: 'bytes',
+  seeds: [encodeHeader({ term: 1, period: 2, checkpoint: 2 }).subarray(0, 32)],
+  decode: (bytes) => {
+    const found = decodeHeader(bytes).header;
+    if (!sameValue(decodeHeader(encodeHeader(found)).header, found))
+      throw new FuzzFailure('a header changes when it is saved again');
+    return found.term === 0 ? 'refused' : 'accepted';
+  },
+};
+
+const requests: FuzzTarget = {
+  ...common,
+  name: 'volume-requests',
+  grammar: 'cbor',
+  seeds: [
+    { set: 'db.0', id: '0'.repeat(32), term: 2 },
+    { set: 'db.0', policy: { copies: 2, minCopies: 1 } },
+    { port: 7423, key: '0'.repeat(64) },
+  ].map(encodeCbor),
+  decode: (bytes) => {
+    const value = readMessage(bytes, (decoded) => ({ ok: true, value: decoded }), 'a request');
+    const isValid = Object.values(METHODS).some(({ question, answer }) => question(value).ok || answer(value).ok);
+    return isValid ? 'accepted' : 'refused';
+  },
+};
+
+export const replicationTargets = (): FuzzTarget[] => [
+  stream('volume-to-copy', TO_COPY, encodeToCopy, decodeToCopy),
+  stream(
+    'volume-from-copy',
+    [
+      { type: 'state', checkpoint: 6, changed: [[1, 7]] },
+      { type: 'flushed', count: 2 },
+      { type: 'digest', piece: 9, hash: 'abc', isDamaged: true },
+    ],
+    encodeFromCopy,
+    decodeFromCopy,
+  ),
+  header,
+  requests,
+];
