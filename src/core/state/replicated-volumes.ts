@@ -4,7 +4,7 @@ import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { unprotectedPaths } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
-import { CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
+import { ChunkIdSchema, CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { REPLICATION_VERSION } from '../../model/task-replication.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
@@ -39,6 +39,8 @@ const VolumeRecordSchema = Type.Object(
     stale: CopyList,
     /** A copy that has not reached this period comes from a disk that was rolled back. */
     checkpoint: Whole(),
+    /** The backup that had all of its data when it was unmounted in that term. */
+    saved: Type.Optional(Type.Object({ term: Whole(1), root: ChunkIdSchema }, CLOSED)),
     /** Absent while the volume is being filled from a backup. `chosen` names the last backup that an operator chose for it. */
     active: Type.Optional(Type.Object({ chosen: Str(256) }, CLOSED)),
   },
@@ -91,6 +93,13 @@ export function activeVolume(state: ClusterState, set: DataSetId): VolumeRecord 
   if (volume?.active === undefined) return undefined;
   const choice = choiceOf(newestBackup(state.dataSets.get(set)));
   return choice === '' || choice === volume.active.chosen ? volume : undefined;
+}
+
+/** Whether the slot's volume may hold more than its newest backup. */
+export function hasUnsavedWrites(state: ClusterState, set: DataSetId): boolean {
+  const volume = activeVolume(state, set);
+  if (volume === undefined) return false;
+  return volume.saved?.term !== volume.term || volume.saved.root !== newestBackup(state.dataSets.get(set))?.root;
 }
 
 /** Mount paths whose data exists on one machine only. A replicated group's volume holds those of its members. */

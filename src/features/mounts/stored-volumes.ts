@@ -5,6 +5,7 @@ import { type BackupRecord, dataSetOf, newestBackup, partsOfDataSet } from '../.
 import { TaskOrgError } from '../../model/errors.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import { commit } from '../../services/commit.ts';
+import { requireSaved } from '../../services/saved-volume.ts';
 import type { MountContext } from './context.ts';
 import { storeSnapshot } from './core.ts';
 
@@ -51,6 +52,7 @@ export async function replaceParts(
   signal: AbortSignal,
 ): Promise<void> {
   const set = dataSetOf(name, 0);
+  await requireSaved(ctx.peer, set, signal);
   const before = newestOf(ctx, name);
   const names = new Set([...(await partsIn(ctx, before, signal)), ...changes.keys()]);
   await withRestored(ctx, before, signal, async (dir) => {
@@ -108,10 +110,14 @@ export async function arrangeVolumes(
     const source = sourceOf(holding);
     if (source === undefined || source.name === holding.task) return [];
     if (taskNames.has(holding.task)) throw mustBeDown(holding, source.name);
-    return [{ ...holding, part: `volume/${holding.volume}`, backup: source.backup }];
+    return [{ ...holding, part: `volume/${holding.volume}`, from: source.name }];
   });
+  for (const { from } of moves) await requireSaved(ctx.peer, dataSetOf(from, 0), signal);
+  // Read before any of them is changed.
+  const sources = new Map(moves.map(({ from }) => [from, newestOf(ctx, from)]));
   for (const [task, incoming] of Map.groupBy(moves, (move) => move.task)) {
-    const copies = incoming.map(({ part, backup }) => {
+    const copies = incoming.map(({ part, from }) => {
+      const backup = sources.get(from);
       const copy = (path: string) => withRestored(ctx, backup, signal, (dir) => rename(join(dir, part), path));
       return [part, copy] as const;
     });

@@ -6,6 +6,7 @@ import {
   changeMembers,
   checkVolumeAccess,
   createVolume,
+  markSaved,
   openVolume,
   retireVolume,
   withdrawCopy,
@@ -13,6 +14,6 @@ import {
 
 export const replicationCore: FeatureCore = {
   records: [replicatedVolumes, discardedVolumes],
-  commands: [createVolume, openVolume, changeMembers, withdrawCopy, activateVolume, retireVolume],
+  commands: [createVolume, openVolume, changeMembers, withdrawCopy, activateVolume, markSaved, retireVolume],
   afterApply: { since: REPLICATION_VERSION, run: () => {}, checkTask: checkVolumeAccess },
 };

@@ -104,6 +104,26 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     expect(db.reported('error')).toEqual([]);
   });
 
+  test('takes files while its task is stopped, but not if the stop left writes in no backup', async () => {
+    const file = join(cluster.dir, 'added');
+    writeFileSync(file, 'added');
+    await db.cli('stop', 'db');
+    await db.cli('volume', 'cp', file, 'db:/data/added');
+    const stopped = db.reported('ack').at(-1)?.replace('ack ', '');
+    await db.cli('start', 'db');
+    await cluster.untilRunning(db.via, 'db');
+    const { primary, replica } = await db.inSync();
+    expect(readFileSync(join(dataOn(primary), 'added'), 'utf8')).toBe('added');
+    expect(readFileSync(join(dataOn(primary), 'numbers'), 'utf8').split('\n')).toContain(stopped);
+    db.via = replica;
+    await cluster.kill(primary);
+    await until('it is stopped', WAIT_MS, async () => (await cluster.cli(replica, ['stop', 'db'])).code === 0);
+    expect((await cluster.cli(replica, ['volume', 'cp', file, 'db:/data/again'])).stderr).toContain(
+      'its last backup lacks',
+    );
+    await cluster.restart(primary);
+  });
+
   test('leaves nothing behind when it is removed', async () => {
     await db.cli('rm', '--force', '--volumes', 'db');
     await until(

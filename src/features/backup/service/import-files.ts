@@ -5,6 +5,7 @@ import { volumesOf } from '../../../model/image-volumes.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { keepsLayer } from '../../../model/task-spec.ts';
 import type { DataPart } from '../../../ports/data-trees.ts';
+import { requireSaved } from '../../../services/saved-volume.ts';
 import type { BackupContext } from './context.ts';
 
 /** The key of the scan cache that imports share. It is never read, because an import has no previous snapshot. */
@@ -37,6 +38,7 @@ export async function importFiles(
       hint: `task-org backup policy ${name} --every 10s`,
     });
   const set = dataSetOf(name, slot);
+  if (onNewest) await requireSaved(peer, set, signal);
   const before = newestBackup(peer.state().dataSets.get(set));
   if (before !== undefined) await ctx.blobs.get(before, signal);
   const held = before === undefined ? [] : await trees.parts(before.root, signal);

@@ -4,7 +4,15 @@ import { canReuseLocalData, isSameReplica, type LocalStamp, withNewestBase } fro
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { epochIdOf } from '../../../core/state/epoch-id.ts';
 import { ownerOf } from '../../../core/state/state.ts';
-import { backupOf, baseOf, type DataBase, type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
+import {
+  backupOf,
+  baseOf,
+  type ChunkId,
+  type DataBase,
+  type DataSetId,
+  dataSetOf,
+  newestBackup,
+} from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
@@ -13,11 +21,11 @@ import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
 import { requireNotBranch } from './final-backup.ts';
 import { partsOf, partsToBackUp, withRemovedVolumes } from './image-parts.ts';
-import { isSavedHere, removeData } from './orphaned-data.ts';
+import { isInUse, isSavedHere, removeData } from './orphaned-data.ts';
 import { prefetchData, type RestoreOutcome, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
-import { inVolume } from './volume-context.ts';
+import { dataOf, inVolume } from './volume-context.ts';
 import { memberRoot, moveMembersIn } from './volume-members.ts';
 
 // Moves a slot's data into and out of a replicated volume, always through a recorded backup. `root` is the volume's data directory.
@@ -41,6 +49,8 @@ export interface VolumeData {
   moveIn(start: VolumeStart): Promise<DataBase | undefined>;
   /** Backs the volume up and restores that on this machine's own disk. */
   moveOut(start: VolumeStart): Promise<void>;
+  /** Backs up a mounted volume that no replica uses, unless that has been done. Returns the backup. A start cancels it. */
+  save(set: DataSetId, signal: AbortSignal): Promise<ChunkId | undefined>;
   /** While the replica runs, restores its data into `root`, or without one out of its volume. */
   prefetch(set: DataSetId, root: string | undefined, signal: AbortSignal): Promise<void>;
   /** Deletes the directories that a slot has left for its volume, once a backup has been taken from the volume. */
@@ -163,6 +173,14 @@ export function createVolumeData(
         await ctx.local.write({ ...earlier, partial: true, settled: true });
       await restore(ctx, { ...start, replica: fromNewest(ctx, start.replica) });
     },
+    save: (set, outer) =>
+      ctx.locks.run(set, outer, async (signal) => {
+        const volume = dataOf(ctx, set);
+        const stamp = await volume.local.stamp(set);
+        if (stamp === undefined || isInUse(ctx, stamp)) return undefined;
+        if (stamp.settled && stamp.root !== null && stamp.root === newestOf(ctx, set)?.root) return stamp.root;
+        return (await backUp(volume, stamp, undefined, signal)).root;
+      }),
     prefetch: async (set, root, signal) => {
       if (root !== undefined) await openLocalData(root, ctx.log);
       for (let pass = 1; pass <= PREFETCH.passes; pass++) {

@@ -17,7 +17,7 @@ import type { ClusterState } from '../../../core/state/types.ts';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
 import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
-import { CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
+import { ChunkIdSchema, CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
 import { REPLICATION_VERSION as since } from '../../../model/task-replication.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 
@@ -155,6 +155,19 @@ export const activateVolume = defineCommand({
     if (volume?.mountId !== mountId) return changed(set);
     if (assignedTo(c.state, set) !== c.by) return notHere(set);
     replicatedVolumes.put(c, set, { ...volume, active: { chosen } });
+    return OK;
+  },
+});
+
+/** The primary of `term` has unmounted the volume, and the backup `root` has all of its data. */
+export const markSaved = defineCommand({
+  name: 'replication.saved',
+  since,
+  schema: Type.Object({ set: SetSchema, id: RandomIdSchema, term: Whole(1), root: ChunkIdSchema }, CLOSED),
+  apply: (c, { set, id, term, root }) => {
+    const volume = replicatedVolumes.get(c.state, set);
+    if (volume?.id !== id || volume.term !== term) return changed(set);
+    replicatedVolumes.put(c, set, { ...volume, saved: { term, root } });
     return OK;
   },
 });

@@ -1,10 +1,10 @@
 import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { membersOf } from '../../../core/state/groups.ts';
-import { replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
+import { activeVolume, replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import { type DataSetId, partsOfDataSet } from '../../../model/backups.ts';
 import type { TaskId } from '../../../model/ids.ts';
-import { assignedTo } from '../core/commands.ts';
+import { assignedTo, markSaved } from '../core/commands.ts';
 import type { MountView } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
 
@@ -92,7 +92,7 @@ export class MountReconciler {
     if (phase === 'orphaned' && volume !== undefined)
       this.#act(mount, tracked, 'resume', mounter.resume(mount, this.#ctx.closing));
     else if (!isWanted && !this.#isInUse(mount, volume, tracked))
-      this.#act(mount, tracked, 'unmount', link.call('close', { mountId, force: false }));
+      this.#act(mount, tracked, 'unmount', this.#unmount(mount));
     else if (isWanted && volume !== undefined) this.#leaveFailingDisk(mount, volume, tracked);
   }
 
@@ -101,6 +101,23 @@ export class MountReconciler {
     const update = { set, term, ...mounter.planner.settingsFor(set, volume, link.mounts, prepared.get(set)?.policy) };
     if (JSON.stringify(update) !== tracked.sent) link.call('update', update).catch(() => {});
     tracked.sent = JSON.stringify(update);
+  }
+
+  /** A slot that is not about to run elsewhere gets a last backup, also if its replica failed or was killed. */
+  async #unmount({ set, id, mountId, term }: MountView): Promise<void> {
+    const { driver, link, mounter, data, closing, log } = this.#ctx;
+    const isAtRest = (): boolean => {
+      const owner = ownerOf(driver.peer.state(), set);
+      return owner?.task.desired !== 'running' || ['finished', 'failed'].includes(owner.slot.state.kind);
+    };
+    const saving =
+      isAtRest() && activeVolume(driver.peer.state(), set)?.id === id ? data.save(set, closing) : undefined;
+    const root = await saving?.catch(
+      (error: unknown) => void log.warn({ set, error: String(error) }, 'the last backup of a replicated volume failed'),
+    );
+    if (assignedTo(driver.peer.state(), set) === driver.peer.self && saving !== undefined) return;
+    await link.call('close', { mountId, force: false });
+    if (root !== undefined) await mounter.commit(set, markSaved, { set, id, term, root }, () => true);
   }
 
   #act({ set }: MountView, tracked: Tracked, action: string, work: Promise<unknown>): void {

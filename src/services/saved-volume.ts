@@ -1,0 +1,20 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Peer } from '../core/peer/peer.ts';
+import { hasUnsavedWrites } from '../core/state/replicated-volumes.ts';
+import { type DataSetId, partsOfDataSet } from '../model/backups.ts';
+import { TaskOrgError } from '../model/errors.ts';
+
+/** A volume is recorded as saved when it is unmounted, a moment after its task has stopped. */
+const UNMOUNT_MS = 15_000;
+const POLL_MS = 50;
+
+/** For work that builds on a stopped slot's newest backup. Throws refused if its replicated volume may have later writes. */
+export async function requireSaved(peer: Pick<Peer, 'state'>, set: DataSetId, signal: AbortSignal): Promise<void> {
+  for (let waitedMs = 0; hasUnsavedWrites(peer.state(), set); waitedMs += POLL_MS) {
+    if (waitedMs >= UNMOUNT_MS)
+      throw new TaskOrgError('refused', `the replicated volume of ${set} may have writes that its last backup lacks`, {
+        hint: `start ${partsOfDataSet(set).taskName} as it was, stop it again, and retry`,
+      });
+    await delay(POLL_MS, undefined, { signal });
+  }
+}
