@@ -12,6 +12,9 @@ export const DEFAULT_REPLICATION = { copies: 2, minCopies: 1 } as const;
 export const MIN_VOLUME_BYTES = 64 * 1024 ** 2;
 export const MAX_VOLUME_BYTES = 8 * 1024 ** 4;
 
+/** A file system may be this much smaller than was asked: its last block group is left out if it would be too small. */
+export const SIZE_SLACK_BYTES = 16 * 1024 ** 2;
+
 export const ReplicationPolicy = Type.Object(
   {
     /** Machines that hold the volumes, including the one that runs the task. */

@@ -72,7 +72,8 @@ describe.skipIf(lacks('soak', 'volumes'))('the disks of a replicated volume', { 
       return (blocks * bsize) / 2 ** 20;
     };
     expect(await sizeMiB()).toBeLessThan(64);
-    await task.cli('volume', 'convert', 'capped', '--replication-size', '200MiB');
+    const { stdout, stderr } = await cluster.cli(1, ['volume', 'convert', 'capped', '--replication-size', '200MiB']);
+    expect(stdout + stderr).toMatch((await sizeMiB()) > 170 ? 'its size is' : 'it has not grown to 200');
     // Without CAP_SYS_RESOURCE it grows only now.
     await task.cli('restart', 'capped');
     await until('it has restarted', WAIT_MS, () => task.reported('start').length === 2);

@@ -143,7 +143,9 @@ function dataLeft(
   { task, slot }: Victim,
   isLeft: (id: NodeId) => boolean,
 ): { readonly kind: Loss['data']; readonly stuck: boolean } {
-  const { backup, name } = task.spec;
+  const { backup, name, group } = task.spec;
+  if (group !== undefined && activeVolume(state, dataSetOf(group, 0))?.inSync.some(isLeft))
+    return { kind: 'in-sync', stuck: false };
   if (backup === undefined)
     return { kind: pathsLeftBehind(state, task).length > 0 ? 'only-there' : 'none', stuck: false };
   const newest = newestBackup(state.dataSets.get(dataSetOf(name, slot.slot)));

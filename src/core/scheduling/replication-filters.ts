@@ -12,6 +12,6 @@ export const REPLICATION_FILTERS: readonly Filter[] = [
     passes: (r, { candidate }) => r.request.inSync?.nodes.includes(candidate.id) ?? true,
     reason: (r) => `has no in-sync copy of its volumes, which are on ${r.request.inSync?.names}`,
     summary: (r, one) =>
-      `${one ? 'has' : 'have'} no in-sync copy of its volumes, which are on ${r.request.inSync?.names}`,
+      `${one ? 'lacks' : 'lack'} an in-sync copy of its volumes, which are on ${r.request.inSync?.names}`,
   },
 ];

@@ -90,7 +90,7 @@ export function createReplicationService(
     },
     preStart: async (replica) => (replica.spec.replication === undefined ? replica : withRoot(replica)),
     withActiveRoot: (owner) => (recordOf(owner)?.active === undefined ? owner : withRoot(owner)),
-    statuses: () => volumes.link?.mounts.map(({ status }) => status) ?? [],
+    statuses: () => volumes.link?.statuses() ?? [],
     statusesOn: async (nodes) => (await running()).statusesOn(nodes),
     routes: (app, api) => {
       convertRoutes(app, api);

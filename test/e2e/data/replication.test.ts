@@ -2,7 +2,7 @@ import { closeSync, openSync, readFileSync, readSync, writeFileSync, writeSync }
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { until } from '../../../src/chaos/scenario/until.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -30,6 +30,15 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     await db.inSync();
     await db.survives(() => cluster.killAgent(primary));
     await cluster.fleet.untilAlive(3);
+  });
+
+  test('says so while the volume server of the primary hangs', async () => {
+    const pid = volumeServerPid(cluster, (await db.inSync()).primary);
+    await db.survives(async () => {
+      kill(pid, 'SIGSTOP');
+      await until('it is reported', WAIT_MS, async () => (await db.replication())?.error?.includes('does not answer'));
+      kill(pid, 'SIGCONT');
+    });
   });
 
   test('drops a replica that hangs, and fills a spare machine', async () => {
@@ -63,8 +72,10 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     }
   });
 
-  test('moves to a machine that has no copy', async () => {
+  test('moves to a machine that has no copy, although another program has a file open', async () => {
     const { primary, replica } = await db.inSync();
+    const fd = openSync(join(dataOn(primary), 'numbers'), 'r');
+    onTestFinished(() => closeSync(fd));
     const spare = 6 - primary - replica;
     await db.cli('migrate', 'db', '--to', `node${spare}`);
     await db.counts();

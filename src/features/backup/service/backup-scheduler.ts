@@ -64,8 +64,8 @@ export interface LastCapture {
   readonly backup: BackupRecord;
   /** The backup has everything written before this. Later than its `at` if the data has not changed since. */
   readonly since: Instant;
-  /** The same object for as long as the replica keeps running. */
-  readonly run: object;
+  /** Aborted when the replica stops. */
+  readonly stopped: AbortSignal;
 }
 
 interface RunningReplica extends Writer {
@@ -80,6 +80,7 @@ interface Entry {
   isRunning: boolean;
   status: LastBackup;
   capture?: LastCapture;
+  readonly removed: AbortController;
   needsRescan?: boolean;
   dueAt: MonoMs;
 }
@@ -124,10 +125,15 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     return found;
   }
 
+  function remove(set: DataSetId): void {
+    entries.get(set)?.removed.abort();
+    entries.delete(set);
+  }
+
   function replicasChanged(): void {
     reportImageVolumes();
     const now = presentReplicas();
-    for (const set of entries.keys()) if (!now.has(set)) entries.delete(set);
+    for (const set of entries.keys()) if (!now.has(set)) remove(set);
     for (const [set, { of, isRunning }] of now) {
       const known = entries.get(set);
       if (known?.of.replicaId === of.replicaId && sameGeneration(known.of.replica.generation, of.replica.generation)) {
@@ -140,7 +146,8 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       }
       const firstMs = peer.state().dataSets.has(set) ? BACKUP_AFTER_START_MS : FIRST_BACKUP_MS;
       const dueAt = (clock.mono() + Math.min(firstMs, of.policy.everyMs)) as MonoMs;
-      entries.set(set, { of, isRunning, dueAt, status: { at: null, error: '' } });
+      remove(set);
+      entries.set(set, { of, isRunning, dueAt, removed: new AbortController(), status: { at: null, error: '' } });
     }
     arm();
   }
@@ -187,7 +194,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
           if (entry.status.error !== error) log.warn({ set: of.set }, error);
         }
         entry.status = { at, error };
-        entry.capture = { backup, since, run: entry };
+        entry.capture = { backup, since, stopped: entry.removed.signal };
         if (rescan) entry.needsRescan = false;
         reporter?.backedUp(of.replica, backup, begunAt, false);
         return backup;
@@ -232,7 +239,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     for (const [set, entry] of entries) {
       if (entry.of.replicaId !== replicaId) continue;
       stopping.set(replicaId, entry.of);
-      entries.delete(set);
+      remove(set);
       inProgress.get(set)?.cancel.abort();
       await inProgress.get(set)?.done.catch(() => {});
     }

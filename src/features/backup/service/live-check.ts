@@ -58,14 +58,19 @@ export async function checkLive(
     contentShare: inBackground ? BACKGROUND_BYTES / Math.max(BACKGROUND_BYTES, backup.sizeBytes) : 1,
     ...(inBackground && { bytesPerSecond: BACKGROUND_BYTES_PER_SECOND }),
   };
-  const check: LiveCheck = await ctx.blobs.withRefetch(backup.root, signal, async () => {
-    await ctx.blobs.get(backup, signal);
-    const found = await ctx.trees.compareLive(request, signal);
-    return { ...found, root: backup.root, at: clock.wall(), by: peer.self };
-  });
-  // A restore may have replaced the volume.
-  if (scheduler.lastCapture(set)?.run !== capture.run)
-    throw new TaskOrgError('busy', 'the replica stopped during the comparison', { retryable: true });
+  // After a stop, a restore may replace the volume, and open files would keep a replicated one from being unmounted.
+  const whileRunning = AbortSignal.any([signal, capture.stopped]);
+  const requireRunning = (): void => {
+    if (capture.stopped.aborted)
+      throw new TaskOrgError('busy', 'the replica stopped during the comparison', { retryable: true });
+  };
+  const check: LiveCheck = await ctx.blobs
+    .withRefetch(backup.root, whileRunning, async () => {
+      await ctx.blobs.get(backup, whileRunning);
+      const found = await ctx.trees.compareLive(request, whileRunning);
+      return { ...found, root: backup.root, at: clock.wall(), by: peer.self };
+    })
+    .finally(requireRunning);
 
   const failure = checkFailure(check);
   if (failure !== '') log.error({ set, root: check.root, failure }, 'a backup differs from its volume');

@@ -21,7 +21,7 @@ import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
 import { requireNotBranch } from './final-backup.ts';
 import { partsOf, partsToBackUp, withRemovedVolumes } from './image-parts.ts';
-import { isInUse, isSavedHere, removeData } from './orphaned-data.ts';
+import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts';
 import { prefetchData, type RestoreOutcome, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
@@ -57,7 +57,7 @@ export interface VolumeData {
   removeDirectories(set: DataSetId, signal: AbortSignal): Promise<void>;
   /** The directory for the image volumes of the members of a running owner, if its data has one or is replicated. */
   memberRoot(set: DataSetId, signal: AbortSignal): Promise<string | undefined>;
-  /** Keeps what an abandoned copy holds as a branch, unless a backup has all of it. */
+  /** Keeps what an abandoned copy holds as a branch, unless a backup has all of it or an operator has removed the data. */
   saveAsBranch(set: DataSetId, root: string, signal: AbortSignal): Promise<void>;
 }
 
@@ -201,7 +201,7 @@ export function createVolumeData(
     saveAsBranch: async (set, root, signal) => {
       const volume = inVolume(ctx, root);
       const stamp = await volume.local.stamp(set);
-      if (stamp === undefined || stamp.partial) return;
+      if (stamp === undefined || stamp.partial || wasRemoved(ctx, stamp)) return;
       if (isSavedHere(ctx, stamp) || (stamp.settled && stamp.recorded && stamp.parent === stamp.root)) return;
       // Under the slot's current generation it would become the newest backup.
       const slot = ownerOf(ctx.peer.state(), set)?.slot;

@@ -1,11 +1,11 @@
 import { type Command, Option } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import { REPLICATED_BACKUP_EVERY_MS } from '../../../model/task-replication.ts';
+import { REPLICATED_BACKUP_EVERY_MS, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { SlotView, TaskView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, whole } from '../../../terminal/command.ts';
-import { note, print, printWarnings } from '../../../terminal/output.ts';
+import { bytes, note, print, printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import {
   addReplicationOptions,
@@ -17,6 +17,7 @@ import type { ConvertView } from '../routes/convert.ts';
 
 const POLL_MS = 200;
 const PROGRESS_EVERY_MS = 10_000;
+const GROWTH_MS = 30_000;
 
 export interface ConvertOptions extends ReplicationOptions {
   readonly to: 'sync' | 'none';
@@ -67,6 +68,25 @@ export async function convert(client: ApiClient, named: string, options: Convert
   const slots = await waitUntilReady(client, result, timeoutMs);
   print(`${name} ${action === 'convert' ? 'was restarted and ' : ''}is ${setting}`);
   for (const slot of slots) if (slot.replication) print(`${name}.${slot.slot}: ${describe(slot)}`);
+  if (action === 'adjust' && options.replicationSize !== undefined) await reportSize(client, result);
+}
+
+/** Waits until each volume has grown, or says why it has not. */
+async function reportSize(client: ApiClient, { id, name, replication }: ConvertView): Promise<void> {
+  const wanted = (replication?.sizeBytes ?? 0) - SIZE_SLACK_BYTES;
+  for (const poll = new Poll(POLL_MS, GROWTH_MS); ; await poll.pause()) {
+    const { slots } = await client.get<TaskView>(`/v1/tasks/${id}`);
+    const sizes = slots.map(({ slot, replication: seen }) => ({
+      slot,
+      size: seen?.sizeBytes ?? 0,
+      error: seen?.error,
+    }));
+    if (!poll.isOverdue && sizes.some(({ size, error }) => size < wanted && !error)) continue;
+    for (const { slot, size, error } of sizes)
+      if (size >= wanted) print(`${name}.${slot}: its size is ${bytes(size)}`);
+      else printWarnings([`${name}.${slot}: ${error || 'it has not grown yet; see task-org volume ls'}`]);
+    return;
+  }
 }
 
 /** Fills the new form of the data while the task runs, so that the restart only has to bring it up to date. */

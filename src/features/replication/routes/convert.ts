@@ -1,7 +1,9 @@
 import type { FastifyInstance } from 'fastify';
 import { type Static, Type } from 'typebox';
+import { dataSetsOf } from '../../../core/state/apply-data.ts';
 import { groupOwner } from '../../../core/state/groups.ts';
 import { sameValue } from '../../../core/state/stable.ts';
+import { newestBackup } from '../../../model/backups.ts';
 import { type FieldIssue, TaskOrgError } from '../../../model/errors.ts';
 import { checkValue } from '../../../model/schema-check.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
@@ -54,6 +56,11 @@ export function convertRoutes(app: FastifyInstance, ctx: ApiContext): void {
         await commitAndApply(ctx, `replication of ${name}`, { type: 'task.update', ...meta, taskId: id, spec });
       }
       const warnings = replicationWarnings(peer, spec);
+      const leftOut = dataSetsOf(peer.state(), name).reduce((sum, set) => sum + (newestBackup(set)?.leftOut ?? 0), 0);
+      if (converts && leftOut > 0)
+        warnings.push(
+          `the data is carried over through a backup, which leaves out ${leftOut} sockets, devices or mount points; task-org backup verify ${name} names them`,
+        );
       if (action === 'adjust' && sizeOf(spec) < sizeOf(before))
         warnings.push('an existing file system never shrinks; to apply a lower size, convert to none and back');
       return { id, name, action, ...(replication && { replication }), machines: replicationMachines(peer), warnings };

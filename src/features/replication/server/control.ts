@@ -71,7 +71,7 @@ export interface ServerCalls {
   /** Resolves when the volume is mounted and every member has been compared or dropped. */
   open(request: OpenRequest): Promise<void>;
   update(request: { readonly set: DataSetId; readonly term: number } & MountSettings): Promise<void>;
-  /** With `force`, whatever still uses the volume gets I/O errors. Without it, this rejects if the volume is in use. */
+  /** Whatever still uses the volume gets I/O errors. With `force` it is not flushed first. */
   close(request: { readonly mountId: string; readonly force: boolean }): Promise<void>;
   /** Resolves when everything written to the file system so far is on every member. */
   flush(request: { readonly set: DataSetId }): Promise<void>;

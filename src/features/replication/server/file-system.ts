@@ -2,7 +2,7 @@ import { execFile, spawn } from 'node:child_process';
 import { readFileSync, statfsSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
-import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES } from '../../../model/task-replication.ts';
+import { MAX_VOLUME_BYTES, MIN_VOLUME_BYTES, SIZE_SLACK_BYTES } from '../../../model/task-replication.ts';
 import { hasCapability, SYSTEM_PATH } from '../requirements.ts';
 
 // The loop device and the ext4 file system on it. Everything that waits for the device runs in a child process: a thread that
@@ -66,8 +66,7 @@ export function wantedBytes(limit: number | null, dataDir: string): number {
 
 /** A raised limit applies at once. Otherwise a volume that has moved to a larger disk grows when it is half full. */
 export function shouldGrow({ sizeBytes, usedBytes }: Usage, limit: number | null, wanted: number): boolean {
-  // The last block group is left out if it would be too small.
-  return wanted - sizeBytes > 16 * 1024 ** 2 && (limit !== null || usedBytes > sizeBytes / 2);
+  return wanted - sizeBytes > SIZE_SLACK_BYTES && (limit !== null || usedBytes > sizeBytes / 2);
 }
 
 export const canGrowMounted = (): boolean => hasCapability(CAP_SYS_RESOURCE);

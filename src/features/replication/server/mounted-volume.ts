@@ -27,8 +27,8 @@ import { stalledMs, statusOf } from './status.ts';
 
 // One mount of a volume on its primary, from the first checkpoint to the last. It can outlive a server, and then spans several terms.
 
-/** How long an unmount is retried: the engine removes a container's mounts a moment after its end. */
-const BUSY_MS = 3000;
+/** How long an unmount is retried. */
+const BUSY_MS = 1000;
 const BUSY_RETRY_MS = 50;
 const LAST_CHECKPOINT_MS = 3000;
 const GROW_RETRY_MS = 60_000;
@@ -297,42 +297,34 @@ export class MountedVolume {
     };
   }
 
-  /** Unmounts, and takes a checkpoint so that the next primary has nothing to compare. Rejects if the volume is in use. */
+  /** Flushes, unmounts, and takes a checkpoint so that the next primary has nothing to compare. No replica may be using it. */
   async close(): Promise<void> {
     if (this.phase !== 'mounted') return await this.abort();
     const { signal } = this.#aborted;
     this.phase = 'closing';
     this.#deps.onChange();
     try {
-      // A mount elsewhere, such as a container's, would keep the unmount from writing anything.
-      await unlessAborted(
-        ext4.flush(this.dir).then(() => this.#unmount()),
-        signal,
-      );
+      if (!(await unlessAborted(this.#unmount(signal), signal))) return;
+      const checkpoint = this.#released.promise.then(() => this.runner?.checkpoint());
+      await Promise.race([checkpoint, delay(LAST_CHECKPOINT_MS, undefined, { signal })]);
     } catch (error) {
-      if (signal.aborted) return await this.abort();
-      this.phase = 'mounted';
-      this.#deps.onChange();
-      throw error;
+      this.#log('warn', { error: String(error) }, 'a replicated volume was not closed cleanly');
+    } finally {
+      await this.abort();
     }
-    const checkpoint = this.#released.promise.then(() => this.runner?.checkpoint());
-    await Promise.race([checkpoint, delay(LAST_CHECKPOINT_MS, undefined, { signal }).catch(() => {})]);
-    await this.abort();
   }
 
-  async #unmount(): Promise<void> {
-    for (
-      const until = performance.now() + BUSY_MS;
-      ;
-      await delay(BUSY_RETRY_MS, undefined, { signal: this.#aborted.signal })
-    )
-      try {
-        await ext4.unmount(this.dir, false);
-        return;
-      } catch (error) {
-        if (!this.#isMounted()) return;
-        if (performance.now() > until) throw error;
-      }
+  /** False if it stays busy. Something like an operator's shell must not keep a task from moving, so it is then only flushed. */
+  async #unmount(signal: AbortSignal): Promise<boolean> {
+    // A mount elsewhere, such as a container's, would keep the unmount from writing anything.
+    await ext4.flush(this.dir);
+    for (const until = performance.now() + BUSY_MS; performance.now() < until; ) {
+      await ext4.unmount(this.dir, false).catch(() => delay(BUSY_RETRY_MS, undefined, { signal }));
+      if (!this.#isMounted()) return true;
+    }
+    this.#log('warn', {}, 'another program has files of a replicated volume open; it is unmounted by force');
+    await ext4.flush(this.dir);
+    return false;
   }
 
   #isMounted = (): boolean => ext4.mountsBelow(mountsDir(this.#deps.dataDir)).has(this.dir);

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { activeVolume, discardedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import type { DataSetId } from '../../../model/backups.ts';
+import type { TaskOrgError } from '../../../model/errors.ts';
 import { DEFAULT_REPLICATION } from '../../../model/task-replication.ts';
 import { DATA_NAME } from '../server/control.ts';
 import { copyDir, listCopies, readHeader } from '../server/copy-layout.ts';
@@ -40,8 +41,8 @@ export class Leftovers {
         if (await this.#mayDelete(id, set)) await link.call('remove', { id });
         this.problems.delete(id);
       } catch (error) {
-        const { message, retryable } = error as Error & { retryable?: boolean };
-        if (retryable) continue;
+        const { message, retryable, code } = error as Partial<TaskOrgError> & Error;
+        if (retryable && code !== 'not_found') continue;
         log.warn({ set, id, error: message }, 'an abandoned copy of a replicated volume is kept');
         this.problems.set(
           id,
@@ -78,8 +79,6 @@ export class Leftovers {
     const dir = copyDir(dataDir, id);
     // It never had all blocks, so it is no file system.
     if (((await readHeader(dir))?.checkpoint ?? 0) === 0) return true;
-    if (!state.dataSets.has(set) && ownerOf(state, set) === undefined)
-      throw new Error('the cluster has no such task; delete the directory if it is not needed');
     await this.#saveAsBranch(set, await realpath(dir));
     return true;
   }

@@ -1,3 +1,4 @@
+import { termsOf } from '../../../core/lease/terms.ts';
 import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
 import { ownerOf } from '../../../core/state/apply-data.ts';
 import { membersOf } from '../../../core/state/groups.ts';
@@ -20,6 +21,7 @@ const DEFAULT_GRACE_MS = 10_000;
 interface Tracked {
   /** The tasks that use the mount, and their longest stop grace. Remembered, because their records may be removed first. */
   readonly users: Set<TaskId>;
+  readonly runtimes: Set<'docker' | 'process'>;
   graceMs: number;
   unwantedSince: number | undefined;
   diskErrorSince: number | undefined;
@@ -49,6 +51,7 @@ export class MountReconciler {
   #track({ set, mountId }: MountView): Tracked {
     const fresh = {
       users: new Set<TaskId>(),
+      runtimes: new Set<'docker' | 'process'>(),
       graceMs: DEFAULT_GRACE_MS,
       unwantedSince: undefined,
       diskErrorSince: undefined,
@@ -60,7 +63,10 @@ export class MountReconciler {
     const state = this.#ctx.driver.peer.state();
     const owner = ownerOf(state, set)?.task;
     const tasks = owner === undefined ? [] : [owner, ...membersOf(state, owner.spec.name)];
-    for (const { id } of tasks) tracked.users.add(id);
+    for (const { id, spec } of tasks) {
+      tracked.users.add(id);
+      tracked.runtimes.add(spec.runtime);
+    }
     if (tasks.length > 0) tracked.graceMs = Math.max(...tasks.map(({ spec }) => spec.stopGraceMs));
     return tracked;
   }
@@ -135,13 +141,21 @@ export class MountReconciler {
   }
 
   /** A replica is present until its last backup has been taken. */
-  #isInUse({ set }: MountView, volume: VolumeRecord | undefined, { users }: Tracked): boolean {
-    const { driver, starting } = this.#ctx;
+  #isInUse(
+    { set }: MountView,
+    volume: VolumeRecord | undefined,
+    { users, runtimes, unwantedSince = 0, graceMs }: Tracked,
+  ): boolean {
+    const { driver, starting, clock } = this.#ctx;
     if (starting.has(set)) return true;
     // It was being filled, so no replica has used it.
     if (volume !== undefined && volume.active === undefined) return false;
     const { slot } = partsOfDataSet(set);
-    const { tasks } = driver.peer.state();
+    const { tasks, cluster } = driver.peer.state();
+    // A runtime that has not answered may run a replica that this agent has not seen, until that is fenced.
+    const answering = driver.peer.facts().get(driver.peer.self)?.runtimes ?? [];
+    const mayHideOne = runtimes.size === 0 || [...runtimes].some((kind) => !answering.includes(kind));
+    if (mayHideOne && clock.mono() < unwantedSince + graceMs + 2 * termsOf(cluster).leaseMs) return true;
     const isUser = (id: TaskId, number: number): boolean =>
       // After a restart of the agent, a replica whose task has been removed could be anybody's.
       tasks.has(id)

@@ -64,7 +64,7 @@ export const METHODS = {
     },
   ),
   'volumes.status': method(Nothing, Type.Array(VolumeStatus, { maxItems: LIMITS.dataSets }), 1000, async ({ link }) =>
-    link.isSettled ? link.mounts.map(({ status }) => status) : [],
+    link.statuses(),
   ),
   'volumes.scrub': method(
     Type.Object({ set: SetSchema }, CLOSED),

@@ -8,6 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { VERSION } from '../../../model/version.ts';
+import type { VolumeStatus } from '../../../model/volume-status.ts';
 import type { Log } from '../../../ports/log.ts';
 import { Channel } from '../server/channel.ts';
 import { type AgentCalls, controlSocket, type MountView, mountsDir, type ServerCalls } from '../server/control.ts';
@@ -15,7 +16,8 @@ import { type AgentCalls, controlSocket, type MountView, mountsDir, type ServerC
 const POLL_MS = 10;
 /** A server that does not answer for this long is replaced. Its thread may wait for a slow disk. */
 const ANSWER_MS = 15_000;
-const WATCHDOG_MS = 10_000;
+const WATCHDOG_MS = 3000;
+const STALL_MS = 1000;
 const RESTART_PAUSE_MS = 500;
 const PROGRAM = fileURLToPath(
   new URL(import.meta.url.endsWith('.ts') ? '../server/main.ts' : './volume-server.js', import.meta.url),
@@ -36,6 +38,8 @@ export class ServerLink {
   #build: string | undefined;
   #connected: { readonly socket: Socket; readonly channel: Channel<ServerCalls> } | undefined;
   #starting: Promise<Channel<ServerCalls>> | undefined;
+  /** When the watchdog asked the question that is still open. */
+  #askedAt: number | undefined;
   #isClosed = false;
 
   constructor(dataDir: string, log: Log) {
@@ -46,6 +50,13 @@ export class ServerLink {
   /** False while `mounts` may be out of date. */
   get isSettled(): boolean {
     return this.#starting === undefined && (this.#connected !== undefined || this.mounts.length === 0);
+  }
+
+  /** A server that hangs or is being restarted serves no write, whatever it reported last. */
+  statuses(): VolumeStatus[] {
+    const silentMs = Math.round(performance.now() - (this.#askedAt ?? Number.POSITIVE_INFINITY));
+    const silence = silentMs >= STALL_MS && { stalledMs: silentMs, error: 'its volume server does not answer' };
+    return this.mounts.map(({ status }) => ({ ...status, ...silence }));
   }
 
   /** Takes over a running server, or starts one if an earlier one may have left mounts. */
@@ -128,11 +139,18 @@ export class ServerLink {
       socket.destroy();
       return 'outdated';
     }
-    const watchdog = setInterval(async () => (await hello(ANSWER_MS)) ?? socket.destroy(), WATCHDOG_MS).unref();
+    this.#askedAt = undefined;
+    const watchdog = setInterval(async () => {
+      if (this.#askedAt !== undefined) return;
+      this.#askedAt = performance.now();
+      if ((await hello(ANSWER_MS)) === undefined) socket.destroy();
+      else this.#askedAt = undefined;
+    }, WATCHDOG_MS).unref();
     this.#connected = { socket, channel };
     socket.once('close', () => {
       clearInterval(watchdog);
       this.#connected = undefined;
+      this.#askedAt ??= performance.now();
       if (this.#isClosed || this.mounts.length === 0) return;
       this.#log.warn({}, 'the volume server is not running; restarting it');
       void this.#keepRunning(Number.POSITIVE_INFINITY);

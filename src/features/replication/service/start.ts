@@ -2,7 +2,6 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { activeVolume, choiceOf } from '../../../core/state/replicated-volumes.ts';
 import type { DesiredReplica } from '../../../core/reconcile/types.ts';
 import { type DataSetId, dataSetOf } from '../../../model/backups.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import { activateVolume, retireVolume } from '../core/commands.ts';
@@ -31,7 +30,9 @@ export async function prepareVolume(ctx: ReplicationContext, start: Start): Prom
   const inVolume = { ...start, root: dataRootOf(ctx.dataDir, set) };
   const isActive = activeVolume(driver.peer.state(), set) !== undefined;
   const timer = setTimeout(
-    () => mounter.mountOf(set)?.phase === 'opening' && start.onProgress('waiting for the other copies of its volumes'),
+    () =>
+      mounter.mountOf(set)?.phase === 'opening' &&
+      start.onProgress('mounting its replicated volume, which waits for the other copies'),
     PROGRESS_MS,
   );
   try {
@@ -46,6 +47,7 @@ export async function prepareVolume(ctx: ReplicationContext, start: Start): Prom
     return true;
   } finally {
     clearTimeout(timer);
+    start.onProgress('');
   }
 }
 
@@ -85,9 +87,7 @@ async function retire(ctx: ReplicationContext, set: DataSetId, isSaved: boolean,
   const volume = ctx.mounter.recordOf(set);
   // The task is only restarted, and its conversion is still being prepared.
   if (volume === undefined || (volume.active === undefined && ctx.prepared.get(set)?.policy !== undefined)) return;
-  await close(ctx, set, signal).catch((cause: Error) => {
-    throw new TaskOrgError('busy', `its replicated volume cannot be unmounted: ${cause.message}`, { retryable: true });
-  });
+  await close(ctx, set, signal);
   await ctx.mounter.commit(
     set,
     retireVolume,
