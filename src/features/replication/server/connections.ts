@@ -2,14 +2,14 @@ import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { connect, createServer, type TLSSocket } from 'node:tls';
-import { splitFrames } from '../../../model/framing.ts';
-import { free } from '../../../storage/chunks/free.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
 import { TLS } from '../../../storage/transfer/wire.ts';
 import type { Grant, Offer } from './control.ts';
 import type { CopyFiles } from './copy-files.ts';
 import { CopyRunner } from './copy-runner.ts';
-import { decodeToCopy, encodeFromCopy, FRAME_LIMITS } from './wire.ts';
+import { FrameStream } from './frame-stream.ts';
+import { decodeToCopy, encodeFromCopy } from './wire.ts';
 
 // Connections from primaries to replicas: TLS 1.3 with a pre-shared key, which the agents exchange for one term of one volume.
 
@@ -17,9 +17,6 @@ const HANDSHAKE_MS = 3000;
 const MAX_CONNECTIONS = 1024;
 /** A primary whose machine has lost power closes nothing. */
 const KEEPALIVE_MS = 30_000;
-
-export const sendFrame = (socket: TLSSocket, frame: Buffer): void =>
-  void socket.write(frame, (error) => error || free(frame));
 
 /** `signal` also ends the established connection. */
 export async function dial({ host, port, key }: Offer, id: string, signal: AbortSignal): Promise<TLSSocket> {
@@ -86,33 +83,29 @@ export class ReplicaListener {
 /** Applies a primary's stream to a copy. Settles when the connection has ended and the files are closed. */
 export async function serveCopy(socket: TLSSocket, files: CopyFiles, term: number): Promise<void> {
   let failure: Error | undefined;
-  let wake = (): void => {};
+  let isGreeted = false;
+  const isReady = (): boolean => copy.state.queue.length === 0 && !socket.writableNeedDrain;
+  const resume = (): void => void (isReady() && stream.resume());
   const copy = new CopyRunner(files, {
-    onReply: (message) => sendFrame(socket, encodeFromCopy(message)),
-    onWritten: ({ data }) => data && free(data),
+    onReply: (message) => stream.send(encodeFromCopy(message)),
     onError: (error) => {
       failure = error;
       socket.destroy();
     },
-    onIdle: () => wake(),
+    onIdle: resume,
   });
-  socket.on('close', () => wake()).on('drain', () => wake());
-  try {
-    let isGreeted = false;
-    for await (const { body } of splitFrames(socket, FRAME_LIMITS)) {
-      const message = decodeToCopy(body);
-      if (message.type === 'hello' ? message.term !== term : !isGreeted) throw new Error('unexpected greeting');
-      isGreeted = true;
-      copy.receive(message);
-      while ((copy.state.queue.length > 0 || socket.writableNeedDrain) && !socket.destroyed)
-        await new Promise<void>((resolve) => (wake = resolve));
-      if (socket.destroyed) break;
-    }
-  } catch (error) {
-    if ((error as { code?: string }).code === 'invalid_input') failure ??= error as Error;
-  } finally {
-    socket.destroy();
-    await copy.close();
-  }
+  const stream: FrameStream = new FrameStream(socket, (body) => {
+    const message = decodeToCopy(body);
+    if (message.type === 'hello' ? message.term !== term : !isGreeted)
+      throw new TaskOrgError('invalid_input', 'unexpected greeting');
+    isGreeted = true;
+    copy.receive(message);
+    return isReady();
+  });
+  socket.on('drain', resume).on('error', (error) => {
+    if (error instanceof TaskOrgError) failure ??= error;
+  });
+  if (!socket.destroyed) await new Promise((resolve) => socket.once('close', resolve));
+  await copy.close();
   if (failure !== undefined) throw failure;
 }

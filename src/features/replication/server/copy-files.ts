@@ -2,6 +2,7 @@ import { hash, randomUUID } from 'node:crypto';
 import {
   closeSync,
   fdatasync,
+  fdatasyncSync,
   fstatSync,
   openSync,
   read,
@@ -31,6 +32,9 @@ const CACHE_BYTES = 32 * 1024 ** 2;
 const RESERVE_BYTES = 256 * 1024 ** 2;
 const RESERVE_SHARE = 0.05;
 const SPACE_CHECK_BYTES = 4 * 1024 ** 2;
+
+/** A sync of at most this much is done on the event loop while syncs take less than this, because a thread would add as much again. */
+const QUICK_SYNC = { bytes: 256 * 1024, ms: 1 };
 
 const ZEROS = Buffer.alloc(pieceBytes);
 const CRC_OF_ZEROS = crc32(ZEROS.subarray(0, BLOCK_BYTES));
@@ -62,6 +66,9 @@ export class CopyFiles {
   readonly #fd: Record<(typeof COPY_FILES)[number], number>;
   #headerSlot: number;
   #cachedBytes = 0;
+  #unsyncedBytes = 0;
+  /** A moving average over small syncs. */
+  #syncMs = QUICK_SYNC.ms;
   #uncheckedBytes = SPACE_CHECK_BYTES;
 
   private constructor(dir: string) {
@@ -118,6 +125,7 @@ export class CopyFiles {
       this.#requireSpace(offset, length);
       writeAll(this.#fd.image, data, offset);
       this.#cachedBytes += length;
+      this.#unsyncedBytes += length;
     }
     if (given !== undefined) {
       writeAll(this.#fd.checksums, given, first * CHECKSUM_BYTES);
@@ -238,15 +246,33 @@ export class CopyFiles {
 
   /** An open file still takes writes after it has been deleted, and loses them when it is closed. */
   requireLinked(): void {
-    for (const fd of [this.#fd.image, this.#fd.header])
-      if (fstatSync(fd).nlink === 0) throw new Error(`${this.#dir} has been deleted`);
+    if (fstatSync(this.#fd.image).nlink === 0) throw new Error(`${this.#dir} has been deleted`);
+  }
+
+  #beginSync(): () => void {
+    const [begun, isSmall] = [performance.now(), this.#unsyncedBytes <= QUICK_SYNC.bytes];
+    this.#unsyncedBytes = 0;
+    return () => {
+      if (isSmall) this.#syncMs += (performance.now() - begun - this.#syncMs) / 16;
+      this.requireLinked();
+      if (this.#cachedBytes >= CACHE_BYTES) this.#dropCache();
+    };
+  }
+
+  /** Like `sync` without a header. False if it is not expected to be quick, and was not done. */
+  syncIfQuick(): boolean {
+    if (this.#unsyncedBytes > QUICK_SYNC.bytes || this.#syncMs >= QUICK_SYNC.ms) return false;
+    const finish = this.#beginSync();
+    fdatasyncSync(this.#fd.image);
+    finish();
+    return true;
   }
 
   /** After a failure, nothing is known about earlier writes until the copy is opened again. */
   async sync(header: CopyHeader | undefined): Promise<void> {
+    const finish = this.#beginSync();
     await sync(this.#fd.image);
-    this.requireLinked();
-    if (this.#cachedBytes >= CACHE_BYTES) this.#dropCache();
+    finish();
     if (header === undefined) return;
     await sync(this.#fd.checksums);
     this.#headerSlot = 1 - this.#headerSlot;

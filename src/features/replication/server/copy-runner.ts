@@ -1,6 +1,6 @@
 import { assertNever } from '../../../model/ids.ts';
 import { type CopyEffect, type CopyEvent, type CopyState, createCopy, stepCopy } from '../core/copy.ts';
-import { type FromCopy, GEOMETRY, type ToCopy, type Write } from '../core/messages.ts';
+import { type FromCopy, GEOMETRY, type ToCopy } from '../core/messages.ts';
 import type { CopyFiles } from './copy-files.ts';
 
 const RETRY_MS = 250;
@@ -10,7 +10,7 @@ const CHECK_MS = 10_000;
 export interface CopyHandlers {
   /** The message's data is valid during the call only. */
   onReply(message: FromCopy): void;
-  onWritten(write: Write): void;
+  onWritten?(): void;
   /** `isRetried`: the operation is repeated until it succeeds. Otherwise the copy does nothing more. */
   onError(error: Error, isRetried: boolean): void;
   /** All messages so far have been applied. */
@@ -100,13 +100,14 @@ export class CopyRunner {
       case 'write':
         files.write(effect.write);
         this.#post({ type: 'written' });
-        this.#handlers.onWritten(effect.write);
+        this.#handlers.onWritten?.();
         break;
       case 'save-stamps':
         later(files.saveStamps(effect.stamps), { type: 'stamps-saved', stamps: effect.stamps });
         break;
       case 'sync':
-        later(files.sync(effect.header), { type: 'synced' });
+        if (effect.header === undefined && files.syncIfQuick()) this.#post({ type: 'synced' });
+        else later(files.sync(effect.header), { type: 'synced' });
         break;
       case 'reply-digest':
         this.#handlers.onReply({ type: 'digest', piece: effect.piece, ...files.digest(effect.piece) });

@@ -1,5 +1,4 @@
-import type { TLSSocket } from 'node:tls';
-import { splitFrames } from '../../../model/framing.ts';
+import { once } from 'node:events';
 import { assertNever, type NodeId } from '../../../model/ids.ts';
 import { type Digest, type FromCopy, GEOMETRY, type ToCopy, type Write } from '../core/messages.ts';
 import {
@@ -10,11 +9,12 @@ import {
   type Proposal,
 } from '../core/primary-state.ts';
 import { createPrimary, nextTick, stepPrimary } from '../core/primary.ts';
-import { dial, sendFrame } from './connections.ts';
+import { dial } from './connections.ts';
 import type { Offer, OpenRequest } from './control.ts';
 import { type CopyFiles, hashOf } from './copy-files.ts';
 import { CopyRunner } from './copy-runner.ts';
-import { decodeFromCopy, encodeToCopy, FRAME_LIMITS } from './wire.ts';
+import { FrameStream } from './frame-stream.ts';
+import { decodeFromCopy, encodeToCopy } from './wire.ts';
 
 declare const TEST_BUILD: boolean | undefined;
 /** Lets the power-cut campaign show that it can fail. Released builds do not contain it. */
@@ -34,7 +34,7 @@ export interface PrimaryHandlers {
 
 interface Connection {
   readonly end: AbortController;
-  socket: TLSSocket | undefined;
+  stream: FrameStream | undefined;
   /** Of the pieces whose data has been requested. */
   readonly digests: Map<number, Digest>;
 }
@@ -195,11 +195,11 @@ export class PrimaryRunner {
   }
 
   #send(node: NodeId, message: ToCopy): void {
-    const socket = this.#connections.get(node)?.socket;
-    if (socket === undefined) return;
+    const stream = this.#connections.get(node)?.stream;
+    if (stream === undefined) return;
     const frame = encodeToCopy(message);
-    if (ACKNOWLEDGES_EARLY) setTimeout(() => sendFrame(socket, frame), EARLY_ACK_DELAY_MS);
-    else sendFrame(socket, frame);
+    if (ACKNOWLEDGES_EARLY) setTimeout(() => stream.send(frame), EARLY_ACK_DELAY_MS);
+    else stream.send(frame, message.type === 'write');
   }
 
   #sendPiece({ node, piece, period }: Extract<PrimaryEffect, { type: 'send-piece' }>): void {
@@ -216,7 +216,7 @@ export class PrimaryRunner {
     const connection = this.#connections.get(node);
     this.#connections.delete(node);
     connection?.end.abort();
-    if (connection?.socket !== undefined) this.#handlers.onLinkDown(node, error);
+    if (connection?.stream !== undefined) this.#handlers.onLinkDown(node, error);
   }
 
   #fail(node: NodeId, error: string): void {
@@ -225,7 +225,7 @@ export class PrimaryRunner {
   }
 
   async #connect(node: NodeId): Promise<void> {
-    const connection: Connection = { end: new AbortController(), socket: undefined, digests: new Map() };
+    const connection: Connection = { end: new AbortController(), stream: undefined, digests: new Map() };
     const { signal } = connection.end;
     this.#connections.set(node, connection);
     let error = 'it closed the connection';
@@ -234,16 +234,17 @@ export class PrimaryRunner {
       this.#offers.delete(node);
       const offer = known ?? (await this.#handlers.offer(node));
       signal.throwIfAborted();
-      connection.socket = await dial(offer, this.#id, signal);
+      const socket = await dial(offer, this.#id, signal);
       signal.throwIfAborted();
-      this.post({ type: 'connected', node });
-      for await (const { body } of splitFrames(connection.socket, FRAME_LIMITS)) {
-        signal.throwIfAborted();
+      connection.stream = new FrameStream(socket, (body) => {
         const message = decodeFromCopy(body);
         // After a failure the agent on the other side is asked again, and tells why.
         if (known === undefined && message.type === 'flushed') this.#offers.set(node, offer);
         this.#onReply(node, connection, message);
-      }
+        return true;
+      });
+      this.post({ type: 'connected', node });
+      if (!socket.destroyed) await once(socket, 'close');
     } catch (cause) {
       error = (cause as Error).message;
     }

@@ -7,7 +7,7 @@ import { type ExtentStamp, type FromCopy, GEOMETRY, type ToCopy } from '../core/
 // payload. A list of stamps is pairs of such numbers.
 
 export const WIRE_VERSION = 1;
-const LENGTH_BYTES = 4;
+export const LENGTH_BYTES = 4;
 const HEAD_BYTES = 25;
 const STAMP_BYTES = 16;
 const MAX_EXTENTS = MAX_VOLUME_BYTES / GEOMETRY.extentBytes;
@@ -15,7 +15,7 @@ export const MAX_WRITE_BYTES = 1024 ** 2;
 /** 4 bytes for each block of 4 KiB. */
 const PIECE_CHECKSUM_BYTES = GEOMETRY.pieceBytes / 1024;
 const MAX_HASH_BYTES = 64;
-export const FRAME_LIMITS = { prefixBytes: 0, maxBodyBytes: HEAD_BYTES + MAX_EXTENTS * STAMP_BYTES } as const;
+export const MAX_BODY_BYTES = HEAD_BYTES + MAX_EXTENTS * STAMP_BYTES;
 
 const TO_COPY = { hello: 1, stamps: 2, write: 3, discard: 4, flush: 5, digest: 6, read: 7, piece: 8 } as const;
 const FROM_COPY = { state: 65, flushed: 66, digest: 67, data: 68 } as const;

@@ -1,0 +1,107 @@
+import type { Duplex } from 'node:stream';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { free } from '../../../storage/chunks/free.ts';
+import { LENGTH_BYTES, MAX_BODY_BYTES, MAX_WRITE_BYTES } from './wire.ts';
+
+// Frames on a socket. Unlike `splitFrames` it uses no promises and reuses its buffer, because every fsync waits for it twice.
+
+const FIRST_BUFFER_BYTES = 32 * 1024;
+/** Small writes wait this long, and up to this size, for the flush that usually follows, so that both travel in one packet. */
+const HOLD_MS = 20;
+const HOLD_BYTES = 64 * 1024;
+
+export class FrameStream {
+  readonly #socket: Duplex;
+  readonly #onFrame: (body: Buffer) => boolean;
+  #buffer = Buffer.alloc(0);
+  /** The bytes in the buffer that have not been delivered. */
+  #start = 0;
+  #end = 0;
+  #isPaused = false;
+  #held: Buffer[] = [];
+  #heldBytes = 0;
+  #timer: NodeJS.Timeout | undefined;
+
+  /**
+   * If `onFrame` returns false, its frame stays valid and no other follows until `resume`. Otherwise the frame is valid during the
+   * call only. If it throws, the socket is destroyed with that error.
+   */
+  constructor(socket: Duplex, onFrame: (body: Buffer) => boolean) {
+    this.#socket = socket;
+    this.#onFrame = onFrame;
+    socket.on('data', (chunk: Buffer) => {
+      this.#append(chunk);
+      this.#deliver();
+    });
+  }
+
+  resume(): void {
+    if (!this.#isPaused) return;
+    this.#isPaused = false;
+    this.#deliver();
+    if (!this.#isPaused) this.#socket.resume();
+  }
+
+  #append(chunk: Buffer): void {
+    const waiting = this.#end - this.#start;
+    if (waiting === 0 && this.#buffer.length > 2 * MAX_WRITE_BYTES) this.#buffer = Buffer.alloc(0);
+    if (waiting === 0 || this.#end + chunk.length > this.#buffer.length) {
+      const needed = waiting + chunk.length;
+      const into =
+        needed <= this.#buffer.length ? this.#buffer : Buffer.allocUnsafeSlow(Math.max(FIRST_BUFFER_BYTES, 2 * needed));
+      if (waiting > 0) this.#buffer.copy(into, 0, this.#start, this.#end);
+      [this.#buffer, this.#start, this.#end] = [into, 0, waiting];
+    }
+    this.#buffer.set(chunk, this.#end);
+    this.#end += chunk.length;
+  }
+
+  #deliver(): void {
+    try {
+      while (this.#end - this.#start >= LENGTH_BYTES && !this.#socket.destroyed) {
+        const length = this.#buffer.readUInt32BE(this.#start);
+        if (length > MAX_BODY_BYTES) throw new TaskOrgError('too_large', 'a replication message exceeds its limit');
+        const from = this.#start + LENGTH_BYTES;
+        if (from + length > this.#end) return;
+        this.#start = from + length;
+        if (this.#onFrame(this.#buffer.subarray(from, from + length))) continue;
+        this.#isPaused = true;
+        this.#socket.pause();
+        return;
+      }
+    } catch (error) {
+      this.#socket.destroy(error as Error);
+    }
+  }
+
+  /** Takes over the frame's memory. */
+  send(frame: Buffer, mayWait = false): void {
+    if (frame.length >= HOLD_BYTES) {
+      this.#sendHeld();
+      this.#write(frame);
+      return;
+    }
+    this.#held.push(frame);
+    this.#heldBytes += frame.length;
+    if (!mayWait || this.#heldBytes >= HOLD_BYTES) this.#sendHeld();
+    else
+      this.#timer ??= setTimeout(() => {
+        this.#timer = undefined;
+        this.#sendHeld();
+      }, HOLD_MS);
+  }
+
+  #sendHeld(): void {
+    const [first, second] = this.#held;
+    if (first === undefined) return;
+    this.#write(second === undefined ? first : Buffer.concat(this.#held));
+    this.#held = [];
+    this.#heldBytes = 0;
+  }
+
+  #write(bytes: Buffer): void {
+    if (this.#socket.destroyed) return;
+    if (bytes.length < HOLD_BYTES) this.#socket.write(bytes);
+    else this.#socket.write(bytes, (error) => error || free(bytes));
+  }
+}
