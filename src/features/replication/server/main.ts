@@ -15,7 +15,7 @@ import {
 } from '../../../adapters/process/process-file.ts';
 import { Channel } from './channel.ts';
 import { type AgentCalls, type ServerCalls, controlSocket, serverPidFile } from './control.ts';
-import { becomeIoFlusher } from './libc.ts';
+import { becomeIoFlusher, trimHeap } from './libc.ts';
 import { VolumeServer } from './volume-server.ts';
 
 // The volume server's program: `volume-server.js DATA-DIR BUILD`. See ../README.md.
@@ -28,6 +28,8 @@ const TICK_MS = 1000;
 const ABANDONED_MS = 30_000;
 /** With nothing to serve, it exits after this time. */
 const IDLE_MS = 60_000;
+/** Memory is released in the first quiet tick after this much CPU time. */
+const RELEASE = { afterMs: 500, quietMs: 20 };
 const WRITEBACK = new URL(
   import.meta.url.endsWith('.ts') ? './writeback-main.ts' : './volume-writeback.js',
   import.meta.url,
@@ -41,6 +43,7 @@ let busyAt = performance.now();
 let reported = '';
 let writeback: ChildProcess | undefined;
 let flushed = '';
+const cpuMs = { atTick: 0, atRelease: 0 };
 
 async function endProcess(name: ProcessName | undefined): Promise<void> {
   if (name === undefined || !killNamed(name)) return;
@@ -97,8 +100,22 @@ function updateWriteback(): void {
   flushed = JSON.stringify(dirs);
 }
 
+/** Bulk writes leave about 50 MB of buffers that are garbage, or free in the C heap. */
+function releaseMemory(): void {
+  const { user, system } = process.cpuUsage();
+  const usedMs = (user + system) / 1000;
+  if (usedMs - cpuMs.atTick < RELEASE.quietMs && usedMs - cpuMs.atRelease > RELEASE.afterMs) {
+    globalThis.gc?.();
+    // Buffers are freed on another thread.
+    setTimeout(trimHeap, TICK_MS / 4);
+    cpuMs.atRelease = usedMs;
+  }
+  cpuMs.atTick = usedMs;
+}
+
 function tick(): void {
   const now = performance.now();
+  releaseMemory();
   report();
   for (const volume of server.mounts()) {
     void volume.growIfDue();

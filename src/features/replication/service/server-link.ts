@@ -96,7 +96,7 @@ export class ServerLink {
   /** The new server ends the old one. */
   async #start(): Promise<Channel<ServerCalls>> {
     if (this.#isClosed) throw new TaskOrgError('busy', 'the peer is shutting down', { retryable: true });
-    const args = ['--max-semi-space-size=4', PROGRAM, this.#dataDir, this.#ownBuild()];
+    const args = ['--max-semi-space-size=4', '--expose-gc', PROGRAM, this.#dataDir, this.#ownBuild()];
     const env = { ...process.env, UV_THREADPOOL_SIZE: '64' };
     const child = spawn(process.execPath, args, { detached: true, stdio: ['ignore', 'ignore', 'pipe'], env });
     let errors = '';
