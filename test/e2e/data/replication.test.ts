@@ -94,6 +94,15 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     await until('the old mount is gone', WAIT_MS, () => cluster.mounts().length === 1);
   });
 
+  test('is unmounted before its machine shuts down', async () => {
+    const { primary, replica } = await db.inSync();
+    db.via = replica;
+    expect(await cluster.attempt(cluster.dataDir(primary), ['--shutdown'])).toMatchObject({ code: 0 });
+    expect(cluster.mounts()).not.toContain(join(cluster.dataDir(primary), 'mounts/db.0'));
+    await db.counts();
+    await cluster.restart(primary);
+  });
+
   test('is converted to a plain volume and back', async () => {
     await db.cli('volume', 'convert', 'db', '--to', 'none');
     await db.counts();

@@ -7,7 +7,7 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 
 // One round of `npm run campaign -- replication`.
 
-describe.skipIf(lacks('lab', 'postgres', 'file:/dev/fuse'))('PostgreSQL on a replicated volume', () => {
+describe.skipIf(lacks('lab', 'postgres', 'volumes'))('PostgreSQL on a replicated volume', () => {
   it('loses no acknowledged commit when its machine loses power', { timeout: 240_000 }, async () => {
     const lines: string[] = [];
     const report = await runReplication({

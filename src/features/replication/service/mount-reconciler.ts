@@ -5,6 +5,7 @@ import { membersOf } from '../../../core/state/groups.ts';
 import { activeVolume, replicatedVolumes, type VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import { type DataSetId, partsOfDataSet } from '../../../model/backups.ts';
 import type { TaskId } from '../../../model/ids.ts';
+import { unlessAborted } from '../../../model/unless-aborted.ts';
 import { assignedTo, markSaved } from '../core/commands.ts';
 import type { MountView } from '../server/control.ts';
 import type { ReplicationContext } from './context.ts';
@@ -16,6 +17,7 @@ const ABORT_AFTER_GRACE_MS = 2000;
 /** A task leaves a machine whose disk has taken no writes for this long, if another copy is in sync. */
 const DISK_ERROR_MS = 3000;
 const RETRY_MS = 500;
+const SHUTDOWN_CLOSE_MS = 5000;
 const DEFAULT_GRACE_MS = 10_000;
 
 interface Tracked {
@@ -46,6 +48,17 @@ export class MountReconciler {
       if (!link.mounts.some((mount) => mount.mountId === mountId)) this.#tracked.delete(mountId);
     for (const mount of link.mounts) this.#reconcile(mount, this.#track(mount));
     this.#killWithoutMount();
+  }
+
+  /** Before the machine shuts down. Its own unmount would wait for copies that cannot be reached or dropped without the agent. */
+  async closeUnused(): Promise<void> {
+    const { link, mounter } = this.#ctx;
+    const unused = link.mounts.filter(
+      (mount) => !this.#isInUse(mount, mounter.recordOf(mount.set), this.#track(mount)),
+    );
+    const close = (mountId: string, force: boolean) =>
+      unlessAborted(link.call('close', { mountId, force }), AbortSignal.timeout(SHUTDOWN_CLOSE_MS));
+    await Promise.allSettled(unused.map(({ mountId }) => close(mountId, false).catch(() => close(mountId, true))));
   }
 
   #track({ set, mountId }: MountView): Tracked {

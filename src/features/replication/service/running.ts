@@ -119,6 +119,7 @@ export function startReplication(deps: FeatureContext, link: ServerLink, backup:
       closing.abort();
       unsubscribe();
       clearTimeout(timer?.handle);
+      if (driver.peer.state().peers.get(driver.peer.self)?.maintenance === 'shutdown') await reconciler.closeUnused();
       link.close();
       await rounds.stop();
     },
