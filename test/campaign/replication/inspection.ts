@@ -24,6 +24,12 @@ function mountsOf(pid: number | 'self'): { readonly source: string; readonly tar
 const peerMounts = (lab: HostLab, host: number) =>
   mountsOf(lab.initPid(host)).filter(({ target }) => target.startsWith(`${lab.homeInside}/`));
 
+function mountedLoops(lab: HostLab): LoopDevice[] {
+  const hosts = HOSTS.filter((host) => lab.isUp(host));
+  const devices = hosts.flatMap((host) => peerMounts(lab, host).map(({ source }) => source));
+  return loopDevices().filter(({ device }) => devices.includes(device));
+}
+
 /** The API does not name a volume's directory, so its image is recognized by the UUID of the mounted file system. */
 async function uuidOfVolume(cluster: Cluster, task: TaskName): Promise<string> {
   const { primary } = await cluster.roles(task);
@@ -45,9 +51,12 @@ function imageOn(lab: HostLab, host: number, uuid: string): string {
 export async function inspectImages(cluster: Cluster): Promise<number> {
   const { lab, fleet } = cluster.site;
   const uuids = await Promise.all(cluster.tasks.map((task) => uuidOfVolume(cluster, task)));
+  const loops = mountedLoops(lab).map(keyOf);
   for (const task of cluster.tasks) await fleet.request('POST', `/v1/tasks/${task}/stop`);
   await cluster.until('the stopped tasks leave no mount', () => {
     const left = HOSTS.flatMap((host) => peerMounts(lab, host).map(({ target }) => `${target} on host ${host}`));
+    // A mount leaves the table before its last writes. Its loop device is detached after them.
+    for (const loop of loopDevices()) if (loops.includes(keyOf(loop))) left.push(loop.device);
     if (left.length > 0) throw new Error(left.join(', '));
     return true;
   });
@@ -84,9 +93,7 @@ export class Leftovers {
   }
 
   note(): void {
-    const hosts = HOSTS.filter((host) => this.#lab.isUp(host));
-    const devices = hosts.flatMap((host) => peerMounts(this.#lab, host).map(({ source }) => source));
-    for (const loop of loopDevices()) if (devices.includes(loop.device)) this.#seen.add(keyOf(loop));
+    for (const loop of mountedLoops(this.#lab)) this.#seen.add(keyOf(loop));
   }
 
   /** After the lab is down, which itself fails if a process does not die. The kernel detaches loop devices in the background. */
