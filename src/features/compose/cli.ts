@@ -1,6 +1,6 @@
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 import { LIMITS } from '../../model/limits.ts';
-import { clientAction, collect, examples, formatOption, whole } from '../../terminal/command.ts';
+import { clientAction, collect, examples, whole } from '../../terminal/command.ts';
 import { type ExecFlags, execInTask } from '../../terminal/exec.ts';
 import { print } from '../../terminal/output.ts';
 import { buildImages } from './cli/build.ts';
@@ -9,7 +9,7 @@ import type { DownFlags } from './cli/down.ts';
 import { lsCommand, psCommand } from './cli/listings.ts';
 import { type LogFlags, showLogs } from './cli/logs.ts';
 import { fetchServices, loadOptions, projectName, stackRoute } from './cli/project.ts';
-import type { UpFlags } from './cli/up.ts';
+import { upCommand } from './cli/up-command.ts';
 import { waitForStack } from './cli/wait.ts';
 import { loadProject } from './loader/load-project.ts';
 import type { StackChange } from './schemas.ts';
@@ -48,32 +48,6 @@ const EXAMPLES: Readonly<Record<string, string>> = {
   ls: '--format json',
   config: '--format json',
 };
-
-function upCommand(compose: Command): void {
-  const command = compose
-    .command('up [service...]')
-    .description('create or update the services, all or none')
-    .option('-d, --detach', 'return once the services have started')
-    .option('--wait', 'return once they are healthy')
-    .option('--wait-timeout <seconds>', 'give up waiting after this time', whole(1))
-    .option('--dry-run', 'print the plan, and whether each mount survives the loss of a machine')
-    .option('--build', 'build images even if they exist')
-    .option('--no-build', 'build no images')
-    .option('--force-recreate', 'also replace unchanged containers')
-    .option('--remove-orphans', 'remove services that are no longer in the file; their data stays')
-    .option('--import-volumes', "fill new volumes from the local engine's volumes of this project")
-    .addOption(
-      new Option('--replication <mode>', 'for services with data and no setting of their own').choices([
-        'sync',
-        'none',
-      ]),
-    )
-    .option('-y, --yes', "do not ask when a bind's data would no longer be mounted")
-    .addOption(formatOption('table, or json'));
-  clientAction(command, async (client, services: string[], flags: UpFlags) =>
-    (await import('./cli/up.ts')).up(client, await loadOptions(compose), services, flags),
-  );
-}
 
 function downCommand(compose: Command): void {
   const command = compose

@@ -1,0 +1,30 @@
+import { type Command, Option } from 'commander';
+import { clientAction, formatOption, whole } from '../../../terminal/command.ts';
+import type { UpFlags } from './up-flags.ts';
+import { loadOptions } from './project.ts';
+
+export function upCommand(compose: Command): void {
+  const command = compose
+    .command('up [service...]')
+    .description('create or update the services, all or none')
+    .option('-d, --detach', 'return once the services have started')
+    .option('--wait', 'return once they are healthy')
+    .option('--wait-timeout <seconds>', 'give up waiting after this time', whole(1))
+    .option('--dry-run', 'print the plan, and whether each mount survives the loss of a machine')
+    .option('--build', 'build images even if they exist')
+    .option('--no-build', 'build no images')
+    .option('--force-recreate', 'also replace unchanged containers')
+    .option('--remove-orphans', 'remove services that are no longer in the file; their data stays')
+    .option('--import-volumes', "fill new volumes from the local engine's volumes of this project")
+    .addOption(
+      new Option('--replication <mode>', 'for services with data and no setting of their own').choices([
+        'sync',
+        'none',
+      ]),
+    )
+    .option('-y, --yes', "do not ask when a bind's data would no longer be mounted")
+    .addOption(formatOption('table, or json'));
+  clientAction(command, async (client, services: string[], flags: UpFlags) =>
+    (await import('./up.ts')).up(client, await loadOptions(compose), services, flags),
+  );
+}

@@ -1,0 +1,66 @@
+import { TaskOrgError } from '../../../model/errors.ts';
+import { allowLine, requiredGrants } from '../../../model/host-access.ts';
+import { print, printTable, printWarnings } from '../../../terminal/output.ts';
+import type { Project } from '../loader/load-project.ts';
+import type { DeployView } from '../schemas.ts';
+import type { StackDraft } from '../translate/stack.ts';
+import type { UpFlags } from './up-flags.ts';
+
+/** `abandoned`: the data that this deployment would leave behind. */
+export type Preview = DeployView & { readonly abandoned?: string };
+
+/** A long list is not cut short: no ignored key may go unmentioned. */
+export function printAllWarnings(warnings: Iterable<string>): void {
+  for (const warning of warnings) printWarnings([warning]);
+}
+
+export const describeAction = ({ action, fields }: DeployView['steps'][number]): string =>
+  fields.length === 0 ? action : `${action} (${fields.join(', ')})`;
+
+export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackDraft): DeployView {
+  if (!(error instanceof TaskOrgError) || error.code !== 'unreachable') throw error;
+  const steps = tasks.map(({ spec }) => ({
+    task: spec.name,
+    service: spec.service ?? '',
+    action: 'create',
+    fields: [],
+    revision: 0,
+    hasImage: false,
+  }));
+  return { name, changed: false, steps, warnings: [`${error.message}; this is the plan for an empty cluster`] };
+}
+
+export function printPlan(
+  plan: Preview,
+  { tasks, mounts }: StackDraft,
+  builds: readonly string[],
+  flags: UpFlags,
+): void {
+  const allow = [...new Set(tasks.flatMap(({ spec }) => requiredGrants(spec)))];
+  printAllWarnings(plan.warnings.concat(plan.blocked ?? [], plan.abandoned ?? []));
+  if (flags.format === 'json') {
+    print(JSON.stringify({ ...plan, mounts, builds, allow }));
+    return;
+  }
+  printTable(
+    [
+      { title: 'SERVICE', value: ({ service }) => service || '(shared volumes)' },
+      { title: 'TASK', value: ({ task }) => task },
+      { title: 'ACTION', value: (step) => `${builds.includes(step.service) ? 'build, ' : ''}${describeAction(step)}` },
+    ],
+    plan.steps,
+  );
+  if (mounts.length > 0) {
+    print('');
+    printTable(
+      [
+        { title: 'SERVICE', value: ({ service }) => service },
+        { title: 'MOUNT', value: ({ target }) => target },
+        { title: 'SURVIVES A LOST MACHINE', value: ({ survives, reason }) => `${survives ? 'yes' : 'NO'}: ${reason}` },
+      ],
+      mounts,
+    );
+  }
+  if (allow.length > 0)
+    print(`\nMachines that run this project need this line in their configuration file:\n${allowLine(allow)}`);
+}
