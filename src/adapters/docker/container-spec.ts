@@ -3,6 +3,7 @@ import { imageFor } from '../../model/image-pin.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { dataSetOf } from '../../model/backups.ts';
+import { composeLabels } from '../../model/compose-labels.ts';
 import { formatGeneration, parseGeneration } from '../../model/generation.ts';
 import { type ClusterId, type NodeId, taskId, type WallMs } from '../../model/ids.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
@@ -113,6 +114,7 @@ export function containerBody(
     ExposedPorts: Object.fromEntries(spec.ports.map((p) => [`${p.container}/${p.protocol}`, {}])),
     Labels: {
       ...spec.labels,
+      ...(owner.isolated ? {} : composeLabels(spec, replica.slot)),
       ...ownLabels(owner),
       ...addressLabel(replica),
       [LABEL.task]: replica.taskId,
