@@ -57,6 +57,8 @@ export interface ReplicaFact {
   readonly specVersion?: number;
   readonly state: ReplicaState;
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy';
+  /** It is not healthy now, but this or an earlier run was, or lasted a while without a check. Since version 9. */
+  readonly hasServed?: true;
   readonly startedAt: WallMs | null;
   readonly exitCode: number | null;
   readonly restarts: number;

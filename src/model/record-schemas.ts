@@ -186,6 +186,7 @@ export const ReplicaFactSchema = Type.Object(
     specVersion: Type.Optional(Whole(1)),
     state: ReplicaStateSchema,
     health: HealthSchema,
+    hasServed: Type.Optional(Type.Literal(true)),
     startedAt: Null(WallSchema),
     exitCode: ExitCode,
     restarts: Whole(),

@@ -21,6 +21,7 @@ const sameReplica = (a: ReplicaFact, b: ReplicaFact): boolean =>
   a.state === b.state &&
   a.specVersion === b.specVersion &&
   a.health === b.health &&
+  a.hasServed === b.hasServed &&
   a.startedAt === b.startedAt &&
   a.exitCode === b.exitCode &&
   a.restarts === b.restarts &&

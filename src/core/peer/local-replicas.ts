@@ -1,5 +1,6 @@
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ReplicaFact } from '../../model/facts.ts';
+import { SAFE_ROLLBACK_VERSION } from '../../model/first-check.ts';
 import type { Generation } from '../../model/generation.ts';
 import type { Incarnation, MonoMs, NodeId, TaskId, WallMs } from '../../model/ids.ts';
 import { BACKUP_INCIDENT_VERSION } from '../../model/incidents.ts';
@@ -293,6 +294,10 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
       }),
     nextWake: () =>
       earlier(earlier(holder.nextWake(), reconcile.nextWake()), canReport() ? incidents.nextWake() : undefined),
-    facts: () => (isUpgraded() ? reconcile.facts() : reconcile.facts().map(({ specVersion: _, ...fact }) => fact)),
+    facts: () => {
+      if (records !== undefined && clusterSupports(records, SAFE_ROLLBACK_VERSION)) return reconcile.facts();
+      const known = reconcile.facts().map(({ hasServed: _, ...fact }) => fact);
+      return isUpgraded() ? known : known.map(({ specVersion: _, ...fact }) => fact);
+    },
   };
 }

@@ -1,4 +1,5 @@
 import { backoffMs } from '../../model/backoff.ts';
+import { outlastsFirstCheck, UNCHECKED_SERVES_AFTER_MS } from '../../model/first-check.ts';
 import { assertNever, monoMs } from '../../model/ids.ts';
 import { afterExit, asNamed, type Replica, type Exit, mayRun } from './replica.ts';
 import { beginFinalBackup, mayHaveData } from './final-backup.ts';
@@ -170,6 +171,8 @@ export function stopDone(ctx: ReconcileState, c: Replica): void {
 function onExit(ctx: ReconcileState, c: Replica, exit: Exit): void {
   const spec = c.desired?.spec ?? c.spec;
   if (spec === undefined) return;
+  const ranMs = ctx.now - (c.startedMono ?? ctx.now);
+  if (healthCheckOf(c) === undefined && (exit.unobserved || ranMs >= UNCHECKED_SERVES_AFTER_MS)) c.hasServed = true;
   c.exit = exit;
   c.health = 'none';
   ctx.timers.delete(`h${c.id}`);
@@ -294,7 +297,9 @@ export function checked(ctx: ReconcileState, c: Replica, ok: boolean, output: st
   if (ok) {
     c.healthFailures = 0;
     c.health = 'healthy';
-  } else {
+    c.hasServed = true;
+    if (before === 'unhealthy') c.error = '';
+  } else if (before !== 'unhealthy') {
     if (!isFailureExcused(health, c, ctx.now)) {
       c.healthFailures++;
       ctx.report(c, 'check-failed', output.trim() || 'the check gave no output');
@@ -302,9 +307,13 @@ export function checked(ctx: ReconcileState, c: Replica, ok: boolean, output: st
     if (c.healthFailures >= health.retries) {
       const error = `unhealthy: ${c.healthFailures} checks in a row failed${output ? ` (${output.slice(0, 200)})` : ''}`;
       c.health = 'unhealthy';
-      c.exitOnceStopped = { exitCode: null, error };
-      stop(ctx, c, true, error);
-      return;
+      // An adopted replica is `starting` too: whether it passed before the agent's restart is not known.
+      if (before === 'starting' && c.spec !== undefined && outlastsFirstCheck(c.spec))
+        c.error = `${error}; left running, because no check has passed yet`;
+      else {
+        c.exitOnceStopped = { exitCode: null, error };
+        stop(ctx, c, true, error);
+      }
     }
   }
   if (before !== c.health) ctx.factsDirty = true;

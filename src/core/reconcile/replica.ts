@@ -82,6 +82,8 @@ export interface Replica {
   streak: number;
   startTries: number;
   health: ReplicaFact['health'];
+  /** See `ReplicaFact`. */
+  hasServed: boolean;
   healthFailures: number;
   healthOut: boolean;
   /** Failed checks that a backup interrupted, since the last one that passed. */
@@ -138,6 +140,7 @@ export function createReplica(
     streak: 0,
     startTries: 0,
     health: 'none',
+    hasServed: false,
     healthFailures: 0,
     healthOut: false,
     healthInterruptions: 0,
@@ -212,6 +215,7 @@ export function factOf(c: Replica, waitsFor: string): ReplicaFact {
     ...(c.specVersion > 1 && { specVersion: c.specVersion }),
     state: stateOf(c),
     health: c.health,
+    ...(c.hasServed && c.health !== 'healthy' && { hasServed: true }),
     startedAt: c.startedAt,
     exitCode: c.exit?.exitCode ?? null,
     restarts: c.restarts,
