@@ -19,6 +19,7 @@ const GRANTS: readonly (readonly [role: Role | 'public', method: string, paths: 
   ['submitter', 'GET', 'code/*/files/*'],
   ['submitter', 'POST', 'code code/*/cancel'],
   ['operator', 'GET', 'settings settings/* volumes/*/changes volumes/*/files mounts/projects/*'],
+  ['operator', 'GET', 'mounts/projects/*/tasks'],
   ['operator', 'POST', 'tasks publish tasks/*/start tasks/*/stop tasks/*/restart tasks/*/exec tasks/*/move'],
   ['operator', 'POST', 'tasks/*/backup tasks/*/rollback tasks/*/scale nodes/*/drain nodes/*/undrain'],
   ['operator', 'POST', 'stacks stacks/*/start stacks/*/stop stacks/*/restart mounts/projects/* secrets configs'],

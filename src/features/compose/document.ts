@@ -1,8 +1,10 @@
 import { resolve } from 'node:path';
+import { type DeployedTask, planMounts } from '../mounts/document.ts';
 import { loadProject } from './loader/load-project.ts';
 import type { ComposeText, StackValue } from './schemas.ts';
+import { remainingTasks } from './translate/groups.ts';
 import { setProjectReplication } from './translate/replication.ts';
-import { type StackDraft, translateProject } from './translate/stack.ts';
+import { type StackDraft, serviceMounts, translateProject } from './translate/stack.ts';
 import { projectValues } from './translate/values.ts';
 
 export { taskNameOf } from './translate/names.ts';
@@ -18,7 +20,10 @@ export interface TextStack extends StackDraft {
 }
 
 /** A stack from Compose text alone. Pure: it reads neither this machine's files nor its environment. Throws invalid_input. */
-export function stackFromText({ compose, env, name, profiles, replication }: ComposeText): TextStack {
+export function stackFromText(
+  { compose, env, name, profiles, replication, removeOrphans }: ComposeText,
+  deployedIn: (stack: string) => readonly DeployedTask[] = () => [],
+): TextStack {
   const files = new Map([
     ['/compose.yaml', compose],
     ['/.env', env],
@@ -33,7 +38,8 @@ export function stackFromText({ compose, env, name, profiles, replication }: Com
       if (project.relativePaths.has(mount.source ?? '')) diagnostics.error(diagnostics.locate(mount), message);
   }
   setProjectReplication(project, replication);
-  const draft = translateProject(project);
+  const deployed = remainingTasks(project, deployedIn(project.name), removeOrphans);
+  const draft = translateProject(project, planMounts({ ...project, deployed }, serviceMounts(project)));
   const values = projectValues(project, readFile, 'error');
   return {
     ...draft,

@@ -9,6 +9,7 @@ import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { type Packable, packFiles, readFiles } from '../../services/archive/pack.ts';
 import { readManifest } from './manifest.ts';
 import {
+  type DeployedTask,
   isBindVolume,
   type MountPlan,
   type MountProject,
@@ -51,6 +52,16 @@ export async function prepareMounts(project: MountProject, services: readonly Se
   for (const { path } of planMounts(project, services).holdings)
     if (path !== undefined && !digests.has(path)) digests.set(path, await digestOf(path));
   return planMounts(project, services, digests);
+}
+
+/** Empty without a peer, so that a dry run still has a plan, and with a peer of an earlier release. */
+export async function deployedTasksOf(client: ApiClient, project: string): Promise<DeployedTask[]> {
+  try {
+    return (await client.get<{ items: DeployedTask[] }>(`${projectRoute(project)}/tasks`)).items;
+  } catch (error) {
+    if (error instanceof TaskOrgError && ['unreachable', 'not_found'].includes(error.code)) return [];
+    throw error;
+  }
 }
 
 export const projectVolumes = async (client: ApiClient, project: string): Promise<string[]> =>

@@ -1,9 +1,20 @@
 import { hash } from 'node:crypto';
 import { posix } from 'node:path';
 import { TaskOrgError } from '../../model/errors.ts';
+import { MEMBER_VOLUMES } from '../../model/image-volumes.ts';
 import type { TaskDocument } from '../../model/task-document-schema.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { NAME_PATTERN, type TaskSpec } from '../../model/task-spec.ts';
+import {
+  type Candidate,
+  type DeployedTask,
+  type Group,
+  groupsOf,
+  NAMED_OWNER_SUFFIX,
+  OWNER_COMMAND,
+} from './grouping.ts';
+
+export { type DeployedTask, deployedTasks, isAddedOwner } from './grouping.ts';
 
 // From a project's named volumes and relative binds to task fields. Pure.
 
@@ -25,12 +36,20 @@ export interface ServiceMounts {
   readonly global?: boolean;
   readonly mounts: readonly Mount[];
   readonly backup?: TaskDocument['backup'] | undefined;
+  /** The name that the project gives its group. */
+  readonly group?: string | undefined;
+  /** Names of the services whose machine it must share. */
+  readonly runsWith?: readonly string[];
+  /** Some service runs with it, if only in a profile that is not enabled. */
+  readonly isJoined?: boolean;
 }
 
 export interface MountProject {
   readonly name: string;
   /** Binds are identified relative to it, so that another checkout finds the same data. */
   readonly directory: string;
+  /** The stack's tasks that will remain. Groups keep their owners, and include deployed services that share a volume. */
+  readonly deployed?: readonly DeployedTask[];
 }
 
 export interface MountPlan {
@@ -60,9 +79,6 @@ interface Use {
   readonly subPath: string | undefined;
 }
 
-/** The owner only holds the lease and the volumes. Not every `sleep` knows 'infinity'. */
-const OWNER_COMMAND = ['sleep', '2147483647'];
-
 const digest = (text: string, length: number): string => hash('sha256', text).slice(0, length);
 export const seedPrefix = (project: string): string => `files-${digest(project, 12)}-`;
 const isOff = (backup: ServiceMounts['backup']): boolean => backup === 'off' || backup === false;
@@ -76,6 +92,10 @@ const validName = (text: string): string =>
 export const isBindVolume = (project: string, volume: string): boolean =>
   volume.startsWith(`${project}-`.slice(0, 54)) && /-[0-9a-f]{8}$/.test(volume);
 
+/** Whether `planMounts` made this name for the project. Such a volume is the same one, whichever task holds it. */
+export const isProjectVolume = (project: string, volume: string): boolean =>
+  volume.startsWith(`${project}_`.slice(0, 54)) || isBindVolume(project, volume);
+
 /** `digests`: of the content at each bind's path. Without them the plan can be shown but not deployed. */
 export function planMounts(
   project: MountProject,
@@ -83,12 +103,23 @@ export function planMounts(
   digests: ReadonlyMap<string, string> = new Map(),
 ): MountPlan {
   const uses = usesOf(project, services, digests);
-  const written = new Set(uses.filter((use) => !use.mount.readOnly).map((use) => use.store.volume));
+  const { deployed = [] } = project;
+  const others = deployed.filter(({ name, service }) => service && !services.some((one) => one.taskName === name));
+  const written = new Set([
+    ...uses.filter((use) => !use.mount.readOnly).map((use) => use.store.volume),
+    ...others.flatMap(({ volumes }) => volumes.filter(({ readOnly }) => !readOnly).map(({ name }) => name)),
+  ]);
   const isData = ({ store }: Use): boolean => store.seed === undefined || written.has(store.volume);
   const plan: MountPlan = { project: project.name, fields: new Map(), owners: [], verdicts: [], holdings: [] };
   const owners = new Map<ServiceMounts, TaskDocument>();
-  for (const members of groupsOf(uses.filter((use) => written.has(use.store.volume)))) {
-    const owner = ownerOf(members, uses.filter(isData));
+  const candidates = services
+    .filter((service) => !service.global)
+    .map((service) => candidateOf(project, service, services, uses.filter(isData), written));
+  for (const group of groupsOf(candidates, deployed, written)) {
+    const members = services
+      .filter(({ taskName }) => group.members.includes(taskName))
+      .sort((a, b) => (a.name < b.name ? -1 : 1));
+    const owner = ownerOf(group, members, uses.filter(isData), deployed);
     plan.owners.push(owner);
     for (const member of members) owners.set(member, owner);
   }
@@ -148,46 +179,82 @@ function usesOf(
   );
 }
 
-/** Connected components of services, joined by what they share. The replicas of one service share too. */
-function groupsOf(uses: readonly Use[]): ServiceMounts[][] {
-  let groups: ServiceMounts[][] = [];
-  const shareable = uses.filter(({ service, mount }) => !service.global && mount.source !== '');
-  for (const sharing of Map.groupBy(shareable, (use) => use.store.volume).values()) {
-    const users = new Set(sharing.map((use) => use.service));
-    if (users.size === 1 && sharing.every(({ service }) => service.replicas <= 1)) continue;
-    const joined = groups.filter((group) => group.some((service) => users.has(service)));
-    groups = [...groups.filter((group) => !joined.includes(group)), [...new Set([...users, ...joined.flat()])]];
-  }
-  return groups.map((group) => group.sort((a, b) => (a.name < b.name ? -1 : 1)));
+function candidateOf(
+  project: MountProject,
+  service: ServiceMounts,
+  services: readonly ServiceMounts[],
+  dataUses: readonly Use[],
+  written: ReadonlySet<string>,
+): Candidate {
+  const { taskName, replicas, group, runsWith = [], isJoined = false } = service;
+  const own = dataUses.filter((use) => use.service === service);
+  const prefix = `${project.name}-${group}`;
+  const ownerName = prefix.length <= 57 ? prefix : `${prefix.slice(0, 48)}-${digest(prefix, 8)}`;
+  return {
+    taskName,
+    replicas,
+    shares: own
+      .filter(({ mount, store }) => mount.source !== '' && written.has(store.volume))
+      .map(({ store }) => store.volume),
+    namedOwner: group === undefined ? undefined : `${ownerName}${NAMED_OWNER_SUFFIX}`,
+    runsWith: services.filter(({ name }) => runsWith.includes(name)).map((other) => other.taskName),
+    stays: (own.length > 0 || isJoined) && hookOf(service.backup) === undefined,
+  };
 }
 
-function ownerOf(members: readonly ServiceMounts[], uses: readonly Use[]): TaskDocument {
-  const stores = new Map(uses.filter((use) => members.includes(use.service)).map(({ store }) => [store.volume, store]));
+/** Data is kept by the owner's name, so a deployed owner keeps it whoever joins or leaves. */
+function ownerNameOf({ namedOwner, formerOwners }: Group, first: string, deployed: readonly DeployedTask[]): string {
+  const usual = validName(`${first}.volumes`);
+  const kept = formerOwners.find(({ name }) => name === usual) ?? formerOwners[0];
+  const isTaken = deployed.some(({ name, volumes }) => name === usual && volumes.length > 0);
+  return namedOwner ?? kept?.name ?? (isTaken ? validName(`${first}.${digest(usual, 4)}.volumes`) : usual);
+}
+
+function ownerOf(
+  group: Group,
+  members: readonly ServiceMounts[],
+  uses: readonly Use[],
+  deployed: readonly DeployedTask[],
+): TaskDocument {
+  const seeds = new Map<string, string | undefined>();
+  const seedOf = (volume: string): string | undefined =>
+    deployed.flatMap(({ volumes }) => volumes).find(({ name, seed }) => name === volume && seed)?.seed;
+  // Dropping a volume that only a tool mounted would restart the whole group.
+  for (const { name, seed } of group.formerOwners.flatMap(({ volumes }) => volumes))
+    if (seed === undefined && !uses.some(({ store }) => store.volume === name)) seeds.set(name, undefined);
+  for (const { name } of group.others.flatMap(({ volumes }) => volumes)) seeds.set(name, seedOf(name));
+  for (const { service, store } of uses) if (members.includes(service)) seeds.set(store.volume, store.seed);
+  const present = [...group.others, ...deployed.filter(({ name }) => group.members.includes(name))];
+  if (
+    members.some((member) => member.group !== undefined || member.runsWith?.length) ||
+    present.some(({ backsUpImageVolumes }) => backsUpImageVolumes)
+  )
+    seeds.set(MEMBER_VOLUMES, undefined);
   const policies = members.map(({ backup }) => backup);
   const backup = policies.every(isOff) ? 'off' : policies.find((policy) => policy !== undefined && !isOff(policy));
   return {
-    name: validName(`${members[0]?.taskName}.volumes`),
+    name: ownerNameOf(group, members[0]?.taskName ?? '', deployed),
     runtime: 'process',
     command: OWNER_COMMAND,
-    volumes: [...stores.values()]
-      .sort((a, b) => (a.volume < b.volume ? -1 : 1))
-      .map(({ volume, seed }) => ({ name: volume, path: `/${volume}`, ...(seed && { seed }) })),
+    volumes: [...seeds]
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+      .map(([volume, seed]) => ({ name: volume, path: `/${volume}`, ...(seed && { seed }) })),
     ...(backup === undefined ? {} : { backup: groupPolicy(backup, members) }),
   };
 }
 
+const hookOf = (policy: ServiceMounts['backup']): string | undefined =>
+  typeof policy === 'object' ? ['before', 'after', 'what'].find((field) => field in policy) : undefined;
+
 /** Hooks would run in the owner, which is a process of the machine and not the service's container. */
 function groupPolicy<T extends TaskDocument['backup']>(backup: T, members: readonly ServiceMounts[]): T {
-  for (const { name, backup: policy } of members) {
-    const key = typeof policy === 'object' && ['before', 'after', 'what'].find((field) => field in policy);
+  for (const { name, backup: policy, group, runsWith, isJoined } of members) {
+    const key = hookOf(policy);
+    const cause = group !== undefined || runsWith?.length || isJoined ? 'is in a group' : 'shares a writable mount';
     if (key)
-      throw new TaskOrgError(
-        'invalid_input',
-        `service ${name} shares a writable mount, so it cannot have backup.${key}`,
-        {
-          hint: 'remove it; the volumes of the whole group are backed up in one pause',
-        },
-      );
+      throw new TaskOrgError('invalid_input', `service ${name} ${cause}, so it cannot have backup.${key}`, {
+        hint: 'remove it; the volumes of the whole group are backed up in one pause',
+      });
   }
   return backup;
 }

@@ -13,6 +13,7 @@ import { commit } from '../../services/commit.ts';
 import type { MountContext } from './context.ts';
 import { Conflicts, conflictRecords, removeSeeds } from './core.ts';
 import { seedPrefix } from './document.ts';
+import { DeployedTask, deployedTasks } from './grouping.ts';
 import { volumesWithData } from './project-data.ts';
 import { SEED_PART } from './seeding.ts';
 import { arrangeVolumes, type Holding, newestOf, partsIn, replaceParts } from './stored-volumes.ts';
@@ -52,6 +53,21 @@ export function projectRoutes(app: FastifyInstance, ctx: MountContext, isCurrent
     async ({ params }, reply) => {
       await expectCurrent();
       return { items: await volumesWithData(ctx, params.project, whileWaited(reply)) };
+    },
+  );
+  app.get<{ Params: Static<typeof Project> }>(
+    '/mounts/projects/:project/tasks',
+    {
+      schema: {
+        summary: "A project's services and the owners of its groups, with their volumes",
+        params: Project,
+        response: { 200: Type.Object({ items: Type.Array(DeployedTask) }), ...errors },
+      },
+    },
+    async ({ params }) => {
+      await expectCurrent();
+      const tasks = [...ctx.peer.state().tasks.values()].filter(({ spec }) => spec.stack === params.project);
+      return { items: deployedTasks(tasks) };
     },
   );
   app.post<{ Params: Static<typeof Project>; Body: Static<typeof Wanted> }>(

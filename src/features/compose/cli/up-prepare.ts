@@ -1,7 +1,9 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
-import { prepareMounts } from '../../mounts/client.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { deployedTasksOf, prepareMounts } from '../../mounts/client.ts';
 import { type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { DeployRequest } from '../schemas.ts';
+import { remainingTasks } from '../translate/groups.ts';
 import { setProjectReplication } from '../translate/replication.ts';
 import { serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
@@ -12,14 +14,16 @@ const readBytes = (path: string): Uint8Array | undefined =>
   existsSync(path) && !statSync(path).isDirectory() ? readFileSync(path) : undefined;
 
 /** Groups depend on the whole project, so it is translated whole even if only some services are deployed. */
-export async function prepare(options: LoadOptions, named: readonly string[], flags: UpFlags) {
+export async function prepare(client: ApiClient, options: LoadOptions, named: readonly string[], flags: UpFlags) {
   const selected = loadProject({ ...options, services: named });
   const project =
     named.length === 0
       ? selected
       : loadProject({ ...options, services: [...named, ...loadProject(options).services.keys()] });
   setProjectReplication(project, flags.replication);
-  const mountPlan = await prepareMounts(project, serviceMounts(project));
+  const services = serviceMounts(project);
+  const deployed = remainingTasks(project, await deployedTasksOf(client, project.name), flags.removeOrphans);
+  const mountPlan = await prepareMounts({ ...project, deployed }, services);
   const whole = translateProject(project, mountPlan);
   const groups = [...selected.services.keys()].flatMap((name) => mountPlan.fields.get(name)?.group ?? []);
   const tasks = whole.tasks.filter(

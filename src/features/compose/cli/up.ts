@@ -19,7 +19,7 @@ export async function up(
   named: readonly string[],
   flags: UpFlags,
 ): Promise<void> {
-  const { project, draft, request, wholePlan, mountPlan } = await prepare(options, named, flags);
+  const { project, draft, request, wholePlan, mountPlan } = await prepare(client, options, named, flags);
   const send = (dryRun: boolean): Promise<DeployView> =>
     client.json('PUT', stackRoute(project.name), { ...request, dryRun });
   const preview = async (): Promise<Preview> => {

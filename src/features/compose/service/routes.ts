@@ -7,9 +7,9 @@ import { askPrimaries } from '../../../services/api/replication-view.ts';
 import { listOf } from '../../../services/api/schemas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
-import { storedVolumes } from '../../mounts/document.ts';
+import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { MountService } from '../../mounts/service.ts';
-import { StackName } from '../model.ts';
+import { StackName, stackTasks } from '../model.ts';
 import {
   ComposeText,
   DeployRequest,
@@ -96,7 +96,7 @@ function deployRoutes(app: FastifyInstance, api: ApiContext, arrangeVolumes: Arr
     async ({ body }, reply): Promise<DeployView> => {
       const { name, tasks, services, values, warnings, mounts, holdings } = (
         await import('../document.ts')
-      ).stackFromText(body);
+      ).stackFromText(body, (stack) => deployedTasks(stackTasks(api.driver.peer.state(), stack)));
       const request = {
         ...body,
         tasks: tasks.map(({ document }) => document),

@@ -5,6 +5,7 @@ import { type MountPlan, planMounts, type ServiceMounts } from '../../mounts/doc
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { STACK_LIMITS } from '../model.ts';
+import { groupNameOf } from './groups.ts';
 import { sortMounts } from './mounts.ts';
 import { taskNameOf } from './names.ts';
 import { asksForReplication, decidingMember, replicationOf } from './replication.ts';
@@ -38,7 +39,9 @@ const ORIGINS: Readonly<Record<string, readonly string[]>> = {
 
 function settingsOf({ model }: Project, service: Service, hasData: boolean): Fields {
   const { backup, ...defaults } = model['x-task-org'] ?? {};
-  return { ...defaults, ...(hasData && { backup }), ...service['x-task-org'] };
+  // A task's `group` names its owner, which `planMounts` decides.
+  const { group: _, ...settings } = { ...defaults, ...(hasData && { backup }), ...service['x-task-org'] };
+  return settings;
 }
 
 /** The input of `planMounts`. Throws invalid_input for keys that cannot work here. */
@@ -51,15 +54,17 @@ export function serviceMounts(project: Project): ServiceMounts[] {
     );
   checkSupport(project);
   const sorted = sortMounts(project);
-  diagnostics.throwErrors();
-  return [...services].map(([name, service]) => ({
+  const all = [...services].map(([name, service]) => ({
     name,
     taskName: taskNameOf(project.name, name),
     replicas: replicasOf(service),
     global: service.deploy?.mode === 'global',
     mounts: sorted.get(name)?.mounts ?? [],
     backup: (settingsOf(project, service, true).backup ?? undefined) as ServiceMounts['backup'],
+    group: groupNameOf(project, service),
   }));
+  diagnostics.throwErrors();
+  return all;
 }
 
 /** Throws invalid_input with files and lines. A project with relative binds needs the `plan` of `prepareMounts` to be deployed. */

@@ -1,0 +1,99 @@
+import { describe, expect, it } from 'vitest';
+import { stackFromText } from '../../../src/features/compose/document.ts';
+import { deployedTasks } from '../../../src/features/mounts/document.ts';
+import type { TaskRecord } from '../../../src/model/records.ts';
+import type { TaskSpec } from '../../../src/model/task-spec.ts';
+import { errorsOf } from './project.ts';
+
+/** Services as `NAME: 'VOLUME VOLUME'`, or with more keys. */
+type Services = Record<string, string | ({ mounts?: string } & Record<string, unknown>)>;
+
+function specsOf(services: Services, deployed: readonly TaskSpec[] = [], top = {}, removeOrphans = false): TaskSpec[] {
+  const entries = Object.entries(services).map(([name, one]) => {
+    const { mounts = '', ...rest } = typeof one === 'string' ? { mounts: one } : one;
+    const volumes = mounts.split(' ').flatMap((volume) => (volume === '' ? [] : `${volume}:/${volume}`));
+    return [name, { image: 'a', volumes, ...rest }];
+  });
+  const compose = JSON.stringify({ services: Object.fromEntries(entries), volumes: { a: {}, b: {} }, ...top });
+  const records = deployed.map((spec) => ({ spec }) as TaskRecord);
+  return stackFromText({ compose, name: 's', removeOrphans }, () => deployedTasks(records)).tasks.map(
+    ({ spec }) => spec,
+  );
+}
+
+const groupsIn = (specs: readonly TaskSpec[]) =>
+  Object.fromEntries(specs.flatMap(({ service, group }) => (service ? [[service, group ?? '']] : [])));
+const named = (group: unknown, mounts = '') => ({ mounts, 'x-task-org': { group } });
+
+describe('a deployed group', () => {
+  const deployed = specsOf({ php: 'a', web: 'a' });
+  const [owner] = deployed;
+
+  it('is planned as it was', () => {
+    expect(owner?.name).toBe('s-php.volumes');
+    expect(specsOf({ php: 'a', web: 'a' }, deployed)).toEqual(deployed);
+  });
+
+  it.each<[string, Services]>([
+    ['a service that sorts first joins', { cli: 'a', php: 'a', web: 'a' }],
+    ['the first service leaves', { web: 'a' }],
+    ['all services are renamed', { one: 'a', two: 'a' }],
+  ])('keeps its owner unchanged when %s', (_, services) => {
+    const specs = specsOf(services, deployed, {}, true);
+    expect(specs[0]).toEqual(owner);
+    expect(new Set(Object.values(groupsIn(specs)))).toEqual(new Set([owner?.name]));
+  });
+
+  it('changes nothing when a tool with a volume of its own has come and gone', () => {
+    const withTool = specsOf({ cli: 'a b', php: 'a', web: 'a' }, deployed);
+    const rest = withTool.filter(({ service }) => service !== 'cli');
+    expect(specsOf({ php: 'a', web: 'a' }, withTool)).toEqual(rest);
+    expect(specsOf({ php: 'a', web: 'a' }, rest)).toEqual(rest);
+  });
+
+  it('releases a service that no longer mounts anything, or that is alone and has backup hooks', () => {
+    const hooked = { mounts: 'a', 'x-task-org': { backup: { before: 'sync' } } };
+    expect(groupsIn(specsOf({ php: hooked, web: '' }, deployed))).toEqual({ php: '', web: '' });
+  });
+
+  it('absorbs another group under the name of one of them', () => {
+    const two = specsOf({ php: 'a', web: 'a', db: 'b', dump: 'b' });
+    const merged = specsOf({ php: 'a', web: 'a', db: 'b', dump: 'b', all: 'a b' }, two);
+    expect(new Set(Object.values(groupsIn(merged)))).toEqual(new Set(['s-db.volumes']));
+  });
+});
+
+it('a renamed service shares its volume with the orphan, unless that is removed', () => {
+  const deployed = specsOf({ old: 'a b' });
+  const [owner] = specsOf({ web: 'a' }, deployed);
+  expect(owner).toMatchObject({ name: 's-web.volumes', volumes: [{ name: 's_a' }, { name: 's_b' }] });
+  expect(groupsIn(specsOf({ web: 'a' }, deployed, {}, true))).toEqual({ web: '' });
+});
+
+describe('x-task-org.group', () => {
+  it('joins services with and without data, and those that share with them', () => {
+    const specs = specsOf({ db: named('main', 'a'), web: named('main'), dump: 'a', other: 'b' });
+    expect(groupsIn(specs)).toEqual({ db: 's-main.group', web: 's-main.group', dump: 's-main.group', other: '' });
+    expect(specs[0]?.volumes.map(({ name }) => name)).toEqual(['s_a', 'task-org.members']);
+  });
+
+  it('at the top level reaches every service but global ones and those that name another', () => {
+    const services = { db: 'a', web: '', log: { deploy: { mode: 'global' } }, own: named('b') };
+    const specs = specsOf(services, [], { 'x-task-org': { group: 'all' } });
+    expect(groupsIn(specs)).toEqual({ db: 's-all.group', web: 's-all.group', log: '', own: 's-b.group' });
+  });
+
+  it('ends when it is removed from the file', () => {
+    const deployed = specsOf({ db: named('main', 'a'), web: named('main', 'b') });
+    expect(groupsIn(specsOf({ db: 'a', web: 'b' }, deployed))).toEqual({ db: '', web: '' });
+  });
+
+  it.each<[Services[string], string]>([
+    [named('a b'), 'expected a name of'],
+    [named(['a']), 'expected a name of'],
+    [{ ...named('a'), deploy: { mode: 'global' } }, 'a global service runs on every machine'],
+    [{ 'x-task-org': { group: 'a', backup: { before: 'sync' } } }, 'is in a group, so it cannot have backup.before'],
+  ])('refuses %j', (web, message) => {
+    expect(errorsOf(() => specsOf({ web }))).toContain(message);
+  });
+});
