@@ -5,6 +5,7 @@ import { networkMode } from '../../model/task-network.ts';
 // itself, with the container's address instead of the task's.
 
 const ADDRESS_LABEL = 'org.task-org.address';
+const MAX_LINKS = 256;
 
 /** Always set, so that neither the image nor the task can supply it. */
 export const addressLabel = ({ network }: DesiredReplica): Record<string, string> => ({
@@ -21,7 +22,16 @@ export function networkHostConfig({ network, spec }: DesiredReplica): object {
   return networkMode(spec) === 'bridge' ? {} : { NetworkMode: networkMode(spec) };
 }
 
-export const networkingConfig = ({ network }: DesiredReplica): object =>
-  network === undefined
-    ? {}
-    : { NetworkingConfig: { EndpointsConfig: { [network.name]: { IPAMConfig: { IPv4Address: network.address } } } } };
+/** The engine's resolver passes a name on if it is the alias of a link to a container that does not exist. */
+const hidingLinks = (hostnames: readonly string[]): string[] =>
+  hostnames.slice(0, MAX_LINKS).map((name) => `taskorg-no-container:${name}`);
+
+export function networkingConfig({ network }: DesiredReplica): object {
+  if (network === undefined) return {};
+  const { name, address, hostnames = [] } = network;
+  const endpoint = {
+    IPAMConfig: { IPv4Address: address },
+    ...(hostnames.length > 0 && { Links: hidingLinks(hostnames) }),
+  };
+  return { NetworkingConfig: { EndpointsConfig: { [name]: endpoint } } };
+}

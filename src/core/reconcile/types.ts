@@ -34,7 +34,13 @@ export interface DesiredReplica {
   /** Variables that were decrypted for this start. A runtime must not store their values. */
   readonly secretEnv?: readonly string[];
   /** Chosen for this start: the engine's network, the container's address on it, and its DNS server. */
-  readonly network?: { readonly name: string; readonly address: string; readonly dns: string };
+  readonly network?: {
+    readonly name: string;
+    readonly address: string;
+    readonly dns: string;
+    /** Host names of other containers, for which the engine's resolver must not answer. */
+    readonly hostnames?: readonly string[];
+  };
   /** GPUs chosen for this start: an NVIDIA index, or the path of a render node. */
   readonly gpuIds?: readonly string[];
 }
