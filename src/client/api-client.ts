@@ -59,7 +59,15 @@ export function resolveTarget(flags: {
 async function writeBody(req: ClientRequest, body: Body): Promise<void> {
   if (body === undefined || typeof body === 'string') return void req.end(body);
   req.flushHeaders();
-  for await (const chunk of body) if (!req.write(chunk)) await new Promise((r) => req.once('drain', r));
+  let wake = (): void => {};
+  for (const event of ['drain', 'close']) req.on(event, () => wake());
+  for await (const chunk of body) {
+    if (req.destroyed) return;
+    if (!req.write(chunk))
+      await new Promise<void>((resolve) => {
+        wake = resolve;
+      });
+  }
   req.end();
 }
 
@@ -99,16 +107,22 @@ export class ApiClient {
   /** Sends a request to the first peer that answers. A change that may have arrived is never sent to another. */
   async open(method: string, path: string, headers: Record<string, string>, body?: Body): Promise<IncomingMessage> {
     const failures: TaskOrgError[] = [];
+    // A peer may answer before it has read the body. If it then closed the connection, the next write would fail with EPIPE
+    // and the answer would be lost. So the client closes it.
+    const connection = body === undefined ? {} : { connection: 'keep-alive' };
     for (const host of this.#hosts) {
       const options = this.#options(host);
       let isSent = false;
       try {
-        return await this.#request({ ...options, method, path, headers: { ...options.headers, ...headers } }, (req) => {
-          isSent = true;
-          writeBody(req, body).catch((error: unknown) =>
-            req.destroy(error instanceof Error ? error : new Error(String(error))),
-          );
-        });
+        return await this.#request(
+          { ...options, method, path, headers: { ...options.headers, ...connection, ...headers } },
+          (req) => {
+            isSent = true;
+            writeBody(req, body).catch((error: unknown) =>
+              req.destroy(error instanceof Error ? error : new Error(String(error))),
+            );
+          },
+        );
       } catch (cause) {
         const error = this.#unreachable(cause as Error, options);
         this.#hosts = [...this.#hosts.filter((other) => other !== host), host];
@@ -127,6 +141,7 @@ export class ApiClient {
     const send = isTls ? (await import('node:https')).request : request;
     return new Promise((resolve, reject) => {
       const req = send({ ...options, agent: false }, resolve).on('error', reject);
+      req.once('response', (response) => response.once('end', () => req.destroy()));
       req.on('socket', (socket) => {
         const timer = setTimeout(
           () => req.destroy(Object.assign(new Error('no connection in time'), { code: 'ETIMEDOUT' })),

@@ -129,6 +129,8 @@ export interface ExecOptions {
   readonly env: Readonly<Record<string, string>>;
   readonly tty: boolean;
   readonly interactive: boolean;
+  /** Nobody reads the output or the exit code, so a runtime may start the command and return an ended session. */
+  readonly detach?: boolean;
   readonly user: string;
   readonly workdir: string;
   readonly size: { readonly columns: number; readonly rows: number } | null;

@@ -4,6 +4,7 @@ import { decodeFrames, encodeFrame, errorOfFrame, FRAME } from '../services/remo
 import { resolveEnvironment } from './environment.ts';
 
 export interface ExecFlags {
+  detach?: boolean;
   interactive?: boolean;
   tty?: boolean;
   env: string[];
@@ -44,7 +45,8 @@ async function* input(options: ExecFlags): AsyncGenerator<Uint8Array> {
 }
 
 /** Connects this terminal to a command in a replica, and takes over its exit code. */
-export async function execInTask(client: ApiClient, task: string, words: string[], options: ExecFlags): Promise<void> {
+export async function execInTask(client: ApiClient, task: string, words: string[], flags: ExecFlags): Promise<void> {
+  const options = flags.detach ? { ...flags, interactive: false, tty: false } : flags;
   const tty = options.tty === true && process.stdin.isTTY === true && process.stdout.isTTY === true;
   const header = Buffer.from(
     JSON.stringify({
@@ -52,6 +54,7 @@ export async function execInTask(client: ApiClient, task: string, words: string[
       env: resolveEnvironment(options),
       tty,
       interactive: options.interactive === true,
+      detach: options.detach === true,
       user: options.user ?? '',
       workdir: options.workdir ?? '',
       size: tty && process.stdout.columns > 0 ? { columns: process.stdout.columns, rows: process.stdout.rows } : null,

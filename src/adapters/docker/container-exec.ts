@@ -1,4 +1,4 @@
-import type { Duplex } from 'node:stream';
+import { type Duplex, Readable } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ExecOptions, ExecSession, LogChunk } from '../../ports/runtime.ts';
@@ -22,14 +22,18 @@ export async function execInContainer(
     .getContainer(containerId)
     .exec({
       AttachStdin: options.interactive,
-      AttachStdout: true,
-      AttachStderr: true,
+      AttachStdout: !options.detach,
+      AttachStderr: !options.detach,
       Tty: options.tty,
       Cmd: [...options.command],
       Env: Object.entries(options.env).map(([name, value]) => `${name}=${value}`),
       ...(options.user ? { User: options.user } : {}),
       ...(options.workdir ? { WorkingDir: options.workdir } : {}),
     });
+  if (options.detach) {
+    (await dockerClient(api, { signal }).getExec(execId).start({ Detach: true })).resume();
+    return detachedSession();
+  }
   const socket = await dockerClient(api, { signal })
     .getExec(execId)
     .start({ Detach: false, Tty: options.tty, hijack: true });
@@ -72,6 +76,14 @@ export async function execInContainer(
     exitCode,
   };
 }
+
+const detachedSession = (): ExecSession => ({
+  output: Readable.from([]),
+  write: () => Promise.reject(new TaskOrgError('invalid_input', 'a detached command takes no input')),
+  closeInput: () => {},
+  resize: async () => {},
+  exitCode: Promise.resolve(0),
+});
 
 /** A connection that breaks ends the output; the exit code tells the rest. */
 async function* quietly(socket: Duplex): AsyncGenerator<Uint8Array> {

@@ -1,17 +1,21 @@
 import type { Command } from 'commander';
-import { LIMITS } from '../../model/limits.ts';
-import { clientAction, collect, examples, whole } from '../../terminal/command.ts';
-import { type ExecFlags, execInTask } from '../../terminal/exec.ts';
+import { clientAction, collect, examples } from '../../terminal/command.ts';
 import { print } from '../../terminal/output.ts';
-import { buildImages } from './cli/build.ts';
+import { buildCommand, pushCommand } from './cli/build-command.ts';
+import { addCompatibility } from './cli/compatibility.ts';
 import { configCommand } from './cli/config.ts';
 import type { DownFlags } from './cli/down.ts';
+import { execCommand } from './cli/exec.ts';
 import { lsCommand, psCommand } from './cli/listings.ts';
-import { type LogFlags, showLogs } from './cli/logs.ts';
-import { fetchServices, loadOptions, projectName, stackRoute } from './cli/project.ts';
+import { logsCommand } from './cli/logs.ts';
+import { portCommand } from './cli/port.ts';
+import { loadOptions, projectName, stackRoute } from './cli/project.ts';
+import { scaleCommand } from './cli/scale.ts';
+import { statsCommand } from './cli/stats.ts';
 import { upCommand } from './cli/up-command.ts';
+import { versionCommand } from './cli/version.ts';
+import { waitCommand } from './cli/wait-command.ts';
 import { waitForStack } from './cli/wait.ts';
-import { loadProject } from './loader/load-project.ts';
 import type { StackChange } from './schemas.ts';
 
 export function composeCommands(program: Command): void {
@@ -30,13 +34,20 @@ export function composeCommands(program: Command): void {
     logsCommand,
     execCommand,
     stateCommands,
+    scaleCommand,
+    waitCommand,
+    statsCommand,
+    portCommand,
     lsCommand,
     configCommand,
     buildCommand,
+    pushCommand,
+    versionCommand,
   ])
     define(compose);
   for (const command of compose.commands)
     command.addHelpText('after', examples(`task-org compose ${command.name()} ${EXAMPLES[command.name()] ?? 'web'}`));
+  addCompatibility(compose);
 }
 
 const EXAMPLES: Readonly<Record<string, string>> = {
@@ -45,6 +56,11 @@ const EXAMPLES: Readonly<Record<string, string>> = {
   ps: '-a',
   logs: '-f web',
   exec: 'db psql -U postgres',
+  scale: 'web=3',
+  wait: 'migrate',
+  stats: '--no-stream',
+  port: 'web 80',
+  version: '--short',
   ls: '--format json',
   config: '--format json',
 };
@@ -71,50 +87,4 @@ function stateCommands(compose: Command): void {
       for (const task of tasks) print(task);
     });
   }
-}
-
-function logsCommand(compose: Command): void {
-  const command = compose
-    .command('logs [service...]')
-    .description('show the output of services')
-    .option('-f, --follow', 'follow the output, also across failovers')
-    .option('-n, --tail <lines>', 'only the last lines of each replica, or all', (text) =>
-      text === 'all' ? text : whole(0, LIMITS.logsTailLines)(text),
-    )
-    .option('-t, --timestamps', 'show timestamps')
-    .option('--no-log-prefix', 'leave out the service name');
-  clientAction(command, async (client, services: string[], flags: LogFlags) =>
-    showLogs(client, await projectName(compose), services, flags),
-  );
-}
-
-function execCommand(compose: Command): void {
-  const command = compose
-    .command('exec <service> <command...>')
-    .description('run a command in a running service')
-    .passThroughOptions()
-    .option('-i, --interactive', 'keep standard input open', true)
-    .option('-t, --tty', 'allocate a terminal, if this is one', true)
-    .option('-T, --no-tty', 'do not allocate a terminal')
-    .option('-e, --env <NAME[=VALUE]>', 'environment variable', collect, [])
-    .option('-u, --user <user>', 'as this user')
-    .option('-w, --workdir <dir>', 'in this directory')
-    .option('--index <n>', 'which replica, from 1', whole(1), 1);
-  clientAction(command, async (client, service: string, words: string[], flags: ExecFlags & { index: number }) => {
-    const [task] = await fetchServices(client, await projectName(compose), [service]);
-    if (task) await execInTask(client, task.id, words, { ...flags, envFile: [], slot: flags.index - 1 });
-  });
-}
-
-function buildCommand(compose: Command): void {
-  compose
-    .command('build [service...]')
-    .description('build images on the local engine; the next up deploys them')
-    .option('--no-cache', 'do not use the build cache')
-    .option('--pull', 'pull newer base images')
-    .action(async (services: string[], { cache, pull = false }: { cache: boolean; pull?: boolean }) => {
-      const project = loadProject({ ...(await loadOptions(compose)), services });
-      const flags = [...(cache ? [] : ['--no-cache']), ...(pull ? ['--pull'] : [])];
-      await buildImages(project, services.length > 0 ? services : [...project.services.keys()], flags);
-    });
 }

@@ -1,5 +1,6 @@
 import type { Peer } from '../../core/peer/peer.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { hasContainerName } from '../../model/container-name.ts';
+import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { taskId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 
@@ -20,4 +21,19 @@ export function findTask(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
   const [hit] = hits;
   if (hit) return hit;
   throw new TaskOrgError('not_found', `no task ${text}`, { hint: 'task-org ps -a lists them' });
+}
+
+/** Like `findTask`, and then by the `container_name` of a Compose service. */
+export function findTaskOrContainer(peer: Pick<Peer, 'state'>, text: string): TaskRecord {
+  try {
+    return findTask(peer, text);
+  } catch (error) {
+    if (!hasCode(error, 'not_found')) throw error;
+    const [hit, ...others] = [...peer.state().tasks.values()].filter(({ spec }) => hasContainerName(spec, text));
+    if (hit === undefined) throw error;
+    if (others.length === 0) return hit;
+    throw new TaskOrgError('invalid_input', `${text} is a name of ${others.length + 1} services`, {
+      hint: `give the task's name: ${[hit, ...others].map(({ spec }) => spec.name).join(', ')}`,
+    });
+  }
 }

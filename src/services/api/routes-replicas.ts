@@ -2,17 +2,21 @@ import { finished } from 'node:stream/promises';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { FastifyInstance, FastifyReply } from 'fastify';
 import { Type } from 'typebox';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
 import type { ExecOptions } from '../../ports/runtime.ts';
 import { decodeFrames, encodeError, encodeFrame, FRAME } from '../remote/stream-frames.ts';
 import type { ApiContext } from './context.ts';
+import { findTaskOrContainer } from './find-task.ts';
 import { bytesOf, errors, query, TaskParam } from './openapi.ts';
 import { listOf, StatsView } from './schemas.ts';
-import { findTask, listing, nodeName } from './views.ts';
+import { listing, nodeName } from './views.ts';
 
 /** How long a response stays open after its last frame, for a client that has not ended its input. */
 const INPUT_WAIT_MS = 5000;
+/** An older peer would ignore the option and stay attached. */
+const DETACH_SINCE = 9;
 
 /** Body of an exec request: frames both ways (services/remote/stream-frames.ts). */
 export const FRAMES_TYPE = 'application/x-task-org-frames';
@@ -49,7 +53,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request, reply) => {
-      const task = findTask(peer, request.params.task);
+      const task = findTaskOrContainer(peer, request.params.task);
       const q = request.query;
       ctx.remote.expectReplica(task, q.slot ?? 0);
       const gone = new AbortController();
@@ -75,7 +79,7 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
     {
       schema: {
         summary: 'Run a command inside a replica, wherever it runs',
-        description: `Options in the ${EXEC_HEADER} header: JSON in base64url with command, env, tty, interactive, user, workdir, size.`,
+        description: `Options in the ${EXEC_HEADER} header: JSON in base64url with command, env, tty, interactive, detach, user, workdir, size.`,
         params: TaskParam,
         querystring: query({ slot: Type.Optional(Type.Integer({ minimum: 0 })) }),
         body: bytesOf(FRAMES_TYPE, 'Frames: 0 input, 4 terminal size as JSON, 5 end of input.'),
@@ -86,8 +90,12 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
       },
     },
     async (request, reply) => {
-      const task = findTask(peer, request.params.task);
+      const task = findTaskOrContainer(peer, request.params.task);
       const options = execOptions(request.headers[EXEC_HEADER]);
+      if (options.detach && !clusterSupports(peer.state(), DETACH_SINCE))
+        throw new TaskOrgError('refused', 'exec --detach needs this release on every machine', {
+          hint: 'task-org node ls shows their versions',
+        });
       if (request.headers['content-type'] !== FRAMES_TYPE)
         throw new TaskOrgError('invalid_input', `exec takes a body of ${FRAMES_TYPE}`);
       ctx.remote.expectReplica(task, request.query.slot ?? 0);
@@ -135,6 +143,7 @@ function execOptions(header: string | string[] | undefined): ExecOptions {
       env: o.env ?? {},
       tty: o.tty === true,
       interactive: o.interactive === true,
+      ...(o.detach === true && { detach: true, tty: false, interactive: false }),
       user: o.user ?? '',
       workdir: o.workdir ?? '',
       size: o.size ?? null,

@@ -64,6 +64,8 @@ export async function createApi(ctx: ApiContext, features: readonly FeatureServi
   app.setSerializerCompiler(compileSerializer);
   app.setErrorHandler((cause, _request, reply) => {
     const error = fromCause(cause);
+    // Fastify closes the connection after a body that it refuses. A client that still sends would never read why.
+    if (error.code === 'too_large' || error.code === 'invalid_input') reply.removeHeader('connection');
     void reply.status(STATUS[error.code] ?? 500).send({
       error: {
         code: error.code,

@@ -51,6 +51,7 @@ const ExecRequest = Compile(
       env: Type.Record(Type.String(), Type.String()),
       tty: Type.Boolean(),
       interactive: Type.Boolean(),
+      detach: Type.Optional(Type.Boolean()),
       user: Type.String({ maxLength: 64 }),
       workdir: Type.String({ maxLength: 4096 }),
       size: Type.Union([
@@ -90,8 +91,8 @@ export interface ReplicaStatsRow extends ReplicaStats {
 }
 
 export interface RemoteReplicas {
-  /** Throws not_found when the slot has no replica now. */
-  expectReplica(task: TaskRecord, slot: number): void;
+  /** Where the slot's replica is. Throws not_found when it has none now. */
+  expectReplica(task: TaskRecord, slot: number): { readonly node: NodeId; readonly replicaId: ReplicaId };
   logs(task: TaskRecord, slot: number, options: LogOptions, signal: AbortSignal): AsyncIterable<LogChunk>;
   /** Frames from the caller in, frames to the caller out; ends with an exit or error frame. */
   exec(
@@ -223,7 +224,7 @@ export function createRemoteReplicas(deps: {
   }
 
   return {
-    expectReplica: (task, slot) => void locate(task, slot),
+    expectReplica: locate,
     logs,
     exec,
     stats: async (signal) => {
@@ -279,6 +280,15 @@ async function* runExec(
   input: AsyncIterable<StreamFrame>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
+  if (options.detach) {
+    // The command outlives the request, so the request's signal must not end it.
+    const { output } = await runtime.exec(replicaId, options, new AbortController().signal);
+    void (async () => {
+      for await (const _ of output);
+    })().catch(() => {});
+    yield encodeFrame(FRAME.exit, JSON.stringify({ exitCode: 0 }));
+    return;
+  }
   const session = await runtime.exec(replicaId, options, signal);
   void (async () => {
     for await (const frame of input) {

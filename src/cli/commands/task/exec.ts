@@ -9,6 +9,7 @@ export function execCommand(program: Command): void {
     .argument('<task>')
     .argument('<command...>')
     .passThroughOptions()
+    .option('-d, --detach', 'run it in the background')
     .option('-i, --interactive', 'keep standard input open')
     .option('-t, --tty', 'allocate a terminal')
     .option('-e, --env <NAME[=VALUE]>', 'environment variable; NAME alone passes on your own value', collect, [])

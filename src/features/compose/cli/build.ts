@@ -11,7 +11,8 @@ import { imageOf } from '../translate/names.ts';
 const pairs = (map: Readonly<Record<string, string | null>> = {}): string[] =>
   Object.entries(map).map(([name, value]) => `${name}=${value}`);
 
-export function buildArguments(project: Project, name: string): string[] {
+/** `extraFlags` come last, so that they override the file. */
+export function buildArguments(project: Project, name: string, extraFlags: readonly string[] = []): string[] {
   const { build = {}, platform } = project.allServices.get(name) ?? {};
   const { context = project.directory, dockerfile = 'Dockerfile' } = build;
   const options = {
@@ -43,7 +44,7 @@ export function buildArguments(project: Project, name: string): string[] {
       .filter(Boolean)
       .map((value) => `--${flag}=${value}`),
   );
-  return ['build', ...flags, '--', context];
+  return ['build', ...flags, ...extraFlags, '--', context];
 }
 
 /** Builds on the local engine, after any service that a build names as a context. */
@@ -61,17 +62,18 @@ export async function buildImages(
       (context) => /^service:(.*)/.exec(context)?.[1] ?? [],
     );
     await buildImages(project, bases, extraFlags, done);
-    note(`${name}: building ${imageOf(project, name)}`);
+    const isQuiet = extraFlags.includes('--quiet');
+    if (!isQuiet) note(`${name}: building ${imageOf(project, name)}`);
     const secrets = (build.secrets ?? []).flatMap(({ source }) => project.model.secrets?.[source]?.environment ?? []);
-    const child = spawn('docker', buildArguments(project, name).toSpliced(1, 0, ...extraFlags), {
-      stdio: ['pipe', process.stderr, process.stderr],
+    const child = spawn('docker', buildArguments(project, name, extraFlags), {
+      stdio: ['pipe', isQuiet ? 'ignore' : process.stderr, process.stderr],
       env: {
         ...process.env,
         ...Object.fromEntries(secrets.map((variable) => [variable, project.variables.get(variable)])),
       },
     });
     // If docker ends early, its exit code says so.
-    child.stdin.on('error', () => {}).end(build.dockerfile_inline ?? '');
+    child.stdin?.on('error', () => {}).end(build.dockerfile_inline ?? '');
     const [code] = await once(child, 'exit').catch((cause: Error) => {
       throw new TaskOrgError('no_runtime', `cannot run docker to build ${name}: ${cause.message}`, {
         cause,

@@ -1,10 +1,11 @@
 import type { Command } from 'commander';
-import { hasCode } from '../../../model/errors.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import { summarizeReplication } from '../../../services/api/replication-text.ts';
 import type { SlotView } from '../../../services/api/schemas.ts';
-import { clientAction, listOptions } from '../../../terminal/command.ts';
+import { clientAction, collect, listOptions } from '../../../terminal/command.ts';
 import {
   age,
+  applyFilters,
   type Column,
   type Listing,
   type ListOptions,
@@ -13,7 +14,7 @@ import {
   shortId,
 } from '../../../terminal/output.ts';
 import type { StackView } from '../schemas.ts';
-import { fetchServices, projectName } from './project.ts';
+import { listServices } from './replicas.ts';
 import { stateWithHealth } from './wait.ts';
 
 const RESTORED: Column<Pick<SlotView, 'restore'>> = {
@@ -34,21 +35,56 @@ const REPLICATION: Column<Pick<SlotView, 'replication'>> = {
   value: ({ replication }) => (replication ? summarizeReplication(replication) : ''),
 };
 
+const STATUSES = ['paused', 'restarting', 'removing', 'running', 'dead', 'created', 'exited'];
+/** Docker's status for each state. A replica in any other state has yet to start. */
+const STATUS_OF: Readonly<Record<string, string>> = {
+  running: 'running',
+  stopping: 'running',
+  backoff: 'restarting',
+  moving: 'restarting',
+  exited: 'exited',
+  stopped: 'exited',
+  finished: 'exited',
+  failed: 'exited',
+  lost: 'dead',
+};
+
+interface PsFlags extends ListOptions {
+  readonly all?: boolean;
+  readonly services?: boolean;
+  readonly status: readonly string[];
+}
+
+/** The rows that `ps` shows. `--filter status=` is another way to write `--status`, and a row may match any of them. */
+export function selectRows<T extends { readonly state: string }>(rows: readonly T[], flags: PsFlags): T[] {
+  const { filter = [] } = flags;
+  const statuses = [...flags.status, ...filter.flatMap((text) => /^status=(.*)/.exec(text)?.[1] ?? [])];
+  const unknown = statuses.find((status) => !STATUSES.includes(status));
+  if (unknown !== undefined)
+    throw new TaskOrgError('invalid_input', `status ${unknown}: expected one of ${STATUSES.join(', ')}`);
+  const isShown = ({ state }: T): boolean =>
+    statuses.length > 0
+      ? statuses.includes(STATUS_OF[state] ?? 'created')
+      : flags.all === true || (state !== 'stopped' && state !== 'finished');
+  return applyFilters(
+    rows.filter(isShown),
+    filter.filter((text) => !text.startsWith('status=')),
+  );
+}
+
 export function psCommand(compose: Command): void {
   const command = listOptions(compose.command('ps [service...]'))
     .description("list the project's replicas")
     .option('-a, --all', 'include stopped and finished ones')
-    .option('--services', 'only service names');
-  clientAction(command, async (client, names: string[], flags: ListOptions & { all?: boolean; services?: boolean }) => {
-    const tasks = await fetchServices(client, await projectName(compose), names).catch((error: unknown) => {
-      if (names.length === 0 && hasCode(error, 'not_found')) return [];
-      throw error;
-    });
-    const items = tasks
-      .flatMap(({ id, name, service, image, ingress, slots }) =>
-        slots.map((slot) => ({ id, name, service, image, ingress, ...slot })),
-      )
-      .filter(({ state }) => flags.all || (state !== 'stopped' && state !== 'finished'));
+    .option('--status <status>', `only replicas with this status (repeatable): ${STATUSES.join(', ')}`, collect, [])
+    .option('--services', 'only service names')
+    .option('--orphans', 'accepted for compatibility: orphans are always listed');
+  clientAction(command, async (client, names: string[], flags: PsFlags) => {
+    const tasks = await listServices(client, compose, names);
+    const rows = tasks.flatMap(({ id, name, service, image, ingress, slots }) =>
+      slots.map((slot) => ({ id, name, service, image, ingress, ...slot })),
+    );
+    const items = selectRows(rows, flags);
     if (flags.services) {
       for (const name of new Set(items.map(({ service }) => service))) print(name);
       return;
@@ -75,13 +111,15 @@ export function psCommand(compose: Command): void {
         { title: 'ERROR', value: ({ error }) => error, width: 60 },
       ],
       ({ id }) => id,
-      flags,
+      { ...flags, filter: [] },
     );
   });
 }
 
 export function lsCommand(compose: Command): void {
-  const command = listOptions(compose.command('ls')).description("list the cluster's projects");
+  const command = listOptions(compose.command('ls'))
+    .description("list the cluster's projects")
+    .option('-a, --all', 'accepted for compatibility: stopped projects are always listed');
   clientAction(command, async (client, flags: ListOptions) =>
     printList(
       await client.get<Listing<StackView>>('/v1/stacks'),

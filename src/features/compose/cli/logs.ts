@@ -1,21 +1,56 @@
 import { addAbortSignal } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
+import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { ignoreNotFound } from '../../../model/errors.ts';
-import { escapeText } from '../../../model/terminal-text.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
+import { LIMITS } from '../../../model/limits.ts';
 import { decodeFrames, errorOfFrame, FRAME } from '../../../services/remote/stream-frames.ts';
+import { clientAction, whole } from '../../../terminal/command.ts';
 import { printWarnings } from '../../../terminal/output.ts';
-import { fetchServices } from './project.ts';
+import { formatLine, type LineStyle, type TimeWindow, timeFilter, wantsColor } from './log-lines.ts';
+import { parseLogTime } from './log-time.ts';
+import { fetchServices, projectName } from './project.ts';
+import { replicasAt } from './replicas.ts';
 
-export interface LogFlags {
+export interface LogFlags extends TimeWindow {
   readonly follow?: boolean;
   readonly tail?: number | 'all';
-  readonly timestamps?: boolean;
   readonly logPrefix?: boolean;
+  readonly color?: boolean;
+  readonly index?: number;
 }
 
 const POLL_MS = 1000;
 const MAX_LINE = 64 * 1024;
+
+export function logsCommand(compose: Command): void {
+  const time = (text: string): number => parseLogTime(text, Date.now());
+  const command = compose
+    .command('logs [service...]')
+    .description('show the output of services')
+    .option('-f, --follow', 'follow the output, also across failovers')
+    .option('-n, --tail <lines>', 'only the last lines of each replica, or all', (text) =>
+      text === 'all' ? text : whole(0, LIMITS.logsTailLines)(text),
+    )
+    .option('--since <time>', 'only lines from this time on: an age such as 42m, or 2026-01-31T12:00:00Z', time)
+    .option('--until <time>', 'only lines up to this time', time)
+    .option('--index <n>', 'only this replica of one service, from 1', whole(0))
+    .option('-t, --timestamps', 'show timestamps')
+    .option('--no-color', 'no colours')
+    .option('--no-log-prefix', 'leave out the service name');
+  clientAction(command, async (client, services: string[], flags: LogFlags) => {
+    if (flags.index && services.length !== 1)
+      throw new TaskOrgError('invalid_input', '--index needs exactly one service');
+    const stack = await projectName(compose);
+    if (flags.index) replicasAt(await fetchServices(client, stack, services), flags.index);
+    // No line can follow once that time has passed.
+    const follow = flags.follow === true && !hasPassed(flags.until);
+    await showLogs(client, stack, services, { ...flags, follow });
+  });
+}
+
+const hasPassed = (at: number | undefined): boolean => !!at && at < Date.now();
+const hasWindow = ({ since, until }: TimeWindow): boolean => !!since || !!until;
 
 /** With `follow`, it picks up replicas that restart or move, and returns once all services have ended. */
 export async function showLogs(
@@ -26,32 +61,35 @@ export async function showLogs(
 ): Promise<void> {
   const attached = new Map<string, string>();
   const ended = new AbortController();
+  const isTerminal = process.stdout.isTTY === true;
+  const isColored = flags.color !== false && wantsColor(isTerminal, process.env);
   try {
     for (let tasks = await fetchServices(client, stack, names), isFirst = true; ; isFirst = false) {
       const width = Math.max(...tasks.map(({ service, slots }) => `${service}-${slots.length}`.length));
       for (const { id, service, slots } of tasks)
         for (const { slot, handle: run } of slots) {
           const label = `${service}-${slot + 1}`;
-          if (run === '' || attached.get(label) === run) continue;
+          if (run === '' || attached.get(label) === run || (flags.index && slot !== flags.index - 1)) continue;
           const query = new URLSearchParams({
             slot: `${slot}`,
             follow: `${flags.follow === true}`,
-            timestamps: `${flags.timestamps === true}`,
+            timestamps: `${flags.timestamps === true || hasWindow(flags)}`,
           });
           if (isFirst && typeof flags.tail === 'number') query.set('tail', `${flags.tail}`);
           const prefix = flags.logPrefix === false ? '' : `${label.padEnd(width)} | `;
-          const done = copyLog(client, `/v1/tasks/${id}/logs?${query}`, prefix, AbortSignal.any([ended.signal])).catch(
-            (error: Error) => {
-              if (!ended.signal.aborted) printWarnings([`${label}: ${error.message}`]);
-              if (!flags.follow) process.exitCode = 1;
-            },
-          );
           attached.set(label, run);
+          const style = { prefix, isTerminal, color: isColored ? [...attached.keys()].indexOf(label) : undefined };
+          const route = `/v1/tasks/${id}/logs?${query}`;
+          const done = copyLog(client, route, style, flags, AbortSignal.any([ended.signal])).catch((error: Error) => {
+            if (!ended.signal.aborted) printWarnings([`${label}: ${error.message}`]);
+            if (!flags.follow) process.exitCode = 1;
+          });
           if (!flags.follow) await done;
         }
       if (!flags.follow) return;
+      const isOver = hasPassed(flags.until);
       await delay(POLL_MS);
-      if (tasks.every(({ state }) => ['stopped', 'finished', 'failed'].includes(state))) return;
+      if (isOver || tasks.every(({ state }) => ['stopped', 'finished', 'failed'].includes(state))) return;
       tasks = (await fetchServices(client, stack, names).catch(ignoreNotFound)) ?? [];
     }
   } finally {
@@ -59,16 +97,39 @@ export async function showLogs(
   }
 }
 
-async function copyLog(client: ApiClient, route: string, prefix: string, signal: AbortSignal): Promise<void> {
-  const write = (line: string): boolean =>
-    process.stdout.write(`${prefix}${process.stdout.isTTY ? escapeText(line) : line}\n`);
-  const decoder = new TextDecoder();
-  let rest = '';
+async function copyLog(
+  client: ApiClient,
+  route: string,
+  style: LineStyle,
+  window: TimeWindow,
+  signal: AbortSignal,
+): Promise<void> {
+  const [stdout, stderr] = [lineWriter(style, window), lineWriter(style, window)];
   for await (const frame of decodeFrames(addAbortSignal(signal, await client.stream('GET', route)))) {
     if (frame.kind === FRAME.error) throw errorOfFrame(frame.body);
-    const lines = (rest + decoder.decode(frame.body, { stream: true })).split(/\r?\n/);
-    rest = (lines.at(-1)?.length ?? 0) > MAX_LINE ? '' : (lines.pop() ?? '');
-    for (const line of lines) write(line);
+    (frame.kind === FRAME.stderr ? stderr : stdout).write(frame.body);
   }
-  if (rest !== '') write(rest);
+  stdout.end();
+  stderr.end();
+}
+
+/** Prints one of a replica's two streams in whole lines. */
+function lineWriter(style: LineStyle, window: TimeWindow): { write(bytes: Uint8Array): void; end(): void } {
+  const filter = hasWindow(window) ? timeFilter(window) : (line: string) => line;
+  const printLine = (line: string): void => {
+    const kept = filter(line);
+    if (kept !== undefined) process.stdout.write(`${formatLine(kept, style)}\n`);
+  };
+  const decoder = new TextDecoder();
+  let rest = '';
+  return {
+    write: (bytes) => {
+      const lines = (rest + decoder.decode(bytes, { stream: true })).split(/\r?\n/);
+      rest = (lines.at(-1)?.length ?? 0) > MAX_LINE ? '' : (lines.pop() ?? '');
+      for (const line of lines) printLine(line);
+    },
+    end: () => {
+      if (rest !== '') printLine(rest);
+    },
+  };
 }

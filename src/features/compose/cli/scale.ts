@@ -1,0 +1,35 @@
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { clientAction, pairs } from '../../../terminal/command.ts';
+import { Poll } from '../../../terminal/poll.ts';
+import { fetchServices, projectName } from './project.ts';
+import { waitForStack } from './wait.ts';
+
+const POLL_MS = 50;
+const APPLY_TIMEOUT_MS = 10_000;
+
+export function scaleCommand(compose: Command): void {
+  const command = compose
+    .command('scale <service=replicas...>')
+    .description('change the number of replicas of deployed services, until the next up')
+    .option('--no-deps', 'accepted for compatibility: other services are never started');
+  clientAction(command, async (client, texts: string[]) => {
+    const wanted = pairs('scale', texts);
+    for (const [service, count] of Object.entries(wanted))
+      if (!/^\d{1,6}$/.test(count))
+        throw new TaskOrgError('invalid_input', `scale ${service}=${count}: expected a whole number of replicas`);
+    const stack = await projectName(compose);
+    const fetch = () => fetchServices(client, stack, Object.keys(wanted));
+    const tasks = await fetch();
+    for (const { id, service } of tasks)
+      await client.json('POST', `/v1/tasks/${id}/scale`, { replicas: Number(wanted[service]) });
+    // The change is committed, but this peer may not have applied it yet.
+    for (const poll = new Poll(POLL_MS, APPLY_TIMEOUT_MS); !poll.isOverdue; await poll.pause())
+      if ((await fetch()).every(({ service, slots }) => slots.length === Number(wanted[service]))) break;
+    await waitForStack(
+      client,
+      stack,
+      tasks.filter(({ desired }) => desired === 'running').map(({ name }) => name),
+    );
+  });
+}

@@ -1,0 +1,39 @@
+import type { Command } from 'commander';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { clientAction } from '../../../terminal/command.ts';
+import { print } from '../../../terminal/output.ts';
+import { Poll } from '../../../terminal/poll.ts';
+import { findProjectName } from '../loader/load-project.ts';
+import { fetchServices, loadOptions } from './project.ts';
+import { type Replica, replicasOf } from './replicas.ts';
+
+const POLL_MS = 200;
+
+/** A replica that is restarted or moved has not ended. */
+const hasEnded = ({ state }: Replica): boolean => ['finished', 'failed', 'stopped'].includes(state);
+
+export function waitCommand(compose: Command): void {
+  const command = compose
+    .command('wait <service...>')
+    .description('wait until services have ended, and exit with the code of the last')
+    .option('--down-project', 'then remove the project, as down does');
+  clientAction(command, async (client, names: string[], flags: { downProject?: boolean }) => {
+    const options = await loadOptions(compose);
+    const ended = new Map<string, number | null>();
+    for (const poll = new Poll(POLL_MS); ; await poll.pause()) {
+      const replicas = replicasOf(await fetchServices(client, findProjectName(options), names));
+      for (const { name, exitCode } of replicas.filter((one) => hasEnded(one) && !ended.has(one.name))) {
+        ended.set(name, exitCode);
+        if (exitCode !== null) print(`container "${name}" exited with status code ${exitCode}`);
+      }
+      if (replicas.every(({ name }) => ended.has(name))) break;
+    }
+    if (flags.downProject) await (await import('./down.ts')).down(client, options, {});
+    const [name, exitCode] = [...ended].at(-1) ?? [names.join(', '), null];
+    if (exitCode === null)
+      throw new TaskOrgError('not_found', `${name} is not running, and has no exit code`, {
+        hint: 'task-org compose ps -a shows its state',
+      });
+    process.exitCode = exitCode;
+  });
+}

@@ -1,0 +1,86 @@
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { ApiClient } from '../../../src/client/api-client.ts';
+import { waitForStack } from '../../../src/features/compose/cli/wait.ts';
+import { FRAMES_TYPE } from '../../../src/services/api/routes-replicas.ts';
+import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
+
+// The commands that work on any runtime, against a stack of processes.
+
+let cluster: TestCluster;
+let client: ApiClient;
+const compose = (...args: string[]) => cluster.cli(1, ['compose', '-p', 'day', ...args]);
+const service = (stack: string, name: string, script: string, fields: object = {}) => ({
+  name: `${stack}-${name}`,
+  service: name,
+  stack,
+  command: ['sh', '-c', script],
+  ...fields,
+});
+const named = (...aliases: string[]) => ({ networks: [{ name: 'default', aliases }] });
+
+beforeAll(async () => {
+  cluster = await TestCluster.start(1);
+  client = new ApiClient({ host: join(cluster.dataDir(1), 'api.sock') });
+  const tasks = [
+    service('day', 'web', 'echo hello; exec sleep 600', named('front', 'twin')),
+    service('day', 'job', 'exit 7', { restart: 'no', ...named('twin') }),
+  ];
+  await client.json('PUT', '/v1/stacks/day', { tasks });
+  await waitForStack(client, 'day', ['day-web']);
+});
+afterAll(() => cluster.dispose());
+
+it('delivers a refusal to a client that is still sending', async () => {
+  async function* endless(): AsyncGenerator<Uint8Array> {
+    for (;;) yield new Uint8Array(1024 * 1024);
+  }
+  for (let i = 0; i < 10; i++) {
+    const exec = client.stream('POST', '/v1/tasks/nobody/exec', { 'content-type': FRAMES_TYPE }, endless());
+    await expect(exec).rejects.toMatchObject({ code: 'not_found', message: 'no task nobody' });
+    const tooLarge = client.json('POST', '/v1/tasks', { name: 'x'.repeat(8 * 1024 * 1024) });
+    await expect(tooLarge).rejects.toMatchObject({ code: 'too_large' });
+  }
+});
+
+it('finds a service by its container_name, unless two have that name', async () => {
+  expect(await cluster.cli(1, ['logs', 'front'])).toMatchObject({ code: 0, stdout: 'hello\n' });
+  expect(await compose('exec', 'front', 'echo', 'in')).toMatchObject({ code: 0, stdout: 'in\n' });
+  expect(await cluster.cli(1, ['exec', 'twin', 'true'])).toMatchObject({
+    code: 2,
+    stderr: expect.stringContaining('a name of 2 services'),
+  });
+});
+
+it('leaves a detached command running', async () => {
+  const [go, done] = [join(cluster.dir, 'go'), join(cluster.dir, 'done')];
+  const script = 'until [ -e "$0" ]; do echo waiting; sleep 0.05; done; touch "$1"';
+  expect(await compose('exec', '-d', 'web', 'sh', '-c', script, go, done)).toMatchObject({ code: 0, stdout: '' });
+  writeFileSync(go, '');
+  await expect.poll(() => existsSync(done), { timeout: WAIT_MS }).toBe(true);
+});
+
+it('shows logs by time, the exit code of a service, and usage', async () => {
+  const [recent, old, waited, stats] = await Promise.all([
+    compose('logs', '--since', '1h', 'web'),
+    compose('logs', '-f', '--until', '1h', 'web'),
+    compose('wait', 'job'),
+    compose('stats', '--no-stream', '--format', 'json', 'web'),
+  ]);
+  expect(recent).toMatchObject({ code: 0, stdout: 'web-1 | hello\n' });
+  expect(old).toMatchObject({ code: 0, stdout: '' });
+  expect(waited).toMatchObject({ code: 7 });
+  expect(JSON.parse(stats.stdout)).toMatchObject({ Name: 'day-web-1', PIDs: expect.stringMatching(/^[1-9]/) });
+});
+
+it('changes nothing in a dry run or for a command that it lacks, and scales', async () => {
+  for (const refused of await Promise.all([
+    compose('--dry-run', 'down'),
+    compose('stop', '--dry-run'),
+    compose('pause'),
+  ]))
+    expect(refused).toMatchObject({ code: 2, stderr: expect.stringMatching(/is not supported\nHint: /) });
+  expect(await compose('scale', 'web=2')).toMatchObject({ code: 0 });
+  expect((await compose('ps', '-q', '--status', 'running')).stdout.trim().split('\n')).toHaveLength(2);
+});
