@@ -1,5 +1,6 @@
 import { hostname } from 'node:os';
 import { openAdapters } from './agent/adapters.ts';
+import { watchAllowList } from './agent/allow-list.ts';
 import { openApi } from './agent/api.ts';
 import { depart } from './agent/departure.ts';
 import { createExitHandlers } from './agent/exit-handlers.ts';
@@ -74,7 +75,9 @@ export async function startAgent(
   });
   await peer.driver.ready;
   const { clusterId, dataKeys } = credentials.current();
+  const allowList = watchAllowList(loaded, () => loadSettings(argv, env), log);
   features = await createFeatureServices({
+    allowList,
     name,
     membership: exits,
     settings,
@@ -104,7 +107,7 @@ export async function startAgent(
     notices,
     log,
   });
-  const api = await openApi({ loaded, adapters, peer, features, others, exits, notices, log });
+  const api = await openApi({ loaded: allowList.loaded, adapters, peer, features, others, exits, notices, log });
   const about = { id: transport.self, clusterId, addresses: transport.addresses() };
   log.info({ ...about, api: api.socketPath, runtimes: runtimes.map((r) => r.kind) }, 'peer is up');
   void logLimitations(runtimes, log);
@@ -113,6 +116,7 @@ export async function startAgent(
   const stop = (): Promise<void> => {
     stopping ??= (async () => {
       host?.stop();
+      allowList.stop();
       peer.driver.post({ type: 'leave' });
       await api.close();
       for (const feature of features.all.toReversed()) await feature.stop?.();

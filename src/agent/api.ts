@@ -16,7 +16,7 @@ import { admitSpec } from '../features/secrets/service.ts';
 
 /** Starts the features' services, then the client API. */
 export async function openApi(deps: {
-  readonly loaded: LoadedSettings;
+  readonly loaded: () => LoadedSettings;
   readonly adapters: AgentAdapters;
   readonly peer: AgentPeer;
   readonly features: FeatureServices;
@@ -26,7 +26,7 @@ export async function openApi(deps: {
   readonly log: Log;
 }): Promise<ApiServer> {
   const { exits, notices, log } = deps;
-  const { settings, origins, dataDir } = deps.loaded;
+  const { dataDir } = deps.loaded();
   const { clock, random, credentials, transport } = deps.adapters;
   const { driver } = deps.peer;
   const { backup, images, replication: volumes, all } = deps.features;
@@ -49,7 +49,7 @@ export async function openApi(deps: {
     random,
     log,
     notices,
-    configShown: () => showConfig(settings, origins),
+    configShown: () => showConfig(deps.loaded().settings, deps.loaded().origins),
     viewsOfPeers: views.ask,
     waiting: waiting.ask,
     rejectedPeers: () => transport.rejected(),

@@ -33,6 +33,7 @@ export interface LoadedSettings {
   readonly settings: PeerSettings;
   readonly origins: Readonly<Record<string, ConfigOrigin>>;
   readonly dataDir: string;
+  readonly configFile?: string;
   /** False only in proofs: see NO_ENFORCEMENT. */
   readonly enforcesLeases: boolean;
 }
@@ -110,6 +111,7 @@ export function loadSettings(
     settings: resolved.config,
     origins: resolved.origins,
     dataDir,
+    ...(path !== undefined && { configFile: path }),
     enforcesLeases: !isTestBuild() || env[NO_ENFORCEMENT] !== '1',
   };
 }

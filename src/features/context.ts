@@ -16,9 +16,19 @@ export interface Membership {
   leave(requestRemoval: () => Promise<void>): Promise<void>;
 }
 
+/** The `allow` setting, which follows the configuration file while the peer runs. */
+export interface AllowList {
+  entries(): readonly string[];
+  /** Why the file's latest version is not in force. */
+  problem(): string | undefined;
+  onChange(listener: () => void): void;
+}
+
 /** What the agent gives to a feature's service. */
 export interface FeatureContext {
+  /** As at the start. */
   readonly settings: PeerSettings;
+  readonly allowList: AllowList;
   readonly name: string;
   readonly membership: Membership;
   readonly dataDir: string;

@@ -49,7 +49,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     {
       bringImage: (spec, signal) => images.tasks.fetch(spec, signal),
       withAccess: async (replica, work) =>
-        secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, ctx.settings.allow) }, work),
+        secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, ctx.allowList.entries()) }, work),
     },
     volumes,
   );

@@ -11,6 +11,13 @@ export interface HostAccess {
   readonly allow: readonly string[];
   /** Allowed paths that exist, of those that `allow` or a task names. */
   readonly paths: readonly string[];
+  /** Of `paths`: empty directories, and sockets or devices. Since version 9, like the rest. */
+  readonly empty?: readonly string[];
+  readonly special?: readonly string[];
+  /** Allowed paths that were looked for and do not exist. */
+  readonly missing?: readonly string[];
+  /** There are more paths than a machine reports. */
+  readonly isPartial?: true;
 }
 
 export const ENGINE_SOCKETS = ['/var/run/docker.sock', '/run/docker.sock'];
@@ -22,12 +29,20 @@ const FREE_CAPABILITIES = new Set(
 /** Often mounted without `:ro`, though they hold no application data. */
 const SYSTEM_PATH = /^\/(dev|proc|sys|(var\/)?run(?!\/media)|lib\/modules|etc\/(localtime|timezone|machine-id))(\/|$)/;
 
-const isWithin = (path: string, root: string): boolean => root === '/' || path === root || path.startsWith(`${root}/`);
+export const isSystemPath = (path: string): boolean => SYSTEM_PATH.test(path);
+
+/** Every machine allows these. One that lacks the file leaves the image's own in place. */
+export const isTimeZoneBind = ({ source, readOnly }: Pick<Bind, 'source' | 'readOnly'>): boolean =>
+  readOnly === true && (source === '/etc/localtime' || source === '/etc/timezone');
+
+export const isWithin = (path: string, root: string): boolean =>
+  root === '/' || path === root || path.startsWith(`${root}/`);
 export const grantPath = (grant: string): string => cleanPath(grant.replace(/:r[ow]$/, ''));
 
 /** A read-only mount does not stop connections to a socket, so any directory above the engine's needs its grant too. */
 export function bindGrants({ source, readOnly }: Pick<Bind, 'source' | 'readOnly'>): string[] {
   if (ENGINE_SOCKETS.includes(source)) return ['engine-socket'];
+  if (isTimeZoneBind({ source, readOnly: readOnly === true })) return [];
   const mode = readOnly ? ':ro' : /:r[ow]$/.test(source) ? ':rw' : '';
   return [source + mode, ...(ENGINE_SOCKETS.some((socket) => isWithin(socket, source)) ? ['engine-socket'] : [])];
 }
@@ -64,7 +79,7 @@ export const allowLine = (grants: readonly string[]): string =>
   `allow: [${[...new Set(grants)].map((grant) => (/^[\w/.-]+$/.test(grant) ? grant : JSON.stringify(grant))).join(', ')}]`;
 
 export const allowAdvice = (grants: readonly string[]): string =>
-  `put this line in the machine's configuration file and restart its peer: ${allowLine(grants)}`;
+  `put this line in the machine's configuration file (--config): ${allowLine(grants)}`;
 
 /** The paths where a task may keep data on its machine. */
 export const writtenHostPaths = ({ binds = [] }: ContainerOptions): string[] =>

@@ -218,7 +218,19 @@ const Resources = Type.Object(
     devices: Type.Array(Str(128), { maxItems: 256 }),
     canFenceProcesses: Type.Optional(Type.Literal(true)),
     canReplicate: Type.Optional(Type.Literal(true)),
-    hostAccess: Type.Optional(Type.Object({ allow: HostPaths, paths: HostPaths }, CLOSED)),
+    hostAccess: Type.Optional(
+      Type.Object(
+        {
+          allow: HostPaths,
+          paths: HostPaths,
+          empty: Type.Optional(HostPaths),
+          special: Type.Optional(HostPaths),
+          missing: Type.Optional(HostPaths),
+          isPartial: Type.Optional(Type.Literal(true)),
+        },
+        CLOSED,
+      ),
+    ),
   },
   CLOSED,
 );

@@ -32,7 +32,7 @@ const Options = (description: string) =>
   );
 const Limit = Type.Integer({ minimum: -1, maximum: MAX, description: '-1: unlimited.' });
 
-const AbsolutePath = (description: string) =>
+export const AbsolutePath = (description: string) =>
   Text('^(?!.*/\\.\\.(/|$))/[^\\u0000-\\u001f\\u2028\\u2029]*$', 'an absolute path without ..', description, 512);
 
 const Bind = Type.Object(
@@ -40,6 +40,7 @@ const Bind = Type.Object(
     source: AbsolutePath('File or directory of the machine.'),
     target: AbsolutePath('Where the container sees it.'),
     readOnly: Flag('false by default.'),
+    create: Type.Optional(Type.Literal(false, { description: 'false: never create a missing source.' })),
     propagation: Type.Optional(
       Text('^r?(private|shared|slave)$', 'a mode such as rslave', 'Mount propagation; rprivate by default.'),
     ),

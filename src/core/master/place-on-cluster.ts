@@ -7,6 +7,7 @@ import { withInSyncCopies } from '../state/replicated-volumes.ts';
 import type { ClusterState } from '../state/types.ts';
 import { createFleet, type Fleet } from './fleet.ts';
 import { withGroups } from './groups.ts';
+import { withHostPaths } from './host-paths.ts';
 import type { MasterContext } from './types.ts';
 
 /** The reservations that the records hold, of the tasks that `counts` accepts. */
@@ -54,7 +55,8 @@ export function placeOnCluster(
   schedule: (...args: Required<Parameters<typeof place>>) => readonly Placement[] = place,
 ): Map<string, Placement> {
   const { candidates, imagesElsewhere } = placeable(ctx, on);
-  const grouped = withHostPins(ctx.state, withGroups(ctx.state, requests)).map((r) =>
+  const pinned = withHostPins(ctx.state, withGroups(ctx.state, requests));
+  const grouped = withHostPaths(ctx, pinned, candidates, on.isReachable).map((r) =>
     on.ignoreInSync ? r : withInSyncCopies(ctx.state, r),
   );
   return new Map(

@@ -1,3 +1,4 @@
+import { pinnedBeside } from './host-filters.ts';
 import { needsEmulation, wantedImage } from './image-filters.ts';
 import type { NodeId } from '../../model/ids.ts';
 import {
@@ -38,8 +39,11 @@ export function place(
   const machines = prepareMachines(candidates, options.imagesElsewhere ?? []);
   const byPriority = [...requests].sort((a, b) => b.spec.priority - a.spec.priority);
   const units = Map.groupBy(byPriority, (request) => request.group?.id ?? request);
+  const prepareNow = (request: PlacementRequest): Prepared => pinnedBeside(prepare(request), machines);
   return [...units].flatMap(([key, members]) =>
-    typeof key === 'string' ? placeGroup(members.map(prepare), machines) : placeOne(prepare(key), machines, FILTERS),
+    typeof key === 'string'
+      ? placeGroup(members.map(prepareNow), machines)
+      : placeOne(prepareNow(key), machines, FILTERS),
   );
 }
 

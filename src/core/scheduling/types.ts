@@ -32,6 +32,10 @@ export interface Candidate {
 export interface PlacementRequest {
   /** The only machines that will do, and where its data is, for messages. */
   readonly pin?: { readonly nodes: readonly NodeId[]; readonly data: string };
+  /** Tasks that use the same host paths. Once one of them has a machine, no other will do. */
+  readonly beside?: { readonly taskIds: readonly string[]; readonly paths: string };
+  /** Why machines cannot provide its binds. Absent: those that have the paths can. */
+  readonly pathProblems?: ReadonlyMap<NodeId, string>;
   /** Of a slot with a replicated volume: the only machines that have all of its writes. */
   readonly inSync?: { readonly nodes: readonly NodeId[]; readonly names: string };
   readonly taskId: string;

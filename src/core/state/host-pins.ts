@@ -1,5 +1,6 @@
 import { Type } from 'typebox';
 import { writtenHostPaths } from '../../model/host-access.ts';
+import { overlaps } from '../../model/host-paths.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
@@ -28,19 +29,36 @@ export const pinningPaths = (spec: TaskSpec): string[] =>
   spec.onNodeLoss === 'wait' && spec.mode !== 'global' ? writtenHostPaths(spec) : [];
 
 export function recordPin(change: Change, spec: TaskSpec, slot: number, node: NodeId): void {
-  const id = `${spec.name}.${slot}`;
+  pinPaths(change, { task: spec.name, slot, node }, pinningPaths(spec));
+}
+
+export function pinPaths(
+  change: Change,
+  { task, slot, node }: { readonly task: string; readonly slot: number; readonly node: NodeId },
+  written: readonly string[],
+): void {
+  const id = `${task}.${slot}`;
   const before = hostPins.get(change.state, id);
-  const written = pinningPaths(spec);
   if (written.length === 0) return;
   // Earlier paths stay, since a rollback may return to them.
   const paths = [...new Set([...written, ...(before?.node === node ? before.paths : [])])].slice(0, MAX_PATHS);
-  hostPins.put(change, id, { task: spec.name, node, paths, index: change.index });
+  hostPins.put(change, id, { task, node, paths, index: change.index });
   const all = hostPins.all(change.state);
   if (all.size <= LIMITS.dataSets) return;
   const [oldest] = [...all]
     .filter(([, pin]) => !change.state.taskNames.has(pin.task))
     .sort(([a, x], [b, y]) => x.index - y.index || (a < b ? -1 : 1));
   if (oldest !== undefined) hostPins.delete(change, oldest[0]);
+}
+
+/** The machines on which the replicas of a task have written any of its paths. */
+export function pinnedMachines(state: ClusterState, spec: TaskSpec): NodeId[] {
+  const written = pinningPaths(spec);
+  return Array.from({ length: written.length === 0 ? 0 : spec.replicas }).flatMap((_, slot) => {
+    const pin = hostPins.get(state, `${spec.name}.${slot}`);
+    const applies = pin?.paths.some((path) => written.some((one) => overlaps(one, path)));
+    return pin && applies && state.peers.has(pin.node) ? pin.node : [];
+  });
 }
 
 export function dropPins(change: Change, task: string): void {

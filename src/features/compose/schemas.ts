@@ -23,6 +23,12 @@ const DEPLOY_OPTIONS = {
   dryRun: Flag('return the plan and change nothing'),
   recreate: Flag('also replace the containers of unchanged services'),
   removeOrphans: Flag('remove services that the project no longer has; their data stays'),
+  bindsOn: Type.Optional(
+    Type.String({
+      maxLength: 128,
+      description: 'the machine whose files in writable host paths count, where that is unclear',
+    }),
+  ),
 };
 
 export const DeployRequest = Type.Object(
@@ -71,7 +77,9 @@ export const DeployView = Type.Object({
       hasImage: Type.Boolean({ description: 'a machine has its image' }),
     }),
   ),
-  blocked: Type.Optional(Type.String({ description: 'in a dry run: what a machine must allow first' })),
+  blocked: Type.Optional(
+    Type.String({ description: 'in a dry run: what a machine must allow, or the user must choose, first' }),
+  ),
   warnings: Type.Array(Type.String()),
   mounts: Type.Optional(
     Type.Array(

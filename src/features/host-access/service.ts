@@ -1,4 +1,7 @@
-import { access } from 'node:fs/promises';
+import { setTimeout as delay } from 'node:timers/promises';
+import { pathReports } from '../../core/master/host-paths.ts';
+import { sameValue } from '../../core/state/stable.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import {
   bindGrants,
   ENGINE_SOCKETS,
@@ -6,14 +9,34 @@ import {
   HOST_ACCESS_LIMITS,
   type HostAccess,
   missingGrants,
+  requiredGrants,
 } from '../../model/host-access.ts';
+import {
+  creationObstacle,
+  HOST_PATHS_VERSION,
+  isUnreported,
+  localDataPaths,
+  overlaps,
+  type PathKind,
+} from '../../model/host-paths.ts';
+import type { NodeId } from '../../model/ids.ts';
+import type { Bind } from '../../model/task-container.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { enforceAllowList, localPath } from './enforce.ts';
+import { kindOf } from './inspect.ts';
+import { answerSurvey, METHOD_INSPECT } from './survey.ts';
 
+export { locateData } from './locate.ts';
+export { type MachinePaths, survey } from './survey.ts';
 export { enforceAllowList };
 
 const SCAN_EVERY_MS = 1000;
+/** Other machines look at a new task's paths in their next scan. */
+const REPORT_WAIT_MS = 5 * SCAN_EVERY_MS;
+const REPORT_POLL_MS = 100;
+const MAX_NAMED_TASKS = 5;
 
 export interface HostAccessService extends FeatureService {
   /** For this machine's facts. Undefined if it allows nothing. */
@@ -21,48 +44,113 @@ export interface HostAccessService extends FeatureService {
 }
 
 export function createHostAccessService({
-  settings: { allow },
+  allowList,
   driver: { peer },
   onHostChanged,
 }: FeatureContext): HostAccessService {
-  // Known before the first scan, or a task that is submitted right after the start would be refused.
-  let facts: HostAccess | undefined = allow.length > 0 ? { allow, paths: [] } : undefined;
+  let found: Omit<HostAccess, 'allow'> = { paths: [] };
   let timer: NodeJS.Timeout | undefined;
+  let isScanning = false;
   let stopped = false;
-  const listed = [
-    ...allow.filter((grant) => grant.startsWith('/')).map(grantPath),
-    ...(allow.includes('engine-socket') ? ENGINE_SOCKETS : []),
-  ];
 
-  // One call at a time: a hung network mount must not take up the whole I/O thread pool.
   async function scan(): Promise<void> {
-    const binds = [...peer.state().tasks.values()].flatMap(({ spec }) => spec.binds ?? []);
-    const wanted = binds
-      .filter((bind) => missingGrants(bindGrants(bind), allow).length === 0)
-      .map(({ source }) => source);
-    const paths: string[] = [];
-    for (const path of new Set([...listed, ...wanted.sort()])) {
-      if (path.length > HOST_ACCESS_LIMITS.pathLength || paths.length === HOST_ACCESS_LIMITS.paths) continue;
-      await access(localPath(path)).then(
-        () => paths.push(path),
-        () => {},
-      );
-    }
+    const specs = [...peer.state().tasks.values()].map(({ spec }) => spec);
+    isScanning = true;
+    const next = await lookAtPaths(specs, allowList.entries(), clusterSupports(peer.state(), HOST_PATHS_VERSION));
+    isScanning = false;
     if (stopped) return;
-    if (facts?.paths.join('\0') !== paths.join('\0')) {
-      facts = { allow, paths };
+    if (!sameValue(found, next)) {
+      found = next;
       onHostChanged();
     }
-    timer = setTimeout(() => void scan(), SCAN_EVERY_MS);
+    if (allowList.entries().length > 0) timer = setTimeout(() => void scan(), SCAN_EVERY_MS);
   }
 
-  if (allow.length > 0) void scan();
+  /** An update replaces a replica without a new placement, so the machine applies the scheduler's rule again. */
+  async function checkCreation(spec: TaskSpec, { source, readOnly }: Bind): Promise<string | undefined> {
+    const state = peer.state();
+    if (!clusterSupports(state, HOST_PATHS_VERSION)) return 'some machines run an older release';
+    const isWrittenHere = [...(state.assignments.get(peer.self)?.values() ?? [])].some(({ taskId }) => {
+      const other = state.tasks.get(taskId)?.spec;
+      return (
+        other !== undefined &&
+        other.stack === spec.stack &&
+        localDataPaths(other).some((path) => overlaps(path, source))
+      );
+    });
+    if (isWrittenHere || (!readOnly && (spec.onNodeLoss === 'wait' || spec.mode === 'global'))) return undefined;
+    const isAlive = (id: NodeId): boolean => peer.members().get(id)?.status === 'alive';
+    const others = () => pathReports({ state, facts: peer.facts() }, isAlive).filter(({ id }) => id !== peer.self);
+    const isPending = (): boolean => others().some((machine) => machine.isAlive && isUnreported(machine, source));
+    for (let waitedMs = 0; waitedMs < REPORT_WAIT_MS && isPending(); waitedMs += REPORT_POLL_MS)
+      await delay(REPORT_POLL_MS);
+    return creationObstacle(others(), source);
+  }
+
+  /** Removing an entry stops no container, so the owner is told which ones still use it. */
+  function revokedProblem(): string[] {
+    const { assignments, tasks } = peer.state();
+    const specs = [...(assignments.get(peer.self)?.values() ?? [])].flatMap(
+      ({ taskId }) => tasks.get(taskId)?.spec ?? [],
+    );
+    const names = specs.flatMap((spec) =>
+      missingGrants(requiredGrants(spec), allowList.entries()).length > 0 ? spec.name : [],
+    );
+    const shown = [...new Set(names)].sort().slice(0, MAX_NAMED_TASKS).join(', ');
+    return shown === ''
+      ? []
+      : [`the allow-list no longer covers ${shown}: a running container stays, but cannot start here again`];
+  }
+
+  allowList.onChange(() => {
+    onHostChanged();
+    clearTimeout(timer);
+    if (!isScanning) void scan();
+  });
+  if (allowList.entries().length > 0) void scan();
   return {
-    facts: () => facts,
-    preStart: async (replica) => ({ ...replica, spec: await enforceAllowList(replica.spec, allow) }),
+    // The list is known before the first scan, or a task that is submitted right after the start would be refused.
+    facts: () => (allowList.entries().length > 0 ? { allow: allowList.entries(), ...found } : undefined),
+    problems: () => [allowList.problem() ?? [], revokedProblem()].flat(),
+    onStream: (_from, method, payload, stream) =>
+      method === METHOD_INSPECT ? answerSurvey(payload, stream, allowList.entries()) : undefined,
+    preStart: async (replica) => ({
+      ...replica,
+      spec: await enforceAllowList(replica.spec, allowList.entries(), (bind) => checkCreation(replica.spec, bind)),
+    }),
     stop: () => {
       stopped = true;
       clearTimeout(timer);
     },
   };
+}
+
+/** `inDetail`: with the fields that released peers do not know. */
+async function lookAtPaths(
+  specs: readonly TaskSpec[],
+  allow: readonly string[],
+  inDetail: boolean,
+): Promise<Omit<HostAccess, 'allow'>> {
+  const listed = [
+    ...allow.filter((grant) => grant.startsWith('/')).map(grantPath),
+    ...(allow.includes('engine-socket') ? ENGINE_SOCKETS : []),
+  ];
+  const wanted = specs
+    .flatMap(({ binds = [] }) => binds)
+    .filter((bind) => missingGrants(bindGrants({ ...bind, readOnly: true }), allow).length === 0)
+    .map(({ source }) => source);
+  const byKind: Record<PathKind, string[]> = { data: [], empty: [], special: [], missing: [] };
+  const paths: string[] = [];
+  let isPartial = false;
+  // One call at a time: a hung network mount must not take up the whole I/O thread pool.
+  for (const path of new Set([...listed, ...wanted.sort()])) {
+    if (path.length > HOST_ACCESS_LIMITS.pathLength) continue;
+    const kind = await kindOf(localPath(path));
+    const list = kind === 'missing' ? byKind.missing : paths;
+    if (list.length === HOST_ACCESS_LIMITS.paths) isPartial = true;
+    else if (kind === 'missing') list.push(path);
+    else for (const one of [paths, byKind[kind]]) one.push(path);
+  }
+  const { empty, special, missing } = byKind;
+  return inDetail ? { paths, empty, special, missing, ...(isPartial && { isPartial }) } : { paths };
 }

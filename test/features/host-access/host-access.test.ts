@@ -139,7 +139,11 @@ describe('placement', () => {
 
 it('a peer knows its allow-list before it has looked for the paths', () => {
   const driver = { peer: { state: () => story(init).state } };
-  const service = createHostAccessService({ settings: { allow: ['/srv'] }, driver, onHostChanged: () => {} } as never);
+  const service = createHostAccessService({
+    allowList: { entries: () => ['/srv'], onChange: () => {} },
+    driver,
+    onHostChanged: () => {},
+  } as never);
   onTestFinished(() => service.stop?.());
   expect(service.facts()?.allow).toEqual(['/srv']);
 });

@@ -38,6 +38,7 @@ export async function prepare(client: ApiClient, options: LoadOptions, named: re
     source: project.files.join(),
     recreate: flags.forceRecreate === true,
     removeOrphans: flags.removeOrphans === true,
+    ...(flags.bindsOn !== undefined && { bindsOn: flags.bindsOn }),
   };
   printAllWarnings(project.diagnostics.warnings);
   return { project, draft, request, wholePlan: mountPlan, mountPlan: { ...mountPlan, holdings } };

@@ -11,6 +11,7 @@ import { deploymentCommands } from '../core/commands.ts';
 import { type PlanStep, planDeployment } from '../core/plan.ts';
 import { dataOwnersOf, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
+import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 
 /** `prepare` runs once the plan has passed its checks, if there is anything to change. */
@@ -27,8 +28,9 @@ export async function deploy(
       retryable: true,
       hint: 'task-org cluster status',
     });
-  const specs = await resolveSpecs(api, name, request);
-  const blocked = allowListProblem(api, specs, request);
+  const resolved = await resolveSpecs(api, name, request);
+  const { specs, warnings: deferred } = keepUnchangedBinds(peer.state(), name, resolved, request);
+  const notAllowed = allowListProblem(api, specs, request);
   const { remove, warnings } = leftovers(
     stackTasks(peer.state(), name).map(({ spec }) => spec),
     specs,
@@ -44,15 +46,20 @@ export async function deploy(
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap((spec) => replicationWarnings(peer, spec, specs)));
   warnings.push(...endedReplication(peer.state(), name, plan.steps));
+  const hostPaths = await planHostPaths(api, name, plan.steps, request);
+  warnings.push(...deferred, ...hostPaths.warnings);
+  const blocked = notAllowed ?? hostPaths.blocked;
   const changed = !request.dryRun && plan.steps.some(({ action }) => action !== 'unchanged');
   if (changed) {
     await prepare?.();
     await storeValues(api, name, request, false);
+    await applyChoices(api, hostPaths);
     const id = Buffer.from(api.random.bytes(16)).toString('base64url');
     const meta = { by: api.self, at: api.clock.wall() };
     for (const command of deploymentCommands(meta, { ...deployment, id, source: request.source ?? 'API' }))
       await commitAndApply(api, `stack ${name}`, command);
   }
+  if (!request.dryRun) await applyChoices(api, hostPaths);
   const steps = plan.steps.map(({ spec, task, action, changed: fields }) => ({
     revision: task?.update?.revision ?? 0,
     task: spec.name,

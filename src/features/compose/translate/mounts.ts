@@ -49,10 +49,16 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
       const flags = [readOnly && 'ro', size && `size=${size}`, mode && `mode=${mode.toString(8)}`].filter(Boolean);
       sorted.tmpfs.push(flags.length === 0 ? target : `${target}:${flags.join()}`);
     } else if (type === 'bind' && isProjectFile(project, source)) {
+      if (options.bind?.create_host_path === false)
+        project.diagnostics.warn(
+          project.diagnostics.locate(options.bind, 'create_host_path'),
+          'is ignored for a relative bind: a missing source is an empty directory',
+        );
       sorted.mounts.push({ type, source: resolve(source), target, readOnly });
     } else if (type === 'bind') {
       const propagation = options.bind?.propagation;
-      sorted.binds.push({ source: resolve(source), target, readOnly, ...(propagation && { propagation }) });
+      const create = options.bind?.create_host_path === false && { create: false as const };
+      sorted.binds.push({ source: resolve(source), target, readOnly, ...(propagation && { propagation }), ...create });
     }
   }
   return sorted;

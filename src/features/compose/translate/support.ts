@@ -62,7 +62,7 @@ const SERVICE: Rule = {
   volumes: {
     ...works('source target read_only consistency tmpfs'),
     type: refuse('is not supported; use volume, bind or tmpfs', 'volume', 'bind', 'tmpfs'),
-    bind: works('propagation'),
+    bind: works('propagation create_host_path'),
     volume: works('subpath'),
   },
   cgroup: NAMESPACE,

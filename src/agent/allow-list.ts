@@ -1,0 +1,54 @@
+import { unwatchFile, watchFile } from 'node:fs';
+import type { AllowList } from '../features/context.ts';
+import { toTaskOrgError } from '../model/errors.ts';
+import type { Log } from '../ports/log.ts';
+import type { LoadedSettings } from './settings.ts';
+
+/** Polling also follows a file that an editor replaces, or a link that is redirected. */
+const POLL_MS = 500;
+
+export interface WatchedAllowList extends AllowList {
+  /** The settings as loaded at the start, with the allow-list as it is now. */
+  loaded(): LoadedSettings;
+  stop(): void;
+}
+
+/** Follows the `allow` setting in the configuration file. `load` reads all settings again, and throws if they are invalid. */
+export function watchAllowList(first: LoadedSettings, load: () => LoadedSettings, log: Log): WatchedAllowList {
+  const { configFile } = first;
+  const listeners: (() => void)[] = [];
+  let current = first;
+  let problem: string | undefined;
+
+  function reload(): void {
+    try {
+      const { settings, origins } = load();
+      const { allow } = settings;
+      const origin = origins.allow ?? 'default';
+      const before = current.settings.allow;
+      problem = undefined;
+      current = { ...first, settings: { ...first.settings, allow }, origins: { ...first.origins, allow: origin } };
+      const added = allow.filter((entry) => !before.includes(entry));
+      const removed = before.filter((entry) => !allow.includes(entry));
+      log.info({ added, removed, origin }, 'allow-list reloaded; other settings need a restart');
+    } catch (error) {
+      const { message, details } = toTaskOrgError(error);
+      const [issue] = details ?? [];
+      const cause = issue === undefined ? message : `${issue.path}: ${issue.message}`;
+      problem = `${configFile} is invalid, so the previous allow-list stays in force: ${cause}`.slice(0, 500);
+      log.error({ file: configFile, error: cause }, 'the configuration file is invalid; the allow-list is unchanged');
+    }
+    for (const listener of listeners) listener();
+  }
+
+  if (configFile !== undefined) watchFile(configFile, { interval: POLL_MS, persistent: false }, reload);
+  return {
+    entries: () => current.settings.allow,
+    problem: () => problem,
+    onChange: (listener) => void listeners.push(listener),
+    loaded: () => current,
+    stop: () => {
+      if (configFile !== undefined) unwatchFile(configFile, reload);
+    },
+  };
+}

@@ -1,0 +1,63 @@
+import { buffer } from 'node:stream/consumers';
+import { encode } from '@ipld/dag-cbor';
+import { Type } from 'typebox';
+import { readMessage } from '../../model/cbor.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { HOST_ACCESS_LIMITS, missingGrants } from '../../model/host-access.ts';
+import type { NodeId } from '../../model/ids.ts';
+import { checker, Null } from '../../model/record-schemas.ts';
+import { AbsolutePath } from '../../model/task-container.ts';
+import { unlessAborted } from '../../model/unless-aborted.ts';
+import type { ByteStream } from '../../ports/transport.ts';
+import type { ApiContext } from '../../services/api/context.ts';
+import { allowsTarget } from './enforce.ts';
+import { inspectPath, PathState } from './inspect.ts';
+
+// Asks every machine what it has at some paths, before any task names them.
+
+export const METHOD_INSPECT = 'host-paths.inspect';
+const TIMEOUT_MS = 5000;
+const maxItems = HOST_ACCESS_LIMITS.paths;
+const Question = checker(Type.Array(AbsolutePath(''), { maxItems }));
+const Answer = checker(Type.Array(Null(PathState), { maxItems }));
+
+export interface MachinePaths {
+  readonly id: NodeId;
+  readonly name: string;
+  /** Of the paths that the machine allows. Undefined: it did not answer, and may allow one of them. */
+  readonly states: ReadonlyMap<string, PathState> | undefined;
+}
+
+/** A machine tells nothing about a path that it does not allow. */
+export async function answerSurvey(payload: Uint8Array, stream: ByteStream, allow: readonly string[]): Promise<void> {
+  const states = [];
+  for (const source of readMessage(payload, Question, 'a list of paths'))
+    states.push((await allowsTarget({ source, readOnly: true }, allow)) ? await inspectPath(source) : null);
+  await stream.write(encode(states));
+  await stream.end();
+}
+
+export async function survey(
+  { driver: { peer }, openStream }: Pick<ApiContext, 'driver' | 'openStream'>,
+  paths: readonly string[],
+): Promise<MachinePaths[]> {
+  if (paths.length > maxItems)
+    throw new TaskOrgError('invalid_input', `a stack may write at most ${maxItems} host paths`);
+  async function ask(id: NodeId): Promise<MachinePaths['states']> {
+    const facts = peer.facts().get(id);
+    const allow = facts && (facts.resources.hostAccess?.allow ?? []);
+    const asked = paths.filter((path) => allow === undefined || missingGrants([`${path}:ro`], allow).length === 0);
+    if (asked.length === 0) return new Map();
+    if (peer.members().get(id)?.status === 'dead') return undefined;
+    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    const { source } = await openStream(id, METHOD_INSPECT, encode(asked), signal);
+    const states = readMessage(await unlessAborted(buffer(source), signal), Answer, 'the state of paths');
+    return new Map(asked.flatMap((path, i) => (states[i] ? [[path, states[i]]] : [])));
+  }
+  const machines = [...peer.state().peers.values()].filter(({ witness }) => !witness);
+  return await Promise.all(
+    machines
+      .sort((a, b) => (a.name < b.name ? -1 : 1))
+      .map(async ({ nodeId: id, name }) => ({ id, name, states: await ask(id).catch(() => undefined) })),
+  );
+}
