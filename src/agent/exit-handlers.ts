@@ -4,6 +4,7 @@ import type { PeerDriver } from '../driver/peer-driver.ts';
 import { EXIT_AGAIN, EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
 import type { NodeId } from '../model/ids.ts';
 import { escapeText } from '../model/terminal-text.ts';
+import { unlessAborted } from '../model/unless-aborted.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import type { AgentDrills } from '../features/backup/service.ts';
@@ -32,6 +33,8 @@ export interface ExitHandlers extends Membership {
   finish(code: number): void;
   fatal(error: unknown, what: string): void;
   bootLost(): void;
+  /** This peer was removed from the cluster, and is cleaning up. */
+  isLeaving(): boolean;
   /** Starts again, as a member of the epoch of others. */
   rejoin(epochId: string): Promise<void>;
   /** Starts again, to begin a new epoch without the dead. Throws refused. */
@@ -74,6 +77,7 @@ export function createExitHandlers(deps: {
       for (const runtime of runtimes) {
         const replicas = await runtime.list(signal).catch(() => []);
         await Promise.allSettled(replicas.map((replica) => runtime.kill(replica.replicaId, signal)));
+        await unlessAborted(runtime.keepStopped?.(() => false) ?? Promise.resolve(), signal).catch(() => {});
       }
       await deps.drills()?.stop();
       for (const feature of deps.features().toReversed())
@@ -88,6 +92,7 @@ export function createExitHandlers(deps: {
   return {
     finished,
     finish,
+    isLeaving: () => leaving !== undefined,
     fatal: (error, what) => {
       log.error({ error: String(error) }, what);
       finish(1);

@@ -1,5 +1,6 @@
 import type { PeerNotice } from '../core/peer/types.ts';
 import { parseReplicaId } from '../core/reconcile/replica-id.ts';
+import { keepsContainer } from '../core/state/restarts.ts';
 import { runHealthCheck } from '../driver/health-check.ts';
 import { createPeerDriver, type PeerDriver } from '../driver/peer-driver.ts';
 import { createRuntimeDriver, type RuntimeDriver } from '../driver/runtime-driver.ts';
@@ -42,11 +43,18 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
   const { link, prober } = adapters.supervisors;
   const { settings, enforcesLeases } = deps.loaded;
   const onLeading = whenLeading(deps, () => driver);
+  const keepStopped = (): void => {
+    for (const runtime of runtimes)
+      void runtime.keepStopped?.(
+        (replica) => !exits.isLeaving() && keepsContainer(driver.peer.state(), transport.self, replica),
+      );
+  };
   const onNotice = (notice: PeerNotice): void => {
     logNotice(log, notice);
     if (notice.type === 'upgrade-required') void exits.rejected({ code: 'wrong_version', message: notice.message });
     if (notice.type === 'removed') void exits.removed(notice.message);
     if (notice.type === 'role' && notice.role === 'leader') onLeading();
+    if (notice.type === 'records-changed') keepStopped();
     notices.post(notice);
   };
   let runtimeDriver!: RuntimeDriver;
@@ -88,6 +96,7 @@ export function createAgentPeer(deps: AgentPeerDeps): AgentPeer {
       onCredentialsChanged: () => credentials.refresh(driver.peer.state()),
     },
   );
+  keepStopped();
   listenToBoot(deps, driver);
   return { driver, runtimeDriver };
 }

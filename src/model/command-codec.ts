@@ -35,6 +35,7 @@ import {
   VerifiedSchema,
   WallSchema,
 } from './record-schemas.ts';
+import { SEED_PATTERN } from './task-mounts.ts';
 import { TaskSpec } from './task-spec.ts';
 
 // Commands as bytes of a log entry: dag-cbor of {v: 1, ...command}.
@@ -84,6 +85,17 @@ export const COMMAND_SCHEMAS = {
     restart: Type.Boolean(),
     repin: Type.Optional(
       Type.Object({ image: TaskSpec.properties.image, pins: ImagePins }, { additionalProperties: false }),
+    ),
+    graceMs: Type.Optional(TaskSpec.properties.stopGraceMs),
+    keepFiles: Type.Optional(Type.Literal(true)),
+    seeds: Type.Optional(
+      Type.Array(
+        Type.Object(
+          { volume: TaskSpec.properties.name, seed: Type.String({ pattern: SEED_PATTERN }) },
+          { additionalProperties: false },
+        ),
+        { maxItems: 32 },
+      ),
     ),
   }),
   'task.pin': define('task.pin', { taskId: TaskIdSchema, specVersion: Type.Integer({ minimum: 1 }), pins: ImagePins }),

@@ -77,6 +77,12 @@ export type Command = CommandMeta &
         readonly restart: boolean;
         /** With a restart: what the tag `image` resolves to now. */
         readonly repin?: { readonly image: string; readonly pins: ImagePin[] };
+        /** Replaces the task's stop grace for this order. Since version 9, like the next two. */
+        readonly graceMs?: number;
+        /** With a restart: the containers keep their files and logs. */
+        readonly keepFiles?: true;
+        /** With a restart: new project files for volumes that have a seed. */
+        readonly seeds?: { readonly volume: string; readonly seed: string }[];
       }
     | { readonly type: 'task.pin'; readonly taskId: TaskId; readonly specVersion: number; readonly pins: ImagePin[] }
     | {

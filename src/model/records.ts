@@ -191,6 +191,10 @@ export interface TaskRecord {
   readonly amended?: true;
   /** Set when a rollback lowers `specVersion`. */
   readonly highestSpecVersion?: number;
+  /** Spec versions that differ only by restarts which keep the containers' files. Void unless `to` is current. Since version 9. */
+  readonly restarts?: { readonly from: number; readonly to: number };
+  /** The stop grace that the last stop or restart named, and the spec version after it. Since version 9. */
+  readonly stopOrder?: { readonly graceMs: number; readonly specVersion: number };
   /** Present during a rolling update; read it through task-update.ts. */
   readonly rollout?: { readonly held: readonly HeldVersion[]; readonly draining: readonly number[] };
   /** The latest update. Absent: there was none. */

@@ -118,6 +118,8 @@ export const RECORD_SCHEMAS = {
     spec: TaskSpec,
     specVersion: Whole(),
     highestSpecVersion: Type.Optional(Whole()),
+    restarts: Type.Optional(Type.Object({ from: Whole(), to: Whole() })),
+    stopOrder: Type.Optional(Type.Object({ graceMs: Whole(), specVersion: Whole() })),
     rollout: Type.Optional(Type.Object({ held: Type.Array(HeldVersion), draining: Type.Array(Whole()) })),
     update: Type.Optional(UpdateStatusSchema),
     amended: Type.Optional(Type.Literal(true)),

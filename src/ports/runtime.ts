@@ -1,3 +1,4 @@
+import type { ReplicaName } from '../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../core/reconcile/types.ts';
 import type { KillTarget } from '../model/boot-protocol.ts';
 import type { Volume } from '../model/image-volumes.ts';
@@ -28,6 +29,13 @@ export interface Runtime {
   stop(replicaId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void>;
   /** SIGKILL to all processes at once and removal. Idempotent. */
   kill(replicaId: ReplicaId, signal: AbortSignal): Promise<void>;
+  /**
+   * From now on `stop` and `kill` keep the files and logs of a replica for which `keeps` is true, and the next replica of its slot
+   * starts with them. What is kept is not listed. Removes what `keeps` no longer wants: call it again when its answers change.
+   */
+  keepStopped?(keeps: (replica: ReplicaName) => boolean): Promise<void>;
+  /** Sends a signal, such as SIGHUP, to the replica's first process. */
+  signal?(replicaId: ReplicaId, name: string, signal: AbortSignal): Promise<void>;
   /** Every replica of this cluster on this machine, running or exited. */
   list(signal: AbortSignal): Promise<readonly ObservedReplica[]>;
   /** Events until `signal` aborts: exits as they happen (engine event stream, not polling); `down`/`up` when the engine goes and returns. */

@@ -231,7 +231,9 @@ async function expectWholeLayers(): Promise<void> {
   }
 }
 
-async function upperOf(api: EngineApi, { Id, Driver, GraphDriver }: Container): Promise<string> {
+/** The directory of a container's writable layer. */
+export async function upperOf(api: EngineApi, container: { readonly Id: string }): Promise<string> {
+  const { Id, Driver, GraphDriver } = container as Container;
   const told = GraphDriver?.Data?.UpperDir;
   if (told !== undefined) return told;
   const info: Info = await dockerClient(api).info();

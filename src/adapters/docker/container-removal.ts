@@ -5,6 +5,7 @@ import { takeLayerBack } from './container-layer.ts';
 import { dockerClient } from './docker-client.ts';
 import { type EngineApi, EngineError } from './engine-api.ts';
 import { isEngineGone } from './engine-outage.ts';
+import type { StoppedContainers } from './stopped-containers.ts';
 
 const AGAIN_MS = 500;
 /** Attempts, each with a kill, before an engine that is gone is no longer waited for: containerd may still finish a start. */
@@ -13,10 +14,12 @@ const ATTEMPTS_WITHOUT_ENGINE = 16;
 export class ContainerRemovals {
   readonly #api: EngineApi;
   readonly #closing: AbortSignal;
+  readonly #stopped: StoppedContainers;
   readonly #underWay = new Set<string>();
   readonly #ended = new Map<ReplicaId, Promise<void>>();
 
-  constructor(api: EngineApi, closing: AbortSignal) {
+  constructor(api: EngineApi, closing: AbortSignal, stopped: StoppedContainers) {
+    this.#stopped = stopped;
     this.#api = api;
     this.#closing = closing;
   }
@@ -26,8 +29,12 @@ export class ContainerRemovals {
     return this.#underWay.has(id);
   }
 
-  /** SIGKILL and removal; no error when it is gone or going. Volumes stay, and a writable layer that is kept. */
+  /**
+   * SIGKILL and removal; no error when it is gone or going. Volumes stay, and a writable layer that is kept. So does the whole
+   * container, if `StoppedContainers` keeps it.
+   */
   async remove(id: string, signal?: AbortSignal): Promise<void> {
+    if (await this.#stopped.keep(id)) return;
     await takeLayerBack(this.#api, id);
     try {
       // Without `v`: an anonymous volume holds the task's data (image-volumes.ts).
@@ -54,6 +61,12 @@ export class ContainerRemovals {
         await new Promise((resolve) => setTimeout(resolve, AGAIN_MS).unref());
       }
     }
+  }
+
+  /** Removes a stopped container that was kept until now. */
+  discard(id: string): Promise<void> {
+    this.#stopped.unregister(id);
+    return this.instead(id, this.remove(id));
   }
 
   /** `attempt` is on its way to the engine, which has not answered. */

@@ -6,6 +6,7 @@ import { wallMs } from '../../model/ids.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
 import type { Log } from '../../ports/log.ts';
 import { targetStands } from './container-cgroup.ts';
+import type { Inheritance } from './container-files.ts';
 import { giveLayer } from './container-layer.ts';
 import { begin } from './container-memory.ts';
 import {
@@ -37,7 +38,8 @@ export interface StartDependencies {
   /** Resolves when the replica's data is in place. Undefined: it already is, and the engine may fill empty volumes. */
   readonly untilReady: (() => Promise<void>) | undefined;
   /** Kills and removes. Rejects only if the engine is gone and the container is proven dead. */
-  readonly remove: (containerId: string) => Promise<void>;
+  readonly remove: (containerId: string, cause?: unknown) => Promise<void>;
+  readonly inheritance: Inheritance | undefined;
 }
 
 /** Characters of the engine's warnings that are shown with the task. */
@@ -84,6 +86,7 @@ export async function startContainer(
   }
   const { id } = made;
   try {
+    const withoutFiles = await deps.inheritance?.moveInto(id);
     await deps.untilReady?.();
     signal.throwIfAborted();
     const beginning = keepsLayer(replica.spec) ? await giveLayer(api, replica, id) : {};
@@ -95,7 +98,7 @@ export async function startContainer(
     signal.throwIfAborted();
     const observed = await learn(deps, replica, id, register);
     signal.throwIfAborted();
-    const notes = [note, made.warning].filter(Boolean).join('; ');
+    const notes = [note, withoutFiles, made.warning].filter(Boolean).join('; ');
     return notes === '' ? observed : { ...observed, note: notes };
   } catch (error) {
     // The call that was answered with an error may have run something, and the abort came while a start was under way.
@@ -104,7 +107,7 @@ export async function startContainer(
     state.stopSignals.delete(id);
     state.ended.delete(id);
     engine.pins.release(replicaId);
-    await deps.remove(id);
+    await deps.remove(id, error);
     throw error;
   }
 }
@@ -118,11 +121,12 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
   const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(replica.spec), replica.spec.cpuset);
   const body = containerBody(owner, replica, pins, deps.untilReady === undefined, deps.imageMounts);
   const create = async (): Promise<Created> => {
+    const complete = await withImageHealth(api, withContainerOptions(body, replica.spec), replica.spec);
     const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({
       method: 'POST',
       path: '/containers/create',
       query: { name },
-      body: await withImageHealth(api, withContainerOptions(body, replica.spec), replica.spec),
+      body: deps.inheritance?.withHostname(complete) ?? complete,
     });
     if (!Warnings?.length) return { id: Id };
     deps.log.warn({ copyId: replicaId, warnings: Warnings }, 'the engine created the container with warnings');

@@ -1,4 +1,5 @@
 import { imageFor } from '../../model/image-pin.ts';
+import type { ReplicaName } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -39,6 +40,7 @@ import { type ContainerRuntimeState, openEngine } from './engine-state.ts';
 import { ImageCheck } from './image-check.ts';
 import { ImageVolumes } from './image-volumes.ts';
 import { PendingStarts } from './pending-starts.ts';
+import { isKeptStopped, StoppedContainers } from './stopped-containers.ts';
 import { RecentIds, within } from './waiting.ts';
 import { stopSignalOf } from './stop-signal.ts';
 import { containerEndpoint } from './container-address.ts';
@@ -87,6 +89,7 @@ class DockerRuntime implements Runtime {
   readonly #images: ImageCheck;
   readonly #imageVolumes: ImageVolumes;
   readonly #removals: ContainerRemovals;
+  readonly #stopped: StoppedContainers;
   /** Containers whose end was asked for: it is told by the answer, not by an event. */
   readonly #ending = new RecentIds(BOOT_LIMITS.replicas);
   readonly #pauses: ContainerPauses;
@@ -101,7 +104,8 @@ class DockerRuntime implements Runtime {
     this.#images = new ImageCheck(api);
     this.#pauses = new ContainerPauses(api, options.arbiter);
     this.#imageVolumes = new ImageVolumes(api, options);
-    this.#removals = new ContainerRemovals(api, this.#closing.signal);
+    this.#stopped = new StoppedContainers(api);
+    this.#removals = new ContainerRemovals(api, this.#closing.signal, this.#stopped);
     this.#starting = new PendingStarts({
       api,
       engine: (signal) => this.#opened(signal),
@@ -110,6 +114,7 @@ class DockerRuntime implements Runtime {
       images: this.#images,
       imageVolumes: this.#imageVolumes,
       removals: this.#removals,
+      stopped: this.#stopped,
       ending: this.#ending,
       log: options.log,
     });
@@ -147,6 +152,7 @@ class DockerRuntime implements Runtime {
     const id = await this.#findToStop(replicaId, signal);
     if (id === undefined) return;
     this.#ending.add(id);
+    if (!options.keep) this.#stopped.register(id, replicaId);
     // Asked before the signal: of a container that it tidies up after, an engine says nothing until it is done.
     const ownLayer = hasOwnLayer(this.#api, id).catch(() => true);
     const target = this.#state.containers.get(replicaId)?.target;
@@ -178,8 +184,19 @@ class DockerRuntime implements Runtime {
     }
   }
 
+  async keepStopped(keeps: (replica: ReplicaName) => boolean): Promise<void> {
+    this.#stopped.keeps = keeps;
+    await Promise.all(this.#stopped.unwanted().map((id) => this.#removals.discard(id)));
+  }
+
+  async signal(replicaId: ReplicaId, name: string, signal: AbortSignal): Promise<void> {
+    const container = dockerClient(this.#api, { signal }).getContainer(await this.#need(replicaId, signal));
+    await this.#do(`signal to ${replicaId}`, container.kill({ signal: name }));
+  }
+
   /** Kills the container and renames it, so that it is no longer listed as a replica. */
   async #setAside(id: string, replicaId: ReplicaId, signal: AbortSignal): Promise<void> {
+    this.#stopped.unregister(id);
     await passSignal(this.#api, id, 'SIGKILL', signal);
     await untilStopped(this.#api, id, CALL_TIMEOUT_MS, signal);
     const name = branchName(replicaId, id);
@@ -223,6 +240,7 @@ class DockerRuntime implements Runtime {
     const id = await this.#findToStop(replicaId, signal);
     if (id === undefined) return;
     this.#ending.add(id);
+    this.#stopped.register(id, replicaId);
     await this.#killIfFrozen(replicaId, id);
     await this.#do(`kill of ${replicaId}`, this.#removals.remove(id, signal));
     this.#forget(replicaId);
@@ -262,8 +280,11 @@ class DockerRuntime implements Runtime {
     return found.find((c) => c.Labels[LABEL.replica] === replicaId)?.Id;
   }
 
-  #summaries(signal: AbortSignal, more?: Readonly<Record<string, string>>): Promise<readonly ContainerSummary[]> {
-    return this.#do('listing', ownContainers(this.#api, this.#o, signal, more));
+  async #summaries(signal: AbortSignal, more?: Readonly<Record<string, string>>): Promise<ContainerSummary[]> {
+    const all = await this.#do('listing', ownContainers(this.#api, this.#o, signal, more));
+    this.#stopped.learn(all.filter(({ Id }) => !this.#removals.has(Id)));
+    void this.keepStopped(this.#stopped.keeps);
+    return all.filter((summary) => !isKeptStopped(summary));
   }
 
   async list(signal: AbortSignal): Promise<readonly ObservedReplica[]> {
@@ -278,7 +299,8 @@ class DockerRuntime implements Runtime {
       const shown = readSummary(summary, this.#state.startedAt.get(summary.Id) ?? null);
       if (!shown) continue;
       const replica = asTold(this.#state, shown);
-      replicas.push(replica);
+      const isInterrupted = !replica.running && (replica.startedAt ?? Number.POSITIVE_INFINITY) < engine.startedAt;
+      replicas.push(isInterrupted ? { ...replica, interrupted: true } : replica);
       seen.add(replica.replicaId);
       const isNew = !this.#state.containers.has(replica.replicaId);
       const container = this.#state.containers.get(replica.replicaId) ?? {
@@ -304,7 +326,7 @@ class DockerRuntime implements Runtime {
         void this.#engine?.then(({ pins }) => pins.release(event.replicaId)).catch(() => {});
       }
       // Another engine may answer next time: other version, other cgroups.
-      if (event.type === 'down') this.#engine = undefined;
+      if (event.type !== 'exited') this.#engine = undefined;
       onEvent(event);
     };
     // A late event of an earlier container must not end the replica that was started since.
@@ -339,7 +361,8 @@ class DockerRuntime implements Runtime {
   }
 
   async *logs(replicaId: ReplicaId, options: LogOptions, signal: AbortSignal): AsyncGenerator<LogChunk> {
-    yield* containerLogs(this.#api, await this.#need(replicaId, signal), options, signal);
+    const id = (await this.#find(replicaId, signal)) ?? this.#stopped.find(replicaId);
+    yield* containerLogs(this.#api, id ?? (await this.#need(replicaId, signal)), options, signal);
   }
 
   async exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {

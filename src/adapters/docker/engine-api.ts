@@ -1,4 +1,5 @@
 import { EventEmitter } from 'node:events';
+import { Agent } from 'node:http';
 import type { Duplex, Readable, Writable } from 'node:stream';
 import Docker from 'dockerode';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -24,6 +25,8 @@ export interface Call {
   readonly registryAuth?: object | undefined;
   readonly signal?: AbortSignal;
   readonly timeoutMs?: number;
+  /** An engine that is shutting down refuses new connections, but may still answer on open ones. */
+  readonly newConnection?: boolean;
 }
 
 /** An answer of the engine other than success. */
@@ -49,6 +52,7 @@ interface Dial {
   file?: Body;
 }
 interface Modem {
+  readonly protocol?: string;
   dial(options: Dial, callback: (error: unknown, result: unknown) => void): void;
 }
 
@@ -120,7 +124,9 @@ export class EngineApi {
       };
       if (signal.aborted) return done(undefined, undefined);
       signal.addEventListener('abort', onAbort, { once: true });
-      this.#modem.dial(
+      const isSeparate = call.newConnection === true && this.#modem.protocol === 'http';
+      const modem: Modem = isSeparate ? Object.create(this.#modem, { agent: { value: new Agent() } }) : this.#modem;
+      modem.dial(
         {
           path: `${call.path}?`,
           method: call.method,

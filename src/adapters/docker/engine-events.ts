@@ -7,6 +7,8 @@ import type { RuntimeEvent } from '../../ports/runtime.ts';
 import { type Owner, ownLabels, readLabels } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
+import { isEngineGone } from './engine-outage.ts';
+import { engineStartedAt } from './engine-start.ts';
 import { RecentIds } from './waiting.ts';
 
 /** Between two tries of an engine that is gone: soon at first, since it is mostly being restarted; then up to the longest. */
@@ -32,7 +34,8 @@ interface EngineEvent {
 /**
  * Reports exits of our containers until `signal` aborts. A closed connection is reported as `down` only if a ping fails too; the
  * stream is then retried and resumes where it stopped (`since`). `isPresent`: whether a container is its replica's current one
- * and was not asked to stop. Other exits are not reported.
+ * and was not asked to stop. Other exits are not reported, nor are those that the engine's own shutdown or restart caused: the
+ * listing after `up` shows them as interrupted.
  */
 export async function followEvents(
   api: EngineApi,
@@ -44,13 +47,33 @@ export async function followEvents(
   const oom = new RecentIds(BOOT_LIMITS.replicas);
   // By container, which ends once: `since` names the last events again, and events that happen together come in any order.
   const told = new RecentIds(BOOT_LIMITS.replicas);
+  const signalled = new RecentIds(BOOT_LIMITS.replicas);
+  let connectedAt = 0;
   let lastNano = BigInt(Date.now()) * 1_000_000n;
   let connected: boolean | undefined;
   let pauseMs = RECONNECT_MS;
   const labels = Object.entries(ownLabels(owner)).map(([name, value]) => `${name}=${value}`);
-  const filters = JSON.stringify({ type: ['container'], event: ['die', 'oom'], label: labels });
+  const filters = JSON.stringify({ type: ['container'], event: ['die', 'kill', 'oom'], label: labels });
 
-  const take = (line: string): void => {
+  const reportDown = (reason: string): void => {
+    if (connected !== false) onEvent({ type: 'down', reason });
+    connected = false;
+  };
+
+  /** Rejects if the engine does not answer in time, which ends the stream. */
+  const isEngineRestart = async (atMs: number): Promise<boolean> => {
+    try {
+      return atMs <= (await engineStartedAt(api, { signal, timeoutMs: PING_TIMEOUT_MS, newConnection: true }));
+    } catch (error) {
+      signal.throwIfAborted();
+      reportDown('the engine is shutting down');
+      // The stream stays open, because other containers may still finish by themselves.
+      if (isEngineGone(error)) return true;
+      throw error;
+    }
+  };
+
+  const take = async (line: string): Promise<void> => {
     const event = parse(line);
     const nano = BigInt(Math.round(event?.timeNano ?? 0));
     const replicaId = readLabels(event?.Actor?.Attributes ?? {})?.replicaId;
@@ -58,9 +81,13 @@ export async function followEvents(
     if (!event || replicaId === undefined) return;
     if (nano > lastNano) lastNano = nano;
     if (event.Action === 'oom') oom.add(id);
+    if (event.Action === 'kill') signalled.add(id);
     if (event.Action !== 'die' || told.has(id)) return;
     told.add(id);
     const limitMet = oom.delete(id);
+    const atMs = Number(nano / 1_000_000n);
+    const isInDoubt = signalled.delete(id) || atMs < connectedAt;
+    if (isInDoubt && isPresent(replicaId, id) && (await isEngineRestart(atMs))) return;
     if (!isPresent(replicaId, id)) return;
     const code = Number(event.Actor?.Attributes?.exitCode ?? Number.NaN);
     onEvent({
@@ -78,7 +105,11 @@ export async function followEvents(
       // dockerode's types allow only a number, which cannot hold nanoseconds.
       const query: object = { since, filters };
       const stream = (await dockerClient(api, { signal, timeoutMs: CONNECT_TIMEOUT_MS }).getEvents(query)) as Readable;
-      if (connected === false) onEvent({ type: 'up' });
+      // Also without `down`: behind systemd's socket, an engine can restart without ever failing a ping.
+      if (connected !== undefined) {
+        connectedAt = Date.now();
+        onEvent({ type: 'up' });
+      }
       connected = true;
       pauseMs = RECONNECT_MS;
       const watchdog = setInterval(async () => {
@@ -89,10 +120,7 @@ export async function followEvents(
       reason = toTaskOrgError(error).message;
     }
     if (signal.aborted) return;
-    if (connected !== false && !(await answers(api, signal)) && !signal.aborted) {
-      onEvent({ type: 'down', reason });
-      connected = false;
-    }
+    if (connected !== false && !(await answers(api, signal)) && !signal.aborted) reportDown(reason);
     await delay(pauseMs, undefined, { signal }).catch(() => {});
     pauseMs = Math.min(RECONNECT_LONGEST_MS, pauseMs * RECONNECT_FACTOR);
   }
@@ -107,7 +135,7 @@ async function answers(api: EngineApi, signal: AbortSignal, timeoutMs = PING_TIM
   }
 }
 
-async function eachLine(stream: Readable, take: (line: string) => void): Promise<void> {
+async function eachLine(stream: Readable, take: (line: string) => Promise<void>): Promise<void> {
   const decoder = new TextDecoder();
   let held = '';
   for await (const chunk of stream) {
@@ -115,7 +143,7 @@ async function eachLine(stream: Readable, take: (line: string) => void): Promise
     const lines = held.split('\n');
     held = lines.pop() ?? '';
     if (held.length > LINE_LIMIT) throw new Error('an endless line in the event stream');
-    for (const line of lines) if (line !== '') take(line);
+    for (const line of lines) if (line !== '') await take(line);
   }
 }
 

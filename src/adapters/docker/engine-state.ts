@@ -5,6 +5,7 @@ import { CpuPins, usableCores } from '../process/cpu-pins.ts';
 import { ContainerCgroups } from './container-cgroup.ts';
 import { dockerClient } from './docker-client.ts';
 import type { EngineApi } from './engine-api.ts';
+import { engineStartedAt } from './engine-start.ts';
 
 const OPEN_TIMEOUT_MS = 10_000;
 
@@ -23,6 +24,8 @@ export interface Engine {
   readonly version: string;
   readonly details: Readonly<Record<string, string>>;
   readonly memoryBytes: number;
+  /** See `engineStartedAt`. */
+  readonly startedAt: number;
   readonly cgroups: ContainerCgroups;
   readonly pins: CpuPins;
 }
@@ -30,7 +33,7 @@ export interface Engine {
 /** Asks the engine once who it is. */
 export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<Engine> {
   const docker = dockerClient(api, { signal, timeoutMs: OPEN_TIMEOUT_MS });
-  const [version, info] = await Promise.all([
+  const [version, info, startedAt] = await Promise.all([
     docker.version(),
     docker.info() as Promise<{
       Driver?: string;
@@ -39,6 +42,7 @@ export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<E
       NCPU?: number;
       MemTotal?: number;
     }>,
+    engineStartedAt(api, { signal, timeoutMs: OPEN_TIMEOUT_MS }),
   ]);
   const cores = usableCores();
   const count = info.NCPU ?? cores.length;
@@ -49,6 +53,7 @@ export async function openEngine(api: EngineApi, signal: AbortSignal): Promise<E
       storage: info.Driver ?? '',
       cgroup: `v${info.CgroupVersion ?? '1'} (${info.CgroupDriver ?? 'cgroupfs'})`,
     },
+    startedAt,
     memoryBytes: info.MemTotal ?? 0,
     cgroups: new ContainerCgroups(info.CgroupDriver ?? 'cgroupfs'),
     // An engine elsewhere (a virtual machine) counts its own cores from 0.

@@ -5,14 +5,17 @@ import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { Log } from '../../ports/log.ts';
+import { findInheritance } from './container-files.ts';
 import type { ContainerRemovals } from './container-removal.ts';
 import type { Owner } from './container-spec.ts';
 import { startContainer } from './container-start.ts';
 import { type EngineApi, runtimeFailed } from './engine-api.ts';
+import { isEngineOutage } from './engine-outage.ts';
 import type { ContainerRuntimeState, Engine } from './engine-state.ts';
 import type { ImageCheck } from './image-check.ts';
 import type { ImageVolumes } from './image-volumes.ts';
 import { StartSlots } from './start-slots.ts';
+import type { StoppedContainers } from './stopped-containers.ts';
 import type { RecentIds } from './waiting.ts';
 
 /** More starts at once gain nothing: the engine works through them one after another. */
@@ -26,6 +29,7 @@ export interface PendingStartsDependencies {
   readonly images: ImageCheck;
   readonly imageVolumes: ImageVolumes;
   readonly removals: ContainerRemovals;
+  readonly stopped: StoppedContainers;
   /** Hears of the containers of starts that fail. */
   readonly ending: RecentIds;
   readonly log: Log;
@@ -97,12 +101,15 @@ export class PendingStarts {
       leave = await this.#slots.acquire(signal);
       await unlessAborted(removals.waitForConflicts(replicaId, replica), signal);
       const imageMounts = await this.#deps.imageVolumes.mounts(replica, signal);
-      const remove = (id: string): Promise<void> => {
+      const inheritance = await findInheritance(this.#deps, replica, signal);
+      const remove = (id: string, cause?: unknown): Promise<void> => {
         ending.add(id);
+        // An engine that did not answer may yet carry out the start. Only the removal of the container rules that out.
+        if (isEngineOutage(cause)) this.#deps.stopped.unregister(id);
         return removals.surely(id, engine.cgroups.target(id));
       };
       return await startContainer(
-        { api, engine, owner, state, log, imageMounts, untilReady: ready && untilReady, remove },
+        { api, engine, owner, state, log, imageMounts, untilReady: ready && untilReady, remove, inheritance },
         replica,
         register,
         signal,

@@ -19,6 +19,7 @@ import {
 import type { MasterContext } from './types.ts';
 import { placeOnCluster } from './place-on-cluster.ts';
 import { unfencedMember } from './groups.ts';
+import { keepsContainers } from '../state/restarts.ts';
 import { groupMachine, membersOf } from '../state/groups.ts';
 import { pathsLeftBehind } from '../state/replicated-volumes.ts';
 import { taskAt } from '../../model/task-update.ts';
@@ -110,6 +111,9 @@ function targetOf(
   const hasWaited = state.kind === 'closed' && task.spec.onNodeLoss === 'wait' && state.reason.endsWith(GIVEN_UP);
   if (hasWaited && state.move === undefined && ctx.state.peers.get(state.node)?.availability === 'active')
     return { target: { to: state.node, from: state.node, must: true } };
+  // A service that was stopped or has exited prefers the machine that has its container's files.
+  const stoppedOn = state.kind === 'pending' && keepsContainers(task.spec) ? lastHolder(task, slot) : undefined;
+  if (stoppedOn !== undefined) return { target: { to: stoppedOn, from: stoppedOn, must: false } };
   if (!('move' in state) || state.move === undefined) return {};
   const must = state.kind === 'assigned' && m.condition(ctx, state.node, now).kind === 'ok';
   return { target: { to: state.move.to, from: state.node, must } };

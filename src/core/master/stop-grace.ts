@@ -1,6 +1,7 @@
 import type { MonoMs } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
+import { longestGraceMs } from '../state/restarts.ts';
 import { lastHolder } from '../state/state.ts';
 import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
@@ -31,9 +32,9 @@ export function closeLeaseUnlessStopping(
   const key = { taskId: task.id, slot: slot.slot, generation };
   const canStop = m.condition(ctx, node, now).kind !== 'lost' && generation.epoch >= (ctx.state.cluster?.epoch ?? 0);
   // The members of its group stop first.
-  const membersMs = Math.max(0, ...membersOf(ctx.state, task.spec.name).map(({ spec }) => spec.stopGraceMs));
+  const membersMs = Math.max(0, ...membersOf(ctx.state, task.spec.name).map(longestGraceMs));
   const until = canStop
-    ? ctx.granter.stoppingUntil(key, node, membersMs + task.spec.stopGraceMs + STOP_SLACK_MS, now)
+    ? ctx.granter.stoppingUntil(key, node, membersMs + longestGraceMs(task) + STOP_SLACK_MS, now)
     : now;
   if (now < until) m.wakes.setEarlier(`t${task.id}`, until);
   else ctx.granter.close(key, node, now);

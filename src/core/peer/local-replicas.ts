@@ -12,7 +12,9 @@ import { withSingleMachineLeases } from '../lease/single-machine.ts';
 import { termsOf } from '../lease/terms.ts';
 import type { LeaseKey, RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
 import { createReconcile } from '../reconcile/reconcile.ts';
+import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { DesiredReplica, ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
+import { isAwaited, orderedGraceMs } from '../state/restarts.ts';
 import type { ClusterState } from '../state/types.ts';
 import { earlier } from './context.ts';
 import { IncidentQueue, type IncidentReport } from './incident-queue.ts';
@@ -191,6 +193,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         spec,
         exclusive: isExclusive(task.spec),
         ...(clusterSupports(state, 8) ? {} : { ignoreImageHealth: true }),
+        ...(spec.restart.policy === 'no' && spec.stack !== undefined && isAwaited(state, spec) && { isAwaited: true }),
         ...(record.state.adopted === undefined ? {} : { runsAs: record.state.adopted }),
         ...(record.state.base === undefined ? {} : { base: record.state.base }),
       });
@@ -205,7 +208,13 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     const committed = desired(state);
     const present = reconcile.present();
     const { replicas, lost } = provisional.wish(state, present, current);
-    mine = new Set([...(state.assignments.get(self)?.values() ?? []), ...replicas].map((c) => c.taskId));
+    mine = new Set([...(state.assignments.get(self)?.values() ?? []), ...replicas, ...present].map((c) => c.taskId));
+    const graces = new Map<string, number>();
+    for (const { replicaId, taskId } of present) {
+      const task = state.tasks.get(taskId);
+      const graceMs = task?.stopOrder && orderedGraceMs(task, parseReplicaId(replicaId)?.specVersion ?? 0);
+      if (graceMs !== undefined) graces.set(replicaId, graceMs);
+    }
     if (ranAlone && current) {
       const kept = new Set([...committed, ...replicas].map(leaseText));
       lost.push(...present.filter((c) => !kept.has(leaseText(c)) && isSuperseded(state, c)).map((c) => c.replicaId));
@@ -214,7 +223,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     if (isShuttingDown) {
       staying = new Set(committed.filter((c) => c.spec.onNodeLoss === 'wait').map(leaseText));
       run({ type: 'desired', replicas: [], current: true, lost });
-    } else run({ type: 'desired', replicas: [...committed, ...replicas], current, lost });
+    } else run({ type: 'desired', replicas: [...committed, ...replicas], current, lost, graces });
   }
 
   /** Every entry point: sets the time, does its work, returns what came of it. */

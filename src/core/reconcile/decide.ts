@@ -56,9 +56,13 @@ function decide(ctx: ReconcileState, c: Replica): void {
       return;
     case 'stopping':
       if (fenceless && c.graceful) sendStop(ctx, c, false, 'no valid lease');
+      else if (c.graceful && c.graceMs > 0 && ctx.graces?.get(c.id) === 0) sendStop(ctx, c, false, 'ordered');
       return;
     case 'exited':
-      if (c.desired !== undefined && fenceless && c.exit?.exitCode !== 0) killedForLease(ctx, c);
+      if (c.exit?.interrupted && outlivesInterruption(c)) startAgain(ctx, c, 'restarting', c.exit.error);
+      // The supervisor or the guard killed it.
+      else if (c.desired !== undefined && fenceless && c.exit?.exitCode !== 0)
+        startAgain(ctx, c, 'killed', 'its lease ran out');
       else if (c.desired !== undefined) onExit(ctx, c, c.exit ?? { exitCode: null, error: '' });
       else if (unwanted) clear(ctx, c);
       return;
@@ -81,9 +85,13 @@ function decide(ctx: ReconcileState, c: Replica): void {
   }
 }
 
-/** Boot (or the guard) killed it when its lease ran out: no end of the run, so the restart policy is not asked. */
-function killedForLease(ctx: ReconcileState, c: Replica): void {
-  ctx.report(c, 'killed', 'its lease ran out');
+/** With the policy `no` an interrupted run fails instead, unless other tasks cannot start without its completion. */
+const outlivesInterruption = ({ desired }: Replica): boolean =>
+  desired !== undefined && (desired.spec.restart.policy !== 'no' || desired.isAwaited === true);
+
+/** The run did not end by itself, so the restart policy is not asked and no attempt is counted. */
+function startAgain(ctx: ReconcileState, c: Replica, kind: 'killed' | 'restarting', reason: string): void {
+  ctx.report(c, kind, reason);
   c.phase = 'waiting';
   c.startedMono = undefined;
   c.health = 'none';
@@ -130,7 +138,8 @@ export function sendStop(ctx: ReconcileState, c: Replica, graceful: boolean, rea
   ctx.timers.delete(`p${c.id}`);
   ctx.factsDirty = true;
   const stopSignal = c.spec?.stopSignal ?? UNKNOWN_STOP.signal;
-  const graceMs = c.spec?.stopGraceMs ?? UNKNOWN_STOP.graceMs;
+  const graceMs = ctx.graces?.get(c.id) ?? c.spec?.stopGraceMs ?? UNKNOWN_STOP.graceMs;
+  c.graceMs = graceMs;
   ctx.effects.push({
     type: 'stop',
     replicaId: c.id,
@@ -212,7 +221,7 @@ export function waitFor(ctx: ReconcileState, c: Replica, phase: 'backoff' | 'blo
 export function reportEnd(ctx: ReconcileState, c: Replica): void {
   if (c.phase !== 'ended' || c.endCommitted) return;
   const exitCode = c.exit?.exitCode ?? null;
-  const interrupted = c.exit?.unobserved === true && KILLED_EXIT_CODES.includes(exitCode);
+  const interrupted = c.exit?.interrupted ?? (c.exit?.unobserved === true && KILLED_EXIT_CODES.includes(exitCode));
   const report = c.spec?.job === undefined ? {} : { run: { startedAt: c.startedAt ?? ctx.wall, interrupted } };
   ctx.effects.push({
     type: 'end',

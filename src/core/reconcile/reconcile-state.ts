@@ -43,6 +43,7 @@ export class ReconcileState {
   now = monoMs(0);
   wall = 0 as WallMs;
   current = false;
+  graces: ReadonlyMap<ReplicaId, number> | undefined;
   /** The records have been current at least once since this agent started. */
   wasCurrent = false;
   startsOut = 0;

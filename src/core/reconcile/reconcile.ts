@@ -5,7 +5,7 @@ import { leaseText, slotText } from '../lease/keys.ts';
 import type { LeaseKey } from '../lease/types.ts';
 import { claims, leaseKeys } from './claims.ts';
 import { DEFAULT_RECONCILE_CONFIG, type ReconcileConfig } from './config.ts';
-import { asNamed, type Replica, createReplica, factOf, mayRun } from './replica.ts';
+import { asNamed, type Replica, createReplica, factOf, listedExit, mayRun } from './replica.ts';
 import { formatReplicaId } from './replica-id.ts';
 import {
   adopt,
@@ -226,6 +226,8 @@ function onDesired(ctx: ReconcileState, event: Extract<ReconcileEvent, { type: '
     c.lost = true;
     ctx.touchSlot(c);
   }
+  ctx.graces = event.graces;
+  for (const c of ctx.replicas.values()) if (ctx.graces?.get(c.id) === 0) ctx.dirty.add(c);
   if (current && !ctx.current) for (const c of ctx.replicas.values()) ctx.touch(c);
   ctx.current = current;
   ctx.wasCurrent ||= current;
@@ -272,7 +274,7 @@ function onListing(ctx: ReconcileState, kind: RuntimeKind, replicas: readonly Ob
     if (o.running) {
       if (c.phase !== 'ended') adopt(ctx, c);
     } else if (c.phase === 'running' || c.phase === 'lost' || (news && c.phase === 'waiting' && o.startedAt !== null)) {
-      ended(ctx, c, { exitCode: o.exitCode, error: '', unobserved: true });
+      ended(ctx, c, listedExit(o));
     }
   }
   for (const c of ctx.replicas.values()) {

@@ -35,6 +35,8 @@ export type Phase =
 export interface Exit {
   /** Learned from a listing: it ended while the agent or the runtime was down. */
   readonly unobserved?: true;
+  /** By a restart of its runtime or its machine. */
+  readonly interrupted?: true;
   readonly isBackedUp?: true;
   readonly exitCode: number | null;
   readonly error: string;
@@ -66,6 +68,8 @@ export interface Replica {
   /** One of them was answered with `stopped`. */
   stopSeen: boolean;
   graceful: boolean;
+  /** Of the last stop that was sent. */
+  graceMs: number;
   stopTries: number;
   /** Set: once stopped, ask the restart policy with this. */
   exitOnceStopped: Exit | undefined;
@@ -127,6 +131,7 @@ export function createReplica(
     stopsOut: 0,
     stopSeen: false,
     graceful: true,
+    graceMs: 0,
     stopTries: 0,
     exitOnceStopped: undefined,
     exit: undefined,
@@ -162,6 +167,13 @@ export const compareReplicas = (
   a: Pick<DesiredReplica, 'generation' | 'specVersion'>,
   b: Pick<DesiredReplica, 'generation' | 'specVersion'>,
 ): number => compareGeneration(a.generation, b.generation) || a.specVersion - b.specVersion;
+
+/** An interrupted run has not succeeded, even if it exited with 0 on the engine's stop signal. */
+export function listedExit({ exitCode, interrupted }: ObservedReplica): Exit {
+  if (!interrupted) return { exitCode, error: '', unobserved: true };
+  const error = 'interrupted by a restart of the engine or the machine';
+  return { exitCode: exitCode === 0 ? null : exitCode, error, unobserved: true, interrupted };
+}
 
 export type AfterExit =
   | { readonly restart: true }

@@ -25,6 +25,8 @@ export interface DesiredReplica {
   readonly base?: DataBase;
   /** Set while the cluster version is too low for a task to turn its image's HEALTHCHECK off. */
   readonly ignoreImageHealth?: true;
+  /** Another task waits for it to complete. Set only where the restart policy is `no`. */
+  readonly isAwaited?: true;
   /** Directories of its group's volumes on this machine, by name. Set just before the start. */
   readonly sharedVolumes?: ReadonlyMap<string, string>;
   /** The directory in a replicated volume that holds its data. Absent: the runtime keeps it. Set just before the start. */
@@ -72,6 +74,8 @@ export interface ObservedReplica {
   readonly running: boolean;
   readonly startedAt: WallMs | null;
   readonly exitCode: number | null;
+  /** It ended while its runtime or its machine restarted, so its exit code says nothing about its work. */
+  readonly interrupted?: true;
   /** On the service network. */
   readonly address?: string;
   readonly ports: ReplicaFact['ports'];
@@ -91,6 +95,8 @@ export type ReconcileEvent =
       readonly current: boolean;
       /** Replicas that lost against another of their slot: they stop now, current or not, and what they wrote is kept. */
       readonly lost?: readonly ReplicaId[];
+      /** Stop graces that an order gave instead of those of the specs. 0 also ends a stop that is under way. */
+      readonly graces?: ReadonlyMap<ReplicaId, number>;
     }
   /** Full listing of a runtime: after start of the agent, after an engine came back. Replicas of it not listed are gone. */
   | { readonly type: 'listing'; readonly runtime: 'docker' | 'process'; readonly replicas: readonly ObservedReplica[] }

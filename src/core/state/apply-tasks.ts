@@ -18,6 +18,7 @@ import {
   WHOLE_TASK,
 } from './change.ts';
 import { replicationRefusal } from './replication-refusal.ts';
+import { afterRestart } from './restarts.ts';
 import { OK, refused } from './results.ts';
 import { sameValue } from './stable.ts';
 import { inheritReplicas } from '../../model/task-stack.ts';
@@ -203,16 +204,22 @@ function describeUpdate(before: TaskRecord, spec: TaskRecord['spec']): string {
 }
 
 /** Stop, start, restart. Asking for what is so already changes nothing. */
-export function taskDesire(c: Change, { taskId, desired, restart, repin }: Of<'task.desire'>): ApplyResult {
+export function taskDesire(c: Change, command: Of<'task.desire'>): ApplyResult {
+  const { taskId, desired, restart, repin, graceMs, keepFiles, seeds } = command;
   const before = c.state.tasks.get(taskId);
   if (before === undefined) return refused('not_found', `no task ${taskId}`);
+  const { stopOrder: _, ...task } = before;
+  const specVersion = restart && desired === 'running' ? nextSpecVersion(before) : before.specVersion;
+  const order = graceMs !== undefined && { stopOrder: { graceMs, specVersion } };
   if (desired === 'stopped') {
+    // A replica that is still stopping can be killed.
+    if (before.desired === 'stopped' && graceMs === 0) putTask(c, before, { ...task, ...order });
     if (before.desired === 'stopped') return OK;
     const slots = before.slots.map(
       (s): SlotRecord =>
         s.state.kind === 'finished' || s.state.kind === 'failed' ? s : { ...s, state: pending('stopped') },
     );
-    putTask(c, before, decided(c, { ...before, desired, slots }, forTask('stopped', 'ordered')));
+    putTask(c, before, decided(c, { ...task, ...order, desired, slots }, forTask('stopped', 'ordered')));
     addEvent(c, 'task.stopped', before.spec.name, `task ${before.spec.name} stopped`);
     return OK;
   }
@@ -222,18 +229,22 @@ export function taskDesire(c: Change, { taskId, desired, restart, repin }: Of<'t
     (s): SlotRecord =>
       s.state.kind === 'pending' && s.state.reason === 'stopped' ? { ...s, state: pending(why) } : again(s, why),
   );
-  const spec = restart && repin?.image === before.spec.image ? { ...before.spec, imagePins: repin.pins } : before.spec;
+  const seeded = restart && seeds !== undefined ? withSeeds(before.spec, seeds) : before.spec;
+  const spec = restart && repin?.image === seeded.image ? { ...seeded, imagePins: repin.pins } : seeded;
   const image = replacesImage(before.spec, spec) ? `, with the image ${describeVersions(currentPins(spec))}` : '';
-  const after = {
-    ...before,
-    spec,
-    desired,
-    slots,
-    specVersion: restart ? nextSpecVersion(before) : before.specVersion,
-  };
+  const kept = restart && keepFiles && afterRestart(before);
+  const after = { ...task, ...order, ...kept, spec, desired, slots, specVersion };
   putTask(c, before, decided(c, after, forTask('restarted', restart ? `restart ordered${image}` : 'start ordered')));
   addEvent(c, `task.${why}`, before.spec.name, `task ${before.spec.name} ${why}`);
   return OK;
+}
+
+function withSeeds(spec: TaskRecord['spec'], seeds: NonNullable<Of<'task.desire'>['seeds']>): TaskRecord['spec'] {
+  const volumes = spec.volumes.map((mount) => {
+    const seed = seeds.find(({ volume }) => volume === mount.name)?.seed;
+    return seed === undefined || mount.seed === undefined ? mount : { ...mount, seed };
+  });
+  return { ...spec, volumes };
 }
 
 /** Nothing of the task stays but the verdict on its id, and its data unless that is to go too. */
