@@ -77,7 +77,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     mounts,
     network,
     createPairingService(ctx),
-    new SidecarService(ctx, (chain) => chains.localEntry(chain)),
+    new SidecarService(ctx, (chain) => chains.localEntry(chain), network.closedPorts),
     createWebService(),
     createCodeService(ctx, blobs, images),
   ];

@@ -1,4 +1,4 @@
-import { reverseName, type Zone, type ZoneRecord } from './model.ts';
+import { reverseName, type Zone, type ZoneClient, type ZoneRecord } from './model.ts';
 
 export interface MachineEntry {
   readonly name: string;
@@ -17,14 +17,21 @@ export interface ReplicaEntry {
   readonly slot: number;
   readonly machine: MachineEntry;
   readonly healthy: boolean;
+  /** The task's stable address leads to it, although it may not be healthy. */
+  readonly isTarget?: boolean;
   /** In the service network. */
   readonly address?: string | undefined;
+  /** Of its container. */
+  readonly shortId?: string | undefined;
   /** As bound on its machine. */
   readonly ports: readonly Port[];
 }
 
 export interface TaskEntry {
   readonly name: string;
+  readonly hostname?: string | undefined;
+  /** Of a Compose service: how many replicas it has. */
+  readonly composeReplicas?: number;
   readonly vip?: string | undefined;
   readonly floatingAddress?: string | undefined;
   /** Empty: it uses its machine's network. */
@@ -41,22 +48,36 @@ export interface Directory {
   readonly tasks: readonly TaskEntry[];
   /** Names that lead to a port of this machine, which passes connections on. */
   readonly stableNames?: readonly { readonly name: string; readonly port: number; readonly machine: MachineEntry }[];
-  readonly clients: Zone['clients'];
+  /** The containers of this machine. */
+  readonly clients: readonly { readonly address: string; readonly task: string; readonly slot: number }[];
 }
+
+/** Keeps the answer to a replica's own name within 512 bytes. */
+const MAX_SIBLINGS = 7;
 
 /** Tasks on their machine's network, which every container can reach. No real network can have this name. */
 const HOST_NETWORK = '(host)';
 
 export function buildZone({ domain, master, machines, tasks, stableNames = [], clients }: Directory): Zone {
-  const local = new Set(clients.flatMap(([, names]) => names));
-  const networks = new Map<string, ZoneRecord[]>([...local, HOST_NETWORK].map((name) => [name, []]));
+  const byName = new Map(tasks.map((task) => [task.name, task]));
+  const containers = clients.map((client) => zoneClient(client, byName));
+  const local = new Set(containers.flatMap((client) => client.networks));
+  const networks = new Map<string, ZoneRecord[]>([...local].map((name) => [name, []]));
+  const implied = new Map<string, ZoneRecord[]>([...local].map((name) => [name, []]));
   const external: ZoneRecord[] = [];
   for (const task of tasks) {
     const records = externalRecords(task);
     external.push(...records);
     if (local.size === 0) continue;
     if (task.networks.length === 0) networks.get(HOST_NETWORK)?.push(...records);
-    for (const { name, aliases } of task.networks) networks.get(name)?.push(...internalRecords(task, aliases));
+    for (const { name, aliases } of task.networks) {
+      networks.get(name)?.push(...internalRecords(task, aliases));
+      implied.get(name)?.push(...impliedRecords(task));
+    }
+  }
+  for (const [network, records] of networks) {
+    const taken = new Set(records.map(({ name }) => name));
+    for (const record of implied.get(network) ?? []) if (!taken.has(record.name)) records.push(record);
   }
   for (const { name, port, machine } of stableNames) {
     const records = [
@@ -71,12 +92,31 @@ export function buildZone({ domain, master, machines, tasks, stableNames = [], c
     machines: [address('master', master?.addresses ?? []), ...machines.flatMap(machineRecords)],
     external,
     networks: [...networks],
-    clients: clients.map(([ip, names]) => [ip, [...names, HOST_NETWORK]]),
+    clients: containers,
+  };
+}
+
+function zoneClient(
+  { address, task: name, slot }: Directory['clients'][number],
+  tasks: ReadonlyMap<string, TaskEntry>,
+): ZoneClient {
+  const task = tasks.get(name);
+  const others = (task?.replicas ?? []).flatMap((one) => (one.slot !== slot && one.address) || []);
+  const numbered = task?.composeReplicas === undefined ? undefined : numberedName(task, slot);
+  return {
+    address,
+    networks: [...(task?.networks ?? []).map((network) => network.name), HOST_NETWORK],
+    vip: task?.vip,
+    siblings: others.slice(0, MAX_SIBLINGS),
+    names: [`${slot}.${dnsName(name)}`, ...(numbered === undefined || tasks.has(numbered) ? [] : [numbered])],
   };
 }
 
 /** Task and machine names may have upper case and stray dots, which would make empty labels. */
 const dnsName = (name: string): string => name.toLowerCase().replace(/\.(?=\.|$)/g, '-');
+
+/** `PROJECT-SERVICE-1`, as Compose names the first container of a service. */
+const numberedName = (task: TaskEntry, slot: number): string => `${dnsName(task.name)}-${slot + 1}`;
 
 const address = (name: string, addresses: readonly string[]): ZoneRecord => ({
   name,
@@ -115,13 +155,13 @@ function externalRecords(task: TaskEntry): ZoneRecord[] {
 
 function internalRecords(task: TaskEntry, aliases: readonly string[]): ZoneRecord[] {
   const canonical = dnsName(task.name);
-  const healthy = task.replicas.filter((replica) => replica.healthy && replica.address);
-  const addresses = healthy.flatMap((replica) => replica.address ?? []);
+  const targets = task.replicas.filter((replica) => (replica.healthy || replica.isTarget) && replica.address);
+  const addresses = targets.flatMap((replica) => replica.address ?? []);
   const named = (name: string): ZoneRecord[] => [
     address(name, task.vip ? [task.vip] : addresses),
     address(`tasks.${name}`, addresses),
     ...task.replicas.map((replica) => address(`${replica.slot}.${name}`, replica.address ? [replica.address] : [])),
-    ...healthy.flatMap((replica) =>
+    ...targets.flatMap((replica) =>
       portsOf(task, replica).flatMap((port) => services(name, port, port.container, `${replica.slot}.${canonical}`)),
     ),
   ];
@@ -130,6 +170,22 @@ function internalRecords(task: TaskEntry, aliases: readonly string[]): ZoneRecor
     ...pointer(task.vip, canonical),
     ...task.replicas.flatMap((replica) => pointer(replica.address, `${replica.slot}.${canonical}`)),
   ];
+}
+
+/** The other names that Docker gives a container. A task or an alias of the same name takes precedence. */
+function impliedRecords(task: TaskEntry): ZoneRecord[] {
+  const { vip, hostname, composeReplicas } = task;
+  if (vip === undefined) return [];
+  const records = hostname === undefined ? [] : [address(dnsName(hostname), [vip])];
+  // The name of an only replica is as good as the service's, so it too survives a failover.
+  const isSingle = composeReplicas === 1 && task.replicas.every(({ slot }) => slot === 0);
+  if (isSingle) records.push(address(numberedName(task, 0), [vip]));
+  for (const { slot, shortId, address: ip } of task.replicas) {
+    if (ip === undefined) continue;
+    if (shortId) records.push(address(shortId, [ip]));
+    if (composeReplicas !== undefined && !isSingle) records.push(address(numberedName(task, slot), [ip]));
+  }
+  return records;
 }
 
 /** One mapping for each of the task's own ports; the stable one where there is a choice. */

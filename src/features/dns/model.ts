@@ -3,9 +3,28 @@ import type { Endpoint } from '../../model/endpoint.ts';
 /** Names are in lower case and relative to the domain, except for the owner of a PTR record. */
 export type ZoneRecord =
   /** Without addresses the name exists, but has no data. */
-  | { readonly name: string; readonly type: 'address'; readonly addresses: readonly string[] }
+  | {
+      readonly name: string;
+      readonly type: 'address';
+      readonly addresses: readonly string[];
+      /** The first address stays first in every answer. */
+      readonly isOrdered?: true;
+    }
   | { readonly name: string; readonly type: 'SRV'; readonly port: number; readonly target: string }
   | { readonly name: string; readonly type: 'PTR'; readonly target: string };
+
+/** A container of this machine. */
+export interface ZoneClient {
+  readonly address: string;
+  /** Searched in order. */
+  readonly networks: readonly string[];
+  /** Its task's stable address. It gets its own address instead, followed by `siblings`. */
+  readonly vip?: string | undefined;
+  /** The task's other replicas. */
+  readonly siblings: readonly string[];
+  /** Names of this replica alone. It may ask for them before it is in the zone. */
+  readonly names: readonly string[];
+}
 
 /** Everything that the DNS server knows of the cluster. Plain data: it is sent to the sidecar as JSON. */
 export interface Zone {
@@ -16,8 +35,7 @@ export interface Zone {
   readonly external: readonly ZoneRecord[];
   /** Tasks as the containers of each network reach them. */
   readonly networks: readonly (readonly [network: string, records: readonly ZoneRecord[]])[];
-  /** The containers of this machine. Their networks are searched in order. */
-  readonly clients: readonly (readonly [address: string, networks: readonly string[]])[];
+  readonly clients: readonly ZoneClient[];
 }
 
 export interface DnsConfig {

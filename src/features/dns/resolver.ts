@@ -4,7 +4,7 @@ import { isLoopback } from '../../model/endpoint.ts';
 import { ZoneIndex } from './core-lookup.ts';
 import { Forwarder } from './forwarder.ts';
 import { encodeReply, type Protocol, parseQuery, type Query, RCODE, type Reply } from './message.ts';
-import { cidrMatcher, type DnsConfig, isInDomain, type ZoneRecord } from './model.ts';
+import { cidrMatcher, DNS_PORT, type DnsConfig, isInDomain, type ZoneRecord } from './model.ts';
 
 /** Also the time for which a negative answer may be cached. */
 const TTL_SECONDS = 1;
@@ -76,7 +76,8 @@ export class Resolver {
         : records.flatMap((record) => toAnswers(question.name, record, domain));
     const answers = all.filter(({ type }) => type === question.type || (question.type as string) === 'ANY');
     // Most clients take the first address.
-    answers.push(...answers.splice(0, Math.floor(Math.random() * answers.length)));
+    if (!records.some((record) => record.type === 'address' && record.isOrdered))
+      answers.push(...answers.splice(0, Math.floor(Math.random() * answers.length)));
     const targets = new Set(answers.flatMap((answer) => (answer.type === 'SRV' ? answer.data.target : [])));
     const additionals = [...targets].flatMap((target) => {
       const found = index.lookup(target, container);
@@ -100,8 +101,10 @@ export class Resolver {
   }
 
   async #forward(query: Query, client: string, to: DnsConfig['upstreams']): Promise<Buffer> {
+    const { listen, bridge } = this.#config;
+    const own = bridge ? [...listen, { host: bridge.gateway, port: DNS_PORT }] : listen;
     const servers = (to === 'system' ? await this.#forwarder.systemServers() : to).filter(
-      (server) => !this.#config.listen.some(({ host, port }) => host === server.host && port === server.port),
+      (server) => !own.some(({ host, port }) => host === server.host && port === server.port),
     );
     return (await this.#forwarder.forward(query, client, servers)) ?? encodeReply(query, { rcode: RCODE.SERVFAIL });
   }

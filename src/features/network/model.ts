@@ -33,6 +33,12 @@ export type Endpoint = Static<typeof Endpoint>;
 export const Machine = Type.Object({ ...Endpoint.properties, index: Whole(0, 65535) }, CLOSED);
 export type Machine = Static<typeof Machine>;
 
+/**
+ * Where the DNS server listens on a machine's gateway address. The rules redirect the gateway's port 53 to it, because a socket
+ * on that port would keep every other program from binding port 53 on all addresses.
+ */
+export const GATEWAY_DNS_PORT = 7453;
+
 /** Marks the service network's entries among a machine's problems. */
 export const PROBLEM_PREFIX = 'service network: ';
 

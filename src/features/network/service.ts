@@ -8,6 +8,7 @@ import { type Service, serviceDirectory } from './core/directory.ts';
 import { configOf } from './core/records.ts';
 import { initialConfig, PROBLEM_PREFIX } from './model.ts';
 import { networkRoutes } from './routes.ts';
+import type { ClosedPort } from './schemas.ts';
 import { coalesce } from './service/coalesce.ts';
 
 const MAX_PROBLEMS = 16;
@@ -15,6 +16,8 @@ const MAX_PROBLEMS = 16;
 export interface NetworkService extends FeatureService {
   /** Where every task can be reached now. */
   directory(): Service[];
+  /** The ingress ports of the service network that this machine cannot open. */
+  closedPorts(): Promise<readonly ClosedPort[]>;
 }
 
 /** Why this peer leaves its machine's network alone, if it does. */
@@ -47,6 +50,7 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
 
   return {
     directory,
+    closedPorts: async () => reconciler?.closedPorts() ?? [],
     routes: (app, api) => networkRoutes(app, api, directory),
     problems: () =>
       [...refusals, ...(reconciler?.problems ?? [])].slice(0, MAX_PROBLEMS).map((problem) => PROBLEM_PREFIX + problem),

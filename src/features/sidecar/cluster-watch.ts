@@ -116,12 +116,14 @@ export class ClusterWatch {
         machines: [...nodes.values()],
         tasks,
         stableNames: strategies.map(({ task: name, port }) => ({ name, port, machine })),
-        clients: clients.map(([address, { networks }]) => [address, networks.map(({ name }) => name)]),
+        clients: clients.map(({ address, slot, service }) => ({ address, slot, task: service.spec.name })),
       },
       clientUpstreams: Object.fromEntries(
-        clients.flatMap(([address, { spec }]) =>
-          spec.dns?.length ? [[address, spec.dns.map((host) => ({ host, port: DNS_PORT }))]] : [],
-        ),
+        clients.flatMap(({ address, service: { spec } }) => {
+          // A loopback address means the container, not its machine.
+          const servers = spec.dns?.map((host) => ({ host: isLoopback(host) ? address : host, port: DNS_PORT }));
+          return servers?.length ? [[address, servers]] : [];
+        }),
       ),
       bridge: this.#bridge(),
       proxied: tasks.filter(({ vip }) => vip === undefined),
@@ -168,31 +170,38 @@ export class ClusterWatch {
     return range && subnet ? { ...subnet, range } : undefined;
   }
 
-  #clients(services: readonly Service[]): (readonly [address: string, Service])[] {
+  #clients(services: readonly Service[]): { address: string; slot: number; service: Service }[] {
     const byId = new Map(services.map((service) => [service.id, service]));
-    const owners = new Map<string, TaskId>();
-    for (const { node, address, taskId } of services.flatMap(({ replicas }) => replicas))
-      if (node === this.#peer.self && address) owners.set(address, taskId);
-    for (const [address, { taskId }] of this.#started) {
-      if (byId.has(taskId)) owners.set(address, taskId);
+    const owners = new Map<string, { readonly taskId: TaskId; readonly slot: number }>();
+    for (const replica of services.flatMap(({ replicas }) => replicas))
+      if (replica.node === this.#peer.self && replica.address) owners.set(replica.address, replica);
+    for (const [address, owner] of this.#started) {
+      if (byId.has(owner.taskId)) owners.set(address, owner);
       else this.#started.delete(address);
     }
-    return Array.from(owners, ([address, taskId]) => [address, byId.get(taskId) as Service]);
+    return Array.from(owners, ([address, { taskId, slot }]) => ({
+      address,
+      slot,
+      service: byId.get(taskId) as Service,
+    }));
   }
 }
 
 function taskEntry(service: Service, nodes: ReadonlyMap<NodeId, MachineEntry>): TaskEntry {
   const { spec, vip, networks, replicas } = service;
   const ready = new Set(service.ready);
+  const targets = new Set(service.targets);
   return {
     name: spec.name,
+    hostname: spec.hostname,
+    ...(spec.service !== undefined && { composeReplicas: spec.replicas }),
     vip,
     floatingAddress: spec.address,
     networks: networkMode(spec) === 'host' ? [] : networks,
     ingress: spec.ports.filter(isIngress),
     replicas: replicas.flatMap((replica) => {
       const machine = nodes.get(replica.node);
-      return machine ? [{ ...replica, machine, healthy: ready.has(replica) }] : [];
+      return machine ? [{ ...replica, machine, healthy: ready.has(replica), isTarget: targets.has(replica) }] : [];
     }),
   };
 }

@@ -4,13 +4,15 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { buildZone } from '../dns/core.ts';
-import { DNS_PORT } from '../dns/model.ts';
 import { dnsRoutes, parseDnsSettings } from '../dns/service.ts';
 import { vipOf } from '../network/core.ts';
+import { GATEWAY_DNS_PORT } from '../network/model.ts';
+import type { ClosedPort } from '../network/schemas.ts';
 import { proxyRoutes, withFreePorts } from '../proxy/core.ts';
 import { type ChainEntry, ClusterWatch } from './cluster-watch.ts';
 import { SidecarLink } from './link.ts';
 import type { SidecarConfig, SidecarStatus } from './model.ts';
+import { PortCheck } from './port-check.ts';
 
 const POLL_MS = 50;
 /** How long an adopted sidecar keeps its old configuration while a restarted agent learns the cluster again. */
@@ -27,6 +29,7 @@ export class SidecarService implements FeatureService {
   readonly #loopback: Endpoint;
   readonly #link: SidecarLink;
   readonly #watch: ClusterWatch;
+  readonly #portCheck: PortCheck;
   readonly #supervisorPid = process.ppid;
   #isWanted: boolean;
   /** Peers on one address, as in the demo, take turns at an ingress port: finding it taken is no problem. */
@@ -38,7 +41,7 @@ export class SidecarService implements FeatureService {
   #poll: NodeJS.Timeout | undefined;
   #report: NodeJS.Timeout | undefined;
 
-  constructor(ctx: FeatureContext, openChain: ChainEntry) {
+  constructor(ctx: FeatureContext, openChain: ChainEntry, closedInNetwork: () => Promise<readonly ClosedPort[]>) {
     const { dns, listen } = ctx.settings;
     this.#ctx = ctx;
     this.#dns = parseDnsSettings(dns);
@@ -47,6 +50,7 @@ export class SidecarService implements FeatureService {
     this.#loopback = { host: '127.0.0.1', port };
     this.#isWanted = port !== 0 || dns.listen.length > 0;
     this.#watch = new ClusterWatch(ctx.driver.peer, ctx.clock, openChain);
+    this.#portCheck = new PortCheck(ctx, async () => [...(await closedInNetwork()), ...(await this.#closedPorts())]);
     this.#link = new SidecarLink(join(ctx.dataDir, 'net.sock'), ctx.log, (status) => {
       this.#status = status;
       this.#report ??= setTimeout(() => this.#reportProblems(), BIND_GRACE_MS).unref();
@@ -59,7 +63,14 @@ export class SidecarService implements FeatureService {
     return vipOf(this.#ctx.driver.peer.state(), replica.taskId) === undefined ? withFreePorts(replica) : replica;
   };
 
-  readonly routes: NonNullable<FeatureService['routes']> = (app) => dnsRoutes(app, () => this.#localServer());
+  readonly routes: NonNullable<FeatureService['routes']> = (app) => {
+    dnsRoutes(app, () => this.#localServer());
+    this.#portCheck.routes(app);
+  };
+
+  onRequest(method: string, payload: Uint8Array): Promise<Uint8Array> | undefined {
+    return this.#portCheck.onRequest(method, payload);
+  }
 
   problems(): readonly string[] {
     return this.#problems;
@@ -85,7 +96,11 @@ export class SidecarService implements FeatureService {
     this.#isWanted ||= this.#watch.needsSidecar();
     if (!this.#isWanted || !this.#watch.hasChanged()) return;
     const { directory, bridge, proxied, strategies, clientUpstreams } = this.#watch.read();
-    const listen = [this.#loopback, ...this.#dns.listen, ...(bridge ? [{ host: bridge.gateway, port: DNS_PORT }] : [])];
+    const listen = [
+      this.#loopback,
+      ...this.#dns.listen,
+      ...(bridge ? [{ host: bridge.gateway, port: GATEWAY_DNS_PORT }] : []),
+    ];
     // A peer that listens on loopback only must not open a port to the LAN.
     const hosts = this.#ctx.settings.listen.map((address) => address.split('/')[2] ?? '');
     const proxyHost = hosts.every(isLoopback) ? (hosts[0] ?? '127.0.0.1') : '0.0.0.0';
@@ -119,6 +134,18 @@ export class SidecarService implements FeatureService {
         },
       );
     return { domain: this.#config.dns.zone.domain, server };
+  }
+
+  /** The ingress ports that the proxy cannot open. */
+  async #closedPorts(): Promise<ClosedPort[]> {
+    this.#update();
+    const routes = this.#config?.proxy ?? [];
+    if (routes.length === 0 || this.#sharesAddress) return [];
+    const { proxy } = await this.#link.applied();
+    return routes.flatMap(({ task, listen: { port } }) => {
+      const error = proxy.find((listener) => listener.port === port)?.error;
+      return error === undefined ? [] : { task, port: `${port}/tcp`, error };
+    });
   }
 
   #reportProblems(): void {

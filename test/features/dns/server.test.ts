@@ -2,7 +2,7 @@ import { connect } from 'node:net';
 import dnsPacket, { type Packet, type RecordType } from 'dns-packet';
 import fc from 'fast-check';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { buildZone, type Directory, type TaskEntry } from '../../../src/features/dns/core.ts';
+import { buildZone, type Directory, type ReplicaEntry, type TaskEntry } from '../../../src/features/dns/core.ts';
 import { exchange, parseResolvConf } from '../../../src/features/dns/forwarder.ts';
 import { frame, type Protocol, RCODE, readFrames } from '../../../src/features/dns/message.ts';
 import { type DnsConfig, reverseName } from '../../../src/features/dns/model.ts';
@@ -28,10 +28,12 @@ const directory: Directory = {
   master: node2,
   machines: [node1, node2],
   clients: [
-    [SHOP, ['shop']],
-    [BLOG, ['blog']],
+    { address: SHOP, task: 'shop_app', slot: 0 },
+    { address: BLOG, task: 'blog_app', slot: 0 },
   ],
   tasks: [
+    task('shop_app', 'shop', '10.9.0.5'),
+    task('blog_app', 'blog', '10.9.0.6'),
     task('shop_db', 'shop', '10.9.0.1', {
       replicas: [
         { slot: 0, machine: node1, healthy: true, address: '10.9.1.7', ports },
@@ -133,6 +135,78 @@ describe('names', () => {
     const reply = ask(query('db'), SHOP, server);
     server.configure(config());
     expect(outcome(await reply)).toEqual(['10.9.0.1']);
+  });
+});
+
+describe('names of Compose services', () => {
+  const [DB, WEB, OTHER] = ['10.9.1.10', '10.9.1.11', '10.9.1.12'];
+  const replica = (slot: number, address: string, more: Partial<ReplicaEntry> = {}): ReplicaEntry => ({
+    slot,
+    address,
+    machine: node1,
+    healthy: true,
+    ports: [],
+    ...more,
+  });
+  const on = (name: string, ...aliases: string[]) => ({ name, aliases });
+  // The replicas at DB and WEB have only just started, so no machine has reported them yet.
+  const server = new Resolver(
+    config({
+      clients: [
+        { address: DB, task: 'p-db', slot: 0 },
+        { address: WEB, task: 'p-web', slot: 2 },
+        { address: OTHER, task: 'q-app', slot: 0 },
+      ],
+      tasks: [
+        task('p-db', '', '10.9.0.1', {
+          composeReplicas: 1,
+          hostname: 'Primary',
+          networks: [on('p_Back', 'db', 'any')],
+        }),
+        task('p-web', '', '10.9.0.2', {
+          composeReplicas: 3,
+          hostname: 'db',
+          networks: [on('p_Back', 'web', 'any'), on('p_front', 'web', 'www')],
+          replicas: [
+            replica(0, '10.9.2.2', { healthy: false, isTarget: true, shortId: '0123456789ab' }),
+            replica(1, '10.9.2.3', { healthy: false }),
+          ],
+        }),
+        task('q-app', 'q_default', '10.9.0.3'),
+      ],
+    }),
+  );
+
+  it.each<[string, string, unknown]>([
+    [DB, 'db', [DB]],
+    [DB, 'p-db', [DB]],
+    [DB, 'p-db-1', [DB]],
+    [DB, '0.p-db', [DB]],
+    [DB, 'primary', [DB]],
+    [DB, 'db.a.test', [DB]],
+    [DB, 'db.p_back', [DB]],
+    [DB, 'any', [DB, '10.9.0.2']],
+    [WEB, 'web', [WEB, '10.9.2.2', '10.9.2.3']],
+    [WEB, 'p-web-3', [WEB]],
+    [WEB, 'db', ['10.9.0.1']],
+    [WEB, 'primary', ['10.9.0.1']],
+    [WEB, 'p-db-1', ['10.9.0.1']],
+    [WEB, 'db.p_back', ['10.9.0.1']],
+    [WEB, 'primary.p_front', RCODE.REFUSED],
+    [DB, 'web', ['10.9.0.2']],
+    [DB, 'tasks.web', ['10.9.2.2']],
+    [DB, 'p-web-2', ['10.9.2.3']],
+    [DB, '0123456789ab', ['10.9.2.2']],
+    [DB, 'www', RCODE.REFUSED],
+    [DB, 'web.p_front', RCODE.REFUSED],
+    ...['primary', 'p-db-1', 'db.p_back', '0123456789ab'].map((name): [string, string, unknown] => [
+      OTHER,
+      name,
+      RCODE.REFUSED,
+    ]),
+  ])('%s asks for %s', async (client, name, expected) => {
+    // Repeated, because other answers are rotated at random.
+    for (let i = 0; i < 10; i++) expect(outcome(await ask(query(name), client, server))).toEqual(expected);
   });
 });
 

@@ -1,3 +1,4 @@
+import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
@@ -30,4 +31,30 @@ test('reports a taken port, binds it once it is free, and relays to the current 
   expect([(await sync(first.port)).size, ingress.problems, await answer()]).toEqual([1, [], 'first']);
   await sync(second.port);
   expect(await answer()).toBe('second');
+});
+
+test('reports a taken UDP port, and relays datagrams from loopback once it is free', async () => {
+  const bound = async () => {
+    const socket = createSocket('udp4');
+    await once(socket.bind(0, host), 'listening');
+    return socket;
+  };
+  const [other, server, client] = [await bound(), await bound(), await bound()];
+  server.on('message', (text, from) => server.send(`re: ${text}`, from.port, from.address));
+  const { port } = other.address();
+  const ports = [{ mode: 'ingress', protocol: 'udp', host: port, container: server.address().port }];
+  const services = [{ vip: host, spec: { name: 'dns', ports } } as unknown as Service];
+  const ingress = new IngressPorts();
+  onTestFinished(async () => {
+    await ingress.sync([]);
+    for (const socket of [server, client]) socket.close();
+  });
+
+  await ingress.sync(services);
+  expect(ingress.closed).toMatchObject([{ task: 'dns', port: `${port}/udp` }]);
+  await once(other.close(), 'close');
+  await ingress.sync(services);
+  client.send('query', port, host);
+  const [reply, from] = await once(client, 'message');
+  expect([String(reply), from.port, ingress.closed]).toEqual(['re: query', port, []]);
 });

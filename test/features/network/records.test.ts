@@ -96,8 +96,12 @@ describe('records', () => {
 
 describe('directory', () => {
   /** Each call is one view of `web`: what each machine reports, and the status of n1. A replica's address is its machine's name. */
-  function observer() {
-    const { state } = cluster();
+  function observer(stack?: string) {
+    const { state: plain } = cluster();
+    const tasks = new Map(
+      Array.from(plain.tasks, ([id, task]) => [id, { ...task, spec: { ...task.spec, ...(stack && { stack }) } }]),
+    );
+    const state = { ...plain, tasks };
     let previous: readonly ServiceReplica[] = [];
     return (reports: Record<string, Partial<ReplicaFact>>, status: MemberStatus = 'alive') => {
       const base = {
@@ -106,6 +110,7 @@ describe('directory', () => {
         generation: { epoch: 1, g: 1 },
         state: 'running',
         health: 'healthy',
+        handle: '',
         ports: [],
       };
       const facts = new Map(
@@ -116,7 +121,7 @@ describe('directory', () => {
       );
       const [web] = serviceDirectory({ state, facts, members: new Map([[nodeId('n1'), { status }]]), previous });
       previous = web?.replicas ?? [];
-      return { ready: addressesOf(web?.ready ?? []), connected: addressesOf(previous) };
+      return { ready: addressesOf(web?.targets ?? []), connected: addressesOf(previous) };
     };
   }
 
@@ -125,6 +130,15 @@ describe('directory', () => {
     for (const n1 of [{ health: 'starting' }, { health: 'unhealthy' }, { state: 'stopping' }] as const)
       expect(view({ n1 })).toEqual({ ready: [], connected: ['n1'] });
     expect(view({ n1: { state: 'backoff' } }).connected).toEqual([]);
+  });
+
+  it("routes to a stack's running replicas only while none is healthy", () => {
+    const view = observer('shop');
+    expect(view({ n1: { health: 'starting' }, n2: { slot: 1, health: 'unhealthy' } }).ready).toEqual(['n1', 'n2']);
+    expect(view({ n1: { health: 'starting' }, n2: { slot: 1 } }).ready).toEqual(['n2']);
+    expect(view({ n1: { state: 'stopping' } }).ready).toEqual([]);
+    const successor = { health: 'unhealthy', generation: { epoch: 1, g: 2 } } as const;
+    expect(view({ n1: {}, n2: successor }, 'dead')).toEqual({ ready: ['n2'], connected: ['n2'] });
   });
 
   it('keeps a replica in rotation while an agent restarts', () => {

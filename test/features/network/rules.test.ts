@@ -62,6 +62,23 @@ it('a lost replica changes only its own rules', () => {
   );
 });
 
+it("redirects the gateway's port 53 ahead of published ports, once the DNS server has moved", () => {
+  const prerouting = (redirectsDns: boolean) =>
+    buildRules({ ...sampleInput([]), redirectsDns }).chains.get('prerouting')?.rules ?? [];
+  expect(prerouting(true).slice(1, 4)).toEqual([
+    'ip daddr 10.201.0.1 udp dport 53 dnat to 10.201.0.1:7453',
+    'ip daddr 10.201.0.1 tcp dport 53 dnat to 10.201.0.1:7453',
+    'jump floating',
+  ]);
+  expect(prerouting(false).join()).not.toContain('dport 53');
+});
+
+it("sends a service's stable address and ingress ports to its targets, healthy or not", () => {
+  const { chains } = buildRules(sampleInput([{ ...sampleService(0, 1), ready: [] }]));
+  expect(chains.get('vip_10.200.0.1')?.rules).toEqual(['dnat to 10.201.0.2']);
+  expect(chains.get('port_tcp_8080')?.rules).toEqual(['meta l4proto tcp dnat to 10.201.0.2:80']);
+});
+
 it.each(['10.192.0.0/10', '192.168.4.0/22'])('subnets of %s lie beside its VIPs', (range) => {
   expect(overlaps(vipRange(range), subnetAt(range, 0))).toBe(false);
   expect(contains(range, subnetAt(range, machineCapacity(range) - 1))).toBe(true);

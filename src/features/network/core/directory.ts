@@ -19,11 +19,14 @@ export interface ServiceReplica {
   readonly address?: string;
   /** Tells one start from the next where there is no address. */
   readonly startId?: string;
+  /** The first 12 characters of its container's id, which is its host name unless the task sets one. */
+  readonly shortId?: string;
   readonly ports: ReplicaFact['ports'];
   /** Running and passing its health check, by its machine's last report. */
   readonly healthy: boolean;
   /** A rolling update is about to stop it: it gets new connections only if no other replica can. */
   readonly draining?: true;
+  readonly stopping?: true;
 }
 
 export interface Service {
@@ -33,8 +36,10 @@ export interface Service {
   readonly networks: readonly NetworkAttachment[];
   /** Those that may have open connections: starting, unhealthy and stopping ones too. */
   readonly replicas: readonly ServiceReplica[];
-  /** Those that get new connections, by slot. */
+  /** The healthy ones that may get new connections, by slot. */
   readonly ready: readonly ServiceReplica[];
+  /** Where the service network sends new connections: `ready` or, while a stack's service has none, those that run. */
+  readonly targets: readonly ServiceReplica[];
 }
 
 export interface DirectoryInput {
@@ -57,18 +62,27 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
       (a, b) => a.slot - b.slot || compareGeneration(b.generation, a.generation),
     );
     const reachable = known.filter(isReachable);
-    const passing = reachable.filter(({ healthy }) => healthy).filter((one, i, all) => all[i - 1]?.slot !== one.slot);
-    const ready = passing.every((one) => one.draining) ? passing : passing.filter((one) => !one.draining);
+    const ready = inRotation(reachable.filter(({ healthy }) => healthy));
+    // Under Docker, health does not affect traffic, and a service may need a set-up container or its peers to become healthy.
+    const targets =
+      ready.length > 0 || spec.stack === undefined ? ready : inRotation(reachable.filter(({ stopping }) => !stopping));
     // Connections to an unreachable replica are kept until there is another one to turn to: the outage may be brief.
     return {
       id,
       spec,
       vip: vipOf(state, id),
       networks: networksOf(spec),
-      replicas: ready.length > 0 ? reachable : known,
+      replicas: targets.length > 0 ? reachable : known,
       ready,
+      targets,
     };
   });
+}
+
+/** The first replica of each slot, without draining ones unless all are. */
+function inRotation(sorted: readonly ServiceReplica[]): ServiceReplica[] {
+  const newest = sorted.filter((one, i) => sorted[i - 1]?.slot !== one.slot);
+  return newest.every((one) => one.draining) ? newest : newest.filter((one) => !one.draining);
 }
 
 function knownReplicas({ state, facts, previous = [] }: DirectoryInput): ServiceReplica[] {
@@ -88,9 +102,10 @@ function knownReplicas({ state, facts, previous = [] }: DirectoryInput): Service
         slot,
         generation,
         node,
-        ...(address ? { address } : { startId }),
+        ...(address ? { address, shortId: fact.handle.slice(0, 12) } : { startId }),
         ports,
         ...(isDraining(state.tasks.get(taskId), fact) && { draining: true }),
+        ...(phase === 'stopping' && { stopping: true }),
         healthy: phase === 'running' && passes,
       });
     }

@@ -1,5 +1,6 @@
 import type { TaskId } from '../../../model/ids.ts';
 import { isIngress } from '../../../model/task-network.ts';
+import { GATEWAY_DNS_PORT } from '../model.ts';
 import { contains, vipRange } from './addresses.ts';
 import type { Service, ServiceReplica } from './directory.ts';
 import type { Topology } from './links.ts';
@@ -16,6 +17,8 @@ export interface RulesInput {
   readonly ingress: ReadonlySet<string>;
   /** Floating addresses that this machine has taken. */
   readonly floating: ReadonlySet<string>;
+  /** False until the DNS server listens on `GATEWAY_DNS_PORT`. */
+  readonly redirectsDns: boolean;
 }
 
 export const portKey = (port: { host: number; protocol: string }): string => `${port.host}/${port.protocol}`;
@@ -25,7 +28,7 @@ export const addressesOf = (replicas: readonly ServiceReplica[]): string[] =>
 export function buildRules(input: RulesInput): Ruleset {
   const members = new Set(input.topology.others.map(({ address }) => address));
   const ruleset: Ruleset = {
-    chains: new Map(Object.entries({ ...natChains(input.topology), ...filterChains(input.topology) })),
+    chains: new Map(Object.entries({ ...natChains(input), ...filterChains(input.topology) })),
     sets: new Map([['machines', { type: 'ipv4_addr', elements: members }]]),
   };
   addServices(ruleset, input);
@@ -35,8 +38,12 @@ export function buildRules(input: RulesInput): Ruleset {
 }
 
 /** The priorities put them before Docker's. */
-function natChains({ range, subnet, gateway, names }: Topology): Record<string, Chain> {
+function natChains({ topology, redirectsDns }: RulesInput): Record<string, Chain> {
+  const { range, subnet, gateway, names } = topology;
+  const dns = ['udp', 'tcp'].map((p) => `ip daddr ${gateway} ${p} dport 53 dnat to ${gateway}:${GATEWAY_DNS_PORT}`);
   const published = [
+    // First, so that a published port 53 does not get the containers' queries.
+    ...(redirectsDns ? dns : []),
     'jump floating',
     'ip daddr != 127.0.0.0/8 fib daddr type local meta l4proto . th dport vmap @ports',
   ];
@@ -98,9 +105,9 @@ const balance = (targets: readonly string[]): string[] =>
 
 function addServices({ chains, sets }: Ruleset, { services }: RulesInput): void {
   const elements = new Set<string>();
-  for (const { vip, ready } of services) {
-    if (vip === undefined || ready.length === 0) continue;
-    chains.set(`vip_${vip}`, { rules: balance(addressesOf(ready)) });
+  for (const { vip, targets } of services) {
+    if (vip === undefined || targets.length === 0) continue;
+    chains.set(`vip_${vip}`, { rules: balance(addressesOf(targets)) });
     elements.add(`${vip} : goto vip_${vip}`);
   }
   sets.set('vips', { type: 'ipv4_addr : verdict', elements });
@@ -109,9 +116,9 @@ function addServices({ chains, sets }: Ruleset, { services }: RulesInput): void 
 function addPublishedPorts({ chains, sets }: Ruleset, { services, topology, ingress, floating }: RulesInput): void {
   const elements = new Set<string>();
   const floatingRules: string[] = [];
-  for (const { spec, vip, ready } of services) {
+  for (const { spec, vip, targets: replicas } of services) {
     if (vip === undefined || spec.ports.length === 0) continue;
-    const all = addressesOf(ready);
+    const all = addressesOf(replicas);
     const local = all.filter((address) => contains(topology.subnet, address));
     // A local replica sees the client's address. Without any replica, the VIP refuses the connection.
     const targets = [local, all].find((list) => list.length > 0) ?? [vip];

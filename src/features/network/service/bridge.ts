@@ -15,6 +15,8 @@ export interface BridgeState {
   readonly subnet: string | undefined;
   /** Container ids by address. */
   readonly containers: ReadonlyMap<string, string>;
+  /** Container ids by the id of their endpoint, which is new at every start. */
+  readonly endpoints: ReadonlyMap<string, string>;
 }
 
 /** Without it, containers of one machine would bypass the rules. */
@@ -42,6 +44,7 @@ export class Bridge {
         containers: new Map(
           Object.entries(Containers ?? {}).map(([id, one]) => [one.IPv4Address.replace(/\/.*/, ''), id]),
         ),
+        endpoints: new Map(Object.entries(Containers ?? {}).map(([id, one]) => [one.EndpointID, id])),
       };
     } catch (error) {
       if (error instanceof EngineError && error.status === 404) return undefined;
@@ -74,14 +77,18 @@ export class Bridge {
 
   /** 0 if the container has ended. */
   async pidOf(container: string): Promise<number> {
-    return (
-      (
-        await this.#docker
-          .getContainer(container)
-          .inspect()
-          .catch(() => undefined)
-      )?.State.Pid ?? 0
-    );
+    return (await this.endpointOf(container).catch(() => undefined))?.pid ?? 0;
+  }
+
+  /** Undefined if the container has ended. `links`: as `CONTAINER:ALIAS`. */
+  async endpointOf(container: string): Promise<{ pid: number; links: readonly string[] } | undefined> {
+    try {
+      const { State, NetworkSettings } = await this.#docker.getContainer(container).inspect();
+      return State.Pid > 0 ? { pid: State.Pid, links: NetworkSettings.Networks[this.#name]?.Links ?? [] } : undefined;
+    } catch (error) {
+      if (error instanceof EngineError && error.status === 404) return undefined;
+      throw error;
+    }
   }
 
   /** Lets each container reach itself through its VIP. Ports come and go meanwhile. */

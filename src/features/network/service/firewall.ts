@@ -1,5 +1,6 @@
 import type { Topology } from '../core/links.ts';
 import { deleteTableScript, type Ruleset, updateScript } from '../core/ruleset.ts';
+import { GATEWAY_DNS_PORT } from '../model.ts';
 import { attempt, isInstalled, run } from './programs.ts';
 
 /** The cluster's nftables table. Calls must not overlap. */
@@ -40,7 +41,12 @@ function iptablesRules({ range, gateway, names }: Topology, forward: string): st
     `${forward} -s ${range} -m conntrack --ctstate DNAT ${jump} ACCEPT`,
     // Keeps unpublished ports closed while our table is missing.
     `${forward} ! -s ${range} -d ${range} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT ${jump} DROP`,
-    ...['udp', 'tcp'].map((p) => `INPUT -d ${gateway}/32 -i ${names.bridge} -p ${p} -m ${p} --dport 53 ${jump} ACCEPT`),
+    // Port 53 is for the DNS server of an earlier release, which runs on for a moment during an upgrade.
+    ...[53, GATEWAY_DNS_PORT].flatMap((port) =>
+      ['udp', 'tcp'].map(
+        (p) => `INPUT -d ${gateway}/32 -i ${names.bridge} -p ${p} -m ${p} --dport ${port} ${jump} ACCEPT`,
+      ),
+    ),
   ];
 }
 

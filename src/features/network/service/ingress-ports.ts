@@ -6,7 +6,9 @@ import { createListenerSet, type Listener, listen } from '../../../services/list
 import { relay } from '../../../services/relay.ts';
 import type { Service } from '../core/directory.ts';
 import { portKey } from '../core/rules.ts';
+import type { ClosedPort } from '../schemas.ts';
 import { attempt } from './programs.ts';
+import { relayUdp } from './udp-relay.ts';
 
 const MAX_RELAYED_CONNECTIONS = 1024;
 
@@ -28,14 +30,20 @@ export async function isUdpPortFree(port: number): Promise<boolean> {
 
 /**
  * Binds each ingress port, so that our rules never capture another program's. The kernel redirects IPv4 clients before they get
- * here; TCP from loopback and over IPv6 does arrive, and is relayed.
+ * here; traffic from loopback and TCP over IPv6 do arrive, and are relayed.
  */
 export class IngressPorts {
   readonly #sync = createListenerSet<IngressPort>(portKey, (port) =>
     port.protocol === 'udp' ? this.#reserveUdp(port) : relayTcp(port),
   );
   #newUdpPorts: number[] = [];
-  problems: readonly string[] = [];
+  closed: readonly ClosedPort[] = [];
+
+  get problems(): string[] {
+    return this.closed.map(
+      ({ task, port }) => `ingress port ${port} of task ${task} is taken here; free it or choose another`,
+    );
+  }
 
   /** Returns the ports that are reserved now. */
   async sync(services: readonly Service[]): Promise<ReadonlySet<string>> {
@@ -44,8 +52,8 @@ export class IngressPorts {
       for (const port of spec.ports)
         if (vip !== undefined && isIngress(port)) wanted.set(portKey(port), { ...port, vip, task: spec.name });
     const bindings = await this.#sync([...wanted.values()]);
-    this.problems = bindings.flatMap(({ key, spec, error }) =>
-      error ? `ingress port ${key} of task ${spec.task} is taken here; free it or choose another` : [],
+    this.closed = bindings.flatMap(({ key, spec, error }) =>
+      error ? { task: spec.task, port: key, error: 'another program has it' } : [],
     );
     return new Set(bindings.flatMap(({ key, error }) => (error ? [] : key)));
   }
@@ -56,11 +64,20 @@ export class IngressPorts {
       await attempt('conntrack', ['-D', '-p', 'udp', '--dport', String(port), '--reply-src', ownAddress]);
   }
 
-  async #reserveUdp({ host: port }: IngressPort): Promise<Listener> {
+  async #reserveUdp(initial: IngressPort): Promise<Listener<IngressPort>> {
+    let target = initial;
+    const port = initial.host;
     const socket = await bindUdp(port);
     if (socket === undefined) throw new Error(`cannot bind UDP port ${port}`);
     this.#newUdpPorts.push(port);
-    return { port, close: () => socket.close() };
+    relayUdp(socket, () => ({ host: target.vip, port: target.container }));
+    return {
+      port,
+      update: (changed) => {
+        target = changed;
+      },
+      close: () => socket.close(),
+    };
   }
 }
 

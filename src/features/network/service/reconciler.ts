@@ -9,11 +9,15 @@ import { isIngress, networkMode } from '../../../model/task-network.ts';
 import type { FeatureContext } from '../../context.ts';
 import { CONTAINERS_PER_MACHINE, containerAt, contains, nextFree } from '../core/addresses.ts';
 import { type Service, type ServiceReplica, serviceDirectory } from '../core/directory.ts';
+import { hostnamesOf } from '../core/hostnames.ts';
 import type { Topology } from '../core/links.ts';
 import { configOf, vipOf } from '../core/records.ts';
 import { addressesOf, buildRules } from '../core/rules.ts';
+import type { ClosedPort } from '../schemas.ts';
 import { coalesce } from './coalesce.ts';
 import { rebalanceUdp, resetConnections } from './connections.ts';
+import { DnsRedirect } from './dns-redirect.ts';
+import { EngineResolver } from './engine-resolver.ts';
 import { NftTable } from './firewall.ts';
 import { deviceFor } from './floating-address.ts';
 import { FloatingAddresses } from './floating-addresses.ts';
@@ -49,6 +53,8 @@ export class Reconciler {
   readonly #table: NftTable;
   readonly #floating: FloatingAddresses;
   readonly #ingress = new IngressPorts();
+  readonly #dnsRedirect = new DnsRedirect(() => this.#changed());
+  readonly #engineResolver: EngineResolver;
   /** Addresses given to containers that are not in the facts yet, by slot. */
   readonly #starting = new Map<string, { taskId: TaskId; address: string; at: number }>();
   #replicas: readonly ServiceReplica[];
@@ -70,6 +76,7 @@ export class Reconciler {
     this.#link = new MachineLink(ctx, dir);
     this.#table = new NftTable(this.#link.names.table);
     this.#floating = new FloatingAddresses(ctx, saved.floating, () => this.#changed());
+    this.#engineResolver = new EngineResolver(this.#link.bridge);
     this.#replicas = saved.replicas;
     this.#routed = { all: new Set(addressesOf(saved.replicas)), ready: new Set() };
   }
@@ -124,8 +131,10 @@ export class Reconciler {
       const address = this.#allocate(topology.subnet, [...bridge.containers.keys()]);
       this.#starting.set(`${taskId}/${slot}`, { taskId, address, at: this.#ctx.clock.mono() });
       await this.#syncRules();
+      if (spec.hostname !== undefined) await this.#syncHostnames();
+      const hostnames = hostnamesOf(this.#ctx.driver.peer.state().tasks.values());
       if (this.#rulesError === undefined)
-        return { ...replica, network: { name: topology.names.bridge, address, dns: topology.gateway } };
+        return { ...replica, network: { name: topology.names.bridge, address, dns: topology.gateway, hostnames } };
     }
     // Without a VIP, the TCP proxy serves its ingress ports.
     const needsIngress = spec.ports.some(isIngress) && vipOf(this.#ctx.driver.peer.state(), taskId) !== undefined;
@@ -135,11 +144,18 @@ export class Reconciler {
     );
   }
 
+  /** Tries them again first. */
+  async closedPorts(): Promise<readonly ClosedPort[]> {
+    await this.#syncRules();
+    return this.#ingress.closed;
+  }
+
   /** Leaves the kernel as it is, so traffic goes on. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     clearInterval(this.#check);
     clearTimeout(this.#debounce);
+    this.#dnsRedirect.stop();
     await this.#syncRules();
     this.#floating.stop();
     await this.#ingress.sync([]);
@@ -214,6 +230,19 @@ export class Reconciler {
     }
     this.#save().catch((error: unknown) => this.#ctx.log.debug({ error: messageOf(error) }, 'network view not saved'));
     this.#reportProblems();
+    void this.#syncHostnames();
+  });
+
+  /** Has its own queue, because it asks the engine. */
+  readonly #syncHostnames = coalesce(async () => {
+    const topology = this.#topology();
+    if (this.#isStopped || topology === undefined) return;
+    const { driver, transport } = this.#ctx;
+    const { tasks } = driver.peer.state();
+    const running = this.#replicas.filter(({ node, address }) => node === transport.self && address);
+    const local = [...running, ...this.#starting.values()].flatMap(({ taskId }) => tasks.get(taskId) ?? []);
+    await this.#engineResolver.sync(hostnamesOf(local), addressesOf(running), topology.gateway);
+    this.#reportProblems();
   });
 
   readonly #save = coalesce(async () => {
@@ -238,15 +267,16 @@ export class Reconciler {
     const { bridge } = this.#link;
     const before = this.#routed;
     const all = new Set(addressesOf(this.#replicas));
-    const ready = new Set(services.flatMap((service) => addressesOf(service.ready)));
+    const ready = new Set(services.flatMap((service) => addressesOf(service.targets)));
     if ([...ready].some((address) => !before.ready.has(address) && contains(topology.subnet, address)))
       await bridge.enableHairpins();
     if (this.#shouldVerify) await this.#table.verify();
     this.#shouldVerify = false;
     const ingress = await this.#ingress.sync(services);
     const floating = new Set(this.#floating.claimed());
+    const redirectsDns = await this.#dnsRedirect.isDue(topology.gateway);
     await this.#table.apply(
-      buildRules({ topology, services, starting: [...this.#starting.values()], ingress, floating }),
+      buildRules({ topology, services, starting: [...this.#starting.values()], ingress, floating, redirectsDns }),
     );
     this.#routed = { all, ready };
     const gone = [...before.all].filter((address) => !all.has(address));
@@ -264,7 +294,13 @@ export class Reconciler {
 
   #reportProblems(): void {
     const rules = this.#rulesError === undefined ? [] : [this.#rulesError];
-    const problems = [...this.#link.problems, ...rules, ...this.#floating.problems(), ...this.#ingress.problems];
+    const problems = [
+      ...this.#link.problems,
+      ...rules,
+      ...this.#floating.problems(),
+      ...this.#ingress.problems,
+      ...this.#engineResolver.problems,
+    ];
     if (problems.join() === this.problems.join()) return;
     for (const problem of problems)
       if (!this.problems.includes(problem)) this.#ctx.log.warn({ problem }, 'service network problem');

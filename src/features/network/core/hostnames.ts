@@ -1,0 +1,41 @@
+import { networkMode } from '../../../model/task-network.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+
+// The engine's resolver answers for every host name on the shared bridge. README.md says how it is kept from doing so.
+
+const ENGINE_RESOLVER = '127.0.0.11';
+
+/** The host names that these tasks register with the engine. Each is also given in lower case, because links match exactly. */
+export function hostnamesOf(tasks: Iterable<{ readonly spec: TaskSpec }>): string[] {
+  const names = new Set<string>();
+  for (const { spec } of tasks)
+    if (spec.hostname !== undefined && networkMode(spec) === 'bridge')
+      names.add(spec.hostname).add(spec.hostname.toLowerCase());
+  return [...names];
+}
+
+/** Whether the engine passes all of `hostnames` on for a container with these links. */
+export function linksCover(links: readonly string[], hostnames: readonly string[]): boolean {
+  const aliases = new Set(links.map((link) => link.slice(link.indexOf(':') + 1)));
+  return hostnames.every((name) => aliases.has(name));
+}
+
+/** For a container's network namespace: sends what is meant for the engine's resolver to ours. It may be applied again. */
+export const bypassScript = (gateway: string): string => `add table ip taskorg_dns
+delete table ip taskorg_dns
+table ip taskorg_dns {
+  chain output {
+    type nat hook output priority -110;
+    ip daddr ${ENGINE_RESOLVER} udp dport 53 dnat to ${gateway}
+    ip daddr ${ENGINE_RESOLVER} tcp dport 53 dnat to ${gateway}
+  }
+  chain postrouting {
+    type nat hook postrouting priority 90;
+    ip saddr 127.0.0.0/8 ip daddr ${gateway} masquerade
+  }
+  chain prerouting {
+    type filter hook prerouting priority -300;
+    iifname != "lo" ip daddr 127.0.0.0/8 drop
+    iifname != "lo" ip saddr 127.0.0.0/8 drop
+  }
+}`;

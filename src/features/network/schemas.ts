@@ -1,0 +1,17 @@
+import { type Static, Type } from 'typebox';
+import { Null } from '../../model/record-schemas.ts';
+
+/** An ingress port that a machine cannot open. */
+export const ClosedPort = Type.Object({
+  task: Type.String(),
+  port: Type.String({ description: 'such as 8080/tcp' }),
+  error: Type.String(),
+});
+export type ClosedPort = Static<typeof ClosedPort>;
+
+export const IngressCheck = Type.Object({
+  machines: Type.Array(Type.Object({ node: Type.String(), closed: Null(Type.Array(ClosedPort)) }), {
+    description: 'the live machines; closed is null for one that did not answer',
+  }),
+});
+export type IngressCheck = Static<typeof IngressCheck>;

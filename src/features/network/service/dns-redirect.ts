@@ -1,0 +1,52 @@
+import { once } from 'node:events';
+import { connect } from 'node:net';
+import { GATEWAY_DNS_PORT } from '../model.ts';
+
+const PROBE_MS = 100;
+
+/**
+ * Tells when the rules may redirect the gateway's port 53. During an upgrade, the sidecar of an earlier release serves that port
+ * itself until it is replaced, and an early redirect would interrupt every lookup.
+ */
+export class DnsRedirect {
+  readonly #onDue: () => void;
+  #isDue = false;
+  #isStopped = false;
+  #gateway = '';
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(onDue: () => void) {
+    this.#onDue = onDue;
+  }
+
+  /** After false, it goes on probing and calls `onDue` in time. */
+  async isDue(gateway: string): Promise<boolean> {
+    this.#gateway = gateway;
+    this.#isDue ||= !(await isRefused(gateway));
+    if (!this.#isDue && !this.#isStopped) this.#timer ??= setTimeout(() => void this.#probe(), PROBE_MS).unref();
+    return this.#isDue;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    clearTimeout(this.#timer);
+  }
+
+  async #probe(): Promise<void> {
+    this.#timer = undefined;
+    if (await this.isDue(this.#gateway)) this.#onDue();
+  }
+}
+
+/** Any other failure, such as a firewall that drops the probe, must not keep the redirect off. */
+async function isRefused(host: string): Promise<boolean> {
+  const socket = connect({ host, port: GATEWAY_DNS_PORT }).on('error', () => {});
+  try {
+    await once(socket, 'connect', { signal: AbortSignal.timeout(1000) });
+    return false;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'ECONNREFUSED';
+  } finally {
+    socket.destroy();
+  }
+}
