@@ -1,11 +1,12 @@
 import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
-import { connect, type Socket } from 'node:net';
+import { connect, createServer, type Socket } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { commandLine } from '../../../src/chaos/scenario/hosts/processes.ts';
 import { processesOfPeer } from '../../../src/chaos/scenario/processes-of-peer.ts';
 import { DEFAULT_DOMAIN } from '../../../src/features/network/model.ts';
+import { listen } from '../../../src/services/listeners.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { freePort } from '../../fixtures/free-port.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
@@ -72,6 +73,29 @@ describe.skipIf(lacks('linux'))('names and ingress ports of process tasks', { ti
     expect(stdout).toBe(`0.echo.${DEFAULT_DOMAIN}:${port}\n`);
     expect(await cluster.call(2, 'GET', '/v1/resolve?name=nobody')).toMatchObject({ status: 'NXDOMAIN' });
     await expect(cluster.call(2, 'GET', '/v1/resolve?name=a..b')).rejects.toThrow('expected a DNS name');
+  });
+
+  it('fails to start a stack whose port is taken on another machine', async () => {
+    const other = createServer();
+    const taken = await listen(other, { host: ip(3), port: 0 }, 1);
+    const web = {
+      name: 'web',
+      stack: 'shop',
+      runtime: 'process',
+      command: [process.execPath, '-e', SERVER],
+      ports: [{ host: taken, container: 7, mode: 'ingress' }],
+    };
+    await cluster.call(1, 'PUT', '/v1/stacks/shop', { tasks: [web] });
+    const compose = (verb: string) => cluster.cli(1, ['compose', '-p', 'shop', verb]);
+    expect(await compose('restart')).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining(`web: port ${taken}/tcp cannot be opened on node3: the port is in use`),
+    });
+    await once(other.close(), 'close');
+    await eventually(() => cluster.call(1, 'GET', '/v1/network/ports')).toEqual({
+      machines: nodes.map((node) => ({ node: `node${node}`, closed: [] })),
+    });
+    await compose('down');
   });
 
   it('drops no lookup and no connection while an agent is killed and restarts', async () => {

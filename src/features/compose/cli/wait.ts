@@ -5,6 +5,7 @@ import { note } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import type { DeployView, ServiceView, StackDetail } from '../schemas.ts';
 import { stackRoute } from './project.ts';
+import { checkIngressPorts, HostPortWatch } from './published-ports.ts';
 
 const POLL_MS = 100;
 /** How long a service may be without a machine, or keep crashing, before the command gives up. */
@@ -39,7 +40,7 @@ function checkUpdate({ name, update }: ServiceView, steps: DeployView['steps']):
     );
 }
 
-/** Prints each change of state until the tasks have started or, with `healthy`, pass their checks. */
+/** Prints each change of state until the tasks have started or, with `healthy`, pass their checks. Fails if a published port is taken. */
 export async function waitForStack(
   client: ApiClient,
   stack: string,
@@ -47,6 +48,7 @@ export async function waitForStack(
   { healthy = false, timeoutMs, steps = [] }: WaitOptions = {},
 ): Promise<void> {
   const stuckSince = new Map<string, number>();
+  const hostPorts = new HostPortWatch(client);
   for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
     const tasks = (await client.get<StackDetail>(stackRoute(stack))).tasks.filter(({ name }) => names.includes(name));
     const now = poll.elapsedMs;
@@ -56,7 +58,8 @@ export async function waitForStack(
     }
     const open = tasks.filter(({ progress }) => progress !== 'ready' && (healthy || progress !== 'started'));
     const [first] = open;
-    if (first === undefined) return;
+    if (first === undefined) return checkIngressPorts(client, tasks);
+    await hostPorts.check(open, now);
     const ended = open.find(({ progress }) => progress === 'failed' || progress === 'stopped');
     if (ended !== undefined) throw notUp('runtime_failed', ended);
     for (const task of tasks.filter(({ slots }) => slots.some(({ state }) => STUCK_STATES.includes(state)))) {

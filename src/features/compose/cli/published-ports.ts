@@ -1,0 +1,99 @@
+import type { ApiClient } from '../../../client/api-client.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import type { TaskView } from '../../../services/api/schemas.ts';
+import { printWarnings } from '../../../terminal/output.ts';
+import type { IngressCheck } from '../../network/schemas.ts';
+import type { ServiceView } from '../schemas.ts';
+
+// As under Docker, a deployment fails if one of its published ports cannot be opened.
+
+/** A port is free again, or the replica is tried on another machine, well within this time. */
+const TAKEN_MS = 5000;
+/** The words of the engine, of the process runtime, and of the scheduler. */
+const TAKEN_PATTERNS = [
+  /:(\d+)(?::[\d.]+:\d+)?(?:\/\w+)?(?:: bind)?: address already in use/,
+  /:(\d+) failed: port is already allocated/,
+  /port (\d+) is in use on this machine/,
+  /the port (\d+\/\w+(?: or \d+\/\w+)*) taken/,
+  /its port (\d+\/\w+(?:, \d+\/\w+)*) is taken/,
+];
+const NEXT_STEP = 'the stack stays deployed; stop what has the port (ss -lntup shows it), or publish another port';
+
+type Client = Pick<ApiClient, 'get'>;
+type Slot = ServiceView['slots'][number];
+
+const takenPort = ({ error }: Slot): string | undefined =>
+  TAKEN_PATTERNS.map((pattern) => pattern.exec(error)?.[1]).find((port) => port !== undefined);
+
+/** Watches for replicas that cannot start because a port of their machine is taken. */
+export class HostPortWatch {
+  readonly #client: Client;
+  /** By task and slot. `nodes`: every machine on which the port was taken. */
+  readonly #seen = new Map<string, { node: string | null; since: number; readonly nodes: Set<string> }>();
+
+  constructor(client: Client) {
+    this.#client = client;
+  }
+
+  /** Throws port_in_use once a replica has waited for its port, on one machine or without any, for too long. */
+  async check(tasks: readonly ServiceView[], now: number): Promise<void> {
+    for (const task of tasks)
+      for (const slot of task.slots) {
+        const port = slot.state === 'running' ? undefined : takenPort(slot);
+        if (port === undefined) continue;
+        const key = `${task.name}/${slot.slot}`;
+        const seen = this.#seen.get(key) ?? { node: slot.node, since: now, nodes: new Set() };
+        this.#seen.set(key, seen);
+        if (seen.node !== slot.node) Object.assign(seen, { node: slot.node, since: now });
+        if (slot.node !== null) seen.nodes.add(slot.node);
+        if (now - seen.since > TAKEN_MS) throw await this.#error(task, port, [...seen.nodes]);
+      }
+  }
+
+  async #error(task: ServiceView, port: string, nodes: readonly string[]): Promise<TaskOrgError> {
+    const wanted = port.split(/ or |, /);
+    const { items } = await this.#client.get<{ items: TaskView[] }>('/v1/tasks');
+    const owners = items.flatMap(({ name, slots }) =>
+      slots
+        .filter(({ ports }) => ports.some(({ host, protocol }) => wanted.includes(`${host}/${protocol}`)))
+        .map(({ node }) => `task ${name} on ${node}`),
+    );
+    const where = owners.length > 0 ? `by ${owners.join(', ')}` : `on ${nodes.join(', ') || 'every machine that fits'}`;
+    return new TaskOrgError('port_in_use', `${task.service || task.name}: port ${port} is taken ${where}`, {
+      hint: NEXT_STEP,
+    });
+  }
+}
+
+/** Throws port_in_use if any live machine cannot open an ingress port of `tasks`: its clients would reach another program. */
+export async function checkIngressPorts(client: Client, tasks: readonly ServiceView[]): Promise<void> {
+  const services = new Map(tasks.filter(({ ingress }) => ingress.length > 0).map((one) => [one.name, one.service]));
+  if (services.size === 0) return;
+  const { machines } = await client.get<IngressCheck>('/v1/network/ports').catch((error: unknown) => {
+    // A peer of an earlier release.
+    if (error instanceof TaskOrgError && error.code === 'not_found') return { machines: [] };
+    throw error;
+  });
+  const silent = machines.filter(({ closed }) => closed === null).map(({ node }) => node);
+  if (silent.length > 0)
+    printWarnings([`published ports were not checked on ${silent.join(', ')}; see task-org network status`]);
+  const closed = machines
+    .flatMap(({ node, closed }) => (closed ?? []).map((one) => ({ ...one, node })))
+    .filter(({ task }) => services.has(task));
+  if (closed.length === 0) return;
+  const groups = [...Map.groupBy(closed, ({ task, port, error }) => `${task} ${port} ${error}`).values()];
+  const lines = groups.flatMap((group) => {
+    const nodes = group.map(({ node }) => node).join(', ');
+    return group
+      .slice(0, 1)
+      .map(
+        ({ task, port, error }) => `${services.get(task) || task}: port ${port} cannot be opened on ${nodes}: ${error}`,
+      );
+  });
+  const isPartial = groups.some((group) => group.length < machines.length - silent.length);
+  throw new TaskOrgError('port_in_use', lines.join('; '), {
+    hint: isPartial
+      ? `${NEXT_STEP}. It answers on the other machines; with mode: host, it is needed only where the service runs`
+      : NEXT_STEP,
+  });
+}
