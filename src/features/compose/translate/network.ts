@@ -1,5 +1,6 @@
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
+import { warnAboutNames } from './name-warnings.ts';
 
 const ALL_ADDRESSES = ['', '0.0.0.0', '::'];
 
@@ -9,6 +10,7 @@ export function networkFields(
   service: Service,
 ): { networks?: unknown[]; ports?: unknown[] } {
   const { diagnostics, model } = project;
+  warnAboutNames(project, name, service);
   const aliases = [name, service.container_name, service.hostname, ...linkAliases(project, name)].filter(Boolean);
   const networks = Object.entries(service.networks ?? {}).map(([key, attachment]) => ({
     name: model.networks?.[key]?.name ?? key,
