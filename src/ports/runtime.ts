@@ -48,7 +48,12 @@ export interface Runtime {
   /** Chunks of the replica's output; ends when the replica ends unless it is `follow` and the replica goes on. */
   logs(
     replicaId: ReplicaId,
-    options: { readonly follow: boolean; readonly tail: number; readonly timestamps: boolean },
+    options: {
+      readonly follow: boolean;
+      readonly tail: number;
+      readonly timestamps: boolean;
+      readonly lastRun?: boolean;
+    },
     signal: AbortSignal,
   ): AsyncIterable<LogChunk>;
   exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession>;

@@ -10,6 +10,8 @@ export interface LogOptions {
   /** Last lines; negative: as many as the limit allows. */
   readonly tail: number;
   readonly timestamps: boolean;
+  /** Leave out the output that the container took over from earlier ones. */
+  readonly lastRun?: boolean;
 }
 
 /** A container's output until it ends, `signal` aborts, or, without `follow`, all there is was read. */
@@ -24,8 +26,9 @@ export async function* containerLogs(
   const container = dockerClient(api, { signal, stream: true }).getContainer(containerId);
   const query = { stdout: true, stderr: true, follow, timestamps, tail };
   try {
-    const { Config } = await dockerClient(api, { signal }).getContainer(containerId).inspect();
-    const stream = (await container.logs(query as { follow: true })) as Readable;
+    const { Config, Created } = await dockerClient(api, { signal }).getContainer(containerId).inspect();
+    const since = options.lastRun ? { since: (Date.parse(Created) / 1000).toFixed(3) } : {};
+    const stream = (await container.logs({ ...query, ...since } as { follow: true })) as Readable;
     try {
       // A terminal's output is not multiplexed.
       if (Config.Tty) for await (const data of stream) yield { stream: 'stdout', data };

@@ -29,7 +29,11 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
   const { peer } = ctx.driver;
   app.addContentTypeParser(FRAMES_TYPE, (_request, payload, done) => done(null, payload));
 
-  app.get<TaskParams & { Querystring: { slot?: number; follow?: boolean; tail?: number; timestamps?: boolean } }>(
+  app.get<
+    TaskParams & {
+      Querystring: { slot?: number; follow?: boolean; tail?: number; timestamps?: boolean; lastRun?: boolean };
+    }
+  >(
     '/tasks/:task/logs',
     {
       schema: {
@@ -49,19 +53,25 @@ export function replicaRoutes(app: FastifyInstance, ctx: ApiContext): void {
             Type.Integer({ minimum: 0, maximum: LIMITS.logsTailLines, description: 'only the last lines' }),
           ),
           timestamps: Type.Optional(Type.Boolean()),
+          lastRun: Type.Optional(Type.Boolean({ description: 'of a Compose service: only since its last start' })),
         }),
       },
     },
     async (request, reply) => {
       const task = findTaskOrContainer(peer, request.params.task);
       const q = request.query;
-      ctx.remote.expectReplica(task, q.slot ?? 0);
+      ctx.remote.expectReplica(task, q.slot ?? 0, true);
       const gone = new AbortController();
       const chunks = ctx.remote
         .logs(
           task,
           q.slot ?? 0,
-          { follow: q.follow ?? false, tail: q.tail ?? LIMITS.logsTailLines, timestamps: q.timestamps ?? false },
+          {
+            follow: q.follow ?? false,
+            tail: q.tail ?? LIMITS.logsTailLines,
+            timestamps: q.timestamps ?? false,
+            lastRun: q.lastRun ?? false,
+          },
           gone.signal,
         )
         [Symbol.asyncIterator]();

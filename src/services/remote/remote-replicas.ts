@@ -6,6 +6,8 @@ import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId } from '../../core/reconcile/types.ts';
+import { keepsContainers } from '../../core/state/restarts.ts';
+import { lastHolder } from '../../core/state/state.ts';
 import type { RuntimeDriver } from '../../driver/runtime-driver.ts';
 import { decodeCbor } from '../../model/cbor.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -29,6 +31,7 @@ export interface LogOptions {
   readonly follow: boolean;
   readonly tail: number;
   readonly timestamps: boolean;
+  readonly lastRun?: boolean;
 }
 
 const LogsRequest = Compile(
@@ -39,6 +42,7 @@ const LogsRequest = Compile(
       follow: Type.Boolean(),
       tail: Type.Integer({ minimum: 0, maximum: LIMITS.logsTailLines }),
       timestamps: Type.Boolean(),
+      lastRun: Type.Optional(Type.Boolean()),
     }),
   }),
 );
@@ -91,8 +95,12 @@ export interface ReplicaStatsRow extends ReplicaStats {
 }
 
 export interface RemoteReplicas {
-  /** Where the slot's replica is. Throws not_found when it has none now. */
-  expectReplica(task: TaskRecord, slot: number): { readonly node: NodeId; readonly replicaId: ReplicaId };
+  /** Where the slot's replica is. Throws not_found when it has none now. `orStopped`: a container that is kept will do. */
+  expectReplica(
+    task: TaskRecord,
+    slot: number,
+    orStopped?: boolean,
+  ): { readonly node: NodeId; readonly replicaId: ReplicaId };
   logs(task: TaskRecord, slot: number, options: LogOptions, signal: AbortSignal): AsyncIterable<LogChunk>;
   /** Frames from the caller in, frames to the caller out; ends with an exit or error frame. */
   exec(
@@ -117,6 +125,7 @@ export function createRemoteReplicas(deps: {
   function locate(
     task: TaskRecord,
     slotNumber: number,
+    orStopped = false,
   ): { node: NodeId; replicaId: ReplicaId; kind: 'docker' | 'process' } {
     const slot = task.slots.find((s) => s.slot === slotNumber);
     if (!slot) throw new TaskOrgError('not_found', `task ${task.spec.name} has no slot ${slotNumber}`);
@@ -125,7 +134,10 @@ export function createRemoteReplicas(deps: {
         .facts()
         .get(node)
         ?.copies.find((c) => replicaKey(c) === key);
-    const placed = placedReplica(peer, task, slot, replicaOf, provisionalReplicas(peer));
+    const holder = orStopped && keepsContainers(task.spec) ? lastHolder(task, slot) : undefined;
+    const placed =
+      placedReplica(peer, task, slot, replicaOf, provisionalReplicas(peer)) ??
+      (holder && { node: holder, named: slot.generation });
     if (!placed)
       throw slot.state.kind === 'pending'
         ? new TaskOrgError('not_found', `no replica of task ${task.spec.name} is on any machine now`, {
@@ -159,7 +171,7 @@ export function createRemoteReplicas(deps: {
     options: LogOptions,
     signal: AbortSignal,
   ): AsyncGenerator<LogChunk> {
-    const { node, replicaId, kind } = locate(task, slot);
+    const { node, replicaId, kind } = locate(task, slot, true);
     if (node === peer.self) {
       yield* runtimeOf(kind).logs(replicaId, options, signal);
       return;

@@ -2,7 +2,7 @@ import { addAbortSignal } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../client/api-client.ts';
-import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
+import { hasCode, ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { decodeFrames, errorOfFrame, FRAME } from '../../../services/remote/stream-frames.ts';
 import { clientAction, whole } from '../../../terminal/command.ts';
@@ -18,9 +18,12 @@ export interface LogFlags extends TimeWindow {
   readonly logPrefix?: boolean;
   readonly color?: boolean;
   readonly index?: number;
+  /** Leave out what was written before the last start. */
+  readonly lastRun?: boolean;
 }
 
 const POLL_MS = 1000;
+const ENDED = ['stopped', 'finished', 'failed'];
 const MAX_LINE = 64 * 1024;
 
 export function logsCommand(compose: Command): void {
@@ -67,20 +70,25 @@ export async function showLogs(
     for (let tasks = await fetchServices(client, stack, names), isFirst = true; ; isFirst = false) {
       const width = Math.max(...tasks.map(({ service, slots }) => `${service}-${slots.length}`.length));
       for (const { id, service, slots } of tasks)
-        for (const { slot, handle: run } of slots) {
+        for (const { slot, handle: run, state } of slots) {
           const label = `${service}-${slot + 1}`;
-          if (run === '' || attached.get(label) === run || (flags.index && slot !== flags.index - 1)) continue;
+          // A stopped replica has no handle, but its machine may have kept its output.
+          if (run === '' && !(isFirst && ENDED.includes(state))) continue;
+          if (attached.get(label) === run || (flags.index && slot !== flags.index - 1)) continue;
           const query = new URLSearchParams({
             slot: `${slot}`,
             follow: `${flags.follow === true}`,
             timestamps: `${flags.timestamps === true || hasWindow(flags)}`,
           });
           if (isFirst && typeof flags.tail === 'number') query.set('tail', `${flags.tail}`);
+          // A container starts with the output of the one before it, which has been shown.
+          if (attached.has(label) || flags.lastRun) query.set('lastRun', 'true');
           const prefix = flags.logPrefix === false ? '' : `${label.padEnd(width)} | `;
           attached.set(label, run);
           const style = { prefix, isTerminal, color: isColored ? [...attached.keys()].indexOf(label) : undefined };
           const route = `/v1/tasks/${id}/logs?${query}`;
           const done = copyLog(client, route, style, flags, AbortSignal.any([ended.signal])).catch((error: Error) => {
+            if (run === '' && hasCode(error, 'not_found')) return;
             if (!ended.signal.aborted) printWarnings([`${label}: ${error.message}`]);
             if (!flags.follow) process.exitCode = 1;
           });
@@ -89,7 +97,7 @@ export async function showLogs(
       if (!flags.follow) return;
       const isOver = hasPassed(flags.until);
       await delay(POLL_MS);
-      if (isOver || tasks.every(({ state }) => ['stopped', 'finished', 'failed'].includes(state))) return;
+      if (isOver || tasks.every(({ state }) => ENDED.includes(state))) return;
       tasks = (await fetchServices(client, stack, names).catch(ignoreNotFound)) ?? [];
     }
   } finally {
