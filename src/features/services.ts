@@ -73,7 +73,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     backup,
     replication,
     createExportService({ foreign: blobs.foreign, importFiles: backup.importFiles, replaceParts: mounts.replaceParts }),
-    createComposeService(ctx, mounts.arrangeVolumes),
+    createComposeService(ctx, mounts.transfers),
     mounts,
     network,
     createPairingService(ctx),

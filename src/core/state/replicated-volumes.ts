@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { type BackupRecord, type DataSetId, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
 import { formatGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
-import { unprotectedPaths } from '../../model/image-volumes.ts';
+import { MEMBER_VOLUMES, unprotectedPaths } from '../../model/image-volumes.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { ChunkIdSchema, CLOSED, NodeIdSchema, Str, Whole } from '../../model/record-schemas.ts';
 import type { TaskRecord } from '../../model/records.ts';
@@ -10,6 +10,7 @@ import { REPLICATION_VERSION } from '../../model/task-replication.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
 import type { Change } from './change.ts';
 import { defineRecord } from './descriptors.ts';
+import { groupOwner } from './groups.ts';
 import { peerName } from './peer-name.ts';
 import type { ClusterState } from './types.ts';
 
@@ -102,10 +103,13 @@ export function hasUnsavedWrites(state: ClusterState, set: DataSetId): boolean {
   return volume.saved?.term !== volume.term || volume.saved.root !== newestBackup(state.dataSets.get(set))?.root;
 }
 
-/** Mount paths whose data exists on one machine only. A replicated group's volume holds those of its members. */
+/** Mount paths whose data exists on one machine only. A group's data holds those of its members if it is replicated or has a volume for them. */
 export function pathsLeftBehind(state: ClusterState, task: TaskRecord): string[] {
   const { group } = task.spec;
-  const isCovered = group !== undefined && replicatedVolumes.get(state, dataSetOf(group, 0))?.active !== undefined;
+  const owner = groupOwner(state, task.spec)?.spec;
+  const isCovered =
+    (group !== undefined && replicatedVolumes.get(state, dataSetOf(group, 0))?.active !== undefined) ||
+    (owner?.backup !== undefined && owner.volumes.some(({ name }) => name === MEMBER_VOLUMES));
   return isCovered ? [] : unprotectedPaths(task);
 }
 

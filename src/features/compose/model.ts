@@ -13,6 +13,8 @@ export const STACK_LIMITS = {
   stagedMs: 10 * 60_000,
   /** Task names remembered for `down -v`. */
   dataOwners: 1000,
+  /** Volumes whose present holder is remembered. */
+  movedVolumes: 256,
 } as const;
 
 export const StackName = Type.String({ pattern: NAME_PATTERN });
@@ -32,6 +34,8 @@ const StackRecord = Type.Object(
     source: StackSource,
     /** Its removed tasks whose data is kept. The record outlives `down` for as long as there are any. */
     dataOwners: Type.Array(StackName, { maxItems: STACK_LIMITS.dataOwners }),
+    /** By volume: the task that a deployment last moved it to. Other tasks' backups may have outdated copies. */
+    volumeHolders: Type.Optional(Type.Record(StackName, StackName, { maxProperties: STACK_LIMITS.movedVolumes })),
   },
   CLOSED,
 );

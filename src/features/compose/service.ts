@@ -1,16 +1,17 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
+import type { VolumeTransfers } from '../mounts/service.ts';
 import { dependenciesToAwait, unmetDependency } from './core/dependencies.ts';
-import { type ArrangeVolumes, stackRoutes } from './service/routes.ts';
+import { stackRoutes } from './service/routes.ts';
 
 export { storeValues } from './service/specs.ts';
 
 const POLL_MS = 50;
 
-export function createComposeService({ driver }: FeatureContext, arrangeVolumes: ArrangeVolumes): FeatureService {
+export function createComposeService({ driver }: FeatureContext, volumes: VolumeTransfers): FeatureService {
   return {
-    routes: (app, api) => stackRoutes(app, api, arrangeVolumes),
+    routes: (app, api) => stackRoutes(app, api, volumes),
     preStart: async (replica, { signal, onProgress }) => {
       const { taskId, slot, generation, spec } = replica;
       if (spec.dependsOn === undefined) return replica;

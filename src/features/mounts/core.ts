@@ -10,6 +10,8 @@ import { BackupSchema, CLOSED, DataSetIdSchema, Str, TaskIdSchema, Whole } from 
 import { SEED_PATTERN } from '../../model/task-mounts.ts';
 import { specsInUse } from '../rollout/model.ts';
 
+export { applyTransfer, TRANSFER_VERSION, Transfer, transferRefusal } from './transfer-records.ts';
+
 /** Versions of one bind that are kept although no task or revision uses them. */
 const UNUSED_SEEDS_KEPT = 10;
 export const CONFLICTS_NAMED = 20;

@@ -11,16 +11,27 @@ import type { BackupService } from '../backup/service.ts';
 import type { FeatureContext } from '../context.ts';
 import { projectRoutes, uploadRoutes } from './routes.ts';
 import { seedVolumes } from './seeding.ts';
-import { arrangeVolumes, replaceParts } from './stored-volumes.ts';
+import { arrangeVolumes, locateVolumes, replaceParts } from './stored-volumes.ts';
+import { buildTransfer, prefetchTransfer } from './transfer.ts';
 
 export { SEED_PART } from './seeding.ts';
+export { arrivals, liveHolder, type Move, planTransfer } from './transfer-plan.ts';
 
 type WithoutContext<F> = F extends (ctx: MountContext, ...args: infer A) => infer R ? (...args: A) => R : never;
+
+/** What a deployment needs to move volumes between tasks. */
+export interface VolumeTransfers {
+  readonly arrange: WithoutContext<typeof arrangeVolumes>;
+  readonly locate: WithoutContext<typeof locateVolumes>;
+  readonly prefetch: WithoutContext<typeof prefetchTransfer>;
+  readonly build: WithoutContext<typeof buildTransfer>;
+  readonly saveStopped: BackupService['remote']['saveStopped'];
+}
 
 export interface MountService extends FeatureService {
   /** The backup service's hooks, extended by groups and seeds. */
   readonly dataHooks: DataHooks;
-  readonly arrangeVolumes: WithoutContext<typeof arrangeVolumes>;
+  readonly transfers: VolumeTransfers;
   readonly replaceParts: WithoutContext<typeof replaceParts>;
 }
 
@@ -32,13 +43,20 @@ export function createMountService(
     groupWriters: writers,
     withLock,
     volumeData,
-  }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock' | 'volumeData'>,
+    remote,
+  }: Pick<BackupService, 'hooks' | 'groupWriters' | 'withLock' | 'volumeData' | 'remote'>,
   dataOwnersOf: MountContext['dataOwnersOf'],
   withDataRoot: (replica: DesiredReplica) => DesiredReplica,
 ): MountService {
   const ctx: MountContext = { peer: driver.peer, propose: driver.propose, runtime, blobs, clock, log, dataOwnersOf };
   return {
-    arrangeVolumes: arrangeVolumes.bind(null, ctx),
+    transfers: {
+      arrange: arrangeVolumes.bind(null, ctx),
+      locate: locateVolumes.bind(null, ctx),
+      prefetch: prefetchTransfer.bind(null, ctx),
+      build: buildTransfer.bind(null, ctx),
+      saveStopped: remote.saveStopped,
+    },
     replaceParts: replaceParts.bind(null, ctx),
     routes: (app) => {
       projectRoutes(app, ctx, async () => (await driver.readCurrent()).ok);

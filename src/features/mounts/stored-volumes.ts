@@ -1,13 +1,17 @@
 import { mkdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { DEFAULT_COPIES } from '../../core/backup/recovery-estimate.ts';
+import { taskNamed } from '../../core/state/task-named.ts';
 import { type BackupRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../model/backups.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { LIMITS } from '../../model/limits.ts';
 import { ownDataVolumes } from '../../model/task-mounts.ts';
 import { commit } from '../../services/commit.ts';
 import { requireSaved } from '../../services/saved-volume.ts';
 import type { MountContext } from './context.ts';
-import { storeSnapshot } from './core.ts';
+import { storeSnapshot, TRANSFER_VERSION } from './core.ts';
+import { liveHolder } from './transfer-plan.ts';
 
 // Edits the data that is kept under a name while no task has it.
 
@@ -31,7 +35,7 @@ export async function partsIn(
   });
 }
 
-async function withRestored(
+export async function withRestored(
   ctx: MountContext,
   backup: BackupRecord | undefined,
   signal: AbortSignal,
@@ -82,6 +86,14 @@ const mustBeDown = ({ volume, task }: Holding, from: string): TaskOrgError =>
     hint: 'run task-org compose down --remove-orphans (it keeps the data), then up again',
   });
 
+/** A stack's deployment moves its volumes itself, unless some machine still runs an earlier release. */
+function isMovedByDeployment({ peer, dataOwnersOf }: MountContext, project: string): boolean {
+  const state = peer.state();
+  const isStack =
+    dataOwnersOf(state, project).length > 0 || [...state.tasks.values()].some(({ spec }) => spec.stack === project);
+  return isStack && clusterSupports(state, TRANSFER_VERSION);
+}
+
 /**
  * Data is stored by task, but a project's volume changes tasks when a service is renamed, or starts or stops sharing it. Gives
  * each task the newest version of its volumes, and returns the volumes that have no data yet. `wanted`: all volumes of the tasks
@@ -94,6 +106,12 @@ export async function arrangeVolumes(
   signal: AbortSignal,
 ): Promise<string[]> {
   const { tasks, taskNames } = ctx.peer.state();
+  if (isMovedByDeployment(ctx, project)) {
+    const unheld = wanted.filter(({ volume, backedUp }) => backedUp && !liveHolder(ctx.peer.state(), project, volume));
+    const names = unheld.map(({ volume }) => volume);
+    const located = await locateVolumes(ctx, project, names);
+    return names.filter((volume) => !located.has(volume));
+  }
   const live = [...tasks.values()].map(({ spec }) => spec).filter((spec) => spec.backup !== undefined);
   const homeless = wanted.filter((holding) => {
     const holders = live.filter((spec) => ownDataVolumes(spec).some(({ name }) => name === holding.volume));
@@ -157,18 +175,42 @@ async function checkNotRetained(
   }
 }
 
-/** What removed tasks of the project have left, newest first. */
+/**
+ * The task under whose name each of these volumes has its newest data. No task declares them now. `recorded`: where deployments
+ * have moved volumes to; other backups may have outdated copies of those.
+ */
+export async function locateVolumes(
+  ctx: MountContext,
+  project: string,
+  volumes: readonly string[],
+  recorded: Readonly<Record<string, string>> = {},
+): Promise<Map<string, string>> {
+  if (volumes.length === 0) return new Map();
+  const isOwn = (name: string): boolean =>
+    (taskNamed(ctx.peer.state(), name)?.spec ?? { stack: project }).stack === project;
+  const stored = await storedData(ctx, project, AbortSignal.timeout(LIMITS.dataWorkMs), isOwn);
+  return new Map(
+    volumes.flatMap((volume) => {
+      const having = stored.filter(({ parts }) => parts.includes(`volume/${volume}`));
+      const holder = having.find(({ name }) => name === recorded[volume]) ?? having[0];
+      return holder === undefined ? [] : [[volume, holder.name]];
+    }),
+  );
+}
+
+/** The data under the project's task names, newest first. By default only what removed tasks have left. */
 async function storedData(
   ctx: MountContext,
   project: string,
   signal: AbortSignal,
+  includes = (name: string): boolean => !ctx.peer.state().taskNames.has(name),
 ): Promise<{ name: string; backup: BackupRecord; parts: readonly string[] }[]> {
-  const { dataSets, taskNames } = ctx.peer.state();
+  const { dataSets } = ctx.peer.state();
   const found = [];
   for (const set of [...dataSets.values()]) {
     const { taskName: name, slot } = partsOfDataSet(set.id);
     const backup = newestBackup(set);
-    if (backup !== undefined && slot === 0 && name.startsWith(`${project}-`) && !taskNames.has(name))
+    if (backup !== undefined && slot === 0 && name.startsWith(`${project}-`.slice(0, 48)) && includes(name))
       found.push({ name, backup, parts: await partsIn(ctx, backup, signal) });
   }
   // Generations start at the log index of a task's submission, so they order the tasks without any clock.

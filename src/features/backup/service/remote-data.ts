@@ -2,6 +2,7 @@ import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
 import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { prefetchData } from './restore.ts';
+import { saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
 import { tryRestore } from './trial-restore.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
@@ -42,6 +43,7 @@ export const METHOD_PREFETCH = 'data.lay-ahead';
 export const METHOD_TRY = 'data.try-restore';
 export const METHOD_COMPARE = 'data.compare-live';
 export const METHOD_DRILL = 'data.drill';
+const METHOD_SAVE_STOPPED = 'data.save-stopped';
 const STATUS_TIMEOUT_MS = 400;
 /** Limit on the data sets in one response, at about 100 bytes each. */
 const MAX_STATUSES = 5000;
@@ -63,6 +65,8 @@ export interface RemoteData extends TaskBackups {
   /** Compares the last backup with the live volumes, on the machine that runs the replica. */
   compareLive(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<LiveCheck>;
   drill(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<Drill>;
+  /** Returns once the newest backup has all that a stopped slot wrote on that machine. Needs records version 9. */
+  saveStopped(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
 }
 
@@ -136,6 +140,11 @@ export function createRemoteData(deps: {
     return await tryRestore(ctx, set, signal);
   }
 
+  async function saveHere(set: DataSetId, signal: AbortSignal): Promise<void> {
+    if (!(await deps.current())) throw new TaskOrgError('no_quorum', 'no master answers', { retryable: true });
+    await saveStopped(ctx, set, signal);
+  }
+
   const setIn = (payload: Uint8Array): DataSetId =>
     readMessage(payload, SetQuestion, 'the name of a data set', LIMITS.rpcFrameBytes).set;
 
@@ -173,7 +182,11 @@ export function createRemoteData(deps: {
     compareLive: (set, on, signal) =>
       on === peer.self ? checkLive(ctx, scheduler, set, signal) : ask(on, METHOD_COMPARE, set, CompareAnswer, signal),
     drill: (set, on, signal) => (on === peer.self ? drills.run(set) : ask(on, METHOD_DRILL, set, DrillAnswer, signal)),
+    saveStopped: async (set, on, signal) => {
+      await (on === peer.self ? saveHere(set, signal) : ask(on, METHOD_SAVE_STOPPED, set, DoneAnswer, signal));
+    },
     onRequest: (method, payload, signal) => {
+      if (method === METHOD_SAVE_STOPPED) return saveHere(setIn(payload), signal).then(() => encode({}));
       if (method === METHOD_STATUSES) return Promise.resolve(encode(ownStatuses()));
       if (method === METHOD_BACK_UP || method === METHOD_CHECKPOINT)
         return scheduler.backUpNow(setIn(payload), method === METHOD_CHECKPOINT).then(({ root }) => encode({ root }));

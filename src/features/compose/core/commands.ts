@@ -12,10 +12,12 @@ import { CLOSED, Whole } from '../../../model/record-schemas.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { submissionId } from '../../../model/submission-id.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { applyTransfer, Transfer, transferRefusal } from '../../mounts/core.ts';
 import {
   DeploymentId,
   STACK_LIMITS,
   StackName,
+  type StackRecord,
   StackSource,
   StackSpecs,
   stacks,
@@ -59,27 +61,42 @@ export const deployStack = defineCommand({
       specs: StackSpecs,
       recreate: Type.Boolean(),
       remove: Type.Array(StackName, { maxItems: STACK_LIMITS.services }),
+      transfer: Type.Optional(Transfer),
+      keepStopped: Type.Optional(Type.Array(StackName, { maxItems: STACK_LIMITS.services })),
     },
     CLOSED,
   ),
   apply: (change, body) => {
-    const { name, id, source } = body;
+    const { name, id, source, transfer, keepStopped } = body;
     const before = stacks.get(change.state, name);
     if (before?.deployment === id) return OK;
     const keys = Array.from({ length: body.parts }, (_, part) => `${id}.${part}`);
     const parts = keys.flatMap((key) => stagedParts.get(change.state, key) ?? []);
     if (parts.length < keys.length) return refused('stale', 'a part of the deployment was lost; deploy again');
+    const refusal = transfer && transferRefusal(change.state, transfer);
+    if (refusal !== undefined) return refusal;
     const plan = planDeployment(change.state, {
       ...body,
+      holders: transfer?.basis.map(({ task }) => task),
       specs: [...parts.flatMap((part) => part.specs), ...body.specs],
     });
     if (!plan.ok) return plan;
     for (const key of [...keys, ...expiredParts(change)]) stagedParts.delete(change, key);
-    for (const step of plan.steps) carryOut({ ...change, isChecked: true }, step);
+    if (transfer !== undefined) applyTransfer(change, transfer);
+    for (const step of plan.steps)
+      carryOut({ ...change, isChecked: true }, step, keepStopped?.includes(step.spec.name));
     const removed = plan.steps.flatMap((step) => (step.action === 'remove' ? step.task : []));
     const revision = (before?.revision ?? 0) + 1;
     const dataOwners = dataOwnersAfter(change, name, removed);
-    stacks.put(change, name, { name, revision, deployment: id, updatedAt: change.at, source, dataOwners });
+    stacks.put(change, name, {
+      name,
+      revision,
+      deployment: id,
+      updatedAt: change.at,
+      source,
+      dataOwners,
+      ...holdersAfter(before, transfer),
+    });
     const counts = [...Map.groupBy(plan.steps, (step) => step.action)].map(
       ([action, all]) => `${action} ${all.length}`,
     );
@@ -89,7 +106,7 @@ export const deployStack = defineCommand({
 });
 
 /** The plan has ruled out every refusal of these commands. */
-function carryOut(change: Change, { action, task, spec }: PlanStep): void {
+function carryOut(change: Change, { action, task, spec }: PlanStep, staysStopped = false): void {
   const meta = { by: change.by, at: change.at };
   if (action === 'create') {
     const nonce = `stack.${change.index}`;
@@ -102,6 +119,7 @@ function carryOut(change: Change, { action, task, spec }: PlanStep): void {
   if (action === 'remove') taskRemove(change, { type: 'task.remove', ...target });
   if (action === 'remove' || action === 'unchanged') return;
   if (action === 'update') taskUpdate(change, { type: 'task.update', ...target, spec });
+  if (staysStopped) return;
   if (action === 'update' && task.desired === 'stopped') {
     // One command records one decision per task: here, the start.
     const updated = change.state.tasks.get(task.id) as TaskRecord;
@@ -111,6 +129,19 @@ function carryOut(change: Change, { action, task, spec }: PlanStep): void {
     });
   }
   taskDesire(change, { type: 'task.desire', ...target, desired: 'running', restart: action === 'restart' });
+}
+
+function holdersAfter(
+  before: StackRecord | undefined,
+  transfer: Transfer | undefined,
+): Pick<StackRecord, 'volumeHolders'> {
+  const moved = new Map(transfer?.volumes.map(({ volume, task }) => [volume, task]));
+  // Sorted, because the order of a record's keys differs between peers.
+  const earlier = Object.entries(before?.volumeHolders ?? {})
+    .filter(([volume]) => !moved.has(volume))
+    .sort(([a], [b]) => (a < b ? -1 : 1));
+  const all = [...earlier, ...moved].slice(-STACK_LIMITS.movedVolumes);
+  return all.length === 0 ? {} : { volumeHolders: Object.fromEntries(all) };
 }
 
 function dataOwnersAfter({ state }: Change, stack: string, removed: readonly TaskRecord[]): string[] {
@@ -147,10 +178,17 @@ export const removeStack = defineCommand({
  */
 export function deploymentCommands(
   meta: CommandMeta,
-  deployment: Deployment & { readonly id: string; readonly source: string },
+  deployment: Deployment & { readonly id: string; readonly source: string; readonly transfer?: Transfer | undefined },
 ): Command[] {
-  const { name, id, recreate = false } = deployment;
-  const head = { name, id, source: deployment.source.slice(0, 1024), recreate, remove: [...(deployment.remove ?? [])] };
+  const { name, id, recreate = false, transfer, keepStopped = [] } = deployment;
+  const head = {
+    name,
+    id,
+    source: deployment.source.slice(0, 1024),
+    recreate,
+    remove: [...(deployment.remove ?? [])],
+    ...(transfer && { transfer, keepStopped: [...keepStopped] }),
+  };
   const staged: TaskSpec[][] = [];
   let specs: TaskSpec[] = [];
   let sizeBytes = 0;

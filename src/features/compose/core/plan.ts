@@ -1,4 +1,5 @@
 import { inheritPins } from '../../../core/state/apply-image-pins.ts';
+import { replicatedVolumes } from '../../../core/state/replicated-volumes.ts';
 import { replicationRefusal } from '../../../core/state/replication-refusal.ts';
 import { type Refusal, refused } from '../../../core/state/results.ts';
 import { sameValue } from '../../../core/state/stable.ts';
@@ -23,6 +24,10 @@ export interface Deployment {
   readonly recreate?: boolean;
   /** Names of the stack's tasks to remove. Their data stays. */
   readonly remove?: readonly string[];
+  /** Tasks whose volumes are rearranged. They and their members are stopped for it. */
+  readonly holders?: readonly string[] | undefined;
+  /** Tasks that are changed but not started. */
+  readonly keepStopped?: readonly string[] | undefined;
 }
 
 export type PlanStep = { readonly spec: TaskSpec; readonly changed: readonly string[] } & (
@@ -48,7 +53,15 @@ export function planDeployment(
     .filter((task) => deployment.remove?.includes(task.spec.name) && !steps.some((step) => step.task === task))
     .map((task): PlanStep => ({ action: 'remove', task, spec: task.spec, changed: [] }));
   const all = [...removals, ...steps];
-  return checkFeatures(state, all) ?? { ok: true, steps: all };
+  return checkFeatures(withoutVolumesOf(state, deployment.holders), all) ?? { ok: true, steps: all };
+}
+
+/** The replicated volumes of these tasks are discarded before any task changes. */
+function withoutVolumesOf(state: ClusterState, holders: readonly string[] | undefined): ClusterState {
+  if (holders === undefined) return state;
+  const volumes = new Map(replicatedVolumes.all(state));
+  for (const name of holders) volumes.delete(dataSetOf(name, 0));
+  return { ...state, tables: new Map(state.tables).set(replicatedVolumes.prefix, volumes) };
 }
 
 /** Other features judge the tasks as they will be afterwards: two services may swap a port, but not share one. */
@@ -83,7 +96,11 @@ const UNSAVED = {
   decisions: [],
 } as const;
 
-function planService(state: ClusterState, proposed: TaskSpec, { specs, recreate }: Deployment): PlanStep {
+function planService(
+  state: ClusterState,
+  proposed: TaskSpec,
+  { specs, recreate, holders = [], keepStopped }: Deployment,
+): PlanStep {
   const task = taskNamed(state, proposed.name);
   if (task === undefined) return { action: 'create', spec: proposed, changed: [] };
   const spec = inheritReplicas(task.spec, inheritPins(task.spec, proposed));
@@ -94,11 +111,16 @@ function planService(state: ClusterState, proposed: TaskSpec, { specs, recreate 
     )
     .sort();
   if (changed.length > 0) return { action: 'update', task, spec, changed };
+  if (keepStopped?.includes(spec.name)) return { action: 'unchanged', task, spec, changed };
   const isJob = specs.some(({ dependsOn }) =>
     dependsOn?.some((one) => one.task === spec.name && one.condition === 'completed'),
   );
   const hasExited = !isJob && task.slots.length > 0 && task.slots.every((slot) => slot.state.kind === 'finished');
-  if (recreate || hasExited || task.slots.some((slot) => slot.state.kind === 'failed'))
+  const isStoppedFirst =
+    task.desired === 'running' &&
+    holders.includes(spec.group ?? spec.name) &&
+    task.slots.some((slot) => slot.state.kind !== 'finished');
+  if (recreate || hasExited || isStoppedFirst || task.slots.some((slot) => slot.state.kind === 'failed'))
     return { action: 'restart', task, spec, changed };
   return { action: task.desired === 'stopped' ? 'start' : 'unchanged', task, spec, changed };
 }

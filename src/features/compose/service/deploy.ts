@@ -6,12 +6,15 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { replicationWarnings } from '../../../services/api/replication-warnings.ts';
 import { hiddenVolumeWarnings } from '../../../services/api/volume-warnings.ts';
+import type { Transfer } from '../../mounts/core.ts';
+import type { VolumeTransfers } from '../../mounts/service.ts';
 import { checkAllowed } from '../../secrets/service.ts';
 import { deploymentCommands } from '../core/commands.ts';
 import { type PlanStep, planDeployment } from '../core/plan.ts';
 import { dataOwnersOf, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
+import { deployWithTransfer, planRegrouping, withoutOwnReplication } from './regroup.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 
 /** `prepare` runs once the plan has passed its checks, if there is anything to change. */
@@ -19,6 +22,7 @@ export async function deploy(
   api: ApiContext,
   name: string,
   request: DeployRequest,
+  volumes: VolumeTransfers,
   prepare?: () => Promise<unknown>,
 ): Promise<DeployView> {
   const { peer } = api.driver;
@@ -28,15 +32,21 @@ export async function deploy(
       retryable: true,
       hint: 'task-org cluster status',
     });
-  const resolved = await resolveSpecs(api, name, request);
-  const { specs, warnings: deferred } = keepUnchangedBinds(peer.state(), name, resolved, request);
-  const notAllowed = allowListProblem(api, specs, request);
-  const { remove, warnings } = leftovers(
-    stackTasks(peer.state(), name).map(({ spec }) => spec),
-    specs,
-    request,
+  const resolved = await resolveSpecs(api, name, { ...request, tasks: request.tasks.map(withoutOwnReplication) });
+  const { specs: requested, warnings: deferred } = keepUnchangedBinds(peer.state(), name, resolved, request);
+  const notAllowed = allowListProblem(api, requested, request);
+  const deployed = stackTasks(peer.state(), name).map(({ spec }) => spec);
+  const { remove: unwanted, warnings } = leftovers(deployed, requested, request);
+  const regrouping = await planRegrouping(
+    api,
+    volumes,
+    { stack: name, specs: requested, remove: unwanted },
+    request.tasks,
   );
-  const deployment = { name, specs, remove, recreate: request.recreate === true };
+  const { specs = requested, holders, keepStopped } = regrouping ?? {};
+  const { remove } = leftovers(deployed, specs, request);
+  const deployment = { name, specs, remove, recreate: request.recreate === true, holders, keepStopped };
+  warnings.push(...(regrouping?.warnings ?? []));
   const plan = planDeployment(peer.state(), deployment);
   if (!plan.ok)
     throw new TaskOrgError(
@@ -45,7 +55,7 @@ export async function deploy(
     );
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap((spec) => replicationWarnings(peer, spec, specs)));
-  warnings.push(...endedReplication(peer.state(), name, plan.steps));
+  if (regrouping === undefined) warnings.push(...endedReplication(peer.state(), name, plan.steps));
   const hostPaths = await planHostPaths(api, name, plan.steps, request);
   warnings.push(...deferred, ...hostPaths.warnings);
   const blocked = notAllowed ?? hostPaths.blocked;
@@ -55,9 +65,13 @@ export async function deploy(
     await storeValues(api, name, request, false);
     await applyChoices(api, hostPaths);
     const id = Buffer.from(api.random.bytes(16)).toString('base64url');
-    const meta = { by: api.self, at: api.clock.wall() };
-    for (const command of deploymentCommands(meta, { ...deployment, id, source: request.source ?? 'API' }))
-      await commitAndApply(api, `stack ${name}`, command);
+    const commands = (transfer?: Transfer) =>
+      deploymentCommands(
+        { by: api.self, at: api.clock.wall() },
+        { ...deployment, id, source: request.source ?? 'API', transfer },
+      );
+    if (regrouping !== undefined) await deployWithTransfer(api, volumes, name, regrouping, commands);
+    else for (const command of commands()) await commitAndApply(api, `stack ${name}`, command);
   }
   if (!request.dryRun) await applyChoices(api, hostPaths);
   const steps = plan.steps.map(({ spec, task, action, changed: fields }) => ({
@@ -71,7 +85,7 @@ export async function deploy(
   return { name, changed, steps, warnings, ...(blocked && { blocked }) };
 }
 
-/** Replication is kept by task name, so it does not follow a volume whose service is renamed or starts or stops sharing it. */
+/** Until every machine is upgraded, replication does not follow a volume to another task. */
 function endedReplication(state: ClusterState, stack: string, steps: readonly PlanStep[]): string[] {
   const former = dataOwnersOf(state, stack).find(
     (name) => activeVolume(state, dataSetOf(name, 0)) && !steps.some(({ spec }) => spec.name === name && spec.backup),

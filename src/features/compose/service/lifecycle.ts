@@ -18,7 +18,7 @@ const needs = ({ spec }: TaskRecord, other: TaskRecord): boolean =>
   spec.group === other.spec.name || spec.dependsOn?.some(({ task }) => task === other.spec.name) === true;
 
 /** Dependents first. Tasks in a cycle share a wave. */
-function stopWaves(tasks: readonly TaskRecord[]): (readonly TaskRecord[])[] {
+export function stopWaves(tasks: readonly TaskRecord[]): (readonly TaskRecord[])[] {
   const free = tasks.filter((task) => !tasks.some((other) => needs(other, task)));
   return free.length === 0 ? [tasks] : [free, ...stopWaves(tasks.filter((task) => !free.includes(task)))];
 }

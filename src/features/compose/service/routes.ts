@@ -8,7 +8,7 @@ import { listOf } from '../../../services/api/schemas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
 import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
-import type { MountService } from '../../mounts/service.ts';
+import type { VolumeTransfers } from '../../mounts/service.ts';
 import { StackName, stackTasks } from '../model.ts';
 import {
   ComposeText,
@@ -27,11 +27,9 @@ type Named = { Params: { name: string } };
 const params = Type.Object({ name: StackName });
 const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.map(({ spec }) => spec.name) });
 
-export type ArrangeVolumes = MountService['arrangeVolumes'];
-
-export function stackRoutes(app: FastifyInstance, api: ApiContext, arrangeVolumes: ArrangeVolumes): void {
+export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
   readRoutes(app, api);
-  deployRoutes(app, api, arrangeVolumes);
+  deployRoutes(app, api, volumes);
   const response = { 200: StackChange, ...errors };
   const querystring = query({
     volumes: Type.Optional(Type.Boolean({ description: 'also delete its data and backups' })),
@@ -83,12 +81,12 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
   );
 }
 
-function deployRoutes(app: FastifyInstance, api: ApiContext, arrangeVolumes: ArrangeVolumes): void {
+function deployRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
   const response = { 200: DeployView, ...errors };
   app.put<Named & { Body: DeployRequest }>(
     '/stacks/:name',
     { schema: { summary: 'Deploy task documents as a stack, all or none', params, body: DeployRequest, response } },
-    (request) => deploy(api, request.params.name, request.body),
+    (request) => deploy(api, request.params.name, request.body, volumes),
   );
   app.post<{ Body: ComposeText }>(
     '/stacks',
@@ -103,8 +101,8 @@ function deployRoutes(app: FastifyInstance, api: ApiContext, arrangeVolumes: Arr
         services,
         values,
       };
-      const result = await deploy(api, name, request, () =>
-        arrangeVolumes(name, storedVolumes(holdings), whileWaited(reply)),
+      const result = await deploy(api, name, request, volumes, () =>
+        volumes.arrange(name, storedVolumes(holdings), whileWaited(reply)),
       );
       return { ...result, warnings: [...warnings, ...result.warnings], mounts };
     },

@@ -1,0 +1,54 @@
+import { afterAll, beforeAll, type ExpectStatic, test } from 'vitest';
+import { apiSocket } from '../../../src/chaos/scenario/peer-command.ts';
+import { ApiClient } from '../../../src/client/api-client.ts';
+import { TestCluster } from '../../fixtures/cluster.ts';
+import { ProcessStack } from '../../fixtures/process-stack.ts';
+
+let cluster: TestCluster;
+beforeAll(async () => {
+  cluster = await TestCluster.start(3);
+});
+afterAll(() => cluster?.dispose());
+
+const stackOf = (name: string): ProcessStack =>
+  new ProcessStack(name, new ApiClient({ host: apiSocket(cluster.dataDir(1)) }));
+const expectFound = async (expect: ExpectStatic, stack: ProcessStack, service: string, ...files: string[]) =>
+  expect(await stack.found(service)).toEqual(files);
+
+test.concurrent('a volume keeps its last writes and its history through a rename and a new sharer', async ({
+  expect,
+}) => {
+  const stack = stackOf('site');
+  await stack.up({ old: 'a' });
+  const first = await stack.backUp('old');
+  await stack.up({ web: 'a' }, { removeOrphans: true });
+  await expectFound(expect, stack, 'web', 'a=old');
+  // Without web, as `up TOOL` sends it.
+  await stack.up({ tool: 'a' });
+  await expectFound(expect, stack, 'tool', 'a=old web');
+  await expectFound(expect, stack, 'web', 'a=old web');
+  expect(await stack.backups('tool.volumes')).toContain(first);
+  expect(await stack.up({ web: 'a' })).toMatchObject({ changed: false });
+});
+
+test.concurrent('volumes are combined in a named group, and separated after a down', async ({ expect }) => {
+  const stack = stackOf('album');
+  const services = { app: 'a', db: 'b' };
+  await stack.up(services);
+  const first = await stack.backUp('db');
+  await stack.up(services, { settings: { group: 'all' } });
+  await expectFound(expect, stack, 'app', 'a=app');
+  await expectFound(expect, stack, 'db', 'b=db');
+  expect(await stack.backups('db')).toContain(first);
+  await stack.down();
+  await stack.up(services);
+  await expectFound(expect, stack, 'app', 'a=app app');
+  await expectFound(expect, stack, 'db', 'b=db db');
+});
+
+test.concurrent('two groups merge', async ({ expect }) => {
+  const stack = stackOf('shop');
+  await stack.up({ app: 'a', worker: 'a', db: 'b' });
+  await stack.up({ app: 'a', worker: 'a', db: 'b', dump: 'a b' });
+  expect(await stack.found('dump')).toEqual([expect.stringMatching(/^a=(app worker|worker app)$/), 'b=db']);
+});
