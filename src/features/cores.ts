@@ -2,7 +2,7 @@ import type { FeatureCore } from '../core/peer/feature.ts';
 import { accessCore } from './access/core.ts';
 import { backupCore } from './backup/core.ts';
 import { codeCore } from './code/core.ts';
-import { composeCore, stackSecretsCore } from './compose/core.ts';
+import { bindImportsCore, composeCore, stackSecretsCore } from './compose/core.ts';
 import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';
 import { replicationCore } from './replication/core.ts';
@@ -32,4 +32,5 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   chainsCore,
   strategiesCore,
   replicationCore,
+  bindImportsCore,
 ];

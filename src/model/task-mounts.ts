@@ -1,5 +1,6 @@
 import { Type } from 'typebox';
 import type { FieldIssue } from './errors.ts';
+import { AbsolutePath } from './task-container.ts';
 import type { TaskSpec } from './task-spec.ts';
 
 // Volumes that a group shares, and volumes seeded from a project's files. See src/features/mounts/README.md.
@@ -18,6 +19,7 @@ export const MOUNT_OPTIONS = {
   seed: Type.Optional(
     Type.String({ pattern: SEED_PATTERN, description: 'Project files to deliver into it. Set by compose up.' }),
   ),
+  importedFrom: Type.Optional(AbsolutePath('The host path that it replaces. Set by compose up --import-binds.')),
 };
 
 /** Any machine can rebuild it from its seed, so it needs no backup. */

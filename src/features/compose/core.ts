@@ -1,6 +1,7 @@
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import { removeStackSecrets } from '../secrets/core.ts';
 import { stacks, stagedParts } from './model.ts';
+import { bindImports, trackImports } from './core/bind-imports.ts';
 import { deployStack, removeStack, stagePart } from './core/commands.ts';
 import { globalModeController, globalTasks, indexGlobalTasks, resizeGlobalTask } from './core/global-mode.ts';
 
@@ -13,6 +14,8 @@ export const composeCore: FeatureCore = {
   afterApply: indexGlobalTasks,
   controllers: [globalModeController],
 };
+
+export const bindImportsCore: FeatureCore = { records: [bindImports], afterApply: trackImports };
 
 /** Runs after the hook of rollouts, which drops the revisions that would keep a removed stack's secrets in use. */
 export const stackSecretsCore: FeatureCore = {

@@ -1,5 +1,4 @@
 import { hash } from 'node:crypto';
-import { realpath } from 'node:fs/promises';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import type { ApiClient } from '../../client/api-client.ts';
@@ -7,9 +6,11 @@ import { TaskOrgError } from '../../model/errors.ts';
 import { formatBytes } from '../../model/human-units.ts';
 import { SEED_CONTENT } from '../../model/task-mounts.ts';
 import { type Packable, packFiles, readFiles } from '../../services/archive/pack.ts';
+import { resolveSource } from './host-files.ts';
 import { readManifest } from './manifest.ts';
 import {
   type DeployedTask,
+  importSeed,
   isBindVolume,
   type MountPlan,
   type MountProject,
@@ -19,16 +20,12 @@ import {
 } from './document.ts';
 import type { ConflictView, Missing } from './routes.ts';
 
+export { checkImportable, expectUnused } from './host-files.ts';
+
 // The side of `compose up` that reads the project directory and the local engine.
 
 const PROGRESS_MS = 2_000;
 type Progress = (message: string) => void;
-
-const resolveSource = (path: string): Promise<string | undefined> =>
-  realpath(path).catch((error: NodeJS.ErrnoException) => {
-    if (error.code !== 'ENOENT') throw error;
-    return undefined;
-  });
 
 async function digestOf(path: string): Promise<string> {
   try {
@@ -120,6 +117,18 @@ export async function importDockerVolume(
   const route = `volumes/${encodeURIComponent(task)}/${encodeURIComponent(volume)}`;
   await upload(client, route, dir, (message) => progress(`${name}: ${message}`));
   return true;
+}
+
+/** Uploads the files that the volume of an imported host path starts with, in place of those of an attempt that failed. */
+export async function uploadImport(
+  client: ApiClient,
+  project: string,
+  path: string,
+  progress: Progress,
+): Promise<void> {
+  await upload(client, `seeds/${importSeed(project, path)}`, await resolveSource(path), (message) =>
+    progress(`${path}: ${message}`),
+  );
 }
 
 /** A missing source is an empty directory, as in Docker. */

@@ -27,6 +27,8 @@ export interface Mount {
   readonly subPath?: string | undefined;
   /** The volume's name in Docker, if that is not `PROJECT_KEY`. */
   readonly dockerName?: string | undefined;
+  /** Of a volume that replaces a host path: that path. `source` is then the path that the service binds, at or below it. */
+  readonly importedFrom?: string;
 }
 
 export interface ServiceMounts {
@@ -70,6 +72,7 @@ interface Store {
   readonly path?: string;
   readonly seed?: string;
   readonly dockerName?: string;
+  readonly importedFrom?: string;
 }
 
 interface Use {
@@ -87,6 +90,10 @@ const contains = (dir: string, path: string): boolean => `${path}/`.startsWith(`
 /** Stored in backups: the result for a given text must never change. */
 const validName = (text: string): string =>
   new RegExp(NAME_PATTERN).test(text) ? text : `${text.replaceAll(/[^\w-]+/g, '-').slice(0, 54)}-${digest(text, 8)}`;
+
+/** The same whatever the files are: a seed is delivered once, so the original is never merged in again. */
+export const importSeed = (project: string, path: string): string =>
+  `${seedPrefix(project)}${digest(path, 8)}-${digest(path, 32)}`;
 
 /** Whether this is the name that `planMounts` gives to a relative bind, `PROJECT/PATH` made valid. */
 export const isBindVolume = (project: string, volume: string): boolean =>
@@ -109,7 +116,8 @@ export function planMounts(
     ...uses.filter((use) => !use.mount.readOnly).map((use) => use.store.volume),
     ...others.flatMap(({ volumes }) => volumes.filter(({ readOnly }) => !readOnly).map(({ name }) => name)),
   ]);
-  const isData = ({ store }: Use): boolean => store.seed === undefined || written.has(store.volume);
+  const isData = ({ store }: Use): boolean =>
+    store.seed === undefined || store.importedFrom !== undefined || written.has(store.volume);
   const plan: MountPlan = { project: project.name, fields: new Map(), owners: [], verdicts: [], holdings: [] };
   const owners = new Map<ServiceMounts, TaskDocument>();
   const candidates = services
@@ -130,9 +138,18 @@ export function planMounts(
     for (const use of own) {
       const { mount, store, subPath } = use;
       const holder = isData(use) ? owner : undefined;
-      const seed = holder === undefined ? store.seed : undefined;
+      const { importedFrom } = store;
+      // A seeded read-only volume would count as a copy of its seed, and get no backup.
+      const seed = holder === undefined && (!importedFrom || written.has(store.volume)) ? store.seed : undefined;
       const { target, readOnly } = mount;
-      volumes.push({ name: store.volume, path: target, readOnly, ...(subPath && { subPath }), ...(seed && { seed }) });
+      volumes.push({
+        name: store.volume,
+        path: target,
+        readOnly,
+        ...(subPath && { subPath }),
+        ...(seed && { seed }),
+        ...(importedFrom && { importedFrom }),
+      });
       const task = holder?.name ?? service.taskName;
       const backedUp = isData(use) && !service.global && !isOff((holder ?? service).backup);
       if (!plan.holdings.some((held) => held.task === task && held.volume === store.volume))
@@ -165,6 +182,15 @@ function usesOf(
   };
   return services.flatMap((service) =>
     service.mounts.map((mount): Use => {
+      const { importedFrom } = mount;
+      if (importedFrom !== undefined) {
+        const store = {
+          volume: validName(`${project.name}/${importedFrom}`),
+          seed: importSeed(project.name, importedFrom),
+          importedFrom,
+        };
+        return { service, mount, store, subPath: posix.join(SEED_CONTENT, posix.relative(importedFrom, mount.source)) };
+      }
       if (mount.type === 'volume') {
         const key = `${project.name}_${mount.source || `${service.name}:${mount.target}`}`;
         const store = { volume: validName(key), ...(mount.source && { dockerName: mount.dockerName ?? key }) };

@@ -16,6 +16,7 @@ export function upCommand(compose: Command): void {
     .option('--force-recreate', 'also replace unchanged containers')
     .option('--remove-orphans', 'remove services that are no longer in the file; their data stays')
     .option('--import-volumes', "fill new volumes from the local engine's volumes of this project")
+    .option('--import-binds', "copy this machine's writable host paths into volumes that fail over; the originals stay")
     .option('--binds-on <node>', 'the machine whose files in writable host paths count, where that is unclear')
     .addOption(
       new Option('--replication <mode>', 'for services with data and no setting of their own').choices([

@@ -8,6 +8,7 @@ export interface UpFlags {
   readonly forceRecreate?: boolean;
   readonly removeOrphans?: boolean;
   readonly importVolumes?: boolean;
+  readonly importBinds?: boolean;
   readonly bindsOn?: string;
   readonly replication?: 'sync' | 'none';
   readonly yes?: boolean;

@@ -7,6 +7,7 @@ import { remainingTasks } from '../translate/groups.ts';
 import { setProjectReplication } from '../translate/replication.ts';
 import { serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
+import { expectBackedUp, planImports, withImportedBinds } from './import-binds.ts';
 import type { UpFlags } from './up-flags.ts';
 import { printAllWarnings } from './up-plan.ts';
 
@@ -16,15 +17,19 @@ const readBytes = (path: string): Uint8Array | undefined =>
 /** Groups depend on the whole project, so it is translated whole even if only some services are deployed. */
 export async function prepare(client: ApiClient, options: LoadOptions, named: readonly string[], flags: UpFlags) {
   const selected = loadProject({ ...options, services: named });
-  const project =
+  const loaded =
     named.length === 0
       ? selected
       : loadProject({ ...options, services: [...named, ...loadProject(options).services.keys()] });
-  setProjectReplication(project, flags.replication);
+  setProjectReplication(loaded, flags.replication);
+  const current = await withImportedBinds(client, loaded);
+  const imports = flags.importBinds ? await planImports(client, current, [...selected.services.keys()], flags) : [];
+  const project = { ...current, importedBinds: [...(current.importedBinds ?? []), ...imports.map(({ path }) => path)] };
   const services = serviceMounts(project);
   const deployed = remainingTasks(project, await deployedTasksOf(client, project.name), flags.removeOrphans);
   const mountPlan = await prepareMounts({ ...project, deployed }, services);
   const whole = translateProject(project, mountPlan);
+  expectBackedUp(whole, imports);
   const groups = [...selected.services.keys()].flatMap((name) => mountPlan.fields.get(name)?.group ?? []);
   const tasks = whole.tasks.filter(
     ({ spec }) => selected.services.has(spec.service ?? '') || groups.includes(spec.name),
@@ -41,5 +46,5 @@ export async function prepare(client: ApiClient, options: LoadOptions, named: re
     ...(flags.bindsOn !== undefined && { bindsOn: flags.bindsOn }),
   };
   printAllWarnings(project.diagnostics.warnings);
-  return { project, draft, request, wholePlan: mountPlan, mountPlan: { ...mountPlan, holdings } };
+  return { project, draft, request, imports, wholePlan: mountPlan, mountPlan: { ...mountPlan, holdings } };
 }

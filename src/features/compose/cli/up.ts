@@ -6,6 +6,7 @@ import { abandonedBinds, deliverMounts, mountConflicts, projectVolumes } from '.
 import type { LoadOptions, Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import { buildImages } from './build.ts';
+import { describeImports, importAndDeploy } from './import-binds.ts';
 import { stackRoute } from './project.ts';
 import { attach } from './up-attach.ts';
 import type { UpFlags } from './up-flags.ts';
@@ -19,7 +20,7 @@ export async function up(
   named: readonly string[],
   flags: UpFlags,
 ): Promise<void> {
-  const { project, draft, request, wholePlan, mountPlan } = await prepare(client, options, named, flags);
+  const { project, draft, request, imports, wholePlan, mountPlan } = await prepare(client, options, named, flags);
   const send = (dryRun: boolean): Promise<DeployView> =>
     client.json('PUT', stackRoute(project.name), { ...request, dryRun });
   const preview = async (): Promise<Preview> => {
@@ -33,7 +34,9 @@ export async function up(
   };
   if (flags.dryRun) {
     const plan = await preview().catch((error: unknown) => offlinePlan(error, project, draft));
-    return printPlan(plan, draft, servicesToBuild(project, plan, flags), flags);
+    printPlan(plan, draft, servicesToBuild(project, plan, flags), flags);
+    for (const line of describeImports(draft, imports, flags)) (flags.format === 'json' ? note : print)(line);
+    return;
   }
   // A refusal should come before minutes of building and uploading.
   const plan = await preview();
@@ -56,7 +59,7 @@ export async function up(
       },
     );
   await deliverMounts(client, mountPlan, { importVolumes: flags.importVolumes, progress: note });
-  const result = await send(false);
+  const result = await importAndDeploy(client, { project: project.name, imports, yes: flags.yes }, () => send(false));
   printAllWarnings(result.warnings);
   if (flags.format === 'json') print(JSON.stringify(result));
   else for (const step of result.steps) print(`${step.task} ${describeAction(step)}`);

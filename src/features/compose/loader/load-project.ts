@@ -35,6 +35,8 @@ export interface Project {
   readonly allServices: ReadonlyMap<string, Service>;
   readonly variables: Variables;
   readonly relativePaths: ReadonlySet<string>;
+  /** Host paths that are volumes in the cluster. The loader does not know them. */
+  readonly importedBinds?: readonly string[];
   readonly diagnostics: Diagnostics;
 }
 

@@ -13,6 +13,7 @@ import { deploymentCommands } from '../core/commands.ts';
 import { type PlanStep, planDeployment } from '../core/plan.ts';
 import { dataOwnersOf, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
+import { expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
 import { deployWithTransfer, planRegrouping, withoutOwnReplication } from './regroup.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
@@ -34,6 +35,7 @@ export async function deploy(
     });
   const resolved = await resolveSpecs(api, name, { ...request, tasks: request.tasks.map(withoutOwnReplication) });
   const { specs: requested, warnings: deferred } = keepUnchangedBinds(peer.state(), name, resolved, request);
+  for (const spec of requested) expectNoOutdatedBind(peer.state(), spec);
   const notAllowed = allowListProblem(api, requested, request);
   const deployed = stackTasks(peer.state(), name).map(({ spec }) => spec);
   const { remove: unwanted, warnings } = leftovers(deployed, requested, request);

@@ -19,6 +19,7 @@ import {
   StackDetail,
   StackView,
 } from '../schemas.ts';
+import { bindImportRoutes } from './bind-imports.ts';
 import { deploy } from './deploy.ts';
 import { changeServices, findStack, takeDown } from './lifecycle.ts';
 import { viewStack } from './views.ts';
@@ -29,6 +30,7 @@ const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.m
 
 export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
   readRoutes(app, api);
+  bindImportRoutes(app, api);
   deployRoutes(app, api, volumes);
   const response = { 200: StackChange, ...errors };
   const querystring = query({

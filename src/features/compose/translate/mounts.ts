@@ -1,4 +1,5 @@
 import { resolve } from 'node:path';
+import { isWithin } from '../../../model/host-access.ts';
 import type { Bind } from '../../../model/task-container.ts';
 import type { Mount as ClusterMount } from '../../mounts/document.ts';
 import type { Mount } from '../loader/file-schema.ts';
@@ -41,6 +42,7 @@ export function sortMounts(project: Project): Map<string, SortedMounts> {
 function sortByKind(project: Project, service: string, mounts: readonly Mount[]): SortedMounts {
   const sorted: SortedMounts = { mounts: [], binds: [], tmpfs: [...(project.services.get(service)?.tmpfs ?? [])] };
   for (const { type, source = '', target, read_only: readOnly = false, ...options } of mounts) {
+    const importedFrom = type === 'bind' ? importOf(project, service, resolve(source)) : undefined;
     if (type === 'volume') {
       const dockerName = project.model.volumes?.[source]?.name;
       sorted.mounts.push({ type, source, target, readOnly, subPath: options.volume?.subpath, dockerName });
@@ -55,6 +57,8 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
           'is ignored for a relative bind: a missing source is an empty directory',
         );
       sorted.mounts.push({ type, source: resolve(source), target, readOnly });
+    } else if (importedFrom !== undefined) {
+      sorted.mounts.push({ type: 'volume', source: resolve(source), target, readOnly, importedFrom });
     } else if (type === 'bind') {
       const propagation = options.bind?.propagation;
       const create = options.bind?.create_host_path === false && { create: false as const };
@@ -63,6 +67,10 @@ function sortByKind(project: Project, service: string, mounts: readonly Mount[])
   }
   return sorted;
 }
+
+/** A global service keeps the paths of its machines. */
+const importOf = ({ services, importedBinds }: Project, service: string, path: string): string | undefined =>
+  services.get(service)?.deploy?.mode === 'global' ? undefined : importedBinds?.find((root) => isWithin(path, root));
 
 /** Only how a path is written decides, so that moving the project directory never changes where data lives. */
 const isProjectFile = (project: Project, path: string): boolean => project.relativePaths.has(path);

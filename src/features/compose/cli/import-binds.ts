@@ -1,0 +1,178 @@
+import type { ApiClient } from '../../../client/api-client.ts';
+import { importCandidates } from '../../../model/bind-imports.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { isWithin } from '../../../model/host-access.ts';
+import { isDataPath, overlaps, usesPath } from '../../../model/host-paths.ts';
+import { confirm } from '../../../terminal/confirm.ts';
+import { note, printWarnings } from '../../../terminal/output.ts';
+import { inspectPath } from '../../host-access/client.ts';
+import { checkImportable, expectUnused, uploadImport } from '../../mounts/client.ts';
+import type { Project } from '../loader/load-project.ts';
+import type { ImportSource } from '../service/bind-imports.ts';
+import { sortMounts } from '../translate/mounts.ts';
+import { type StackDraft, translateProject } from '../translate/stack.ts';
+import { stackRoute } from './project.ts';
+import type { UpFlags } from './up-flags.ts';
+
+// `up --import-binds`: turns host paths into volumes. Later deployments learn from the cluster which paths those are.
+
+export interface BindImport extends ImportSource {
+  /** The binds at and below its path. */
+  readonly sources: readonly string[];
+  readonly isMissing: boolean;
+}
+
+const isOffline = (error: unknown): boolean => toTaskOrgError(error).code === 'unreachable';
+
+/** The project as the cluster runs it, with its imported paths as volumes. */
+export async function withImportedBinds(client: ApiClient, project: Project): Promise<Project> {
+  const binds = [...sortMounts(project).values()].flatMap((one) => one.binds);
+  if (!binds.some(({ source }) => isDataPath(source))) return project;
+  const { items } = await client
+    .get<{ items: string[] }>(`${stackRoute(project.name)}/imported-binds`)
+    .catch((error: unknown) => {
+      // An older peer has no imports. Without a peer, only a dry run gets any further.
+      if (isOffline(error) || toTaskOrgError(error).code === 'not_found') return { items: [] };
+      throw error;
+    });
+  const imported = { ...project, importedBinds: items };
+  for (const [service, { binds: left }] of sortMounts(imported))
+    for (const { source } of left.filter((bind) => isDataPath(bind.source)))
+      for (const path of items.filter((one) => overlaps(one, source)))
+        printWarnings([`${service} binds ${source} of its machine, where ${path} is outdated since its import`]);
+  return imported;
+}
+
+/** Decides what to import, and checks all that can be checked while the services run. Changes nothing. */
+export async function planImports(
+  client: ApiClient,
+  project: Project,
+  selected: readonly string[],
+  flags: UpFlags,
+): Promise<BindImport[]> {
+  const { tasks } = translateProject(project);
+  const specs = tasks.map(({ spec }) => spec);
+  const isSelected = (service: string | undefined): boolean => selected.includes(service ?? '');
+  const candidates = importCandidates(specs).filter(({ path }) =>
+    specs.some((spec) => isSelected(spec.service) && usesPath(spec, path)),
+  );
+  const paths = candidates.flatMap(({ path, obstacle }) => (obstacle === undefined ? path : []));
+  const question = { tasks: tasks.map(({ document }) => document), paths, bindsOn: flags.bindsOn };
+  const located = await client
+    .json<{ items: ImportSource[] }>('POST', `${stackRoute(project.name)}/import-sources`, question)
+    .catch((error: unknown) => {
+      if (flags.dryRun && isOffline(error)) return { items: paths.map((path): ImportSource => ({ path, users: [] })) };
+      if (toTaskOrgError(error).code !== 'not_found' || flags.bindsOn !== undefined) throw error;
+      throw new TaskOrgError('refused', '--import-binds needs all machines upgraded', { cause: error });
+    });
+  const skip = (path: string, why: string): void => printWarnings([`${path} is not imported: ${why}`]);
+  for (const { path, obstacle } of [...candidates, ...located.items]) if (obstacle !== undefined) skip(path, obstacle);
+  const imports: BindImport[] = [];
+  for (const source of located.items.filter(({ obstacle }) => obstacle === undefined)) {
+    const local = await inspectPath(source.path);
+    if (local.kind === 'special') {
+      skip(source.path, 'it is a socket or device');
+      continue;
+    }
+    const binds = specs.flatMap((spec) => spec.binds ?? []).filter((bind) => isWithin(bind.source, source.path));
+    const one = { ...source, sources: binds.map((bind) => bind.source), isMissing: local.kind === 'missing' };
+    try {
+      expectSource(one, local.identity, isSelected);
+      await checkImportable(one.path, one.sources);
+    } catch (error) {
+      if (!flags.dryRun || !(error instanceof TaskOrgError)) throw error;
+      printWarnings([[error.message, error.hint].filter(Boolean).join('; ')]);
+    }
+    imports.push(one);
+  }
+  if (imports.length === 0) note('there is no host path to import');
+  return imports;
+}
+
+/** Throws unless this machine has the files that the services use, and all of those services are deployed again now. */
+export function expectSource(
+  { path, question, machine, identity, users }: ImportSource,
+  localIdentity: string,
+  isSelected: (service: string) => boolean,
+): void {
+  const refusal = (message: string, hint: string) => new TaskOrgError('refused', message, { hint });
+  if (question !== undefined)
+    throw refusal(question, 'run this on the machine whose files count, and name it with --binds-on NODE');
+  if (machine !== undefined && identity === undefined)
+    throw refusal(
+      `the files of ${path} are on ${machine}, which does not answer or does not allow that path`,
+      `start its peer with ${path} in the allow-list, and run this there`,
+    );
+  if (machine !== undefined && identity !== localIdentity)
+    throw refusal(`the files of ${path} are on ${machine}, not on this machine`, `run this command on ${machine}`);
+  const other = users.find(({ service }) => !isSelected(service));
+  if (other !== undefined)
+    throw refusal(
+      `${other.service} uses ${path} too, and would keep the machine's files`,
+      'deploy it in the same command, or remove it first',
+    );
+}
+
+/** Throws for a volume that would have no backup, because it could not fail over. */
+export function expectBackedUp({ holdings }: Pick<StackDraft, 'holdings'>, imports: readonly BindImport[]): void {
+  const exposed = holdings.find((one) => !one.backedUp && imports.some(({ path }) => path === one.importedFrom));
+  if (exposed !== undefined)
+    throw new TaskOrgError('refused', `${exposed.importedFrom} cannot be imported: ${exposed.task} has backup: off`, {
+      hint: 'turn its backups on, so that the volume can fail over',
+    });
+}
+
+/** Stops the services that use the paths, uploads the files, and calls `deploy`. After a failure they run on as before. */
+export async function importAndDeploy<T>(
+  client: ApiClient,
+  {
+    project,
+    imports,
+    yes,
+  }: { readonly project: string; readonly imports: readonly BindImport[]; readonly yes?: boolean | undefined },
+  deploy: () => Promise<T>,
+): Promise<T> {
+  if (imports.length === 0) return await deploy();
+  const absent = imports.filter(({ isMissing, machine }) => isMissing && machine === undefined).map(({ path }) => path);
+  if (absent.length > 0) {
+    printWarnings([`this machine has no ${absent.join(', ')}; if another one has the files, run this there`]);
+    await confirm('Start with empty volumes?', yes);
+  }
+  const users = imports.flatMap((one) => one.users);
+  const namesOf = (list: typeof users): string[] => [...new Set(list.map(({ service }) => service))];
+  const running = namesOf(users.filter(({ isRunning }) => isRunning));
+  const change = (verb: string, services: readonly string[]) =>
+    client.json('POST', `${stackRoute(project)}/${verb}`, { services });
+  try {
+    if (running.length > 0) note(`stopping ${running.join(', ')} for the import; if this is interrupted, run it again`);
+    // Also those that were told to stop earlier, and may not have ended yet.
+    if (users.length > 0) await change('stop', namesOf(users));
+    await expectUnused(imports.map(({ path }) => path));
+    for (const { path } of imports) await uploadImport(client, project, path, note);
+    const result = await deploy();
+    for (const { path } of imports) note(`${path} is imported; the original stays as it is, and is no longer used`);
+    return result;
+  } catch (error) {
+    if (running.length > 0)
+      await change('start', running).then(
+        () => note(`started ${running.join(', ')} again`),
+        () => printWarnings([`${running.join(', ')} may still be stopped; run task-org compose start`]),
+      );
+    throw error;
+  }
+}
+
+/** For a dry run. */
+export function describeImports({ tasks }: StackDraft, imports: readonly BindImport[], flags: UpFlags): string[] {
+  if (flags.importBinds)
+    return imports.map(({ path, machine, users, isMissing }) => {
+      const stopped = users.filter(({ isRunning }) => isRunning).map(({ service }) => service);
+      const from = isMissing && machine === undefined ? 'as an empty volume' : `from ${machine ?? 'this machine'}`;
+      return `Would import ${path} ${from}${stopped.length > 0 ? `, after stopping ${stopped.join(', ')}` : ''}.`;
+    });
+  const paths = importCandidates(tasks.map(({ spec }) => spec)).flatMap(({ path, obstacle }) => (obstacle ? [] : path));
+  if (paths.length === 0) return [];
+  return [
+    `up --import-binds turns ${paths.join(', ')} into volumes that fail over, and leaves the originals untouched.`,
+  ];
+}

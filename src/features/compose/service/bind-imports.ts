@@ -1,0 +1,130 @@
+import type { FastifyInstance } from 'fastify';
+import { type Static, Type } from 'typebox';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { HOST_PATHS_VERSION, overlaps, usesPath } from '../../../model/host-paths.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { CLOSED, Str } from '../../../model/record-schemas.ts';
+import { AbsolutePath } from '../../../model/task-container.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { type ApiContext, expectOk } from '../../../services/api/context.ts';
+import { errors } from '../../../services/api/openapi.ts';
+import { parseTask } from '../../../services/api/routes-tasks.ts';
+import { findNode } from '../../../services/api/views.ts';
+import { locateData, type MachinePaths, survey } from '../../host-access/service.ts';
+import { importedPaths, MAX_IMPORTS, outdatedBind } from '../core/bind-imports.ts';
+import { STACK_LIMITS, StackName, stackTasks } from '../model.ts';
+
+// What `up --import-binds` has to know of the cluster. The files themselves are read by the client.
+
+const ImportQuestion = Type.Object(
+  {
+    tasks: Type.Array(Type.Unknown(), {
+      maxItems: STACK_LIMITS.services,
+      description: 'task documents with their binds',
+    }),
+    paths: Type.Array(AbsolutePath('a path to import'), { maxItems: MAX_IMPORTS }),
+    bindsOn: Type.Optional(Str(128)),
+  },
+  CLOSED,
+);
+
+const ImportSource = Type.Object({
+  path: Type.String(),
+  obstacle: Type.Optional(Type.String({ description: 'why it stays a host path' })),
+  question: Type.Optional(Type.String({ description: 'why it is unclear which machine has its files' })),
+  machine: Type.Optional(Type.String({ description: 'the machine that has them; absent if none is known to' })),
+  identity: Type.Optional(Type.String({ description: 'of the file or directory on that machine' })),
+  users: Type.Array(Type.Object({ service: Type.String(), isRunning: Type.Boolean() }), {
+    description: 'deployed services that bind it',
+  }),
+});
+export type ImportSource = Static<typeof ImportSource>;
+
+export function bindImportRoutes(app: FastifyInstance, api: ApiContext): void {
+  const { peer } = api.driver;
+  const params = Type.Object({ name: StackName });
+  app.get<{ Params: { name: string } }>(
+    '/stacks/:name/imported-binds',
+    {
+      config: { role: 'viewer' },
+      schema: {
+        summary: 'Host paths of a stack that were imported into volumes',
+        params,
+        response: { 200: Type.Object({ items: Type.Array(Type.String()) }), ...errors },
+      },
+    },
+    async ({ params: { name } }) => {
+      // An outdated answer is safe: the deployment and each start check the binds again.
+      await api.driver.readCurrent();
+      return { items: importedPaths(peer.state(), name) };
+    },
+  );
+  app.post<{ Params: { name: string }; Body: Static<typeof ImportQuestion> }>(
+    '/stacks/:name/import-sources',
+    {
+      config: { role: 'operator' },
+      schema: {
+        summary: 'Which machine has the files of host paths, and which services use them; changes nothing',
+        params,
+        body: ImportQuestion,
+        response: { 200: Type.Object({ items: Type.Array(ImportSource) }), ...errors },
+      },
+    },
+    async ({ params: { name }, body: { tasks, paths, bindsOn } }) => {
+      expectOk(await api.driver.readCurrent(), `stack ${name}`);
+      if (!clusterSupports(peer.state(), HOST_PATHS_VERSION))
+        throw new TaskOrgError('refused', '--import-binds needs all machines upgraded', { hint: 'task-org node ls' });
+      if (importedPaths(peer.state(), name).length + paths.length > MAX_IMPORTS)
+        throw new TaskOrgError('refused', `a stack can import at most ${MAX_IMPORTS} paths`);
+      const specs = tasks.map((document) => parseTask({ ...api, admit: (spec) => spec }, document));
+      const chosen = bindsOn === undefined ? undefined : findNode(peer, bindsOn);
+      const machines = await survey(api, paths);
+      return { items: paths.map((path) => importSource(peer.state(), { name, specs, path }, machines, chosen)) };
+    },
+  );
+}
+
+export function importSource(
+  state: ClusterState,
+  { name, specs, path }: { readonly name: string; readonly specs: readonly TaskSpec[]; readonly path: string },
+  machines: readonly MachinePaths[],
+  chosen: NodeId | undefined,
+): ImportSource {
+  const deployed = stackTasks(state, name).filter(({ spec }) => usesPath(spec, path));
+  const users = deployed.map(({ spec, desired }) => ({
+    service: spec.service ?? spec.name,
+    isRunning: desired === 'running',
+  }));
+  const outsider = [...state.tasks.values()].find(({ spec }) => spec.stack !== name && usesPath(spec, path));
+  if (outsider !== undefined) return { path, users, obstacle: `${outsider.spec.name}, outside the stack, uses it too` };
+  const earlier = importedPaths(state, name).find((one) => overlaps(one, path));
+  if (earlier !== undefined) return { path, users, obstacle: `${earlier} in it was imported before` };
+  if (machines.some(({ states }) => states?.get(path)?.kind === 'special'))
+    return { path, users, obstacle: 'it is a socket or device' };
+  const planned = specs.filter(
+    (spec) => usesPath(spec, path) && !deployed.some((task) => task.spec.name === spec.name),
+  );
+  const all = [...deployed.map(({ spec }) => spec), ...planned];
+  const { verdict, machine: found, reason, findings } = locateData(state, { specs: all, paths: [path] }, machines);
+  const isOpen = verdict !== 'clear' || found === undefined;
+  const machine = chosen !== undefined && isOpen ? machines.find(({ id }) => id === chosen) : found;
+  if (verdict !== 'clear' && chosen === undefined)
+    return {
+      path,
+      users,
+      question: `it is unclear which machine has the files of ${path}, because ${reason}: ${findings}`,
+    };
+  const identity = machine?.states?.get(path)?.identity;
+  return { path, users, ...(machine && { machine: machine.name }), ...(identity && { identity }) };
+}
+
+/** Throws refused. It stops clients that do not know of the import, and a rollback to the bind. */
+export function expectNoOutdatedBind(state: ClusterState, spec: TaskSpec): void {
+  const problem = outdatedBind(state, spec);
+  if (problem !== undefined)
+    throw new TaskOrgError('refused', problem, {
+      hint: 'run task-org compose up, which mounts the volume for that path and those below it',
+    });
+}

@@ -1,0 +1,1 @@
+export { inspectPath } from './inspect.ts';

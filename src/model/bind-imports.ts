@@ -1,0 +1,44 @@
+import { isWithin } from './host-access.ts';
+import { isDataPath, isPerMachine, localDataPaths, outermost, usesPath } from './host-paths.ts';
+import type { TaskSpec } from './task-spec.ts';
+
+// Which host paths `compose up --import-binds` turns into volumes.
+
+/** Directories and files of the operating system, although they are no devices or sockets. */
+const MACHINE_PATH = new RegExp(
+  `^/(${[
+    '(etc|home|media|mnt|opt|root|srv|tmp|usr|usr/local|var|var/(cache|lib|log|tmp))$',
+    '(bin|boot|lib|lib64|sbin|usr/(bin|lib|sbin|share)|tmp/\\.X11-unix|var/log/journal)(/|$)',
+    'var/lib/(docker|containerd|kubelet|dbus)(/|$)',
+    'etc/(passwd|group|shadow|hosts|hostname|resolv\\.conf|os-release|ssh|ssl/certs|systemd)(/|$)',
+  ].join('|')})`,
+);
+
+export interface ImportCandidate {
+  readonly path: string;
+  /** Why it stays a host path. */
+  readonly obstacle?: string;
+}
+
+/** The written paths of a stack. One inside another bind is imported as part of it, or that bind would show outdated files. */
+export function importCandidates(specs: readonly TaskSpec[]): ImportCandidate[] {
+  const written = specs.flatMap(localDataPaths);
+  const sources = specs
+    .filter((spec) => !isPerMachine(spec))
+    .flatMap(({ binds = [] }) => binds.map(({ source }) => source))
+    .filter((source) => isDataPath(source) && written.some((path) => isWithin(path, source)));
+  return outermost(sources).map((path) => {
+    const obstacle = obstacleTo(path, specs);
+    return obstacle === undefined ? { path } : { path, obstacle };
+  });
+}
+
+function obstacleTo(path: string, specs: readonly TaskSpec[]): string | undefined {
+  if (MACHINE_PATH.test(path)) return 'it belongs to the machine';
+  const perMachine = specs.find((spec) => isPerMachine(spec) && usesPath(spec, path));
+  if (perMachine !== undefined) return `${perMachine.service ?? perMachine.name} uses it on each of its machines`;
+  const propagates = specs.some(({ binds = [] }) =>
+    binds.some(({ source, propagation = 'private' }) => isWithin(source, path) && !propagation.endsWith('private')),
+  );
+  return propagates ? 'it propagates mounts' : undefined;
+}
