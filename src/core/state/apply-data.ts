@@ -14,6 +14,7 @@ import {
 } from '../../model/backups.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { ApplyResult, Command } from '../../model/commands.ts';
+import { SAFE_ROLLBACK_VERSION } from '../../model/first-check.ts';
 import { compareGeneration, formatGeneration, type Generation, sameGeneration } from '../../model/generation.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
@@ -164,7 +165,11 @@ function verdictOn(
   if (newest === undefined) return { newest: candidate };
   // The slot is not running while an operator chooses, so everything that this generation wrote predates the choice.
   if (newest.chosen && sameGeneration(newest.generation, generation))
-    return { branch: 'an operator chose another backup after it was written' };
+    return {
+      branch: clusterSupports(state, SAFE_ROLLBACK_VERSION)
+        ? 'the last writes before a restore or a rollback chose another backup'
+        : 'an operator chose another backup after it was written',
+    };
   if (compareBackup(candidate, newest) <= 0)
     return { branch: `its number ${backup.sequence} is not above that of the newest backup, ${newest.sequence}` };
   return { newest: candidate };
@@ -298,18 +303,27 @@ export function backupDrop(c: Change, { set, roots, all }: Of<'backup.drop'>): A
 
 export function backupChoose(c: Change, { set, root }: Of<'backup.choose'>): ApplyResult {
   const known = c.state.dataSets.get(set);
-  const picked = known === undefined ? undefined : find(known, root);
-  if (known === undefined || picked === undefined) return noSuch(set, root);
+  if (known === undefined || find(known, root) === undefined) return noSuch(set, root);
   const owner = ownerOf(c.state, set);
   const busy = owner === undefined ? undefined : refuseIfRunning(owner.task, owner.slot);
   if (busy !== undefined) return busy;
   const newest = newestBackup(known);
   if (newest?.root === root && newest.chosen) return OK;
+  return continueFrom(c, set, root, `the newest until an operator chose ${root}`);
+}
+
+/** Makes a backup the newest, and the former newest a branch with `reason`. The slot must not be assigned. */
+export function continueFrom(c: Change, set: DataSetId, root: string, reason: string): ApplyResult {
+  const known = c.state.dataSets.get(set);
+  const picked = known === undefined ? undefined : find(known, root);
+  if (known === undefined || picked === undefined) return noSuch(set, root);
+  const owner = ownerOf(c.state, set);
+  const newest = newestBackup(known);
   const { index: _index, reason: _reason, ...backup } = withoutHold(picked as BranchRecord);
   const place = rankOfChosen(newest, owner?.slot.generation ?? newest?.generation ?? backup.generation);
   let others = without(known, root);
   if (newest !== undefined && newest.root !== root) {
-    const aside = setAside(c, others, newest, `the newest until an operator chose ${root}`);
+    const aside = setAside(c, others, newest, reason);
     if ('code' in aside) return aside;
     others = aside;
   }

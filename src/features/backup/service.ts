@@ -1,4 +1,6 @@
 import { openLocalData } from '../../adapters/data-dir/local-data.ts';
+import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import type { ChunkId } from '../../model/backups.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import type { DataHooks } from '../../ports/replica-hooks.ts';
 import type { BlobService } from '../../storage/blobs/types.ts';
@@ -12,6 +14,7 @@ import type { BackupContext, MountedVolumes } from './service/context.ts';
 import { createVolumeData, type VolumeData } from './service/volume-data.ts';
 import { ReuseChecks } from './service/reused-data.ts';
 import { createSetLocks, type SetLocks } from './service/set-locks.ts';
+import { startsFrom } from './service/starting-data.ts';
 import { startLiveChecks } from './service/live-check.ts';
 import { startMaintenance } from './service/maintenance.ts';
 import { type AgentDrills, type DrillDeps, openDrills } from './service/start-drills.ts';
@@ -41,6 +44,8 @@ export interface BackupService extends FeatureService {
   readonly groupWriters: Pick<ReturnType<typeof groupWriters>, 'start' | 'untilStopped'>;
   /** Takes a data set's lock, cancelling background work that holds it. */
   readonly withLock: SetLocks['urgent'];
+  /** Whether a replica that is about to start will find exactly that backup. */
+  startsFrom(replica: DesiredReplica, root: ChunkId): Promise<boolean>;
   /** Changes the data of a stopped slot. */
   importFiles(task: TaskRecord, slot: number, change: FileImport, signal: AbortSignal): ReturnType<typeof importFiles>;
 }
@@ -90,6 +95,7 @@ export async function createBackupService(
     volumeData: createVolumeData(ctx, scheduler, reporter),
     groupWriters: groupWriters(ctx),
     withLock: (...args) => ctx.locks.urgent(...args),
+    startsFrom: (replica, root) => startsFrom(ctx, replica, root),
     importFiles: (...args) => importFiles(ctx, ...args),
     routes: (app, api) => backupRoutes(app, { ...api, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>

@@ -93,7 +93,8 @@ export const ServiceView = Type.Object({
   ...TaskView.properties,
   service: Type.String({ description: 'empty for the task that holds the shared volumes of a group' }),
   ingress: Type.Array(Type.String(), { description: 'ports that answer on every machine, as 8080->80/tcp' }),
-  progress: Type.String({ description: 'waiting | started | ready | stopped | failed' }),
+  progress: Type.String({ description: 'waiting | started | unhealthy | ready | stopped | failed' }),
+  unhealthyDependency: Type.Optional(Type.String({ description: 'the unhealthy service that it waits for' })),
 });
 export type ServiceView = Static<typeof ServiceView>;
 

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { TaskOrgError } from '../../model/errors.ts';
 import { LIMITS } from '../../model/limits.ts';
+import { escapeLine } from '../../model/terminal-text.ts';
 import { clientAction, examples, listOptions, whole } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
 import { age, type Column, type Listing, type ListOptions, note, print, printList } from '../../terminal/output.ts';
@@ -38,6 +39,7 @@ export function scaleCommand(program: Command): void {
   });
 }
 
+const MESSAGE_WIDTH = 80;
 const COLUMNS: readonly Column<RevisionView>[] = [
   { title: 'REVISION', value: (one) => String(one.revision) },
   { title: 'CREATED', value: (one) => age(one.at) },
@@ -45,7 +47,7 @@ const COLUMNS: readonly Column<RevisionView>[] = [
   { title: 'IMAGE', value: (one) => one.image, width: 36 },
   { title: 'CHANGE', value: (one) => one.change, width: 36 },
   { title: 'KEPT BACKUP', value: (one) => age(one.backups[0]?.at ?? null) },
-  { title: 'MESSAGE', value: (one) => one.message, width: 80 },
+  { title: 'MESSAGE', value: (one) => one.message, width: MESSAGE_WIDTH },
 ];
 
 export function historyCommand(program: Command): void {
@@ -54,6 +56,9 @@ export function historyCommand(program: Command): void {
   clientAction(command, async (client, task: string, options: ListOptions) => {
     const listing = await client.get<Listing<RevisionView>>(`${pathOf(task)}/history`);
     printList(listing, COLUMNS, (one) => String(one.revision), options);
+    // The table cuts it short, and it may end with what to do next.
+    const latest = listing.items.at(-1);
+    if (latest !== undefined && latest.message.length > MESSAGE_WIDTH) note(escapeLine(latest.message));
   });
 }
 

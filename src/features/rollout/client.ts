@@ -1,5 +1,7 @@
 import type { ApiClient } from '../../client/api-client.ts';
 import { ignoreNotFound, TaskOrgError } from '../../model/errors.ts';
+import { isLeftUnhealthy } from '../../model/first-check.ts';
+import { escapeLine } from '../../model/terminal-text.ts';
 import type { TaskView } from '../../services/api/schemas.ts';
 import { note } from '../../terminal/output.ts';
 import { Poll } from '../../terminal/poll.ts';
@@ -18,7 +20,8 @@ export async function waitForUpdate(client: ApiClient, id: string, timeoutMs: nu
       throw new TaskOrgError('runtime_failed', `update of ${task.name} ${status.replace('-', ' ')}: ${message}`, {
         hint,
       });
-    const progress = `${task.name}: ${status.replace('-', ' ')}, ${updated} of ${task.slots.length} replicas`;
+    const unhealthy = task.slots.find(isLeftUnhealthy)?.error;
+    const progress = `${task.name}: ${status.replace('-', ' ')}, ${updated} of ${task.slots.length} replicas${unhealthy ? `: ${escapeLine(unhealthy)}` : ''}`;
     if (poll.isNew(progress)) {
       note(progress);
       poll.restart();

@@ -33,6 +33,15 @@ const Rollout = Type.Object({
   passed: Slots,
   /** Slots whose machine has yet to name the last backup of the old version, with that version's revision. */
   unsaved: Type.Array(Type.Object({ slot: SlotNumber, revision: Whole(1) })),
+  // The rest is recorded only while data is at risk (core/data-risk.ts). Since version 9.
+  /** Slots whose kept backup is exactly what the new version started from. */
+  exact: Type.Optional(Slots),
+  /** Slots in which the new version was seen to run. */
+  started: Type.Optional(Slots),
+  /** A replica of the new version has been healthy. */
+  hasServed: Type.Optional(Type.Literal(true)),
+  /** It replaced an unfinished update, whose version may have changed the data too. */
+  isSuccessor: Type.Optional(Type.Literal(true)),
 });
 export type Rollout = Static<typeof Rollout>;
 

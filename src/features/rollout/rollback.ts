@@ -1,6 +1,8 @@
 import { ownerOf } from '../../core/state/apply-data.ts';
 import { membersOf } from '../../core/state/groups.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
+import { SAFE_ROLLBACK_VERSION } from '../../model/first-check.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { type ApiContext, expectOk, proposeOrThrow } from '../../services/api/context.ts';
 import { untilGone } from '../../services/api/stop-task.ts';
@@ -43,6 +45,8 @@ export async function rollBack(
   const writers = withData
     ? [...new Set([task, ...target.backups.flatMap(({ set }) => ownerOf(state, set)?.task ?? [])])]
     : [];
+  const held = withData && clusterSupports(state, SAFE_ROLLBACK_VERSION) ? task.rollout?.held : undefined;
+  const untouched = held?.find(({ specVersion }) => specVersion === target.specVersion)?.slots;
   const running = writers.filter(({ desired }) => desired === 'running');
   const desire = ({ id }: TaskRecord, desired: TaskRecord['desired']) =>
     proposeOrThrow(ctx, `rollback of ${name}`, { type: 'task.desire', taskId: id, desired, restart: false });
@@ -50,7 +54,13 @@ export async function rollBack(
     for (const one of running) await desire(one, 'stopped');
     for (const one of writers.flatMap((writer) => [writer, ...membersOf(state, writer.spec.name)]))
       await untilGone(ctx, one);
-    const body = { taskId: task.id, revision: revisionOf(task), to: target.revision, withData };
+    const body = {
+      taskId: task.id,
+      revision: revisionOf(task),
+      to: target.revision,
+      withData,
+      ...(untouched && { untouched: [...untouched] }),
+    };
     expectOk(
       await ctx.driver.propose(rollBackTask.create({ by: ctx.self, at: ctx.clock.wall() }, body)),
       `rollback of ${name}`,

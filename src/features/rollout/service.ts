@@ -1,5 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { newestBackup } from '../../model/backups.ts';
+import type { DesiredReplica } from '../../core/reconcile/types.ts';
+import { type ChunkId, newestBackup } from '../../model/backups.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
 import { taskId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
@@ -9,6 +10,7 @@ import { expectOk } from '../../services/api/context.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import { reportBackup, reportImage } from './core/commands.ts';
+import { putsDataAtRisk } from './core/data-risk.ts';
 import { dataSetAt, revisionOf } from './core/history.ts';
 import { MAX_MESSAGE, rollouts } from './model.ts';
 import type { HasSecret } from './rollback.ts';
@@ -20,11 +22,15 @@ const FETCH_ATTEMPTS = 3;
 const RETRY_MS = 1_000;
 const REPORT_TIMEOUT_MS = 5_000;
 
+/** Whether a replica that is about to start will find exactly that backup. */
+type StartsFrom = (replica: DesiredReplica, root: ChunkId) => Promise<boolean>;
+
 /** A machine's part of a rollout: it fetches the new image ahead, and names the last backup of the old version. */
 export function createRolloutService(
   ctx: FeatureContext,
   images: FeatureService,
   hasSecret: HasSecret,
+  startsFrom: StartsFrom,
 ): FeatureService {
   const { peer } = ctx.driver;
   const fetches = new Map<string, AbortController>();
@@ -54,7 +60,7 @@ export function createRolloutService(
 
   return {
     routes: (app, api) => rolloutRoutes(app, api, hasSecret),
-    preStart: keepLastBackup(ctx, () => backups),
+    preStart: keepLastBackup(ctx, () => backups, startsFrom),
     start: (api) => {
       backups = api.data;
       unsubscribe = ctx.notices.subscribe(({ type }) => {
@@ -105,7 +111,11 @@ async function fetchAndReport(
 }
 
 /** Between the old replica's stop and the new one's first start, the newest backup is the old version's final state. */
-function keepLastBackup({ driver, clock, log }: FeatureContext, backups: () => TaskBackups | undefined): PreStartHook {
+function keepLastBackup(
+  { driver, clock, log }: FeatureContext,
+  backups: () => TaskBackups | undefined,
+  startsFrom: StartsFrom,
+): PreStartHook {
   const { peer } = driver;
   /** Replicas that started without their report: later backups hold what the new version wrote. */
   const missed = new Set<string>();
@@ -115,23 +125,30 @@ function keepLastBackup({ driver, clock, log }: FeatureContext, backups: () => T
     const task = peer.state().tasks.get(id);
     const set = dataSetAt(replica.spec, slot);
     const key = `${id}.${slot}.${replica.specVersion}`;
-    const isOwed = rollouts.get(peer.state(), id)?.unsaved.some((one) => one.slot === slot);
-    if (!isOwed || set === undefined || task?.specVersion !== replica.specVersion || missed.has(key)) return replica;
+    const rollout = rollouts.get(peer.state(), id);
+    if (!rollout?.unsaved.some((one) => one.slot === slot)) return replica;
+    if (set === undefined || task?.specVersion !== replica.specVersion || missed.has(key)) return replica;
+    const isMember = replica.spec.group !== undefined;
     // A member of a group takes no backup as it stops.
-    if (replica.spec.group !== undefined)
-      await backups()
+    const fresh =
+      isMember &&
+      (await backups()
         ?.backUpNow(set, peer.self, signal)
         .catch((error: unknown) =>
           log.warn({ set, error: String(error) }, 'no fresh backup before an update; the newest is kept'),
-        );
+        ));
     const limited = AbortSignal.any([signal, AbortSignal.timeout(REPORT_TIMEOUT_MS)]);
     const what = 'keeping the backup from before the update';
     try {
       expectOk(await unlessAborted(driver.readCurrent(), limited), what);
       const root = newestBackup(peer.state().dataSets.get(set))?.root ?? null;
+      const isExact =
+        root !== null &&
+        putsDataAtRisk(peer.state(), task, rollout) &&
+        (isMember ? fresh === root : await startsFrom(replica, root));
       const report = reportBackup.create(
         { by: peer.self, at: clock.wall() },
-        { taskId: id, revision: revisionOf(task), slot, root },
+        { taskId: id, revision: revisionOf(task), slot, root, ...(isExact && { isExact }) },
       );
       expectOk(await unlessAborted(driver.propose(report), limited), what);
     } catch (error) {

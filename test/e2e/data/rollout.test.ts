@@ -1,7 +1,9 @@
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import type { StackDetail } from '../../../src/features/compose/schemas.ts';
 import type { RevisionView } from '../../../src/features/rollout/schemas.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Updates of a task with data, and commands on its whole stack. Each test continues from the one before.
 
@@ -66,5 +68,89 @@ describe('updates', { timeout: 180_000 }, () => {
     expect((await cluster.tasks(1)).filter(({ stack }) => stack).map(({ node }) => node)).toEqual(['node1', 'node1']);
     expect(await ok('cluster', 'rebalance')).toContain('web.0: node1 -> node2');
     expect(await cluster.call(1, 'GET', '/v1/cluster/rebalance')).toEqual({ items: [] });
+  });
+});
+
+/** Each version logs its start and stop in its data. One with `work` does that instead of becoming healthy. */
+const app = (name: string, version: number, fields: object, work = 'echo ready >> data/log; sleep 9999 & wait') => ({
+  name,
+  command: [
+    'sh',
+    '-c',
+    `trap 'echo stop-${version} >> data/log; exit' TERM; echo start-${version} >> data/log; ${work}`,
+  ],
+  volumes: ['data:/data'],
+  healthCheck: { command: 'tail -1 data/log | grep -q ready', interval: '200ms', retries: 10 },
+  update: { monitor: '1m' },
+  ...fields,
+});
+const POLLING = { timeout: WAIT_MS, interval: 500 };
+const logOf = async (name: string) => (await cluster.cli(1, ['exec', name, 'cat', 'data/log'])).stdout;
+const untilLog = (name: string, lines: string) =>
+  vi.waitFor(async () => expect(await logOf(name)).toBe(`${lines.replaceAll(' ', '\n')}\n`), POLLING);
+async function deploy(document: { name: string }): Promise<void> {
+  await cluster.call(1, 'POST', '/v1/tasks', document);
+  await cluster.untilTask(1, document.name, ({ slots }) => slots[0]?.health === 'healthy', 'healthy');
+}
+const QUICK = { update: { monitor: '200ms' } };
+
+describe.concurrent('a failed upgrade', { timeout: 180_000 }, () => {
+  it.for([
+    ['plain', {}],
+    ['replicated', { replication: 'sync' }],
+    ['member', { group: 'holder' }],
+  ] as const)('that was never healthy takes its data back, and keeps its writes: %s', async ([name, extra], test) => {
+    test.skip(name === 'replicated' && lacks('volumes'));
+    const fields = { ...QUICK, ...extra };
+    const owner = name === 'member' ? 'holder' : name;
+    if (owner !== name)
+      await cluster.call(1, 'POST', '/v1/tasks', {
+        name: owner,
+        stack: 's',
+        command: 'sleep 9999',
+        volumes: ['data:/data'],
+      });
+    await deploy(app(name, 1, fields));
+    const ran = await apply(app(name, 2, fields, 'echo converting >> data/log; sleep 9999 & wait'));
+    expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(/rolled back: .*kept as a branch/) });
+    await untilLog(name, 'start-1 ready stop-1 start-1 ready');
+    const isInBranch = async () => {
+      const logs = [];
+      for (const id of (await ok('volume', 'branches', '-q', owner)).split('\n').filter(Boolean))
+        logs.push(await ok('volume', 'export', owner, '--backup', id));
+      return logs.some((log) => log.includes('stop-1\nstart-2\nconverting\nstop-2\n'));
+    };
+    await vi.waitFor(async () => expect(await isInBranch()).toBe(true), POLLING);
+  });
+
+  it('that was healthy is paused, and the printed command goes back with the data', async () => {
+    await deploy(app('served', 1, QUICK));
+    const work = 'echo ready >> data/log; until [ -e data/crash ]; do sleep 0.1; done; exit 1';
+    const applying = apply(app('served', 2, { restart: 'no' }, work));
+    await untilLog('served', 'start-1 ready stop-1 start-2 ready');
+    await cluster.untilTask(1, 'served', ({ slots }) => slots[0]?.health === 'healthy', 'healthy');
+    await cluster.cli(1, ['exec', 'served', 'touch', 'data/crash']);
+    const command = 'rollback served --to 1 --with-data';
+    for (const ran of [
+      await applying,
+      await cluster.cli(1, ['why', 'served']),
+      await cluster.cli(1, ['history', 'served']),
+    ])
+      expect(ran.stdout + ran.stderr).toMatch(new RegExp(`task-org restart served.*task-org ${command}`));
+    await ok(...command.split(' '), '-y');
+    await untilLog('served', 'start-1 ready stop-1 start-1 ready');
+  });
+
+  it('is not assumed of a Compose service that is slow to convert its data', async () => {
+    const fields = { stack: 'slow', service: 'slow', update: { monitor: '200ms', timeout: '1s' } };
+    await deploy(app('slow', 1, fields));
+    const work = 'until [ -e data/done ]; do sleep 0.1; done; echo ready >> data/log; sleep 9999 & wait';
+    const applying = apply(app('slow', 2, fields, work));
+    await cluster.untilTask(1, 'slow', ({ slots }) => slots[0]?.health === 'unhealthy', 'unhealthy');
+    const { tasks } = await cluster.call<StackDetail>(1, 'GET', '/v1/stacks/slow');
+    expect(tasks).toMatchObject([{ state: 'running', progress: 'unhealthy', update: { status: 'updating' } }]);
+    await ok('exec', 'slow', 'touch', 'data/done');
+    expect(await applying).toMatchObject({ code: 0 });
+    await untilLog('slow', 'start-1 ready stop-1 start-2 ready');
   });
 });

@@ -4,8 +4,10 @@ import type { Machine } from '../../../src/chaos/sim/machine.ts';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import type { Peer } from '../../../src/core/peer/peer.ts';
 import { serviceDirectory } from '../../../src/features/network/core/directory.ts';
+import { reportBackup } from '../../../src/features/rollout/core/commands.ts';
 import { historyOf } from '../../../src/features/rollout/core/history.ts';
-import { taskId } from '../../../src/model/ids.ts';
+import { dataSetOf, newestBackup } from '../../../src/model/backups.ts';
+import { taskId, wallMs } from '../../../src/model/ids.ts';
 import type { TaskRecord } from '../../../src/model/records.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { readUpdatePolicy } from '../../../src/model/update-policy.ts';
@@ -13,14 +15,14 @@ import { readUpdatePolicy } from '../../../src/model/update-policy.ts';
 const WEB = taskId('t-web');
 
 /** Three replicas of version `old`. Replicas of version `bad` crash soon after each start. */
-function cluster(seed: string, exclusive = false) {
+function cluster(seed: string, exclusive = false, backup = 'off') {
   const world = makeWorld(`rollout-${seed}`, 3);
   formCluster(world);
   const wait = (ms: number) => world.run(world.now + ms);
   const alive = () => world.machines.filter((m) => m.powered);
   const entry = () => alive()[0] as Machine;
   const peer = () => entry().peer as Peer;
-  const spec = { ...makeSpec('web', exclusive, 3, 'off'), args: ['old'] };
+  const spec = { ...makeSpec('web', exclusive, 3, backup), args: ['old'] };
   world.submit(entry(), spec);
   wait(15_000);
   const versions = () =>
@@ -91,6 +93,36 @@ describe.each([false, true])('exclusive: %s', (exclusive) => {
     expect(seen.fewestGood).toBeGreaterThan(0);
   });
 });
+
+test.each([3000, 7400, 7700, 9000])(
+  'the old version restarts on its own data, also if the master fails after %i ms',
+  (afterMs) => {
+    const { world, update, wait, peer, entry, versions, seen, statuses } = cluster(`data-${afterMs}`, true, '1s');
+    const set = () => peer().state().dataSets.get(dataSetOf('web', 0));
+    let before: string | undefined;
+    const bases = new Set<string | undefined>();
+    world.observers.add({
+      onReplicaRuns: (_m, { slot, spec, base }) => {
+        if (slot === 0 && spec.args[0] === 'old') bases.add(base?.root);
+        if (spec.args[0] !== 'bad' || before !== undefined) return;
+        // The simulator has no pre-start hooks, so this stands in for the machine's report.
+        const root = newestBackup(set())?.root ?? null;
+        before = root ?? 'no backup';
+        const body = { taskId: WEB, revision: 2, slot, root, isExact: true } as const;
+        const { name } = reportBackup.create({ by: entry().id, at: wallMs(0) }, body);
+        world.propose(entry(), { type: 'feature', name, body });
+      },
+    });
+    update('bad');
+    wait(afterMs);
+    world.machines.find((m) => m.id === peer().leader())?.powerOff();
+    wait(40_000);
+    expect(versions()).toEqual(['old', 'old', 'old']);
+    expect(statuses()).toEqual(['completed', 'failed', 'rolled-back']);
+    expect([...bases][0]).toBe(before);
+    expect(seen.fewestGood).toBeGreaterThan(0);
+  },
+);
 
 test('a paused update keeps old replicas on their version through a failover, until a fix arrives', () => {
   const { world, update, wait, versions, statuses } = cluster('pause');

@@ -1,7 +1,7 @@
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { escapeLine } from '../../../model/terminal-text.ts';
-import { note } from '../../../terminal/output.ts';
+import { note, printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import type { DeployView, ServiceView, StackDetail } from '../schemas.ts';
 import { stackRoute } from './project.ts';
@@ -16,8 +16,10 @@ export const stateWithHealth = ({ state, health }: ServiceView['slots'][number])
   state === 'running' && health !== 'none' ? `running (${health})` : state;
 
 function describe({ slots, node, error, state, update }: ServiceView): string {
-  if (update?.status === 'updating' || update?.status === 'rolling-back')
-    return `${update.status}, ${update.updated} of ${slots.length} replicas${error && `: ${error}`}`;
+  if (update?.status === 'updating' || update?.status === 'rolling-back') {
+    const check = slots.some(({ health }) => health === 'starting') ? ', waiting for a health check to pass' : '';
+    return `${update.status}, ${update.updated} of ${slots.length} replicas${check}${error && `: ${error}`}`;
+  }
   const states = [...new Set(slots.map(stateWithHealth))].join(', ') || state;
   return `${states}${node && ` on ${node}`}${error && `: ${error}`}`;
 }
@@ -40,6 +42,24 @@ function checkUpdate({ name, update }: ServiceView, steps: DeployView['steps']):
     );
 }
 
+const UNHEALTHY_NOTE =
+  'It is left running and may still be converting its data; the deployment continues once a check passes';
+
+/** As in Docker, an unhealthy service fails the command only if something waits for its health. */
+function checkHealth(tasks: readonly ServiceView[], mustBeHealthy: boolean): void {
+  for (const { name, service, progress, unhealthyDependency } of tasks) {
+    const hint = 'follow it with task-org compose ps and task-org compose logs -f';
+    if (unhealthyDependency !== undefined)
+      throw new TaskOrgError(
+        'runtime_failed',
+        `dependency failed to start: ${service || name} waits for ${unhealthyDependency}, which is unhealthy. ${UNHEALTHY_NOTE}`,
+        { hint },
+      );
+    if (mustBeHealthy && progress === 'unhealthy')
+      throw new TaskOrgError('runtime_failed', `${service || name} is unhealthy. ${UNHEALTHY_NOTE}`, { hint });
+  }
+}
+
 /** Prints each change of state until the tasks have started or, with `healthy`, pass their checks. Fails if a published port is taken. */
 export async function waitForStack(
   client: ApiClient,
@@ -56,9 +76,16 @@ export async function waitForStack(
       if (poll.isNew(describe(task), task.name)) note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
       checkUpdate(task, steps);
     }
-    const open = tasks.filter(({ progress }) => progress !== 'ready' && (healthy || progress !== 'started'));
+    checkHealth(tasks, healthy);
+    const unhealthy = tasks.filter(({ progress }) => progress === 'unhealthy');
+    const open = tasks.filter(
+      ({ progress }) => !['ready', 'unhealthy'].includes(progress) && (healthy || progress !== 'started'),
+    );
     const [first] = open;
-    if (first === undefined) return checkIngressPorts(client, tasks);
+    if (first === undefined) {
+      printWarnings(unhealthy.map(({ name, service }) => `${service || name} is unhealthy. ${UNHEALTHY_NOTE}`));
+      return checkIngressPorts(client, tasks);
+    }
     await hostPorts.check(open, now);
     const ended = open.find(({ progress }) => progress === 'failed' || progress === 'stopped');
     if (ended !== undefined) throw notUp('runtime_failed', ended);

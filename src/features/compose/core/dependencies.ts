@@ -1,5 +1,6 @@
 import type { ClusterState } from '../../../core/state/types.ts';
-import type { NodeFacts } from '../../../model/facts.ts';
+import type { NodeFacts, ReplicaFact } from '../../../model/facts.ts';
+import { isLeftUnhealthy } from '../../../model/first-check.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
@@ -22,18 +23,37 @@ export function unmetDependency(
     const isMet = (slot: SlotRecord): boolean => task !== undefined && meets(facts, task, slot, condition);
     // One working replica serves its dependents, but a job is complete only when all are.
     if (task?.slots.every(isMet) || (condition !== 'completed' && task?.slots.some(isMet))) continue;
-    const obstacle = obstacleOf(task);
+    const obstacle = obstacleOf(facts, task, condition);
     if (obstacle === undefined || required)
       return `waits for ${name} to ${GOALS[condition]}${obstacle ? `, but it ${obstacle}` : ''}`;
   }
   return undefined;
 }
 
-function obstacleOf(task: TaskRecord | undefined): string | undefined {
+function obstacleOf(facts: Facts, task: TaskRecord | undefined, condition: keyof typeof GOALS): string | undefined {
   if (task === undefined) return 'does not exist';
   if (task.desired === 'stopped') return 'is stopped';
   if (task.slots.some(({ state }) => state.kind === 'failed')) return 'has failed';
+  if (condition === 'healthy' && isUnhealthy(facts, task)) return 'is unhealthy';
   return task.slots.every(({ state }) => state.kind === 'finished') ? 'has exited' : undefined;
+}
+
+/** Whether a replica of the task's latest version is unhealthy, and is left running. */
+export const isUnhealthy = (facts: Facts, task: TaskRecord): boolean =>
+  task.slots.some(({ slot, state, generation }) => {
+    const isOfSlot = (replica: ReplicaFact): boolean =>
+      replica.taskId === task.id && replica.slot === slot && sameGeneration(replica.generation, generation);
+    const replica = state.kind === 'assigned' ? facts.get(state.node)?.copies.find(isOfSlot) : undefined;
+    return replica !== undefined && runsCurrentSpec(task, replica) && isLeftUnhealthy(replica);
+  });
+
+/** The unhealthy task that keeps this one from starting or from being updated. */
+export function unhealthyDependency(state: ClusterState, facts: Facts, { spec }: TaskRecord): TaskRecord | undefined {
+  return (spec.dependsOn ?? [])
+    .filter(({ condition, required = true }) => condition === 'healthy' && required)
+    .flatMap(({ task }) => taskNamed(state, task) ?? [])
+    .filter((task) => task.rollout !== undefined || !task.slots.some((slot) => meets(facts, task, slot, 'healthy')))
+    .find((task) => isUnhealthy(facts, task));
 }
 
 /** Reports of a replica that is being replaced do not count. */

@@ -4,13 +4,14 @@ import type { TaskView } from '../../../services/api/schemas.ts';
 import { type Look, viewTask } from '../../../services/api/views.ts';
 import { stacks } from '../model.ts';
 import type { StackDetail } from '../schemas.ts';
-import { meets } from '../core/dependencies.ts';
+import { isUnhealthy, meets, unhealthyDependency } from '../core/dependencies.ts';
 
 /** A replica that crashes at its start is reported as running for a moment. */
 const STEADY_MS = 500;
 
 function progressOf({ peer }: Look, task: TaskRecord, view: TaskView): string {
   if (task.desired === 'stopped') return 'stopped';
+  if (isUnhealthy(peer.facts(), task)) return 'unhealthy';
   if (task.update?.status === 'updating' || task.update?.status === 'rolling-back') return 'waiting';
   if (task.slots.some(({ state }) => state.kind === 'failed')) return 'failed';
   const isLost = (slot: number): boolean => view.slots[slot]?.state === 'lost';
@@ -40,11 +41,14 @@ export function viewStack(look: Look, name: string, records: readonly TaskRecord
     const ingress = spec.ports
       .filter(isIngress)
       .map(({ host, container, protocol }) => `${host}->${container}/${protocol}`);
+    const progress = progressOf(look, task, view);
+    const awaited = progress === 'waiting' && unhealthyDependency(look.peer.state(), look.peer.facts(), task);
     return {
       ...view,
       service: spec.service ?? (isOwner ? '' : spec.name),
       ingress,
-      progress: progressOf(look, task, view),
+      progress,
+      ...(awaited && { unhealthyDependency: awaited.spec.service ?? awaited.spec.name }),
     };
   });
   const byState = Map.groupBy(

@@ -5,7 +5,7 @@ import { addEvent, type Change, decided, putTask, WHOLE_TASK } from '../../../co
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
-import { backupOf } from '../../../model/backups.ts';
+import { backupOf, dataSetOf } from '../../../model/backups.ts';
 import type { ApplyResult } from '../../../model/commands.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { ChunkIdSchema, CLOSED, Null, SlotNumber, Str, TaskIdSchema, Whole } from '../../../model/record-schemas.ts';
@@ -13,7 +13,9 @@ import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import { replicationIssues } from '../../../model/task-replication.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { heldSlots, histories, MAX_MESSAGE, type Revision, type Rollout, rollouts, Slots } from '../model.ts';
+import { type KeptData, planRecovery, putsDataAtRisk, releasedSlots } from './data-risk.ts';
 import { dataSetAt, historyOf, keepBackup, revisionOf, specOf } from './history.ts';
+import { restoreData } from './restore-data.ts';
 import { finish, release, withoutFetch, withStatus } from './transitions.ts';
 
 /** Commands name the revision that they were decided on, so a late one cannot affect a newer update. */
@@ -49,7 +51,9 @@ const Step = Type.Union([
   Type.Object({ action: Type.Literal('drain'), slots: Slots }, CLOSED),
   Type.Object({ action: Type.Literal('replace'), slots: Slots }, CLOSED),
   Type.Object({ action: Type.Literal('complete') }, CLOSED),
-  Type.Object({ action: Type.Literal('fail'), reason: Str(MAX_MESSAGE) }, CLOSED),
+  Type.Object({ action: Type.Literal('fail'), reason: Str(MAX_MESSAGE), unstarted: Type.Optional(Slots) }, CLOSED),
+  // What a later master could no longer see. Since version 9, as is `unstarted`.
+  Type.Object({ action: Type.Literal('observe'), started: Slots, hasServed: Type.Boolean() }, CLOSED),
 ]);
 export type Step = Static<typeof Step>;
 
@@ -63,8 +67,11 @@ export const advanceRollout = defineCommand({
       const { step, revision } = body;
       if (step.action === 'drain') putTask(change, task, withDraining(task, step.slots));
       else if (step.action === 'replace') replace(change, task, rollout, step.slots);
-      else if (step.action === 'fail') fail(change, task, rollout, step.reason);
-      else {
+      else if (step.action === 'fail') fail(change, task, rollout, step);
+      else if (step.action === 'observe') {
+        const started = [...new Set([...(rollout.started ?? []), ...step.started])];
+        rollouts.put(change, task.id, { ...rollout, started, ...(step.hasServed && { hasServed: true }) });
+      } else {
         const status = task.update?.status === 'rolling-back' ? 'rolled-back' : 'completed';
         const done = finish(change, task, status, task.update?.message ?? '');
         record(change, done, `rollout.${status}`, `revision ${revision} is rolled out`);
@@ -90,19 +97,21 @@ function replace(change: Change, task: TaskRecord, rollout: Rollout, batch: numb
   record(change, release(change, { ...task, slots }, batch), 'rollout.batch', reason);
 }
 
-function fail(change: Change, task: TaskRecord, rollout: Rollout, reason: string): void {
-  const message = `revision ${revisionOf(task)} failed: ${reason}`;
-  if (task.update?.status === 'updating' && task.spec.update?.failureAction !== 'pause') {
-    putTask(change, task, withStatus(task, 'failed', reason));
+function fail(change: Change, task: TaskRecord, rollout: Rollout, step: Extract<Step, { action: 'fail' }>): void {
+  const message = `revision ${revisionOf(task)} failed: ${step.reason}`;
+  const recovery =
+    task.update?.status === 'updating' ? planRecovery(change.state, task, rollout, step.unstarted) : undefined;
+  if (recovery?.action === 'pause') {
+    const advice = `${message}. ${recovery.advice}`;
+    record(change, withStatus(withDraining(task, []), 'paused', advice), 'rollout.paused', `paused: ${advice}`);
+    return;
+  }
+  if (recovery !== undefined && task.spec.update?.failureAction !== 'pause') {
+    // With data at risk, the failed version gets no time for another start.
+    const slots = putsDataAtRisk(change.state, task, rollout) ? releasedSlots(task) : [];
+    putTask(change, task, withStatus(task, 'failed', step.reason));
     if (revert(change, task, rollout.fallback).ok && revisionOf(current(change, task)) !== revisionOf(task)) {
-      const reverted = current(change, task);
-      const status = reverted.rollout === undefined ? 'rolled-back' : 'rolling-back';
-      record(
-        change,
-        withStatus(reverted, status, message),
-        'rollout.failed',
-        `${message}; rolling back to revision ${rollout.fallback}`,
-      );
+      beginRollback(change, task, { to: rollout.fallback, slots, restore: recovery.restore }, message);
       return;
     }
   }
@@ -110,6 +119,35 @@ function fail(change: Change, task: TaskRecord, rollout: Rollout, reason: string
   if (heldSlots(failed).length === 0)
     record(change, finish(change, failed, 'failed', message), 'rollout.failed', message);
   else record(change, withStatus(withDraining(failed, []), 'paused', message), 'rollout.paused', `${message}; paused`);
+}
+
+interface Rollback {
+  readonly to: number;
+  /** Slots that leave the failed version at once. */
+  readonly slots: readonly number[];
+  readonly restore: readonly KeptData[];
+}
+
+/** Follows the change of the spec in the same entry, so neither version ever starts on the other's data. */
+function beginRollback(change: Change, failed: TaskRecord, { to, slots, restore }: Rollback, why: string): void {
+  const reverted = current(change, failed);
+  putTask(change, reverted, release(change, reverted, slots));
+  restoreData(change, failed.id, restore, revisionOf(failed));
+  const begun = rollouts.get(change.state, failed.id);
+  if (begun !== undefined) {
+    const { isSuccessor: _, ...rollout } = begun;
+    // Their next backup would be the old version's data, not the failed revision's.
+    const unsaved = rollout.unsaved.filter(({ slot }) => !slots.includes(slot));
+    const batch = [...new Set([...rollout.batch, ...slots])];
+    rollouts.put(change, failed.id, { ...(slots.length > 0 ? withoutFetch(rollout) : rollout), unsaved, batch });
+  }
+  const data =
+    restore.length === 0
+      ? ''
+      : `. The data returns to its state before the update. All that revision ${revisionOf(failed)} wrote, including any writes ` +
+        'that it acknowledged, is kept as a branch: task-org volume branches';
+  const task = withStatus(current(change, failed), begun === undefined ? 'rolled-back' : 'rolling-back', why + data);
+  record(change, task, 'rollout.failed', `${why}; rolling back to revision ${to}${data}`);
 }
 
 /** The spec after a rollback to `old`. The name, replica count, backup policy and replication stay, if `old` can have them. */
@@ -149,17 +187,21 @@ export const reportImage = defineCommand({
     }),
 });
 
-/** Names the backup that the old replica took as it stopped. Only a slot's first report counts. */
+/** Names the backup that the old replica took as it stopped. Only a slot's first report counts. `isExact`: since version 9. */
 export const reportBackup = defineCommand({
   name: 'rollout.saved',
   since: 8,
-  schema: Type.Object({ ...Target.properties, slot: SlotNumber, root: Null(ChunkIdSchema) }, CLOSED),
+  schema: Type.Object(
+    { ...Target.properties, slot: SlotNumber, root: Null(ChunkIdSchema), isExact: Type.Optional(Type.Literal(true)) },
+    CLOSED,
+  ),
   apply: (change, body) =>
     duringRollout(body, change, (task, rollout) => {
       const owed = rollout.unsaved.find(({ slot }) => slot === body.slot);
       const set = dataSetAt(task.spec, body.slot);
-      if (owed && set && body.root) keepBackup(change, task.id, owed.revision, set, body.root);
-      rollouts.put(change, task.id, { ...rollout, unsaved: rollout.unsaved.filter((one) => one !== owed) });
+      const isKept = owed && set && body.root && keepBackup(change, task.id, owed.revision, set, body.root);
+      const exact = isKept && body.isExact ? { exact: [...(rollout.exact ?? []), body.slot] } : {};
+      rollouts.put(change, task.id, { ...rollout, ...exact, unsaved: rollout.unsaved.filter((one) => one !== owed) });
     }),
 });
 
@@ -176,17 +218,24 @@ export function checkKeptData(state: ClusterState, { revision, backups }: Revisi
   return undefined;
 }
 
-/** With data, spec and backups change in one entry, so neither version ever starts on the other's data. */
+/**
+ * With data, spec and backups change in one entry, so neither version ever starts on the other's data. `untouched`: slots that
+ * never left the target revision, and so keep their data. Since version 9.
+ */
 export const rollBackTask = defineCommand({
   name: 'task.rollback',
   since: 8,
-  schema: Type.Object({ ...Target.properties, to: Whole(1), withData: Type.Boolean() }, CLOSED),
-  apply: (change, { taskId, revision, to, withData }) => {
+  schema: Type.Object(
+    { ...Target.properties, to: Whole(1), withData: Type.Boolean(), untouched: Type.Optional(Slots) },
+    CLOSED,
+  ),
+  apply: (change, { taskId, revision, to, withData, untouched = [] }) => {
     const { state, by, at } = change;
     const task = state.tasks.get(taskId);
     const target = task && historyOf(state, task).find((one) => one.revision === to);
     if (task === undefined || target === undefined || revisionOf(task) !== revision) return STALE;
-    const backups = withData ? target.backups : [];
+    const spared = untouched.map((slot) => dataSetOf(task.spec.name, slot));
+    const backups = withData ? target.backups.filter(({ set }) => !spared.includes(set)) : [];
     if (backups.some(({ set }) => ownerOf(state, set)?.task.desired === 'running')) return STALE;
     const result = (withData ? checkKeptData(state, target) : undefined) ?? revert(change, task, to);
     if (!result.ok) return result;

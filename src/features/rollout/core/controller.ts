@@ -1,6 +1,12 @@
 import type { ControllerContext, LeaderController } from '../../../core/peer/controllers.ts';
 import type { Command } from '../../../model/commands.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
+import {
+  awaitsFirstPass,
+  isLeftUnhealthy,
+  outlastsFirstCheck,
+  UNCHECKED_SERVES_AFTER_MS,
+} from '../../../model/first-check.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import { monoMs, type NodeId, taskId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
@@ -8,6 +14,7 @@ import { runsCurrentSpec } from '../../../model/task-update.ts';
 import { DEFAULT_UPDATE_POLICY, type UpdatePolicy } from '../../../model/update-policy.ts';
 import { heldSlots, MAX_MESSAGE, type Rollout, rollouts } from '../model.ts';
 import { advanceRollout, type Step } from './commands.ts';
+import { putsDataAtRisk, releasedSlots } from './data-risk.ts';
 import { historyOf, revisionOf } from './history.ts';
 
 // Decides each rollout's next step. Progress is in the records; a new master loses only the timers, and so waits longer.
@@ -23,26 +30,37 @@ interface View {
   readonly policy: UpdatePolicy;
   /** Milliseconds since this was first called with `key` in the current batch. */
   elapsed(key: string): number;
+  resetTimer(key: string): void;
 }
 
-function liveMachine({ ctx, task }: View, slot: number): NodeId | undefined {
+type TaskView = Pick<View, 'ctx' | 'task'>;
+
+function liveMachine({ ctx, task }: TaskView, slot: number): NodeId | undefined {
   const state = task.slots[slot]?.state;
   return state?.kind === 'assigned' && ctx.isAlive(state.node) ? state.node : undefined;
 }
 
-function factOf(view: View, slot: number): ReplicaFact | undefined {
-  const node = liveMachine(view, slot);
-  const generation = view.task.slots[slot]?.generation;
-  if (node === undefined || generation === undefined) return undefined;
-  return view.ctx.facts
-    .get(node)
+/** What the slot's last machine reports, also if the slot has ended or is being taken from it. */
+function lastFactOf({ ctx, task }: TaskView, slot: number): ReplicaFact | undefined {
+  const record = task.slots[slot];
+  if (record === undefined || record.state.kind === 'pending' || !ctx.isAlive(record.state.node)) return undefined;
+  return ctx.facts
+    .get(record.state.node)
     ?.copies.find(
-      (one) => one.taskId === view.task.id && one.slot === slot && sameGeneration(one.generation, generation),
+      (one) => one.taskId === task.id && one.slot === slot && sameGeneration(one.generation, record.generation),
     );
 }
 
+const factOf = (view: TaskView, slot: number): ReplicaFact | undefined =>
+  liveMachine(view, slot) === undefined ? undefined : lastFactOf(view, slot);
+
+const ofNewVersion = ({ task }: TaskView, fact: ReplicaFact | undefined): ReplicaFact | undefined =>
+  fact && runsCurrentSpec(task, fact) ? fact : undefined;
+
 const isServing = (fact: ReplicaFact | undefined): boolean =>
   fact?.state === 'running' && (fact.health === 'none' || fact.health === 'healthy');
+
+const hasRun = (fact: ReplicaFact): boolean => fact.startedAt !== null || fact.restarts > 0;
 
 /** Assigned to a live machine, or ended. */
 const isObservable = (view: View, slot: number): boolean =>
@@ -56,15 +74,21 @@ function judgeReplica(view: View, slot: number): Verdict {
   const failure = (why: string): Verdict => ({ failure: `replica ${slot}: ${why}` });
   if (state === undefined || state.kind === 'finished') return 'passed';
   if (state.kind === 'failed') return failure(state.error || `exited with code ${state.exitCode}`);
-  const reported = factOf(view, slot);
-  const fact = reported && runsCurrentSpec(task, reported) ? reported : undefined;
+  const fact = ofNewVersion(view, factOf(view, slot));
+  if (fact !== undefined && awaitsFirstPass(task.spec, fact)) {
+    // It may be converting its data, which has no deadline. The short runs of one that keeps crashing do not count.
+    const runMs = elapsed(`converting ${slot} ${fact.generation.g} ${fact.restarts}`);
+    if (fact.restarts === 0 || runMs >= FAILURE_GRACE_MS) view.resetTimer(`waiting ${slot}`);
+  }
   if (fact !== undefined && isServing(fact)) {
     // A process that keeps crashing may be running whenever it is reported, so this does not end the timeout.
     const steadyMs = elapsed(`healthy ${slot} ${fact.generation.g} ${fact.restarts}`);
     if (!rollout.batch.includes(slot) || steadyMs >= policy.monitorMs) return 'passed';
   }
-  const isFailing = fact?.state === 'backoff' || fact?.state === 'failed' || fact?.health === 'unhealthy';
-  const cause = fact?.error || (fact?.health === 'unhealthy' ? 'unhealthy' : `exited with code ${fact?.exitCode}`);
+  const isUnhealthy =
+    fact?.health === 'unhealthy' && (!outlastsFirstCheck(task.spec) || (fact.hasServed && !isLeftUnhealthy(fact)));
+  const isFailing = fact?.state === 'backoff' || fact?.state === 'failed' || isUnhealthy;
+  const cause = fact?.error || (isUnhealthy ? 'unhealthy' : `exited with code ${fact?.exitCode}`);
   if (isFailing && (cause.startsWith('unhealthy') || elapsed(`failing ${slot}`) >= FAILURE_GRACE_MS))
     return failure(cause);
   const { stopGraceMs, healthCheck } = task.spec;
@@ -84,7 +108,8 @@ function judgeImage(view: View): Verdict {
 }
 
 /** Tasks that are updated together go in their start order, and not at all after a failure. The timeout breaks a cycle. */
-function judgeDependencies({ ctx: { state }, task, rollout, policy, elapsed }: View): Verdict[] {
+function judgeDependencies({ ctx, task, rollout, policy, elapsed, resetTimer }: View): Verdict[] {
+  const { state } = ctx;
   if (rollout.batch.length > 0 || task.update?.status !== 'updating') return [];
   const updatedAt = historyOf(state, task).at(-1)?.at;
   return (task.spec.dependsOn ?? []).map(({ task: name, condition, required = true }) => {
@@ -94,20 +119,59 @@ function judgeDependencies({ ctx: { state }, task, rollout, policy, elapsed }: V
       other.slots.some((slot) => slot.state.kind === 'failed') ||
       historyOf(state, other).some(({ at, status }) => at === updatedAt && ['failed', 'paused'].includes(status));
     if (hasFailed && required) return { failure: `its dependency ${name} failed` };
-    const isLate = elapsed('dependency') >= policy.timeoutMs;
+    const theirs = { ctx, task: other };
+    const facts = other.slots.map(({ slot }) => ofNewVersion(theirs, factOf(theirs, slot)));
+    if (condition === 'healthy' && required) {
+      // The old replicas keep running for as long as the new ones would only wait.
+      if (other.update?.status === 'updating' && facts.some((fact) => awaitsFirstPass(other.spec, fact)))
+        resetTimer(`dependency ${name}`);
+    } else if (condition !== 'completed' && facts.some(isLeftUnhealthy)) return 'passed';
+    const isLate = elapsed(`dependency ${name}`) >= policy.timeoutMs;
     if (condition === 'completed' && other.slots.some((slot) => !('exitCode' in slot.state)))
       return isLate ? { failure: `its dependency ${name} did not complete within update.timeout` } : 'waiting';
     return other.rollout === undefined || other.update?.status === 'paused' || isLate ? 'passed' : 'waiting';
   });
 }
 
+/** Records that the new version has run or served, once for each. A replica's facts do not outlive a failover. */
+function observe(view: View): Step | undefined {
+  const { task, rollout, elapsed } = view;
+  const facts = releasedSlots(task).flatMap((slot) => ofNewVersion(view, lastFactOf(view, slot)) ?? []);
+  const started = facts.filter((fact) => hasRun(fact) && !rollout.started?.includes(fact.slot)).map(({ slot }) => slot);
+  const serves = (fact: ReplicaFact): boolean =>
+    isServing(fact) &&
+    (fact.health === 'healthy' ||
+      elapsed(`running ${fact.slot} ${fact.generation.g} ${fact.restarts}`) >= UNCHECKED_SERVES_AFTER_MS);
+  const hasServed =
+    !rollout.hasServed && (rollout.passed.length > 0 || facts.some((fact) => fact.hasServed || serves(fact)));
+  return started.length > 0 || hasServed ? { action: 'observe', started, hasServed } : undefined;
+}
+
+/** The failure with what the machines say of the data. Undefined while the report of a replica that has ended is outdated. */
+function failWithEvidence(view: View, reason: string): Step | undefined {
+  const unstarted: number[] = [];
+  for (const slot of releasedSlots(view.task)) {
+    const fact = lastFactOf(view, slot);
+    if (fact === undefined) continue;
+    if (view.task.slots[slot]?.state.kind === 'failed') {
+      if (fact.state !== 'failed' && view.elapsed('last report') < FAILURE_GRACE_MS) return undefined;
+    } else if (!runsCurrentSpec(view.task, fact) || (!hasRun(fact) && fact.state !== 'starting')) unstarted.push(slot);
+  }
+  return { action: 'fail', reason, unstarted };
+}
+
 function nextStep(view: View): Step | undefined {
-  const { task, rollout, policy } = view;
+  const { ctx, task, rollout, policy } = view;
+  const isAtRisk = task.update?.status === 'updating' && putsDataAtRisk(ctx.state, task, rollout);
+  const news = isAtRisk ? observe(view) : undefined;
+  if (news !== undefined) return news;
   const watched = [...rollout.batch, ...rollout.passed.filter((slot) => isObservable(view, slot))];
   const verdicts = [judgeImage(view), ...judgeDependencies(view), ...watched.map((slot) => judgeReplica(view, slot))];
   const failed = verdicts.find((verdict) => typeof verdict === 'object');
-  if (failed && policy.failureAction !== 'continue')
-    return { action: 'fail', reason: failed.failure.slice(0, MAX_MESSAGE) };
+  if (failed && policy.failureAction !== 'continue') {
+    const reason = failed.failure.slice(0, MAX_MESSAGE);
+    return isAtRisk ? failWithEvidence(view, reason) : { action: 'fail', reason };
+  }
   const draining = heldSlots(task).filter((slot) => task.rollout?.draining.includes(slot));
   if (verdicts.includes('waiting')) return undefined;
   if (draining.length === 0) return nextBatch(view);
@@ -155,7 +219,15 @@ export const rolloutController: LeaderController = {
           if (!since.has(key)) since.set(key, now);
           return now - (since.get(key) ?? now);
         };
-        const step = nextStep({ ctx, task, rollout, elapsed, policy: task.spec.update ?? DEFAULT_UPDATE_POLICY });
+        const resetTimer = (key: string): void => void since.delete(key);
+        const step = nextStep({
+          ctx,
+          task,
+          rollout,
+          elapsed,
+          resetTimer,
+          policy: task.spec.update ?? DEFAULT_UPDATE_POLICY,
+        });
         if (step)
           commands.push(advanceRollout.create({ by: ctx.self, at: ctx.wall }, { taskId: task.id, revision, step }));
       }

@@ -62,12 +62,12 @@ export function dataSetAt(spec: TaskSpec, slot: number): DataSetId | undefined {
 const allKept = (state: ClusterState): Revision['backups'] =>
   [...histories.all(state).values()].flat().flatMap(({ backups }) => backups);
 
-/** Pins a backup as the data of a revision, in place of an earlier one of that data set. */
-export function keepBackup(change: Change, id: TaskId, revision: number, set: DataSetId, root: ChunkId): void {
+/** Pins a backup as the data of a revision, in place of an earlier one of that data set. False if either is gone. */
+export function keepBackup(change: Change, id: TaskId, revision: number, set: DataSetId, root: ChunkId): boolean {
   const { state, by, at } = change;
   const history = histories.get(state, id) ?? [];
   const backup = backupOf(state.dataSets.get(set), root);
-  if (backup === undefined || !history.some((one) => one.revision === revision)) return;
+  if (backup === undefined || !history.some((one) => one.revision === revision)) return false;
   const owned = !backup.pinned || allKept(state).some((one) => one.set === set && one.root === root && one.owned);
   backupPin(change, { type: 'backup.pin', by, at, set, root });
   const withBackup = (one: Revision): Revision => ({
@@ -79,6 +79,7 @@ export function keepBackup(change: Change, id: TaskId, revision: number, set: Da
     id,
     history.map((one) => (one.revision === revision ? withBackup(one) : one)),
   );
+  return true;
 }
 
 /** An operator has pinned this backup too, so it outlives its revision. */

@@ -1,0 +1,201 @@
+import { describe, expect, it } from 'vitest';
+import { nextBase } from '../../../src/core/state/apply-data.ts';
+import { dataSetOf } from '../../../src/model/backups.ts';
+import type { ReplicaFact } from '../../../src/model/facts.ts';
+import { taskId } from '../../../src/model/ids.ts';
+import type { TaskSpec } from '../../../src/model/task-spec.ts';
+import { taskAt } from '../../../src/model/task-update.ts';
+import { assign, choose, commit, desire, POLICY, rootOf, submit, taken, update } from '../../core/state/fixtures.ts';
+import { records } from './records.ts';
+
+const VOLUME = { name: 'data', path: '/data', readOnly: false };
+const NO_BACKUP: Partial<TaskSpec> = { volumes: [VOLUME], onPartition: 'stop' };
+const DATA: Partial<TaskSpec> = { ...NO_BACKUP, backup: POLICY };
+const SERVICE = { stack: 'shop', service: 'app' };
+const CRASHED = { state: 'backoff', exitCode: 1, restarts: 1 } as const;
+
+/** Version `old` of `app`, whose slots have the backups 10, 20 and so on. */
+function deployed(spec: Partial<TaskSpec>, version = 9) {
+  const cluster = records({ ...spec, args: ['old'] }, version);
+  const { run, send, report, wait, task, g } = cluster;
+  for (const { slot } of task().slots) {
+    if (slot > 0) run(assign('app', slot, g, 'n1'));
+    if (spec.backup) run(commit('app', slot, taken(10 * (slot + 1), g, 1)));
+    report({ slot });
+  }
+  return {
+    ...cluster,
+    /** Up to the moment at which the new version may start in slot 0. */
+    upgrade: (change: Partial<TaskSpec> = { args: ['new'] }, saved: object = { isExact: true }) => {
+      run(update('app', { ...spec, args: ['old'], ...change }));
+      wait(4);
+      send('rollout.saved', { slot: 0, root: spec.backup || spec.group ? rootOf(10) : null, ...saved });
+    },
+    fail: (fact: Partial<ReplicaFact> = CRASHED) => {
+      report(fact);
+      wait(9);
+    },
+    outcome: () => ({ ...task().update, runs: taskAt(task(), 0).spec.args[0], slot: task().slots[0]?.state.kind }),
+    set: (name = 'app', slot = 0) => cluster.state.dataSets.get(dataSetOf(name, slot)),
+  };
+}
+
+const WITH_DATA = { status: 'rolling-back', runs: 'old', slot: 'pending' };
+const PLAIN = { status: 'rolling-back', runs: 'old', slot: 'assigned' };
+const paused = (why: string) => ({ status: 'paused', runs: 'new', message: expect.stringContaining(why) });
+
+describe('a version that never became healthy', () => {
+  it('is rolled back with the data of its slot only, and all its writes become branches', () => {
+    const { upgrade, fail, outcome, run, state, task, set, g } = deployed({ ...DATA, replicas: 2 });
+    upgrade();
+    run(commit('app', 0, taken(11, g, 2)));
+    fail();
+    expect(outcome()).toMatchObject({ ...WITH_DATA, message: expect.stringContaining('kept as a branch') });
+    run(commit('app', 0, taken(12, g, 9)));
+    expect(nextBase(state, task(), 0)).toMatchObject({ root: rootOf(10), chosen: true });
+    expect(set()?.branches.map(({ root }) => root)).toEqual([rootOf(11), rootOf(12)]);
+    expect(task().slots[1]?.state.kind).toBe('assigned');
+    expect(nextBase(state, task(), 1)).not.toHaveProperty('chosen');
+  });
+
+  it('cannot replace a kept backup that had been restored before', () => {
+    const { upgrade, fail, run, state, task, report, g } = deployed(DATA);
+    for (const command of [desire('app', 'stopped'), choose('app', 0, 10), desire('app', 'running')]) run(command);
+    run(assign('app', 0, g + 1, 'n1'));
+    report({});
+    upgrade();
+    fail();
+    run(commit('app', 0, taken(11, g + 1, 1)));
+    expect(nextBase(state, task(), 0)?.root).toBe(rootOf(10));
+  });
+
+  const bind = { binds: [{ source: '/srv/db', target: '/db', readOnly: false }] };
+  it.each<[string, Partial<TaskSpec>, object?]>([
+    ['no backup holds /data', NO_BACKUP],
+    ['no backup holds /srv/db', { ...DATA, ...bind }],
+    ['no backup holds /srv/db', bind],
+    ['may lack the last writes', DATA, {}],
+    ['no backup from before', { ...DATA, replicas: 1 }, { root: rootOf('other') }],
+    ['onPartition: keep', { ...DATA, onPartition: 'keep' }],
+  ])('is paused if its data cannot be restored: %s', (why, spec, saved) => {
+    const { upgrade, fail, outcome, run, set } = deployed(spec);
+    if (why === 'no backup from before') run({ type: 'backup.drop', set: dataSetOf('app', 0), roots: [], all: true });
+    upgrade(undefined, saved);
+    fail();
+    expect(outcome()).toMatchObject(paused(why));
+    expect(outcome().message).toMatch(/task-org restart app.*task-org rollback app --to 1$/);
+    expect(outcome().message?.includes('--with-data')).toBe(set() !== undefined);
+  });
+
+  it('is paused if an image volume has no backup', () => {
+    const { upgrade, fail, outcome, run } = deployed({});
+    run({ type: 'task.image-volumes', taskId: taskId('app'), specVersion: 1, volumes: [VOLUME] });
+    upgrade();
+    fail();
+    expect(outcome()).toMatchObject(paused('no backup holds /data'));
+  });
+
+  it.each([
+    [true, WITH_DATA],
+    [false, paused('also written by other')],
+  ])('in a group whose other member only reads: %s', (readOnly, expected) => {
+    const { upgrade, fail, outcome, run, state } = deployed({});
+    run(submit('owner', { ...DATA, stack: 'shop', runtime: 'process', command: ['sleep'] }));
+    const owner = () => state.tasks.get(taskId('owner'))?.slots[0];
+    const g = (owner()?.generation.g ?? 0) + 1;
+    run(assign('owner', 0, g, 'n1'));
+    run(commit('owner', 0, taken(10, g, 1)));
+    run(submit('other', { group: 'owner', onPartition: 'stop', volumes: [{ ...VOLUME, readOnly }] }));
+    const member = { ...NO_BACKUP, group: 'owner' };
+    upgrade(member);
+    run({
+      type: 'feature',
+      name: 'rollout.advance',
+      body: { taskId: 'app', revision: 2, step: { action: 'complete' } },
+    });
+    upgrade({ ...member, args: ['new'] }, { root: rootOf(10), isExact: true });
+    fail();
+    expect(outcome()).toMatchObject(expected);
+    expect(owner()?.state.kind).toBe(readOnly ? 'pending' : 'assigned');
+  });
+
+  it('is paused if it replaced an unfinished update, although it never started itself', () => {
+    const { upgrade, report, fail, outcome } = deployed({ ...DATA, ...SERVICE });
+    upgrade({ args: ['first'] });
+    report({ health: 'unhealthy' });
+    upgrade();
+    fail({ state: 'failed', startedAt: null });
+    expect(outcome()).toMatchObject(paused('had not completed'));
+  });
+});
+
+describe('a version that has served is paused', () => {
+  it.each<[string, Partial<ReplicaFact>, Partial<ReplicaFact>]>([
+    ['an earlier master saw it healthy', { health: 'healthy' }, CRASHED],
+    ['only its machine saw it', { health: 'starting' }, { ...CRASHED, hasServed: true }],
+    ['it ran for seconds without a check', {}, CRASHED],
+  ])('if %s', (_, first, last) => {
+    const { upgrade, report, wait, changeMaster, fail, outcome } = deployed(DATA);
+    upgrade();
+    report(first);
+    wait(3);
+    changeMaster();
+    fail(last);
+    expect(outcome()).toMatchObject(paused('clients may have written'));
+  });
+
+  it('and a rollback with data spares the replicas that were not updated', () => {
+    const { upgrade, fail, run, send, set, g } = deployed({ ...DATA, replicas: 2 });
+    upgrade();
+    fail({ ...CRASHED, hasServed: true });
+    run(desire('app', 'stopped'));
+    for (const slot of [0, 1]) run(commit('app', slot, taken(10 * (slot + 1) + 1, g, 2)));
+    send('task.rollback', { to: 1, withData: true, untouched: [1] });
+    expect([0, 1].map((slot) => set('app', slot)?.backups.at(-1)?.root)).toEqual([rootOf(10), rootOf(21)]);
+  });
+});
+
+it.each<[string, Partial<TaskSpec>, Partial<TaskSpec>, Partial<ReplicaFact>, number?]>([
+  ['has no data', {}, { args: ['new'] }, { ...CRASHED, hasServed: true }],
+  ['only reads', { volumes: [{ ...VOLUME, readOnly: true }] }, { args: ['new'] }, CRASHED],
+  ['had no data before', {}, { ...NO_BACKUP, args: ['new'] }, CRASHED],
+  ['could not start', NO_BACKUP, { args: ['new'] }, { state: 'failed', startedAt: null }],
+  ['changed only a limit', DATA, { memoryBytes: 1 << 24 }, { ...CRASHED, hasServed: true }],
+  ['is in a cluster of version 8', NO_BACKUP, { args: ['new'] }, CRASHED, 8],
+])('a task that %s is rolled back without its data', (_, spec, change, fact, version) => {
+  const { upgrade, fail, outcome } = deployed(spec, version);
+  upgrade(change, {});
+  fail(fact);
+  expect(outcome()).toMatchObject(PLAIN);
+});
+
+describe('a Compose service', () => {
+  it('may convert its data for longer than the timeout, and the update of its dependents waits', () => {
+    const { upgrade, run, report, wait, outcome, state } = deployed({ ...DATA, ...SERVICE });
+    run(submit('web'));
+    run(assign('web', 0, 1, 'n1'));
+    const web = () => state.tasks.get(taskId('web'));
+    upgrade();
+    run(update('web', { dependsOn: [{ task: 'app', condition: 'healthy' }] }));
+    report({ health: 'unhealthy', error: 'unhealthy: 3 checks in a row failed' });
+    wait(400);
+    report({ state: 'starting', startedAt: null });
+    wait(10);
+    expect(outcome()).toMatchObject({ status: 'updating', runs: 'new' });
+    expect(web()?.rollout?.held).toHaveLength(1);
+    report({ health: 'healthy' });
+    wait(9);
+    expect(outcome()).toMatchObject({ status: 'completed', runs: 'new' });
+    expect(web()?.rollout?.held).toHaveLength(0);
+  });
+
+  it('that keeps crashing between reports still times out', () => {
+    const { upgrade, report, wait, outcome } = deployed({ ...DATA, ...SERVICE });
+    upgrade();
+    for (let restarts = 0; restarts < 110 && outcome().status === 'updating'; restarts++) {
+      report({ health: 'starting', restarts });
+      wait(3);
+    }
+    expect(outcome()).toMatchObject(WITH_DATA);
+  });
+});
