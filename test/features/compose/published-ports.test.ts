@@ -21,9 +21,19 @@ describe('a port of the machine', () => {
   ])('fails after every machine has had its turn: %s', async (error) => {
     const watch = new HostPortWatch(answering({ items: [] }));
     await watch.check([web({ error })], 0);
-    await watch.check([web({ error, node: 'b' })], 4000);
-    await watch.check([web({ error, node: 'b' })], 8000);
-    await expect(watch.check([web({ error, node: 'b' })], 10_000)).rejects.toThrow('web: port 8080 is taken on a, b');
+    await watch.check([web({ error })], 8000);
+    await watch.check([web({ error, node: 'b' })], 9000);
+    const givenUp = [web({ error, node: 'b', state: 'failed' })];
+    await watch.check(givenUp, 17_000);
+    await expect(watch.check(givenUp, 21_000)).rejects.toThrow('web: port 8080 is taken on a, b');
+  });
+
+  it('waits for a container that the deployment is stopping', async () => {
+    const watch = new HostPortWatch(answering({ items: [] }), [{ action: 'remove' } as never]);
+    const tasks = [web({ state: 'failed', error: 'Bind for 0.0.0.0:8080 failed: port is already allocated' })];
+    await watch.check(tasks, 0);
+    await watch.check(tasks, 30_000);
+    await expect(watch.check(tasks, 50_000)).rejects.toThrow('port 8080 is taken on a');
   });
 
   it('names the task that has it', async () => {

@@ -3,12 +3,19 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
 import { printWarnings } from '../../../terminal/output.ts';
 import type { IngressCheck } from '../../network/schemas.ts';
-import type { ServiceView } from '../schemas.ts';
+import type { DeployView, ServiceView } from '../schemas.ts';
 
 // As under Docker, a deployment fails if one of its published ports cannot be opened.
 
-/** A port is free again, or the replica is tried on another machine, well within this time. */
-const TAKEN_MS = 5000;
+/** How long a replica may wait for its port. */
+const WAIT_MS = {
+  /** Its machine has given up, or no machine has the port free. The master would have chosen another by then. */
+  givenUp: 3000,
+  /** Its machine tries a few times before it gives up. */
+  retrying: 15_000,
+  /** The port may belong to a container that this deployment is stopping. */
+  replacing: 45_000,
+} as const;
 /** The words of the engine, of the process runtime, and of the scheduler. */
 const TAKEN_PATTERNS = [
   /:(\d+)(?::[\d.]+:\d+)?(?:\/\w+)?(?:: bind)?: address already in use/,
@@ -28,11 +35,13 @@ const takenPort = ({ error }: Slot): string | undefined =>
 /** Watches for replicas that cannot start because a port of their machine is taken. */
 export class HostPortWatch {
   readonly #client: Client;
+  readonly #isReplacing: boolean;
   /** By task and slot. `nodes`: every machine on which the port was taken. */
-  readonly #seen = new Map<string, { node: string | null; since: number; readonly nodes: Set<string> }>();
+  readonly #seen = new Map<string, { stage: string; since: number; readonly nodes: Set<string> }>();
 
-  constructor(client: Client) {
+  constructor(client: Client, steps: DeployView['steps'] = []) {
     this.#client = client;
+    this.#isReplacing = steps.some(({ action }) => action === 'update' || action === 'remove');
   }
 
   /** Throws port_in_use once a replica has waited for its port, on one machine or without any, for too long. */
@@ -42,11 +51,14 @@ export class HostPortWatch {
         const port = slot.state === 'running' ? undefined : takenPort(slot);
         if (port === undefined) continue;
         const key = `${task.name}/${slot.slot}`;
-        const seen = this.#seen.get(key) ?? { node: slot.node, since: now, nodes: new Set() };
+        const phase = slot.state === 'pending' || slot.state === 'failed' ? 'givenUp' : 'retrying';
+        const stage = `${slot.node} ${this.#isReplacing || phase}`;
+        const seen = this.#seen.get(key) ?? { stage, since: now, nodes: new Set() };
         this.#seen.set(key, seen);
-        if (seen.node !== slot.node) Object.assign(seen, { node: slot.node, since: now });
+        if (seen.stage !== stage) Object.assign(seen, { stage, since: now });
         if (slot.node !== null) seen.nodes.add(slot.node);
-        if (now - seen.since > TAKEN_MS) throw await this.#error(task, port, [...seen.nodes]);
+        if (now - seen.since > WAIT_MS[this.#isReplacing ? 'replacing' : phase])
+          throw await this.#error(task, port, [...seen.nodes]);
       }
   }
 

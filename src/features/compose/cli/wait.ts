@@ -68,7 +68,7 @@ export async function waitForStack(
   { healthy = false, timeoutMs, steps = [] }: WaitOptions = {},
 ): Promise<void> {
   const stuckSince = new Map<string, number>();
-  const hostPorts = new HostPortWatch(client);
+  const hostPorts = new HostPortWatch(client, steps);
   for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
     const tasks = (await client.get<StackDetail>(stackRoute(stack))).tasks.filter(({ name }) => names.includes(name));
     const now = poll.elapsedMs;
