@@ -98,8 +98,9 @@ export class HelperLink<Request extends object, Status extends { readonly id: nu
   }
 
   async #keepRunning(): Promise<void> {
-    while (!this.#closed) {
-      const earliestRetry = delay(MIN_START_INTERVAL_MS, undefined, { ref: false });
+    // An adopted process of another release exits at once, and nothing is served until its successor runs.
+    for (let isAdopted = this.#socket !== undefined; !this.#closed; isAdopted = false) {
+      const earliestRetry = isAdopted ? undefined : delay(MIN_START_INTERVAL_MS, undefined, { ref: false });
       if (!this.#socket && !(await this.connect()))
         await this.#start().catch((error: unknown) =>
           this.#log.error({ helper: this.#helper.name, error: String(error) }, 'helper process did not start'),

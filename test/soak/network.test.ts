@@ -175,6 +175,32 @@ describe.skipIf(lacks('lab', ...PROGRAMS))('service network', { timeout: 180_000
       await remove('front');
     });
 
+    it('reaches a published port 53 from the LAN and from loopback, beside the lookups of containers', async () => {
+      const ports = ['tcp', 'udp'].map((protocol) => ({ host: 53, container: 53, protocol, mode: 'ingress' }));
+      await net.run(webServer('resolver', { ...onHost(2), ports }));
+      const script = `const s = dgram.createSocket('udp4', (_, c) => s.send('published', c.port, c.address)).bind(53)`;
+      const server = await nodeIn(2, await net.enter(2, 'resolver'), 'resolver', script);
+      const ask = (from: number, to: string): Promise<string> =>
+        net.sh(
+          from,
+          `timeout 2 ${process.execPath} -e "dgram.createSocket('udp4', (m) => process.exit(console.log('' + m))).send('?', 53, '${to}')"`,
+        );
+      await eventually(() => ask(OUTSIDE, `${LAN}.1`)).toBe('published');
+      for (const host of [1, 2]) await eventually(() => ask(host, '127.0.0.1')).toBe('published');
+      expect(await net.sh(1, `${client} busybox nslookup -type=a far 127.0.0.11`)).toContain(far.vip);
+      server.kill('SIGKILL');
+      await remove('resolver');
+    });
+
+    it('is not captured by the host name of a container in another network', async () => {
+      const lookUp = (prefix: string) => net.sh(1, `${prefix} busybox nslookup -type=a far 127.0.0.11`);
+      await net.run(webServer('namesake', { ...onHost(1), hostname: 'far', networks: ['elsewhere'] }));
+      await net.run(webServer('later', onHost(1)));
+      for (const prefix of [client, await net.enter(1, 'later')]) expect.soft(await lookUp(prefix)).toContain(far.vip);
+      expect.soft(await lookUp(await net.enter(1, 'namesake'))).toContain((await net.ready('namesake')).address);
+      for (const name of ['namesake', 'later']) await remove(name);
+    });
+
     it('is kept apart between two clusters on one host', async () => {
       const command = peerCommand({ dataDir: join(lab.homeInside, 'second'), name: 'second1', witness: false });
       const env = { TASKORG_NETWORK_DOMAIN: 'second.internal', TASKORG_NETWORK_RANGE: `${LAN}.0/20` };

@@ -14,7 +14,8 @@ import { lacks } from '../../fixtures/prerequisites.ts';
 import { taskSpec } from '../../model/fixtures.ts';
 
 function linksFor(hostnames: string[]): string[] {
-  const config = networkingConfig({ network: { name: 'bridge', address: '', dns: '', hostnames } } as DesiredReplica);
+  const network: DesiredReplica['network'] = { name: 'bridge', address: '', dns: '', hostnames };
+  const config = networkingConfig({ network } as unknown as DesiredReplica);
   return JSON.parse(JSON.stringify(config)).NetworkingConfig.EndpointsConfig.bridge.Links ?? [];
 }
 

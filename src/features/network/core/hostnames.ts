@@ -1,9 +1,11 @@
 import { networkMode } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { deleteTableScript } from './ruleset.ts';
 
 // The engine's resolver answers for every host name on the shared bridge. README.md says how it is kept from doing so.
 
 const ENGINE_RESOLVER = '127.0.0.11';
+const TABLE = 'taskorg_dns';
 
 /** The host names that these tasks register with the engine. Each is also given in lower case, because links match exactly. */
 export function hostnamesOf(tasks: Iterable<{ readonly spec: TaskSpec }>): string[] {
@@ -20,10 +22,20 @@ export function linksCover(links: readonly string[], hostnames: readonly string[
   return hostnames.every((name) => aliases.has(name));
 }
 
-/** For a container's network namespace: sends what is meant for the engine's resolver to ours. It may be applied again. */
-export const bypassScript = (gateway: string): string => `add table ip taskorg_dns
-delete table ip taskorg_dns
-table ip taskorg_dns {
+// Rules for a container's network namespace. `GUARD_SCRIPT` starts afresh, so the pair may be applied again.
+
+/** Keeps the container's loopback addresses closed to its neighbours, which `route_localnet` would let in. */
+export const GUARD_SCRIPT = `${deleteTableScript(TABLE)}
+table ip ${TABLE} {
+  chain prerouting {
+    type filter hook prerouting priority -300;
+    iifname != "lo" ip daddr 127.0.0.0/8 drop
+    iifname != "lo" ip saddr 127.0.0.0/8 drop
+  }
+}`;
+
+/** Sends what is meant for the engine's resolver to ours. Queries have a loopback source, so it needs `route_localnet`. */
+export const bypassScript = (gateway: string): string => `table ip ${TABLE} {
   chain output {
     type nat hook output priority -110;
     ip daddr ${ENGINE_RESOLVER} udp dport 53 dnat to ${gateway}
@@ -32,10 +44,5 @@ table ip taskorg_dns {
   chain postrouting {
     type nat hook postrouting priority 90;
     ip saddr 127.0.0.0/8 ip daddr ${gateway} masquerade
-  }
-  chain prerouting {
-    type filter hook prerouting priority -300;
-    iifname != "lo" ip daddr 127.0.0.0/8 drop
-    iifname != "lo" ip saddr 127.0.0.0/8 drop
   }
 }`;

@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { GATEWAY_DNS_PORT } from '../model.ts';
+import { attempt } from './programs.ts';
 
 const PROBE_MS = 100;
 
@@ -11,6 +12,7 @@ const PROBE_MS = 100;
 export class DnsRedirect {
   readonly #onDue: () => void;
   #isDue = false;
+  #hasEarlyFlows = true;
   #isStopped = false;
   #gateway = '';
   #timer: NodeJS.Timeout | undefined;
@@ -25,6 +27,13 @@ export class DnsRedirect {
     this.#isDue ||= !(await isRefused(gateway));
     if (!this.#isDue && !this.#isStopped) this.#timer ??= setTimeout(() => void this.#probe(), PROBE_MS).unref();
     return this.#isDue;
+  }
+
+  /** Call once the redirect is in place: a query from the source port of an earlier one would be tracked without it. */
+  async forgetEarlyFlows(): Promise<void> {
+    if (!this.#hasEarlyFlows) return;
+    this.#hasEarlyFlows = false;
+    await attempt('conntrack', ['-D', '-p', 'udp', '--reply-src', this.#gateway, '--reply-port-src', '53']);
   }
 
   stop(): void {

@@ -1,10 +1,9 @@
-import { bypassScript, linksCover } from '../core/hostnames.ts';
+import { bypassScript, GUARD_SCRIPT, linksCover } from '../core/hostnames.ts';
 import type { Bridge } from './bridge.ts';
 import { messageOf, run } from './programs.ts';
 
 const RETRY_MS = 5000;
-/** Queries have a loopback source, which needs `route_localnet`. The rules come first: they keep loopback closed to neighbours. */
-const APPLY = 'nft -f - && echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet';
+const ROUTE_LOCALNET = 'echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet';
 
 /** Takes the engine's resolver out of the path of containers that were created before a host name of this machine was known. */
 export class EngineResolver {
@@ -43,7 +42,9 @@ export class EngineResolver {
     if (endpoint === undefined) return;
     this.#known.set(id, endpoint.links);
     if (linksCover(endpoint.links, hostnames)) return;
-    await run('nsenter', ['-t', String(endpoint.pid), '-n', 'sh', '-c', APPLY], bypassScript(gateway));
+    const enter = ['-t', String(endpoint.pid), '-n'];
+    await run('nsenter', [...enter, 'sh', '-c', `nft -f - && ${ROUTE_LOCALNET}`], GUARD_SCRIPT);
+    await run('nsenter', [...enter, 'nft', '-f', '-'], bypassScript(gateway));
     this.#known.set(id, 'bypassed');
   }
 }

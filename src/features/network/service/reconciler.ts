@@ -290,6 +290,7 @@ export class Reconciler {
       })
       .catch((error: unknown) => this.#ctx.log.warn({ error: messageOf(error) }, 'stale connections not reset'));
     await this.#ingress.redirectEarlySenders(topology.uplink.address);
+    if (redirectsDns) await this.#dnsRedirect.forgetEarlyFlows();
   }
 
   #reportProblems(): void {
