@@ -32,6 +32,13 @@ export const isShared = (spec: TaskSpec, volume: Volume): boolean =>
 export const ownDataVolumes = (spec: Pick<TaskSpec, 'group' | 'volumes'>): Volume[] =>
   spec.group === undefined ? spec.volumes.filter((volume) => !isReproducible(volume)) : [];
 
+/** The owner only holds the lease and the volumes. Not every `sleep` knows 'infinity'. */
+export const OWNER_COMMAND = ['sleep', '2147483647'];
+
+/** Whether a stack added this task to hold the volumes of a group. */
+export const isAddedOwner = ({ runtime, service, command }: TaskSpec): boolean =>
+  runtime === 'process' && service === undefined && command.join() === OWNER_COMMAND.join();
+
 export function mountIssues({ name, group, volumes, backup, onPartition }: TaskSpec): FieldIssue[] {
   const issues: FieldIssue[] = [];
   for (const [i, { subPath, seed, readOnly }] of volumes.entries()) {

@@ -1,17 +1,11 @@
 import { type Static, Type } from 'typebox';
 import { MEMBER_VOLUMES } from '../../model/image-volumes.ts';
 import type { TaskRecord } from '../../model/records.ts';
-import { isReproducible } from '../../model/task-mounts.ts';
-import type { TaskSpec } from '../../model/task-spec.ts';
+import { isAddedOwner, isReproducible } from '../../model/task-mounts.ts';
 
 // Decides which services form a group, given what is deployed already. Pure.
 
-/** The owner only holds the lease and the volumes. Not every `sleep` knows 'infinity'. */
-export const OWNER_COMMAND = ['sleep', '2147483647'];
-
-/** Whether `planMounts` added this task to hold the volumes of a group. */
-export const isAddedOwner = ({ runtime, service, command }: TaskSpec): boolean =>
-  runtime === 'process' && service === undefined && command.join() === OWNER_COMMAND.join();
+export { isAddedOwner, OWNER_COMMAND } from '../../model/task-mounts.ts';
 
 export const DeployedTask = Type.Object({
   name: Type.String(),

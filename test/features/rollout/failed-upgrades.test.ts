@@ -3,6 +3,7 @@ import { nextBase } from '../../../src/core/state/apply-data.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import type { ReplicaFact } from '../../../src/model/facts.ts';
 import { taskId } from '../../../src/model/ids.ts';
+import { OWNER_COMMAND } from '../../../src/model/task-mounts.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { taskAt } from '../../../src/model/task-update.ts';
 import { assign, choose, commit, desire, POLICY, rootOf, submit, taken, update } from '../../core/state/fixtures.ts';
@@ -100,7 +101,7 @@ describe('a version that never became healthy', () => {
     [false, paused('also written by other')],
   ])('in a group whose other member only reads: %s', (readOnly, expected) => {
     const { upgrade, fail, outcome, run, state } = deployed({});
-    run(submit('owner', { ...DATA, stack: 'shop', runtime: 'process', command: ['sleep'] }));
+    run(submit('owner', { ...DATA, stack: 'shop', runtime: 'process', command: OWNER_COMMAND }));
     const owner = () => state.tasks.get(taskId('owner'))?.slots[0];
     const g = (owner()?.generation.g ?? 0) + 1;
     run(assign('owner', 0, g, 'n1'));

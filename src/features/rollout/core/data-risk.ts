@@ -10,6 +10,7 @@ import { replacesImage } from '../../../model/image-pin.ts';
 import { volumesOf } from '../../../model/image-volumes.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
+import { isAddedOwner } from '../../../model/task-mounts.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
 import { heldSlots, type Rollout } from '../model.ts';
 import { dataSetAt, historyOf, specOf } from './history.ts';
@@ -31,14 +32,10 @@ const NAMES_SHOWN = 3;
 const programOf = (spec: TaskSpec): object =>
   Object.fromEntries(Object.entries(spec).filter(([field]) => !OPERATIONAL_FIELDS.has(field)));
 
-/** The task that a stack adds to own a group's volumes. */
-const onlyHoldsVolumes = ({ stack, service, runtime, command }: TaskSpec): boolean =>
-  stack !== undefined && service === undefined && runtime === 'process' && command[0] === 'sleep';
-
 /** The paths at which the task writes data that a replica of `reader` would find. */
 function writtenPaths(task: TaskRecord, reader: TaskSpec): string[] {
   const { spec } = task;
-  if (onlyHoldsVolumes(spec)) return [];
+  if (isAddedOwner(spec)) return [];
   const read = volumesOf({ ...task, spec: reader }).map(({ name }) => name);
   const volumes = volumesOf(task).filter(({ name, readOnly }) => !readOnly && read.includes(name));
   const keepsOwnFiles = reader.backup && (reader.runtime === 'process' || reader.backup.what?.includes('layer'));
