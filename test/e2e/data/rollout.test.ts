@@ -1,7 +1,9 @@
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
-import type { StackDetail } from '../../../src/features/compose/schemas.ts';
+import { ApiClient } from '../../../src/client/api-client.ts';
+import { waitForStack } from '../../../src/features/compose/cli/wait.ts';
 import type { RevisionView } from '../../../src/features/rollout/schemas.ts';
+import { OWNER_COMMAND } from '../../../src/model/task-mounts.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
@@ -106,8 +108,7 @@ describe.concurrent('a failed upgrade', { timeout: 180_000 }, () => {
     if (owner !== name)
       await cluster.call(1, 'POST', '/v1/tasks', {
         name: owner,
-        stack: 's',
-        command: 'sleep 9999',
+        command: OWNER_COMMAND,
         volumes: ['data:/data'],
       });
     await deploy(app(name, 1, fields));
@@ -147,10 +148,17 @@ describe.concurrent('a failed upgrade', { timeout: 180_000 }, () => {
     const work = 'until [ -e data/done ]; do sleep 0.1; done; echo ready >> data/log; sleep 9999 & wait';
     const applying = apply(app('slow', 2, fields, work));
     await cluster.untilTask(1, 'slow', ({ slots }) => slots[0]?.health === 'unhealthy', 'unhealthy');
-    const { tasks } = await cluster.call<StackDetail>(1, 'GET', '/v1/stacks/slow');
-    expect(tasks).toMatchObject([{ state: 'running', progress: 'unhealthy', update: { status: 'updating' } }]);
+    const dependsOn = [{ task: 'slow', condition: 'healthy' }];
+    await cluster.call(1, 'POST', '/v1/tasks', { name: 'front', stack: 'slow', command: 'sleep 9999', dependsOn });
+    const client = new ApiClient({ host: join(cluster.dataDir(1), 'api.sock') });
+    const up = (name: string, healthy: boolean) =>
+      waitForStack(client, 'slow', [name], { healthy, timeoutMs: WAIT_MS });
+    await up('slow', false);
+    await expect(up('slow', true)).rejects.toThrow('slow is unhealthy. It is left running');
+    await expect(up('front', false)).rejects.toThrow('dependency failed to start: front waits for slow');
     await ok('exec', 'slow', 'touch', 'data/done');
     expect(await applying).toMatchObject({ code: 0 });
+    await up('front', true);
     await untilLog('slow', 'start-1 ready stop-1 start-2 ready');
   });
 });
