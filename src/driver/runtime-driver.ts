@@ -111,7 +111,9 @@ export function createRuntimeDriver(deps: {
     let timer: NodeJS.Timeout | undefined;
     try {
       const onProgress = (words: string): void => post({ type: 'start-progress', replicaId, words });
-      if (deps.preStart) replica = await deps.preStart(replica, { runtime, signal: calledOff, onProgress });
+      const lastSteps: (() => Promise<void>)[] = [];
+      const beforeRun = (step: () => Promise<void>): void => void lastSteps.push(step);
+      if (deps.preStart) replica = await deps.preStart(replica, { runtime, signal: calledOff, onProgress, beforeRun });
       const late = new AbortController();
       const signal = AbortSignal.any([calledOff, late.signal]);
       const restore = async (): Promise<void> => {
@@ -147,6 +149,7 @@ export function createRuntimeDriver(deps: {
             ofThisBoot.add(replicaId);
             await boot.register(replicaId, isExclusive(replica.spec), [target]);
             if (isExclusive(replica.spec)) boot.deadline(replicaId, deadlines.get(prefixOf(replicaId)));
+            for (const step of lastSteps.splice(0)) await step();
           },
           signal,
           isWhole ? ready : undefined,

@@ -2,12 +2,13 @@ import type { FeatureCore } from '../core/peer/feature.ts';
 import { accessCore } from './access/core.ts';
 import { backupCore } from './backup/core.ts';
 import { codeCore } from './code/core.ts';
-import { bindImportsCore, composeCore, stackSecretsCore } from './compose/core.ts';
+import { bindImportsCore, composeCore, oneOffCore, stackSecretsCore } from './compose/core.ts';
 import { networkCore } from './network/core.ts';
 import { mountsCore } from './mounts/core.ts';
 import { replicationCore } from './replication/core.ts';
 import { rolloutCore } from './rollout/core.ts';
 import { hostAccessCore } from './host-access/core.ts';
+import { imagesCore } from './images/core.ts';
 import { secretsCore } from './secrets/core.ts';
 import { jobsCore } from './jobs/core.ts';
 import { chainsCore } from './chains/core.ts';
@@ -32,5 +33,7 @@ export const FEATURE_CORES: readonly FeatureCore[] = [
   chainsCore,
   strategiesCore,
   replicationCore,
+  oneOffCore,
+  imagesCore,
   bindImportsCore,
 ];

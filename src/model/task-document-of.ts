@@ -31,6 +31,8 @@ export function documentOf(spec: TaskSpec): TaskDocument {
     reservations,
     update,
     cpuset,
+    oneOff: _oneOff,
+    volumesOnly: _volumesOnly,
     ...same
   } = withoutPins(spec);
   const { backoffMs, backoffCapMs, ...attempts } = restart;

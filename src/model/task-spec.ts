@@ -5,6 +5,7 @@ import { RetentionTiers } from './retention.ts';
 import { STACK_SPEC_FIELDS } from './task-stack.ts';
 import { Cpuset } from './cpuset.ts';
 import { NETWORK_SPEC_FIELDS } from './task-network.ts';
+import { ONE_OFF_SPEC_FIELDS } from './task-one-off.ts';
 import { MOUNT_OPTIONS } from './task-mounts.ts';
 import { CONTAINER_SPEC_FIELDS } from './task-container.ts';
 import { SECRET_SPEC_FIELDS } from './task-secrets.ts';
@@ -164,6 +165,7 @@ export const TaskSpec = Type.Object(
     /** Tasks that belong together, by the name of the group. Absent: of none. */
     job: Type.Optional(Type.String({ pattern: NAME_PATTERN })),
     ...STACK_SPEC_FIELDS,
+    ...ONE_OFF_SPEC_FIELDS,
     ...CONTAINER_SPEC_FIELDS,
     ...SECRET_SPEC_FIELDS,
     /** Free words of the user, shown and filterable. */

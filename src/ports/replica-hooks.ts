@@ -7,7 +7,13 @@ import type { Runtime } from './runtime.ts';
  */
 export type PreStartHook = (
   replica: DesiredReplica,
-  start: { readonly runtime: Runtime; readonly signal: AbortSignal; readonly onProgress: (message: string) => void },
+  start: {
+    readonly runtime: Runtime;
+    readonly signal: AbortSignal;
+    readonly onProgress: (message: string) => void;
+    /** Adds a step for when the replica has been created but none of its processes runs yet. Throwing fails the start. */
+    readonly beforeRun?: (step: () => Promise<void>) => void;
+  },
 ) => Promise<DesiredReplica>;
 
 /** Restores a replica's data before it starts and saves it after it stops. */

@@ -57,6 +57,8 @@ export interface Runtime {
     signal: AbortSignal,
   ): AsyncIterable<LogChunk>;
   exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession>;
+  /** Connects to the replica's first process. Call it from `register`, before the process runs. */
+  attach?(replicaId: ReplicaId, options: AttachOptions, signal: AbortSignal): Promise<AttachedSession>;
   /**
    * Directories of this machine that hold the replica's data, made where they are missing: its volumes, and of a process its work
    * directory. Throws runtime_failed where this process may not reach them.
@@ -154,4 +156,10 @@ export interface ExecSession {
   closeInput(): void;
   resize(columns: number, rows: number): Promise<void>;
   readonly exitCode: Promise<number>;
+}
+
+export type AttachOptions = Pick<ExecOptions, 'tty' | 'interactive'>;
+export interface AttachedSession extends ExecSession {
+  /** Does nothing once the process has ended. */
+  signal(name: string): Promise<void>;
 }

@@ -109,6 +109,7 @@ export function containerBody(
     ...(usesImageStopSignal(spec) ? {} : { StopSignal: spec.stopSignal }),
     Tty: false,
     OpenStdin: false,
+    ...(spec.oneOff?.attached && spec.stdinOpen && { StdinOnce: true }),
     AttachStdout: false,
     AttachStderr: false,
     ExposedPorts: Object.fromEntries(spec.ports.map((p) => [`${p.container}/${p.protocol}`, {}])),

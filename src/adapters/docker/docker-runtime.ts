@@ -10,6 +10,8 @@ import type { PauseArbiter } from '../../ports/boot.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type {
+  AttachedSession,
+  AttachOptions,
   ReplicaStats,
   ExecOptions,
   ExecSession,
@@ -23,6 +25,8 @@ import type {
 import { isFrozen } from '../process/fence-target.ts';
 import { isAlive, killTarget } from '../process/kill-target.ts';
 import { passSignal, untilDead, untilStopped } from './container-end.ts';
+import { attachToContainer } from './container-attach.ts';
+import { withOneOffs } from './one-off-runtime.ts';
 import { execInContainer } from './container-exec.ts';
 import { hasOwnLayer, stopWithMemory, layerParts, saveMemoryOf, takeLayerBack } from './container-layer.ts';
 import { asTold, learnStarts, ownContainers } from './container-listing.ts';
@@ -72,7 +76,8 @@ export interface DockerRuntimeDependencies {
 
 /** The engine is not contacted before the first use. */
 export function createDockerRuntime(options: DockerRuntimeOptions, deps: DockerRuntimeDependencies = {}): Runtime {
-  return new DockerRuntime(options, deps.api ?? new EngineApi(options.socketPath));
+  const api = deps.api ?? new EngineApi(options.socketPath);
+  return withOneOffs(new DockerRuntime(options, api), api, options);
 }
 
 class DockerRuntime implements Runtime {
@@ -368,6 +373,11 @@ class DockerRuntime implements Runtime {
   async exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession> {
     const id = await this.#need(replicaId, signal);
     return this.#do(`exec in ${replicaId}`, execInContainer(this.#api, id, options, signal));
+  }
+
+  async attach(replicaId: ReplicaId, options: AttachOptions, signal: AbortSignal): Promise<AttachedSession> {
+    const id = await this.#need(replicaId, signal);
+    return this.#do(`attach to ${replicaId}`, attachToContainer(this.#api, id, options, signal));
   }
 
   async #need(replicaId: ReplicaId, signal: AbortSignal): Promise<string> {

@@ -34,6 +34,9 @@ type Slot = Pick<DesiredReplica, 'taskId' | 'slot'>;
 const normalize = (path: string): string => posix.resolve('/', path);
 const pointerName = (volume: string): string => `${volume}-pointer`;
 
+export const imageVolumePrefix = ({ isolated, nodeId, clusterId }: Owner, { taskId, slot }: Slot): string =>
+  `taskorg-${isolated ? nodeId : clusterId.slice(0, 8)}-${hash('sha256', taskId).slice(0, 16)}.${slot}-`;
+
 /** The name is stored in backups: it must never change for a given path. */
 function volumeAt(path: string): Volume {
   const readable = path
@@ -137,9 +140,8 @@ export class ImageVolumes {
     return directory;
   }
 
-  #engineName({ taskId, slot }: Slot, name: string): string {
-    const { isolated, nodeId, clusterId } = this.#owner;
-    return `taskorg-${isolated ? nodeId : clusterId.slice(0, 8)}-${hash('sha256', taskId).slice(0, 16)}.${slot}-${name}`;
+  #engineName(slot: Slot, name: string): string {
+    return `${imageVolumePrefix(this.#owner, slot)}${name}`;
   }
 
   async #source(slot: Slot, name: string, signal: AbortSignal): Promise<string> {

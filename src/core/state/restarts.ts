@@ -34,6 +34,8 @@ export function keepsContainer(state: Pick<ClusterState, 'tasks'>, self: NodeId,
   const slot = task?.slots[replica.slot];
   if (task === undefined || slot === undefined) return false;
   const { spec, specVersion } = taskAt(task, slot.slot);
+  // The service returns to its own spec afterwards.
+  if (spec.volumesOnly) return true;
   if (!keepsContainers(spec)) return false;
   // The records of an agent that has just started may lag.
   const { epoch, g } = replica.generation;

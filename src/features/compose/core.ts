@@ -1,5 +1,8 @@
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import { removeStackSecrets } from '../secrets/core.ts';
+import { volumeHolds } from '../../core/state/volume-holds.ts';
+import { claimStart, createOneOff, oneOffController, oneOffHook, oneOffStarts } from './core/one-offs.ts';
+import { releaseHold } from './core/volume-holds.ts';
 import { stacks, stagedParts } from './model.ts';
 import { bindImports, trackImports } from './core/bind-imports.ts';
 import { deployStack, removeStack, stagePart } from './core/commands.ts';
@@ -16,6 +19,13 @@ export const composeCore: FeatureCore = {
 };
 
 export const bindImportsCore: FeatureCore = { records: [bindImports], afterApply: trackImports };
+
+export const oneOffCore: FeatureCore = {
+  records: [oneOffStarts, volumeHolds],
+  commands: [createOneOff, claimStart, releaseHold],
+  afterApply: oneOffHook,
+  controllers: [oneOffController],
+};
 
 /** Runs after the hook of rollouts, which drops the revisions that would keep a removed stack's secrets in use. */
 export const stackSecretsCore: FeatureCore = {

@@ -18,6 +18,7 @@ import { streamOf, whileWaited, withBody } from '../../services/api/streaming.ts
 import { isThere } from '../../services/api/task-data.ts';
 import { findNode, findTask } from '../../services/api/views.ts';
 import type { BackupService } from '../backup/service.ts';
+import { withoutHold } from '../../core/state/volume-holds.ts';
 import { importRecord } from '../../core/state/catalog.ts';
 import { decodeCbor, encodeCbor, readMessage } from '../../model/cbor.ts';
 import { COMMAND_BYTES } from '../../model/command-codec.ts';
@@ -142,7 +143,10 @@ export function exportRoutes(app: FastifyInstance, ctx: ExportApiContext): void 
       expectOk(await ctx.driver.readCurrent(), 'export');
       const { tasks, settings, dataSets, taskNames, tables, catalog } = peer.state();
       const { stack } = request.query;
-      const inScope = [...tasks.values()].filter(({ spec }) => stack === undefined || spec.stack === stack);
+      const inScope = [...tasks.values()]
+        // A restore must not run a one-off task again.
+        .filter(({ spec }) => !spec.oneOff && (stack === undefined || spec.stack === stack))
+        .map((task) => withoutHold(peer.state(), task));
       if (stack !== undefined && inScope.length === 0)
         throw new TaskOrgError('not_found', `no stack ${stack}`, { hint: 'task-org compose ls' });
       const chosen = request.query.task === undefined ? inScope : [findTask(peer, request.query.task)];

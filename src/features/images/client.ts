@@ -1,2 +1,27 @@
+import { createInterface } from 'node:readline';
+import type { ApiClient } from '../../client/api-client.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import type { PullLine, PullRequest, PullResult } from './schemas.ts';
+
 export type { ImageView } from './routes.ts';
 export { describeImage, METHOD_BLOCKS, METHOD_DESCRIBE, wholeImage } from './service/image-exchange.ts';
+
+export type { PullRequest };
+
+/** Throws image_missing with the registry's reason. */
+export async function pullFromRegistry(
+  client: ApiClient,
+  request: PullRequest,
+  onProgress: (words: string) => void,
+): Promise<PullResult> {
+  const headers = { 'content-type': 'application/json' };
+  const response = await client.stream('POST', '/v1/images/pull', headers, JSON.stringify(request));
+  for await (const text of createInterface({ input: response })) {
+    const line = JSON.parse(text) as PullLine;
+    if (line.state === 'done') return line;
+    if (line.state === 'failed')
+      throw new TaskOrgError('image_missing', line.words, line.hint ? { hint: line.hint } : {});
+    onProgress(line.words);
+  }
+  throw new TaskOrgError('unreachable', `the peer did not finish pulling ${request.image}`);
+}

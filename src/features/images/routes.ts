@@ -7,10 +7,13 @@ import { listOf } from '../../services/api/schemas.ts';
 import { findNode, listing, nodeName } from '../../services/api/views.ts';
 import { ImageView, viewImages } from '../../services/api/views-images.ts';
 import type { ImageOperations } from './service/image-operations.ts';
+import { whileWaited } from '../../services/api/streaming.ts';
+import { type PullLine, PullRequest } from './schemas.ts';
+import type { ImagePulls } from './service/image-pulls.ts';
 import type { ImageTags } from './service/image-tags.ts';
 
 export interface ImageApiContext extends ApiContext {
-  readonly images: ApiContext['images'] & ImageOperations & Pick<ImageTags, 'push'>;
+  readonly images: ApiContext['images'] & ImageOperations & Pick<ImageTags, 'push'> & Pick<ImagePulls, 'pull'>;
 }
 
 const MAX_NODES = 64;
@@ -27,6 +30,7 @@ export interface BringLine {
 
 export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
   const { peer } = ctx.driver;
+  pullRoute(app, ctx);
 
   app.get(
     '/images',
@@ -94,6 +98,28 @@ export function imageRoutes(app: FastifyInstance, ctx: ImageApiContext): void {
         }),
       );
       raw.end();
+      return reply;
+    },
+  );
+}
+
+function pullRoute(app: FastifyInstance, ctx: ImageApiContext): void {
+  const summary = "Pull a tag from its registry and update the machines' tags; streams progress as JSON lines";
+  app.post<{ Body: PullRequest }>(
+    '/images/pull',
+    { config: { role: 'operator' }, schema: { summary, body: PullRequest } },
+    async (request, reply) => {
+      reply.hijack();
+      reply.raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
+      const line = (one: PullLine): void => void reply.raw.write(`${JSON.stringify(one)}\n`);
+      try {
+        const report = (words: string): void => line({ state: 'working', words });
+        line({ state: 'done', ...(await ctx.images.pull(request.body, report, whileWaited(reply))) });
+      } catch (cause) {
+        const { message, hint } = toTaskOrgError(cause);
+        line({ state: 'failed', words: message, ...(hint !== undefined && { hint }) });
+      }
+      reply.raw.end();
       return reply;
     },
   );

@@ -1,5 +1,6 @@
 import { createImageCatalog } from '../../adapters/docker/images/image-catalog.ts';
 import { createImageTags } from './service/image-tags.ts';
+import { ImagePulls, METHOD_PULL } from './service/image-pulls.ts';
 import { createPinCleanup } from './service/pin-cleanup.ts';
 import { TaskImages } from './service/task-images.ts';
 import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
@@ -50,6 +51,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     clock,
     log,
   });
+  const pulls = new ImagePulls({ driver: deps.driver, transport, imageStore, tags, mayPull, clock });
   const jobs = [
     (signal: AbortSignal) => tasks.pinRunning(signal),
     createPinCleanup({ peer, imageStore, catalog, clock, log }),
@@ -58,6 +60,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const operations: ImageApiContext['images'] = {
     ...remote,
     push: tags.push,
+    pull: (request, report, signal) => pulls.pull(request, report, signal),
     resolve: (spec, before) => tasks.resolve(spec, before),
   };
   return {
@@ -73,7 +76,9 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
       tags.onRequest(method, payload, signal),
     onStream: (from, method, payload, stream, signal) =>
       fetcher.exchange.onStream(from, method, payload, stream, signal) ??
-      remote.onStream(method, payload, stream, signal),
+      (method === METHOD_PULL
+        ? pulls.serve(payload, stream, signal)
+        : remote.onStream(method, payload, stream, signal)),
     stop: async () => {
       await maintenance.stop();
       await fetcher.stop();

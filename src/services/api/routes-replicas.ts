@@ -167,7 +167,7 @@ function execOptions(header: string | string[] | undefined): ExecOptions {
 }
 
 /** Aborts `gone` when the client leaves. A failure after the header becomes the last frame. */
-async function sendFrames(reply: FastifyReply, gone: AbortController, frames: () => AsyncIterable<Uint8Array>) {
+export async function sendFrames(reply: FastifyReply, gone: AbortController, frames: () => AsyncIterable<Uint8Array>) {
   reply.hijack();
   reply.raw.on('close', () => gone.abort());
   reply.raw.writeHead(200, { 'content-type': FRAMES_TYPE });

@@ -2,6 +2,7 @@ import { type Command, Option } from 'commander';
 import { clientAction, formatOption, whole } from '../../../terminal/command.ts';
 import type { UpFlags } from './up-flags.ts';
 import { loadOptions } from './project.ts';
+import { pullOption } from './run-command.ts';
 
 export function upCommand(compose: Command): void {
   const command = compose
@@ -13,6 +14,8 @@ export function upCommand(compose: Command): void {
     .option('--dry-run', 'print the plan, and whether each mount survives the loss of a machine')
     .option('--build', 'build images even if they exist')
     .option('--no-build', 'build no images')
+    .addOption(pullOption())
+    .option('--quiet-pull', 'pull without printing progress')
     .option('--force-recreate', 'also replace unchanged containers')
     .option('--remove-orphans', 'remove services that are no longer in the file; their data stays')
     .option('--import-volumes', "fill new volumes from the local engine's volumes of this project")

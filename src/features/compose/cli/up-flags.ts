@@ -5,6 +5,12 @@ export interface UpFlags {
   readonly dryRun?: boolean;
   /** Undefined: only missing images. */
   readonly build?: boolean;
+  readonly pull?: string;
+  readonly quietPull?: boolean;
+  /** False: only the named services, which do not wait for the others. */
+  readonly deps?: boolean;
+  /** For `compose run`, whose standard output belongs to the command: the service whose dependencies these are. */
+  readonly dependenciesOf?: string;
   readonly forceRecreate?: boolean;
   readonly removeOrphans?: boolean;
   readonly importVolumes?: boolean;

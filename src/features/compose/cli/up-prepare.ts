@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { deployedTasksOf, prepareMounts } from '../../mounts/client.ts';
-import { type LoadOptions, loadProject } from '../loader/load-project.ts';
+import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
 import type { DeployRequest } from '../schemas.ts';
 import { remainingTasks } from '../translate/groups.ts';
 import { setProjectReplication } from '../translate/replication.ts';
@@ -9,18 +9,27 @@ import { serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
 import { expectBackedUp, planImports, withImportedBinds } from './import-binds.ts';
 import type { UpFlags } from './up-flags.ts';
-import { printAllWarnings } from './up-plan.ts';
 
-const readBytes = (path: string): Uint8Array | undefined =>
+export const readBytes = (path: string): Uint8Array | undefined =>
   existsSync(path) && !statSync(path).isDirectory() ? readFileSync(path) : undefined;
 
 /** Groups depend on the whole project, so it is translated whole even if only some services are deployed. */
-export async function prepare(client: ApiClient, options: LoadOptions, named: readonly string[], flags: UpFlags) {
-  const selected = loadProject({ ...options, services: named });
+export async function prepare(
+  client: ApiClient,
+  options: LoadOptions,
+  named: readonly string[],
+  flags: UpFlags,
+  adjust?: (project: Project) => void,
+) {
+  const withDependencies = loadProject({ ...options, services: named });
   const loaded =
     named.length === 0
-      ? selected
+      ? withDependencies
       : loadProject({ ...options, services: [...named, ...loadProject(options).services.keys()] });
+  const isSelected = (name: string): boolean =>
+    flags.deps === false && named.length > 0 ? named.includes(name) : withDependencies.services.has(name);
+  const selected = { services: new Map([...loaded.services].filter(([name]) => isSelected(name))) };
+  adjust?.(loaded);
   setProjectReplication(loaded, flags.replication);
   const current = await withImportedBinds(client, loaded);
   const imports = flags.importBinds ? await planImports(client, current, [...selected.services.keys()], flags) : [];
@@ -45,6 +54,5 @@ export async function prepare(client: ApiClient, options: LoadOptions, named: re
     removeOrphans: flags.removeOrphans === true,
     ...(flags.bindsOn !== undefined && { bindsOn: flags.bindsOn }),
   };
-  printAllWarnings(project.diagnostics.warnings);
-  return { project, draft, request, imports, wholePlan: mountPlan, mountPlan: { ...mountPlan, holdings } };
+  return { project, whole, draft, request, imports, wholePlan: mountPlan, mountPlan: { ...mountPlan, holdings } };
 }

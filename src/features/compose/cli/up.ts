@@ -3,9 +3,9 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import { confirm } from '../../../terminal/confirm.ts';
 import { note, print, printWarnings } from '../../../terminal/output.ts';
 import { abandonedBinds, deliverMounts, mountConflicts, projectVolumes } from '../../mounts/client.ts';
-import type { LoadOptions, Project } from '../loader/load-project.ts';
+import type { LoadOptions } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
-import { buildImages } from './build.ts';
+import { planImages, provideImages } from './images-for-up.ts';
 import { describeImports, importAndDeploy } from './import-binds.ts';
 import { stackRoute } from './project.ts';
 import { attach } from './up-attach.ts';
@@ -21,6 +21,7 @@ export async function up(
   flags: UpFlags,
 ): Promise<void> {
   const { project, draft, request, imports, wholePlan, mountPlan } = await prepare(client, options, named, flags);
+  if (flags.dependenciesOf === undefined) printAllWarnings(project.diagnostics.warnings);
   const send = (dryRun: boolean): Promise<DeployView> =>
     client.json('PUT', stackRoute(project.name), { ...request, dryRun });
   const preview = async (): Promise<Preview> => {
@@ -34,7 +35,7 @@ export async function up(
   };
   if (flags.dryRun) {
     const plan = await preview().catch((error: unknown) => offlinePlan(error, project, draft));
-    printPlan(plan, draft, servicesToBuild(project, plan, flags), flags);
+    printPlan(plan, draft, planImages(project, plan.steps, flags).builds, flags);
     for (const line of describeImports(draft, imports, flags)) (flags.format === 'json' ? note : print)(line);
     return;
   }
@@ -45,8 +46,7 @@ export async function up(
     printWarnings([plan.abandoned]);
     await confirm('Deploy without that data?', flags.yes);
   }
-  const builds = servicesToBuild(project, plan, flags);
-  await buildImages(project, builds);
+  const { built: builds } = await provideImages(client, project, plan.steps, flags);
   if (
     builds.length > 0 &&
     (await send(true)).steps.some(({ service, hasImage }) => builds.includes(service) && !hasImage)
@@ -62,7 +62,9 @@ export async function up(
   const result = await importAndDeploy(client, { project: project.name, imports, yes: flags.yes }, () => send(false));
   printAllWarnings(result.warnings);
   if (flags.format === 'json') print(JSON.stringify(result));
-  else for (const step of result.steps) print(`${step.task} ${describeAction(step)}`);
+  else
+    for (const step of result.steps)
+      (flags.dependenciesOf === undefined ? print : note)(`${step.task} ${describeAction(step)}`);
   const timeoutMs = flags.waitTimeout === undefined ? undefined : flags.waitTimeout * 1000;
   await waitForStack(
     client,
@@ -73,9 +75,3 @@ export async function up(
   printAllWarnings(await mountConflicts(client, mountPlan));
   if (!flags.detach && !flags.wait) await attach(client, project, named);
 }
-
-const servicesToBuild = ({ services }: Project, { steps }: DeployView, flags: UpFlags): string[] =>
-  steps.flatMap(({ service, hasImage }) => {
-    const { build, pull_policy } = services.get(service) ?? {};
-    return build && (flags.build ?? (!hasImage || pull_policy === 'build')) ? service : [];
-  });

@@ -39,6 +39,8 @@ export interface ImageTags {
   survey(image: string): Promise<readonly TaggedImage[]>;
   /** Points `image` on `to` at the newest build that it can run. Resolves with a note on what was replaced, or ''. */
   push(image: string, to: NodeId, onProgress: OnProgress, signal: AbortSignal): Promise<string>;
+  /** Points `image` on `to` at this version, which it fetches from the machines that have it. */
+  retag(image: string, version: ImageVersion, to: NodeId, onProgress: OnProgress, signal: AbortSignal): Promise<void>;
   onRequest(method: string, payload: Uint8Array, signal: AbortSignal): Promise<Uint8Array> | undefined;
 }
 
@@ -95,6 +97,7 @@ export function createImageTags(deps: Dependencies): ImageTags {
   return {
     resolveHere,
     survey,
+    retag: (image, version, to, onProgress, signal) => retagOn(deps, { image, version, to }, onProgress, signal),
     push: async (image, to, onProgress, signal) => {
       const found = clusterSupports(peer.state(), IMAGE_PINS_SINCE) && isTag(image) ? await survey(image) : [];
       return push(deps, { image, to, found }, onProgress, signal);
@@ -119,13 +122,25 @@ async function retag(
   deps.onChanged();
 }
 
+async function retagOn(
+  deps: Dependencies,
+  { image, version, to }: { image: string; version: ImageVersion; to: NodeId },
+  onProgress: OnProgress,
+  signal: AbortSignal,
+): Promise<void> {
+  await deps.operations.bring(pinnedReference(image, version), to, onProgress, signal);
+  const tag = { image, fingerprint: version.fingerprint };
+  if (to === deps.peer.self) await retag(deps, tag, signal);
+  else await deps.transport.request(to, METHOD_RETAG, encode(tag), { timeoutMs: RETAG_TIMEOUT_MS, signal });
+}
+
 async function push(
   deps: Dependencies,
   { image, to, found }: { image: string; to: NodeId; found: readonly TaggedImage[] },
   onProgress: OnProgress,
   signal: AbortSignal,
 ): Promise<string> {
-  const { peer, transport, operations } = deps;
+  const { peer, operations } = deps;
   const { arch, emulates } = peer.facts().get(to) ?? {};
   if (arch === undefined) throw new TaskOrgError('unreachable', 'the machine has not reported its architecture yet');
   const wanted =
@@ -140,10 +155,7 @@ async function push(
     return '';
   }
   if (there?.fingerprint === wanted.fingerprint) return '';
-  await operations.bring(pinnedReference(image, wanted), to, onProgress, signal);
-  const tag = { image, fingerprint: wanted.fingerprint };
-  if (to === peer.self) await retag(deps, tag, signal);
-  else await transport.request(to, METHOD_RETAG, encode(tag), { timeoutMs: RETAG_TIMEOUT_MS, signal });
+  await retagOn(deps, { image, version: wanted, to }, onProgress, signal);
   return there === undefined ? '' : `${shortImageId(wanted.id)} replaces ${shortImageId(there.id)}`;
 }
 

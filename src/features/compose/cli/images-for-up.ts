@@ -1,0 +1,66 @@
+import type { ApiClient } from '../../../client/api-client.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { printWarnings } from '../../../terminal/output.ts';
+import type { Project } from '../loader/load-project.ts';
+import { imageOf } from '../translate/names.ts';
+import { buildImages } from './build.ts';
+import { pullServices } from './pull.ts';
+import { refreshIntervalMs } from './pull-policy.ts';
+import type { UpFlags } from './up-flags.ts';
+
+// Which images `up` and `run` pull or build first. One that is only missing is pulled by the machine that needs it.
+
+type Flags = Pick<UpFlags, 'build' | 'pull' | 'quietPull'>;
+
+interface Need {
+  readonly service: string;
+  readonly hasImage: boolean;
+}
+
+export interface ImagePlan {
+  /** Policies by service. */
+  readonly pulls: ReadonlyMap<string, string>;
+  readonly builds: readonly string[];
+  /** Missing, and neither to be pulled nor built. */
+  readonly unavailable: readonly string[];
+}
+
+export function planImages({ services }: Pick<Project, 'services'>, needs: readonly Need[], flags: Flags): ImagePlan {
+  const plan = { pulls: new Map<string, string>(), builds: [] as string[], unavailable: [] as string[] };
+  for (const { service, hasImage } of needs) {
+    const { image, build, pull_policy } = services.get(service) ?? {};
+    const policy = (flags.pull === 'policy' ? undefined : flags.pull) ?? pull_policy ?? 'missing';
+    const isPulled = image !== undefined && (policy === 'always' || refreshIntervalMs(policy) !== undefined);
+    if (build && (flags.build ?? (policy === 'build' || (!hasImage && !isPulled)))) plan.builds.push(service);
+    else if (isPulled) plan.pulls.set(service, policy);
+    else if (services.has(service) && policy === 'never' && !hasImage) plan.unavailable.push(service);
+  }
+  return plan;
+}
+
+/** Returns the services whose images it built, and whether any tag may have moved. */
+export async function provideImages(
+  client: ApiClient,
+  project: Project,
+  needs: readonly Need[],
+  flags: Flags,
+): Promise<{ built: readonly string[]; mayHaveChanged: boolean }> {
+  const { pulls, builds, unavailable } = planImages(project, needs, flags);
+  if (unavailable[0] !== undefined)
+    throw new TaskOrgError(
+      'image_missing',
+      `no machine has the image ${imageOf(project, unavailable[0])} of ${unavailable[0]}, and its pull policy is never`,
+      { hint: 'docker load it on any machine, or add --pull missing; nothing was deployed' },
+    );
+  const built = [...builds];
+  for (const [service, error] of await pullServices(client, project, pulls, flags.quietPull)) {
+    if (!project.services.get(service)?.build || flags.build === false)
+      throw new TaskOrgError(error.code, `${service}: ${error.message}; nothing was deployed`, {
+        hint: error.hint ?? 'to use the image that the cluster has, add --pull missing',
+      });
+    printWarnings([`${service}: ${error.message}`]);
+    if (needs.some((need) => need.service === service && !need.hasImage)) built.push(service);
+  }
+  await buildImages(project, built);
+  return { built, mayHaveChanged: built.length + pulls.size > 0 };
+}

@@ -1,0 +1,135 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { encode } from '@ipld/dag-cbor';
+import type { FastifyInstance } from 'fastify';
+import { type Static, Type } from 'typebox';
+import { TaskOrgError } from '../../../model/errors.ts';
+import { type NodeId, type TaskId, taskId } from '../../../model/ids.ts';
+import { TaskIdSchema } from '../../../model/record-schemas.ts';
+import { type ApiContext, proposeOrThrow } from '../../../services/api/context.ts';
+import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
+import { FRAMES_TYPE, sendFrames } from '../../../services/api/routes-replicas.ts';
+import { whileWaited } from '../../../services/api/streaming.ts';
+import { decodeFrames, errorOfFrame } from '../../../services/remote/stream-frames.ts';
+import { oneOffStarts } from '../core/one-offs.ts';
+import { StackName } from '../model.ts';
+import { type AttachMessage, RunRequest, RunSignal, RunStatus, RunView, TerminalSize } from '../run-schemas.ts';
+
+export const METHOD_ATTACH = 'one-off.attach';
+const POLL_MS = 20;
+
+type Run = { Params: { name: string; id: string } };
+const params = Type.Object({ name: StackName, id: TaskIdSchema });
+const config = { role: 'operator' } as const;
+
+export function oneOffRoutes(app: FastifyInstance, api: ApiContext): void {
+  app.post<{ Params: { name: string }; Body: RunRequest }>(
+    '/stacks/:name/runs',
+    {
+      config,
+      schema: {
+        summary: "Run a service's container once, with the service's volumes",
+        params: Type.Object({ name: StackName }),
+        body: RunRequest,
+        response: { 200: RunView, ...errors },
+      },
+    },
+    async ({ params: { name }, body }) => (await import('./one-offs.ts')).runOneOff(api, name, body),
+  );
+  app.get<Run & { Querystring: { hold?: string } }>(
+    '/stacks/:name/runs/:id',
+    {
+      config: { role: 'viewer' },
+      schema: {
+        summary: 'Show how far a one-off task is',
+        params,
+        querystring: query({ hold: Type.Optional(StackName) }),
+        response: { 200: RunStatus, ...errors },
+      },
+    },
+    async (request) => (await import('./one-offs.ts')).runStatus(api, taskId(request.params.id), request.query.hold),
+  );
+  app.post<Run & { Body: Static<typeof RunSignal> }>(
+    '/stacks/:name/runs/:id/signal',
+    {
+      config,
+      schema: {
+        summary: 'Send a signal to an attached one-off task',
+        params,
+        body: RunSignal,
+        response: { 200: Type.Object({}), ...errors },
+      },
+    },
+    async ({ params: { name, id }, body }, reply) => {
+      const gone = whileWaited(reply);
+      const node = await machineOf(api, name, taskId(id), gone);
+      const stream = await api.openStream(node, METHOD_ATTACH, encode({ taskId: id, signal: body.signal }), gone);
+      await stream.end();
+      for await (const frame of decodeFrames(stream.source)) throw errorOfFrame(frame.body);
+      return {};
+    },
+  );
+  attachRoute(app, api);
+}
+
+function attachRoute(app: FastifyInstance, api: ApiContext): void {
+  const { columns, rows } = TerminalSize.properties;
+  app.post<Run & { Querystring: Partial<TerminalSize> }>(
+    '/stacks/:name/runs/:id/attach',
+    {
+      config,
+      schema: {
+        summary: 'Connect to the input and output of a one-off task, which then starts',
+        params,
+        querystring: query({ columns: Type.Optional(columns), rows: Type.Optional(rows) }),
+        body: bytesOf(FRAMES_TYPE, 'Frames: 0 input, 4 terminal size as JSON, 5 end of input.'),
+        response: {
+          200: bytesOf(FRAMES_TYPE, 'Frames: 1 stdout, 2 stderr; last 3 exit as JSON, or 6 error as JSON.'),
+          ...errors,
+        },
+      },
+    },
+    async (request, reply) => {
+      if (request.headers['content-type'] !== FRAMES_TYPE)
+        throw new TaskOrgError('invalid_input', `attach takes a body of ${FRAMES_TYPE}`);
+      const id = taskId(request.params.id);
+      const { columns, rows } = request.query;
+      const message: AttachMessage = { taskId: id, ...(columns && rows && { size: { columns, rows } }) };
+      const gone = new AbortController();
+      return sendFrames(reply, gone, async function* () {
+        reply.raw.flushHeaders();
+        try {
+          const node = await machineOf(api, request.params.name, id, gone.signal);
+          const stream = await api.openStream(node, METHOD_ATTACH, encode(message), gone.signal);
+          gone.signal.addEventListener('abort', () => stream.abort(new Error('the client has left')), { once: true });
+          void (async () => {
+            for await (const bytes of request.body as AsyncIterable<Uint8Array>) await stream.write(bytes);
+            await stream.end();
+          })().catch(() => {});
+          yield* stream.source;
+        } finally {
+          if (gone.signal.aborted) await cancelUnstarted(api, id);
+        }
+      });
+    },
+  );
+}
+
+/** Waits until the task has a machine. */
+async function machineOf({ driver }: ApiContext, stack: string, id: TaskId, signal: AbortSignal): Promise<NodeId> {
+  for (; ; await delay(POLL_MS, undefined, { signal })) {
+    const task = driver.peer.state().tasks.get(id);
+    const state = task?.slots[0]?.state;
+    if (!task?.spec.oneOff?.attached || task.spec.stack !== stack || task.desired === 'stopped' || state === undefined)
+      throw new TaskOrgError('not_found', `stack ${stack} has no one-off task ${id} that takes a client`);
+    if (state.kind === 'assigned') return state.node;
+    if (state.kind === 'finished' || state.kind === 'failed')
+      throw new TaskOrgError('runtime_failed', `${task.spec.name} has ended${state.error && `: ${state.error}`}`);
+  }
+}
+
+async function cancelUnstarted(api: ApiContext, id: TaskId): Promise<void> {
+  if (!(await api.driver.readCurrent()).ok) return;
+  const state = api.driver.peer.state();
+  if (state.tasks.get(id)?.spec.oneOff?.attached && oneOffStarts.get(state, id) === undefined)
+    await proposeOrThrow(api, 'stop', { type: 'task.desire', taskId: id, desired: 'stopped', restart: false });
+}
