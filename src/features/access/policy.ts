@@ -24,6 +24,8 @@ const GRANTS: readonly (readonly [role: Role | 'public', method: string, paths: 
   ['operator', 'POST', 'tasks/*/backup tasks/*/rollback tasks/*/scale nodes/*/drain nodes/*/undrain'],
   ['operator', 'POST', 'stacks stacks/*/start stacks/*/stop stacks/*/restart mounts/projects/* secrets configs'],
   ['operator', 'POST', 'volumes/*/restore volumes/*/verify volumes/*/drill images/bring networks jobs jobs/*/cancel'],
+  ['operator', 'POST', 'stacks/*/kill stacks/*/rm'],
+  ['operator', 'GET', 'stacks/*/binds'],
   ['operator', 'PUT', 'tasks/* tasks/*/backup tasks/*/limits stacks/* settings/* scheduler images'],
   ['operator', 'PUT', 'volumes/*/files mounts/seeds/* mounts/volumes/*/*'],
   ['operator', 'DELETE', 'tasks/* stacks/* jobs/* networks/* secrets/* configs/* mounts/projects/*'],

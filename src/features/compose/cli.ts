@@ -1,6 +1,5 @@
 import type { Command } from 'commander';
 import { clientAction, collect, examples } from '../../terminal/command.ts';
-import { print } from '../../terminal/output.ts';
 import { buildCommand, pushCommand } from './cli/build-command.ts';
 import { addCompatibility } from './cli/compatibility.ts';
 import { configCommand } from './cli/config.ts';
@@ -9,14 +8,13 @@ import { execCommand } from './cli/exec.ts';
 import { lsCommand, psCommand } from './cli/listings.ts';
 import { logsCommand } from './cli/logs.ts';
 import { portCommand } from './cli/port.ts';
-import { loadOptions, projectName, stackRoute } from './cli/project.ts';
+import { loadOptions } from './cli/project.ts';
 import { scaleCommand } from './cli/scale.ts';
+import { stateCommands, withTimeout } from './cli/state.ts';
 import { statsCommand } from './cli/stats.ts';
 import { upCommand } from './cli/up-command.ts';
 import { versionCommand } from './cli/version.ts';
 import { waitCommand } from './cli/wait-command.ts';
-import { waitForStack } from './cli/wait.ts';
-import type { StackChange } from './schemas.ts';
 
 export function composeCommands(program: Command): void {
   const compose = program
@@ -53,6 +51,8 @@ export function composeCommands(program: Command): void {
 const EXAMPLES: Readonly<Record<string, string>> = {
   up: '--wait',
   down: '-v',
+  kill: '-s HUP web',
+  rm: '-sf web',
   ps: '-a',
   logs: '-f web',
   exec: 'db psql -U postgres',
@@ -66,8 +66,7 @@ const EXAMPLES: Readonly<Record<string, string>> = {
 };
 
 function downCommand(compose: Command): void {
-  const command = compose
-    .command('down')
+  const command = withTimeout(compose.command('down'))
     .description('stop and remove all services of the project; their data stays')
     .option('-v, --volumes', 'also delete their data and backups')
     .option('-y, --yes', 'do not ask before -v deletes the data of binds and external volumes')
@@ -75,16 +74,4 @@ function downCommand(compose: Command): void {
   clientAction(command, async (client, flags: DownFlags) =>
     (await import('./cli/down.ts')).down(client, await loadOptions(compose), flags),
   );
-}
-
-function stateCommands(compose: Command): void {
-  for (const verb of ['restart', 'stop', 'start']) {
-    const command = compose.command(`${verb} [service...]`).description(`${verb} services in dependency order`);
-    clientAction(command, async (client, services: string[]) => {
-      const name = await projectName(compose);
-      const { tasks } = await client.json<StackChange>('POST', `${stackRoute(name)}/${verb}`, { services });
-      if (verb !== 'stop') await waitForStack(client, name, tasks);
-      for (const task of tasks) print(task);
-    });
-  }
 }

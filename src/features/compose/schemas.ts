@@ -110,7 +110,6 @@ export type StackView = Static<typeof StackView>;
 export const StackDetail = Type.Object({ ...StackView.properties, tasks: Type.Array(ServiceView) });
 export type StackDetail = Static<typeof StackDetail>;
 
-export const ServiceSelection = Type.Object({ services: Names('all by default') }, CLOSED);
 export const StackChange = Type.Object({
   tasks: Type.Array(Type.String(), { description: 'names of the affected tasks' }),
 });

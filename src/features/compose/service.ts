@@ -1,19 +1,28 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { taskAt } from '../../model/task-update.ts';
+import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
 import type { VolumeTransfers } from '../mounts/service.ts';
 import { dependenciesToAwait, unmetDependency } from './core/dependencies.ts';
 import { expectNoOutdatedBind } from './service/bind-imports.ts';
+import { lifecycleRoutes } from './service/lifecycle-routes.ts';
 import { stackRoutes } from './service/routes.ts';
+import { createSignals } from './service/signals.ts';
 
 export { storeValues } from './service/specs.ts';
 
 const POLL_MS = 50;
 
-export function createComposeService({ driver }: FeatureContext, volumes: VolumeTransfers): FeatureService {
+export function createComposeService(ctx: FeatureContext, volumes: VolumeTransfers): FeatureService {
+  const { driver } = ctx;
+  const signals = createSignals(ctx);
   return {
-    routes: (app, api) => stackRoutes(app, api, volumes),
+    routes: (app, api) => {
+      stackRoutes(app, api, volumes);
+      lifecycleRoutes(app, api, signals.send, volumes.partsOf);
+    },
+    onRequest: signals.onRequest,
     preStart: async (replica, { signal, onProgress }) => {
       const { taskId, slot, generation, spec } = replica;
       // The record has the binds as the user wrote them, without resolved links.
@@ -23,7 +32,14 @@ export function createComposeService({ driver }: FeatureContext, volumes: Volume
       const { peer } = driver;
       const own = peer.facts().get(peer.self)?.copies ?? [];
       const hasCrashed = own.some((one) => one.taskId === taskId && one.slot === slot && one.restarts > 0);
-      const isRecovery = hasCrashed || generation.provisional !== undefined;
+      // After a restart of the engine, for example.
+      const hasRun = own.some(
+        (one) =>
+          replicaKey(one) === replicaKey(replica) &&
+          (one.specVersion ?? 1) === replica.specVersion &&
+          one.startedAt !== null,
+      );
+      const isRecovery = hasCrashed || hasRun || generation.provisional !== undefined;
       for (let reported: string | undefined; ; await delay(POLL_MS, undefined, { signal })) {
         const state = peer.state();
         const task = state.tasks.get(taskId);

@@ -43,11 +43,15 @@ async function digestOf(path: string): Promise<string> {
   }
 }
 
-/** Plans the mounts with the files as they are now. Needs no peer. */
-export async function prepareMounts(project: MountProject, services: readonly ServiceMounts[]): Promise<MountPlan> {
+/** Plans the mounts with the files as they are now. Needs no peer. Only the seeds of volumes that `reads` accepts are valid. */
+export async function prepareMounts(
+  project: MountProject,
+  services: readonly ServiceMounts[],
+  reads: (volume: string) => boolean = () => true,
+): Promise<MountPlan> {
   const digests = new Map<string, string>();
-  for (const { path } of planMounts(project, services).holdings)
-    if (path !== undefined && !digests.has(path)) digests.set(path, await digestOf(path));
+  for (const { path, volume } of planMounts(project, services).holdings)
+    if (path !== undefined && !digests.has(path) && reads(volume)) digests.set(path, await digestOf(path));
   return planMounts(project, services, digests);
 }
 
@@ -100,6 +104,22 @@ export async function deliverMounts(
     else if (!(await importDockerVolume(client, dockerName, { task, volume }, progress)))
       progress(`${dockerName}: no such Docker volume, so it starts empty`);
   }
+  for (const [seed, path] of sources)
+    if (missing.seeds.includes(seed))
+      await upload(client, `seeds/${seed}`, await resolveSource(path), (message) => progress(`${path}: ${message}`));
+}
+
+/** Like `deliverMounts`, but leaves the stored volumes with the tasks that have them. */
+export async function deliverSeeds(
+  client: ApiClient,
+  { project, holdings }: MountPlan,
+  progress: Progress,
+): Promise<void> {
+  const sources = new Map(holdings.flatMap(({ seed, path }) => (seed && path ? [[seed, path]] : [])));
+  const missing = await client.json<Missing>('POST', projectRoute(project), {
+    seeds: [...sources.keys()],
+    volumes: [],
+  });
   for (const [seed, path] of sources)
     if (missing.seeds.includes(seed))
       await upload(client, `seeds/${seed}`, await resolveSource(path), (message) => progress(`${path}: ${message}`));

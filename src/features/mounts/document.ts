@@ -95,6 +95,9 @@ const validName = (text: string): string =>
 export const importSeed = (project: string, path: string): string =>
   `${seedPrefix(project)}${digest(path, 8)}-${digest(path, 32)}`;
 
+export const anonymousVolume = (project: string, service: string, target: string): string =>
+  validName(`${project}_${service}:${target}`);
+
 /** Whether this is the name that `planMounts` gives to a relative bind, `PROJECT/PATH` made valid. */
 export const isBindVolume = (project: string, volume: string): boolean =>
   volume.startsWith(`${project}-`.slice(0, 54)) && /-[0-9a-f]{8}$/.test(volume);

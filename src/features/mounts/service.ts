@@ -11,7 +11,7 @@ import type { BackupService } from '../backup/service.ts';
 import type { FeatureContext } from '../context.ts';
 import { projectRoutes, uploadRoutes } from './routes.ts';
 import { seedVolumes } from './seeding.ts';
-import { arrangeVolumes, locateVolumes, replaceParts } from './stored-volumes.ts';
+import { arrangeVolumes, locateVolumes, newestOf, partsIn, replaceParts } from './stored-volumes.ts';
 import { buildTransfer, prefetchTransfer } from './transfer.ts';
 
 export { SEED_PART } from './seeding.ts';
@@ -25,6 +25,8 @@ export interface VolumeTransfers {
   readonly locate: WithoutContext<typeof locateVolumes>;
   readonly prefetch: WithoutContext<typeof prefetchTransfer>;
   readonly build: WithoutContext<typeof buildTransfer>;
+  /** Names of the parts in a task's newest backup. */
+  readonly partsOf: (task: string, signal: AbortSignal) => Promise<readonly string[]>;
   readonly saveStopped: BackupService['remote']['saveStopped'];
 }
 
@@ -52,6 +54,7 @@ export function createMountService(
   return {
     transfers: {
       arrange: arrangeVolumes.bind(null, ctx),
+      partsOf: (task, signal) => partsIn(ctx, newestOf(ctx, task), signal),
       locate: locateVolumes.bind(null, ctx),
       prefetch: prefetchTransfer.bind(null, ctx),
       build: buildTransfer.bind(null, ctx),

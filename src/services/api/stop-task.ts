@@ -1,4 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises';
+import { longestGraceMs } from '../../core/state/restarts.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { type ApiContext, proposeOrThrow } from './context.ts';
@@ -19,7 +20,7 @@ export async function stopInOrder(ctx: ApiContext, task: TaskRecord): Promise<vo
 /** Waits until no reachable machine has a replica of the task. Their final backups are recorded by then. */
 export async function untilGone({ driver, clock }: ApiContext, task: TaskRecord): Promise<void> {
   const { peer } = driver;
-  const until = clock.mono() + task.spec.stopGraceMs + LAST_BACKUP_MS;
+  const until = clock.mono() + longestGraceMs(peer.state().tasks.get(task.id) ?? task) + LAST_BACKUP_MS;
   const isLeft = (): boolean =>
     [...peer.facts()].some(
       ([node, { copies }]) =>

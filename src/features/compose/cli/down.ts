@@ -12,12 +12,13 @@ import { stackRoute } from './project.ts';
 export interface DownFlags {
   readonly volumes?: boolean;
   readonly yes?: boolean;
+  readonly timeout?: number;
 }
 
 export async function down(
   client: ApiClient,
   options: LoadOptions,
-  { volumes = false, yes }: DownFlags,
+  { volumes = false, timeout, yes }: DownFlags,
 ): Promise<void> {
   const name = findProjectName(options);
   const kept = volumes && !yes ? keptByDocker(name, await projectVolumes(client, name), options) : [];
@@ -26,7 +27,10 @@ export async function down(
     await confirm('Delete it?', yes);
   }
   note(`stopping ${name}`);
-  const { tasks } = await client.json<StackChange>('DELETE', `${stackRoute(name)}?volumes=${volumes}`);
+  const { tasks } = await client.json<StackChange>(
+    'DELETE',
+    `${stackRoute(name)}?volumes=${volumes}${timeout === undefined ? '' : `&timeout=${timeout}`}`,
+  );
   if (volumes) await removeProjectFiles(client, name);
   for (const task of tasks) print(`${task} removed`);
   if (tasks.length === 0) note(`${name} has no services`);

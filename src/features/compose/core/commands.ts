@@ -5,6 +5,7 @@ import { addEvent, type Change, deleteDataSet, putTask } from '../../../core/sta
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command, CommandMeta } from '../../../model/commands.ts';
 import { wallMs } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
@@ -83,8 +84,9 @@ export const deployStack = defineCommand({
     if (!plan.ok) return plan;
     for (const key of [...keys, ...expiredParts(change)]) stagedParts.delete(change, key);
     if (transfer !== undefined) applyTransfer(change, transfer);
+    const keepFiles = !body.recreate && clusterSupports(change.state, 9);
     for (const step of plan.steps)
-      carryOut({ ...change, isChecked: true }, step, keepStopped?.includes(step.spec.name));
+      carryOut({ ...change, isChecked: true }, step, keepFiles, keepStopped?.includes(step.spec.name));
     const removed = plan.steps.flatMap((step) => (step.action === 'remove' ? step.task : []));
     const revision = (before?.revision ?? 0) + 1;
     const dataOwners = dataOwnersAfter(change, name, removed);
@@ -106,7 +108,7 @@ export const deployStack = defineCommand({
 });
 
 /** The plan has ruled out every refusal of these commands. */
-function carryOut(change: Change, { action, task, spec }: PlanStep, staysStopped = false): void {
+function carryOut(change: Change, { action, task, spec }: PlanStep, keepFiles: boolean, staysStopped = false): void {
   const meta = { by: change.by, at: change.at };
   if (action === 'create') {
     const nonce = `stack.${change.index}`;
@@ -128,7 +130,13 @@ function carryOut(change: Change, { action, task, spec }: PlanStep, staysStopped
       decisions: updated.decisions.filter(({ index }) => index !== change.index),
     });
   }
-  taskDesire(change, { type: 'task.desire', ...target, desired: 'running', restart: action === 'restart' });
+  taskDesire(change, {
+    type: 'task.desire',
+    ...target,
+    desired: 'running',
+    restart: action === 'restart',
+    ...(keepFiles && { keepFiles }),
+  });
 }
 
 function holdersAfter(

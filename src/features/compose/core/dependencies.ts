@@ -95,6 +95,8 @@ export function dependenciesToAwait(
   const hasMoved = task.decisions
     .slice(order + 1)
     .some((decision) => decision.slot === slot && decision.what === 'closed');
-  if (order >= 0 && !hasMoved && !isRecovery) return all;
+  // `compose rm` may have removed a dependency since the deployment.
+  const isRestart = task.decisions[order]?.what === 'restarted';
+  if (order >= 0 && !hasMoved && !isRecovery) return all.filter((one) => !isRestart || state.taskNames.has(one.task));
   return all.filter(({ task: name, condition }) => condition === 'completed' && state.taskNames.has(name));
 }

@@ -1,9 +1,14 @@
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { stopInOrder } from '../../../services/api/stop-task.ts';
 import { removeStack } from '../core/commands.ts';
+import { stopWaves } from '../core/start-plan.ts';
 import { stackTasks } from '../model.ts';
+
+/** The records version in which a stop or restart can name a grace, keep files and deliver binds. */
+export const ORDERS_SINCE = 9;
 
 export function findStack({ driver }: ApiContext, name: string): TaskRecord[] {
   const tasks = stackTasks(driver.peer.state(), name);
@@ -14,23 +19,40 @@ export function findStack({ driver }: ApiContext, name: string): TaskRecord[] {
   return tasks;
 }
 
-const needs = ({ spec }: TaskRecord, other: TaskRecord): boolean =>
-  spec.group === other.spec.name || spec.dependsOn?.some(({ task }) => task === other.spec.name) === true;
-
-/** Dependents first. Tasks in a cycle share a wave. */
-export function stopWaves(tasks: readonly TaskRecord[]): (readonly TaskRecord[])[] {
-  const free = tasks.filter((task) => !tasks.some((other) => needs(other, task)));
-  return free.length === 0 ? [tasks] : [free, ...stopWaves(tasks.filter((task) => !free.includes(task)))];
+export function expectOrders({ driver }: ApiContext, what: string): void {
+  if (!clusterSupports(driver.peer.state(), ORDERS_SINCE))
+    throw new TaskOrgError('wrong_version', `${what} needs this release on every machine; nothing was changed`, {
+      hint: 'task-org node ls shows their versions',
+    });
 }
 
-async function stopAll(api: ApiContext, tasks: readonly TaskRecord[]): Promise<void> {
-  for (const wave of stopWaves(tasks)) await Promise.all(wave.map((task) => stopInOrder(api, task)));
+/** `timeout`: seconds, instead of its stop grace. 0 also kills a task that is stopping already. */
+export async function orderStop(api: ApiContext, task: TaskRecord, timeout: number | undefined): Promise<void> {
+  if (task.desired === 'stopped' && timeout !== 0) return;
+  await commitAndApply(api, `stop ${task.spec.name}`, {
+    type: 'task.desire',
+    by: api.self,
+    at: api.clock.wall(),
+    taskId: task.id,
+    desired: 'stopped',
+    restart: false,
+    ...(timeout !== undefined && { graceMs: timeout * 1000 }),
+  });
 }
 
 /** Stops the services in order, so that their last writes are backed up, and removes them. */
-export async function takeDown(api: ApiContext, name: string, data: boolean): Promise<readonly TaskRecord[]> {
+export async function takeDown(
+  api: ApiContext,
+  name: string,
+  data: boolean,
+  timeout?: number,
+): Promise<readonly TaskRecord[]> {
   const tasks = stackTasks(api.driver.peer.state(), name);
-  await stopAll(api, tasks);
+  if (timeout !== undefined) expectOrders(api, 'a timeout');
+  for (const wave of stopWaves(tasks))
+    await Promise.all(
+      wave.map((task) => orderStop(api, task, timeout).then(() => stopInOrder(api, { ...task, desired: 'stopped' }))),
+    );
   await commitAndApply(
     api,
     `stack ${name}`,
@@ -39,47 +61,15 @@ export async function takeDown(api: ApiContext, name: string, data: boolean): Pr
   return tasks;
 }
 
-/** `services` empty: all. */
-export async function changeServices(
+/** The stack's tasks, and those of the named services. Without names, all are chosen. */
+export function chooseServices(
   api: ApiContext,
   name: string,
-  verb: 'start' | 'stop' | 'restart',
-  services: readonly string[],
-): Promise<readonly TaskRecord[]> {
+  services: readonly string[] = [],
+): { all: TaskRecord[]; chosen: TaskRecord[] } {
   const all = findStack(api, name);
   const unknown = services.find((service) => !all.some(({ spec }) => spec.service === service));
   if (unknown !== undefined)
     throw new TaskOrgError('not_found', `stack ${name} has no service ${unknown}`, { hint: 'task-org compose ps -a' });
-  const chosen = new Set(all.filter(({ spec }) => services.length === 0 || services.includes(spec.service ?? '')));
-  if (verb === 'stop') {
-    await stopAll(api, [...chosen]);
-    return [...chosen];
-  }
-  // Both sets grow while they are walked.
-  const restarted = new Set(
-    [...chosen].filter(({ spec }) => verb === 'restart' && !all.some((other) => other.spec.group === spec.name)),
-  );
-  for (const { spec } of restarted)
-    for (const other of all)
-      if (
-        other.desired === 'running' &&
-        other.spec.dependsOn?.some(({ task, restart }) => restart && task === spec.name)
-      )
-        restarted.add(other);
-  const started = new Set([...chosen, ...restarted]);
-  for (const task of started)
-    for (const other of all) if (other.desired === 'stopped' && needs(task, other)) started.add(other);
-  const ordered = stopWaves([...started])
-    .flat()
-    .reverse();
-  for (const task of ordered)
-    await commitAndApply(api, `stack ${name}`, {
-      type: 'task.desire',
-      by: api.self,
-      at: api.clock.wall(),
-      taskId: task.id,
-      desired: 'running',
-      restart: restarted.has(task),
-    });
-  return ordered;
+  return { all, chosen: all.filter(({ spec }) => services.length === 0 || services.includes(spec.service ?? '')) };
 }

@@ -11,6 +11,7 @@ import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { isRecord } from '../../../model/schema-check.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { stopWaves } from '../core/start-plan.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { withDefaultReplication } from '../../../services/api/default-replication.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
@@ -18,7 +19,6 @@ import { requireSaved } from '../../../services/saved-volume.ts';
 import { TRANSFER_VERSION, type Transfer } from '../../mounts/core.ts';
 import { arrivals, liveHolder, type Move, planTransfer, type VolumeTransfers } from '../../mounts/service.ts';
 import { stacks, stackTasks } from '../model.ts';
-import { stopWaves } from './lifecycle.ts';
 
 // Deploys a change in which volumes get another holder. The safety argument is in src/features/mounts/README.md.
 

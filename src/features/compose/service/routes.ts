@@ -10,18 +10,11 @@ import { listing, look } from '../../../services/api/views.ts';
 import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { StackName, stackTasks } from '../model.ts';
-import {
-  ComposeText,
-  DeployRequest,
-  DeployView,
-  ServiceSelection,
-  StackChange,
-  StackDetail,
-  StackView,
-} from '../schemas.ts';
+import { ComposeText, DeployRequest, DeployView, StackChange, StackDetail, StackView } from '../schemas.ts';
 import { bindImportRoutes } from './bind-imports.ts';
 import { deploy } from './deploy.ts';
-import { changeServices, findStack, takeDown } from './lifecycle.ts';
+import { timeout } from './lifecycle-schemas.ts';
+import { findStack, takeDown } from './lifecycle.ts';
 import { viewStack } from './views.ts';
 
 type Named = { Params: { name: string } };
@@ -35,29 +28,14 @@ export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: Volu
   const response = { 200: StackChange, ...errors };
   const querystring = query({
     volumes: Type.Optional(Type.Boolean({ description: 'also delete its data and backups' })),
+    timeout,
   });
-  app.delete<Named & { Querystring: { volumes?: boolean } }>(
+  app.delete<Named & { Querystring: { volumes?: boolean; timeout?: number } }>(
     '/stacks/:name',
     { schema: { summary: 'Stop and remove a stack; its data stays', params, querystring, response } },
-    async (request) => namesOf(await takeDown(api, request.params.name, request.query.volumes === true)),
+    async (request) =>
+      namesOf(await takeDown(api, request.params.name, request.query.volumes === true, request.query.timeout)),
   );
-  for (const [verb, title] of [
-    ['start', 'Start'],
-    ['stop', 'Stop'],
-    ['restart', 'Restart'],
-  ] as const)
-    app.post<Named & { Body: { services?: string[] } }>(
-      `/stacks/:name/${verb}`,
-      {
-        schema: {
-          summary: `${title} services of a stack in dependency order`,
-          params,
-          body: ServiceSelection,
-          response,
-        },
-      },
-      async (request) => namesOf(await changeServices(api, request.params.name, verb, request.body.services ?? [])),
-    );
 }
 
 function readRoutes(app: FastifyInstance, api: ApiContext): void {

@@ -1,0 +1,67 @@
+import type { ApiClient } from '../../../client/api-client.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
+import { note, printWarnings } from '../../../terminal/output.ts';
+import { deliverSeeds, mountConflicts, prepareMounts } from '../../mounts/client.ts';
+import type { MountPlan } from '../../mounts/document.ts';
+import { findProjectName, type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
+import type { StackDetail } from '../schemas.ts';
+import type { Binds } from '../service/lifecycle-schemas.ts';
+import { serviceMounts } from '../translate/stack.ts';
+import { stackRoute } from './project.ts';
+
+// Under Docker a bind is live, so a service that starts reads the edits. Here they are uploaded first. Nothing else is taken from
+// the Compose file.
+
+interface Order {
+  readonly verb: 'start' | 'restart';
+  readonly services: readonly string[];
+  readonly noDeps: boolean | undefined;
+}
+
+/** Undefined if nothing was edited, or if the project's files cannot be read: the services start all the same. */
+export async function uploadEditedBinds(
+  client: ApiClient,
+  options: LoadOptions,
+  { verb, services, noDeps = false }: Order,
+): Promise<{ readonly binds: Binds; conflicts(): Promise<string[]> } | undefined> {
+  const route = stackRoute(findProjectName(options));
+  const query = new URLSearchParams({ verb, services: services.join(), noDeps: `${noDeps}` });
+  // An earlier release has no such route. The request that follows reports an unknown stack or service.
+  const deployed = (await client.get<{ items: Binds }>(`${route}/binds?${query}`).catch(ignoreNotFound))?.items ?? [];
+  if (deployed.length === 0) return undefined;
+  const { source } = await client.get<StackDetail>(route);
+  const plan = await readBinds(options, source, deployed).catch((error: unknown) => {
+    if (!(error instanceof TaskOrgError)) throw error;
+    printWarnings([`edits of relative binds are not delivered: ${error.message}`]);
+    return undefined;
+  });
+  const holdings = (plan?.holdings ?? []).filter(({ volume, seed }) =>
+    deployed.some((one) => one.volume === volume && one.seed !== seed),
+  );
+  if (plan === undefined || holdings.length === 0) return undefined;
+  await deliverSeeds(client, { ...plan, holdings }, note);
+  const seeds = new Map(holdings.flatMap(({ volume, seed }) => (seed === undefined ? [] : [[volume, seed]])));
+  return {
+    binds: [...seeds].map(([volume, seed]) => ({ volume, seed })),
+    conflicts: () => mountConflicts(client, { ...plan, holdings }),
+  };
+}
+
+async function readBinds(options: LoadOptions, source: string, deployed: Binds): Promise<MountPlan> {
+  const project = loadWithAllProfiles(options);
+  // Another directory may hold another version of the files, or another project of the same name.
+  if (project.files[0] !== source.split(',')[0])
+    throw new TaskOrgError('refused', `the project was deployed from ${source}; run this there, or deploy with up`);
+  return await prepareMounts(project, serviceMounts(project), (volume) =>
+    deployed.some((one) => one.volume === volume),
+  );
+}
+
+function loadWithAllProfiles(options: LoadOptions): Project {
+  try {
+    return loadProject({ ...options, profiles: ['*'] });
+  } catch (error) {
+    if (!(error instanceof TaskOrgError)) throw error;
+    return loadProject(options);
+  }
+}

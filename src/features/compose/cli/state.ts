@@ -1,0 +1,107 @@
+import type { Command } from 'commander';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { clientAction, whole } from '../../../terminal/command.ts';
+import { confirm } from '../../../terminal/confirm.ts';
+import { note, print, printWarnings } from '../../../terminal/output.ts';
+import { findProjectName } from '../loader/load-project.ts';
+import type { ServiceChange } from '../service/lifecycle-schemas.ts';
+import { loadOptions, projectName, stackRoute } from './project.ts';
+import { listServices } from './replicas.ts';
+import { waitForStack } from './wait.ts';
+
+// The commands that stop, start, signal and remove deployed services.
+
+interface StartFlags {
+  readonly timeout?: number;
+  readonly deps?: boolean;
+  readonly wait?: boolean;
+  readonly waitTimeout?: number;
+}
+
+export const withTimeout = (command: Command): Command =>
+  command.option('-t, --timeout <seconds>', 'kill after this time, instead of stop_grace_period', whole(0, 600));
+
+export function stateCommands(compose: Command): void {
+  const restart = withTimeout(compose.command('restart [service...]'))
+    .description('restart services in dependency order, with edited binds; their containers keep files and logs')
+    .option('--no-deps', 'do not restart the services that depend on them');
+  clientAction(restart, (client, services: string[], flags: StartFlags) =>
+    start(client, compose, 'restart', services, flags),
+  );
+  const stop = withTimeout(compose.command('stop [service...]')).description('stop services in dependency order');
+  clientAction(stop, async (client, services: string[], { timeout }: { timeout?: number }) => {
+    for (const task of await change(client, await projectName(compose), 'stop', { services, timeout })) print(task);
+  });
+  const begin = compose
+    .command('start [service...]')
+    .description('start stopped services in dependency order, with edited binds')
+    .option('--wait', 'return once they are healthy')
+    .option('--wait-timeout <seconds>', 'give up waiting after this time', whole(0));
+  clientAction(begin, (client, services: string[], flags: StartFlags) =>
+    start(client, compose, 'start', services, flags),
+  );
+  killCommand(compose);
+  rmCommand(compose);
+}
+
+async function change(client: ApiClient, stack: string, verb: string, body: object): Promise<string[]> {
+  const { tasks, warnings = [] } = await client.json<ServiceChange>('POST', `${stackRoute(stack)}/${verb}`, body);
+  printWarnings(warnings);
+  return tasks;
+}
+
+async function start(
+  client: ApiClient,
+  compose: Command,
+  verb: 'start' | 'restart',
+  services: readonly string[],
+  { timeout, deps, wait = false, waitTimeout }: StartFlags,
+): Promise<void> {
+  const options = await loadOptions(compose);
+  const name = findProjectName(options);
+  const noDeps = deps === false || undefined;
+  const edits = await (await import('./edited-binds.ts')).uploadEditedBinds(client, options, {
+    verb,
+    services,
+    noDeps,
+  });
+  const tasks = await change(client, name, verb, { services, timeout, noDeps, binds: edits?.binds });
+  await waitForStack(client, name, tasks, { healthy: wait, timeoutMs: waitTimeout ? waitTimeout * 1000 : undefined });
+  printWarnings((await edits?.conflicts()) ?? []);
+  for (const task of tasks) print(task);
+}
+
+function killCommand(compose: Command): void {
+  const command = compose
+    .command('kill [service...]')
+    .description('kill running services and leave them stopped, or send them another signal')
+    .option('-s, --signal <signal>', 'such as HUP', 'SIGKILL')
+    .option('--remove-orphans', 'accepted for compatibility: orphans are always included');
+  clientAction(command, async (client, services: string[], { signal }: { signal: string }) => {
+    const isDeployed = (await listServices(client, compose, services)).length > 0;
+    const tasks = isDeployed ? await change(client, await projectName(compose), 'kill', { services, signal }) : [];
+    for (const task of tasks) print(task);
+    if (tasks.length === 0) note('no container to kill');
+  });
+}
+
+function rmCommand(compose: Command): void {
+  const command = compose
+    .command('rm [service...]')
+    .description("remove stopped services and their containers' files; named volumes and their backups stay")
+    .option('-f, --force', 'do not ask')
+    .option('-s, --stop', 'stop running ones first')
+    .option('-v, --volumes', 'also delete anonymous volumes');
+  type Flags = { force?: boolean; stop?: boolean; volumes?: boolean };
+  clientAction(command, async (client, names: string[], { force, stop, volumes }: Flags) => {
+    const services = (await listServices(client, compose, names))
+      .filter(({ state, slots }) => stop || state === 'stopped' || slots.every((slot) => hasEnded(slot.state)))
+      .map(({ service }) => service);
+    if (services.length === 0) return note('no stopped containers');
+    await confirm(`Remove ${services.join(', ')}?`, force, '--force');
+    const tasks = await change(client, await projectName(compose), 'rm', { services, stop, volumes });
+    for (const task of tasks) print(`${task} removed`);
+  });
+}
+
+const hasEnded = (state: string): boolean => state === 'finished' || state === 'failed';

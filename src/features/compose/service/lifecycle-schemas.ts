@@ -1,0 +1,48 @@
+import { type Static, Type } from 'typebox';
+import { CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
+import { SEED_PATTERN } from '../../../model/task-mounts.ts';
+
+// Bodies of the routes that stop, start, signal and remove a stack's services.
+
+const Flag = (description: string) => Type.Optional(Type.Boolean({ description }));
+const services = Type.Optional(Type.Array(Str(128), { maxItems: 1000, description: 'all by default' }));
+export const timeout = Type.Optional(
+  Type.Integer({ ...Whole(0, 600), description: "seconds until SIGKILL, instead of each service's own" }),
+);
+
+export const Binds = Type.Array(
+  Type.Object({ volume: Str(63), seed: Type.String({ pattern: SEED_PATTERN }) }, CLOSED),
+  {
+    maxItems: 1000,
+    description: 'volumes of relative binds, each with the uploaded project files that it is to have',
+  },
+);
+export type Binds = Static<typeof Binds>;
+
+export const StopRequest = Type.Object({ services, timeout }, CLOSED);
+export type StopRequest = Static<typeof StopRequest>;
+
+export const StartRequest = Type.Object({ services, binds: Type.Optional(Binds) }, CLOSED);
+export const RestartRequest = Type.Object(
+  { ...StartRequest.properties, timeout, noDeps: Flag('do not restart services that depend on these') },
+  CLOSED,
+);
+export type RestartRequest = Static<typeof RestartRequest>;
+
+export const KillRequest = Type.Object(
+  { services, signal: Type.Optional(Type.String({ maxLength: 16, description: 'SIGKILL by default' })) },
+  CLOSED,
+);
+export type KillRequest = Static<typeof KillRequest>;
+
+export const RemoveRequest = Type.Object(
+  { services, stop: Flag('stop running ones, which otherwise stay'), volumes: Flag('delete anonymous volumes') },
+  CLOSED,
+);
+export type RemoveRequest = Static<typeof RemoveRequest>;
+
+export const ServiceChange = Type.Object({
+  tasks: Type.Array(Type.String(), { description: 'names of the affected tasks' }),
+  warnings: Type.Optional(Type.Array(Type.String())),
+});
+export type ServiceChange = Static<typeof ServiceChange>;

@@ -1,0 +1,61 @@
+import { expect, it } from 'vitest';
+import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
+import type { DesiredReplica } from '../../../src/core/reconcile/types.ts';
+import { monoMs, wallMs } from '../../../src/model/ids.ts';
+import { bench, observed, wanted } from './machine.ts';
+
+const service = (policy: 'no' | 'on-failure', maxAttempts = 0): DesiredReplica =>
+  wanted(1, { onPartition: 'keep', restart: { policy, maxAttempts, backoffMs: 100, backoffCapMs: 100 } });
+
+function running(replica: DesiredReplica) {
+  const machine = bench();
+  machine.listing([]);
+  machine.desired([replica]);
+  machine.started(replica);
+  const restartEngine = (exitCode: number): string[] => {
+    machine.run({ type: 'runtime-down', runtime: 'process', reason: 'restart' });
+    return machine.listing([observed(replica, { running: false, exitCode, interrupted: true })]);
+  };
+  return { machine, restartEngine, id: formatReplicaId(replica) };
+}
+
+it('starts an interrupted service again, whatever its exit code, and counts no attempt', () => {
+  const replica = service('on-failure', 1);
+  const { machine, restartEngine, id } = running(replica);
+  for (const exitCode of [0, 143, 255]) {
+    expect(restartEngine(exitCode)).toEqual([`start ${id}`]);
+    machine.started(replica);
+  }
+  expect(machine.fact()).toMatchObject({ state: 'running', restarts: 0 });
+  expect(machine.exited(replica, 0)).toEqual([`end ${id} finished 0`]);
+  expect(restartEngine(0)).toEqual([]);
+});
+
+it('never reports an interrupted one-shot as finished', () => {
+  const alone = running(service('no'));
+  expect(alone.restartEngine(0)).toEqual([`end ${alone.id} failed null`]);
+  const awaited = running({ ...service('no'), isAwaited: true });
+  expect(awaited.restartEngine(0)).toEqual([`start ${awaited.id}`]);
+});
+
+it('tells an interruption from a completion after a restart of the agent', () => {
+  const replica = service('on-failure');
+  const found = (patch: object): string[] => {
+    const machine = bench();
+    machine.listing([observed(replica, { running: false, exitCode: 0, ...patch })]);
+    return machine.desired([replica]);
+  };
+  expect(found({ interrupted: true })).toEqual([`start ${formatReplicaId(replica)}`]);
+  expect(found({})).toEqual([`end ${formatReplicaId(replica)} finished 0`]);
+});
+
+it("stops with an order's grace, and kills a stopping replica once when ordered to", () => {
+  const { machine, id } = running(service('on-failure'));
+  const order = (graceMs: number) =>
+    machine.core
+      .step({ type: 'desired', replicas: [], current: true, graces: new Map([[id, graceMs]]) }, monoMs(2000), wallMs(0))
+      .filter(({ type }) => type === 'stop');
+  expect(order(90_000)).toMatchObject([{ graceful: true, graceMs: 90_000 }]);
+  expect(order(0)).toMatchObject([{ graceful: false }]);
+  expect(order(0)).toEqual([]);
+});
