@@ -33,7 +33,7 @@ export function describeRestore(
   const from =
     backup === null
       ? 'continued from local data of an earlier replica'
-      : `restored backup ${backup.root.slice(-12)} of ${new Date(backup.at).toISOString().slice(0, 19)}Z`;
+      : `restored the backup of ${new Date(backup.at).toISOString().slice(0, 19)}Z (${backup.root.slice(-12)})`;
   if (missingMs === null) return `${from}; later writes on ${previous} are missing, for an unknown time`;
   if (missingMs === 0) return `${from}; no writes are missing`;
   const until = isSame ? `${previous} restarted` : `${previous} was last heard`;

@@ -2,6 +2,7 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { IsIPv4, IsIPv6 } from 'typebox/format';
 import type { FieldIssue } from './errors.ts';
 import { parseBytes, SIZE_PATTERN } from './human-units.ts';
+import { NAMESPACE_FIELDS } from './task-namespaces.ts';
 
 // Docker's container options. The stored form of each field is also valid in a task document.
 
@@ -108,6 +109,7 @@ export const CONTAINER_SPEC_FIELDS = {
   privileged: Flag("All capabilities and devices. Needs the machine's allow-list."),
   pid: Namespace('process'),
   ipc: Namespace('IPC'),
+  ...NAMESPACE_FIELDS,
   uts: Namespace('host name'),
   usernsMode: Namespace('user'),
   cgroup: Namespace('cgroup'),

@@ -21,6 +21,7 @@ import { readStackFields } from './task-stack.ts';
 import { readCpus } from './cpuset.ts';
 import { withNetworking } from './task-network.ts';
 import { isReproducible, mountIssues } from './task-mounts.ts';
+import { namespaceIssues } from './task-namespaces.ts';
 import { writtenHostPaths } from './host-access.ts';
 import { readContainerOptions } from './task-container.ts';
 import { readSecretFields, targetIssues } from './task-secrets.ts';
@@ -67,7 +68,7 @@ export function parseTaskDocument(document: unknown, source?: string): TaskDocum
     const spec = withNetworking(readDocument(doc, input, issues), doc, issues);
     issues.push(...targetIssues(spec));
     if (issues.length === 0) {
-      issues.push(...mountIssues(spec), ...replicationIssues(spec));
+      issues.push(...mountIssues(spec), ...namespaceIssues(spec), ...replicationIssues(spec));
       for (const e of specValidator.Errors(spec))
         issues.push({ path: pointerPath(e.instancePath), message: e.message });
       if (new TextEncoder().encode(JSON.stringify(spec)).length > LIMITS.taskSpecBytes) {

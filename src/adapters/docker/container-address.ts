@@ -19,9 +19,10 @@ export async function containerEndpoint(
   port: number,
   signal: AbortSignal,
 ): Promise<{ host: string; port: number }> {
-  const { NetworkSettings: settings }: { NetworkSettings: NetworkSettings } = await dockerClient(api, { signal })
-    .getContainer(id)
-    .inspect();
+  const container = await dockerClient(api, { signal }).getContainer(id).inspect();
+  const joined = /^container:(.+)/.exec(container.HostConfig?.NetworkMode ?? '')?.[1];
+  if (joined !== undefined) return await containerEndpoint(api, joined, port, signal);
+  const settings: NetworkSettings = container.NetworkSettings;
   if (settings.Networks?.host) return { host: '127.0.0.1', port };
   const local = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
   for (const { IPAddress, Gateway } of Object.values(settings.Networks ?? {}))

@@ -18,7 +18,11 @@ const appended = <T>(base: readonly T[] | undefined, more: readonly T[] | undefi
   more && [...new Set([...(base ?? []), ...more])];
 
 /** Adds a task's container options to a create request. The caller has checked them against the machine's allow-list. */
-export function withContainerOptions(body: ContainerBody, options: ContainerOptions): ContainerBody {
+export function withContainerOptions(
+  body: ContainerBody,
+  options: ContainerOptions,
+  joined: ContainerOptions['namespaces'] = {},
+): ContainerBody {
   const base = body.HostConfig as BaseHostConfig;
   const { tmpfs, ulimits, sysctls, logging } = options;
   const binds = options.binds?.map(({ source, target, readOnly = false, propagation }) => ({
@@ -52,6 +56,9 @@ export function withContainerOptions(body: ContainerBody, options: ContainerOpti
       Config: { ...(driver === base.LogConfig?.Type && base.LogConfig?.Config), ...asText(logging.options) },
     },
     ...isolation(options),
+    ...(joined.network && { NetworkMode: `container:${joined.network}` }),
+    ...(joined.pid && { PidMode: `container:${joined.pid}` }),
+    ...(joined.ipc && { IpcMode: `container:${joined.ipc}` }),
   };
   return {
     ...body,
@@ -75,7 +82,7 @@ function isolation(options: ContainerOptions): object {
     SecurityOpt: options.securityOpt?.filter((option) => !unmasks(option)).map((option) => option.replace(/[:=]/, '=')),
     ...(options.securityOpt?.some(unmasks) && { MaskedPaths: [], ReadonlyPaths: [] }),
     PidMode: options.pid,
-    IpcMode: options.ipc,
+    IpcMode: options.ipc ?? (options.ipcShareable ? 'shareable' : undefined),
     UTSMode: options.uts,
     UsernsMode: options.usernsMode,
     CgroupnsMode: options.cgroup,

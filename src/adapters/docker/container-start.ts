@@ -121,7 +121,7 @@ async function createContainer(deps: StartDependencies, replica: DesiredReplica)
   const pins = owner.isolated ? undefined : engine.pins.take(replicaId, coresToPin(replica.spec), replica.spec.cpuset);
   const body = containerBody(owner, replica, pins, deps.untilReady === undefined, deps.imageMounts);
   const create = async (): Promise<Created> => {
-    const complete = await withImageHealth(api, withContainerOptions(body, replica.spec), replica.spec);
+    const complete = await withImageHealth(api, withContainerOptions(body, replica.spec, replica.joined), replica.spec);
     const { Id, Warnings } = await api.call<{ Id: string; Warnings?: readonly string[] | null }>({
       method: 'POST',
       path: '/containers/create',

@@ -6,6 +6,7 @@ import { beginFinalBackup, mayHaveData } from './final-backup.ts';
 import { setFrozen } from './freezing.ts';
 import type { ReconcileState } from './reconcile-state.ts';
 import { healthCheckOf, isFailureExcused, nextCheckMs, withHealthCheck } from './health.ts';
+import { detachedJoiners, waitsForNamespaces, withJoined } from './namespaces.ts';
 import { orderStops, orphanedMembers, waitsForGroup } from './groups.ts';
 
 // What to do about one replica, from what is wanted and what is known of it. Level-triggered: deciding twice does nothing
@@ -25,6 +26,8 @@ export function settle(ctx: ReconcileState): void {
     else ctx.waiting.delete(c);
   }
   for (const c of orphanedMembers(ctx)) stop(ctx, c, ctx.leaseValid(c), "its group's owner stops");
+  for (const c of detachedJoiners(ctx))
+    stop(ctx, c, ctx.leaseValid(c), 'the container whose namespaces it shares stops');
   orderStops(ctx);
   startWaiting(ctx);
 }
@@ -247,7 +250,7 @@ export function waitsFor(ctx: ReconcileState, c: Replica): string {
   // Records from a rolled-back disk lack the newest backups, so outdated local data would seem to be the newest.
   if (c.exclusive === true && c.spec?.backup !== undefined && !ctx.wasCurrent)
     return "waits until this machine has the cluster's current records";
-  return waitsForGroup(ctx, c);
+  return waitsForGroup(ctx, c) || waitsForNamespaces(ctx, c);
 }
 
 function startWaiting(ctx: ReconcileState): void {
@@ -270,7 +273,7 @@ function startWaiting(ctx: ReconcileState): void {
     ctx.startsOut++;
     if (c.desired.spec.dependsOn) limit++;
     ctx.factsDirty = true;
-    ctx.effects.push({ type: 'start', replicaId: c.id, replica: asNamed(c.desired) });
+    ctx.effects.push({ type: 'start', replicaId: c.id, replica: withJoined(ctx, c, asNamed(c.desired)) });
   }
 }
 

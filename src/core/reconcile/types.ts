@@ -33,6 +33,8 @@ export interface DesiredReplica {
   readonly dataRoot?: string;
   /** The directory in its group's data that holds the members' image volumes. Set just before the start. */
   readonly memberRoot?: string;
+  /** For `spec.namespaces`: the handles of the containers that it joins. Set just before the start. */
+  readonly joined?: TaskSpec['namespaces'];
   /** Variables that were decrypted for this start. A runtime must not store their values. */
   readonly secretEnv?: readonly string[];
   /** Chosen for this start: the engine's network, the container's address on it, and its DNS server. */

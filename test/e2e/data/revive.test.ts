@@ -96,7 +96,7 @@ describe('a task with data', () => {
     expect(restore).toMatchObject({ source: 'backup', previousNode: `node${node}` });
     // Each number takes at least 20 ms.
     expect(restore.missingSeconds).toBeGreaterThanOrEqual((last + 1 - first) * 0.02);
-    const sentence = `restored backup ${restore.backup?.slice(-12)} of \\S+; up to ${restore.missingSeconds} s of writes are missing`;
+    const sentence = `restored the backup of \\S+ \\(${restore.backup?.slice(-12)}\\); up to ${restore.missingSeconds} s of writes are missing`;
     for (const peer of [1, nodeOf(after)])
       for (const args of [['why', 'keeper'], ['events']]) {
         await until(`${args[0]} tells of it`, WAIT_MS, async () =>

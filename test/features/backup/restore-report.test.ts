@@ -98,7 +98,7 @@ test('the window ends when the machine was last heard, whatever the clocks say',
   s.die(16_000);
   expect(await s.start(NEW, 'backup')).toMatchObject({ source: 'backup', previousNode: OLD, missingMs: 7000 });
   expect(s.message()).toBe(
-    'db.0 on new restored backup bbbbbbbbbbbb of 1970-01-01T00:00:10Z; up to 7 s of writes are missing, counted until old was last heard',
+    'db.0 on new restored the backup of 1970-01-01T00:00:10Z (bbbbbbbbbbbb); up to 7 s of writes are missing, counted until old was last heard',
   );
   expect(s.records.task.decisions.at(-1)).toMatchObject({ what: 'restored', restore: s.slot().restore });
 });

@@ -3,6 +3,7 @@ import { stackFromText } from '../../../src/features/compose/document.ts';
 import { deployedTasks } from '../../../src/features/mounts/document.ts';
 import type { TaskRecord } from '../../../src/model/records.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
+import { recordsApi } from '../../fixtures/records-api.ts';
 import { errorsOf } from './project.ts';
 
 /** Services as `NAME: 'VOLUME VOLUME'`, or with more keys. */
@@ -96,4 +97,47 @@ describe('x-task-org.group', () => {
   ])('refuses %j', (web, message) => {
     expect(errorsOf(() => specsOf({ web }))).toContain(message);
   });
+});
+
+describe('shared namespaces', () => {
+  const vpn = { container_name: 'tunnel', ipc: 'shareable', ports: ['80:80'] };
+
+  it('put both services in a group, and leave the ports and the address to the one that is joined', () => {
+    const app = { network_mode: 'service:vpn', pid: 'container:tunnel', ipc: 'service:vpn' };
+    const [owner, first, second] = specsOf({ app, vpn });
+    expect(first).toMatchObject({ service: 'vpn', group: owner?.name, ipcShareable: true, ports: [{ host: 80 }] });
+    expect(second).toMatchObject({
+      group: owner?.name,
+      namespaces: { network: 's-vpn', pid: 's-vpn', ipc: 's-vpn' },
+      networks: [{ name: 'none' }],
+    });
+  });
+
+  it('change nothing in a service that nobody joins', () => {
+    expect(specsOf({ vpn })).toEqual(specsOf({ vpn: { ...vpn, ipc: undefined } }));
+  });
+
+  it.each([
+    [{ network_mode: 'service:vpn', ports: ['81:81'] }, {}, 'publish them on vpn'],
+    [{ network_mode: 'service:vpn', hostname: 'a' }, {}, 'set it on s-vpn'],
+    [{ network_mode: 'container:outside' }, {}, 'a container_name of this project'],
+    [{ ipc: 'service:vpn' }, { ipc: 'private' }, 'needs ipc: shareable on vpn'],
+    [{ pid: 'service:vpn' }, { deploy: { mode: 'global' } }, 'a global service cannot share'],
+  ])('refuse %j with %j', (app, other, message) => {
+    expect(errorsOf(() => specsOf({ app, vpn: { ...vpn, ...other } }))).toContain(message);
+  });
+});
+
+it('a dry run warns about separate recovery points, unless a group or replication removes them', async () => {
+  const { call } = await recordsApi();
+  const warnings = async (settings: string): Promise<string> => {
+    const compose = `{name: s, x-task-org: {${settings}}, volumes: {a: {}, b: {}},
+      services: {db: {image: a, volumes: ['a:/a']}, app: {image: a, volumes: ['b:/b']}, proxy: {image: a}}}`;
+    return (await call('POST', '/stacks', { compose, dryRun: true })).warnings.join();
+  };
+  expect(await warnings('')).toMatch(
+    /(db and app|app and db) are backed up separately.*group: NAME.*--replication sync/,
+  );
+  expect(await warnings('group: all')).toBe('');
+  expect(await warnings('replication: sync')).toBe('');
 });

@@ -1,6 +1,7 @@
 import { TaskOrgError } from '../../../model/errors.ts';
 import { allowLine, requiredGrants } from '../../../model/host-access.ts';
 import { print, printTable, printWarnings } from '../../../terminal/output.ts';
+import { recoveryPointWarnings } from '../core/recovery-points.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import type { StackDraft } from '../translate/stack.ts';
@@ -27,7 +28,15 @@ export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackD
     revision: 0,
     hasImage: false,
   }));
-  return { name, changed: false, steps, warnings: [`${error.message}; this is the plan for an empty cluster`] };
+  return {
+    name,
+    changed: false,
+    steps,
+    warnings: [
+      `${error.message}; this is the plan for an empty cluster`,
+      ...recoveryPointWarnings(tasks.map(({ spec }) => spec)),
+    ],
+  };
 }
 
 export function printPlan(

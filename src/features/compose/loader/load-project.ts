@@ -4,7 +4,13 @@ import { SourceScalar } from '../../../model/schema-coerce.ts';
 import { Diagnostics } from './diagnostics.ts';
 import type { ComposeFile, Service } from './file-schema.ts';
 import { interpolate, type Variables } from './interpolate.ts';
-import { addDefaults, resolveEnvFiles, resolveResources, selectServices } from './normalize.ts';
+import {
+  addContainerDependencies,
+  addDefaults,
+  resolveEnvFiles,
+  resolveResources,
+  selectServices,
+} from './normalize.ts';
 import { ProjectReader, type ReadFile } from './read-files.ts';
 import { isMap } from './readers.ts';
 
@@ -57,6 +63,7 @@ export function loadProject(options: LoadOptions): Project {
   if (Object.keys(model).length === 0) throw new TaskOrgError('invalid_input', `${files[0]} is empty`);
   const allServices = new Map(Object.entries(model.services ?? {}));
   for (const service of allServices.values()) addDefaults(service, directory);
+  addContainerDependencies(allServices);
   const profiles = options.profiles?.length ? options.profiles : splitList(variables.get('COMPOSE_PROFILES'), ',');
   const services = selectServices(allServices, profiles, options.services ?? [], diagnostics);
   for (const [key, service] of services)

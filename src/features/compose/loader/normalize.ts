@@ -8,6 +8,14 @@ import type { ProjectReader } from './read-files.ts';
 
 const MAX_DEPENDENCY_DEPTH = 200;
 
+export const NAMESPACE_KEYS = ['network_mode', 'ipc', 'pid'] as const;
+
+/** The service that one of those keys names, as `service:NAME` or by its `container_name`. */
+export function joinedService(mode: string | undefined, all: ReadonlyMap<string, Service>): string | undefined {
+  const [, kind, name] = /^(service|container):(.+)/.exec(mode ?? '') ?? [];
+  return kind === 'container' ? [...all].find(([, { container_name }]) => container_name === name)?.[0] : name;
+}
+
 export function addDefaults(service: Service, directory: string): void {
   service.command ??= null;
   service.entrypoint ??= null;
@@ -42,6 +50,16 @@ export function addDefaults(service: Service, directory: string): void {
 }
 
 /** Each service comes after its dependencies. */
+/** Unlike in Docker, `container:NAME` orders the start too: the two run together, or not at all. */
+export function addContainerDependencies(all: ReadonlyMap<string, Service>): void {
+  for (const service of all.values())
+    for (const target of NAMESPACE_KEYS.flatMap((key) => joinedService(service[key], all) ?? []))
+      service.depends_on = {
+        [target]: { condition: 'service_started', required: true, restart: true },
+        ...service.depends_on,
+      };
+}
+
 export function selectServices(
   all: ReadonlyMap<string, Service>,
   profiles: readonly string[],

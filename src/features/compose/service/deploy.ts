@@ -11,6 +11,7 @@ import type { VolumeTransfers } from '../../mounts/service.ts';
 import { checkAllowed } from '../../secrets/service.ts';
 import { deploymentCommands } from '../core/commands.ts';
 import { type PlanStep, planDeployment } from '../core/plan.ts';
+import { holdsData, recoveryPointWarnings } from '../core/recovery-points.ts';
 import { dataOwnersOf, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { expectNoOutdatedBind } from './bind-imports.ts';
@@ -58,6 +59,10 @@ export async function deploy(
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap((spec) => replicationWarnings(peer, spec, specs)));
   if (regrouping === undefined) warnings.push(...endedReplication(peer.state(), name, plan.steps));
+  if (request.dryRun || plan.steps.some(({ action, spec }) => action === 'create' && holdsData(spec))) {
+    const untouched = deployed.filter((spec) => !plan.steps.some((step) => step.spec.name === spec.name));
+    warnings.push(...recoveryPointWarnings([...specs, ...untouched]));
+  }
   const hostPaths = await planHostPaths(api, name, plan.steps, request);
   warnings.push(...deferred, ...hostPaths.warnings);
   const blocked = notAllowed ?? hostPaths.blocked;

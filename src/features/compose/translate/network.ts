@@ -22,13 +22,8 @@ export function networkFields(
       diagnostics.warn(diagnostics.locate(service, 'ports'), `are ignored with network_mode: ${mode}`);
     return { networks: [mode] };
   }
-  if (mode?.includes(':')) {
-    diagnostics.error(
-      diagnostics.locate(service, 'network_mode'),
-      "sharing another container's network is not supported; use a common network and the service name",
-    );
-    return {};
-  }
+  // It joins another service's network and has none of its own.
+  if (mode?.includes(':')) return { networks: ['none'] };
   return { networks: mode ? [mode === 'bridge' ? 'default' : mode] : networks, ports: portsOf(project, service) };
 }
 

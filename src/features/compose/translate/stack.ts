@@ -8,6 +8,7 @@ import { STACK_LIMITS } from '../model.ts';
 import { groupNameOf } from './groups.ts';
 import { sortMounts } from './mounts.ts';
 import { taskNameOf } from './names.ts';
+import { joinedServices, namespaceFields } from './namespaces.ts';
 import { asksForReplication, decidingMember, replicationOf } from './replication.ts';
 import { type Fields, replicasOf, serviceFields } from './service.ts';
 import { checkSupport } from './support.ts';
@@ -62,6 +63,7 @@ export function serviceMounts(project: Project): ServiceMounts[] {
     mounts: sorted.get(name)?.mounts ?? [],
     backup: (settingsOf(project, service, true).backup ?? undefined) as ServiceMounts['backup'],
     group: groupNameOf(project, service),
+    ...joinedServices(project, name, service),
   }));
   diagnostics.throwErrors();
   return all;
@@ -83,7 +85,13 @@ export function translateProject(project: Project, plan = planMounts(project, se
   const mounts = [...plan.verdicts];
   for (const [name, service] of project.services) {
     const { binds = [], tmpfs = [] } = sorted.get(name) ?? {};
-    const fields = { ...serviceFields(project, name, service), binds, tmpfs, ...plan.fields.get(name) };
+    const fields = {
+      ...serviceFields(project, name, service),
+      ...namespaceFields(project, name, service),
+      binds,
+      tmpfs,
+      ...plan.fields.get(name),
+    };
     const hasData =
       plan.verdicts.some((mount) => mount.service === name && !mount.survives) ||
       plan.holdings.some(({ task, backedUp }) => backedUp && task === taskNameOf(project.name, name));

@@ -29,6 +29,10 @@ const NAMESPACE = refuse(
   'private',
   'shareable',
 );
+const JOINABLE: Rule = (value) =>
+  /^(host|private|shareable|(service|container):.+)$/.test(String(value))
+    ? undefined
+    : { level: 'error', message: 'is not supported; use host, or service:NAME' };
 const GPU_REQUEST = {
   ...works('capabilities count'),
   driver: warn(IGNORED, 'nvidia'),
@@ -66,8 +70,8 @@ const SERVICE: Rule = {
     volume: works('subpath'),
   },
   cgroup: NAMESPACE,
-  ipc: NAMESPACE,
-  pid: NAMESPACE,
+  ipc: JOINABLE,
+  pid: JOINABLE,
   userns_mode: NAMESPACE,
   uts: NAMESPACE,
   runtime: refuse("is not supported: containers use the engine's default runtime; for GPUs, use gpus", 'runc'),
