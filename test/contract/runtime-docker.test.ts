@@ -14,6 +14,7 @@ import { BUSYBOX, importBusybox } from '../fixtures/images.ts';
 import { BASE_SPEC, replicaFrom, LOOP, nextEvent, run, runtimeContract, text } from './runtime-contract.ts';
 import { sandboxContract } from './sandbox-contract.ts';
 import { imageSettingsContract } from './image-settings-contract.ts';
+import { keptFilesContract } from './kept-files-contract.ts';
 import { lacks, skipWithoutEngine } from '../fixtures/prerequisites.ts';
 
 const engine = await testEngine([
@@ -49,6 +50,14 @@ else {
 
   runtimeContract('docker', () => ({ open: () => open(), spec }));
   imageSettingsContract({ socketPath, owner, spec });
+  keptFilesContract({
+    open: () => open(),
+    spec,
+    containers: async (task) => {
+      const filters = encodeURIComponent(JSON.stringify({ label: [`org.task-org.task=${task}`] }));
+      return ((await api.call('GET', `/containers/json?all=1&filters=${filters}`)) as unknown[]).length;
+    },
+  });
   sandboxContract('docker', () => ({
     open: async () => openDockerSandbox({ ...owner, socketPath, log: SILENT_LOG }),
     machine: () => open(),
