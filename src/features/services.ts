@@ -13,7 +13,7 @@ import { createMountService, type MountService } from './mounts/service.ts';
 import { createReplicationService, openMountedVolumes, type ReplicationService } from './replication/service.ts';
 import { createRolloutService } from './rollout/service.ts';
 import { dataOwnersOf } from './compose/model.ts';
-import { createComposeService } from './compose/service.ts';
+import { createComposeService, createOneOffService } from './compose/service.ts';
 import { createHostAccessService, enforceAllowList, type HostAccessService } from './host-access/service.ts';
 import { hasSecret } from './secrets/model.ts';
 import { createSecretService } from './secrets/service.ts';
@@ -82,7 +82,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createCodeService(ctx, blobs, images),
   ];
   all.push(createRolloutService(ctx, images, hasSecret, backup.startsFrom), createJobService(ctx), chains);
-  all.push(createStrategyService(ctx));
+  all.push(createStrategyService(ctx), createOneOffService(ctx));
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
   return { images, hostAccess, backup, replication, mounts, all: [hostAccess, ...all, secrets] };
 }

@@ -9,6 +9,7 @@ import { lsCommand, psCommand } from './cli/listings.ts';
 import { logsCommand } from './cli/logs.ts';
 import { portCommand } from './cli/port.ts';
 import { loadOptions } from './cli/project.ts';
+import { pullCommand, runCommand } from './cli/run-command.ts';
 import { scaleCommand } from './cli/scale.ts';
 import { stateCommands, withTimeout } from './cli/state.ts';
 import { statsCommand } from './cli/stats.ts';
@@ -31,6 +32,8 @@ export function composeCommands(program: Command): void {
     psCommand,
     logsCommand,
     execCommand,
+    runCommand,
+    pullCommand,
     stateCommands,
     scaleCommand,
     waitCommand,
@@ -56,6 +59,7 @@ const EXAMPLES: Readonly<Record<string, string>> = {
   ps: '-a',
   logs: '-f web',
   exec: 'db psql -U postgres',
+  run: '--rm web ./manage.py migrate',
   scale: 'web=3',
   wait: 'migrate',
   stats: '--no-stream',

@@ -107,7 +107,11 @@ export const StackView = Type.Object({
 });
 export type StackView = Static<typeof StackView>;
 
-export const StackDetail = Type.Object({ ...StackView.properties, tasks: Type.Array(ServiceView) });
+export const StackDetail = Type.Object({
+  ...StackView.properties,
+  tasks: Type.Array(ServiceView),
+  oneOffs: Type.Optional(Type.Array(ServiceView, { description: 'the tasks of compose run' })),
+});
 export type StackDetail = Static<typeof StackDetail>;
 
 export const StackChange = Type.Object({

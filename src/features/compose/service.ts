@@ -7,6 +7,8 @@ import type { VolumeTransfers } from '../mounts/service.ts';
 import { dependenciesToAwait, unmetDependency } from './core/dependencies.ts';
 import { expectNoOutdatedBind } from './service/bind-imports.ts';
 import { lifecycleRoutes } from './service/lifecycle-routes.ts';
+import { METHOD_ATTACH, oneOffRoutes } from './service/one-off-routes.ts';
+import type { OneOffSessions } from './service/one-off-sessions.ts';
 import { stackRoutes } from './service/routes.ts';
 import { createSignals } from './service/signals.ts';
 
@@ -51,5 +53,18 @@ export function createComposeService(ctx: FeatureContext, volumes: VolumeTransfe
         reported = reason;
       }
     },
+  };
+}
+
+/** Its pre-start hook comes after those that may wait or fail, so that a client is awaited only when the rest is ready. */
+export function createOneOffService(ctx: FeatureContext): FeatureService {
+  let loading: Promise<OneOffSessions> | undefined;
+  const sessions = (): Promise<OneOffSessions> =>
+    (loading ??= import('./service/one-off-sessions.ts').then((loaded) => new loaded.OneOffSessions(ctx)));
+  return {
+    routes: oneOffRoutes,
+    preStart: async (replica, start) => (replica.spec.oneOff ? (await sessions()).preStart(replica, start) : replica),
+    onStream: (_from, method, payload, stream, signal) =>
+      method === METHOD_ATTACH ? sessions().then((all) => all.serve(payload, stream, signal)) : undefined,
   };
 }

@@ -63,6 +63,7 @@ export function meets(
   { slot, state, generation }: SlotRecord,
   condition: keyof typeof GOALS,
 ): boolean {
+  if (task.spec.volumesOnly) return false;
   if (state.kind === 'finished') return condition !== 'healthy';
   if (state.kind === 'failed') return condition === 'started';
   if (state.kind !== 'assigned' || condition === 'completed') return false;

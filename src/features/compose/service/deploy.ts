@@ -122,11 +122,13 @@ function leftovers(
   specs: readonly TaskSpec[],
   request: DeployRequest,
 ): { remove: string[]; warnings: string[] } {
-  const absent = deployed.filter(({ name }) => !specs.some((spec) => spec.name === name));
+  const absent = deployed.filter(({ name, volumesOnly }) => !volumesOnly && !specs.some((spec) => spec.name === name));
   const owners = absent.filter(
     ({ name, service }) => service === undefined && deployed.some(({ group }) => group === name),
   );
-  const orphans = absent.filter((spec) => !owners.includes(spec) && !request.services?.includes(spec.service ?? ''));
+  const orphans = absent.filter(
+    (spec) => !spec.oneOff && !owners.includes(spec) && !request.services?.includes(spec.service ?? ''),
+  );
   const removed = request.removeOrphans ? orphans : [];
   const remaining = [...specs, ...absent.filter((spec) => !removed.includes(spec))];
   const unused = owners.filter(({ name }) => !remaining.some(({ group }) => group === name));

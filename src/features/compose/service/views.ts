@@ -34,10 +34,10 @@ export function viewStack(look: Look, name: string, records: readonly TaskRecord
     updatedAt = records[0]?.acceptedAt ?? 0,
     source = '',
   } = stacks.get(look.peer.state(), name) ?? {};
-  const tasks = records.map((task) => {
+  const views = records.map((task) => {
     const { spec } = task;
     const view = viewTask(look, task);
-    const isOwner = records.some((other) => other.spec.group === spec.name);
+    const isOwner = spec.volumesOnly || records.some((other) => other.spec.group === spec.name);
     const ingress = spec.ports
       .filter(isIngress)
       .map(({ host, container, protocol }) => `${host}->${container}/${protocol}`);
@@ -45,12 +45,14 @@ export function viewStack(look: Look, name: string, records: readonly TaskRecord
     const awaited = progress === 'waiting' && unhealthyDependency(look.peer.state(), look.peer.facts(), task);
     return {
       ...view,
-      service: spec.service ?? (isOwner ? '' : spec.name),
+      service: spec.service ?? spec.oneOff?.service ?? (isOwner ? '' : spec.name),
       ingress,
       progress,
       ...(awaited && { unhealthyDependency: awaited.spec.service ?? awaited.spec.name }),
     };
   });
+  const oneOffs = views.filter((_, i) => records[i]?.spec.oneOff);
+  const tasks = views.filter((view) => !oneOffs.includes(view));
   const byState = Map.groupBy(
     tasks.filter(({ service }) => service !== ''),
     ({ state }) => state,
@@ -59,5 +61,5 @@ export function viewStack(look: Look, name: string, records: readonly TaskRecord
     .map(([state, all]) => `${state}(${all.length})`)
     .sort()
     .join(', ');
-  return { name, status, revision, updatedAt, source, tasks };
+  return { name, status, revision, updatedAt, source, tasks, ...(oneOffs.length > 0 && { oneOffs }) };
 }

@@ -62,7 +62,7 @@ const SERVICE: Rule = {
   gpus: GPU_REQUEST,
   networks: { '*': { aliases: true, ipv4_address: FIXED_ADDRESS, ipv6_address: FIXED_ADDRESS } },
   ports: true,
-  pull_policy: warn('is ignored: only a missing image is pulled; run docker pull before up', 'missing', 'build'),
+  pull_policy: true,
   volumes: {
     ...works('source target read_only consistency tmpfs'),
     type: refuse('is not supported; use volume, bind or tmpfs', 'volume', 'bind', 'tmpfs'),
