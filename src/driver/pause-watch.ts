@@ -5,6 +5,7 @@ import type { Runtime } from '../ports/runtime.ts';
 class PauseWatch {
   readonly #runtime: Runtime;
   readonly #paused = new Set<ReplicaId>();
+  readonly #blocked = new Set<{ readonly replicaId: ReplicaId }>();
   readonly #watchers = new Set<{ readonly replicaId: ReplicaId; interrupted: boolean }>();
 
   constructor(runtime: Runtime) {
@@ -27,8 +28,20 @@ class PauseWatch {
     }
   }
 
+  /** Runs `work`, during which the runtime cannot check the replica. For health checks, that is the same as a pause. */
+  async whileBlocked(replicaId: ReplicaId, work: () => Promise<void>): Promise<void> {
+    const block = { replicaId };
+    this.#blocked.add(block);
+    for (const watcher of this.#watchers) if (watcher.replicaId === replicaId) watcher.interrupted = true;
+    try {
+      await work();
+    } finally {
+      this.#blocked.delete(block);
+    }
+  }
+
   isPaused(replicaId: ReplicaId): boolean {
-    return this.#paused.has(replicaId);
+    return this.#paused.has(replicaId) || [...this.#blocked].some((block) => block.replicaId === replicaId);
   }
 
   /** Runs `work`, and tells whether a pause began meanwhile. */

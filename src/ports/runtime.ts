@@ -2,6 +2,7 @@ import type { ReplicaName } from '../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../core/reconcile/types.ts';
 import type { KillTarget } from '../model/boot-protocol.ts';
 import type { Volume } from '../model/image-volumes.ts';
+import type { ContainerAccess } from './container-access.ts';
 import type { DataPart } from './data-trees.ts';
 
 export type { KillTarget };
@@ -57,6 +58,8 @@ export interface Runtime {
     signal: AbortSignal,
   ): AsyncIterable<LogChunk>;
   exec(replicaId: ReplicaId, options: ExecOptions, signal: AbortSignal): Promise<ExecSession>;
+  /** The files and processes of the replica's container. Absent where replicas are not containers. */
+  access?(replicaId: ReplicaId, signal: AbortSignal): Promise<ContainerAccess>;
   /** Connects to the replica's first process. Call it from `register`, before the process runs. */
   attach?(replicaId: ReplicaId, options: AttachOptions, signal: AbortSignal): Promise<AttachedSession>;
   /**

@@ -7,6 +7,7 @@ import type { ClusterId, NodeId } from '../../model/ids.ts';
 import { DEFAULT_STOP_SIGNAL } from '../../model/stop-signal.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { PauseArbiter } from '../../ports/boot.ts';
+import type { ContainerAccess } from '../../ports/container-access.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type {
@@ -27,6 +28,7 @@ import { isAlive, killTarget } from '../process/kill-target.ts';
 import { passSignal, untilDead, untilStopped } from './container-end.ts';
 import { attachToContainer } from './container-attach.ts';
 import { withOneOffs } from './one-off-runtime.ts';
+import { containerAccess } from './container-access.ts';
 import { execInContainer } from './container-exec.ts';
 import { hasOwnLayer, stopWithMemory, layerParts, saveMemoryOf, takeLayerBack } from './container-layer.ts';
 import { asTold, learnStarts, ownContainers } from './container-listing.ts';
@@ -378,6 +380,12 @@ class DockerRuntime implements Runtime {
   async attach(replicaId: ReplicaId, options: AttachOptions, signal: AbortSignal): Promise<AttachedSession> {
     const id = await this.#need(replicaId, signal);
     return this.#do(`attach to ${replicaId}`, attachToContainer(this.#api, id, options, signal));
+  }
+
+  async access(replicaId: ReplicaId, signal: AbortSignal): Promise<ContainerAccess> {
+    const id = await this.#need(replicaId, signal);
+    const target = this.#state.containers.get(replicaId)?.target ?? (await this.#opened(signal)).cgroups.target(id);
+    return containerAccess(this.#api, id, target);
   }
 
   async #need(replicaId: ReplicaId, signal: AbortSignal): Promise<string> {

@@ -1,4 +1,8 @@
 import { createImageCatalog } from '../../adapters/docker/images/image-catalog.ts';
+import { imageUsers } from '../../adapters/docker/images/image-users.ts';
+import { EngineApi } from '../../adapters/docker/engine-api.ts';
+import { removalRoute, replicaImageRoute } from './routes-stacks.ts';
+import { createImageRemoval } from './service/image-removal.ts';
 import { createImageTags } from './service/image-tags.ts';
 import { ImagePulls, METHOD_PULL } from './service/image-pulls.ts';
 import { createPinCleanup } from './service/pin-cleanup.ts';
@@ -39,6 +43,13 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const remote = createImageOperations({ peer, transport, imageStore, fetcher });
   const catalog = createImageCatalog(undefined, login);
   const tags = createImageTags({ peer, transport, catalog, operations: remote, onChanged: deps.onHostChanged });
+  const removal = createImageRemoval({
+    driver: deps.driver,
+    transport,
+    catalog,
+    usersOf: (id, signal) => imageUsers(new EngineApi(), id, signal),
+    onChanged: deps.onHostChanged,
+  });
   const mayPull = registry === 'fallback';
   const tasks = new TaskImages({
     driver: deps.driver,
@@ -67,12 +78,17 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     tasks,
     operations,
     fetch: (image, signal) => fetcher.bring(image, signal),
-    routes: (app, api) => imageRoutes(app, { ...api, images: operations }),
+    routes: (app, api) => {
+      imageRoutes(app, { ...api, images: operations });
+      replicaImageRoute(app, api, remote);
+      removalRoute(app, api, remote, removal);
+    },
     preStart: async (replica, { runtime, signal, onProgress }) =>
       runtime.kind === 'docker' ? await prepareImage(tasks, runtime, replica, signal, onProgress) : replica,
     onRequest: (method, payload, signal) =>
       fetcher.exchange.onRequest(method, payload, signal) ??
       remote.onRequest(method, signal) ??
+      removal.onRequest(method, payload, signal) ??
       tags.onRequest(method, payload, signal),
     onStream: (from, method, payload, stream, signal) =>
       fetcher.exchange.onStream(from, method, payload, stream, signal) ??

@@ -1,0 +1,72 @@
+import type { IncomingMessage } from 'node:http';
+import type { KillTarget } from '../../model/boot-protocol.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { LIMITS } from '../../model/limits.ts';
+import type { ContainerAccess, PathInfo } from '../../ports/container-access.ts';
+import { isFrozen } from '../process/fence-target.ts';
+import { isAlive } from '../process/kill-target.ts';
+import { dockerClient } from './docker-client.ts';
+import { type EngineApi, EngineError, runtimeFailed } from './engine-api.ts';
+
+/** The engine reports a file's type in the bits of Go's `fs.FileMode`. */
+const MODE = { directory: 0x8000_0000, link: 0x0800_0000, anyType: 0x8f28_0000 };
+
+export function containerAccess(api: EngineApi, id: string, target: KillTarget): ContainerAccess {
+  const archivePath = `/containers/${id}/archive`;
+  return {
+    stat: async (path, signal) => {
+      try {
+        const response: IncomingMessage = await dockerClient(api, { signal }).getContainer(id).infoArchive({ path });
+        return pathInfoOf(String(response.resume().headers['x-docker-container-path-stat']));
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        if (error.status === 404) return { kind: 'missing', target: '' };
+        // The response to HEAD has no body, so the engine gives no reason.
+        throw new TaskOrgError('runtime_failed', `cannot look up ${path} in the container`, {
+          cause: error,
+          hint: 'check that every part of the path but the last is a directory',
+        });
+      }
+    },
+    async *read(path, signal) {
+      try {
+        yield* await api.stream({ method: 'GET', path: archivePath, query: { path }, signal });
+      } catch (error) {
+        throw failed(error, `cannot read ${path}`);
+      }
+    },
+    write: async (path, archive, asUser, signal) => {
+      const query = { path, noOverwriteDirNonDir: true, ...(asUser && { copyUIDGID: true }) };
+      await api
+        .upload({ method: 'PUT', path: archivePath, query, signal, timeoutMs: LIMITS.dataWorkMs }, archive, () => {})
+        .catch((error: unknown) => Promise.reject(failed(error, `cannot write to ${path}`)));
+    },
+    processes: async (signal) => {
+      const { Titles, Processes } = await api
+        .call<{ Titles: string[]; Processes: string[][] | null }>({
+          method: 'GET',
+          path: `/containers/${id}/top`,
+          signal,
+        })
+        .catch((error: unknown) => Promise.reject(failed(error, 'cannot list the processes')));
+      return { titles: Titles, processes: Processes ?? [] };
+    },
+    isHalted: () => isFrozen(target) || isAlive(target) === false,
+  };
+}
+
+function pathInfoOf(header: string): PathInfo {
+  const { mode, linkTarget } = JSON.parse(Buffer.from(header, 'base64').toString()) as {
+    mode: number;
+    linkTarget: string;
+  };
+  if (mode & MODE.link) return { kind: 'link', target: linkTarget };
+  return { kind: mode & MODE.directory ? 'directory' : mode & MODE.anyType ? 'other' : 'file', target: '' };
+}
+
+function failed(error: unknown, doing: string): TaskOrgError {
+  if (!(error instanceof EngineError) || error.status >= 500) return runtimeFailed(error, doing);
+  return new TaskOrgError(error.status === 404 ? 'not_found' : 'refused', `${doing}: ${error.message}`, {
+    cause: error,
+  });
+}

@@ -1,0 +1,19 @@
+import { LABEL } from '../container-spec.ts';
+import { dockerClient } from '../docker-client.ts';
+import { type EngineApi, runtimeFailed } from '../engine-api.ts';
+
+export interface ImageUser {
+  readonly name: string;
+  /** Undefined for a container that is no replica. */
+  readonly taskId: string | undefined;
+}
+
+/** Every container of the engine, running or not, that was created from the image with this id. */
+export async function imageUsers(api: EngineApi, imageId: string, signal: AbortSignal): Promise<ImageUser[]> {
+  const containers = await dockerClient(api, { signal })
+    .listContainers({ all: true })
+    .catch((error: unknown) => Promise.reject(runtimeFailed(error, 'containers')));
+  return containers
+    .filter(({ ImageID }) => ImageID === imageId)
+    .map(({ Id, Names, Labels }) => ({ name: Names?.[0]?.slice(1) ?? Id, taskId: Labels?.[LABEL.task] }));
+}

@@ -1,0 +1,67 @@
+import type { ApiClient } from '../../../client/api-client.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
+import { isPinnedReference } from '../../../model/image-pin.ts';
+import { normalizeImage } from '../../../model/image-reference.ts';
+import { type Listing, print, printWarnings } from '../../../terminal/output.ts';
+import type { RemovalView } from '../../images/client.ts';
+import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
+import { imageOf } from '../translate/names.ts';
+import { fetchImages } from './images.ts';
+import { fetchServices } from './project.ts';
+
+/** The references that `down --rmi` removes, each with the image that it belongs to. */
+export type ImagesToRemove = ReadonlyMap<string, string>;
+
+/**
+ * Call before the services are removed. `local`: only images that were built under their default name. `named` empty: of all
+ * services, deployed or only in the files.
+ */
+export async function findImagesToRemove(
+  client: ApiClient,
+  options: LoadOptions,
+  mode: 'local' | 'all',
+  named: readonly string[],
+): Promise<ImagesToRemove> {
+  const stack = findProjectName(options);
+  const tasks = (await fetchServices(client, stack, []).catch(ignoreNotFound)) ?? [];
+  const deployed = (await fetchImages(client, stack)).map((one) => ({
+    ...one,
+    service: tasks.find(({ name }) => name === one.task)?.service ?? '',
+  }));
+  const references = new Map<string, string>();
+  for (const { service, image, pinned } of [...deployed, ...declaredImages(options, named)]) {
+    if (named.length > 0 && !named.includes(service)) continue;
+    if (mode === 'local' && image !== `${stack}-${service}`.toLowerCase()) continue;
+    for (const reference of [normalizeImage(image), ...pinned]) references.set(reference, normalizeImage(image));
+  }
+  return references;
+}
+
+/** Empty if the files are missing or have mistakes, because `down` has to work without them. */
+function declaredImages(options: LoadOptions, services: readonly string[]) {
+  try {
+    const project = loadProject({ ...options, services });
+    return [...project.services.keys()].map((service) => ({ service, image: imageOf(project, service), pinned: [] }));
+  } catch (error) {
+    if (error instanceof TaskOrgError) return [];
+    throw error;
+  }
+}
+
+/** An image that is in use is only a warning, as in Docker. */
+export async function removeImages(client: ApiClient, references: ImagesToRemove): Promise<void> {
+  if (references.size === 0) return;
+  const { items } = await client.json<Listing<RemovalView>>('POST', '/v1/images/remove', {
+    images: [...references.keys()],
+  });
+  const results = items
+    .map((one) => ({ ...one, image: references.get(one.image) ?? one.image }))
+    .filter(({ image, outcome }) => outcome === 'failed' || !isPinnedReference(image));
+  for (const [, same] of Map.groupBy(results, ({ image, outcome, reason }) => `${image} ${outcome} ${reason}`)) {
+    const { image, outcome, reason } = same[0] as RemovalView;
+    const nodes = [...new Set(same.map(({ node }) => node))].sort().join(', ');
+    if (outcome === 'removed') print(`image ${image} removed from ${nodes}`);
+    else printWarnings([`image ${image} is not removed from ${nodes}: ${reason}`]);
+    if (outcome === 'failed') process.exitCode = 1;
+  }
+}

@@ -1,0 +1,151 @@
+import type { Readable } from 'node:stream';
+import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
+import { Type } from 'typebox';
+import { encodeCbor, readMessage } from '../../model/cbor.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
+import { checker } from '../../model/record-schemas.ts';
+import type { ByteStream } from '../../ports/transport.ts';
+import type { ApiContext } from '../../services/api/context.ts';
+import { findTaskOrContainer } from '../../services/api/find-task.ts';
+import { bytesOf, errors, query, TaskParam } from '../../services/api/openapi.ts';
+import { streamOf, TAR_TYPE, whileWaited } from '../../services/api/streaming.ts';
+import {
+  type AccessRequest,
+  CONTAINER_ACCESS_SINCE,
+  ContainerPath,
+  METHOD_ACCESS,
+  PathView,
+  ProcessesView,
+  WrittenView,
+} from './schemas.ts';
+
+const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
+const checkPath = checker(PathView);
+const checkProcesses = checker(ProcessesView);
+const checkWritten = checker(WrittenView);
+
+type Route = { Params: { task: string }; Querystring: { slot?: number; path?: string; asUser?: boolean } };
+
+const slot = Type.Optional(Type.Integer({ minimum: 0 }));
+const AtPath = query({ slot, path: ContainerPath });
+/** Files and command lines can hold secrets, so reading them is treated like `exec`. */
+const config = { role: 'operator', audit: true } as const;
+
+export function containerRoutes(app: FastifyInstance, api: ApiContext): void {
+  const ask = async (action: AccessRequest['action'], request: FastifyRequest<Route>, reply: FastifyReply) => {
+    const stream = await openAccess(api, action, request, reply);
+    await stream.end();
+    return stream;
+  };
+  app.get<Route>(
+    '/tasks/:task/processes',
+    {
+      config,
+      schema: {
+        summary: 'Processes of a running container',
+        params: TaskParam,
+        querystring: query({ slot }),
+        response: { 200: ProcessesView, ...errors },
+      },
+    },
+    async (request, reply) => await answerOf(await ask('processes', request, reply), checkProcesses),
+  );
+  app.get<Route>(
+    '/tasks/:task/files/stat',
+    {
+      config,
+      schema: {
+        summary: 'What is at a path in a running container',
+        params: TaskParam,
+        querystring: AtPath,
+        response: { 200: PathView, ...errors },
+      },
+    },
+    async (request, reply) => await answerOf(await ask('stat', request, reply), checkPath),
+  );
+  app.get<Route>(
+    '/tasks/:task/files',
+    {
+      config,
+      schema: {
+        summary: 'Copy files out of a running container',
+        params: TaskParam,
+        querystring: AtPath,
+        response: { 200: bytesOf(TAR_TYPE, 'the last component of the path, and all below it'), ...errors },
+      },
+    },
+    async (request, reply) => {
+      const archive = await streamOf((await ask('read', request, reply)).source, (bytes) => bytes);
+      return await reply.type(TAR_TYPE).send(archive);
+    },
+  );
+  app.put<Route>(
+    '/tasks/:task/files',
+    {
+      config,
+      schema: {
+        summary: 'Unpack an archive into a directory of a running container',
+        params: TaskParam,
+        querystring: query({
+          ...AtPath.properties,
+          asUser: Type.Optional(Type.Boolean({ description: "give the files to the container's user" })),
+        }),
+        body: bytesOf(TAR_TYPE, 'a tar archive'),
+        response: { 200: WrittenView, ...errors },
+      },
+    },
+    async (request, reply) => {
+      if (request.headers['content-type'] !== TAR_TYPE)
+        throw new TaskOrgError('invalid_input', `expected a body of ${TAR_TYPE}`);
+      const stream = await openAccess(api, 'write', request, reply);
+      try {
+        for await (const piece of (request.body as Readable).iterator({ destroyOnReturn: false }))
+          await stream.write(piece);
+      } catch (error) {
+        stream.abort(toTaskOrgError(error));
+        throw error;
+      }
+      await stream.end();
+      return await answerOf(stream, checkWritten);
+    },
+  );
+}
+
+async function openAccess(
+  api: ApiContext,
+  action: AccessRequest['action'],
+  request: FastifyRequest<Route>,
+  reply: FastifyReply,
+): Promise<ByteStream> {
+  const { peer } = api.driver;
+  const task = findTaskOrContainer(peer, request.params.task);
+  if (task.spec.runtime !== 'docker')
+    throw new TaskOrgError('refused', `${task.spec.name} is a process, not a container`, {
+      hint: 'task-org exec runs tar or ps beside it',
+    });
+  if (!clusterSupports(peer.state(), CONTAINER_ACCESS_SINCE))
+    throw new TaskOrgError(
+      'refused',
+      "reaching a container's files and processes needs this release on every machine",
+      {
+        hint: 'task-org node ls shows their versions',
+      },
+    );
+  const { slot = 0, path = '/', asUser = false } = request.query;
+  const { node, replicaId } = api.remote.expectReplica(task, slot);
+  const message: AccessRequest = { action, taskId: task.id, slot, replicaId, path, asUser };
+  return await api.openStream(node, METHOD_ACCESS, encodeCbor(message), whileWaited(reply));
+}
+
+async function answerOf<T>({ source }: ByteStream, check: Parameters<typeof readMessage<T>>[1]): Promise<T> {
+  const pieces: Uint8Array[] = [];
+  let sizeBytes = 0;
+  for await (const piece of source) {
+    sizeBytes += piece.length;
+    if (sizeBytes > MAX_ANSWER_BYTES)
+      throw new TaskOrgError('too_large', `the answer exceeds ${MAX_ANSWER_BYTES} bytes`);
+    pieces.push(piece);
+  }
+  return readMessage(Buffer.concat(pieces), check, "the answer of the replica's machine", MAX_ANSWER_BYTES);
+}

@@ -1,0 +1,26 @@
+export interface PathInfo {
+  readonly kind: 'missing' | 'file' | 'directory' | 'link' | 'other';
+  /** Of a link: the absolute path that it finally leads to. Otherwise empty. */
+  readonly target: string;
+}
+
+export interface ProcessList {
+  /** The columns of `ps -ef` on the container's machine. */
+  readonly titles: readonly string[];
+  readonly processes: readonly (readonly string[])[];
+}
+
+/** The files and processes of one container. Needs no program inside it. Paths are the container's. */
+export interface ContainerAccess {
+  stat(path: string, signal: AbortSignal): Promise<PathInfo>;
+  /** A tar archive of the path's last component and all below it. The engine answers nothing else about the container meanwhile. */
+  read(path: string, signal: AbortSignal): AsyncIterable<Uint8Array>;
+  /**
+   * Unpacks a tar archive into a directory. The engine writes from outside the container, so a pause or a fence does not stop it.
+   * `asUser`: the files get the container's user, not the owners in the archive.
+   */
+  write(directory: string, archive: AsyncIterable<Uint8Array>, asUser: boolean, signal: AbortSignal): Promise<void>;
+  processes(signal: AbortSignal): Promise<ProcessList>;
+  /** Whether its processes are frozen or gone, as the kernel says. */
+  isHalted(): boolean;
+}
