@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { ApiClient } from '../../../src/client/api-client.ts';
 import { waitForStack } from '../../../src/features/compose/cli/wait.ts';
+import type { StackDetail } from '../../../src/features/compose/schemas.ts';
 import { FRAMES_TYPE } from '../../../src/services/api/routes-replicas.ts';
 import { TestCluster, WAIT_MS } from '../../fixtures/cluster.ts';
 
@@ -83,4 +84,26 @@ it('changes nothing in a dry run or for a command that it lacks, and scales', as
     expect(refused).toMatchObject({ code: 2, stderr: expect.stringMatching(/is not supported\nHint: /) });
   expect(await compose('scale', 'web=2')).toMatchObject({ code: 0 });
   expect((await compose('ps', '-q', '--status', 'running')).stdout.trim().split('\n')).toHaveLength(2);
+});
+
+it('stops within a timeout, kills, and removes only what has stopped', async () => {
+  const life = (...args: string[]) => cluster.cli(1, ['compose', '-p', 'life', ...args]);
+  const states = async () =>
+    (await client.get<StackDetail>('/v1/stacks/life')).tasks.map(({ service, state }) => `${service} ${state}`);
+  // Without a timeout, each stop would outlast this test.
+  const stubborn = (name: string, fields = {}) =>
+    service('life', name, 'trap "" TERM; while :; do sleep 1; done', { stopGrace: '10m', ...fields });
+  const dependsOn = [{ task: 'life-init', condition: 'completed' }];
+  const tasks = [stubborn('a', { dependsOn }), stubborn('b'), service('life', 'init', 'true', { restart: 'no' })];
+  await client.json('PUT', '/v1/stacks/life', { tasks });
+  await waitForStack(client, 'life', ['life-a', 'life-b'], { healthy: true });
+  expect(await life('kill', '-s', 'NOPE')).toMatchObject({ code: 2, stderr: expect.stringContaining('no signal') });
+  expect(await life('rm')).toMatchObject({ stderr: expect.stringContaining('add --force') });
+  expect(await life('rm', '-f')).toMatchObject({ code: 0, stdout: 'life-init removed\n' });
+  expect(await life('restart', '-t', '0', 'a')).toMatchObject({ code: 0, stdout: 'life-a\n' });
+  const stopping = life('stop', 'b');
+  await expect.poll(states, { timeout: WAIT_MS }).toEqual(['a running', 'b stopped']);
+  expect(await life('kill', 'b')).toMatchObject({ code: 0, stdout: 'life-b\n' });
+  expect(await stopping).toMatchObject({ code: 0 });
+  expect(await life('down', '-t', '1')).toMatchObject({ code: 0, stdout: 'life-a removed\nlife-b removed\n' });
 });
