@@ -4,6 +4,8 @@ import type { Call, EngineApi, Query } from './engine-api.ts';
 export interface ClientOptions {
   readonly signal?: AbortSignal | undefined;
   readonly timeoutMs?: number;
+  /** As in `Call`. */
+  readonly newConnection?: boolean;
   /** Resolve with the response as a stream even where dockerode would buffer it (logs without `follow`). */
   readonly stream?: boolean;
 }
@@ -24,10 +26,10 @@ interface ModemRequest {
  * errors. Cheap: make one per call. dockerode does not escape names. Use `api` itself for uploads, and where the response of a
  * `create` matters: dockerode returns only a handle.
  */
-export function dockerClient(api: EngineApi, { signal, timeoutMs, stream }: ClientOptions = {}): Docker {
+export function dockerClient(api: EngineApi, { signal, stream, ...how }: ClientOptions = {}): Docker {
   const send = async (request: ModemRequest): Promise<unknown> => {
     if (request.file !== undefined) throw new Error(`use EngineApi.upload to send a file to ${request.path}`);
-    const call = { ...toCall(request), ...(signal && { signal }), ...(timeoutMs !== undefined && { timeoutMs }) };
+    const call = { ...toCall(request), ...(signal && { signal }), ...how };
     if (request.hijack) return api.hijack(call);
     return request.isStream || stream ? api.stream(call) : api.call(call);
   };

@@ -87,7 +87,11 @@ export async function followEvents(
     const limitMet = oom.delete(id);
     const atMs = Number(nano / 1_000_000n);
     const isInDoubt = signalled.delete(id) || atMs < connectedAt;
-    if (isInDoubt && isPresent(replicaId, id) && (await isEngineRestart(atMs))) return;
+    if (isInDoubt && isPresent(replicaId, id) && (await isEngineRestart(atMs))) {
+      // No `up` is due unless the stream ends. It would not if only the clock was set back.
+      if (connected && atMs >= connectedAt) throw new Error('the engine has restarted');
+      return;
+    }
     if (!isPresent(replicaId, id)) return;
     const code = Number(event.Actor?.Attributes?.exitCode ?? Number.NaN);
     onEvent({
@@ -104,7 +108,9 @@ export async function followEvents(
       const since = `${lastNano / NANOS}.${String(lastNano % NANOS).padStart(9, '0')}`;
       // dockerode's types allow only a number, which cannot hold nanoseconds.
       const query: object = { since, filters };
-      const stream = (await dockerClient(api, { signal, timeoutMs: CONNECT_TIMEOUT_MS }).getEvents(query)) as Readable;
+      const stream = (await dockerClient(api, { signal, timeoutMs: CONNECT_TIMEOUT_MS, newConnection: true }).getEvents(
+        query,
+      )) as Readable;
       // Also without `down`: behind systemd's socket, an engine can restart without ever failing a ping.
       if (connected !== undefined) {
         connectedAt = Date.now();

@@ -26,7 +26,7 @@ async function watched() {
         throw new TaskOrgError('no_runtime', 'refused', { cause: { code: 'ENOENT' } });
       return answers[path]?.() ?? {};
     },
-    stream: async () => engine.stream,
+    stream: async ({ newConnection }: Call) => (newConnection ? engine.stream : undefined),
   } as unknown as EngineApi;
   const runtime = createDockerRuntime({ ...owner, log: SILENT_LOG }, { api });
   const signal = AbortSignal.timeout(10_000);
@@ -62,6 +62,16 @@ test('so is one whose engine is back before anything failed', async () => {
   restart();
   await expect.poll(() => events).toEqual(['up']);
   expect(await listed()).toMatchObject({ running: false, interrupted: true });
+});
+
+test('an exit that only seems older than the engine is not lost', async () => {
+  const { engine, events, exit, listed } = await watched();
+  const { stream } = engine;
+  engine.startedAt = 4000;
+  stream.once('close', () => Object.assign(engine, { stream: new PassThrough() }));
+  exit('kill', 'die');
+  await expect.poll(() => events).toEqual(['up']);
+  expect(await listed()).toMatchObject({ running: false });
 });
 
 test('an exit without a signal is reported as it is, also during a shutdown', async () => {
