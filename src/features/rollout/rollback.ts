@@ -9,10 +9,28 @@ import { untilGone } from '../../services/api/stop-task.ts';
 import { checkKeptData, revertedSpec, rollBackTask } from './core/commands.ts';
 import { historyOf, previousRevision, revisionOf, specOf } from './core/history.ts';
 import { sameReplicas } from './model.ts';
+import { isReproducible, ownDataVolumes } from '../../model/task-mounts.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 import { referencesOf, type SecretKind } from '../../model/task-secrets.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 
 export type HasSecret = (state: ClusterState, kind: SecretKind, name: string) => boolean;
+
+/** Whether `old` would find an outdated or empty copy of a volume, because another task of its stack holds that now. */
+function haveVolumesMoved(state: ClusterState, now: TaskSpec, old: TaskSpec): boolean {
+  const { stack } = now;
+  if (stack === undefined) return false;
+  const holds = (spec: TaskSpec, volume: string): boolean => ownDataVolumes(spec).some(({ name }) => name === volume);
+  const holders = [...state.tasks.values()]
+    .map(({ spec }) => spec)
+    .filter((spec) => spec.stack === stack && spec.backup);
+  return old.volumes
+    .filter((volume) => !isReproducible(volume))
+    .some(({ name }) => {
+      const names = holders.filter((spec) => holds(spec, name)).map((spec) => spec.name);
+      return name.startsWith(stack.slice(0, 54)) && names.length > 0 && !names.includes(old.group ?? old.name);
+    });
+}
 
 /** Returns a task to an earlier revision. With data, everything that writes to it is stopped first, and started again. */
 export async function rollBack(
@@ -35,6 +53,10 @@ export async function rollBack(
     );
   if (!withData && sameReplicas(task.spec, revertedSpec(task.spec, spec)))
     return { revision: target.revision, changed: false };
+  if (haveVolumesMoved(state, task.spec, spec))
+    throw new TaskOrgError('refused', `the volumes of ${name} have changed tasks since revision ${target.revision}`, {
+      hint: 'change the Compose file back and run task-org compose up, which moves the data too',
+    });
   for (const { kind, source } of referencesOf(spec))
     if (!hasSecret(state, kind, source))
       throw new TaskOrgError('refused', `revision ${target.revision} of ${name} uses the removed ${kind} ${source}`, {

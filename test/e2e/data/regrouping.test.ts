@@ -39,11 +39,15 @@ test.concurrent('volumes are combined in a named group, and separated after a do
   await stack.up(services, { settings: { group: 'all' } });
   await expectFound(expect, stack, 'app', 'a=app');
   await expectFound(expect, stack, 'db', 'b=db');
-  expect(await stack.backups('db')).toContain(first);
+  await expect(stack.client.json('POST', '/v1/tasks/album-db/rollback', {})).rejects.toThrow('have changed tasks');
+  // Only the volume of db goes back to before the group.
+  await stack.client.json('POST', '/v1/volumes/album-db/restore', { backup: first, stop: true });
+  await stack.up(services, { settings: { group: 'all' } });
+  await expectFound(expect, stack, 'db', 'b=');
   await stack.down();
   await stack.up(services);
-  await expectFound(expect, stack, 'app', 'a=app app');
-  await expectFound(expect, stack, 'db', 'b=db db');
+  await expectFound(expect, stack, 'app', 'a=app app app');
+  await expectFound(expect, stack, 'db', 'b=db');
 });
 
 test.concurrent('two groups merge', async ({ expect }) => {

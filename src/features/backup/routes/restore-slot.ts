@@ -13,7 +13,19 @@ export async function restoreSlot(
   backup: BackupRecord,
   mayStop: boolean,
 ): Promise<RestoreView> {
-  const { peer } = ctx.driver;
+  return await whileStopped(ctx, task, mayStop, async () => {
+    const former = newestBackup(ctx.driver.peer.state().dataSets.get(id))?.root ?? null;
+    await proposeOrThrow(ctx, `restore ${id}`, { type: 'backup.choose', set: id, root: backup.root });
+    return { backup: backup.root, former: former === backup.root ? null : former };
+  });
+}
+
+export async function whileStopped(
+  ctx: ApiContext,
+  task: SlotData['task'],
+  mayStop: boolean,
+  restore: () => Promise<Omit<RestoreView, 'restarted'>>,
+): Promise<RestoreView> {
   const runs = task?.desired === 'running';
   if (task !== undefined && runs && !mayStop)
     throw new TaskOrgError('refused', `task ${task.spec.name} is running, and has to be stopped for it`, {
@@ -25,9 +37,7 @@ export async function restoreSlot(
     await untilGone(ctx, task);
   }
   try {
-    const former = newestBackup(peer.state().dataSets.get(id))?.root ?? null;
-    await proposeOrThrow(ctx, `restore ${id}`, { type: 'backup.choose', set: id, root: backup.root });
-    return { backup: backup.root, former: former === backup.root ? null : former, restarted: runs };
+    return { ...(await restore()), restarted: runs };
   } finally {
     if (task !== undefined && runs)
       await proposeOrThrow(ctx, 'start', { type: 'task.desire', taskId: task.id, desired: 'running', restart: false });

@@ -37,6 +37,7 @@ import { releaseHolds } from '../core-checks.ts';
 import { type BackupNowOptions, backUpSlot } from './backup-now.ts';
 import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
+import { restoreMoved } from './restore-moved.ts';
 import { restoreSlot } from './restore-slot.ts';
 import { verifySet } from './verify.ts';
 
@@ -229,7 +230,8 @@ function changeRoutes(app: FastifyInstance, ctx: BackupApiContext): void {
     },
     async (request) => {
       const slot = findSlot(peer, request.params.volume);
-      return await restoreSlot(ctx, slot, findBackup(slot, request.body.backup), request.body.stop === true);
+      const [backup, mayStop] = [findBackup(slot, request.body.backup), request.body.stop === true];
+      return (await restoreMoved(ctx, slot, backup, mayStop)) ?? (await restoreSlot(ctx, slot, backup, mayStop));
     },
   );
 

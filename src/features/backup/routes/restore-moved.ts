@@ -1,0 +1,84 @@
+import { mkdir, rename, rm } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { taskNamed } from '../../../core/state/task-named.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { type BackupRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../../model/backups.ts';
+import { isImageVolumePart, MEMBER_VOLUMES } from '../../../model/image-volumes.ts';
+import { LIMITS } from '../../../model/limits.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { ownDataVolumes } from '../../../model/task-mounts.ts';
+import { proposeOrThrow } from '../../../services/api/context.ts';
+import type { RestoreView } from '../../../services/api/schemas-data.ts';
+import type { SlotData } from '../../../services/api/views-data.ts';
+import { importFiles } from '../service/import-files.ts';
+import type { BackupApiContext } from './context.ts';
+import { whileStopped } from './restore-slot.ts';
+
+// Restores a backup from before a stack's volumes changed tasks. Each volume goes to the task that holds it now, and that task's
+// other volumes stay as they are.
+
+const MEMBERS = `volume/${MEMBER_VOLUMES}`;
+const isHolder = (task: TaskRecord | undefined): task is TaskRecord => task?.spec.backup !== undefined;
+const partsOf = ({ spec }: TaskRecord): string[] =>
+  ownDataVolumes(spec).flatMap(({ name }) => (name.startsWith(`${spec.stack}`.slice(0, 54)) ? `volume/${name}` : []));
+
+/** The holders in the stack that the name belongs to, if any data of that stack was left under a former holder's name. */
+function holdersAfterMove(state: ClusterState, name: string): TaskRecord[] {
+  const former = [...state.dataSets.keys()]
+    .map((id) => partsOfDataSet(id).taskName)
+    .filter((one) => !isHolder(taskNamed(state, one)));
+  return [...state.tasks.values()].filter((task) => {
+    const isInStack = (one: string): boolean => one.startsWith(`${task.spec.stack}-`);
+    return isHolder(task) && task.spec.stack !== undefined && isInStack(name) && former.some(isInStack);
+  });
+}
+
+/** Undefined if the backup can be restored as it is. */
+export async function restoreMoved(
+  ctx: BackupApiContext,
+  { id, task: own, slot }: SlotData,
+  backup: BackupRecord,
+  mayStop: boolean,
+): Promise<RestoreView | undefined> {
+  const { peer, blobs, trees } = ctx.data.ctx;
+  const holders = slot === 0 ? holdersAfterMove(peer.state(), partsOfDataSet(id).taskName) : [];
+  if (holders.length === 0) return undefined;
+  const signal = AbortSignal.timeout(LIMITS.dataWorkMs);
+  const names = await trees.parts(backup.root, signal).catch(async () => {
+    await blobs.get(backup, signal);
+    return await trees.parts(backup.root, signal);
+  });
+  const targets = holders.filter(
+    (task) => partsOf(task).some((part) => names.includes(part)) || task.spec.name === own?.spec.group,
+  );
+  const isComplete = isHolder(own) && partsOf(own).every((part) => names.includes(part));
+  if (targets.length === 0 || (isComplete && targets.every((task) => task.id === own.id))) return undefined;
+  await blobs.get(backup, signal);
+  let view: RestoreView | undefined;
+  await blobs.inScratch(names, async (parts, source) => {
+    await trees.restore(backup.root, parts, signal);
+    for (const task of targets) {
+      const paths = names.flatMap((part): [string, string][] => {
+        if (task.spec.name === own?.spec.group && isImageVolumePart(part))
+          return [[part, `${MEMBERS}/${id}/${part.slice('volume/'.length)}`]];
+        return partsOf(task).includes(part) || (task.id === own?.id && isImageVolumePart(part)) ? [[part, part]] : [];
+      });
+      const change = async (_parts: unknown, dir: string): Promise<void> => {
+        for (const [from, to] of paths) {
+          await rm(join(dir, to), { recursive: true, force: true });
+          await mkdir(dirname(join(dir, to)), { recursive: true });
+          await rename(join(source, from), join(dir, to));
+        }
+      };
+      view = await whileStopped(ctx, task, mayStop, async () => {
+        const set = dataSetOf(task.spec.name, 0);
+        const former = newestBackup(peer.state().dataSets.get(set))?.root ?? null;
+        if (former !== null) await proposeOrThrow(ctx, `restore ${id}`, { type: 'backup.pin', set, root: former });
+        const created = paths.map(([, to]) => to.split('/', 2).join('/'));
+        const { root } = await importFiles(ctx.data.ctx, task, 0, { onNewest: true, names: created, change }, signal);
+        return { backup: backup.root, former: former === root ? null : former };
+      });
+    }
+  });
+  return view;
+}
