@@ -97,12 +97,7 @@ async function deploy(document: { name: string }): Promise<void> {
 const QUICK = { update: { monitor: '200ms' } };
 
 describe.concurrent('a failed upgrade', { timeout: 180_000 }, () => {
-  it.for([
-    ['plain', {}],
-    ['replicated', { replication: 'sync' }],
-    ['member', { group: 'holder' }],
-  ] as const)('that was never healthy takes its data back, and keeps its writes: %s', async ([name, extra], test) => {
-    test.skip(name === 'replicated' && lacks('volumes'));
+  async function takesDataBack(name: string, extra: object): Promise<void> {
     const fields = { ...QUICK, ...extra };
     const owner = name === 'member' ? 'holder' : name;
     if (owner !== name)
@@ -122,7 +117,12 @@ describe.concurrent('a failed upgrade', { timeout: 180_000 }, () => {
       return logs.some((log) => log.includes('stop-1\nstart-2\nconverting\nstop-2\n'));
     };
     await vi.waitFor(async () => expect(await isInBranch()).toBe(true), POLLING);
-  });
+  }
+  it('that was never healthy takes its data back, and keeps its writes', () => takesDataBack('plain', {}));
+  it('does so for the only writer of a group', () => takesDataBack('member', { group: 'holder' }));
+  it.skipIf(lacks('volumes'))('does so in a replicated volume', () =>
+    takesDataBack('replicated', { replication: 'sync' }),
+  );
 
   it('that was healthy is paused, and the printed command goes back with the data', async () => {
     await deploy(app('served', 1, QUICK));

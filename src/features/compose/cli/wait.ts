@@ -31,16 +31,26 @@ interface WaitOptions {
   readonly steps?: DeployView['steps'];
 }
 
-function checkUpdate({ name, update }: ServiceView, steps: DeployView['steps']): void {
-  if (update === undefined) return;
+function hasFailedUpdate({ name, update }: ServiceView, steps: DeployView['steps']): boolean {
+  if (update === undefined) return false;
   const isNew = steps.some(({ task, revision }) => task === name && revision < update.revision);
-  if (update.status === 'paused' || (isNew && (update.status === 'rolled-back' || update.status === 'failed')))
-    throw new TaskOrgError(
-      'runtime_failed',
-      `update of ${name} ${update.status.replace('-', ' ')}: ${update.message}`,
-      { hint: `task-org history ${name}` },
-    );
+  return update.status === 'paused' || (isNew && ['rolling-back', 'rolled-back', 'failed'].includes(update.status));
 }
+
+const isReturning = ({ update, progress, unhealthyDependency }: ServiceView): boolean =>
+  update?.status === 'rolling-back' && progress === 'waiting' && unhealthyDependency === undefined;
+
+/** Names every failure: the first to end is often a dependent's, which does not say what happened to the data. */
+const updatesFailed = (tasks: readonly ServiceView[]): TaskOrgError =>
+  new TaskOrgError(
+    'runtime_failed',
+    tasks
+      .map(({ name, update }) =>
+        escapeLine(`update of ${name} ${update?.status.replace('-', ' ')}: ${update?.message}`),
+      )
+      .join('\n'),
+    { hint: tasks.map(({ name }) => `task-org history ${name}`).join('; ') },
+  );
 
 const UNHEALTHY_NOTE =
   'It is left running and may still be converting its data; the deployment continues once a check passes';
@@ -72,10 +82,11 @@ export async function waitForStack(
   for (const poll = new Poll(POLL_MS, timeoutMs); ; await poll.pause()) {
     const tasks = (await client.get<StackDetail>(stackRoute(stack))).tasks.filter(({ name }) => names.includes(name));
     const now = poll.elapsedMs;
-    for (const task of tasks) {
+    for (const task of tasks)
       if (poll.isNew(describe(task), task.name)) note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
-      checkUpdate(task, steps);
-    }
+    const failed = tasks.filter((task) => hasFailedUpdate(task, steps));
+    if (failed.some(isReturning) && !poll.isOverdue) continue;
+    if (failed.length > 0) throw updatesFailed(failed);
     checkHealth(tasks, healthy);
     const unhealthy = tasks.filter(({ progress }) => progress === 'unhealthy');
     const open = tasks.filter(

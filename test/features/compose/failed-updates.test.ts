@@ -1,0 +1,27 @@
+import { expect, it } from 'vitest';
+import type { ApiClient } from '../../../src/client/api-client.ts';
+import { waitForStack } from '../../../src/features/compose/cli/wait.ts';
+import type { DeployView } from '../../../src/features/compose/schemas.ts';
+
+const steps = ['db', 'web'].map((task) => ({ task, revision: 1 })) as DeployView['steps'];
+const view = (name: string, status: string, progress: string, message: string) => ({
+  ...{ name, service: name, slots: [], node: '', error: '', state: 'running', progress },
+  update: { revision: 3, status, message, updated: 1 },
+});
+const web = view('web', 'rolled-back', 'ready', 'its dependency db failed');
+
+function up(...answers: object[][]): Promise<void> {
+  const client = { get: async () => ({ tasks: answers.shift() }) } as unknown as ApiClient;
+  return waitForStack(client, 'shop', ['db', 'web'], { steps });
+}
+
+it('up waits for every rollback, and says what happened to each service', async () => {
+  const db = (status: string, progress: string) => view('db', status, progress, 'kept as a branch');
+  await expect(up([db('rolling-back', 'waiting'), web], [db('rolled-back', 'ready'), web])).rejects.toThrow(
+    'update of db rolled back: kept as a branch\nupdate of web rolled back: its dependency db failed',
+  );
+});
+
+it('up fails if the version that it returns to stays unhealthy', async () => {
+  await expect(up([view('db', 'rolling-back', 'unhealthy', 'crashed')])).rejects.toThrow('db rolling back: crashed');
+});
