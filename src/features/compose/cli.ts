@@ -1,10 +1,12 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { clientAction, collect, examples } from '../../terminal/command.ts';
 import { buildCommand, pushCommand } from './cli/build-command.ts';
 import { addCompatibility } from './cli/compatibility.ts';
 import { configCommand } from './cli/config.ts';
+import { cpCommand } from './cli/cp.ts';
 import type { DownFlags } from './cli/down.ts';
 import { execCommand } from './cli/exec.ts';
+import { imagesCommand } from './cli/images.ts';
 import { lsCommand, psCommand } from './cli/listings.ts';
 import { logsCommand } from './cli/logs.ts';
 import { portCommand } from './cli/port.ts';
@@ -13,6 +15,7 @@ import { pullCommand, runCommand } from './cli/run-command.ts';
 import { scaleCommand } from './cli/scale.ts';
 import { stateCommands, withTimeout } from './cli/state.ts';
 import { statsCommand } from './cli/stats.ts';
+import { topCommand } from './cli/top.ts';
 import { upCommand } from './cli/up-command.ts';
 import { versionCommand } from './cli/version.ts';
 import { waitCommand } from './cli/wait-command.ts';
@@ -32,12 +35,15 @@ export function composeCommands(program: Command): void {
     psCommand,
     logsCommand,
     execCommand,
+    cpCommand,
     runCommand,
     pullCommand,
     stateCommands,
     scaleCommand,
     waitCommand,
+    topCommand,
     statsCommand,
+    imagesCommand,
     portCommand,
     lsCommand,
     configCommand,
@@ -60,6 +66,7 @@ const EXAMPLES: Readonly<Record<string, string>> = {
   logs: '-f web',
   exec: 'db psql -U postgres',
   run: '--rm web ./manage.py migrate',
+  cp: 'db:/tmp/dump.sql .',
   scale: 'web=3',
   wait: 'migrate',
   stats: '--no-stream',
@@ -70,12 +77,20 @@ const EXAMPLES: Readonly<Record<string, string>> = {
 };
 
 function downCommand(compose: Command): void {
-  const command = withTimeout(compose.command('down'))
-    .description('stop and remove all services of the project; their data stays')
+  const command = withTimeout(compose.command('down [service...]'))
+    .description('stop and remove all services, or the named ones and their dependents; their data stays')
     .option('-v, --volumes', 'also delete their data and backups')
+    .addOption(
+      new Option(
+        '--rmi <which>',
+        'also remove unused images from every machine; local: only those built without an image name',
+      ).choices(['local', 'all']),
+    )
     .option('-y, --yes', 'do not ask before -v deletes the data of binds and external volumes')
     .option('--remove-orphans', 'accepted for compatibility: orphans are always removed');
-  clientAction(command, async (client, flags: DownFlags) =>
-    (await import('./cli/down.ts')).down(client, await loadOptions(compose), flags),
+  clientAction(command, async (client, services: string[], flags: DownFlags) =>
+    services.length === 0
+      ? (await import('./cli/down.ts')).down(client, await loadOptions(compose), flags)
+      : (await import('./cli/down-services.ts')).downServices(client, await loadOptions(compose), services, flags),
   );
 }

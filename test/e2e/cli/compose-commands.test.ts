@@ -107,3 +107,11 @@ it('stops within a timeout, kills, and removes only what has stopped', async () 
   expect(await stopping).toMatchObject({ code: 0 });
   expect(await life('down', '-t', '1')).toMatchObject({ code: 0, stdout: 'life-a removed\nlife-b removed\n' });
 });
+
+it('takes down named services with their dependents, and no others', async () => {
+  const idle = (name: string, ...dependsOn: string[]) => service('part', name, 'exec sleep 600', { dependsOn });
+  await client.json('PUT', '/v1/stacks/part', { tasks: [idle('db'), idle('app', 'part-db'), idle('other')] });
+  const down = await cluster.cli(1, ['compose', '-p', 'part', 'down', '-t', '1', 'db']);
+  expect(down).toMatchObject({ code: 0, stdout: expect.stringContaining('part-app removed') });
+  expect(await client.get('/v1/stacks/part')).toMatchObject({ tasks: [{ name: 'part-other' }] });
+});

@@ -7,18 +7,20 @@ import { isBindVolume, type MountPlan, planMounts } from '../../mounts/document.
 import { findProjectName, type LoadOptions, loadProject } from '../loader/load-project.ts';
 import type { StackChange } from '../schemas.ts';
 import { serviceMounts } from '../translate/stack.ts';
+import { findImagesToRemove, removeImages } from './down-images.ts';
 import { stackRoute } from './project.ts';
 
 export interface DownFlags {
   readonly volumes?: boolean;
   readonly yes?: boolean;
+  readonly rmi?: 'local' | 'all';
   readonly timeout?: number;
 }
 
 export async function down(
   client: ApiClient,
   options: LoadOptions,
-  { volumes = false, timeout, yes }: DownFlags,
+  { volumes = false, timeout, yes, rmi }: DownFlags,
 ): Promise<void> {
   const name = findProjectName(options);
   const kept = volumes && !yes ? keptByDocker(name, await projectVolumes(client, name), options) : [];
@@ -26,6 +28,7 @@ export async function down(
     printWarnings([`unlike Docker, this also deletes the cluster's data of ${kept.join(', ')}, with its backups`]);
     await confirm('Delete it?', yes);
   }
+  const images = rmi && (await findImagesToRemove(client, options, rmi, []));
   note(`stopping ${name}`);
   const { tasks } = await client.json<StackChange>(
     'DELETE',
@@ -34,6 +37,7 @@ export async function down(
   if (volumes) await removeProjectFiles(client, name);
   for (const task of tasks) print(`${task} removed`);
   if (tasks.length === 0) note(`${name} has no services`);
+  if (images) await removeImages(client, images);
 }
 
 /** Docker's `down -v` leaves binds and external volumes alone. Here they share their backups with the other volumes. */
