@@ -9,7 +9,10 @@ import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { recordLiveCheck, releaseHolds } from './core-checks.ts';
+import { chooseBackups } from './core-stack.ts';
 import { recordRestore } from '../../core/backup/record-restore.ts';
+
+export { CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from './core-stack.ts';
 
 // An exclusive replica whose machine died cannot start elsewhere until its lease has expired. Its data is restored on the next
 // machine meanwhile, so that only the start is left to do.
@@ -64,6 +67,6 @@ export const prefetchController: LeaderController = {
 };
 
 export const backupCore: FeatureCore = {
-  commands: [recordLiveCheck, releaseHolds, recordRestore],
+  commands: [recordLiveCheck, releaseHolds, recordRestore, chooseBackups],
   controllers: [prefetchController],
 };

@@ -24,6 +24,7 @@ import { backupRoutes } from './routes/index.ts';
 import { runPrefetches } from './service/prefetch.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
 
+export { backUpSlot, pinBackup } from './routes/backup-now.ts';
 export { type BackupScheduler, createBackupScheduler } from './service/backup-scheduler.ts';
 export { backupBlobUser } from './service/blob-user.ts';
 export type { BackupContext, MountedVolumes } from './service/context.ts';

@@ -3,11 +3,10 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { RETENTION_VERSION } from '../../../model/retention.ts';
-import { expectOk } from '../../../services/api/context.ts';
+import { type ApiContext, expectOk } from '../../../services/api/context.ts';
 import type { BackupView } from '../../../services/api/schemas-data.ts';
 import { findSlot, type SlotData, viewBackups } from '../../../services/api/views-data.ts';
 import { named, nodeName } from '../../../services/api/views.ts';
-import type { BackupApiContext } from './context.ts';
 import { expectOwnData } from './own-data.ts';
 
 const NEVER = new AbortController().signal;
@@ -21,7 +20,7 @@ export interface BackupNowOptions {
 
 /** Backs up a running slot. `warning` says why the backup, though taken, could not be pinned. */
 export async function backUpSlot(
-  ctx: BackupApiContext,
+  ctx: ApiContext,
   slot: SlotData,
   options: BackupNowOptions,
 ): Promise<{ readonly backup: BackupView; readonly warning: string | undefined }> {
@@ -33,7 +32,7 @@ export async function backUpSlot(
       const text = `backup of ${slot.id} on ${nodeName(peer, node)}: ${named(peer, message)}`;
       throw new TaskOrgError(code, text, { retryable, hint, cause });
     });
-    const obstacle = options.pin ? await pin(ctx, slot.id, root) : undefined;
+    const obstacle = options.pin ? await pinBackup(ctx, slot.id, root) : undefined;
     // Another machine committed the backup, and this peer's records may lag.
     await ctx.driver.readCurrent();
     const backup = viewBackups(peer, findSlot(peer, slot.id)).find((b) => b.id === root);
@@ -60,7 +59,7 @@ function runningOn({ id, task, slot }: SlotData): NodeId {
 }
 
 /** Resolves with the reason if the backup cannot be pinned. */
-async function pin(ctx: BackupApiContext, set: DataSetId, root: ChunkId): Promise<string | undefined> {
+export async function pinBackup(ctx: ApiContext, set: DataSetId, root: ChunkId): Promise<string | undefined> {
   if (!clusterSupports(ctx.driver.peer.state(), RETENTION_VERSION)) return 'upgrade all peers to keep manual backups';
   const done = await ctx.driver.propose({ type: 'backup.pin', by: ctx.self, at: ctx.clock.wall(), set, root });
   if (done.ok && !done.result.ok) return `${done.result.reason}; see task-org backup rm`;

@@ -11,6 +11,7 @@ import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { StackName, stackTasks } from '../model.ts';
 import { ComposeText, DeployRequest, DeployView, StackChange, StackDetail, StackView } from '../schemas.ts';
+import { stackBackupRoutes } from './backups.ts';
 import { bindImportRoutes } from './bind-imports.ts';
 import { deploy } from './deploy.ts';
 import { timeout } from './lifecycle-schemas.ts';
@@ -23,6 +24,7 @@ const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.m
 
 export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
   readRoutes(app, api);
+  stackBackupRoutes(app, api);
   bindImportRoutes(app, api);
   deployRoutes(app, api, volumes);
   const response = { 200: StackChange, ...errors };

@@ -1,16 +1,22 @@
 import type { Command } from 'commander';
 import type { ApiClient } from '../../../../client/api-client.ts';
-import { toTaskOrgError } from '../../../../model/errors.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../../model/errors.ts';
 import type { BackupView } from '../../../../services/api/schemas-data.ts';
 import { clientAction, examples } from '../../../../terminal/command.ts';
-import { bytes, note, print, shortId } from '../../../../terminal/output.ts';
+import { note, print } from '../../../../terminal/output.ts';
+import { backUpStack, backupLine } from './stack.ts';
 
 export function nowCommand(backup: Command): void {
   const command = backup
-    .command('now <task...>')
-    .description('take a manual backup, kept until `backup rm`; returns once other machines have it');
-  command.addHelpText('after', examples('task-org backup now db'));
-  clientAction(command, (client, tasks: string[]) => backUpNow(client, tasks, false));
+    .command('now [task...]')
+    .description('take a manual backup, kept until `backup rm`; returns once other machines have it')
+    .option('--stack <name>', 'every data set of this Compose project, at the same time');
+  command.addHelpText('after', examples('task-org backup now db', 'task-org backup now --stack shop'));
+  clientAction(command, (client, tasks: string[], { stack }: { stack?: string }) => {
+    if ((stack === undefined) === (tasks.length === 0))
+      throw new TaskOrgError('invalid_input', 'give either tasks or --stack NAME');
+    return stack === undefined ? backUpNow(client, tasks, false) : backUpStack(client, stack);
+  });
 }
 
 interface BackupResult {
@@ -33,8 +39,7 @@ async function requestBackup(client: ApiClient, task: string, memory: boolean): 
 export async function backUpNow(client: ApiClient, tasks: readonly string[], memory: boolean): Promise<void> {
   for (const task of tasks) {
     const { items, warnings = [] } = await requestBackup(client, task, memory);
-    for (const b of items)
-      print(`${b.set} ${shortId(b.id)}, ${b.files} files, ${bytes(b.sizeBytes)}, on ${b.holders.join(', ')}`);
+    for (const b of items) print(backupLine(b));
     for (const warning of warnings) note(`warning: ${warning}`);
   }
 }

@@ -6,6 +6,7 @@ import { clientAction, examples } from '../../../../terminal/command.ts';
 import { confirm } from '../../../../terminal/confirm.ts';
 import { age, note, print, shortId, time } from '../../../../terminal/output.ts';
 import { backupAt, backupById, parsePointInTime } from './select.ts';
+import { restoreStack } from './stack.ts';
 
 /** Restores a task from a backup or branch, after explaining the consequences and asking for confirmation. */
 export async function restoreFrom(
@@ -32,11 +33,15 @@ export async function restoreFrom(
 
 export function restoreCommand(backup: Command): void {
   const command = backup
-    .command('restore <task> [backup]')
+    .command('restore [task] [backup...]')
     .description('restore a task from a backup (default: the newest); its current data is kept as a branch')
     .option(
       '--at <time>',
       'the last backup at or before this: an age (10m) or a time (2026-05-31T08:00, local unless it has a zone)',
+    )
+    .option(
+      '--stack <name>',
+      'every data set of this Compose project, all or none; takes backup ids in place of a task',
     )
     .option('-y, --yes', 'do not ask');
   command.addHelpText(
@@ -46,11 +51,18 @@ export function restoreCommand(backup: Command): void {
       'task-org backup restore db 4x7aqz2ldm3e --yes',
       'task-org backup restore db --at 10m',
       'task-org backup restore db.1',
+      'task-org backup restore --stack shop --at 1h',
     ),
   );
-  clientAction(command, (client, task: string, id: string | undefined, { at, yes }: { at?: string; yes?: boolean }) => {
-    if (id !== undefined && at !== undefined)
+  type Flags = { at?: string; yes?: boolean; stack?: string };
+  clientAction(command, (client, task: string | undefined, ids: string[], { at, yes, stack }: Flags) => {
+    const atMs = at === undefined ? undefined : parsePointInTime(at, Date.now());
+    if (stack !== undefined)
+      return restoreStack(client, stack, { ids: task === undefined ? [] : [task, ...ids], atMs, yes });
+    if (task === undefined || ids.length > 1)
+      throw new TaskOrgError('invalid_input', 'give a task and at most one backup id, or --stack NAME');
+    if (ids.length > 0 && atMs !== undefined)
       throw new TaskOrgError('invalid_input', 'give either a backup id or --at, not both');
-    return restoreFrom(client, task, at === undefined ? id : { atMs: parsePointInTime(at, Date.now()) }, yes);
+    return restoreFrom(client, task, atMs === undefined ? ids[0] : { atMs }, yes);
   });
 }

@@ -1,0 +1,52 @@
+import { type Static, Type } from 'typebox';
+import { CLOSED, Str } from '../../model/record-schemas.ts';
+import { BackupView } from '../../services/api/schemas-data.ts';
+
+// Bodies of the routes that back up and restore a whole stack.
+
+/** As many as fit in one command. */
+export const MAX_STACK_SETS = 256;
+
+const warnings = Type.Array(Type.String(), { description: 'such as data that no backup covers' });
+
+export const StackHistory = Type.Object({
+  items: Type.Array(Type.Object({ id: Type.String({ description: 'TASK.SLOT' }), kept: Type.Array(BackupView) })),
+  running: Type.Array(Type.String(), { description: 'tasks that a restore stops and starts again' }),
+  warnings,
+});
+export type StackHistory = Static<typeof StackHistory>;
+
+export const StackBackup = Type.Object({
+  items: Type.Array(BackupView),
+  changing: Type.Array(Type.String(), {
+    description: 'data sets that were written meanwhile; with at most one, all backups show the same instant',
+  }),
+  windowMs: Type.Number({ description: 'all snapshots were taken within this time' }),
+  warnings,
+});
+export type StackBackup = Static<typeof StackBackup>;
+
+export const StackRestoreRequest = Type.Object(
+  {
+    backups: Type.Array(Type.Object({ set: Str(80), backup: Str(128) }, CLOSED), {
+      minItems: 1,
+      maxItems: MAX_STACK_SETS,
+      description: 'a backup or branch for each data set of the stack',
+    }),
+  },
+  CLOSED,
+);
+export type StackRestoreRequest = Static<typeof StackRestoreRequest>;
+
+export const StackRestore = Type.Object({
+  items: Type.Array(
+    Type.Object({
+      set: Type.String(),
+      backup: Type.String(),
+      former: Type.Optional(
+        Type.String({ description: 'the branch with the data from before; absent if it was the same' }),
+      ),
+    }),
+  ),
+});
+export type StackRestore = Static<typeof StackRestore>;

@@ -1,0 +1,244 @@
+import type { FastifyInstance } from 'fastify';
+import { Type } from 'typebox';
+import { dataSetsOf } from '../../../core/state/apply-data.ts';
+import { pathsLeftBehind } from '../../../core/state/replicated-volumes.ts';
+import { type DataSetId, dataSetOf, newestBackup } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
+import { writtenHostPaths } from '../../../model/host-access.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { TaskRecord } from '../../../model/records.ts';
+import { type ApiContext, commitAndApply, expectOk } from '../../../services/api/context.ts';
+import { errors } from '../../../services/api/openapi.ts';
+import type { BackupView } from '../../../services/api/schemas-data.ts';
+import { untilGone } from '../../../services/api/stop-task.ts';
+import { isThere } from '../../../services/api/task-data.ts';
+import { findBackup, findSlot, type SlotData, viewBackups } from '../../../services/api/views-data.ts';
+import { nodeName } from '../../../services/api/views.ts';
+import { requireSaved } from '../../../services/saved-volume.ts';
+import { CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from '../../backup/core.ts';
+import { StackBackup, StackHistory, StackRestore, StackRestoreRequest } from '../../backup/schemas.ts';
+import { backUpSlot, pinBackup } from '../../backup/service.ts';
+import { dataOwnersOf, StackName, stackTasks } from '../model.ts';
+import { stopWaves } from '../core/start-plan.ts';
+import { findStack } from './lifecycle.ts';
+
+// Backs up and restores all data sets of a stack together.
+
+const NEVER = new AbortController().signal;
+
+export function stackBackupRoutes(app: FastifyInstance, api: ApiContext): void {
+  type Named = { Params: { name: string } };
+  const params = Type.Object({ name: StackName });
+  app.get<Named>(
+    '/stacks/:name/backups',
+    {
+      config: { role: 'viewer' },
+      schema: {
+        summary: 'Backups and branches of every data set of a stack',
+        params,
+        response: { 200: StackHistory, ...errors },
+      },
+    },
+    async ({ params: { name } }): Promise<StackHistory> => {
+      const { tasks, slots, warnings } = await dataOf(api, name);
+      return {
+        items: slots.map((slot) => ({ id: slot.id, kept: viewBackups(api.driver.peer, slot) })),
+        running: tasks.filter(isActive).map(({ spec }) => spec.name),
+        warnings,
+      };
+    },
+  );
+  app.post<Named>(
+    '/stacks/:name/backup',
+    {
+      config: { role: 'operator' },
+      schema: {
+        summary: 'Take a manual backup of every data set of a stack',
+        params,
+        response: { 200: StackBackup, ...errors },
+      },
+    },
+    ({ params: { name } }) => backUpStack(api, name),
+  );
+  app.post<Named & { Body: StackRestoreRequest }>(
+    '/stacks/:name/restore',
+    {
+      config: { role: 'operator' },
+      schema: {
+        summary:
+          'Stop a stack, restore all its data sets or none, and start it again; the current data is kept as branches',
+        params,
+        body: StackRestoreRequest,
+        response: { 200: StackRestore, ...errors },
+      },
+    },
+    ({ params: { name }, body }) => restoreStack(api, name, body),
+  );
+}
+
+/** A job that has ended writes nothing, and must not run again. */
+const isActive = ({ desired, slots }: TaskRecord): boolean =>
+  desired === 'running' && slots.some(({ state }) => state.kind !== 'finished' && state.kind !== 'failed');
+
+function machineOf({ task, slot }: SlotData): NodeId | undefined {
+  const state = task?.slots[slot]?.state;
+  return state?.kind === 'assigned' ? state.node : undefined;
+}
+
+/** The data sets of the stack's tasks; after `down`, those that they left. */
+async function dataOf(api: ApiContext, name: string) {
+  const { peer } = api.driver;
+  expectOk(await api.driver.readCurrent(), `stack ${name}`);
+  const state = peer.state();
+  const owners = dataOwnersOf(state, name);
+  const tasks = owners.length > 0 ? stackTasks(state, name) : findStack(api, name);
+  const ids: DataSetId[] =
+    tasks.length === 0
+      ? owners.flatMap((owner) => dataSetsOf(state, owner))
+      : tasks.flatMap(({ spec, slots }) => (spec.backup ? slots.map(({ slot }) => dataSetOf(spec.name, slot)) : []));
+  const all = ids.map((id) => findSlot(peer, id));
+  const slots = all.filter((slot) => newestBackup(slot.set) !== undefined || machineOf(slot) !== undefined);
+  if (slots.length === 0)
+    throw new TaskOrgError('refused', `stack ${name} has no data that is backed up`, {
+      hint: 'task-org compose up --dry-run lists its mounts',
+    });
+  const warnings = [
+    ...all
+      .filter((slot) => !slots.includes(slot))
+      .map(({ id }) => `${id} is left out: it has no backup, and does not run`),
+    ...tasks.flatMap((task) => {
+      const paths = [...pathsLeftBehind(state, task), ...writtenHostPaths(task.spec)];
+      return paths.length === 0 ? [] : `${paths.join(', ')} of ${task.spec.name} is left out: it is not backed up`;
+    }),
+  ];
+  return { tasks, slots, warnings };
+}
+
+/** Waits for all, so that nothing is still under way when the first failure is thrown. */
+async function settleAll<T>(work: readonly Promise<T>[]): Promise<T[]> {
+  await Promise.allSettled(work);
+  return await Promise.all(work);
+}
+
+/**
+ * Machines take their snapshots independently, so the pinned round is enclosed by two others. A data set that is the same in the
+ * first and the last did not change in between. If that holds for all but one, the pinned backups show the instant of that one.
+ * The first round also leaves the second little to read, which keeps its snapshots close together.
+ */
+async function backUpStack(api: ApiContext, name: string): Promise<StackBackup> {
+  const { peer } = api.driver;
+  const { slots, warnings } = await dataOf(api, name);
+  const running = slots.flatMap((slot) => {
+    const node = machineOf(slot);
+    return node === undefined ? [] : { slot, node };
+  });
+  const idle = slots.filter((slot) => machineOf(slot) === undefined);
+  for (const { id, task, slot } of idle) {
+    if (task?.desired === 'running' && !['finished', 'failed'].includes(task.slots[slot]?.state.kind ?? ''))
+      throw new TaskOrgError('refused', `${id} waits for a machine, so its latest writes cannot be backed up`, {
+        hint: `task-org why ${task.spec.name}`,
+      });
+    if (task !== undefined) await untilStopped(api, task);
+    await requireSaved(peer, id, NEVER);
+  }
+  const round = () =>
+    settleAll(
+      (running.length > 1 ? running : []).map(({ slot, node }) =>
+        api.data.backUpNow(slot.id, node, NEVER).catch((cause: unknown) => {
+          const { code, message, retryable } = toTaskOrgError(cause);
+          throw new TaskOrgError(code, `backup of ${slot.id} on ${nodeName(peer, node)}: ${message}`, {
+            retryable,
+            cause,
+          });
+        }),
+      ),
+    );
+  const before = await round();
+  const begunAt = api.clock.mono();
+  const taken = await settleAll(running.map(({ slot }) => backUpSlot(api, slot, { pin: true })));
+  const windowMs = Math.ceil(api.clock.mono() - begunAt);
+  // The backups exist by now. Without the last round, nothing is known to be unchanged.
+  const after = await round().catch(() => []);
+  const items: BackupView[] = taken.map(({ backup }) => backup);
+  warnings.push(...taken.flatMap(({ warning }) => warning ?? []));
+  await api.driver.readCurrent();
+  for (const { id } of idle) {
+    const { root } = findBackup(findSlot(peer, id), undefined);
+    const obstacle = await pinBackup(api, id, root);
+    if (obstacle !== undefined) warnings.push(`the backup of ${id} will expire like an automatic one: ${obstacle}`);
+    await api.driver.readCurrent();
+    items.push(...viewBackups(peer, findSlot(peer, id)).filter((backup) => backup.id === root));
+  }
+  const changing = running
+    .filter((_, i) => before[i] !== after[i] || before[i] !== taken[i]?.backup.id)
+    .map(({ slot }) => slot.id);
+  return { items: items.sort((a, b) => a.set.localeCompare(b.set)), changing, windowMs, warnings };
+}
+
+/** Other replicas of a task that is not stopped may run on. */
+const untilStopped = (api: ApiContext, task: TaskRecord): Promise<void> | undefined =>
+  isActive(task) ? undefined : untilGone(api, task);
+
+async function restoreStack(api: ApiContext, name: string, { backups }: StackRestoreRequest): Promise<StackRestore> {
+  const { peer } = api.driver;
+  const { tasks, slots } = await dataOf(api, name);
+  const refusal = (why: string, hint: string) =>
+    new TaskOrgError('refused', `stack ${name} was not changed: ${why}`, { hint });
+  if (!clusterSupports(peer.state(), CHOOSE_ALL_VERSION))
+    throw refusal('some machines run an older release', 'upgrade them, or restore each task on its own');
+  const active = tasks.filter(isActive);
+  const oneOff = active.find(({ spec }) => spec.oneOff !== undefined);
+  if (oneOff !== undefined)
+    throw refusal(`${oneOff.spec.name} is running`, 'wait for it, or remove it with task-org rm');
+  if (backups.length !== slots.length || !slots.every(({ id }) => backups.some(({ set }) => set === id)))
+    throw refusal(`expected one backup for each of ${slots.map(({ id }) => id).join(', ')}`, 'run the command again');
+  const choices = slots.map((slot) => {
+    const { root, holders } = findBackup(slot, backups.find(({ set }) => set === slot.id)?.backup);
+    if (!holders.some(isThere(peer)))
+      throw refusal(
+        `no machine that holds the backup of ${slot.id} is up`,
+        `start one of ${holders.map((id) => nodeName(peer, id)).join(', ')}`,
+      );
+    // The final backup of a running replica becomes a branch too.
+    const problem = choiceRefusal(peer.state(), slot.id, root, machineOf(slot) === undefined ? 0 : 1);
+    if (problem !== undefined) throw refusal(problem.reason, `task-org backup ls ${slot.id}`);
+    return { set: slot.id, root };
+  });
+  const meta = () => ({ by: api.self, at: api.clock.wall() });
+  const desire = ({ id, spec }: TaskRecord, desired: 'running' | 'stopped') =>
+    commitAndApply(api, spec.name, { type: 'task.desire', ...meta(), taskId: id, desired, restart: false });
+  const stopped: TaskRecord[] = [];
+  try {
+    for (const wave of stopWaves(active)) {
+      stopped.unshift(...wave);
+      await settleAll(wave.map((task) => desire(task, 'stopped').then(() => untilGone(api, task))));
+    }
+    await settleAll(tasks.filter((task) => !active.includes(task)).map((task) => untilGone(api, task)));
+    for (const slot of slots) {
+      const node = machineOf(slot);
+      if (node !== undefined && isThere(peer)(node)) await requireSaved(peer, slot.id, NEVER);
+    }
+    expectOk(await api.driver.readCurrent(), `stack ${name}`);
+    const restarted = stackTasks(peer.state(), name).find(isActive);
+    if (restarted !== undefined) throw refusal(`${restarted.spec.name} was started meanwhile`, 'run the command again');
+    const items = choices.map(({ set, root }) => {
+      const former = newestBackup(peer.state().dataSets.get(set))?.root;
+      return { set, backup: root, ...(former !== undefined && former !== root && { former }) };
+    });
+    await commitAndApply(api, `restore of stack ${name}`, chooseBackups.create(meta(), { choices }));
+    return { items };
+  } finally {
+    for (const task of stopped)
+      await desire(task, 'running').catch((cause: unknown) => {
+        throw new TaskOrgError(
+          'no_master',
+          `${task.spec.name} was not started again: ${toTaskOrgError(cause).message}`,
+          {
+            cause,
+            hint: `task-org events shows whether the data was restored; then run task-org compose -p ${name} start`,
+          },
+        );
+      });
+  }
+}
