@@ -47,6 +47,8 @@ export interface BackupService extends FeatureService {
   readonly withLock: SetLocks['urgent'];
   /** Whether a replica that is about to start will find exactly that backup. */
   startsFrom(replica: DesiredReplica, root: ChunkId): Promise<boolean>;
+  /** Waits for a data set's lock instead. A restore or a final backup cancels the work. */
+  readonly betweenBackups: SetLocks['run'];
   /** Changes the data of a stopped slot. */
   importFiles(task: TaskRecord, slot: number, change: FileImport, signal: AbortSignal): ReturnType<typeof importFiles>;
 }
@@ -97,6 +99,7 @@ export async function createBackupService(
     groupWriters: groupWriters(ctx),
     withLock: (...args) => ctx.locks.urgent(...args),
     startsFrom: (replica, root) => startsFrom(ctx, replica, root),
+    betweenBackups: (...args) => ctx.locks.run(...args),
     importFiles: (...args) => importFiles(ctx, ...args),
     routes: (app, api) => backupRoutes(app, { ...api, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>
