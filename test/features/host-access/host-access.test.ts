@@ -1,7 +1,9 @@
-import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { watchAllowList } from '../../../src/agent/allow-list.ts';
+import { loadSettings } from '../../../src/agent/settings.ts';
 import { place } from '../../../src/core/scheduling/scheduling.ts';
 import type { Candidate, PlacementRequest } from '../../../src/core/scheduling/types.ts';
 import { withHostPins } from '../../../src/core/state/host-pins.ts';
@@ -20,6 +22,12 @@ function spec(fields: object): TaskSpec {
   const parsed = parseTaskDocument({ name: 'app', image: 'app', ...fields });
   if (!parsed.ok) throw new Error(parsed.issues.map(({ path, message }) => `${path}: ${message}`).join('\n'));
   return parsed.spec;
+}
+
+function scratch(): string {
+  const dir = realpathSync(mkdtempSync(join(tmpdir(), 'toallow-')));
+  onTestFinished(() => rmSync(dir, { recursive: true }));
+  return dir;
 }
 
 describe('container options', () => {
@@ -68,6 +76,7 @@ describe('the allow-list', () => {
     [{ capAdd: ['ALL'], networks: ['host'], pid: 'host' }, ['privileged'], ['host-network', 'host-pid']],
     [{ binds: ['/srv/a:/a:ro', '/srv/b:/b', '/srv2, é:/c:ro'] }, ['/srv/:ro'], ['/srv/b', '/srv2, é:ro']],
     [{ binds: [{ source: '/srv/a:ro', target: '/a' }] }, ['/srv:ro'], ['/srv/a:ro:rw']],
+    [{ binds: ['/etc/localtime:/a:ro', '/etc/timezone:/b:ro', '/etc/timezone:/c'] }, [], ['/etc/timezone']],
     [{ binds: ['/run:/a:ro'] }, ['/'], ['engine-socket']],
   ])('%j under %j lacks %j, and the printed line allows it', (fields, allow, missing) => {
     const grants = requiredGrants(spec(fields));
@@ -77,8 +86,7 @@ describe('the allow-list', () => {
   });
 
   it('is enforced on the machine, after resolving links', async () => {
-    const dir = realpathSync(mkdtempSync(join(tmpdir(), 'toallow-')));
-    onTestFinished(() => rmSync(dir, { recursive: true }));
+    const dir = scratch();
     for (const name of ['open', 'closed']) mkdirSync(join(dir, name));
     symlinkSync('../closed', join(dir, 'open/link'));
     const linked = spec({ binds: [`${dir}/open/link:/a`] });
@@ -86,6 +94,46 @@ describe('the allow-list', () => {
     await expect(enforceAllowList(linked, [`${dir}/open`])).rejects.toThrow(`does not allow ${dir}/closed`);
     expect((await enforceAllowList(linked, [`${dir}/open/link`])).binds).toMatchObject([{ source: `${dir}/closed` }]);
     expect(() => checkDrillable(linked)).toThrow('could change the machine');
+  });
+
+  it('lets a missing path be created, but not through a link that leads out', async () => {
+    const dir = scratch();
+    for (const name of ['open', 'closed']) mkdirSync(join(dir, name));
+    symlinkSync('../closed', join(dir, 'open/link'));
+    symlinkSync('../absent', join(dir, 'open/dangling'));
+    const start = (path: string, fields = {}, obstacle?: string) =>
+      enforceAllowList(
+        spec({ binds: [{ source: `${dir}/open/${path}`, target: '/a', ...fields }] }),
+        [`${dir}/open`],
+        async () => obstacle,
+      );
+    await expect(start('link/new')).rejects.toThrow(`does not allow ${dir}/closed/new`);
+    await expect(start('dangling/new')).rejects.toThrow('cannot mount');
+    await expect(start('a/b', { create: false })).rejects.toThrow('cannot mount');
+    await expect(start('a/b', {}, 'n2 has it')).rejects.toThrow('because n2 has it');
+    expect(['closed/new', 'absent', 'open/a'].filter((path) => existsSync(join(dir, path)))).toEqual([]);
+    await start('a/b');
+    expect(existsSync(join(dir, 'open/a/b'))).toBe(true);
+  });
+
+  it('follows the configuration file, and outlasts a broken one', async () => {
+    const file = join(scratch(), 'peer.yaml');
+    writeFileSync(file, 'allow: [/srv]');
+    const load = () => loadSettings(['--config', file], {});
+    const list = watchAllowList(load(), load, { info: () => {}, error: () => {} } as never);
+    onTestFinished(list.stop);
+    const edit = (text: string, check: () => void) =>
+      vi.waitFor(
+        () => {
+          writeFileSync(file, text);
+          check();
+        },
+        { timeout: 10_000 },
+      );
+    await edit('allow: [nonsense]', () => expect(list.problem()).toContain('previous allow-list stays'));
+    expect(list.entries()).toEqual(['/srv']);
+    await edit('allow: [host-pid]', () => expect(list.entries()).toEqual(['host-pid']));
+    expect(list.problem()).toBeUndefined();
   });
 });
 

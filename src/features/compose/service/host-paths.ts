@@ -48,7 +48,7 @@ export async function planHostPaths(
   const specs = [
     ...steps.flatMap(({ action, spec }) => (action === 'remove' ? [] : spec)),
     ...stackTasks(peer.state(), stack).flatMap((task) =>
-      steps.some((step) => step.task?.id === task.id) ? [] : task.spec,
+      task.spec.oneOff || steps.some((step) => step.task?.id === task.id) ? [] : task.spec,
     ),
   ];
   const paths = pathUsers(specs).flatMap((users) => users.paths);
