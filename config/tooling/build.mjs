@@ -26,6 +26,7 @@ const entries = {
   'data-worker': 'src/data-worker.ts',
   'port-check': 'src/port-check.ts',
   sidecar: 'src/features/sidecar/main.ts',
+  'view-server': 'src/features/socket-view/server/main.ts',
   'volume-server': 'src/features/replication/server/main.ts',
   'volume-writeback': 'src/features/replication/server/writeback-main.ts',
   'chain-planner': 'src/features/chains/planner-worker.ts',

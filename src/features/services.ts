@@ -23,6 +23,7 @@ import { createWebService } from './web/service.ts';
 import { createPairingService } from './pairing/service.ts';
 import { createTelemetryService } from './telemetry/service.ts';
 import { createWebhookService } from './webhooks/service.ts';
+import { createSocketViewService } from './socket-view/service.ts';
 
 export interface FeatureServices {
   /** These also implement ports of the kernel. */
@@ -78,6 +79,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     network,
     createPairingService(ctx),
     new SidecarService(ctx, (chain) => chains.localEntry(chain), network.closedPorts),
+    createSocketViewService(ctx),
     createWebService(),
     createCodeService(ctx, blobs, images),
   ];

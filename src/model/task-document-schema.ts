@@ -9,6 +9,7 @@ import { CONTAINER_DOCUMENT_FIELDS } from './task-container.ts';
 import { SECRET_DOCUMENT_FIELDS } from './task-secrets.ts';
 import { MAX_COPIES, MAX_VOLUME_BYTES, MIN_VOLUME_BYTES } from './task-replication.ts';
 import { MAX_UPDATE_MS } from './update-policy.ts';
+import { SOCKET_VIEW_DOCUMENT_FIELDS } from './task-socket-view.ts';
 
 // The task document as people write it. One schema: the types, the checks (schema-check.ts) and the documentation.
 
@@ -411,6 +412,7 @@ export const TaskDocument = Type.Object(
     ...STACK_DOCUMENT_FIELDS,
     update: Type.Optional(Update),
     ...CONTAINER_DOCUMENT_FIELDS,
+    ...SOCKET_VIEW_DOCUMENT_FIELDS,
     ...SECRET_DOCUMENT_FIELDS,
     labels: Type.Optional(
       Type.Record(Type.String({ pattern: '^.{1,128}$' }), Scalar, {

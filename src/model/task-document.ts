@@ -26,6 +26,7 @@ import { writtenHostPaths } from './host-access.ts';
 import { readContainerOptions } from './task-container.ts';
 import { readSecretFields, targetIssues } from './task-secrets.ts';
 import { readUpdatePolicy } from './update-policy.ts';
+import { withSocketView } from './task-socket-view.ts';
 
 // From the task document that people write to the TaskSpec that the cluster keeps: units resolved, defaults filled in,
 // and everything that is wrong said at once.
@@ -65,7 +66,7 @@ export function parseTaskDocument(document: unknown, source?: string): TaskDocum
   if (isRecord(input) && issues.length < MAX_ISSUES) {
     // Fields whose shape is wrong are already reported; the others are read all the same, so that all is said at once.
     const doc = soundFields(input, issues);
-    const spec = withNetworking(readDocument(doc, input, issues), doc, issues);
+    const spec = withSocketView(withNetworking(readDocument(doc, input, issues), doc, issues), doc, issues);
     issues.push(...targetIssues(spec));
     if (issues.length === 0) {
       issues.push(...mountIssues(spec), ...namespaceIssues(spec), ...replicationIssues(spec));

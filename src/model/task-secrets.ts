@@ -91,6 +91,7 @@ export function targetIssues(spec: TaskSpec): FieldIssue[] {
     taken.add(target);
   };
   for (const { target } of spec.binds ?? []) take('binds', target);
+  for (const target of spec.socketView || []) take('socketView', target);
   for (const entry of spec.tmpfs ?? []) take('tmpfs', tmpfsPath(entry));
   for (const { kind, source, env, ...file } of referencesOf(spec)) {
     const path = `${kind}s`;

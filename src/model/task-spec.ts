@@ -11,6 +11,7 @@ import { CONTAINER_SPEC_FIELDS } from './task-container.ts';
 import { SECRET_SPEC_FIELDS } from './task-secrets.ts';
 import { ReplicationPolicy } from './task-replication.ts';
 import { UpdatePolicy } from './update-policy.ts';
+import { SOCKET_VIEW_SPEC_FIELDS } from './task-socket-view.ts';
 
 // The task document after parsing: units resolved (bytes, milliseconds), defaults filled in.
 // `parseTaskDocument` (task-document.ts) turns what a person writes (YAML/JSON, '64m', '1.5s') into this.
@@ -167,6 +168,7 @@ export const TaskSpec = Type.Object(
     ...STACK_SPEC_FIELDS,
     ...ONE_OFF_SPEC_FIELDS,
     ...CONTAINER_SPEC_FIELDS,
+    ...SOCKET_VIEW_SPEC_FIELDS,
     ...SECRET_SPEC_FIELDS,
     /** Free words of the user, shown and filterable. */
     labels: Type.Record(Type.String({ maxLength: 128 }), Str(1024)),

@@ -1,3 +1,9 @@
 export { networkCore } from './core/commands.ts';
-export { type Service, serviceDirectory, type ServiceReplica } from './core/directory.ts';
+export {
+  type DirectoryInput,
+  isReachable,
+  type Service,
+  serviceDirectory,
+  type ServiceReplica,
+} from './core/directory.ts';
 export { configOf, domainOf, machines, subnetOf, vipOf } from './core/records.ts';

@@ -25,6 +25,8 @@ import { stopInOrder, untilGone } from './stop-task.ts';
 import { isThere } from './task-data.ts';
 import { findTask, type Look, listing, look, viewDecisions, viewTask, viewWaiting } from './views.ts';
 import { hiddenVolumeWarnings, reusedVolumeWarnings } from './volume-warnings.ts';
+import { withDefaultSocketView } from './default-socket-view.ts';
+import { socketWarnings } from '../../model/task-socket-view.ts';
 
 /** A submission nobody could settle is given up after this (protocol default). */
 export const SUBMISSION_EXPIRY_MS = 24 * 3_600_000;
@@ -42,7 +44,9 @@ export function parseTask(ctx: ApiContext, document: unknown, id?: string, befor
       hint: 'nothing was changed; fix the fields and submit again',
     });
   const state = ctx.driver.peer.state();
-  const spec = withDefaultReplication(state, parsed.spec, document, before ?? taskNamed(state, parsed.spec.name)?.spec);
+  const current = before ?? taskNamed(state, parsed.spec.name)?.spec;
+  const withSocket = withDefaultSocketView(ctx.driver.peer, parsed.spec, current);
+  const spec = withDefaultReplication(state, withSocket, document, current);
   const released = withoutExplicitSignal(spec);
   if (!clusterSupports(state, 8)) return released;
   const admitted = ctx.admit(spec);
@@ -148,7 +152,11 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const spec = await ctx.images.resolve(parseTask(ctx, request.body, undefined, task.spec), task.spec);
       if (isDeepStrictEqual(stored(spec), stored(task.spec)))
         return { index: peer.state().applied, copies: 0, changed: false };
-      const warnings = [...hiddenVolumeWarnings(task, spec), ...replicationWarnings(peer, spec)];
+      const warnings = [
+        ...hiddenVolumeWarnings(task, spec),
+        ...replicationWarnings(peer, spec),
+        ...socketWarnings(spec),
+      ];
       const change = await proposeOrThrow(ctx, `task ${task.spec.name}`, {
         type: 'task.update',
         taskId: task.id,
@@ -285,6 +293,7 @@ function submitRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const warnings = [
         ...reusedVolumeWarnings(peer.state().tasks.values(), submission.spec),
         ...replicationWarnings(peer, submission.spec),
+        ...socketWarnings(submission.spec),
       ];
       return {
         id: submission.id,

@@ -6,6 +6,7 @@ import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import type { StackDraft } from '../translate/stack.ts';
 import type { UpFlags } from './up-flags.ts';
+import { preferringView, socketWarnings } from '../../../model/task-socket-view.ts';
 
 /** `abandoned`: the data that this deployment would leave behind. */
 export type Preview = DeployView & { readonly abandoned?: string };
@@ -35,6 +36,7 @@ export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackD
     warnings: [
       `${error.message}; this is the plan for an empty cluster`,
       ...recoveryPointWarnings(tasks.map(({ spec }) => spec)),
+      ...tasks.flatMap(({ spec }) => socketWarnings(preferringView(spec))),
     ],
   };
 }
@@ -45,7 +47,7 @@ export function printPlan(
   builds: readonly string[],
   flags: UpFlags,
 ): void {
-  const allow = [...new Set(tasks.flatMap(({ spec }) => requiredGrants(spec)))];
+  const allow = [...new Set(tasks.flatMap(({ spec }) => requiredGrants(preferringView(spec))))];
   printAllWarnings(plan.warnings.concat(plan.blocked ?? [], plan.abandoned ?? []));
   if (flags.format === 'json') {
     print(JSON.stringify({ ...plan, mounts, builds, allow }));

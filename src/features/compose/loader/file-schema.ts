@@ -190,6 +190,7 @@ const settings = struct({
   onPartition: anything,
   priority: anything,
   replication: anything,
+  socketView: anything,
   update: anything,
 });
 

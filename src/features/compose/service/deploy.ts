@@ -18,6 +18,7 @@ import { expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
 import { deployWithTransfer, planRegrouping, withoutOwnReplication } from './regroup.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
+import { socketWarnings } from '../../../model/task-socket-view.ts';
 
 /** `prepare` runs once the plan has passed its checks, if there is anything to change. */
 export async function deploy(
@@ -57,6 +58,7 @@ export async function deploy(
       `stack ${name} was not changed: ${plan.reason}`,
     );
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
+  warnings.push(...specs.flatMap(socketWarnings));
   warnings.push(...specs.flatMap((spec) => replicationWarnings(peer, spec, specs)));
   if (regrouping === undefined) warnings.push(...endedReplication(peer.state(), name, plan.steps));
   if (request.dryRun || plan.steps.some(({ action, spec }) => action === 'create' && holdsData(spec))) {

@@ -12,6 +12,7 @@ import { joinedServices, namespaceFields } from './namespaces.ts';
 import { asksForReplication, decidingMember, replicationOf } from './replication.ts';
 import { type Fields, replicasOf, serviceFields } from './service.ts';
 import { checkSupport } from './support.ts';
+import { isSocketBind } from '../../../model/task-socket-view.ts';
 
 // From a loaded project to task documents. Pure.
 
@@ -97,6 +98,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
       plan.holdings.some(({ task, backedUp }) => backedUp && task === taskNameOf(project.name, name));
     const settings = settingsOf(project, service, hasData);
     settings.replication = replicationOf(project, service, hasData);
+    if (!binds.some(isSocketBind)) settings.socketView = service['x-task-org']?.socketView;
     if (fields.group !== undefined) delete settings.backup;
     if (fields.group !== undefined) settings.replication &&= 'none';
     if (service.deploy?.mode === 'global' && service['x-task-org']?.backup)
@@ -112,7 +114,7 @@ export function translateProject(project: Project, plan = planMounts(project, se
       const reason = survives
         ? `uses ${source} of whichever machine allows and has it`
         : `writes to ${source}: not backed up, and pins the service to its machine`;
-      mounts.push({ service: name, target, survives, reason });
+      mounts.push({ service: name, target, survives, reason: isSocketBind({ source }) ? 'holds no data' : reason });
     }
     for (const entry of tmpfs)
       mounts.push({ service: name, target: entry.replace(/:.*/, ''), survives: false, reason: 'in memory' });

@@ -50,18 +50,19 @@ export interface DirectoryInput {
   readonly previous?: readonly ServiceReplica[];
 }
 
+export function isReachable({ members, state }: DirectoryInput, node: NodeId): boolean {
+  const status = members.get(node)?.status;
+  return status === 'left' ? state.peers.get(node)?.maintenance === 'restart' : status !== 'dead';
+}
+
 export function serviceDirectory(input: DirectoryInput): Service[] {
-  const { state, members } = input;
-  const isReachable = ({ node }: ServiceReplica): boolean => {
-    const status = members.get(node)?.status;
-    return status === 'left' ? state.peers.get(node)?.maintenance === 'restart' : status !== 'dead';
-  };
+  const { state } = input;
   const byTask = Map.groupBy(knownReplicas(input), ({ taskId }) => taskId);
   return Array.from(state.tasks.values(), ({ id, spec }) => {
     const known = (byTask.get(id) ?? []).sort(
       (a, b) => a.slot - b.slot || compareGeneration(b.generation, a.generation),
     );
-    const reachable = known.filter(isReachable);
+    const reachable = known.filter(({ node }) => isReachable(input, node));
     const ready = inRotation(reachable.filter(({ healthy }) => healthy));
     // Under Docker, health does not affect traffic, and a service may need a set-up container or its peers to become healthy.
     const targets =

@@ -1,0 +1,24 @@
+import type { Peer } from '../../core/peer/peer.ts';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { bindsSocket, preferringView } from '../../model/task-socket-view.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+
+const SOCKET_VIEW_VERSION = 9;
+
+/**
+ * Gives a bind of the engine's socket the view instead, if no machine allows the real one. The choice is stored in the spec, so
+ * a failover never changes it. A task that has the real socket keeps it: the machine that allows it may only be down.
+ */
+export function withDefaultSocketView(
+  peer: Pick<Peer, 'state' | 'facts'>,
+  spec: TaskSpec,
+  before: TaskSpec | undefined,
+): TaskSpec {
+  const state = peer.state();
+  if (!bindsSocket(spec) || !clusterSupports(state, SOCKET_VIEW_VERSION) || (before && bindsSocket(before)))
+    return spec;
+  const isAllowed = [...state.peers.keys()].some((id) =>
+    peer.facts().get(id)?.resources.hostAccess?.allow.includes('engine-socket'),
+  );
+  return isAllowed ? spec : preferringView(spec);
+}

@@ -1,0 +1,80 @@
+import { expect, it } from 'vitest';
+import type { MemberStatus } from '../../../src/core/membership/types.ts';
+import { createCatalog } from '../../../src/core/state/catalog.ts';
+import { apply, createState } from '../../../src/core/state/state.ts';
+import { type Listing, listContainers, publicLabels } from '../../../src/features/socket-view/core/containers.ts';
+import type { Command } from '../../../src/model/commands.ts';
+import type { NodeFacts, ReplicaFact } from '../../../src/model/facts.ts';
+import { logIndex, nodeId } from '../../../src/model/ids.ts';
+import type { TaskSpec } from '../../../src/model/task-spec.ts';
+import { admit, assign, type Draft, init, START, submit } from '../../core/state/fixtures.ts';
+
+const METADATA = { labels: { 'traefik.enable': 'true' }, exposed: ['80/tcp'] };
+
+/** Each call is n1's listing of `web`, which is assigned to n2: from what each machine reports, and the status of n2. */
+function observer(fields: Partial<TaskSpec> = {}, network = 'default') {
+  const state = createState(createCatalog([]));
+  const upgrade: Draft = { type: 'setting.set', key: 'cluster.version', value: '9' };
+  const web = submit('web', { runtime: 'docker', image: 'x', env: { KEY: 'hidden' }, args: ['hidden'], ...fields });
+  for (const draft of [init, admit('n2'), admit('n3'), upgrade, web, assign('web', 0, 1, 'n2')])
+    expect(apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command).result.ok).toBe(
+      true,
+    );
+  let previous: Listing | undefined;
+  return (reports: Record<string, Partial<ReplicaFact>>, status: MemberStatus = 'alive'): Listing => {
+    const base = { taskId: 'web', slot: 0, generation: { epoch: 1, g: 1 }, state: 'running', health: 'healthy' };
+    const facts = Object.entries(reports).map(([node, fact]) => {
+      const copies = [{ ...base, ports: [], startedAt: 1, handle: `on-${node}`, address: node, ...fact }];
+      return [nodeId(node), { copies } as unknown as NodeFacts] as const;
+    });
+    previous = listContainers({
+      state,
+      facts: new Map(facts),
+      members: new Map([[nodeId('n2'), { status }]]),
+      self: nodeId('n1'),
+      readers: [{ socket: 'a.sock', taskId: 'proxy', networks: [network] }],
+      metadata: new Map([['web/1', METADATA]]),
+      previous,
+    });
+    return previous;
+  };
+}
+const shown = ({ containers }: Listing): string[] => containers.map(({ id, health }) => `${id} ${health}`);
+
+it("lists a replica of another machine with its image's ports and Compose's labels, and nothing private", () => {
+  const { containers } = observer({ stack: 'shop', service: 'web' })({ n2: {} });
+  const labels = { 'traefik.enable': 'true', 'com.docker.compose.service': 'web' };
+  expect(containers).toMatchObject([{ name: 'web-1', address: 'n2', exposed: ['80/tcp'], labels }]);
+  expect(JSON.stringify(containers)).not.toContain('hidden');
+  expect(publicLabels({ 'org.task-org.health-check': 'mysql -phidden', a: 'b' })).toEqual({ a: 'b' });
+});
+
+it('follows a failover at once', () => {
+  const look = observer();
+  const successor = { generation: { epoch: 1, g: 2 } };
+  expect(shown(look({ n2: {} }, 'suspect'))).toEqual(['on-n2 healthy']);
+  expect(shown(look({ n2: {} }, 'dead'))).toEqual([]);
+  expect(shown(look({ n2: {}, n3: { ...successor, health: 'starting' } }, 'dead'))).toEqual(['on-n3 starting']);
+  expect(shown(look({ n2: {}, n3: successor }))).toEqual(['on-n3 healthy']);
+});
+
+it("keeps a container while its machine's agent restarts", () => {
+  const look = observer();
+  for (const reports of [{ n2: {} }, {}, { n2: { state: 'preparing' } }, { n2: { health: 'starting' } }] as const)
+    expect(shown(look(reports))).toEqual(['on-n2 healthy']);
+  expect(shown(look({ n2: { state: 'stopping' } }))).toEqual([]);
+});
+
+it('asks for the labels of a new version before it lists it', () => {
+  const listing = observer()({ n2: { specVersion: 2 } });
+  expect(listing.containers).toEqual([]);
+  expect([...listing.sources]).toEqual([['web/2', { node: 'n2', id: 'on-n2' }]]);
+});
+
+it('leaves out other networks, processes, and the host network of other machines', () => {
+  expect(observer({}, 'other')({ n2: {} }).sources.size).toBe(0);
+  expect(shown(observer({ runtime: 'process', image: '' })({ n2: {} }))).toEqual([]);
+  const onHost = observer({ networks: [{ name: 'host', aliases: [] }] }, 'host');
+  expect(shown(onHost({ n2: {} }))).toEqual([]);
+  expect(shown(onHost({ n1: {} }))).toEqual(['on-n1 healthy']);
+});
