@@ -215,6 +215,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
       const graceMs = task?.stopOrder && orderedGraceMs(task, parseReplicaId(replicaId)?.specVersion ?? 0);
       if (graceMs !== undefined) graces.set(replicaId, graceMs);
     }
+    const removed = present.filter((c) => !state.tasks.has(c.taskId)).map((c) => c.replicaId);
     if (ranAlone && current) {
       const kept = new Set([...committed, ...replicas].map(leaseText));
       lost.push(...present.filter((c) => !kept.has(leaseText(c)) && isSuperseded(state, c)).map((c) => c.replicaId));
@@ -223,7 +224,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     if (isShuttingDown) {
       staying = new Set(committed.filter((c) => c.spec.onNodeLoss === 'wait').map(leaseText));
       run({ type: 'desired', replicas: [], current: true, lost });
-    } else run({ type: 'desired', replicas: [...committed, ...replicas], current, lost, graces });
+    } else run({ type: 'desired', replicas: [...committed, ...replicas], current, lost, removed, graces });
   }
 
   /** Every entry point: sets the time, does its work, returns what came of it. */

@@ -226,6 +226,11 @@ function onDesired(ctx: ReconcileState, event: Extract<ReconcileEvent, { type: '
     c.lost = true;
     ctx.touchSlot(c);
   }
+  for (const id of event.removed ?? []) {
+    const c = ctx.replicas.get(id);
+    // As in Docker, `down` and `rm` leave no container of a service. Those of other tasks stay a while for their logs.
+    if (c?.spec?.service !== undefined && c.endCommitted) clearKept(ctx, c);
+  }
   ctx.graces = event.graces;
   for (const c of ctx.replicas.values()) if (ctx.graces?.get(c.id) === 0) ctx.dirty.add(c);
   if (current && !ctx.current) for (const c of ctx.replicas.values()) ctx.touch(c);

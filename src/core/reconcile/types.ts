@@ -97,6 +97,8 @@ export type ReconcileEvent =
       readonly current: boolean;
       /** Replicas that lost against another of their slot: they stop now, current or not, and what they wrote is kept. */
       readonly lost?: readonly ReplicaId[];
+      /** Replicas whose task no longer exists. */
+      readonly removed?: readonly ReplicaId[];
       /** Stop graces that an order gave instead of those of the specs. 0 also ends a stop that is under way. */
       readonly graces?: ReadonlyMap<ReplicaId, number>;
     }

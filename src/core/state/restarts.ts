@@ -4,6 +4,7 @@ import type { TaskRecord } from '../../model/records.ts';
 import { keepsLayer, type TaskSpec } from '../../model/task-spec.ts';
 import { nextSpecVersion, taskAt } from '../../model/task-update.ts';
 import type { ClusterState } from './types.ts';
+import { volumeHolds } from './volume-holds.ts';
 
 // What a stop or a restart means for the containers of a Compose service.
 
@@ -29,11 +30,13 @@ export function afterRestart(task: TaskRecord): Pick<TaskRecord, 'restarts'> {
  * Whether machine `self` keeps this replica's container once it has stopped: until the task is removed, changed or recreated, or
  * the slot is given to another machine.
  */
-export function keepsContainer(state: Pick<ClusterState, 'tasks'>, self: NodeId, replica: Replica): boolean {
+export function keepsContainer(state: ClusterState, self: NodeId, replica: Replica): boolean {
   const task = state.tasks.get(replica.taskId);
   const slot = task?.slots[replica.slot];
   if (task === undefined || slot === undefined) return false;
-  const { spec, specVersion } = taskAt(task, slot.slot);
+  // While a one-off task borrows a stopped service's volumes, the service's own spec is in the hold.
+  const hold = task.spec.volumesOnly && volumeHolds.get(state, task.id);
+  const { spec, specVersion } = hold?.before ? { ...hold.before, spec: hold.spec } : taskAt(task, slot.slot);
   // The service returns to its own spec afterwards.
   if (spec.volumesOnly) return true;
   if (!keepsContainers(spec)) return false;
