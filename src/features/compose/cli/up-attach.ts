@@ -18,5 +18,5 @@ export async function attach(client: ApiClient, { name, services }: Project, nam
       .json('POST', `${stackRoute(name)}/stop`, { services: named })
       .catch((error: unknown) => process.exit(printError(error)));
   });
-  await showLogs(client, name, attached, { follow: true, tail: 100 });
+  await showLogs(client, name, attached, { follow: true, tail: 100, lastRun: true });
 }
