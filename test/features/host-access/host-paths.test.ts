@@ -264,6 +264,15 @@ describe('a deployment with host paths', () => {
     );
   });
 
+  it('says that a reader of a written path does not survive its machine', () => {
+    const services = {
+      app: { image: 'a', volumes: WRITER },
+      reader: { image: 'a', volumes: ['/srv/a/x:/x:ro', '/srv/b:/b:ro'] },
+    };
+    const { mounts } = translateProject(load(JSON.stringify({ services })));
+    expect(mounts.filter(({ survives }) => survives)).toMatchObject([{ target: '/b' }]);
+  });
+
   it('does not restart a service of the last release for create_host_path', () => {
     const { state, deploy } = cluster();
     const volumes = [{ type: 'bind', source: '/srv/a', target: '/a', bind: { create_host_path: false } }];

@@ -149,6 +149,8 @@ export async function importAndDeploy<T>(
     if (users.length > 0) await change('stop', namesOf(users));
     await expectUnused(imports.map(({ path }) => path));
     for (const { path } of imports) await uploadImport(client, project, path, note);
+    // A container that was started meanwhile would have written after the copy.
+    await expectUnused(imports.map(({ path }) => path));
     const result = await deploy();
     for (const { path } of imports) note(`${path} is imported; the original stays as it is, and is no longer used`);
     return result;

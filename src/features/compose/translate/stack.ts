@@ -6,6 +6,7 @@ import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { STACK_LIMITS } from '../model.ts';
 import { groupNameOf } from './groups.ts';
+import { withTiedReaders } from './host-readers.ts';
 import { sortMounts } from './mounts.ts';
 import { taskNameOf } from './names.ts';
 import { joinedServices, namespaceFields } from './namespaces.ts';
@@ -129,7 +130,8 @@ export function translateProject(project: Project, plan = planMounts(project, se
     const holder = plan.fields.get(service)?.group ?? taskNameOf(project.name, service);
     return tasks.some(({ spec }) => spec.name === holder && spec.replication !== undefined);
   };
-  const described = mounts.map((mount) =>
+  const specs = tasks.map(({ spec }) => spec);
+  const described = withTiedReaders(mounts, specs).map((mount) =>
     mount.reason.startsWith('backed up') && isReplicated(mount.service)
       ? { ...mount, reason: `replicated, ${mount.reason}` }
       : mount,
