@@ -14,6 +14,7 @@ import { createReplicationService, openMountedVolumes, type ReplicationService }
 import { createRolloutService } from './rollout/service.ts';
 import { dataOwnersOf } from './compose/model.ts';
 import { createComposeService, createOneOffService } from './compose/service.ts';
+import { createContainerService } from './containers/service.ts';
 import { createHostAccessService, enforceAllowList, type HostAccessService } from './host-access/service.ts';
 import { hasSecret } from './secrets/model.ts';
 import { createSecretService } from './secrets/service.ts';
@@ -73,6 +74,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     blobs,
     backup,
     replication,
+    createContainerService(ctx, backup.betweenBackups),
     createExportService({ foreign: blobs.foreign, importFiles: backup.importFiles, replaceParts: mounts.replaceParts }),
     createComposeService(ctx, mounts.transfers),
     mounts,
