@@ -10,7 +10,7 @@ import { BackupSchema, CLOSED, DataSetIdSchema, Str, TaskIdSchema, Whole } from 
 import { SEED_PATTERN } from '../../model/task-mounts.ts';
 import { specsInUse } from '../rollout/model.ts';
 
-export { applyTransfer, TRANSFER_VERSION, Transfer, transferRefusal } from './transfer-records.ts';
+export { applyTransfer, TRANSFER_VERSION, Transfer, transferRefusal } from './core/transfer.ts';
 
 /** Versions of one bind that are kept although no task or revision uses them. */
 const UNUSED_SEEDS_KEPT = 10;

@@ -7,7 +7,7 @@ import { isReproducible, isShared, ownDataVolumes } from '../../model/task-mount
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { isProjectVolume } from './document.ts';
 import { isAddedOwner } from './grouping.ts';
-import { TRANSFER_LIMITS } from './transfer-records.ts';
+import { TRANSFER_LIMITS } from './core/transfer.ts';
 
 // Which data has to change tasks for a deployment. Pure.
 

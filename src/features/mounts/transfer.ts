@@ -9,7 +9,7 @@ import type { TaskSpec } from '../../model/task-spec.ts';
 import type { MountContext } from './context.ts';
 import { newestOf, partsIn, withRestored } from './stored-volumes.ts';
 import { type Move, pathOf } from './transfer-plan.ts';
-import type { Transfer } from './transfer-records.ts';
+import type { Transfer } from './core/transfer.ts';
 
 // Builds the snapshots that tasks continue from after their volumes have moved. Records nothing.
 

@@ -126,6 +126,11 @@ export const RestoreView = Type.Object({
   backup: Type.String({ description: 'the backup that the task continues from' }),
   former: Nullable(Type.String({ description: 'the branch that keeps the state before; null: nothing differed' })),
   restarted: Type.Boolean(),
+  into: Type.Optional(
+    Type.String({
+      description: 'TASK.SLOT that holds the volumes now, if they were restored into its data; `former` is its backup',
+    }),
+  ),
 });
 export type RestoreView = Static<typeof RestoreView>;
 

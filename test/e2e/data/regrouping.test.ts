@@ -29,6 +29,8 @@ test.concurrent('a volume keeps its last writes and its history through a rename
   await expectFound(expect, stack, 'web', 'a=old web');
   expect(await stack.backups('tool.volumes')).toContain(first);
   expect(await stack.up({ web: 'a' })).toMatchObject({ changed: false });
+  const { steps } = await stack.up({ web: 'a', tool: 'a b' });
+  expect(steps).toContainEqual(expect.objectContaining({ service: 'web', action: 'restart' }));
 });
 
 test.concurrent('volumes are combined in a named group, and separated after a down', async ({ expect }) => {

@@ -76,7 +76,7 @@ export async function restoreMoved(
         if (former !== null) await proposeOrThrow(ctx, `restore ${id}`, { type: 'backup.pin', set, root: former });
         const created = paths.map(([, to]) => to.split('/', 2).join('/'));
         const { root } = await importFiles(ctx.data.ctx, task, 0, { onNewest: true, names: created, change }, signal);
-        return { backup: backup.root, former: former === root ? null : former };
+        return { backup: backup.root, former: former === root ? null : former, into: set };
       });
     }
   });

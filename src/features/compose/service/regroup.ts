@@ -10,6 +10,7 @@ import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { isRecord } from '../../../model/schema-check.ts';
+import { isAddedOwner } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
@@ -34,6 +35,7 @@ export interface Regrouping {
   readonly stopped: readonly TaskRecord[];
   /** Services that were not requested and did not run. */
   readonly keepStopped: readonly string[];
+  readonly formerOwners: readonly string[];
   readonly warnings: readonly string[];
 }
 
@@ -81,9 +83,11 @@ export async function planRegrouping(
         hint: `nothing was changed; wait until it ends, or run task-org rm -f ${oneOff.spec.name}`,
       },
     );
-  const replaced = (name: string): boolean =>
-    change.remove.includes(name) ||
-    (taskNamed(state, name)?.spec.service === undefined && moves.some(({ from }) => from === name));
+  // Even if an ended one-off task still names it: it would go on declaring volumes whose data it no longer has.
+  const formerOwners = stopped
+    .filter((task) => isAddedOwner(task.spec) && !isIn(change.specs, task))
+    .map(({ spec }) => spec.name);
+  const replaced = (name: string): boolean => change.remove.includes(name) || formerOwners.includes(name);
   const others = stopped.filter((task) => !isIn(change.specs, task) && !replaced(task.spec.name));
   const specs = [
     ...change.specs.map((spec, i) => inheritReplication(state, spec, documents[i], moves)),
@@ -96,7 +100,7 @@ export async function planRegrouping(
     const names = some.map(({ volume, member }) => volume ?? `the image volumes of ${member}`);
     return `the data of ${names.join(', ')} moves ${route}; the services that use it stop meanwhile`;
   });
-  return { specs, moves, holders, stopped, keepStopped, warnings };
+  return { specs, moves, holders, stopped, keepStopped, formerOwners, warnings };
 }
 
 /** Data stays replicated until a document says `none`, also under another task. */

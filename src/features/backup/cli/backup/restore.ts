@@ -25,7 +25,11 @@ export async function restoreFrom(
   await confirm('Go on?', yes);
   const done = await client.json<RestoreView>('POST', `${path}/restore`, { backup: chosen.id, stop: true });
   print(`${id} ${shortId(done.backup)}`);
-  if (done.former !== null)
+  if (done.former !== null && done.into !== undefined)
+    note(
+      `its volumes are in ${done.into}; back to the state before: task-org backup restore ${done.into} ${shortId(done.former)}`,
+    );
+  else if (done.former !== null)
     note(
       `the state before is branch ${shortId(done.former)}; back to it: task-org volume promote ${id} ${shortId(done.former)}`,
     );

@@ -1,0 +1,60 @@
+import { expect, it } from 'vitest';
+import { deploymentCommands } from '../../../src/features/compose/core/commands.ts';
+import { stackFromText } from '../../../src/features/compose/document.ts';
+import { stacks } from '../../../src/features/compose/model.ts';
+import { dataSetOf } from '../../../src/model/backups.ts';
+import { nodeId, wallMs } from '../../../src/model/ids.ts';
+import { assign, commit, START, taken } from '../../core/state/fixtures.ts';
+import { recordsApi } from '../../fixtures/records-api.ts';
+
+const file = (...services: string[]): string => `{name: s, volumes: {a: {}}, services: {${services.join()}}}`;
+const service = (name: string, more = ''): string => `${name}: {image: a, volumes: ['a:/a'], ${more}}`;
+
+it('a dry run names the move and what it restarts, and changes nothing', async () => {
+  const { call, task } = await recordsApi();
+  await call('POST', '/stacks', { compose: file(service('web')) });
+  const plan = await call('POST', '/stacks', { compose: file(service('tool')), dryRun: true });
+  expect(plan.warnings).toContainEqual(expect.stringContaining('s_a moves from s-web to s-tool.volumes'));
+  expect(plan.steps).toContainEqual(expect.objectContaining({ service: 'web', action: 'update' }));
+  expect(task('s-web').desired).toBe('running');
+});
+
+it('refuses to move a volume that has no backup', async () => {
+  const { call } = await recordsApi();
+  const web = service('web', 'x-task-org: {backup: off}');
+  await call('POST', '/stacks', { compose: file(web) });
+  const { error } = await call('POST', '/stacks', { compose: file(web, service('tool')) });
+  expect(error.message).toContain('s-web is not backed up');
+});
+
+it('commits a transfer only while its source is stopped and has no newer backup', async () => {
+  const { state, call, run, task } = await recordsApi();
+  await call('POST', '/stacks', { compose: file(service('old')) });
+  const { id, slots } = task('s-old');
+  const g = (slots[0]?.generation.g ?? 0) + 1;
+  const [first, last] = [taken(1, g, 1), taken(2, g, 2, { parent: taken(1, g, 1).root })];
+  const record = (backup: typeof first) => run({ ...commit('s-old', 0, backup), taskId: id } as never);
+  run({ ...assign('s-old', 0, g, 'n1'), taskId: id } as never);
+  expect(record(first)).toMatchObject({ ok: true });
+  const deploy = (backup: typeof first) => {
+    const specs = stackFromText({ compose: file(service('web')) }).tasks.map(({ spec }) => spec);
+    const transfer = {
+      basis: [
+        { task: 's-old', root: backup.root },
+        { task: 's-web', root: null },
+      ],
+      results: [{ task: 's-web', backup: { ...backup, holders: [...backup.holders] }, historyOf: 's-old' }],
+      volumes: [{ volume: 's_a', task: 's-web' }],
+    };
+    const deployment = { name: 's', id: 'move', source: '', specs, remove: ['s-old'], transfer };
+    return run(deploymentCommands({ by: nodeId('n1'), at: wallMs(START) }, deployment)[0] as never);
+  };
+  expect(deploy(first)).toMatchObject({ code: 'stale' });
+  run({ type: 'task.desire', taskId: id, desired: 'stopped', restart: false });
+  record(last);
+  expect(deploy(first)).toMatchObject({ code: 'stale' });
+  expect(state.taskNames.has('s-web')).toBe(false);
+  expect(deploy(last)).toMatchObject({ ok: true });
+  expect(state.dataSets.get(dataSetOf('s-web', 0))?.backups.map(({ root }) => root)).toEqual([first.root, last.root]);
+  expect(stacks.get(state, 's')?.volumeHolders).toEqual({ s_a: 's-web' });
+});
