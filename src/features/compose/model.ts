@@ -30,6 +30,10 @@ const StackRecord = Type.Object(
     /** The last one, so that a repeated command does nothing. */
     deployment: DeploymentId,
     updatedAt: Whole(),
+    /** The tasks of the last deployment, if they were to start without their other dependencies, and its log index. */
+    noDeps: Type.Optional(
+      Type.Object({ index: Whole(), tasks: Type.Array(StackName, { maxItems: STACK_LIMITS.services }) }, CLOSED),
+    ),
     /** Where it came from, for people: usually the paths of its Compose files. */
     source: StackSource,
     /** Its removed tasks whose data is kept. The record outlives `down` for as long as there are any. */

@@ -43,6 +43,12 @@ export const DeployRequest = Type.Object(
       Type.Array(StackValue, { maxItems: 256, description: "the stack's own secrets and configs" }),
     ),
     source: Type.Optional(Type.String({ description: 'where the stack came from, for listings' })),
+    keep: Names('tasks that keep their deployed documents, except for the number of replicas'),
+    noDeps: Flag('start these tasks without waiting for others'),
+    noStart: Flag('start no task that does not run now'),
+    timeout: Type.Optional(
+      Type.Integer({ minimum: 0, maximum: 600, description: 'seconds for replaced replicas to stop' }),
+    ),
     ...DEPLOY_OPTIONS,
   },
   CLOSED,
@@ -67,6 +73,7 @@ export type ComposeText = Static<typeof ComposeText>;
 export const DeployView = Type.Object({
   name: Type.String(),
   changed: Type.Boolean({ description: 'false for a dry run, and if nothing differed' }),
+  repeated: Flag('a request with this id was applied before; there are no steps'),
   steps: Type.Array(
     Type.Object({
       task: Type.String(),

@@ -1,8 +1,11 @@
 import { type Command, Option } from 'commander';
-import { clientAction, formatOption, whole } from '../../../terminal/command.ts';
+import { clientAction, collect, formatOption, whole } from '../../../terminal/command.ts';
 import type { UpFlags } from './up-flags.ts';
 import { loadOptions } from './project.ts';
 import { pullOption } from './run-command.ts';
+
+const attachedOnly = (flags: string, description: string): Option =>
+  new Option(flags, description).conflicts(['detach', 'wait', 'start']);
 
 export function upCommand(compose: Command): void {
   const command = compose
@@ -17,6 +20,20 @@ export function upCommand(compose: Command): void {
     .addOption(pullOption())
     .option('--quiet-pull', 'pull without printing progress')
     .option('--force-recreate', 'also replace unchanged containers')
+    .option('--no-recreate', 'leave existing services as they are, even if they have changed')
+    .option('--no-deps', 'neither start nor wait for the services that the named ones depend on')
+    .option('--no-start', 'create or update the services without starting any')
+    .option('--scale <service=number>', "replicas, instead of the file's (repeatable)", collect, [])
+    .option('-t, --timeout <seconds>', 'time for containers to stop, instead of stop_grace_period', whole(0, 600))
+    .addOption(attachedOnly('--abort-on-container-exit', 'stop all services when one exits'))
+    .addOption(
+      attachedOnly('--abort-on-container-failure', 'stop all services when one fails').conflicts(
+        'abortOnContainerExit',
+      ),
+    )
+    .addOption(
+      attachedOnly('--exit-code-from <service>', "stop all services when one exits, and return this one's exit code"),
+    )
     .option('--remove-orphans', 'remove services that are no longer in the file; their data stays')
     .option('--import-volumes', "fill new volumes from the local engine's volumes of this project")
     .option('--import-binds', "copy this machine's writable host paths into volumes that fail over; the originals stay")

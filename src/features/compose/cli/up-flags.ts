@@ -11,6 +11,16 @@ export interface UpFlags {
   readonly deps?: boolean;
   /** For `compose run`, whose standard output belongs to the command: the service whose dependencies these are. */
   readonly dependenciesOf?: string;
+  /** False: `--no-recreate`. */
+  readonly recreate?: boolean;
+  /** False: `--no-start`. */
+  readonly start?: boolean;
+  readonly scale?: readonly string[];
+  /** Seconds. */
+  readonly timeout?: number;
+  readonly abortOnContainerExit?: boolean;
+  readonly abortOnContainerFailure?: boolean;
+  readonly exitCodeFrom?: string;
   readonly forceRecreate?: boolean;
   readonly removeOrphans?: boolean;
   readonly importVolumes?: boolean;

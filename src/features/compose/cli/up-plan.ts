@@ -5,6 +5,7 @@ import { recoveryPointWarnings } from '../core/recovery-points.ts';
 import type { Project } from '../loader/load-project.ts';
 import type { DeployView } from '../schemas.ts';
 import type { StackDraft } from '../translate/stack.ts';
+import type { ImagePlan } from './images-for-up.ts';
 import type { UpFlags } from './up-flags.ts';
 import { preferringView, socketWarnings } from '../../../model/task-socket-view.ts';
 
@@ -18,6 +19,13 @@ export function printAllWarnings(warnings: Iterable<string>): void {
 
 export const describeAction = ({ action, fields }: DeployView['steps'][number]): string =>
   fields.length === 0 ? action : `${action} (${fields.join(', ')})`;
+
+/** A dry run neither builds nor pulls, so it cannot know whether the image will change. */
+function describeWithImage(step: DeployView['steps'][number], { builds, pulls }: ImagePlan): string {
+  const first = builds.includes(step.service) ? 'build' : pulls.has(step.service) && 'pull';
+  if (!first) return describeAction(step);
+  return `${first}, ${step.action === 'unchanged' ? 'update if the image changes' : describeAction(step)}`;
+}
 
 export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackDraft): DeployView {
   if (!(error instanceof TaskOrgError) || error.code !== 'unreachable') throw error;
@@ -41,23 +49,18 @@ export function offlinePlan(error: unknown, { name }: Project, { tasks }: StackD
   };
 }
 
-export function printPlan(
-  plan: Preview,
-  { tasks, mounts }: StackDraft,
-  builds: readonly string[],
-  flags: UpFlags,
-): void {
+export function printPlan(plan: Preview, { tasks, mounts }: StackDraft, images: ImagePlan, flags: UpFlags): void {
   const allow = [...new Set(tasks.flatMap(({ spec }) => requiredGrants(preferringView(spec))))];
   printAllWarnings(plan.warnings.concat(plan.blocked ?? [], plan.abandoned ?? []));
   if (flags.format === 'json') {
-    print(JSON.stringify({ ...plan, mounts, builds, allow }));
+    print(JSON.stringify({ ...plan, mounts, builds: images.builds, pulls: [...images.pulls.keys()], allow }));
     return;
   }
   printTable(
     [
       { title: 'SERVICE', value: ({ service }) => service || '(shared volumes)' },
       { title: 'TASK', value: ({ task }) => task },
-      { title: 'ACTION', value: (step) => `${builds.includes(step.service) ? 'build, ' : ''}${describeAction(step)}` },
+      { title: 'ACTION', value: (step) => describeWithImage(step, images) },
     ],
     plan.steps,
   );

@@ -1,5 +1,6 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import type { ApiClient } from '../../../client/api-client.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import { deployedTasksOf, prepareMounts } from '../../mounts/client.ts';
 import { type LoadOptions, loadProject, type Project } from '../loader/load-project.ts';
 import type { DeployRequest } from '../schemas.ts';
@@ -9,6 +10,7 @@ import { serviceMounts, translateProject } from '../translate/stack.ts';
 import { projectValues } from '../translate/values.ts';
 import { expectBackedUp, planImports, withImportedBinds } from './import-binds.ts';
 import type { UpFlags } from './up-flags.ts';
+import { applyUpFlags } from './up-overrides.ts';
 
 export const readBytes = (path: string): Uint8Array | undefined =>
   existsSync(path) && !statSync(path).isDirectory() ? readFileSync(path) : undefined;
@@ -29,6 +31,12 @@ export async function prepare(
   const isSelected = (name: string): boolean =>
     flags.deps === false && named.length > 0 ? named.includes(name) : withDependencies.services.has(name);
   const selected = { services: new Map([...loaded.services].filter(([name]) => isSelected(name))) };
+  if (flags.exitCodeFrom !== undefined && !selected.services.has(flags.exitCodeFrom))
+    throw new TaskOrgError(
+      'invalid_input',
+      `--exit-code-from: ${flags.exitCodeFrom} is not among the services to start`,
+    );
+  applyUpFlags(loaded, flags);
   adjust?.(loaded);
   setProjectReplication(loaded, flags.replication);
   const current = await withImportedBinds(client, loaded);
@@ -45,11 +53,19 @@ export async function prepare(
   );
   const holdings = mountPlan.holdings.filter(({ task }) => tasks.some(({ spec }) => spec.name === task));
   const draft = { tasks, holdings, mounts: whole.mounts.filter(({ service }) => selected.services.has(service)) };
+  // A one-off task must not restart its service through the group that the service shares with a dependency.
+  const ownGroup = mountPlan.fields.get(flags.dependenciesOf ?? '')?.group;
+  const keep = flags.recreate === false ? tasks.map(({ spec }) => spec.name) : ownGroup && [ownGroup];
+  const skipsDependencies = selected.services.size < withDependencies.services.size;
   const request: DeployRequest = {
     tasks: tasks.map(({ document }) => document),
     services: [...project.allServices.keys()],
     values: projectValues({ ...project, services: selected.services }, readBytes, flags.dryRun ? 'warn' : 'error'),
     source: project.files.join(),
+    ...(keep && { keep }),
+    ...(skipsDependencies && { noDeps: true }),
+    ...(flags.start === false && { noStart: true }),
+    ...(flags.timeout !== undefined && { timeout: flags.timeout }),
     recreate: flags.forceRecreate === true,
     removeOrphans: flags.removeOrphans === true,
     ...(flags.bindsOn !== undefined && { bindsOn: flags.bindsOn }),

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '../../../client/api-client.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { confirm } from '../../../terminal/confirm.ts';
@@ -8,6 +9,7 @@ import type { DeployView } from '../schemas.ts';
 import { planImages, provideImages } from './images-for-up.ts';
 import { describeImports, importAndDeploy } from './import-binds.ts';
 import { stackRoute } from './project.ts';
+import { whileNoMaster } from './retry.ts';
 import { attach } from './up-attach.ts';
 import type { UpFlags } from './up-flags.ts';
 import { describeAction, offlinePlan, type Preview, printAllWarnings, printPlan } from './up-plan.ts';
@@ -20,22 +22,28 @@ export async function up(
   named: readonly string[],
   flags: UpFlags,
 ): Promise<void> {
-  const { project, draft, request, imports, wholePlan, mountPlan } = await prepare(client, options, named, flags);
+  if (flags.forceRecreate && (flags.recreate === false || flags.start === false))
+    throw new TaskOrgError('invalid_input', '--force-recreate cannot be combined with --no-recreate or --no-start');
+  const { project, draft, request, imports, wholePlan, mountPlan } = await whileNoMaster(() =>
+    prepare(client, options, named, flags),
+  );
   if (flags.dependenciesOf === undefined) printAllWarnings(project.diagnostics.warnings);
+  const route = `${stackRoute(project.name)}?id=${randomBytes(16).toString('base64url')}`;
   const send = (dryRun: boolean): Promise<DeployView> =>
-    client.json('PUT', stackRoute(project.name), { ...request, dryRun });
+    whileNoMaster(() => client.json('PUT', route, { ...request, dryRun }));
   const preview = async (): Promise<Preview> => {
     const plan = await send(true);
     const mayAbandon =
       !flags.yes &&
       plan.steps.some(({ action }) => action !== 'unchanged') &&
       mountPlan.holdings.some(({ path, isData }) => path && isData);
-    const abandoned = mayAbandon && abandonedBinds(wholePlan, await projectVolumes(client, project.name));
+    const abandoned =
+      mayAbandon && abandonedBinds(wholePlan, await whileNoMaster(() => projectVolumes(client, project.name)));
     return { ...plan, ...(abandoned && { abandoned }) };
   };
   if (flags.dryRun) {
     const plan = await preview().catch((error: unknown) => offlinePlan(error, project, draft));
-    printPlan(plan, draft, planImages(project, plan.steps, flags).builds, flags);
+    printPlan(plan, draft, planImages(project, plan.steps, flags), flags);
     for (const line of describeImports(draft, imports, flags)) (flags.format === 'json' ? note : print)(line);
     return;
   }
@@ -46,11 +54,10 @@ export async function up(
     printWarnings([plan.abandoned]);
     await confirm('Deploy without that data?', flags.yes);
   }
-  const { built: builds } = await provideImages(client, project, plan.steps, flags);
-  if (
-    builds.length > 0 &&
-    (await send(true)).steps.some(({ service, hasImage }) => builds.includes(service) && !hasImage)
-  )
+  const own = plan.steps.filter(({ task }) => draft.tasks.some(({ spec }) => spec.name === task));
+  const { built, mayHaveChanged } = await provideImages(client, project, own, flags);
+  const expected = mayHaveChanged ? await send(true) : plan;
+  if (expected.steps.some(({ service, hasImage }) => built.includes(service) && !hasImage))
     throw new TaskOrgError(
       'image_missing',
       'the images were built on an engine outside the cluster; nothing was deployed',
@@ -58,20 +65,28 @@ export async function up(
         hint: 'run this on a machine of the cluster, or point DOCKER_HOST at one',
       },
     );
-  await deliverMounts(client, mountPlan, { importVolumes: flags.importVolumes, progress: note });
-  const result = await importAndDeploy(client, { project: project.name, imports, yes: flags.yes }, () => send(false));
+  await whileNoMaster(() => deliverMounts(client, mountPlan, { importVolumes: flags.importVolumes, progress: note }));
+  const answer = await importAndDeploy(client, { project: project.name, imports, yes: flags.yes }, () => send(false));
+  // The answer to the attempt that was applied has been lost.
+  const result = answer.repeated ? { ...expected, changed: true } : answer;
   printAllWarnings(result.warnings);
   if (flags.format === 'json') print(JSON.stringify(result));
   else
     for (const step of result.steps)
       (flags.dependenciesOf === undefined ? print : note)(`${step.task} ${describeAction(step)}`);
+  if (flags.start === false) return;
   const timeoutMs = flags.waitTimeout === undefined ? undefined : flags.waitTimeout * 1000;
-  await waitForStack(
-    client,
-    project.name,
-    draft.tasks.map(({ spec }) => spec.name),
-    { healthy: flags.wait === true, timeoutMs, steps: result.steps },
-  );
-  printAllWarnings(await mountConflicts(client, mountPlan));
-  if (!flags.detach && !flags.wait) await attach(client, project, named);
+  const isAttached = !flags.detach && !flags.wait;
+  const names = result.steps.filter(({ action }) => action !== 'remove').map(({ task }) => task);
+  const untilStarted = async (): Promise<void> => {
+    await waitForStack(client, project.name, names, {
+      healthy: flags.wait === true,
+      mayExit: isAttached,
+      quietPull: flags.quietPull,
+      timeoutMs,
+      steps: result.steps,
+    });
+    printAllWarnings(await mountConflicts(client, mountPlan));
+  };
+  await (isAttached ? attach(client, project, { named, flags, untilStarted }) : untilStarted());
 }

@@ -4,6 +4,7 @@ import { escapeLine } from '../../../model/terminal-text.ts';
 import { note, printWarnings } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
 import type { DeployView, ServiceView, StackDetail } from '../schemas.ts';
+import { isPullProgress } from './pull-policy.ts';
 import { stackRoute } from './project.ts';
 import { checkIngressPorts, HostPortWatch } from './published-ports.ts';
 
@@ -26,6 +27,9 @@ function describe({ slots, node, error, state, update }: ServiceView): string {
 
 interface WaitOptions {
   readonly healthy?: boolean;
+  /** A service that has exited fails the wait only if another one needs it. */
+  readonly mayExit?: boolean;
+  readonly quietPull?: boolean | undefined;
   readonly timeoutMs?: number | undefined;
   /** Of the deployment that is awaited, to tell its updates from earlier ones. */
   readonly steps?: DeployView['steps'];
@@ -75,7 +79,7 @@ export async function waitForStack(
   client: ApiClient,
   stack: string,
   names: readonly string[],
-  { healthy = false, timeoutMs, steps = [] }: WaitOptions = {},
+  { healthy = false, mayExit = false, quietPull, timeoutMs, steps = [] }: WaitOptions = {},
 ): Promise<void> {
   const stuckSince = new Map<string, number>();
   const hostPorts = new HostPortWatch(client, steps);
@@ -83,7 +87,8 @@ export async function waitForStack(
     const tasks = (await client.get<StackDetail>(stackRoute(stack))).tasks.filter(({ name }) => names.includes(name));
     const now = poll.elapsedMs;
     for (const task of tasks)
-      if (poll.isNew(describe(task), task.name)) note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
+      if (poll.isNew(describe(task), task.name) && !(quietPull && isPullProgress(task.error)))
+        note(escapeLine(`${task.service || task.name}: ${describe(task)}`));
     const failed = tasks.filter((task) => hasFailedUpdate(task, steps));
     if (failed.some(isReturning) && !poll.isOverdue) continue;
     if (failed.length > 0) throw updatesFailed(failed);
@@ -92,15 +97,19 @@ export async function waitForStack(
     const open = tasks.filter(
       ({ progress }) => !['ready', 'unhealthy'].includes(progress) && (healthy || progress !== 'started'),
     );
-    const [first] = open;
+    const hasExited = ({ progress }: ServiceView): boolean => progress === 'failed' || progress === 'stopped';
+    const first = open.find((task) => !mayExit || !hasExited(task));
     if (first === undefined) {
       printWarnings(unhealthy.map(({ name, service }) => `${service || name} is unhealthy. ${UNHEALTHY_NOTE}`));
       return checkIngressPorts(client, tasks);
     }
     await hostPorts.check(open, now);
-    const ended = open.find(({ progress }) => progress === 'failed' || progress === 'stopped');
+    const isNeeded = ({ name }: ServiceView): boolean =>
+      open.some(({ error }) => error.includes(`waits for ${name} to`));
+    const ended = open.find((task) => hasExited(task) && (!mayExit || isNeeded(task)));
     if (ended !== undefined) throw notUp('runtime_failed', ended);
     for (const task of tasks.filter(({ slots }) => slots.some(({ state }) => STUCK_STATES.includes(state)))) {
+      if (hasExited(task)) continue;
       const since = stuckSince.get(task.name) ?? now;
       stuckSince.set(task.name, since);
       if (timeoutMs === undefined && task.progress !== 'ready' && now - since > STUCK_MS) throw notUp('timeout', task);

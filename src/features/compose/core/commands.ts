@@ -4,6 +4,7 @@ import { taskDesire, taskRemove, taskSubmit, taskUpdate } from '../../../core/st
 import { addEvent, type Change, deleteDataSet, putTask } from '../../../core/state/change.ts';
 import { defineCommand } from '../../../core/state/descriptors.ts';
 import { OK, refused } from '../../../core/state/results.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
 import { encodeCbor } from '../../../model/cbor.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
 import type { Command, CommandMeta } from '../../../model/commands.ts';
@@ -12,7 +13,7 @@ import { LIMITS } from '../../../model/limits.ts';
 import { CLOSED, Whole } from '../../../model/record-schemas.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { submissionId } from '../../../model/submission-id.ts';
-import type { TaskSpec } from '../../../model/task-spec.ts';
+import { TaskSpec } from '../../../model/task-spec.ts';
 import { applyTransfer, Transfer, transferRefusal } from '../../mounts/core.ts';
 import {
   DeploymentId,
@@ -63,6 +64,8 @@ export const deployStack = defineCommand({
       recreate: Type.Boolean(),
       remove: Type.Array(StackName, { maxItems: STACK_LIMITS.services }),
       transfer: Type.Optional(Transfer),
+      noDeps: Type.Optional(Type.Literal(true)),
+      graceMs: Type.Optional(TaskSpec.properties.stopGraceMs),
       keepStopped: Type.Optional(Type.Array(StackName, { maxItems: STACK_LIMITS.services })),
     },
     CLOSED,
@@ -85,8 +88,14 @@ export const deployStack = defineCommand({
     for (const key of [...keys, ...expiredParts(change)]) stagedParts.delete(change, key);
     if (transfer !== undefined) applyTransfer(change, transfer);
     const keepFiles = !body.recreate && clusterSupports(change.state, 9);
-    for (const step of plan.steps)
-      carryOut({ ...change, isChecked: true }, step, keepFiles, keepStopped?.includes(step.spec.name));
+    for (const step of plan.steps) {
+      const staysStopped = keepStopped?.includes(step.spec.name);
+      // An update would run ended replicas again.
+      if (staysStopped && step.action === 'update') markStopped(change, step.spec.name);
+      carryOut({ ...change, isChecked: true }, step, keepFiles, staysStopped);
+      if (staysStopped && step.action === 'create') markStopped(change, step.spec.name);
+      if (body.graceMs !== undefined) orderGrace(change, step, body.graceMs);
+    }
     const removed = plan.steps.flatMap((step) => (step.action === 'remove' ? step.task : []));
     const revision = (before?.revision ?? 0) + 1;
     const dataOwners = dataOwnersAfter(change, name, removed);
@@ -97,6 +106,7 @@ export const deployStack = defineCommand({
       updatedAt: change.at,
       source,
       dataOwners,
+      ...(body.noDeps && { noDeps: { index: change.index, tasks: deployedNames(plan.steps) } }),
       ...holdersAfter(before, transfer),
     });
     const counts = [...Map.groupBy(plan.steps, (step) => step.action)].map(
@@ -106,6 +116,25 @@ export const deployStack = defineCommand({
     return OK;
   },
 });
+
+const deployedNames = (steps: readonly PlanStep[]): string[] =>
+  steps.flatMap(({ action, spec }) => (action === 'remove' ? [] : spec.name));
+
+/** For a task without running replicas. Unlike a stop it records no decision, of which a command has one for each task. */
+function markStopped(change: Change, name: string): void {
+  const task = taskNamed(change.state, name);
+  if (task === undefined || task.desired === 'stopped') return;
+  const slots = task.slots.map((slot) =>
+    slot.state.kind === 'pending' ? { ...slot, state: { ...slot.state, reason: 'stopped' } } : slot,
+  );
+  putTask(change, task, { ...task, desired: 'stopped', slots });
+}
+
+function orderGrace(change: Change, step: PlanStep, graceMs: number): void {
+  const task = step.task && change.state.tasks.get(step.task.id);
+  if (task !== undefined && task.specVersion !== step.task?.specVersion)
+    putTask(change, task, { ...task, stopOrder: { graceMs, specVersion: task.specVersion } });
+}
 
 /** The plan has ruled out every refusal of these commands. */
 function carryOut(change: Change, { action, task, spec }: PlanStep, keepFiles: boolean, staysStopped = false): void {
@@ -188,14 +217,17 @@ export function deploymentCommands(
   meta: CommandMeta,
   deployment: Deployment & { readonly id: string; readonly source: string; readonly transfer?: Transfer | undefined },
 ): Command[] {
-  const { name, id, recreate = false, transfer, keepStopped = [] } = deployment;
+  const { name, id, recreate = false, transfer, keepStopped = [], noDeps, graceMs } = deployment;
   const head = {
     name,
     id,
     source: deployment.source.slice(0, 1024),
     recreate,
     remove: [...(deployment.remove ?? [])],
-    ...(transfer && { transfer, keepStopped: [...keepStopped] }),
+    ...(transfer && { transfer }),
+    ...(keepStopped.length > 0 && { keepStopped: [...keepStopped] }),
+    ...(noDeps && { noDeps }),
+    ...(graceMs !== undefined && { graceMs }),
   };
   const staged: TaskSpec[][] = [];
   let specs: TaskSpec[] = [];

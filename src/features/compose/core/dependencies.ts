@@ -7,6 +7,7 @@ import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
 import type { Dependency } from '../../../model/task-stack.ts';
 import { runsCurrentSpec, taskAt } from '../../../model/task-update.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
+import { stacks } from '../model.ts';
 
 const GOALS = { started: 'start', healthy: 'be healthy', completed: 'complete' } as const;
 
@@ -87,12 +88,15 @@ export function dependenciesToAwait(
   state: ClusterState,
   task: TaskRecord,
   slot: number,
-  all: readonly Dependency[],
+  declared: readonly Dependency[],
   isRecovery: boolean,
 ): readonly Dependency[] {
   const order = task.decisions.findLastIndex(
     ({ what }) => what === 'accepted' || what === 'updated' || what === 'restarted',
   );
+  const { noDeps } = stacks.get(state, task.spec.stack ?? '') ?? {};
+  const isAlone = noDeps !== undefined && noDeps.index === task.decisions[order]?.index;
+  const all = isAlone ? declared.filter((one) => noDeps.tasks.includes(one.task)) : declared;
   const hasMoved = task.decisions
     .slice(order + 1)
     .some((decision) => decision.slot === slot && decision.what === 'closed');

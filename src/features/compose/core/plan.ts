@@ -28,6 +28,10 @@ export interface Deployment {
   readonly holders?: readonly string[] | undefined;
   /** Tasks that are changed but not started. */
   readonly keepStopped?: readonly string[] | undefined;
+  /** Its tasks wait only for each other. */
+  readonly noDeps?: boolean | undefined;
+  /** Instead of the stop grace of the replicas that it replaces. */
+  readonly graceMs?: number | undefined;
 }
 
 export type PlanStep = { readonly spec: TaskSpec; readonly changed: readonly string[] } & (

@@ -11,9 +11,10 @@ import type { Transfer } from '../../mounts/core.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { checkAllowed } from '../../secrets/service.ts';
 import { deploymentCommands } from '../core/commands.ts';
+import { expectNoOneOffInterrupted, keepDeployed, notToStart, withConsequences } from '../core/deploy-options.ts';
 import { type PlanStep, planDeployment } from '../core/plan.ts';
 import { holdsData, recoveryPointWarnings } from '../core/recovery-points.ts';
-import { dataOwnersOf, stackTasks } from '../model.ts';
+import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
 import type { DeployRequest, DeployView } from '../schemas.ts';
 import { expectNoOutdatedBind } from './bind-imports.ts';
 import { applyChoices, keepUnchangedBinds, planHostPaths } from './host-paths.ts';
@@ -25,7 +26,7 @@ import { socketWarnings } from '../../../model/task-socket-view.ts';
 export async function deploy(
   api: ApiContext,
   name: string,
-  request: DeployRequest,
+  request: DeployRequest & { readonly id?: string },
   volumes: VolumeTransfers,
   prepare?: () => Promise<unknown>,
 ): Promise<DeployView> {
@@ -36,8 +37,11 @@ export async function deploy(
       retryable: true,
       hint: 'task-org cluster status',
     });
+  if (request.id !== undefined && stacks.get(peer.state(), name)?.deployment === request.id)
+    return { name, changed: true, repeated: true, steps: [], warnings: [] };
   const resolved = await resolveSpecs(api, name, { ...request, tasks: request.tasks.map(withoutOwnReplication) });
-  const { specs: requested, warnings: deferred } = keepUnchangedBinds(peer.state(), name, resolved, request);
+  const { specs: wanted, warnings: deferred } = keepUnchangedBinds(peer.state(), name, resolved, request);
+  const requested = keepDeployed(peer.state(), wanted, request.keep);
   for (const spec of requested) expectNoOutdatedBind(peer.state(), spec);
   const notAllowed = allowListProblem(api, requested, request);
   const deployed = stackTasks(peer.state(), name).map(({ spec }) => spec);
@@ -48,9 +52,19 @@ export async function deploy(
     { stack: name, specs: requested, remove: unwanted },
     request.tasks,
   );
-  const { specs = requested, holders, keepStopped } = regrouping ?? {};
+  const { specs = requested, holders } = regrouping ?? {};
+  const keepStopped = request.noStart ? notToStart(peer.state(), specs) : regrouping?.keepStopped;
   const remove = [...new Set([...leftovers(deployed, specs, request).remove, ...(regrouping?.formerOwners ?? [])])];
-  const deployment = { name, specs, remove, recreate: request.recreate === true, holders, keepStopped };
+  const deployment = {
+    name,
+    specs,
+    remove,
+    recreate: request.recreate === true,
+    holders,
+    keepStopped,
+    noDeps: request.noDeps,
+    graceMs: request.timeout === undefined ? undefined : request.timeout * 1000,
+  };
   warnings.push(...(regrouping?.warnings ?? []));
   const plan = planDeployment(peer.state(), deployment);
   if (!plan.ok)
@@ -58,6 +72,7 @@ export async function deploy(
       plan.code === 'name_in_use' ? plan.code : 'refused',
       `stack ${name} was not changed: ${plan.reason}`,
     );
+  expectNoOneOffInterrupted(peer.state(), plan.steps);
   warnings.push(...plan.steps.flatMap(({ task, spec }) => hiddenVolumeWarnings(task, spec)));
   warnings.push(...specs.flatMap(socketWarnings));
   warnings.push(...specs.flatMap((spec) => replicationWarnings(peer, spec, specs)));
@@ -69,12 +84,13 @@ export async function deploy(
   const hostPaths = await planHostPaths(api, name, plan.steps, request);
   warnings.push(...deferred, ...hostPaths.warnings);
   const blocked = notAllowed ?? hostPaths.blocked;
-  const changed = !request.dryRun && plan.steps.some(({ action }) => action !== 'unchanged');
+  const reported = withConsequences(peer.state(), plan.steps, keepStopped);
+  const changed = !request.dryRun && reported.some(({ action }) => action !== 'unchanged');
   if (changed) {
     await prepare?.();
     await storeValues(api, name, request, false);
     await applyChoices(api, hostPaths);
-    const id = Buffer.from(api.random.bytes(16)).toString('base64url');
+    const id = request.id ?? Buffer.from(api.random.bytes(16)).toString('base64url');
     const commands = (transfer?: Transfer) =>
       deploymentCommands(
         { by: api.self, at: api.clock.wall() },
@@ -84,7 +100,7 @@ export async function deploy(
     else for (const command of commands()) await commitAndApply(api, `stack ${name}`, command);
   }
   if (!request.dryRun) await applyChoices(api, hostPaths);
-  const steps = plan.steps.map(({ spec, task, action, changed: fields }) => ({
+  const steps = reported.map(({ spec, task, action, changed: fields }) => ({
     revision: task?.update?.revision ?? 0,
     task: spec.name,
     service: spec.service ?? '',

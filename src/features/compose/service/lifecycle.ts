@@ -1,10 +1,12 @@
+import { ownSpec } from '../../../core/state/volume-holds.ts';
 import { clusterSupports } from '../../../model/cluster-version.ts';
-import { TaskOrgError } from '../../../model/errors.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { stopInOrder } from '../../../services/api/stop-task.ts';
 import { removeStack } from '../core/commands.ts';
 import { stopWaves } from '../core/start-plan.ts';
+import { holdRefusal } from '../core/volume-holds.ts';
 import { stackTasks } from '../model.ts';
 
 /** The records version in which a stop or restart can name a grace, keep files and deliver binds. */
@@ -51,7 +53,12 @@ export async function takeDown(
   if (timeout !== undefined) expectOrders(api, 'a timeout');
   for (const wave of stopWaves(tasks))
     await Promise.all(
-      wave.map((task) => orderStop(api, task, timeout).then(() => stopInOrder(api, { ...task, desired: 'stopped' }))),
+      // A one-off task, or the holder of its volumes, may have been removed meanwhile.
+      wave.map((task) =>
+        orderStop(api, task, timeout)
+          .catch(ignoreNotFound)
+          .then(() => stopInOrder(api, { ...task, desired: 'stopped' })),
+      ),
     );
   await commitAndApply(
     api,
@@ -67,7 +74,15 @@ export function chooseServices(
   name: string,
   services: readonly string[] = [],
 ): { all: TaskRecord[]; chosen: TaskRecord[] } {
-  const all = findStack(api, name);
+  const { peer } = api.driver;
+  const tasks = findStack(api, name);
+  for (const task of tasks) {
+    const isChosen = services.length === 0 || services.includes(ownSpec(peer.state(), task).service ?? '');
+    const refusal = isChosen ? holdRefusal(peer.state(), task) : undefined;
+    if (refusal !== undefined) throw new TaskOrgError('refused', `${task.spec.name}: ${refusal.reason}`);
+  }
+  // As in Docker, one-off tasks are not among the services.
+  const all = tasks.filter(({ spec }) => !spec.oneOff);
   const unknown = services.find((service) => !all.some(({ spec }) => spec.service === service));
   if (unknown !== undefined)
     throw new TaskOrgError('not_found', `stack ${name} has no service ${unknown}`, { hint: 'task-org compose ps -a' });

@@ -9,7 +9,7 @@ import { whileWaited } from '../../../services/api/streaming.ts';
 import { listing, look } from '../../../services/api/views.ts';
 import { deployedTasks, storedVolumes } from '../../mounts/document.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
-import { StackName, stackTasks } from '../model.ts';
+import { DeploymentId, StackName, stackTasks } from '../model.ts';
 import { ComposeText, DeployRequest, DeployView, StackChange, StackDetail, StackView } from '../schemas.ts';
 import { stackBackupRoutes } from './backups.ts';
 import { bindImportRoutes } from './bind-imports.ts';
@@ -65,10 +65,21 @@ function readRoutes(app: FastifyInstance, api: ApiContext): void {
 
 function deployRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
   const response = { 200: DeployView, ...errors };
-  app.put<Named & { Body: DeployRequest }>(
+  const querystring = query({
+    id: Type.Optional(Type.String({ ...DeploymentId, description: 'makes it safe to repeat this request' })),
+  });
+  app.put<Named & { Body: DeployRequest; Querystring: { id?: string } }>(
     '/stacks/:name',
-    { schema: { summary: 'Deploy task documents as a stack, all or none', params, body: DeployRequest, response } },
-    (request) => deploy(api, request.params.name, request.body, volumes),
+    {
+      schema: {
+        summary: 'Deploy task documents as a stack, all or none',
+        params,
+        querystring,
+        body: DeployRequest,
+        response,
+      },
+    },
+    (request) => deploy(api, request.params.name, { ...request.body, ...request.query }, volumes),
   );
   app.post<{ Body: ComposeText }>(
     '/stacks',
