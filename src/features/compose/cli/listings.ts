@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
-import { TaskOrgError } from '../../../model/errors.ts';
+import type { ApiClient } from '../../../client/api-client.ts';
+import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import { summarizeReplication } from '../../../services/api/replication-text.ts';
 import type { SlotView } from '../../../services/api/schemas.ts';
 import { clientAction, collect, listOptions } from '../../../terminal/command.ts';
@@ -13,7 +14,8 @@ import {
   printList,
   shortId,
 } from '../../../terminal/output.ts';
-import type { StackView } from '../schemas.ts';
+import type { ServiceView, StackDetail, StackView } from '../schemas.ts';
+import { projectName, stackRoute } from './project.ts';
 import { listServices } from './replicas.ts';
 import { stateWithHealth } from './wait.ts';
 
@@ -72,15 +74,24 @@ export function selectRows<T extends { readonly state: string }>(rows: readonly 
   );
 }
 
+/** A service may have one-off tasks without being deployed. */
+async function listWithOneOffs(client: ApiClient, compose: Command, names: readonly string[]): Promise<ServiceView[]> {
+  const stack = await client.get<StackDetail>(stackRoute(await projectName(compose))).catch(ignoreNotFound);
+  const oneOffs = (stack?.oneOffs ?? []).filter(({ service }) => names.length === 0 || names.includes(service));
+  const isDeployed = (name: string): boolean => stack?.tasks.some(({ service }) => service === name) === true;
+  const others = names.filter((name) => isDeployed(name) || !oneOffs.some(({ service }) => service === name));
+  return [...(names.length > 0 && others.length === 0 ? [] : await listServices(client, compose, others)), ...oneOffs];
+}
+
 export function psCommand(compose: Command): void {
   const command = listOptions(compose.command('ps [service...]'))
     .description("list the project's replicas")
-    .option('-a, --all', 'include stopped and finished ones')
+    .option('-a, --all', 'include stopped and finished ones, and those of compose run')
     .option('--status <status>', `only replicas with this status (repeatable): ${STATUSES.join(', ')}`, collect, [])
     .option('--services', 'only service names')
     .option('--orphans', 'accepted for compatibility: orphans are always listed');
   clientAction(command, async (client, names: string[], flags: PsFlags) => {
-    const tasks = await listServices(client, compose, names);
+    const tasks = await (flags.all ? listWithOneOffs : listServices)(client, compose, names);
     const rows = tasks.flatMap(({ id, name, service, image, ingress, slots }) =>
       slots.map((slot) => ({ id, name, service, image, ingress, ...slot })),
     );
