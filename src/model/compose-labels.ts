@@ -8,12 +8,13 @@ const PREFIX = 'com.docker.compose.';
  * `config-hash` is left out on purpose. Docker Compose acts only on containers that have it, so its `up`, `down` and `ps` for a
  * project of the same name leave these alone.
  */
-export function composeLabels({ stack, service, labels }: TaskSpec, slot: number): Record<string, string> {
-  if (stack === undefined || service === undefined) return {};
+export function composeLabels(spec: TaskSpec, slot: number): Record<string, string> {
+  const service = spec.oneOff?.service ?? spec.service;
+  if (spec.stack === undefined || service === undefined) return {};
   return {
-    [`${PREFIX}project`]: stack,
+    [`${PREFIX}project`]: spec.stack,
     [`${PREFIX}service`]: service,
-    [`${PREFIX}container-number`]: String(slot + 1),
-    [`${PREFIX}oneoff`]: labels[`${PREFIX}oneoff`] ?? 'False',
+    [`${PREFIX}oneoff`]: spec.oneOff ? 'True' : 'False',
+    ...(!spec.oneOff && { [`${PREFIX}container-number`]: String(slot + 1) }),
   };
 }

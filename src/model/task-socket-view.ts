@@ -68,7 +68,7 @@ export function socketWarnings(spec: TaskSpec): string[] {
   const mode = networkMode(spec);
   return [
     `${spec.name} gets a read-only view of the cluster as its Docker socket, with the containers that share a network with it; for the real socket, set ${setting}: false`,
-    ...(mode === 'bridge'
+    ...(mode === 'bridge' || spec.namespaces?.network
       ? []
       : [
           `${spec.name} is in the network ${mode}, so its socket shows no other machine; attach it to its backends' networks`,

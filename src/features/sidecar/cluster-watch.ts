@@ -5,6 +5,7 @@ import { type Endpoint, isLoopback } from '../../model/endpoint.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import { isIngress, networkMode } from '../../model/task-network.ts';
 import type { Clock } from '../../ports/clock.ts';
+import { ClusterChanges, hasCaughtUp } from '../../services/cluster-changes.ts';
 import type { Directory, MachineEntry, TaskEntry } from '../dns/core.ts';
 import { DNS_PORT, type DnsConfig } from '../dns/model.ts';
 import { configOf, domainOf, machines, type Service, serviceDirectory, subnetOf } from '../network/core.ts';
@@ -37,7 +38,7 @@ export class ClusterWatch {
   /** Undefined while it is being opened. */
   #chainEntries = new Map<string, Endpoint | undefined>();
   #master: { readonly id: NodeId; readonly seenAt: number } | undefined;
-  #inputs: readonly unknown[] = [];
+  readonly #changes = new ClusterChanges();
   #checkedIndex = -1;
   #services: readonly Service[] = [];
 
@@ -59,22 +60,15 @@ export class ClusterWatch {
     );
   }
 
-  /** Whether a restarted agent has heard of the master, and from every live machine that has replicas. */
   isComplete(): boolean {
-    const peer = this.#peer;
-    const hasReported = ([node, slots]: [NodeId, ReadonlyMap<string, unknown>]): boolean =>
-      peer.members().get(node)?.status === 'dead' ||
-      (peer.facts().get(node)?.copies ?? []).filter(
-        ({ state, health }) => state !== 'preparing' && health !== 'starting',
-      ).length >= slots.size;
-    return peer.leader() !== null && [...peer.state().assignments].every(hasReported);
+    return hasCaughtUp(this.#peer);
   }
 
   addClient(address: string, { taskId, slot }: DesiredReplica): void {
     for (const [old, owner] of this.#started)
       if (owner.taskId === taskId && owner.slot === slot) this.#started.delete(old);
     this.#started.set(address, { taskId, slot });
-    this.#inputs = [];
+    this.#changes.invalidate();
   }
 
   /** Since the last call. Cheap: it does not look at tasks. */
@@ -84,12 +78,7 @@ export class ClusterWatch {
     const now = this.#clock.mono();
     if (leader !== null) this.#master = { id: leader, seenAt: now };
     else if (this.#master && now - this.#master.seenAt > ELECTION_GRACE_MS) this.#master = undefined;
-    const before = this.#inputs;
-    const inputs: unknown[] = [peer.state().applied, this.#master?.id];
-    for (const { copies, addresses } of peer.facts().values()) inputs.push(copies, ...addresses);
-    for (const { status } of peer.members().values()) inputs.push(status);
-    this.#inputs = inputs;
-    return inputs.length !== before.length || inputs.some((input, i) => input !== before[i]);
+    return this.#changes.hasChanged(peer, this.#master?.id);
   }
 
   read(): ClusterSnapshot {
@@ -161,7 +150,7 @@ export class ClusterWatch {
     const entry = await this.#openChain(chain).catch(() => undefined);
     if (entry === undefined) return void this.#chainEntries.delete(chain);
     this.#chainEntries.set(chain, entry);
-    this.#inputs = [];
+    this.#changes.invalidate();
   }
 
   #bridge(): DnsConfig['bridge'] {

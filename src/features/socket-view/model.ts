@@ -56,7 +56,7 @@ export interface ViewConfig {
 export interface ViewStatus {
   /** Of the newest configuration applied. */
   readonly id: number;
-  /** Differs for every server process. */
+  /** Differs for every start of the server. */
   readonly instance: string;
   /** Why a socket could not be opened, by its name. */
   readonly errors: Readonly<Record<string, string>>;

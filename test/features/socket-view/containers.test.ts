@@ -78,3 +78,48 @@ it('leaves out other networks, processes, and the host network of other machines
   expect(shown(onHost({ n2: {} }))).toEqual([]);
   expect(shown(onHost({ n1: {} }))).toEqual(['on-n1 healthy']);
 });
+
+/** The view of the network `front`, with every task running on n2 at an address that is its name. */
+function listingOf(tasks: Record<string, Partial<TaskSpec>>) {
+  const state = createState(createCatalog([]));
+  const names = Object.keys(tasks);
+  for (const draft of [init, admit('n2'), ...names.map((name) => submit(name, { runtime: 'docker', image: 'x' }))])
+    apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command);
+  for (const { spec } of state.tasks.values())
+    Object.assign(spec, { networks: [{ name: 'front', aliases: [] }] }, tasks[spec.name]);
+  const running = { slot: 0, generation: { epoch: 1, g: 1 }, state: 'running', ports: [] };
+  const copies = names.map((name) => ({
+    ...running,
+    taskId: name,
+    handle: name,
+    health: name === 'checked' ? 'healthy' : 'none',
+    ...(!tasks[name]?.namespaces && { address: name }),
+  }));
+  return listContainers({
+    state,
+    facts: new Map([[nodeId('n2'), { copies } as unknown as NodeFacts]]),
+    members: new Map(),
+    self: nodeId('n1'),
+    readers: [{ socket: 'a.sock', taskId: 'proxy', networks: ['front'] }],
+    metadata: new Map(names.map((name) => [`${name}/1`, METADATA])),
+    previous: undefined,
+  });
+}
+
+it('shows a container that joins the network of another at that address', () => {
+  const joins = { networks: [{ name: 'none', aliases: [] }], namespaces: { network: 'vpn' } };
+  expect(listingOf({ vpn: {}, app: joins }).containers).toMatchObject([
+    { name: 'vpn-1' },
+    { name: 'app-1', address: 'vpn', networks: [{ name: 'front' }] },
+  ]);
+});
+
+it('never shows a one-off task of a checked service as ready, nor a replica without a container', () => {
+  const listing = listingOf({
+    checked: { stack: 's', service: 'a' },
+    tool: { stack: 's', oneOff: { service: 'a' } },
+    other: { stack: 's', oneOff: { service: 'b' } },
+    held: { volumesOnly: true },
+  });
+  expect(shown(listing)).toEqual(['checked healthy', 'tool starting', 'other none']);
+});

@@ -176,7 +176,7 @@ describe("a reader's socket", () => {
     const [ps, inspect, past, networks, version, info] = await Promise.all([
       docker('ps', '-f', 'label=on'),
       docker('inspect', '-f', '{{.NetworkSettings.Networks.front.IPAddress}}', 'web-1'),
-      docker('events', '--since', '1h', '--until', '0s', '-f', 'event=die'),
+      docker('events', '--since', '1h', '--until', (Date.now() / 1000 + 0.01).toFixed(3), '-f', 'event=die'),
       docker('network', 'ls'),
       docker('version'),
       docker('info'),

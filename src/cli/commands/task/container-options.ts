@@ -68,6 +68,8 @@ const OPTIONS: readonly Entry[] = [
   ['--security-opt <option>', 'securityOpt', 'e.g. no-new-privileges', (values) => values.map(inlineProfile)],
   ['--log-driver <driver>', 'logDriver', 'log driver of the engine'],
   ['--log-opt <name=value>', 'logOptions', 'option of the log driver', (values) => pairs('--log-opt', values)],
+  ['--socket-view', 'socketView', "a read-only view of the cluster as Docker's socket"],
+  ['--no-socket-view', 'socketView', 'the real socket for a bind of it, if the machine allows it'],
   ['--privileged', 'privileged', 'all capabilities and devices, if the machine allows it'],
   ['--pid <host>', 'pid', "share the machine's process namespace"],
   ['--ipc <host>', 'ipc', "share the machine's IPC namespace"],

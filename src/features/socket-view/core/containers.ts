@@ -1,7 +1,10 @@
 import { composeLabels } from '../../../model/compose-labels.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import { networkMode } from '../../../model/task-network.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
+import { taskNamed } from '../../../core/state/task-named.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
+import { networkMode, networksOf } from '../../../model/task-network.ts';
 import {
   type DirectoryInput,
   isReachable,
@@ -36,6 +39,17 @@ export interface ListingInput extends Omit<DirectoryInput, 'previous'> {
 export const publicLabels = (labels: Metadata['labels']): Metadata['labels'] =>
   Object.fromEntries(Object.entries(labels).filter(([name]) => !name.startsWith(OWN_LABELS)));
 
+/** The task whose networks and address this one uses: itself, unless it joins another's network namespace. */
+export function networkOwner(state: ClusterState, spec: TaskSpec): TaskSpec {
+  const seen = new Set<TaskSpec>();
+  let owner = spec;
+  while (owner.namespaces?.network !== undefined && !seen.has(owner)) {
+    seen.add(owner);
+    owner = taskNamed(state, owner.namespaces.network)?.spec ?? owner;
+  }
+  return owner;
+}
+
 export function listContainers({ previous, ...input }: ListingInput): Listing {
   const services = serviceDirectory({ ...input, previous: previous?.replicas ?? [] });
   const wanted = new Set(input.readers.flatMap(({ networks }) => networks));
@@ -43,9 +57,11 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
   const sources = new Map<string, { node: NodeId; id: string }>();
   const facts = new Map<string, ReplicaFact>();
   for (const service of services) {
-    const { spec, networks } = service;
-    if (spec.runtime !== 'docker' || !networks.some(({ name }) => wanted.has(name))) continue;
-    for (const replica of serving(service, input)) {
+    const { spec } = service;
+    const owner = networkOwner(input.state, spec);
+    const networks = networksOf(owner).map((one) => (owner === spec ? one : { ...one, aliases: [] }));
+    if (spec.runtime !== 'docker' || spec.volumesOnly || !networks.some(({ name }) => wanted.has(name))) continue;
+    for (const replica of serving(service, owner, input)) {
       const { node, taskId, slot } = replica;
       const place = `${node}/${taskId}/${slot}`;
       const fact = factOf(replica, input) ?? previous?.facts.get(place);
@@ -58,11 +74,11 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
       containers.push({
         id: fact.handle,
         taskId,
-        name: `${spec.name}-${slot + 1}`,
+        name: spec.oneOff ? spec.name : `${spec.name}-${slot + 1}`,
         image: spec.image,
         startedAt: fact.startedAt ?? 0,
-        health: fact.health === 'starting' && replica.healthy ? 'healthy' : fact.health,
-        address: replica.address ?? '',
+        health: spec.oneOff ? oneOffHealth(spec, services, input) : healthOf(fact, replica),
+        address: (owner === spec ? replica : replicaOn(node, owner, services))?.address ?? '',
         networks,
         labels: { ...metadata.labels, ...composeLabels(spec, slot) },
         exposed: metadata.exposed,
@@ -73,14 +89,35 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
 }
 
 /** The replicas to which a proxy on this machine may send requests: the newest of each slot. */
-function serving({ spec, replicas, ready }: Service, input: Omit<ListingInput, 'previous'>) {
+function serving({ replicas, ready }: Service, networkOwner: TaskSpec, input: Omit<ListingInput, 'previous'>) {
   return (
     replicas
       .filter((one) => isReachable(input, one.node) && (!one.draining || ready.includes(one)))
       // A client looks for a container of the network `host` on its own machine.
-      .filter((one) => networkMode(spec) === 'bridge' || one.node === input.self)
+      .filter((one) => networkMode(networkOwner) === 'bridge' || one.node === input.self)
       .filter((one, i, all) => all[i - 1]?.slot !== one.slot)
   );
+}
+
+const replicaOn = (node: NodeId, spec: TaskSpec, services: readonly Service[]): ServiceReplica | undefined =>
+  services.find((service) => service.spec === spec)?.replicas.find((one) => one.node === node);
+
+/** A restarted agent reports `starting` until its first check. */
+const healthOf = ({ health }: ReplicaFact, { healthy }: ServiceReplica): ViewContainer['health'] =>
+  health === 'starting' && healthy ? 'healthy' : health;
+
+/**
+ * A one-off task has its service's labels, but runs no health check. Under Docker that check keeps a proxy from sending the
+ * service's requests to a tool, so here it counts as not passed yet.
+ */
+function oneOffHealth(
+  { stack, oneOff }: TaskSpec,
+  services: readonly Service[],
+  input: Pick<ListingInput, 'facts'>,
+): ViewContainer['health'] {
+  const own = services.find(({ spec }) => spec.stack === stack && spec.service === oneOff?.service);
+  const isChecked = own?.spec.healthCheck || own?.replicas.some((one) => factOf(one, input)?.health !== 'none');
+  return isChecked ? 'starting' : 'none';
 }
 
 const factOf = (replica: ServiceReplica, { facts }: Pick<ListingInput, 'facts'>): ReplicaFact | undefined =>

@@ -10,7 +10,7 @@ import { ClusterChanges, hasCaughtUp } from '../../../services/cluster-changes.t
 import { commit } from '../../../services/commit.ts';
 import { HelperLink } from '../../../services/helper-link.ts';
 import type { FeatureContext } from '../../context.ts';
-import { type Listing, listContainers } from '../core/containers.ts';
+import { type Listing, listContainers, networkOwner } from '../core/containers.ts';
 import { type Reader, VIEW_DIRECTORY, type ViewConfig, type ViewStatus } from '../model.ts';
 import { MetadataCache } from './metadata.ts';
 import { loadMounts, type Mount, saveMounts, socketName } from './readers.ts';
@@ -137,7 +137,8 @@ export class Publisher {
     const state = peer.state();
     const readers = [...new Set(this.#mounts.map((mount) => mount.taskId))].sort().map((id): Reader => {
       const spec = state.tasks.get(taskId(id))?.spec;
-      return { socket: socketName(id), taskId: id, networks: spec ? networksOf(spec).map(({ name }) => name) : [] };
+      const networks = spec ? networksOf(networkOwner(state, spec)) : [];
+      return { socket: socketName(id), taskId: id, networks: networks.map(({ name }) => name) };
     });
     this.#listing = listContainers({
       state,
