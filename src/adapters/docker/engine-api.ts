@@ -97,7 +97,8 @@ export class EngineApi {
 
   /** A raw connection in both directions (attach, exec). */
   async hijack(call: Call): Promise<Duplex> {
-    return (await this.#dial(call, { isStream: true, hijack: true, openStdin: true })) as Duplex;
+    // A request that stays open is sent only with its first bytes, so one without a body has to be ended.
+    return (await this.#dial(call, { isStream: true, hijack: true, openStdin: call.body !== undefined })) as Duplex;
   }
 
   #dial(call: Call, how: Pick<Dial, 'isStream' | 'hijack' | 'openStdin' | 'file'>): Promise<unknown> {
