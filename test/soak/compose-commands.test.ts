@@ -49,7 +49,7 @@ const COPIES = [
 ];
 const trees = (root: string): string => `mkdir -p ${root}/S/d/e; cd ${root}/S
   echo 1 >f; echo 2 >"d/e/a b"; chmod 750 d; chmod 640 f; chown 5:6 f; ln -s f to-f; ln -s d to-d; ln -s /etc d/out
-  for i in $(seq 0 ${COPIES.length - 1}); do mkdir -p ../$i/dir; (cd ../$i
+  for i in $(seq 0 ${COPIES.length - 1}); do mkdir -p ../$i/dir; chown 3:4 ../$i; (cd ../$i
     echo old >file; ln -s dir to-dir; ln -s file to-file; ln -s nothing to-nothing); done`;
 const LIST = `find [0-9]* | sort | while read -r p; do echo $(stat -c '%N %A %u:%g' "$p") $([ -f "$p" ] && cat "$p"); done`;
 
@@ -128,6 +128,9 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack'))('daily command
     expect(await sh('c cp big db:/fixed 2>&1 || true')).toMatch(/read-only/);
     await sh('echo both >note; tar c note | c cp - web:/; echo second >note; c cp --index 2 note web:/');
     expect(await sh('c cp web:/note - | tar xO; c cp --index 2 web:/note - | tar xO')).toBe('both\nsecond\n');
+    await sh('c run -d --name once web; mkdir odd; mkfifo odd/pipe; touch odd/file');
+    expect(await sh('c cp --all odd web:/ 2>&1')).toMatch(/pipe is a pipe.* not copied.*once-1/s);
+    expect(await sh('t exec once ls /odd; t rm -f once >/dev/null')).toBe('file\n');
     await sh('t backup now ours-db; t volume cp ours-db:/data/big saved; cmp big saved');
   });
 

@@ -47,9 +47,14 @@ export function packFiles(items: AsyncIterable<Packable | Uint8Array>, nameOf: (
 const READ_BYTES = 1024 * 1024;
 
 /** A file or directory of this machine and all below it, except pipes, sockets and devices. `name` is its name in the archive. */
-export const readFiles = (path: string, name: string) => readEntries(printableOf(path), printableOf(name));
+export const readFiles = (path: string, name: string, onSkipped: (path: string) => void = () => {}) =>
+  readEntries(printableOf(path), printableOf(name), onSkipped);
 
-async function* readEntries(path: string, name: string): AsyncGenerator<Packable | Uint8Array> {
+async function* readEntries(
+  path: string,
+  name: string,
+  onSkipped: (path: string) => void,
+): AsyncGenerator<Packable | Uint8Array> {
   const raw = bytesOfName(path);
   const stat = await lstat(raw).catch((cause: NodeJS.ErrnoException) => {
     throw new TaskOrgError(
@@ -64,7 +69,7 @@ async function* readEntries(path: string, name: string): AsyncGenerator<Packable
   else if (stat.isDirectory()) {
     yield { ...base, kind: 'directory', sizeBytes: 0 };
     for (const child of (await readdir(raw, 'buffer')).map(printableOf).sort())
-      yield* readEntries(join(path, child), `${name}/${child}`);
+      yield* readEntries(join(path, child), `${name}/${child}`, onSkipped);
   } else if (stat.isFile()) {
     const file = await open(raw, constants.O_RDONLY | constants.O_NOFOLLOW);
     try {
@@ -81,5 +86,5 @@ async function* readEntries(path: string, name: string): AsyncGenerator<Packable
     } finally {
       await file.close();
     }
-  }
+  } else onSkipped(path);
 }

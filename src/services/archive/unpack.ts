@@ -14,8 +14,8 @@ import { bytesOfName as raw, printable, printableOf } from '../../model/file-nam
 export interface UnpackOptions {
   /** Replaces the first component of every name. */
   readonly top?: string;
-  /** `kept`: as the archive says, where this process may. Else files belong to whom the directory belongs to. */
-  readonly owner?: 'kept';
+  /** `kept`: as the archive says, where this process may. `self`: this process's user. Else files belong to whom the directory belongs to. */
+  readonly owner?: 'kept' | 'self';
   /** Names that may be in it. */
   accepts?(name: string): boolean;
 }
@@ -67,7 +67,7 @@ export async function unpackFiles(
           );
         const path = await place(dir, names, header.type);
         await make(entry as AsyncIterable<Uint8Array>, header, dir, path, top);
-        if (isRoot && header.type !== 'symlink') {
+        if (isRoot && options.owner !== 'self' && header.type !== 'symlink') {
           const { uid, gid } = options.owner === 'kept' ? { uid: header.uid ?? 0, gid: header.gid ?? 0 } : owner;
           await chown(raw(path), uid, gid);
         }

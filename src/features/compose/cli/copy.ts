@@ -88,7 +88,12 @@ async function copyOut(client: ApiClient, replica: Replica, from: string, to: st
   const into = join(await realpath(directory), isContents ? name : '.');
   await mkdir(into, { recursive: true });
   // With `top`, every entry lands below that one name, whatever the archive calls it.
-  await unpackFiles(archiveOf(path), into, isContents ? {} : { top: name }, new AbortController().signal);
+  await unpackFiles(
+    archiveOf(path),
+    into,
+    { owner: 'self', ...(!isContents && { top: name }) },
+    new AbortController().signal,
+  );
   note(`copied ${replica.name}:${from} to ${to}`);
 }
 
@@ -110,8 +115,11 @@ async function copyIn(client: ApiClient, replica: Replica, from: string, to: str
   if (source.kind === 'other') throw new TaskOrgError('refused', `${from} is not a file, a directory or a link`);
   const { directory, name } = placeCopy({ ...source, path: from }, await findRemote(client, replica, to, true));
   const root = source.kind === 'directory' ? await realpath(source.path) : source.path;
+  const files = readFiles(root, name, (path) =>
+    printWarnings([`${path} is a pipe, socket or device, and is not copied`]),
+  );
   // The entry of `.` is left out, so that the destination keeps its owner and mode.
-  const archive = packFiles(readFiles(root, name), (path) => (path === '.' ? '' : path));
+  const archive = packFiles(files, (path) => (path === '.' ? '' : path));
   try {
     await upload(client, replica, directory, archive, flags);
   } finally {
