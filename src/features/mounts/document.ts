@@ -113,7 +113,9 @@ export function planMounts(
   digests: ReadonlyMap<string, string> = new Map(),
 ): MountPlan {
   const uses = usesOf(project, services, digests);
-  const { deployed = [] } = project;
+  const deployed = (project.deployed ?? []).filter(
+    ({ name }) => !services.some((one) => one.global && one.taskName === name),
+  );
   const others = deployed.filter(({ name, service }) => service && !services.some((one) => one.taskName === name));
   const written = new Set([
     ...uses.filter((use) => !use.mount.readOnly).map((use) => use.store.volume),
@@ -130,7 +132,7 @@ export function planMounts(
     const members = services
       .filter(({ taskName }) => group.members.includes(taskName))
       .sort((a, b) => (a.name < b.name ? -1 : 1));
-    const owner = ownerOf(group, members, uses.filter(isData), deployed);
+    const owner = ownerOf(group, members, uses.filter(isData), deployed, others);
     plan.owners.push(owner);
     for (const member of members) owners.set(member, owner);
   }
@@ -244,13 +246,17 @@ function ownerOf(
   members: readonly ServiceMounts[],
   uses: readonly Use[],
   deployed: readonly DeployedTask[],
+  others: readonly DeployedTask[],
 ): TaskDocument {
   const seeds = new Map<string, string | undefined>();
   const seedOf = (volume: string): string | undefined =>
     deployed.flatMap(({ volumes }) => volumes).find(({ name, seed }) => name === volume && seed)?.seed;
+  const isMounted = (volume: string): boolean =>
+    uses.some(({ store }) => store.volume === volume) ||
+    others.some(({ volumes }) => volumes.some(({ name }) => name === volume));
   // Dropping a volume that only a tool mounted would restart the whole group.
   for (const { name, seed } of group.formerOwners.flatMap(({ volumes }) => volumes))
-    if (seed === undefined && !uses.some(({ store }) => store.volume === name)) seeds.set(name, undefined);
+    if (seed === undefined && !isMounted(name)) seeds.set(name, undefined);
   for (const { name } of group.others.flatMap(({ volumes }) => volumes)) seeds.set(name, seedOf(name));
   for (const { service, store } of uses) if (members.includes(service)) seeds.set(store.volume, store.seed);
   const present = [...group.others, ...deployed.filter(({ name }) => group.members.includes(name))];

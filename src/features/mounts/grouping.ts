@@ -88,16 +88,24 @@ export function groupsOf(
   const others = deployed.filter((one) => !owners.includes(one) && !candidates.some((c) => c.taskName === one.name));
   const ownerOf = (task: string): DeployedTask | undefined =>
     lasting.find(({ name }) => name === deployed.find((one) => one.name === task)?.group);
-  for (const { taskName, shares, namedOwner, runsWith, stays } of candidates) {
-    const joined = [...shares.map(volumeKey), ...runsWith, namedOwner, stays ? ownerOf(taskName)?.name : undefined];
-    for (const key of joined) if (key !== undefined) components.join(taskName, key);
+  for (const { taskName, shares, namedOwner, runsWith } of candidates)
+    for (const key of [...shares.map(volumeKey), ...runsWith, namedOwner ?? taskName]) components.join(taskName, key);
+  const names = candidates.flatMap(({ namedOwner }) => namedOwner ?? []);
+  for (const { name, group = '', volumes } of others) {
+    for (const volume of volumes) if (written.has(volume.name)) components.join(name, volumeKey(volume.name));
+    if (names.includes(group)) components.join(name, group);
   }
+  // A named group has only what the file requires, or the next deployment would release the rest again.
+  const named = new Set(names.map((name) => components.rootOf(name)));
+  const keep = (key: string, owner: DeployedTask | undefined): void => {
+    if (owner !== undefined && !named.has(components.rootOf(key))) components.join(key, owner.name);
+  };
+  for (const { taskName, stays } of candidates) if (stays) keep(taskName, ownerOf(taskName));
+  for (const { name } of others) keep(name, ownerOf(name));
   const released = new Set(candidates.filter(({ stays }) => !stays).flatMap(({ shares }) => shares));
-  for (const task of [...others, ...lasting])
-    for (const { name } of task.volumes)
-      if (written.has(name) && !(lasting.includes(task) && released.has(name) && isAlone(candidates, name)))
-        components.join(task.name, volumeKey(name));
-  for (const { name } of others) components.join(name, ownerOf(name)?.name ?? name);
+  for (const owner of lasting)
+    for (const { name } of owner.volumes)
+      if (written.has(name) && !(released.has(name) && isAlone(candidates, name))) keep(volumeKey(name), owner);
   const groups = [...Map.groupBy(candidates, ({ taskName }) => components.rootOf(taskName))].map(([root, members]) => {
     const within = ({ name }: DeployedTask): boolean => components.rootOf(name) === root;
     const group = {

@@ -67,7 +67,7 @@ export function viewSlotData(
   return {
     recoveryPointAt,
     copies: newest === undefined ? 0 : copiesHeld(newest, isThere(peer), known ? runsOn(peer.state(), known) : null),
-    copiesWanted: task === undefined ? DEFAULT_COPIES : (task.spec.backup?.copies ?? 0),
+    copiesWanted: task === undefined || (known && task.spec.group) ? DEFAULT_COPIES : (task.spec.backup?.copies ?? 0),
     verifiedAt: known?.verified?.at ?? null,
     verifiedError: known?.verified?.error ?? '',
     ...checksOf(

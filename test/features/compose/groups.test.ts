@@ -84,6 +84,13 @@ describe('x-task-org.group', () => {
     expect(groupsIn(specs)).toEqual({ db: 's-all.group', web: 's-all.group', log: '', own: 's-b.group' });
   });
 
+  it('takes only its own services out of a deployed group, so that the next deployment changes nothing', () => {
+    const services = { db: named('main', 'a'), web: 'b' };
+    const specs = specsOf(services, specsOf({ db: 'a b', web: 'b' }));
+    expect(groupsIn(specs)).toEqual({ db: 's-main.group', web: 's-db.volumes' });
+    expect(specsOf(services, specs)).toEqual(specs);
+  });
+
   it('ends when it is removed from the file', () => {
     const deployed = specsOf({ db: named('main', 'a'), web: named('main', 'b') });
     expect(groupsIn(specsOf({ db: 'a', web: 'b' }, deployed))).toEqual({ db: '', web: '' });

@@ -2,8 +2,11 @@ import { expect, it } from 'vitest';
 import { deploymentCommands } from '../../../src/features/compose/core/commands.ts';
 import { stackFromText } from '../../../src/features/compose/document.ts';
 import { stacks } from '../../../src/features/compose/model.ts';
+import { planRegrouping, withoutOwnReplication } from '../../../src/features/compose/service/regroup.ts';
 import { dataSetOf } from '../../../src/model/backups.ts';
 import { nodeId, wallMs } from '../../../src/model/ids.ts';
+import type { ApiContext } from '../../../src/services/api/context.ts';
+import { parseTask } from '../../../src/services/api/routes-tasks.ts';
 import { assign, commit, START, taken } from '../../core/state/fixtures.ts';
 import { recordsApi } from '../../fixtures/records-api.ts';
 
@@ -17,6 +20,18 @@ it('a dry run names the move and what it restarts, and changes nothing', async (
   expect(plan.warnings).toContainEqual(expect.stringContaining('s_a moves from s-web to s-tool.volumes'));
   expect(plan.steps).toContainEqual(expect.objectContaining({ service: 'web', action: 'update' }));
   expect(task('s-web').desired).toBe('running');
+});
+
+it('a new holder stays replicated, with the settings that the next deployment gives it', async () => {
+  const { state, call, task } = await recordsApi();
+  await call('POST', '/stacks', { compose: file(service('web')), replication: 'sync' });
+  const { tasks } = stackFromText({ compose: file(service('tool'), service('web')) });
+  const documents = tasks.map(({ document }) => withoutOwnReplication(document));
+  const api = { driver: { peer: { state: () => state } }, admit: (spec: unknown) => spec } as ApiContext;
+  const change = { stack: 's', specs: documents.map((document) => parseTask(api, document)), remove: [] };
+  const owner = (await planRegrouping(api, { locate: async () => new Map() } as never, change, documents))?.specs[0];
+  expect(owner?.replication).toEqual(task('s-web').spec.replication);
+  expect(parseTask(api, documents[0], undefined, owner)).toEqual(owner);
 });
 
 it('refuses to move a volume that has no backup', async () => {

@@ -15,6 +15,7 @@ import type { TaskSpec } from '../../../model/task-spec.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { withDefaultReplication } from '../../../services/api/default-replication.ts';
+import { withDefaultRetention } from '../../../services/api/default-retention.ts';
 import { untilGone } from '../../../services/api/stop-task.ts';
 import { requireSaved } from '../../../services/saved-volume.ts';
 import { TRANSFER_VERSION, type Transfer } from '../../mounts/core.ts';
@@ -111,7 +112,7 @@ function inheritReplication(state: ClusterState, spec: TaskSpec, document: unkno
   )?.from;
   if (source === undefined || spec.replication !== undefined) return spec;
   const inherited = withDefaultReplication(state, { ...spec, name: source }, document, taskNamed(state, source)?.spec);
-  return { ...inherited, name: spec.name };
+  return withDefaultRetention(state, { ...inherited, name: spec.name }, document);
 }
 
 async function retrying<T>({ clock }: ApiContext, work: () => Promise<T>): Promise<T> {
