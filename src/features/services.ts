@@ -86,7 +86,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     createCodeService(ctx, blobs, images),
   ];
   all.push(createRolloutService(ctx, images, hasSecret, backup.startsFrom), createJobService(ctx), chains);
-  all.push(createStrategyService(ctx), createOneOffService(ctx));
+  all.push(createStrategyService(ctx), createOneOffService(ctx, mounts.transfers));
   // The allow-list applies to what the user asked for, not to what other hooks add. No other hook sees decrypted values.
   return { images, hostAccess, backup, replication, mounts, all: [hostAccess, ...all, secrets] };
 }

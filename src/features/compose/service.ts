@@ -57,12 +57,12 @@ export function createComposeService(ctx: FeatureContext, volumes: VolumeTransfe
 }
 
 /** Its pre-start hook comes after those that may wait or fail, so that a client is awaited only when the rest is ready. */
-export function createOneOffService(ctx: FeatureContext): FeatureService {
+export function createOneOffService(ctx: FeatureContext, volumes: VolumeTransfers): FeatureService {
   let loading: Promise<OneOffSessions> | undefined;
   const sessions = (): Promise<OneOffSessions> =>
     (loading ??= import('./service/one-off-sessions.ts').then((loaded) => new loaded.OneOffSessions(ctx)));
   return {
-    routes: oneOffRoutes,
+    routes: (app, api) => oneOffRoutes(app, api, volumes),
     preStart: async (replica, start) => (replica.spec.oneOff ? (await sessions()).preStart(replica, start) : replica),
     onStream: (_from, method, payload, stream, signal) =>
       method === METHOD_ATTACH ? sessions().then((all) => all.serve(payload, stream, signal)) : undefined,

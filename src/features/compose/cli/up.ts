@@ -77,7 +77,8 @@ export async function up(
   if (flags.start === false) return;
   const timeoutMs = flags.waitTimeout === undefined ? undefined : flags.waitTimeout * 1000;
   const isAttached = !flags.detach && !flags.wait;
-  const names = result.steps.filter(({ action }) => action !== 'remove').map(({ task }) => task);
+  const restarted = result.steps.filter(({ action }) => action === 'restart').map(({ task }) => task);
+  const names = [...draft.tasks.map(({ spec }) => spec.name), ...restarted];
   const untilStarted = async (): Promise<void> => {
     await waitForStack(client, project.name, names, {
       healthy: flags.wait === true,

@@ -10,6 +10,7 @@ import { bytesOf, errors, query } from '../../../services/api/openapi.ts';
 import { FRAMES_TYPE, sendFrames } from '../../../services/api/routes-replicas.ts';
 import { whileWaited } from '../../../services/api/streaming.ts';
 import { decodeFrames, errorOfFrame } from '../../../services/remote/stream-frames.ts';
+import type { VolumeTransfers } from '../../mounts/service.ts';
 import { oneOffStarts } from '../core/one-offs.ts';
 import { StackName } from '../model.ts';
 import { type AttachMessage, RunRequest, RunSignal, RunStatus, RunView, TerminalSize } from '../run-schemas.ts';
@@ -21,7 +22,7 @@ type Run = { Params: { name: string; id: string } };
 const params = Type.Object({ name: StackName, id: TaskIdSchema });
 const config = { role: 'operator' } as const;
 
-export function oneOffRoutes(app: FastifyInstance, api: ApiContext): void {
+export function oneOffRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
   app.post<{ Params: { name: string }; Body: RunRequest }>(
     '/stacks/:name/runs',
     {
@@ -33,7 +34,7 @@ export function oneOffRoutes(app: FastifyInstance, api: ApiContext): void {
         response: { 200: RunView, ...errors },
       },
     },
-    async ({ params: { name }, body }) => (await import('./one-offs.ts')).runOneOff(api, name, body),
+    async ({ params: { name }, body }) => (await import('./one-offs.ts')).runOneOff(api, volumes, name, body),
   );
   app.get<Run & { Querystring: { hold?: string } }>(
     '/stacks/:name/runs/:id',

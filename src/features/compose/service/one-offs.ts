@@ -12,12 +12,14 @@ import { ONE_OFFS_SINCE } from '../../../model/task-one-off.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { look, viewTask } from '../../../services/api/views.ts';
+import type { VolumeTransfers } from '../../mounts/service.ts';
 import { checkAllowed } from '../../secrets/service.ts';
 import { findVolumeSource } from '../core/one-off-volumes.ts';
 import { createOneOff, oneOffRefusal } from '../core/one-offs.ts';
 import { usersOf } from '../core/volume-holds.ts';
 import { stackTasks } from '../model.ts';
 import type { RunRequest, RunStatus, RunView } from '../run-schemas.ts';
+import { planRegrouping } from './regroup.ts';
 import { resolveSpecs, storeValues } from './specs.ts';
 
 /** A replica that was restarted less long ago may be about to crash again. */
@@ -39,7 +41,12 @@ function keepsCrashing(api: ApiContext, task: TaskRecord): boolean {
   return state === 'backoff' || restarts > 0;
 }
 
-export async function runOneOff(api: ApiContext, stack: string, request: RunRequest): Promise<RunView> {
+export async function runOneOff(
+  api: ApiContext,
+  volumes: VolumeTransfers,
+  stack: string,
+  request: RunRequest,
+): Promise<RunView> {
   const { peer } = api.driver;
   const id = taskId(request.id);
   if (!(await api.driver.readCurrent()).ok)
@@ -58,6 +65,13 @@ export async function runOneOff(api: ApiContext, stack: string, request: RunRequ
   const { group, holder, usesProposed, warnings } = findVolumeSource(state, given, proposed, (task) =>
     keepsCrashing(api, task),
   );
+  // The holder would start with empty volumes, while the data is kept under another task's name.
+  const change = { stack, specs: holder ? [holder] : [], remove: [] };
+  const [move] = (holder && (await planRegrouping(api, volumes, change, [request.holder]))?.moves) ?? [];
+  if (move !== undefined)
+    throw new TaskOrgError('refused', `the data of ${given.service} has yet to move from ${move.from} to ${move.to}`, {
+      hint: `task-org compose up --no-start ${given.service} moves it`,
+    });
   const spec = await oneOffSpec(api, given, given.service, group, request.attached === true);
   checkAllowed(api, [spec]);
   const body = { id, spec, ...(holder && { holder: withImageOf(holder, spec) }) };

@@ -1,0 +1,36 @@
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import type { DeployView, StackDetail } from '../../../src/features/compose/schemas.ts';
+import { TestCluster } from '../../fixtures/cluster.ts';
+
+let cluster: TestCluster;
+beforeAll(async () => {
+  cluster = await TestCluster.start(3);
+});
+afterAll(() => cluster.dispose());
+
+it('applies a repeated deployment once, whichever peer gets it', async () => {
+  const body = { tasks: [{ name: 'a', stack: 'twice', command: ['true'], replicas: 0 }], recreate: true };
+  const put = (node: number, id: string) => cluster.call<DeployView>(node, 'PUT', `/v1/stacks/twice?id=${id}`, body);
+  await put(1, 'first');
+  expect(await put(1, 'second')).toMatchObject({ steps: [{ action: 'restart' }] });
+  expect(await put(2, 'second')).toMatchObject({ repeated: true });
+  expect(await cluster.call<StackDetail>(2, 'GET', '/v1/stacks/twice')).toMatchObject({
+    revision: 2,
+    tasks: [{ specVersion: 2 }],
+  });
+});
+
+it('up waits for a master', { timeout: 90_000 }, async () => {
+  await Promise.all([1, 2].map((node) => cluster.kill(node)));
+  const up = cluster.cli(3, ['compose', '-f', '-', 'up', '-d'], 'name: shop\nservices: {a: {image: a, scale: 0}}');
+  // The command's first attempt has failed by the time that two later ones have.
+  const probe = { tasks: [{ name: 'p', stack: 'probe', command: ['true'] }], dryRun: true };
+  for (let i = 0; i < 2; i++)
+    await expect(cluster.call(3, 'PUT', '/v1/stacks/probe', probe)).rejects.toThrow('no master');
+  await cluster.restart(2);
+  expect(await up).toMatchObject({
+    code: 0,
+    stdout: 'shop-a create\n',
+    stderr: expect.stringContaining('trying again for up to 30 s'),
+  });
+});
