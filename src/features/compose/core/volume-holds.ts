@@ -102,7 +102,8 @@ function restore(change: Change, task: TaskRecord, spec: TaskSpec, before: NonNu
 
 /** Why a task cannot be changed or started now. */
 export function holdRefusal(state: ClusterState, holder: TaskRecord | undefined): Refusal | undefined {
-  if (holder?.spec.volumesOnly === undefined) return undefined;
+  // Not by its spec: a deployment's plan asks with the new one in place.
+  if (holder === undefined || volumeHolds.get(state, holder.id) === undefined) return undefined;
   const [user] = usersOf(state, holder);
   return refused(
     'refused',
