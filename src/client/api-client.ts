@@ -141,8 +141,13 @@ export class ApiClient {
     const send = isTls ? (await import('node:https')).request : request;
     return new Promise((resolve, reject) => {
       const req = send({ ...options, agent: false }, resolve).on('error', reject);
-      req.once('response', (response) => response.once('end', () => req.destroy()));
+      let answer: IncomingMessage | undefined;
+      req.once('response', (response) => {
+        answer = response;
+      });
       req.on('socket', (socket) => {
+        // What has arrived stays readable.
+        socket.on('data', () => answer?.complete && socket.destroy());
         const timer = setTimeout(
           () => req.destroy(Object.assign(new Error('no connection in time'), { code: 'ETIMEDOUT' })),
           this.#hosts.length > 1 ? FAILOVER_TIMEOUT_MS : CONNECT_TIMEOUT_MS,

@@ -45,6 +45,11 @@ it('delivers a refusal to a client that is still sending', async () => {
   }
 });
 
+it('closes the connection after an answer that nobody reads, so that the program can exit', async () => {
+  const { socket } = await client.open('POST', '/v1/tasks', { 'content-type': 'application/json' }, '{}');
+  await expect.poll(() => socket.destroyed).toBe(true);
+});
+
 it('finds a service by its container_name, unless two have that name', async () => {
   expect(await cluster.cli(1, ['logs', 'front'])).toMatchObject({ code: 0, stdout: 'hello\n' });
   expect(await compose('exec', 'front', 'echo', 'in')).toMatchObject({ code: 0, stdout: 'in\n' });
