@@ -139,7 +139,9 @@ async function copyInput(client: ApiClient, replicas: readonly Replica[], to: st
   }
   process.stdin.setMaxListeners(0);
   const uploads = targets.map(async ({ replica, directory }) => {
-    const archive = process.stdin.pipe(new PassThrough());
+    const archive = new PassThrough();
+    process.stdin.on('error', (error) => archive.destroy(error));
+    process.stdin.pipe(archive);
     try {
       await upload(client, replica, directory, archive, flags);
       note(`copied standard input to ${replica.name}:${to}`);
