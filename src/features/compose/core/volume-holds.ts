@@ -8,9 +8,11 @@ import type { ClusterState } from '../../../core/state/types.ts';
 import { type VolumeHold, volumeHolds } from '../../../core/state/volume-holds.ts';
 import { CLOSED, TaskIdSchema } from '../../../model/record-schemas.ts';
 import type { SlotRecord, TaskRecord } from '../../../model/records.ts';
+import { OWNER_COMMAND } from '../../../model/task-mounts.ts';
 import { ONE_OFFS_SINCE } from '../../../model/task-one-off.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { nextSpecVersion } from '../../../model/task-update.ts';
+
 import { STACK_LIMITS, stacks } from '../model.ts';
 
 // Makes the volumes of a service that does not run available to one-off tasks. README.md has the rules.
@@ -38,6 +40,7 @@ export function volumesOnlySpec(spec: TaskSpec): TaskSpec {
     ports: [],
     labels: {},
     ...(spec.runtime === 'docker' && { imageHealthCheck: 'off', networks: [{ name: 'none', aliases: [] }] }),
+    ...(spec.runtime === 'process' && { command: OWNER_COMMAND, args: [], workdir: '' }),
     ...(spec.backup && { backup: { ...spec.backup, before: [], after: [] } }),
   };
 }

@@ -20,6 +20,37 @@ it('applies a repeated deployment once, whichever peer gets it', async () => {
   });
 });
 
+it('keeps what a one-off task writes to the volume of a service that is not deployed yet, on any machine', async () => {
+  const app = {
+    name: 'new-app',
+    stack: 'new',
+    service: 'app',
+    volumes: ['new_data:/data'],
+    command: ['sh', '-c', 'cat data/f; echo app >>data/f'],
+  };
+  const task = {
+    ...app,
+    name: 'once',
+    backup: 'off',
+    restart: 'no',
+    autoRemove: true,
+    command: ['sh', '-c', 'echo migrated >>data/f; exit 3'],
+  };
+  await cluster.call(1, 'POST', '/v1/stacks/new/runs', { id: 'once', task, holder: app });
+  const status = () => cluster.call(1, 'GET', '/v1/stacks/new/runs/once?hold=new-app');
+  await expect.poll(status, { timeout: 30_000 }).toMatchObject({ state: 'ended', exitCode: 3, isHeld: false });
+  const { node } =
+    (await cluster.call<{ items: { kind: string; message: string }[] }>(1, 'GET', '/v1/events')).items
+      .flatMap(({ message }) => /^once goes to (?<node>\w+)/.exec(message)?.groups ?? [])
+      .at(0) ?? {};
+  await cluster.call(1, 'PUT', '/v1/stacks/new', {
+    tasks: [{ ...app, restart: 'no', constraints: [`node.name!=${node}`] }],
+  });
+  await cluster.untilTask(1, 'new-app', ({ state }) => state === 'finished', 'it has run');
+  expect((await cluster.cli(1, ['logs', 'new-app'])).stdout).toBe('migrated\n');
+  expect(node).toBeDefined();
+});
+
 it('up waits for a master', { timeout: 90_000 }, async () => {
   await Promise.all([1, 2].map((node) => cluster.kill(node)));
   const up = cluster.cli(3, ['compose', '-f', '-', 'up', '-d'], 'name: shop\nservices: {a: {image: a, scale: 0}}');
