@@ -3,6 +3,8 @@ import { TaskOrgError } from '../../../model/errors.ts';
 
 // Docker Compose's commands and flags that have no effect here, or are refused with what to use instead.
 
+const WATCH = 'task-org compose up -d --build deploys changed files';
+
 const UNSUPPORTED_COMMANDS: Readonly<Record<string, string>> = {
   attach: 'task-org compose logs -f shows the output, and task-org compose exec runs a command',
   bridge: 'task-org compose config prints the project',
@@ -14,12 +16,14 @@ const UNSUPPORTED_COMMANDS: Readonly<Record<string, string>> = {
   publish: 'task-org compose push pushes the images',
   unpause: 'task-org compose start starts stopped services',
   volumes: 'task-org volume ls lists the data of every task',
-  watch: 'task-org compose up -d --build deploys changed files',
+  watch: WATCH,
 };
 
 const BUILDX = 'build with docker buildx, and name the result as the image of the service';
 const DOCKER_CONFIG = 'docker compose config has it, and needs no engine';
 const PINNED = 'up pins each image by itself; task-org compose images shows the versions';
+const ATTACH = 'use up -d, and then task-org compose logs -f SERVICE...';
+const QUIET_BUILD = 'run task-org compose build -q first';
 
 /** By command. */
 const UNSUPPORTED_FLAGS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
@@ -40,6 +44,17 @@ const UNSUPPORTED_FLAGS: Readonly<Record<string, Readonly<Record<string, string>
     '--variables': DOCKER_CONFIG,
   },
   exec: { '--privileged': 'set privileged: true on the service, or use --user root' },
+  run: { '--quiet-build': QUIET_BUILD },
+  up: {
+    '--always-recreate-deps': '--force-recreate also replaces the containers of dependencies',
+    '--attach <service>': ATTACH,
+    '--attach-dependencies': ATTACH,
+    '--menu': 'leave it out: there is no menu',
+    '--no-attach <service>': ATTACH,
+    '--quiet-build': QUIET_BUILD,
+    '-V, --renew-anon-volumes': 'task-org compose rm -sv SERVICE deletes anonymous volumes',
+    '-w, --watch': WATCH,
+  },
 };
 
 /** These change nothing, so a dry run is the command itself. */

@@ -34,6 +34,9 @@ export function upCommand(compose: Command): void {
     .addOption(
       attachedOnly('--exit-code-from <service>', "stop all services when one exits, and return this one's exit code"),
     )
+    .option('--no-color', 'no colours in the logs')
+    .option('--no-log-prefix', 'leave the service name out of the logs')
+    .option('--timestamps', 'show timestamps in the logs')
     .option('--remove-orphans', 'remove services that are no longer in the file; their data stays')
     .option('--import-volumes', "fill new volumes from the local engine's volumes of this project")
     .option('--import-binds', "copy this machine's writable host paths into volumes that fail over; the originals stay")

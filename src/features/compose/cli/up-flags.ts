@@ -21,6 +21,10 @@ export interface UpFlags {
   readonly abortOnContainerExit?: boolean;
   readonly abortOnContainerFailure?: boolean;
   readonly exitCodeFrom?: string;
+  /** For the logs that it shows. */
+  readonly color?: boolean;
+  readonly logPrefix?: boolean;
+  readonly timestamps?: boolean;
   readonly forceRecreate?: boolean;
   readonly removeOrphans?: boolean;
   readonly importVolumes?: boolean;
