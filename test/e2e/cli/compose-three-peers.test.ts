@@ -39,10 +39,8 @@ it('keeps what a one-off task writes to the volume of a service that is not depl
   await cluster.call(1, 'POST', '/v1/stacks/new/runs', { id: 'once', task, holder: app });
   const status = () => cluster.call(1, 'GET', '/v1/stacks/new/runs/once?hold=new-app');
   await expect.poll(status, { timeout: 30_000 }).toMatchObject({ state: 'ended', exitCode: 3, isHeld: false });
-  const { node } =
-    (await cluster.call<{ items: { kind: string; message: string }[] }>(1, 'GET', '/v1/events')).items
-      .flatMap(({ message }) => /^once goes to (?<node>\w+)/.exec(message)?.groups ?? [])
-      .at(0) ?? {};
+  const { items } = await cluster.call<{ items: { message: string }[] }>(1, 'GET', '/v1/events');
+  const [node] = items.flatMap(({ message }) => /^once goes to (\w+)/.exec(message)?.[1] ?? []);
   await cluster.call(1, 'PUT', '/v1/stacks/new', {
     tasks: [{ ...app, restart: 'no', constraints: [`node.name!=${node}`] }],
   });
