@@ -1,9 +1,11 @@
 import { parseReplicaId, type ReplicaName } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId } from '../../core/reconcile/types.ts';
+import { BOOT_LIMITS } from '../../model/boot-protocol.ts';
 import { passSignal, untilStopped } from './container-end.ts';
 import { type ContainerSummary, isRunning, readLabels } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import { CALL_TIMEOUT_MS, type EngineApi, EngineError } from './engine-api.ts';
+import { RecentIds } from './waiting.ts';
 
 // A stopped container that is kept for its files and logs is renamed. It is then no replica: it is not listed, and nothing starts
 // it again. The slot's next container takes its files over (container-files.ts).
@@ -24,6 +26,8 @@ interface Entry {
 export class StoppedContainers {
   readonly #api: EngineApi;
   readonly #entries = new Map<string, Entry>();
+  /** The engine lists these until it has removed them. */
+  readonly #givenUp = new RecentIds(BOOT_LIMITS.replicas);
   /** Whether the records want this replica's container kept. */
   keeps: (replica: ReplicaName) => boolean = () => false;
 
@@ -34,11 +38,13 @@ export class StoppedContainers {
   /** From now on, a removal of this container keeps it for as long as `keeps` says so. */
   register(id: string, replicaId: ReplicaId): void {
     const replica = parseReplicaId(replicaId);
-    if (replica !== undefined && !this.#entries.has(id) && this.keeps(replica))
+    if (replica !== undefined && this.#isNew(id) && this.keeps(replica))
       this.#entries.set(id, { replica, isStopped: false });
   }
 
+  /** The container is never kept again. */
   unregister(id: string): void {
+    this.#givenUp.add(id);
     this.#entries.delete(id);
   }
 
@@ -46,8 +52,7 @@ export class StoppedContainers {
   learn(summaries: readonly ContainerSummary[]): void {
     for (const summary of summaries) {
       const replica = isKeptStopped(summary) ? readLabels(summary.Labels) : undefined;
-      if (replica !== undefined && !this.#entries.has(summary.Id))
-        this.#entries.set(summary.Id, { replica, isStopped: true });
+      if (replica !== undefined && this.#isNew(summary.Id)) this.#entries.set(summary.Id, { replica, isStopped: true });
     }
   }
 
@@ -63,7 +68,7 @@ export class StoppedContainers {
       // The records may have changed meanwhile.
       if (entry.isStopped && this.keeps(entry.replica)) return true;
     }
-    this.#entries.delete(id);
+    this.unregister(id);
     return false;
   }
 
@@ -76,6 +81,10 @@ export class StoppedContainers {
   find(replicaId: ReplicaId): string | undefined {
     const { taskId, slot } = parseReplicaId(replicaId) ?? {};
     return [...this.#entries].findLast(([, { replica }]) => replica.taskId === taskId && replica.slot === slot)?.[0];
+  }
+
+  #isNew(id: string): boolean {
+    return !this.#entries.has(id) && !this.#givenUp.has(id);
   }
 
   async #stopAndRename(id: string): Promise<boolean> {
