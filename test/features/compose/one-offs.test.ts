@@ -275,6 +275,8 @@ describe('up', () => {
       decide(['pull_policy: build', 'build: .'], true),
     ]).toEqual(['nothing', 'always', 'nothing', 'weekly', 'fail', 'build', 'build']);
     expect(['daily', 'every_1h30m', 'always'].map(refreshIntervalMs)).toEqual([86_400_000, 5_400_000, undefined]);
-    expect(errorsOf(() => load(web('pull_policy: often')))).toContain('expected always, never');
+    const misspelt = load(web('pull_policy: often'));
+    translateProject(misspelt);
+    expect([...misspelt.diagnostics.warnings].join()).toContain('is ignored; expected always, never');
   });
 });

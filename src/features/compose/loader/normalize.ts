@@ -96,8 +96,6 @@ function checkService(name: string, service: Service, diagnostics: Diagnostics):
   if (!/^[\w.-]+$/.test(name)) refuse('', 'expected a service name of letters, digits, _ . and -');
   if (!service.image && !build && !service.provider) refuse('image', 'a service needs an image or a build');
   if (build?.dockerfile && build.dockerfile_inline) refuse('build', 'has both dockerfile and dockerfile_inline');
-  if (!/^(always|never|missing|build|daily|weekly|every_(\d{1,9}[wdhms])+)$/.test(service.pull_policy ?? 'missing'))
-    refuse('pull_policy', 'expected always, never, missing, build, daily, weekly, or an interval such as every_12h');
   if (service.network_mode && Object.keys(service.networks ?? {}).length > 0)
     refuse('network_mode', 'cannot be combined with networks');
   if (scale !== undefined && scale !== (deploy?.replicas ?? scale)) refuse('scale', 'differs from deploy.replicas');

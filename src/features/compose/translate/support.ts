@@ -33,6 +33,10 @@ const JOINABLE: Rule = (value) =>
   /^(host|private|shareable|(service|container):.+)$/.test(String(value))
     ? undefined
     : { level: 'error', message: 'is not supported; use host, or service:NAME' };
+const PULL_POLICY: Rule = (value) =>
+  /^(always|never|missing|build|daily|weekly|every_(\d{1,9}[wdhms])+)$/.test(String(value))
+    ? undefined
+    : { level: 'warn', message: 'is ignored; expected always, never, missing, build, daily, weekly, or every_12h' };
 const GPU_REQUEST = {
   ...works('capabilities count'),
   driver: warn(IGNORED, 'nvidia'),
@@ -62,7 +66,7 @@ const SERVICE: Rule = {
   gpus: GPU_REQUEST,
   networks: { '*': { aliases: true, ipv4_address: FIXED_ADDRESS, ipv6_address: FIXED_ADDRESS } },
   ports: true,
-  pull_policy: true,
+  pull_policy: PULL_POLICY,
   volumes: {
     ...works('source target read_only consistency tmpfs'),
     type: refuse('is not supported; use volume, bind or tmpfs', 'volume', 'bind', 'tmpfs'),
