@@ -1,0 +1,41 @@
+import { relative } from 'node:path';
+import { escapeLine } from '../../../model/terminal-text.ts';
+import { note } from '../../../terminal/output.ts';
+import type { Service } from '../loader/file-schema.ts';
+import type { Project } from '../loader/load-project.ts';
+import type { DeployView } from '../schemas.ts';
+import type { StackDraft } from '../translate/stack.ts';
+
+// Differences from Docker that are no mistake in the file, and would otherwise show only later. Each is said once, when its
+// service is created.
+
+const hasNoPolicy = ({ restart, deploy }: Service): boolean => !restart && deploy?.restart_policy === undefined;
+
+export function creationNotices(project: Project, draft: StackDraft, steps: DeployView['steps']): string[] {
+  const created = draft.tasks.filter(({ spec }) =>
+    steps.some(({ task, action }) => task === spec.name && action === 'create'),
+  );
+  const servicesWhere = (applies: (service: Service, policy: string, hasCheck: boolean) => boolean): string[] =>
+    created.flatMap(({ spec: { service: name = '', restart, healthCheck } }) => {
+      const service = project.services.get(name);
+      return service && applies(service, restart.policy, healthCheck !== undefined) ? name : [];
+    });
+  const binds = draft.holdings
+    .filter(({ task }) => created.some(({ spec }) => spec.name === task))
+    .flatMap(({ path }) => (path === undefined ? [] : relative(project.directory, path) || '.'));
+  const notices: [subjects: readonly string[], text: string][] = [
+    [binds, 'copied, not mounted live; up or restart delivers edits, and nothing is written back'],
+    [
+      servicesWhere((service, policy) => hasNoPolicy(service) && policy !== 'no'),
+      'restarted after a failure, unless you set restart: "no"',
+    ],
+    [servicesWhere((_, __, hasCheck) => hasCheck), 'stopped when a health check that has passed starts to fail'],
+  ];
+  return notices.flatMap(([subjects, text]) =>
+    subjects.length === 0 ? [] : `${[...new Set(subjects)].sort().join(', ')}: ${text}`,
+  );
+}
+
+export function printNotices(notices: readonly string[]): void {
+  for (const notice of notices) note(`unlike Docker: ${escapeLine(notice)}`);
+}
