@@ -14,6 +14,7 @@ import {
   keepDeployed,
   notToStart,
   withConsequences,
+  withMoves,
 } from '../../../src/features/compose/core/deploy-options.ts';
 import { findVolumeSource } from '../../../src/features/compose/core/one-off-volumes.ts';
 import { claimStart, createOneOff, oneOffController } from '../../../src/features/compose/core/one-offs.ts';
@@ -213,6 +214,14 @@ describe('up', () => {
       'b restart',
     ]);
     expect(actions({ ...OWNER, backup: POLICY })).toEqual(['owner update', 'a unchanged']);
+  });
+
+  it('reports a service that --binds-on moves', () => {
+    const { deploy, plan, place } = cluster();
+    deploy([DB]);
+    place('db');
+    const action = (node: string) => withMoves(plan([DB]), new Map([['db', nodeId(node)]]))[0]?.action;
+    expect(['n1', 'n2'].map(action)).toEqual(['unchanged', 'restart']);
   });
 
   it('--no-recreate only scales, and refuses to split a volume', () => {

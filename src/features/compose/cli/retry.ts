@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { TaskOrgError } from '../../../model/errors.ts';
 import { note } from '../../../terminal/output.ts';
 
-export const MASTER_WAIT_MS = 30_000;
+const MASTER_WAIT_MS = 30_000;
 const PAUSE_MS = 250;
 const NO_MASTER = ['no_master', 'not_master', 'no_quorum', 'timeout', 'busy'];
 

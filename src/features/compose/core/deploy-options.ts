@@ -2,6 +2,7 @@ import { membersOf } from '../../../core/state/groups.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { ownDataVolumes } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
@@ -80,3 +81,13 @@ export function withConsequences(
     ...restarted.filter(({ id }) => !steps.some(({ task }) => task?.id === id)).map(restart),
   ];
 }
+
+/** `--binds-on` restarts an otherwise unchanged service that runs on another machine. `targets`: machines by task name. */
+export const withMoves = (steps: readonly PlanStep[], targets: ReadonlyMap<string, NodeId>): PlanStep[] =>
+  steps.map((step) => {
+    const target = targets.get(step.spec.name);
+    const isElsewhere = step.task?.slots.some(({ state }) => state.kind === 'assigned' && state.node !== target);
+    return step.action === 'unchanged' && target !== undefined && isElsewhere
+      ? { ...step, action: 'restart', changed: ['on another machine'] }
+      : step;
+  });

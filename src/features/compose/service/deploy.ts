@@ -11,7 +11,13 @@ import type { Transfer } from '../../mounts/core.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { checkAllowed } from '../../secrets/service.ts';
 import { deploymentCommands } from '../core/commands.ts';
-import { expectNoOneOffInterrupted, keepDeployed, notToStart, withConsequences } from '../core/deploy-options.ts';
+import {
+  expectNoOneOffInterrupted,
+  keepDeployed,
+  notToStart,
+  withConsequences,
+  withMoves,
+} from '../core/deploy-options.ts';
 import { type PlanStep, planDeployment } from '../core/plan.ts';
 import { holdsData, recoveryPointWarnings } from '../core/recovery-points.ts';
 import { dataOwnersOf, stacks, stackTasks } from '../model.ts';
@@ -100,7 +106,8 @@ export async function deploy(
     else for (const command of commands()) await commitAndApply(api, `stack ${name}`, command);
   }
   if (!request.dryRun) await applyChoices(api, hostPaths);
-  const steps = reported.map(({ spec, task, action, changed: fields }) => ({
+  const targets = hostPaths.choices.flatMap(({ users, node }) => users.specs.map(({ name }) => [name, node] as const));
+  const steps = withMoves(reported, new Map(targets)).map(({ spec, task, action, changed: fields }) => ({
     revision: task?.update?.revision ?? 0,
     task: spec.name,
     service: spec.service ?? '',
