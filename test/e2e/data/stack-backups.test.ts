@@ -72,4 +72,6 @@ test.concurrent('backups of services that keep writing are not called one instan
   expect(saved).toContain('busy-a.0, busy-b.0 were being written');
   await client.json('POST', '/v1/stacks/busy/stop', {});
   expect(await cli('backup', 'now', '--stack', 'busy')).toMatch(/busy-a\.0 .*busy-b\.0 .*at one instant/s);
+  await client.json('DELETE', '/v1/stacks/busy');
+  expect(await follow(saved)).toContain('back to the state before');
 });

@@ -95,7 +95,7 @@ async function dataOf(api: ApiContext, name: string) {
   const tasks = owners.length > 0 ? stackTasks(state, name) : findStack(api, name);
   const ids: DataSetId[] =
     tasks.length === 0
-      ? owners.flatMap((owner) => dataSetsOf(state, owner))
+      ? owners.flatMap((owner) => dataSetsOf(state, owner).map(({ id }) => id))
       : tasks.flatMap(({ spec, slots }) => (spec.backup ? slots.map(({ slot }) => dataSetOf(spec.name, slot)) : []));
   const all = ids.map((id) => findSlot(peer, id));
   const slots = all.filter((slot) => newestBackup(slot.set) !== undefined || machineOf(slot) !== undefined);
