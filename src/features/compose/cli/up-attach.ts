@@ -31,7 +31,8 @@ export async function attach(client: ApiClient, project: Project, { named, flags
   const chosen = named.length > 0 ? named : [...services.keys()];
   const attached = chosen.filter((service) => services.get(service)?.attach !== false);
   const logs = async (): Promise<void> => {
-    if (attached.length > 0) await showLogs(client, name, attached, { ...flags, follow: true, tail: 100 });
+    if (attached.length > 0)
+      await showLogs(client, name, attached, { ...flags, follow: true, tail: 100, lastRun: true });
   };
   const replicas = async (): Promise<Replica[]> =>
     replicasOf((await fetchServices(client, name, []).catch(ignoreNotFound)) ?? []).filter(
