@@ -25,6 +25,8 @@ const UNUSED_MS = 30_000;
 const RESTART_INTERVAL_MS = 60_000;
 const MAX_PROBLEMS = 4;
 
+type Link = HelperLink<ViewConfig, ViewStatus>;
+
 interface LiveMount extends Mount {
   seenAt: number;
 }
@@ -39,7 +41,7 @@ export class Publisher {
   readonly #metadata: MetadataCache;
   readonly #restartedAt = new Map<string, number>();
   #mounts: readonly LiveMount[] = [];
-  #link: HelperLink<ViewConfig, ViewStatus> | undefined;
+  #link: Link | undefined;
   #status: ViewStatus | undefined;
   #listing: Listing | undefined;
   #sent = '';
@@ -58,8 +60,11 @@ export class Publisher {
     const publisher = new Publisher(ctx);
     const mounts = await loadMounts(publisher.#directory);
     publisher.#mounts = mounts.map((mount) => ({ ...mount, seenAt: ctx.clock.mono() }));
-    if (mounts.length > 0 && (await publisher.#activate().connect()))
-      publisher.#catchUpUntil = ctx.clock.mono() + CATCH_UP_MS;
+    if (mounts.length === 0) return publisher;
+    // Polling starts only afterwards: it would send an empty list, and open a second connection.
+    const link = publisher.#newLink();
+    if (await link.connect()) publisher.#catchUpUntil = ctx.clock.mono() + CATCH_UP_MS;
+    publisher.#activate(link);
     return publisher;
   }
 
@@ -72,7 +77,7 @@ export class Publisher {
       ]);
     return this.#exclusively(async () => {
       await setMount(this.#status?.instance ?? '');
-      const link = this.#activate();
+      const link = this.#link ?? this.#activate(this.#newLink());
       this.#read();
       await this.#metadata.settled();
       // The old list is kept only for the sake of other readers.
@@ -98,8 +103,12 @@ export class Publisher {
     this.#sent = '';
   }
 
-  #activate(): HelperLink<ViewConfig, ViewStatus> {
-    if (this.#link !== undefined) return this.#link;
+  #newLink(): Link {
+    const helper = { name: 'view server', program: PROGRAM, socketPath: this.#controlPath };
+    return new HelperLink(helper, this.#ctx.log, (status) => (this.#status = status));
+  }
+
+  #activate(link: Link): Link {
     const { driver, log } = this.#ctx;
     const poll = (): void => {
       if (this.#catchUpUntil > 0 || this.#changes.hasChanged(driver.peer)) this.#publish();
@@ -113,9 +122,8 @@ export class Publisher {
         .finally(() => (isBusy = false));
     };
     this.#timers = [setInterval(poll, POLL_MS).unref(), setInterval(upkeep, UPKEEP_MS).unref()];
-    const helper = { name: 'view server', program: PROGRAM, socketPath: this.#controlPath };
-    this.#link = new HelperLink(helper, log, (status) => (this.#status = status));
-    return this.#link;
+    this.#link = link;
+    return link;
   }
 
   #exclusively<T>(work: () => Promise<T>): Promise<T> {
