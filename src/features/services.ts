@@ -12,7 +12,7 @@ import { SidecarService } from './sidecar/service.ts';
 import { createMountService, type MountService } from './mounts/service.ts';
 import { createReplicationService, openMountedVolumes, type ReplicationService } from './replication/service.ts';
 import { createRolloutService } from './rollout/service.ts';
-import { dataOwnersOf } from './compose/model.ts';
+import { dataOwnersOf, movedVolumes } from './compose/model.ts';
 import { createComposeService, createOneOffService } from './compose/service.ts';
 import { createContainerService } from './containers/service.ts';
 import { createHostAccessService, enforceAllowList, type HostAccessService } from './host-access/service.ts';
@@ -54,6 +54,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
         secrets.withSecrets({ ...replica, spec: await enforceAllowList(replica.spec, ctx.allowList.entries()) }, work),
     },
     volumes,
+    movedVolumes,
   );
   const replication = createReplicationService(ctx, volumes, backup);
   const mounts = createMountService(

@@ -20,6 +20,7 @@ import { startMaintenance } from './service/maintenance.ts';
 import { type AgentDrills, type DrillDeps, openDrills } from './service/start-drills.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
+import type { MovedVolumes } from './routes/context.ts';
 import { backupRoutes } from './routes/index.ts';
 import { runPrefetches } from './service/prefetch.ts';
 import { createRemoteData, type RemoteData } from './service/remote-data.ts';
@@ -58,6 +59,7 @@ export async function createBackupService(
   blobs: BlobService,
   drillDeps: DrillDeps,
   volumes: MountedVolumes,
+  movedVolumes: MovedVolumes,
 ): Promise<BackupService> {
   const { dataDir, driver, transport, clock, log } = deps;
   const ctx: BackupContext = {
@@ -101,7 +103,7 @@ export async function createBackupService(
     startsFrom: (replica, root) => startsFrom(ctx, replica, root),
     betweenBackups: (...args) => ctx.locks.run(...args),
     importFiles: (...args) => importFiles(ctx, ...args),
-    routes: (app, api) => backupRoutes(app, { ...api, data: { ...remote, ctx } }),
+    routes: (app, api) => backupRoutes(app, { ...api, movedVolumes, data: { ...remote, ctx } }),
     onRequest: (method, payload, signal, from) =>
       remote.onRequest(method, payload, signal) ?? coverage.onRequest(method, payload, from),
     stop: async () => {

@@ -62,3 +62,9 @@ export const stackTasks = (state: Pick<ClusterState, 'tasks'>, stack: string): T
 
 export const dataOwnersOf = (state: ClusterState, stack: string): readonly string[] =>
   stacks.get(state, stack)?.dataOwners ?? [];
+
+/** The volumes that have moved within the stack that has or had this task, with their present holders. */
+export const movedVolumes = (state: ClusterState, task: string): [volume: string, holder: string][] =>
+  [...stacks.all(state).values()].flatMap(({ name, volumeHolders = {} }) =>
+    task.startsWith(`${name}-`) ? Object.entries(volumeHolders) : [],
+  );

@@ -25,6 +25,7 @@ export interface VolumeTransfers {
   readonly locate: WithoutContext<typeof locateVolumes>;
   readonly prefetch: WithoutContext<typeof prefetchTransfer>;
   readonly build: WithoutContext<typeof buildTransfer>;
+  readonly partsIn: WithoutContext<typeof partsIn>;
   /** Names of the parts in a task's newest backup. */
   readonly partsOf: (task: string, signal: AbortSignal) => Promise<readonly string[]>;
   readonly saveStopped: BackupService['remote']['saveStopped'];
@@ -54,6 +55,7 @@ export function createMountService(
   return {
     transfers: {
       arrange: arrangeVolumes.bind(null, ctx),
+      partsIn: partsIn.bind(null, ctx),
       partsOf: (task, signal) => partsIn(ctx, newestOf(ctx, task), signal),
       locate: locateVolumes.bind(null, ctx),
       prefetch: prefetchTransfer.bind(null, ctx),

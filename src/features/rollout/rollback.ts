@@ -1,5 +1,6 @@
 import { ownerOf } from '../../core/state/apply-data.ts';
 import { membersOf } from '../../core/state/groups.ts';
+import { backupOf } from '../../model/backups.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { SAFE_ROLLBACK_VERSION } from '../../model/first-check.ts';
@@ -8,7 +9,7 @@ import { type ApiContext, expectOk, proposeOrThrow } from '../../services/api/co
 import { untilGone } from '../../services/api/stop-task.ts';
 import { checkKeptData, revertedSpec, rollBackTask } from './core/commands.ts';
 import { historyOf, previousRevision, revisionOf, specOf } from './core/history.ts';
-import { sameReplicas } from './model.ts';
+import { type Revision, sameReplicas } from './model.ts';
 import { isReproducible, ownDataVolumes } from '../../model/task-mounts.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { referencesOf, type SecretKind } from '../../model/task-secrets.ts';
@@ -30,6 +31,21 @@ function haveVolumesMoved(state: ClusterState, now: TaskSpec, old: TaskSpec): bo
       const names = holders.filter((spec) => holds(spec, name)).map((spec) => spec.name);
       return name.startsWith(stack.slice(0, 54)) && names.length > 0 && !names.includes(old.group ?? old.name);
     });
+}
+
+/** A volume that its group's owner got after the revision's backup was taken, and that a restore would therefore empty. */
+function laterVolume(state: ClusterState, task: TaskRecord, { backups }: Revision): string | undefined {
+  for (const { set, root } of backups) {
+    const owner = ownerOf(state, set)?.task;
+    if (owner === undefined || owner.id === task.id) continue;
+    const at = backupOf(state.dataSets.get(set), root)?.at ?? 0;
+    const history = historyOf(state, owner);
+    const then = history.findLast((one) => one.at <= at) ?? history[0];
+    const had = (then && specOf(state, owner, then.revision))?.volumes ?? [];
+    const added = ownDataVolumes(owner.spec).find(({ name }) => !had.some((one) => one.name === name));
+    if (added !== undefined) return added.name;
+  }
+  return undefined;
 }
 
 /** Returns a task to an earlier revision. With data, everything that writes to it is stopped first, and started again. */
@@ -64,6 +80,13 @@ export async function rollBack(
       });
   const obstacle = withData ? checkKeptData(state, target) : undefined;
   if (obstacle !== undefined) throw new TaskOrgError('refused', `task ${name}: ${obstacle.reason}`, { hint });
+  const added = withData ? laterVolume(state, task, target) : undefined;
+  if (added !== undefined)
+    throw new TaskOrgError(
+      'refused',
+      `the group of ${name} got the volume ${added} after revision ${target.revision}, so --with-data would empty it`,
+      { hint: `stop ${name}, restore its group with task-org backup restore, and roll back without --with-data` },
+    );
   const writers = withData
     ? [...new Set([task, ...target.backups.flatMap(({ set }) => ownerOf(state, set)?.task ?? [])])]
     : [];

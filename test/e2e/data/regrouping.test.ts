@@ -47,6 +47,9 @@ test.concurrent('volumes are combined in a named group, and separated after a do
   await stack.up(services, { settings: { group: 'all' } });
   await expectFound(expect, stack, 'db', 'b=');
   await stack.down();
+  await expect(stack.client.json('POST', '/v1/volumes/album-db/restore', { backup: first })).rejects.toThrow(
+    'has moved to album-all.group',
+  );
   await stack.up(services);
   await expectFound(expect, stack, 'app', 'a=app app app');
   await expectFound(expect, stack, 'db', 'b=db');
@@ -55,6 +58,14 @@ test.concurrent('volumes are combined in a named group, and separated after a do
 test.concurrent('two groups merge', async ({ expect }) => {
   const stack = stackOf('shop');
   await stack.up({ app: 'a', worker: 'a', db: 'b' });
+  stack.stopSeconds = 0.1;
+  await stack.up({ app: 'a', worker: 'a' });
+  const early = await stack.backUp('app.volumes');
   await stack.up({ app: 'a', worker: 'a', db: 'b', dump: 'a b' });
-  expect(await stack.found('dump')).toEqual([expect.stringMatching(/^a=(app worker|worker app)$/), 'b=db']);
+  expect(await stack.found('dump')).toEqual([expect.stringMatching(/^a=((app|worker) ?){4}$/), 'b=db']);
+  // Both would take the group back to before it had the volume of db.
+  const rollback = stack.client.json('POST', '/v1/tasks/shop-app/rollback', { to: 1, withData: true });
+  await expect(rollback).rejects.toThrow('would empty it');
+  const backups = [{ set: 'shop-app.volumes.0', backup: early }];
+  await expect(stack.client.json('POST', '/v1/stacks/shop/restore', { backups })).rejects.toThrow('moved there');
 });

@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { type BackupRecord, dataSetOf, newestBackup, partsOfDataSet } from '../../../model/backups.ts';
+import { TaskOrgError } from '../../../model/errors.ts';
 import { isImageVolumePart, MEMBER_VOLUMES } from '../../../model/image-volumes.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
@@ -41,13 +42,25 @@ export async function restoreMoved(
   mayStop: boolean,
 ): Promise<RestoreView | undefined> {
   const { peer, blobs, trees } = ctx.data.ctx;
-  const holders = slot === 0 ? holdersAfterMove(peer.state(), partsOfDataSet(id).taskName) : [];
-  if (holders.length === 0) return undefined;
+  const { taskName } = partsOfDataSet(id);
+  const holders = slot === 0 ? holdersAfterMove(peer.state(), taskName) : [];
+  const undeployed = ctx
+    .movedVolumes(peer.state(), taskName)
+    .filter(
+      ([volume, holder]) => holder !== taskName && !holders.some((task) => partsOf(task).includes(`volume/${volume}`)),
+    );
+  if (holders.length === 0 && (isHolder(own) || undeployed.length === 0)) return undefined;
   const signal = AbortSignal.timeout(LIMITS.dataWorkMs);
   const names = await trees.parts(backup.root, signal).catch(async () => {
     await blobs.get(backup, signal);
     return await trees.parts(backup.root, signal);
   });
+  // The next deployment would take that volume from its holder's data, and ignore the restore.
+  const [volume, holder] = (!isHolder(own) && undeployed.find(([one]) => names.includes(`volume/${one}`))) || [];
+  if (volume !== undefined)
+    throw new TaskOrgError('refused', `the volume ${volume} has moved to ${holder}, which is not deployed`, {
+      hint: 'nothing was changed; run task-org compose up --no-start, and then restore again',
+    });
   const targets = holders.filter(
     (task) => partsOf(task).some((part) => names.includes(part)) || task.spec.name === own?.spec.group,
   );

@@ -7,6 +7,7 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { writtenHostPaths } from '../../../model/host-access.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { type ApiContext, commitAndApply, expectOk } from '../../../services/api/context.ts';
 import { errors } from '../../../services/api/openapi.ts';
@@ -19,15 +20,18 @@ import { requireSaved } from '../../../services/saved-volume.ts';
 import { CHOOSE_ALL_VERSION, choiceRefusal, chooseBackups } from '../../backup/core.ts';
 import { StackBackup, StackHistory, StackRestore, StackRestoreRequest } from '../../backup/schemas.ts';
 import { backUpSlot, pinBackup } from '../../backup/service.ts';
-import { dataOwnersOf, StackName, stackTasks } from '../model.ts';
+import type { VolumeTransfers } from '../../mounts/service.ts';
+import { dataOwnersOf, StackName, stacks, stackTasks } from '../model.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { findStack } from './lifecycle.ts';
 
 // Backs up and restores all data sets of a stack together.
 
+type PartsIn = VolumeTransfers['partsIn'];
+
 const NEVER = new AbortController().signal;
 
-export function stackBackupRoutes(app: FastifyInstance, api: ApiContext): void {
+export function stackBackupRoutes(app: FastifyInstance, api: ApiContext, partsIn: PartsIn): void {
   type Named = { Params: { name: string } };
   const params = Type.Object({ name: StackName });
   app.get<Named>(
@@ -73,7 +77,7 @@ export function stackBackupRoutes(app: FastifyInstance, api: ApiContext): void {
         response: { 200: StackRestore, ...errors },
       },
     },
-    ({ params: { name }, body }) => restoreStack(api, name, body),
+    ({ params: { name }, body }) => restoreStack(api, name, body, partsIn),
   );
 }
 
@@ -180,7 +184,35 @@ async function backUpStack(api: ApiContext, name: string): Promise<StackBackup> 
 const untilStopped = (api: ApiContext, task: TaskRecord): Promise<void> | undefined =>
   isActive(task) ? undefined : untilGone(api, task);
 
-async function restoreStack(api: ApiContext, name: string, { backups }: StackRestoreRequest): Promise<StackRestore> {
+/** A backup from before a volume moved into a data set lacks that volume, so restoring it would empty the volume. */
+async function expectMovedVolumes(
+  { driver: { peer } }: ApiContext,
+  name: string,
+  slot: SlotData,
+  root: string | undefined,
+  partsIn: PartsIn,
+): Promise<void> {
+  const moved = Object.entries(stacks.get(peer.state(), name)?.volumeHolders ?? {}).flatMap(([volume, task]) =>
+    dataSetOf(task, 0) === slot.id ? volume : [],
+  );
+  if (moved.length === 0) return;
+  const signal = AbortSignal.timeout(LIMITS.dataWorkMs);
+  const [then, now] = [await partsIn(findBackup(slot, root), signal), await partsIn(newestBackup(slot.set), signal)];
+  const missing = moved.find((volume) => now.includes(`volume/${volume}`) && !then.includes(`volume/${volume}`));
+  if (missing !== undefined)
+    throw new TaskOrgError(
+      'refused',
+      `stack ${name} was not changed: the backup of ${slot.id} is from before the volume ${missing} moved there`,
+      { hint: 'choose a later time, or restore each former holder with task-org backup restore TASK ID' },
+    );
+}
+
+async function restoreStack(
+  api: ApiContext,
+  name: string,
+  { backups }: StackRestoreRequest,
+  partsIn: PartsIn,
+): Promise<StackRestore> {
   const { peer } = api.driver;
   const { tasks, slots } = await dataOf(api, name);
   const refusal = (why: string, hint: string) =>
@@ -205,6 +237,8 @@ async function restoreStack(api: ApiContext, name: string, { backups }: StackRes
     if (problem !== undefined) throw refusal(problem.reason, `task-org backup ls ${slot.id}`);
     return { set: slot.id, root };
   });
+  for (const slot of slots)
+    await expectMovedVolumes(api, name, slot, choices.find(({ set }) => set === slot.id)?.root, partsIn);
   const meta = () => ({ by: api.self, at: api.clock.wall() });
   const desire = ({ id, spec }: TaskRecord, desired: 'running' | 'stopped') =>
     commitAndApply(api, spec.name, { type: 'task.desire', ...meta(), taskId: id, desired, restart: false });

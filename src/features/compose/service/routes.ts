@@ -24,7 +24,7 @@ const namesOf = (tasks: readonly TaskRecord[]): StackChange => ({ tasks: tasks.m
 
 export function stackRoutes(app: FastifyInstance, api: ApiContext, volumes: VolumeTransfers): void {
   readRoutes(app, api);
-  stackBackupRoutes(app, api);
+  stackBackupRoutes(app, api, volumes.partsIn);
   bindImportRoutes(app, api);
   deployRoutes(app, api, volumes);
   const response = { 200: StackChange, ...errors };
