@@ -88,7 +88,7 @@ describe.skipIf(lacks('release', 'lab', 'program:nft', 'program:conntrack', 'pro
       );
     /** Asked of the engines. */
     async function startedContainers(): Promise<string[]> {
-      const script = `docker ps -aq | xargs -r docker inspect -f '{{.Name}} {{.Id}} {{.State.StartedAt}}'`;
+      const script = `docker ps -aq | xargs -r docker inspect -f '{{.Id}} {{.State.StartedAt}}'`;
       const lists = await Promise.all(HOSTS.map((host) => lab.run(host, ['sh', '-c', script])));
       return lists.join('').trim().split('\n').sort();
     }
