@@ -4,8 +4,6 @@ import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reco
 import { BOOT_LIMITS, type KillTarget } from '../../model/boot-protocol.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { ClusterId, NodeId } from '../../model/ids.ts';
-import { DEFAULT_STOP_SIGNAL } from '../../model/stop-signal.ts';
-import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { PauseArbiter } from '../../ports/boot.ts';
 import type { ContainerAccess } from '../../ports/container-access.ts';
 import type { DataPart } from '../../ports/data-trees.ts';
@@ -23,40 +21,34 @@ import type {
   RuntimeInfo,
   StopOptions,
 } from '../../ports/runtime.ts';
-import { isFrozen } from '../process/fence-target.ts';
-import { isAlive, killTarget } from '../process/kill-target.ts';
-import { passSignal, untilDead, untilStopped } from './container-end.ts';
 import { attachToContainer } from './container-attach.ts';
 import { withOneOffs } from './one-off-runtime.ts';
 import { containerAccess } from './container-access.ts';
 import { execInContainer } from './container-exec.ts';
-import { hasOwnLayer, stopWithMemory, layerParts, saveMemoryOf, takeLayerBack } from './container-layer.ts';
+import { layerParts, saveMemoryOf } from './container-layer.ts';
 import { asTold, learnStarts, ownContainers } from './container-listing.ts';
 import { containerLogs, type LogOptions } from './container-logs.ts';
-import { branchName, type ContainerSummary, LABEL, readSummary } from './container-spec.ts';
+import { type ContainerSummary, LABEL, readSummary } from './container-spec.ts';
 import { type CpuSample, containerStats } from './container-stats.ts';
+import { ContainerStops } from './container-stops.ts';
 import { dockerClient } from './docker-client.ts';
-import { CALL_TIMEOUT_MS, EngineApi, runtimeFailed } from './engine-api.ts';
+import { EngineApi, runtimeFailed } from './engine-api.ts';
 import { volumeParts } from './container-data.ts';
 import { ContainerRemovals } from './container-removal.ts';
 import { ContainerPauses } from './container-pause.ts';
 import { followEvents } from './engine-events.ts';
-import { isEngineOutage, stopWithoutEngine } from './engine-outage.ts';
+import { isEngineOutage } from './engine-outage.ts';
 import { type ContainerRuntimeState, openEngine } from './engine-state.ts';
 import { ImageCheck } from './image-check.ts';
 import { ImageVolumes } from './image-volumes.ts';
 import { PendingStarts } from './pending-starts.ts';
 import { isKeptStopped, StoppedContainers } from './stopped-containers.ts';
-import { RecentIds, within } from './waiting.ts';
-import { stopSignalOf } from './stop-signal.ts';
+import { RecentIds } from './waiting.ts';
 import { containerEndpoint } from './container-address.ts';
 import { updateLimits } from './container-limits.ts';
 
 // Replicas as containers of the machine's Docker Engine. The engine is the source of truth: all state is read back from labels.
 
-/** An engine that has not removed a container by then gets the help of the kernel. */
-const ENGINE_PATIENCE_MS = 500;
-const REMOVAL_PATIENCE_MS = 1_000;
 /** Shortest time over which CPU use is measured between two calls. */
 const CPU_SAMPLE_MS = 500;
 
@@ -101,6 +93,7 @@ class DockerRuntime implements Runtime {
   readonly #ending = new RecentIds(BOOT_LIMITS.replicas);
   readonly #pauses: ContainerPauses;
   readonly #starting: PendingStarts;
+  readonly #stops: ContainerStops;
   readonly #closing = new AbortController();
   #wasListed = false;
   #engine: ReturnType<typeof openEngine> | undefined;
@@ -124,6 +117,19 @@ class DockerRuntime implements Runtime {
       stopped: this.#stopped,
       ending: this.#ending,
       log: options.log,
+    });
+    this.#stops = new ContainerStops({
+      api,
+      state: this.#state,
+      starting: this.#starting,
+      pauses: this.#pauses,
+      removals: this.#removals,
+      stopped: this.#stopped,
+      ending: this.#ending,
+      log: options.log,
+      find: (replicaId, signal) => this.#findToStop(replicaId, signal),
+      resume: (replicaId) => this.resume(replicaId),
+      forget: (replicaId) => this.#forget(replicaId),
     });
   }
 
@@ -154,41 +160,12 @@ class DockerRuntime implements Runtime {
     return this.#starting.start(replica, register, signal, ready);
   }
 
-  async stop(replicaId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
-    await this.#starting.get(replicaId)?.done.catch(() => {});
-    const id = await this.#findToStop(replicaId, signal);
-    if (id === undefined) return;
-    this.#ending.add(id);
-    if (!options.keep) this.#stopped.register(id, replicaId);
-    // Asked before the signal: of a container that it tidies up after, an engine says nothing until it is done.
-    const ownLayer = hasOwnLayer(this.#api, id).catch(() => true);
-    const target = this.#state.containers.get(replicaId)?.target;
-    const graceEnd = performance.now() + options.graceMs;
-    let ended = false;
-    try {
-      if (options.memory) {
-        await this.#pauses.allowEnginePause(replicaId);
-        if (await stopWithMemory(this.#api, id, signal)) return await this.kill(replicaId, signal);
-        await this.resume(replicaId);
-      }
-      const name = options.graceMs > 0 ? await stopSignalOf(this.#api, id, options.stopSignal, signal) : undefined;
-      if (name !== undefined && (await passSignal(this.#api, id, name, signal)))
-        ended = await untilDead(this.#api, id, target, ownLayer, options.graceMs, signal);
-    } catch (error) {
-      if (signal.aborted || !isEngineOutage(error)) throw error;
-      const own = options.stopSignal === DEFAULT_STOP_SIGNAL ? this.#state.stopSignals.get(id) : undefined;
-      if (target) await stopWithoutEngine(target, own ?? options.stopSignal, graceEnd - performance.now(), signal);
-    }
-    if (!ended && options.graceMs > 0 && target && isAlive(target)) options.onGraceExpired?.();
-    if (!ended) await this.#killIfFrozen(replicaId, id);
-    // A layer that is kept goes home, and needs no container.
-    if (options.keep && !(await takeLayerBack(this.#api, id))) await this.#setAside(id, replicaId, signal);
-    else if (!ended) await this.kill(replicaId, signal);
-    else {
-      // Whoever waits for its end need not wait for the engine to tidy up.
-      await this.#removals.later(replicaId, id, await ownLayer);
-      this.#forget(replicaId);
-    }
+  stop(replicaId: ReplicaId, options: StopOptions, signal: AbortSignal): Promise<void> {
+    return this.#stops.stop(replicaId, options, signal);
+  }
+
+  kill(replicaId: ReplicaId, signal: AbortSignal): Promise<void> {
+    return this.#stops.kill(replicaId, signal);
   }
 
   async keepStopped(keeps: (replica: ReplicaName) => boolean): Promise<void> {
@@ -199,65 +176,6 @@ class DockerRuntime implements Runtime {
   async signal(replicaId: ReplicaId, name: string, signal: AbortSignal): Promise<void> {
     const container = dockerClient(this.#api, { signal }).getContainer(await this.#need(replicaId, signal));
     await this.#do(`signal to ${replicaId}`, container.kill({ signal: name }));
-  }
-
-  /** Kills the container and renames it, so that it is no longer listed as a replica. */
-  async #setAside(id: string, replicaId: ReplicaId, signal: AbortSignal): Promise<void> {
-    this.#stopped.unregister(id);
-    await passSignal(this.#api, id, 'SIGKILL', signal);
-    await untilStopped(this.#api, id, CALL_TIMEOUT_MS, signal);
-    const name = branchName(replicaId, id);
-    await this.#do(
-      `setting aside of ${replicaId}`,
-      dockerClient(this.#api, { signal }).getContainer(id).rename({ name }),
-    );
-    this.#forget(replicaId);
-  }
-
-  async kill(replicaId: ReplicaId, signal: AbortSignal): Promise<void> {
-    const pending = this.#starting.get(replicaId);
-    pending?.callOff.abort();
-    const target = this.#state.containers.get(replicaId)?.target;
-    const byEngine = this.#killByEngine(replicaId, signal, pending?.done);
-    const isOutage = byEngine.then(() => false, isEngineOutage);
-    if ((await within(byEngine, ENGINE_PATIENCE_MS)) && !(await isOutage)) return byEngine;
-    const known = target ?? this.#state.containers.get(replicaId)?.target;
-    // While a start is out at the engine, no process now does not mean none to come.
-    if (known && (await killTarget(known)) && !this.#starting.has(replicaId)) {
-      const id = this.#state.containers.get(replicaId)?.id;
-      this.#o.log.warn({ copyId: replicaId }, 'the engine does not answer: the replica was killed by its cgroup');
-      if (id !== undefined) void this.#removals.instead(id, byEngine);
-      // The engine may just be slow. Wait a little, so that it has removed the container too when this resolves.
-      await within(
-        byEngine.catch(() => {}),
-        REMOVAL_PATIENCE_MS,
-      );
-      this.#forget(replicaId);
-      return;
-    }
-    return unlessAborted(byEngine, signal);
-  }
-
-  async #killByEngine(
-    replicaId: ReplicaId,
-    signal: AbortSignal,
-    starting: Promise<unknown> | undefined,
-  ): Promise<void> {
-    await starting?.catch(() => {});
-    const id = await this.#findToStop(replicaId, signal);
-    if (id === undefined) return;
-    this.#ending.add(id);
-    this.#stopped.register(id, replicaId);
-    await this.#killIfFrozen(replicaId, id);
-    await this.#do(`kill of ${replicaId}`, this.#removals.remove(id, signal));
-    this.#forget(replicaId);
-  }
-
-  /** The engine would signal only the first process and then thaw, which lets the others run for a moment. */
-  async #killIfFrozen(replicaId: ReplicaId, id: string): Promise<void> {
-    const target = this.#state.containers.get(replicaId)?.target;
-    if (target !== undefined && isFrozen(target) && !(await killTarget(target)))
-      throw new TaskOrgError('runtime_failed', `the frozen container ${id} could not be killed`, { retryable: true });
   }
 
   #forget(replicaId: ReplicaId): void {
