@@ -1,5 +1,5 @@
-import { type Static, type TSchema, Type } from 'typebox';
-import { DURATION_PATTERN, SIZE_PATTERN } from './human-units.ts';
+import { type Static, Type } from 'typebox';
+import { closed, Duration, OneOf, Size, Text, Whole, Words } from './document-fields.ts';
 import { LIMITS } from './limits.ts';
 import { BACKED_UP, ENV_NAME_PATTERN, NAME_PATTERN } from './task-spec.ts';
 import { STACK_DOCUMENT_FIELDS } from './task-stack.ts';
@@ -12,48 +12,6 @@ import { MAX_UPDATE_MS } from './update-policy.ts';
 import { SOCKET_VIEW_DOCUMENT_FIELDS } from './task-socket-view.ts';
 
 // The task document as people write it. One schema: the types, the checks (schema-check.ts) and the documentation.
-
-const Text = (description: string, options: Readonly<Record<string, unknown>> = {}) =>
-  Type.String({ maxLength: 4096, description, ...options });
-const Whole = (minimum: number, maximum: number, description: string) =>
-  Type.Integer({ minimum, maximum, description });
-const OneOf = <const T extends readonly string[]>(values: T, description: string) =>
-  Type.Unsafe<T[number]>({
-    anyOf: values.map((v) => ({ const: v, type: 'string' })),
-    description,
-    expected: `one of ${values.join(', ')}`,
-  } as TSchema);
-
-/** Bytes in human units; minimum and maximum are in bytes. */
-export const Size = (minimum: number, maximum: number, description: string) =>
-  Type.Unsafe<string | number>({
-    type: ['integer', 'string'],
-    pattern: SIZE_PATTERN,
-    unit: 'bytes',
-    minimum,
-    maximum,
-    description,
-    examples: ['64m', '1.5g'],
-  } as TSchema);
-/** A duration in human units; minimum and maximum are in milliseconds. */
-export const Duration = (minimum: number, maximum: number, description: string) =>
-  Type.Unsafe<string | 0>({
-    type: ['string', 'integer'],
-    pattern: DURATION_PATTERN,
-    unit: 'duration',
-    minimum,
-    maximum,
-    description,
-    examples: ['250ms', '1.5s', '1h30m'],
-  } as TSchema);
-
-const closed = { additionalProperties: false } as const;
-
-const Words = (description: string) =>
-  Type.Union([Type.String({ maxLength: 32768 }), Type.Array(Type.String({ maxLength: 4096 }), { maxItems: 256 })], {
-    description,
-    expected: 'a command line or a list of texts',
-  });
 
 const Update = Type.Partial(
   Type.Object({

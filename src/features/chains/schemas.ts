@@ -1,7 +1,8 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { CLOSED } from '../../model/record-schemas.ts';
 import { CONTAINER_DOCUMENT_FIELDS } from '../../model/task-container.ts';
-import { Duration, Size, TaskDocument } from '../../model/task-document-schema.ts';
+import { Duration, Size } from '../../model/document-fields.ts';
+import { TaskDocument } from '../../model/task-document-schema.ts';
 import { SECRET_DOCUMENT_FIELDS } from '../../model/task-secrets.ts';
 import { CHAIN_LIMITS, ChainName, HandlerName, VariantName } from './model.ts';
 

@@ -1,6 +1,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { CLOSED, Str, Whole } from '../../../model/record-schemas.ts';
-import { Duration, TaskDocument } from '../../../model/task-document-schema.ts';
+import { Duration } from '../../../model/document-fields.ts';
+import { TaskDocument } from '../../../model/task-document-schema.ts';
 import { JOB_LIMITS, YEAR_MS } from '../model.ts';
 
 // The job document as people write it.

@@ -7,7 +7,7 @@ import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { CLOSED } from '../../../model/record-schemas.ts';
 import { checkValue } from '../../../model/schema-check.ts';
 import { coerceValue } from '../../../model/schema-coerce.ts';
-import { Size } from '../../../model/task-document-schema.ts';
+import { Size } from '../../../model/document-fields.ts';
 import type { Limits } from '../../../ports/runtime.ts';
 import type { ApiContext } from '../../../services/api/context.ts';
 import { documentBody, errors, TaskParam } from '../../../services/api/openapi.ts';

@@ -1,6 +1,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { CLOSED } from '../../../model/record-schemas.ts';
-import { Duration, Size, TaskDocument } from '../../../model/task-document-schema.ts';
+import { Duration, Size } from '../../../model/document-fields.ts';
+import { TaskDocument } from '../../../model/task-document-schema.ts';
 import { ChainDocument } from '../../chains/schemas.ts';
 import { STRATEGY_LIMITS as LIMITS } from './limits.ts';
 
