@@ -32,6 +32,9 @@ export const isShared = (spec: TaskSpec, volume: Volume): boolean =>
 export const ownDataVolumes = (spec: Pick<TaskSpec, 'group' | 'volumes'>): Volume[] =>
   spec.group === undefined ? spec.volumes.filter((volume) => !isReproducible(volume)) : [];
 
+export const holdsVolume = (spec: Pick<TaskSpec, 'group' | 'volumes'>, volume: string): boolean =>
+  ownDataVolumes(spec).some(({ name }) => name === volume);
+
 /** The owner only holds the lease and the volumes. Not every `sleep` knows 'infinity'. */
 export const OWNER_COMMAND = ['sleep', '2147483647'];
 

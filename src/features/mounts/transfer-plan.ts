@@ -3,7 +3,7 @@ import { taskNamed } from '../../core/state/task-named.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import { MEMBER_VOLUMES } from '../../model/image-volumes.ts';
-import { isReproducible, isShared, ownDataVolumes } from '../../model/task-mounts.ts';
+import { isReproducible, isShared, holdsVolume } from '../../model/task-mounts.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { isProjectVolume } from './document.ts';
 import { isAddedOwner } from './grouping.ts';
@@ -33,7 +33,7 @@ export interface TransferPlan {
 }
 
 const holds = (spec: TaskSpec | undefined, volume: string): boolean =>
-  spec !== undefined && spec.mode !== 'global' && ownDataVolumes(spec).some(({ name }) => name === volume);
+  spec !== undefined && spec.mode !== 'global' && holdsVolume(spec, volume);
 const holderOf = ({ group, name }: TaskSpec): string => group ?? name;
 
 const specsOf = (state: ClusterState, stack: string): TaskSpec[] =>

@@ -10,7 +10,7 @@ import { untilGone } from '../../services/api/stop-task.ts';
 import { checkKeptData, revertedSpec, rollBackTask } from './core/commands.ts';
 import { historyOf, previousRevision, revisionOf, specOf } from './core/history.ts';
 import { type Revision, sameReplicas } from './model.ts';
-import { isReproducible, ownDataVolumes } from '../../model/task-mounts.ts';
+import { holdsVolume, isReproducible, ownDataVolumes } from '../../model/task-mounts.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { referencesOf, type SecretKind } from '../../model/task-secrets.ts';
 import type { ClusterState } from '../../core/state/types.ts';
@@ -21,14 +21,13 @@ export type HasSecret = (state: ClusterState, kind: SecretKind, name: string) =>
 function haveVolumesMoved(state: ClusterState, now: TaskSpec, old: TaskSpec): boolean {
   const { stack } = now;
   if (stack === undefined) return false;
-  const holds = (spec: TaskSpec, volume: string): boolean => ownDataVolumes(spec).some(({ name }) => name === volume);
   const holders = [...state.tasks.values()]
     .map(({ spec }) => spec)
     .filter((spec) => spec.stack === stack && spec.backup);
   return old.volumes
     .filter((volume) => !isReproducible(volume))
     .some(({ name }) => {
-      const names = holders.filter((spec) => holds(spec, name)).map((spec) => spec.name);
+      const names = holders.filter((spec) => holdsVolume(spec, name)).map((spec) => spec.name);
       return name.startsWith(stack.slice(0, 54)) && names.length > 0 && !names.includes(old.group ?? old.name);
     });
 }

@@ -8,11 +8,10 @@ import { ownDataVolumes } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { sameReplicas } from '../../rollout/model.ts';
 import type { PlanStep } from './plan.ts';
-import { hasEnded, usersOf } from './volume-holds.ts';
+import { isActive, usersOf } from './volume-holds.ts';
 
 // What `--no-recreate` and `--no-start` mean for a deployment, and what it does to tasks whose specs it leaves alone.
 
-const runs = (task: TaskRecord | undefined): boolean => task?.desired === 'running' && !hasEnded(task);
 const volumeNames = (spec: TaskSpec): string[] => ownDataVolumes(spec).map(({ name }) => name);
 
 /** Gives the tasks in `keep` their deployed specs, except for the number of replicas. Throws if that would split a volume. */
@@ -37,7 +36,7 @@ export function keepDeployed(
 
 /** Those that do not run now. The owner of a group starts if a member is to go on running. */
 export function notToStart(state: ClusterState, specs: readonly TaskSpec[]): string[] {
-  const running = specs.filter(({ name }) => runs(taskNamed(state, name)));
+  const running = specs.filter(({ name }) => isActive(taskNamed(state, name)));
   return specs
     .filter((spec) => !running.some(({ name, group }) => name === spec.name || group === spec.name))
     .map(({ name }) => name);
@@ -66,7 +65,7 @@ export function withConsequences(
   const restarted = steps
     .filter((step) => endsReplicas(step) && step.action !== 'remove')
     .flatMap(({ spec }) => membersOf(state, spec.name))
-    .filter((task) => runs(task) && !task.spec.oneOff);
+    .filter((task) => isActive(task) && !task.spec.oneOff);
   const restart = (task: TaskRecord): PlanStep => ({
     action: 'restart',
     task,

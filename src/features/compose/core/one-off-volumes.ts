@@ -4,7 +4,7 @@ import type { ClusterState } from '../../../core/state/types.ts';
 import { ownSpec } from '../../../core/state/volume-holds.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskRecord } from '../../../model/records.ts';
-import { isReproducible, ownDataVolumes } from '../../../model/task-mounts.ts';
+import { holdsVolume, isReproducible } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { stackTasks } from '../model.ts';
 import { hasEnded } from './volume-holds.ts';
@@ -19,8 +19,6 @@ export interface VolumeSource {
   readonly usesProposed: boolean;
   readonly warnings: readonly string[];
 }
-
-const holds = (spec: TaskSpec, volume: string): boolean => ownDataVolumes(spec).some(({ name }) => name === volume);
 
 /** `proposed`: the task that has the volumes according to the project's files. Throws refused. */
 export function findVolumeSource(
@@ -37,12 +35,14 @@ export function findVolumeSource(
     const owner = taskNamed(state, spec.group ?? '');
     return { ...(owner && runs(owner) && { group: owner.spec.name }), usesProposed: false, warnings: [] };
   }
-  const holders = stackTasks(state, spec.stack ?? '').filter((task) => volumes.some((one) => holds(task.spec, one)));
-  const whole = holders.find((task) => volumes.every((one) => holds(task.spec, one)));
+  const holders = stackTasks(state, spec.stack ?? '').filter((task) =>
+    volumes.some((one) => holdsVolume(task.spec, one)),
+  );
+  const whole = holders.find((task) => volumes.every((one) => holdsVolume(task.spec, one)));
   const task = whole ?? holders[0] ?? taskNamed(state, proposed?.name ?? '');
   const isSame = proposed !== undefined && (task === undefined || task.spec.name === proposed.name);
   const holder = whole?.spec ?? (isSame && holders.length <= 1 && !(task && runs(task)) ? proposed : undefined);
-  if (holder === undefined || !volumes.every((one) => holds(holder, one)) || task?.spec.group !== undefined)
+  if (holder === undefined || !volumes.every((one) => holdsVolume(holder, one)) || task?.spec.group !== undefined)
     throw new TaskOrgError('refused', `no deployed task has all the volumes that ${spec.service} mounts`, {
       hint: `task-org compose up --no-start ${spec.service} brings them together; that restarts the services that use them`,
     });

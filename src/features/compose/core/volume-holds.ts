@@ -20,11 +20,12 @@ import { STACK_LIMITS, stacks } from '../model.ts';
 export const hasEnded = ({ slots }: TaskRecord): boolean =>
   slots.every(({ state }) => state.kind === 'finished' || state.kind === 'failed');
 
+/** It runs or is about to. A job that has ended does not. */
+export const isActive = (task: TaskRecord | undefined): boolean => task?.desired === 'running' && !hasEnded(task);
+
 /** One-off tasks in the holder's group that run or are about to. */
 export const usersOf = (state: ClusterState, holder: TaskRecord): TaskRecord[] =>
-  membersOf(state, holder.spec.name).filter(
-    (task) => task.spec.oneOff && task.desired === 'running' && !hasEnded(task),
-  );
+  membersOf(state, holder.spec.name).filter((task) => task.spec.oneOff && isActive(task));
 
 /** Keeps what decides placement, data and backups, and the references that keep secrets and images in use. */
 export function volumesOnlySpec(spec: TaskSpec): TaskSpec {

@@ -23,6 +23,7 @@ import { backUpSlot, pinBackup } from '../../backup/service.ts';
 import type { VolumeTransfers } from '../../mounts/service.ts';
 import { dataOwnersOf, StackName, stacks, stackTasks } from '../model.ts';
 import { stopWaves } from '../core/start-plan.ts';
+import { isActive } from '../core/volume-holds.ts';
 import { findStack } from './lifecycle.ts';
 
 // Backs up and restores all data sets of a stack together.
@@ -80,10 +81,6 @@ export function stackBackupRoutes(app: FastifyInstance, api: ApiContext, partsIn
     ({ params: { name }, body }) => restoreStack(api, name, body, partsIn),
   );
 }
-
-/** A job that has ended writes nothing, and must not run again. */
-const isActive = ({ desired, slots }: TaskRecord): boolean =>
-  desired === 'running' && slots.some(({ state }) => state.kind !== 'finished' && state.kind !== 'failed');
 
 function machineOf({ task, slot }: SlotData): NodeId | undefined {
   const state = task?.slots[slot]?.state;

@@ -12,6 +12,7 @@ import type { TaskRecord } from '../../../model/records.ts';
 import { isRecord } from '../../../model/schema-check.ts';
 import { isAddedOwner } from '../../../model/task-mounts.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { hasEnded } from '../core/volume-holds.ts';
 import { stopWaves } from '../core/start-plan.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { withDefaultReplication } from '../../../services/api/default-replication.ts';
@@ -39,9 +40,6 @@ export interface Regrouping {
   readonly formerOwners: readonly string[];
   readonly warnings: readonly string[];
 }
-
-const hasEnded = ({ slots }: TaskRecord): boolean =>
-  slots.every(({ state }) => state.kind === 'finished' || state.kind === 'failed');
 
 /** A member is never replicated itself. Said explicitly, so that it does not keep the setting that it had alone. */
 export const withoutOwnReplication = (document: unknown): unknown =>
