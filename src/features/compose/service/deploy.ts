@@ -2,7 +2,6 @@ import { activeVolume } from '../../../core/state/replicated-volumes.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf } from '../../../model/backups.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
-import type { TaskRecord } from '../../../model/records.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
 import { replicationWarnings } from '../../../services/api/replication-warnings.ts';
@@ -111,25 +110,12 @@ export async function deploy(
     revision: task?.update?.revision ?? 0,
     task: spec.name,
     service: spec.service ?? '',
-    action: action === 'unchanged' && restartsWithOwner(task, plan.steps) ? 'restart' : action,
+    action,
     fields: [...fields],
     hasImage: spec.imagePins !== undefined,
   }));
   return { name, changed, steps, warnings, ...(blocked && { blocked }) };
 }
-
-/** Members restart with their owner, although their records do not change. A new backup policy restarts nothing. */
-const restartsWithOwner = ({ spec, desired, slots }: TaskRecord, steps: readonly PlanStep[]): boolean =>
-  desired === 'running' &&
-  slots.some(({ state }) => state.kind === 'assigned') &&
-  steps.some(
-    ({ spec: owner, task, action, changed }) =>
-      owner.name === spec.group &&
-      (action === 'restart' ||
-        changed.some(
-          (field) => field !== 'backup' && !(field === 'replication' && owner.replication && task?.spec.replication),
-        )),
-  );
 
 /** Until every machine is upgraded, replication does not follow a volume to another task. */
 function endedReplication(state: ClusterState, stack: string, steps: readonly PlanStep[]): string[] {
