@@ -52,6 +52,12 @@ export const run: Story = {
       prints: 'db\nfirst second third',
     },
     {
+      name: 'a stopped service stays listed while a command uses its volume',
+      script: `quiet stop app; mkfifo input; compose run --rm -T app sh -c 'echo reading; cat' <input >out &
+        exec 3>input; soon reading cat out; compose ps -a --services --status exited; exec 3>&-; wait; quiet start app`,
+      prints: 'reading\napp',
+    },
+    {
       name: 'a tool that shares the volume starts without a down',
       script: `quiet up -d tool; soon 'first second third tool' inside app 'xargs </data/file'; quiet --profile tools down -v`,
       prints: 'first second third tool',

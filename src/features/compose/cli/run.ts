@@ -59,7 +59,10 @@ export async function run(
   printAllWarnings(project.diagnostics.warnings);
   // A refusal should come before dependencies are started and images are built.
   const { hasImage } = await send({ ...first.request, dryRun: true });
-  await provideImages(client, project, [{ service, hasImage }], flags);
+  // A one-off task gets no second machine, so a missing image is pulled first, by any machine that reaches its registry.
+  const { build, pull_policy } = project.services.get(service) ?? {};
+  const isMissing = !hasImage && !build && ![flags.pull, pull_policy].includes('never');
+  await provideImages(client, project, [{ service, hasImage }], isMissing ? { ...flags, pull: 'always' } : flags);
   const startsDependencies = flags.deps && dependencies.length > 0;
   if (startsDependencies) await up(client, options, dependencies, { ...flags, detach: true, dependenciesOf: service });
   const { own, name, holder, request } = startsDependencies ? await plan() : first;

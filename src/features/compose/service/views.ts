@@ -1,3 +1,5 @@
+import type { ClusterState } from '../../../core/state/types.ts';
+import { volumeHolds } from '../../../core/state/volume-holds.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { isIngress } from '../../../model/task-network.ts';
 import type { TaskView } from '../../../services/api/schemas.ts';
@@ -28,7 +30,17 @@ function progressOf({ peer }: Look, task: TaskRecord, view: TaskView): string {
   return all('started') ? 'started' : 'waiting';
 }
 
-export function viewStack(look: Look, name: string, records: readonly TaskRecord[]): StackDetail {
+/** A service whose task only holds its volumes for a one-off task is listed as it was left: ended, or else stopped. */
+function asService(state: ClusterState, task: TaskRecord): TaskRecord {
+  const { spec, before } = volumeHolds.get(state, task.id) ?? {};
+  if (spec === undefined || before === undefined) return task;
+  const slotState = before.ended ?? ({ kind: 'pending', reason: 'stopped' } as const);
+  const slots = task.slots.map((slot) => ({ ...slot, state: slotState }));
+  return { ...task, spec, slots, desired: before.ended ? before.desired : 'stopped' };
+}
+
+export function viewStack(look: Look, name: string, stored: readonly TaskRecord[]): StackDetail {
+  const records = stored.map((task) => asService(look.peer.state(), task));
   const {
     revision = 0,
     updatedAt = records[0]?.acceptedAt ?? 0,
