@@ -1,5 +1,6 @@
 import { lstat, realpath } from 'node:fs/promises';
 import { join, relative } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { TaskOrgError } from '../../model/errors.ts';
 import { isWithin } from '../../model/host-access.ts';
 import { readManifest } from './manifest.ts';
@@ -7,6 +8,9 @@ import { readManifest } from './manifest.ts';
 // Checks of a host path before it is copied into a volume.
 
 const ENGINE_TIMEOUT_MS = 10_000;
+/** A replica counts as stopped when its processes are gone. The engine lists it as running for a moment longer. */
+const ENGINE_LAG_MS = 10_000;
+const POLL_MS = 100;
 
 /** Undefined if nothing is there. */
 export const resolveSource = (path: string): Promise<string | undefined> =>
@@ -38,8 +42,19 @@ export async function checkImportable(path: string, sources: readonly string[]):
   }
 }
 
-/** Throws while a container of the local engine can write to one of the paths. A machine without an engine has none. */
-export async function expectUnused(paths: readonly string[]): Promise<void> {
+/** Throws if a container of the local engine can write to one of the paths. A machine without an engine has none. */
+export async function expectUnused(paths: readonly string[], waitMs = ENGINE_LAG_MS): Promise<void> {
+  for (const deadline = performance.now() + waitMs; ; await delay(POLL_MS)) {
+    const writer = await findWriter(paths);
+    if (writer === undefined) return;
+    if (performance.now() >= deadline)
+      throw new TaskOrgError('refused', `${writer.path} is in use by the container ${writer.name}`, {
+        hint: 'stop it first, for example with docker compose stop',
+      });
+  }
+}
+
+async function findWriter(paths: readonly string[]): Promise<{ path: string; name: string | undefined } | undefined> {
   const { dockerClient } = await import('../../adapters/docker/docker-client.ts');
   const { EngineApi } = await import('../../adapters/docker/engine-api.ts');
   const docker = dockerClient(new EngineApi(), { signal: AbortSignal.timeout(ENGINE_TIMEOUT_MS) });
@@ -59,9 +74,7 @@ export async function expectUnused(paths: readonly string[]): Promise<void> {
     const writes = (source: string): boolean =>
       source !== '/' && names.some((name) => isWithin(source, name) || isWithin(name, source));
     const writer = containers.find(({ Mounts }) => Mounts.some(({ RW, Source }) => RW && Source && writes(Source)));
-    if (writer !== undefined)
-      throw new TaskOrgError('refused', `${path} is in use by the container ${writer.Names[0]?.slice(1)}`, {
-        hint: 'stop it first, for example with docker compose stop',
-      });
+    if (writer !== undefined) return { path, name: writer.Names[0]?.slice(1) };
   }
+  return undefined;
 }
