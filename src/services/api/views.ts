@@ -1,3 +1,5 @@
+import { groupOwner } from '../../core/state/groups.ts';
+import { isReproducible } from '../../model/task-mounts.ts';
 import type { Waiting } from '../../core/master/types.ts';
 import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
@@ -170,6 +172,12 @@ function viewPort(
   return { ...port, ...(hostIp === undefined ? {} : { hostIp }) };
 }
 
+/** The task whose restores decide what this one finds in its volumes: its group's owner, if it has one. */
+const dataOwner = (peer: Pick<Peer, 'state'>, task: TaskRecord): TaskRecord | undefined =>
+  task.imageVolumes !== undefined || !task.spec.volumes.every(isReproducible)
+    ? groupOwner(peer.state(), task.spec)
+    : undefined;
+
 export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView {
   const placed = placedReplica(l.peer, task, slot, l.replicaOf, l.provisional);
   const replica = placed?.fact;
@@ -190,7 +198,9 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     error,
     handle: replica?.handle ?? '',
     ports: (replica?.ports ?? []).map((port) => viewPort(task, port)),
-    ...restoreField(provisional ? undefined : slot.restore, (id) => nodeName(l.peer, id)),
+    ...restoreField(provisional ? undefined : (dataOwner(l.peer, task)?.slots[0] ?? slot).restore, (id) =>
+      nodeName(l.peer, id),
+    ),
     ...replicationField(l.replication, task, slot.slot),
   };
 }
@@ -259,7 +269,11 @@ function viewProvisional(peer: Peer, task: TaskRecord): DecisionView[] {
 }
 
 export function viewDecisions(peer: Peer, task: TaskRecord): DecisionView[] {
-  const committed = task.decisions.map((d) => ({
+  const restores = dataOwner(peer, task)?.decisions.filter(
+    ({ what, at }) => what === 'restored' && at >= task.acceptedAt,
+  );
+  const decisions = [...task.decisions, ...(restores ?? [])].sort((a, b) => a.index - b.index);
+  const committed = decisions.map((d) => ({
     at: d.at,
     index: d.index,
     slot: d.slot,
