@@ -181,13 +181,14 @@ describe('a cluster off the cluster', { timeout: 240_000 }, () => {
 
     const arrived = chunks();
     const dying = client(through, 'backup', 'export', 'ledger', '--to', disk);
+    const closed = once(dying, 'close');
     let said = '';
     dying.stderr?.on('data', (part: Buffer) => {
       said += part.toString('utf8');
     });
     await until('more chunks arrive', WAIT_MS, () => chunks() > arrived + 10, 5);
     await cluster.kill(through);
-    await once(dying, 'close');
+    await closed;
     expect(dying.exitCode).toBe(1);
     expect(said).toMatch(/does not answer|no peer is running/);
     await sound();
