@@ -44,7 +44,7 @@ export function chooseBackups(
     });
     if (found.length === 0)
       throw new TaskOrgError('not_found', `no data set of the stack has a backup or branch ${id}`, {
-        hint: 'task-org backup ls',
+        hint: 'task-org backup ls shows its task. If the volumes have changed tasks since, use task-org backup restore TASK ID',
       });
     if (found.some((one) => one.id !== found[0]?.id))
       throw new TaskOrgError('invalid_input', `${id} matches several backups`, { hint: 'give more of the id' });
