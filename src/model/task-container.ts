@@ -21,6 +21,8 @@ const Namespace = (name: string) =>
   );
 const HostName = (description: string) =>
   Type.Optional(Text('^\\w[\\w.-]{0,63}$', 'a host name of at most 64 characters', description));
+export const EXPOSE_PATTERN = /^([1-9]\d{0,4})(?:-([1-9]\d{0,4}))?(?:\/(tcp|udp|sctp))?$/;
+const MAX_EXPOSED = 1024;
 const Word = Text('^\\S+$', 'text without spaces');
 const Capability = Text('^[A-Za-z_]{3,32}$', 'a capability such as NET_ADMIN, or ALL');
 const Options = (description: string) =>
@@ -77,6 +79,10 @@ export const CONTAINER_SPEC_FIELDS = {
   readOnly: Flag('Mount the root file system read-only.'),
   tty: Flag('Allocate a terminal. All output then counts as stdout.'),
   stdinOpen: Flag('Keep standard input open.'),
+  expose: List(
+    Text(EXPOSE_PATTERN.source, 'a port or range, such as 8000 or 8000-8010/udp'),
+    'Ports that it listens on, for proxies that read labels. It opens none, only the first 1,024 count, and a change restarts nothing.',
+  ),
   extraHosts: List(Word, 'Entries for /etc/hosts, as NAME:ADDRESS or NAME:host-gateway.'),
   dns: List(Word, 'Addresses of DNS servers.'),
   dnsSearch: List(Word, 'DNS search domains.'),
@@ -145,6 +151,15 @@ export const cleanPath = (path: string): string =>
     .split('/')
     .filter((part) => part !== '' && part !== '.')
     .join('/')}`;
+/** As the engine names them, such as `8000/tcp`. Only the first MAX_EXPOSED count. */
+export const exposedPorts = ({ expose = [] }: Pick<ContainerOptions, 'expose'>): string[] =>
+  expose
+    .flatMap((entry) => {
+      const [, first = '', last = first, protocol = 'tcp'] = EXPOSE_PATTERN.exec(entry) ?? [];
+      const length = Math.min(MAX_EXPOSED, Math.min(Number(last), 65_535) - Number(first) + 1);
+      return Array.from({ length }, (_, i) => `${Number(first) + i}/${protocol}`);
+    })
+    .slice(0, MAX_EXPOSED);
 export const capabilityName = (text: string): string => text.toUpperCase().replace(/^CAP_/, '');
 export const tmpfsPath = (entry: string): string => cleanPath(entry.replace(/:.*/, ''));
 const isAddress = (text: string): boolean => IsIPv4(text) || IsIPv6(text);

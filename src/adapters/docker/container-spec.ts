@@ -3,6 +3,7 @@ import { imageFor } from '../../model/image-pin.ts';
 import { formatReplicaId } from '../../core/reconcile/replica-id.ts';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
 import { dataSetOf } from '../../model/backups.ts';
+import { exposedPorts } from '../../model/task-container.ts';
 import { composeLabels } from '../../model/compose-labels.ts';
 import { formatGeneration, parseGeneration } from '../../model/generation.ts';
 import { type ClusterId, type NodeId, taskId, type WallMs } from '../../model/ids.ts';
@@ -112,7 +113,9 @@ export function containerBody(
     ...(spec.oneOff?.attached && spec.stdinOpen && { StdinOnce: true }),
     AttachStdout: false,
     AttachStderr: false,
-    ExposedPorts: Object.fromEntries(spec.ports.map((p) => [`${p.container}/${p.protocol}`, {}])),
+    ExposedPorts: Object.fromEntries(
+      [...spec.ports.map((p) => `${p.container}/${p.protocol}`), ...exposedPorts(spec)].map((port) => [port, {}]),
+    ),
     Labels: {
       ...spec.labels,
       ...(owner.isolated ? {} : composeLabels(spec, replica.slot)),

@@ -75,6 +75,7 @@ const replicaFields = (spec: TaskSpec): object => ({
   ...spec,
   backup: undefined,
   replication: spec.replication !== undefined,
+  expose: undefined,
   job: undefined,
   imagePins: undefined,
   replicas: undefined,

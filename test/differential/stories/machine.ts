@@ -34,7 +34,7 @@ export const socket: Story = {
   files: {
     'compose.yaml': composeFile({
       proxy: service(`sleep 4343 & ${IDLE}`, { volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro'] }),
-      site: service(IDLE, { labels: { 'site.host': 'example.test' }, deploy: { replicas: 2 } }),
+      site: service(IDLE, { expose: [8000], labels: { 'site.host': 'example.test' }, deploy: { replicas: 2 } }),
     }),
   },
   behaviours: [
@@ -45,6 +45,12 @@ export const socket: Story = {
             grep -oE '"com.docker.compose.(container-number|project|service)":"[a-z0-9]*"' | cut -d '"' -f 4 | sort | xargs
         }; soon '1 2 site site socket socket' numbers`,
       prints: '1 2 site site socket socket',
+    },
+    {
+      name: 'it sees the ports of expose',
+      script: `${ask('/containers/json')} | grep -o '"PrivatePort":8000' | wc -l
+        docker ps -q --filter label=site.host --filter expose=8000 | wc -l`,
+      prints: '2\n2',
     },
   ],
 };

@@ -21,6 +21,7 @@ const WAIT = { timeout: 60_000, interval: 300 };
 const SERVICES = {
   db: service(serve('db'), {
     hostname: 'db',
+    expose: [80],
     container_name: 'database',
     healthcheck: { test: 'test -e /tmp/index.html', interval: '5s' },
     secrets: ['password'],
@@ -33,7 +34,10 @@ const SERVICES = {
     pull_policy: 'missing',
     volumes: ['uploads:/data', './web.conf:/web.conf:ro'],
   }),
-  worker: service(IDLE, { volumes: ['uploads:/data', './state:/state'] }),
+  worker: service(IDLE, {
+    depends_on: { db: { condition: 'service_started', restart: true } },
+    volumes: ['uploads:/data', './state:/state'],
+  }),
   proxy: service(IDLE, { volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro', '/var/lib/vault:/vault'] }),
 };
 const OWNERS = ['shop-db', 'shop-web.volumes'];
@@ -143,6 +147,8 @@ describe.skipIf(lacks('release', 'lab', 'program:nft', 'program:conntrack', 'pro
     });
 
     it('restarts nothing on an unchanged up', async () => {
+      const steps = (await taskOrg('compose', 'up', '--wait')).trim().split('\n');
+      expect(steps.filter((step) => !step.endsWith(' unchanged'))).toEqual(['shop-db update (expose)']);
       expect(await taskOrg('compose', 'up', '--wait')).toMatch(/^(\S+ unchanged\n){6}$/);
       expect(await startedContainers()).toEqual(containers);
     });

@@ -49,6 +49,11 @@ it("lists a replica of another machine with its image's ports and Compose's labe
   expect(publicLabels({ 'org.task-org.health-check': 'mysql -phidden', a: 'b' })).toEqual({ a: 'b' });
 });
 
+it('adds the ports of expose, which a running container may lack', () => {
+  const { containers } = observer({ expose: ['80', '53-54/udp', '9-1'] })({ n2: {} });
+  expect(containers[0]?.exposed).toEqual(['80/tcp', '53/udp', '54/udp']);
+});
+
 it('follows a failover at once', () => {
   const look = observer();
   const successor = { generation: { epoch: 1, g: 2 } };

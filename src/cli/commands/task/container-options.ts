@@ -60,6 +60,7 @@ const OPTIONS: readonly Entry[] = [
   ['--add-host <name:ip>', 'extraHosts', 'entry for /etc/hosts', list],
   ['--dns <ip>', 'dns', 'DNS server', list],
   ['--dns-search <domain>', 'dnsSearch', 'DNS search domain', list],
+  ['--expose <port>', 'expose', 'port or range that it listens on, for proxies', list],
   ['--dns-option <option>', 'dnsOpt', 'resolver option', list],
   ['--sysctl <name=value>', 'sysctls', 'kernel parameter', (values) => pairs('--sysctl', values)],
   ['--cap-add <capability>', 'capAdd', 'add a capability', list],

@@ -46,7 +46,8 @@ export function planDeployment(
   const refusal = checkNames(state, deployment) ?? checkLimits(state, deployment);
   if (refusal !== undefined) return refusal;
   const direct = deployment.specs.map((spec) => planService(state, spec, deployment));
-  const replaced = new Set(direct.filter(({ action }) => action !== 'unchanged').map(({ spec }) => spec.name));
+  const isReplaced = ({ action, changed }: PlanStep): boolean => action !== 'unchanged' && changed.join() !== 'expose';
+  const replaced = new Set(direct.filter(isReplaced).map(({ spec }) => spec.name));
   const steps = direct.map(
     (step): PlanStep =>
       step.action === 'unchanged' && step.spec.dependsOn?.some(({ task, restart }) => restart && replaced.has(task))

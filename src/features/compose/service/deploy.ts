@@ -1,6 +1,7 @@
 import { activeVolume } from '../../../core/state/replicated-volumes.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { dataSetOf } from '../../../model/backups.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
 import { type ApiContext, commitAndApply } from '../../../services/api/context.ts';
@@ -45,7 +46,9 @@ export async function deploy(
   if (request.id !== undefined && stacks.get(peer.state(), name)?.deployment === request.id)
     return { name, changed: true, repeated: true, steps: [], warnings: [] };
   const resolved = await resolveSpecs(api, name, { ...request, tasks: request.tasks.map(withoutOwnReplication) });
-  const { specs: wanted, warnings: deferred } = keepUnchangedBinds(peer.state(), name, resolved, request);
+  // Release 0.2.0 ignored `expose`, and its peers cannot store it.
+  const storable = clusterSupports(peer.state(), 9) ? resolved : resolved.map(({ expose: _, ...spec }) => spec);
+  const { specs: wanted, warnings: deferred } = keepUnchangedBinds(peer.state(), name, storable, request);
   const requested = keepDeployed(peer.state(), wanted, request.keep);
   for (const spec of requested) expectNoOutdatedBind(peer.state(), spec);
   const notAllowed = allowListProblem(api, requested, request);

@@ -1,14 +1,16 @@
+import { EXPOSE_PATTERN } from '../../../model/task-container.ts';
 import type { Service } from '../loader/file-schema.ts';
 import type { Project } from '../loader/load-project.ts';
 import { warnAboutNames } from './name-warnings.ts';
 
+const MAX_EXPOSE_ENTRIES = 64;
 const ALL_ADDRESSES = ['', '0.0.0.0', '::'];
 
 export function networkFields(
   project: Project,
   name: string,
   service: Service,
-): { networks?: unknown[]; ports?: unknown[] } {
+): { networks?: unknown[]; ports?: unknown[]; expose?: string[] } {
   const { diagnostics, model } = project;
   warnAboutNames(project, name, service);
   const aliases = [name, service.container_name, service.hostname, ...linkAliases(project, name)].filter(Boolean);
@@ -24,7 +26,22 @@ export function networkFields(
   }
   // It joins another service's network and has none of its own.
   if (mode?.includes(':')) return { networks: ['none'] };
-  return { networks: mode ? [mode === 'bridge' ? 'default' : mode] : networks, ports: portsOf(project, service) };
+  return {
+    networks: mode ? [mode === 'bridge' ? 'default' : mode] : networks,
+    ports: portsOf(project, service),
+    expose: exposeOf(project, service),
+  };
+}
+
+function exposeOf({ diagnostics }: Project, service: Service): string[] {
+  const { expose = [] } = service;
+  const valid = expose.filter((entry) => EXPOSE_PATTERN.test(entry)).slice(0, MAX_EXPOSE_ENTRIES);
+  if (valid.length < expose.length)
+    diagnostics.warn(
+      diagnostics.locate(service, 'expose'),
+      `is partly ignored: expected at most ${MAX_EXPOSE_ENTRIES} ports or ranges, such as 8000 or 8000-8010/udp`,
+    );
+  return valid;
 }
 
 const linkAliases = ({ allServices }: Project, name: string): string[] =>

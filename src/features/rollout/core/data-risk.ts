@@ -20,7 +20,7 @@ import { dataSetAt, historyOf, specOf } from './history.ts';
 /** Settings that cannot make a program store its data differently. Any other may: a variable can select a version. */
 const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
   ...(['cpus', 'cpuset', 'memoryBytes', 'reservations', 'pidsLimit', 'shmSize', 'ulimits', 'logging'] as const),
-  ...(['ports', 'networks', 'labels', 'healthCheck', 'imageHealthCheck', 'dependsOn', 'job'] as const),
+  ...(['ports', 'expose', 'networks', 'labels', 'healthCheck', 'imageHealthCheck', 'dependsOn', 'job'] as const),
   ...(['restart', 'update', 'autoRemove', 'stopSignal', 'stopSignalExplicit', 'stopGraceMs'] as const),
   ...(['replicas', 'mode', 'maxReplicasPerNode', 'constraints', 'priority', 'onPartition', 'onNodeLoss'] as const),
   ...(['backup', 'replication', 'imagePins'] as const),

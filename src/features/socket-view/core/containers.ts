@@ -4,6 +4,7 @@ import type { NodeId } from '../../../model/ids.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { exposedPorts } from '../../../model/task-container.ts';
 import { networkMode, networksOf } from '../../../model/task-network.ts';
 import {
   type DirectoryInput,
@@ -81,7 +82,7 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
         address: (owner === spec ? replica : replicaOn(node, owner, services))?.address ?? '',
         networks,
         labels: { ...metadata.labels, ...composeLabels(spec, slot) },
-        exposed: metadata.exposed,
+        exposed: [...new Set([...metadata.exposed, ...exposedPorts(spec)])],
       });
     }
   }
