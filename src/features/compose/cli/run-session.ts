@@ -17,6 +17,7 @@ const POLL_MS = 50;
 const QUIET_MS = 2000;
 /** How long it may be without a machine, or fail to start, before the command gives up. */
 const STUCK_MS = 60_000;
+const KILLED = 128 + constants.signals.SIGKILL;
 const FORWARDED = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const;
 
 export interface RunTarget {
@@ -135,8 +136,13 @@ async function copyOutput(target: RunTarget, response: AsyncIterable<Uint8Array>
 /** The next command may then rely on the data, and may start the service. */
 async function untilSettled(target: RunTarget): Promise<void> {
   for (const poll = new Poll(POLL_MS); ; await poll.pause()) {
-    const { state, isHeld, message } = await statusOf(target);
-    if (state === 'ended' && !isHeld) return;
+    const { state, isHeld, exitCode, message } = await statusOf(target);
+    if (state === 'ended' && !isHeld) {
+      // The cluster ended it, so the container's exit code does not say why.
+      if (exitCode === undefined && process.exitCode === KILLED)
+        note(escapeLine(`${target.name} did not end by itself (${message}); see task-org events`));
+      return;
+    }
     const text = `${target.name}: ${(state !== 'ended' && message) || 'waits until its end and its writes are recorded'}`;
     if (poll.elapsedMs > QUIET_MS && poll.isNew(text)) note(escapeLine(text));
   }
