@@ -4,6 +4,8 @@ import { advanceRollout, reportBackup, reportImage, rollBackTask, scaleTask } fr
 import { rolloutController } from './core/controller.ts';
 import { rolloutHook } from './core/transitions.ts';
 
+export { noteOtherVersion } from './core/data-risk.ts';
+
 export const rolloutCore: FeatureCore = {
   records: [rollouts, histories, revisionSpecs],
   commands: [advanceRollout, reportImage, reportBackup, rollBackTask, scaleTask],

@@ -52,6 +52,8 @@ const Revision = Type.Object({
   change: Type.String(),
   /** Its data when it was replaced. `owned`: nobody else asked to keep that backup. */
   backups: Type.Array(Type.Object({ set: DataSetIdSchema, root: ChunkIdSchema, owned: Type.Boolean() })),
+  /** When a one-off task first ran another version of its image on its data. Since version 9. */
+  otherVersionAt: Type.Optional(WallSchema),
 });
 export type Revision = Static<typeof Revision>;
 

@@ -70,6 +70,20 @@ describe('a version that never became healthy', () => {
     expect(nextBase(state, task(), 0)?.root).toBe(rootOf(10));
   });
 
+  it.each([
+    ['app:2', paused('task-org backup restore app --at ')],
+    ['app:1', WITH_DATA],
+  ])('is paused if compose run has used another image on its data: %s', (image, expected) => {
+    const { upgrade, fail, outcome, run, task } = deployed({ ...DATA, ...SERVICE, image: 'app:1' });
+    const { service: _, backup: _backup, ...own } = task().spec;
+    const spec = { ...own, name: 'migrate', image, group: 'app', oneOff: { service: 'app' } };
+    run({ type: 'feature', name: 'stack.run', body: { id: 'migrate', spec } });
+    run({ type: 'task.remove', taskId: taskId('migrate') });
+    upgrade();
+    fail();
+    expect(outcome()).toMatchObject(expected);
+  });
+
   const bind = { binds: [{ source: '/srv/db', target: '/db', readOnly: false }] };
   it.each<[string, Partial<TaskSpec>, object?]>([
     ['no backup holds /data', NO_BACKUP],

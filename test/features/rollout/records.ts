@@ -3,6 +3,7 @@ import type { ControllerContext } from '../../../src/core/peer/controllers.ts';
 import { createCatalog } from '../../../src/core/state/catalog.ts';
 import { apply, createState, dumpState } from '../../../src/core/state/state.ts';
 import { rolloutController } from '../../../src/features/rollout/core/controller.ts';
+import { oneOffCore } from '../../../src/features/compose/core.ts';
 import { rolloutCore } from '../../../src/features/rollout/core.ts';
 import type { Command } from '../../../src/model/commands.ts';
 import type { ReplicaFact } from '../../../src/model/facts.ts';
@@ -13,7 +14,7 @@ import { assign, type Draft, init, START, submit } from '../../core/state/fixtur
 
 /** The task `app` on n1. Every command checks that the stored records match those in memory. */
 export function records(spec: Partial<TaskSpec>, version = 8) {
-  const state = createState(createCatalog([rolloutCore]));
+  const state = createState(createCatalog([rolloutCore, oneOffCore]));
   const stored = new Map<string, unknown>();
   const run = (draft: Draft) => {
     const { puts, result } = apply(state, logIndex(state.applied + 1), { ...draft, by: 'n1', at: START } as Command);

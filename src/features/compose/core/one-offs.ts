@@ -8,7 +8,7 @@ import { replicationRefusal } from '../../../core/state/replication-refusal.ts';
 import { OK, type Refusal, refused } from '../../../core/state/results.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 import type { ClusterState } from '../../../core/state/types.ts';
-import { volumeHolds } from '../../../core/state/volume-holds.ts';
+import { ownSpec, volumeHolds } from '../../../core/state/volume-holds.ts';
 import type { Command } from '../../../model/commands.ts';
 import { sameGeneration } from '../../../model/generation.ts';
 import { type TaskId, taskId, wallMs } from '../../../model/ids.ts';
@@ -17,6 +17,7 @@ import { CLOSED, GenerationSchema, Str, TaskIdSchema } from '../../../model/reco
 import type { TaskRecord } from '../../../model/records.ts';
 import { ONE_OFFS_SINCE } from '../../../model/task-one-off.ts';
 import { TaskSpec } from '../../../model/task-spec.ts';
+import { noteOtherVersion } from '../../rollout/core.ts';
 import { STACK_LIMITS, stacks, stackTasks } from '../model.ts';
 import { beginHold, hasEnded, holdRefusal, releaseHold, usersOf, volumesOnlySpec } from './volume-holds.ts';
 
@@ -93,6 +94,8 @@ export const createOneOff = defineCommand({
     if (state.tasks.has(id) || state.verdicts.has(id)) return OK;
     const refusal = oneOffRefusal(state, body);
     if (refusal !== undefined) return refusal;
+    for (const task of stackTasks(state, spec.stack ?? ''))
+      if (!task.spec.oneOff) noteOtherVersion(change, task, ownSpec(state, task), spec);
     const owner = taskNamed(state, spec.group ?? '');
     if (owner?.spec.volumesOnly)
       taskDesire(change, { type: 'task.desire', by, at, taskId: owner.id, desired: 'running', restart: false });

@@ -1,3 +1,4 @@
+import type { Change } from '../../../core/state/change.ts';
 import { groupOwner, membersOf } from '../../../core/state/groups.ts';
 import { pathsLeftBehind } from '../../../core/state/replicated-volumes.ts';
 import { sameValue } from '../../../core/state/stable.ts';
@@ -7,13 +8,14 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 import { SAFE_ROLLBACK_VERSION } from '../../../model/first-check.ts';
 import { writtenHostPaths } from '../../../model/host-access.ts';
 import { replacesImage } from '../../../model/image-pin.ts';
+import { repositoryOf } from '../../../model/image-reference.ts';
 import { volumesOf } from '../../../model/image-volumes.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 import { isAddedOwner } from '../../../model/task-mounts.ts';
 import { isExclusive, type TaskSpec } from '../../../model/task-spec.ts';
-import { heldSlots, type Rollout } from '../model.ts';
-import { dataSetAt, historyOf, specOf } from './history.ts';
+import { heldSlots, histories, type Rollout } from '../model.ts';
+import { dataSetAt, historyOf, revisionOf, specOf } from './history.ts';
 
 // Decides what the data allows after a failed update. The old version must never start by itself on data that the new one changed.
 
@@ -52,6 +54,21 @@ export function putsDataAtRisk(state: ClusterState, task: TaskRecord, { fallback
   if (old === undefined || !clusterSupports(state, SAFE_ROLLBACK_VERSION)) return false;
   if (writtenPaths(task, old).length === 0) return false;
   return replacesImage(old, task.spec) || !sameValue(programOf(old), programOf(task.spec));
+}
+
+/** A migration is often run by hand with the new image, so the backup from before the update may be converted already. */
+export function noteOtherVersion(change: Change, task: TaskRecord, own: TaskSpec, oneOff: TaskSpec): void {
+  const isSameProgram =
+    oneOff.oneOff?.service === own.service || repositoryOf(oneOff.image) === repositoryOf(own.image);
+  const isOtherVersion = oneOff.image !== own.image || replacesImage(own, oneOff);
+  const writesVolume = oneOff.volumes.some(
+    ({ name, readOnly }) => !readOnly && own.volumes.some((one) => one.name === name),
+  );
+  if (!isSameProgram || !isOtherVersion || !writesVolume) return;
+  const history = historyOf(change.state, task).map((one) =>
+    one.revision === revisionOf(task) ? { otherVersionAt: change.at, ...one } : one,
+  );
+  histories.put(change, task.id, history);
 }
 
 export function releasedSlots(task: TaskRecord): number[] {
@@ -96,7 +113,10 @@ export function planRecovery(
 ): Recovery {
   const slots = exposedSlots(state, task, rollout, unstarted);
   if (slots.length === 0 && !rollout.isSuccessor) return { action: 'rollback', restore: [] };
-  const backups = historyOf(state, task).find(({ revision }) => revision === rollout.fallback)?.backups ?? [];
+  const { backups = [], otherVersionAt } =
+    historyOf(state, task).find(({ revision }) => revision === rollout.fallback) ?? {};
+  if (otherVersionAt !== undefined)
+    return { action: 'pause', advice: adviseAfterOneOff(task, rollout, otherVersionAt) };
   const restore = slots.flatMap((slot): KeptData[] => {
     const kept = backups.find(({ set }) => set === dataSetAt(task.spec, slot));
     return kept && backupOf(state.dataSets.get(kept.set), kept.root) ? [{ slot, set: kept.set, root: kept.root }] : [];
@@ -155,4 +175,14 @@ function advise({ spec: { name, group } }: TaskRecord, { fallback }: Rollout, ob
       : []),
     `To go back on the data as it is, if revision ${fallback} can read it: ${rollback}`,
   ].join(' ');
+}
+
+function adviseAfterOneOff(task: TaskRecord, rollout: Rollout, at: number): string {
+  const { name, group = name } = task.spec;
+  const time = `${new Date(at).toISOString().slice(0, 19)}Z`;
+  const restore = `task-org backup restore ${group} --at ${time}`;
+  return (
+    `${advise(task, rollout, `compose run used another image on it at ${time}`, false)}. ` +
+    `To go back with the data from before that: task-org stop ${name}; ${restore}; task-org rollback ${name} --to ${rollout.fallback}; task-org start ${name}`
+  );
 }
