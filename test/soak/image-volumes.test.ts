@@ -1,7 +1,7 @@
 import { mkdirSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { Fleet, nodeName } from '../../src/chaos/scenario/fleet.ts';
 import { launchPeer, peerDataDir } from '../../src/chaos/scenario/host-peer.ts';
 import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
@@ -10,6 +10,7 @@ import type { HostLab, HostProcess } from '../../src/chaos/scenario/hosts/types.
 import { apiSocket, peerCommand } from '../../src/chaos/scenario/peer-command.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { cli } from '../fixtures/cluster.ts';
+import { UNHURRIED } from '../fixtures/environment.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 import { releaseDist } from '../fixtures/releases.ts';
 
@@ -55,6 +56,8 @@ async function inside(name: string, script: string): Promise<string> {
 }
 
 async function startReleasedCluster(): Promise<void> {
+  // While one of two voters restarts, no lease is renewed. The release would kill the container, and delete its anonymous volume.
+  for (const [name, value] of Object.entries(UNHURRIED)) vi.stubEnv(name, value);
   lab = createHostLab({
     hosts: HOSTS.length,
     dir: join(tmpdir(), 'toivol'),
@@ -68,14 +71,7 @@ async function startReleasedCluster(): Promise<void> {
       mkdirSync(peerDataDir(lab, node), { recursive: true, mode: 0o700 });
       const command = peerCommand({ dataDir: join(lab.homeInside, 'task-org'), name: nodeName(node), ...options });
       // The release refuses settings that it does not know.
-      const program = [
-        'env',
-        '-u',
-        'TASKORG_TEST_SOAK',
-        '-u',
-        'TASKORG_TEST_SOAK',
-        ...command.with(1, join(released, 'task-org-peer.js')),
-      ];
+      const program = ['env', '-u', 'TASKORG_TEST_SOAK', ...command.with(1, join(released, 'task-org-peer.js'))];
       peers.set(node, await lab.spawn(node, 'released-peer', program));
     },
   });
