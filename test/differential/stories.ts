@@ -6,23 +6,10 @@ import { hostPaths, socket } from './stories/machine.ts';
 import { names, namespaces, ports } from './stories/names.ts';
 import { run } from './stories/run.ts';
 
-/** The longest come first, because five run at a time. */
-export const QUICK_STORIES = [
-  lifecycle,
-  run,
-  container,
-  order,
-  upgrade,
-  names,
-  differences,
-  namespaces,
-  hostPaths,
-  socket,
-  ports,
-  engine,
-];
+/** For CI. The longest come first, because five run at a time. */
+export const QUICK_STORIES = [run, container, names, socket];
 
-/** The others look at the machine on which the commands run. */
 export const CLUSTER_STORIES = [lifecycle, run, container, order, upgrade, names, differences, namespaces, hostPaths];
 
-export const REGISTRY_STORIES = [pull];
+/** These look at the machine on which the commands run. */
+export const ONE_MACHINE_STORIES = [pull, ports, engine];

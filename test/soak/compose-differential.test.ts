@@ -1,5 +1,5 @@
 import { describe } from 'vitest';
-import { CLUSTER_STORIES, REGISTRY_STORIES } from '../differential/stories.ts';
+import { CLUSTER_STORIES, ONE_MACHINE_STORIES } from '../differential/stories.ts';
 import { compareWithDocker, DIFFERENTIAL_NEEDS } from '../differential/suite.ts';
 import { lacks } from '../fixtures/prerequisites.ts';
 
@@ -7,6 +7,6 @@ describe.skipIf(lacks(...DIFFERENTIAL_NEEDS))('three machines, beside docker-com
   compareWithDocker({ prefix: 'todi3', subnet: '10.156.0.0/24', machines: 3, stories: CLUSTER_STORIES });
 });
 
-describe.skipIf(lacks(...DIFFERENTIAL_NEEDS, 'program:docker-registry'))('a registry, beside docker-compose', () => {
-  compareWithDocker({ prefix: 'todir', subnet: '10.158.0.0/24', machines: 1, stories: REGISTRY_STORIES });
+describe.skipIf(lacks(...DIFFERENTIAL_NEEDS, 'program:docker-registry'))('one machine, beside docker-compose', () => {
+  compareWithDocker({ prefix: 'todir', subnet: '10.158.0.0/24', machines: 1, stories: ONE_MACHINE_STORIES });
 });
