@@ -1,6 +1,7 @@
 import type { Generation } from './generation.ts';
 import type { Incarnation, NodeId, TaskId, WallMs } from './ids.ts';
 import type { HostAccess } from './host-access.ts';
+import type { MachineFault } from './machine-faults.ts';
 
 // Observed facts: gossiped, one document per peer, owned by it. Last writer wins per (incarnation, version).
 
@@ -101,6 +102,8 @@ export interface NodeFacts {
   readonly runtimes: readonly ('docker' | 'process')[];
   /** Why a runtime or exclusive tasks are not to be had here. */
   readonly problems: readonly string[];
+  /** Absent: none. Since version 9; below it they are among `problems`. */
+  readonly faults?: readonly MachineFault[];
   /** False when the fencing self-test failed: no exclusive tasks here. */
   readonly canFence: boolean;
   readonly resources: NodeResources;

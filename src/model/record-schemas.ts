@@ -3,6 +3,7 @@ import { Compile } from 'typebox/compile';
 import type { ChunkId, DataSetId } from './backups.ts';
 import type { ClusterId, Incarnation, LogIndex, NodeId, TaskId, Term, WallMs } from './ids.ts';
 import { LIMITS } from './limits.ts';
+import { FAULT_IMPACTS, FAULT_LIMITS } from './machine-faults.ts';
 import { TaskSpec } from './task-spec.ts';
 import { Ipv4 } from './task-network.ts';
 import { HOST_ACCESS_LIMITS } from './host-access.ts';
@@ -254,6 +255,16 @@ const Load = Type.Object(
   CLOSED,
 );
 
+const MachineFault = Type.Object(
+  {
+    kind: Str(FAULT_LIMITS.kindLength),
+    affects: Type.Array(Type.Enum(FAULT_IMPACTS), { maxItems: 16 }),
+    cause: Str(FAULT_LIMITS.textLength),
+    remedy: Str(FAULT_LIMITS.textLength),
+  },
+  CLOSED,
+);
+
 const FACTS_HEAD = {
   nodeId: NodeIdSchema,
   incarnation: IncarnationSchema,
@@ -268,6 +279,7 @@ const FACTS_HEAD = {
   emulates: Type.Optional(Type.Array(Str(64), { maxItems: MAX_EMULATED })),
   runtimes: Type.Array(Type.Union([Type.Literal('docker'), Type.Literal('process')]), { maxItems: 8 }),
   problems: Type.Array(Str(2048), { maxItems: 64 }),
+  faults: Type.Optional(Type.Array(MachineFault, { maxItems: FAULT_LIMITS.perMachine })),
   canFence: Type.Boolean(),
   resources: Resources,
   load: Load,

@@ -1,5 +1,6 @@
 import type { FastifyInstance } from 'fastify';
 import type { NodeId } from '../model/ids.ts';
+import type { MachineCheck } from '../ports/machine-check.ts';
 import type { PreStartHook } from '../ports/replica-hooks.ts';
 import type { StreamServer } from '../ports/transport.ts';
 import type { ApiContext } from './api/context.ts';
@@ -21,6 +22,8 @@ export interface FeatureService extends RpcHandler {
   readonly preStart?: PreStartHook;
   /** What does not work on this machine, and what to do about it. Call `onHostChanged` after a change. */
   problems?(): readonly string[];
+  /** Run from the agent's start to its stop. What keeps failing is published as a fault of this machine. */
+  readonly checks?: readonly MachineCheck[];
   /** Called in list order, once the transport runs and before the API listens. */
   start?(api: ApiContext): Promise<void> | void;
   /** The peer was removed from the cluster and its replicas are gone: undo changes to the machine. */

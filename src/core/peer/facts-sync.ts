@@ -40,6 +40,7 @@ function sameMachine(before: NodeFacts | undefined, head: HostFacts): boolean {
     'bootProbe',
     'runtimes',
     'problems',
+    'faults',
     'canFence',
     'resources',
     'labels',

@@ -1,0 +1,48 @@
+import type { NodeFacts } from './facts.ts';
+import { isIngress, networkMode } from './task-network.ts';
+import type { TaskSpec } from './task-spec.ts';
+
+// Faults of a machine that is alive. Its own peer finds them and publishes them in its facts. See docs/machine-faults.md.
+
+/** The first records version whose facts have `faults`. */
+export const FAULTS_VERSION = 9;
+export const FAULT_LIMITS = { perMachine: 16, kindLength: 64, textLength: 512 } as const;
+
+/**
+ * What a fault breaks.
+ * - `service-network`: traffic between its containers and those of other machines, ingress ports included.
+ * - `published-ports`: traffic from outside to its containers' host ports and floating addresses.
+ * - `storage`: writes to its disk.
+ */
+export const FAULT_IMPACTS = ['service-network', 'published-ports', 'storage'] as const;
+export type FaultImpact = (typeof FAULT_IMPACTS)[number];
+
+export interface MachineFault {
+  /** The check that found it, such as `tunnel`. Unique on a machine. */
+  readonly kind: string;
+  /** Empty: it is only reported. */
+  readonly affects: readonly FaultImpact[];
+  /** A clause that can follow the machine's name and a colon. Every change is sent to all peers, so leave out changing figures. */
+  readonly cause: string;
+  readonly remedy: string;
+}
+
+export const describeFault = ({ cause, remedy }: MachineFault): string => `${cause}; ${remedy}`;
+
+function dependsOn(spec: TaskSpec, impact: FaultImpact): boolean {
+  switch (impact) {
+    case 'storage':
+      return true;
+    case 'service-network':
+      return networkMode(spec) === 'bridge';
+    case 'published-ports':
+      return networkMode(spec) === 'bridge' && (spec.address !== undefined || spec.ports.some((p) => !isIngress(p)));
+  }
+}
+
+/** The first of these faults that breaks something the task uses. */
+export const faultFor = (faults: readonly MachineFault[] | undefined, spec: TaskSpec): MachineFault | undefined =>
+  faults?.find(({ affects }) => affects.some((impact) => dependsOn(spec, impact)));
+
+export const isAffected = (facts: Pick<NodeFacts, 'faults'> | undefined, impact: FaultImpact): boolean =>
+  facts?.faults?.some(({ affects }) => affects.includes(impact)) === true;
