@@ -71,7 +71,7 @@ export async function publishHostFacts(deps: {
     bootProbe: () => probeAddresses(boot?.facts.probePort ?? 0, loopbackOnly),
     problems: () => [
       ...engineProblems(),
-      ...supervisors.fenceProblems,
+      ...supervisors.fenceProblems(),
       ...leaseProblems(),
       ...deps.features.flatMap((feature) => feature.problems?.() ?? []),
     ],

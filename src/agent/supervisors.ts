@@ -13,7 +13,7 @@ export interface Supervisors {
   /** Of other machines' boots. */
   readonly prober: UdpSupervisorProber;
   /** Why exclusive tasks are not run here. */
-  readonly fenceProblems: readonly string[];
+  fenceProblems(): readonly string[];
   /** Boots ask and answer each other with keys made of the cluster's secrets. Newest first. */
   useSecrets(secrets: readonly Uint8Array[]): void;
 }
@@ -41,7 +41,7 @@ export function createSupervisors(
   return {
     link: own ?? NO_BOOT,
     prober: new UdpSupervisorProber({ self, clusterId, key: () => keys[0] as Uint8Array }),
-    fenceProblems: fenceProblems(own),
+    fenceProblems: () => fenceProblems(own),
     useSecrets,
   };
 }

@@ -78,6 +78,11 @@ export class Enforcer {
     if (this.isFenced(replica)) this.#freeze(replica);
   }
 
+  /** Writing a line blocks while the disk or the journal is slow, so it waits until every replica that is due has been signalled. */
+  #log(level: 'info' | 'warn', fields: Record<string, unknown>, message: string): void {
+    setImmediate(() => this.#deps.log[level](fields, message));
+  }
+
   #now(): number {
     return this.#deps.nowMs() + BOOT_TIME_ERROR_MS;
   }
@@ -93,14 +98,14 @@ export class Enforcer {
   #freeze(replica: RegistryEntry): boolean {
     const { copyId, deadlineMs } = replica;
     if (!mayFreeze(replica) || !replica.targets.every(this.#deps.freeze)) return false;
-    if (!this.#frozen.has(copyId)) this.#deps.log.warn({ copyId, deadlineMs }, 'lease expired: replica frozen');
+    if (!this.#frozen.has(copyId)) this.#log('warn', { copyId, deadlineMs }, 'lease expired: replica frozen');
     this.#frozen.add(copyId);
     return true;
   }
 
   #lift({ copyId, deadlineMs }: RegistryEntry, now: number): void {
     if (deadlineMs !== null && this.#frozen.delete(copyId)) {
-      this.#deps.log.info({ copyId, deadlineMs }, 'lease renewed: replica thawed');
+      this.#log('info', { copyId, deadlineMs }, 'lease renewed: replica thawed');
       this.#thawing.set(copyId, now + THAW_AGAIN_MS);
     }
     const until = this.#thawing.get(copyId);
@@ -110,11 +115,11 @@ export class Enforcer {
   }
 
   async #sweep(due: RegistryEntry): Promise<void> {
-    const { registry, kill, log, nowMs } = this.#deps;
+    const { registry, kill, nowMs } = this.#deps;
     const { copyId } = due;
     this.#sweeping.set(copyId, Promise.resolve());
     registry.update(copyId, { condemned: true });
-    log.info({ copyId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
+    this.#log('info', { copyId, deadlineMs: due.deadlineMs, exclusive: due.exclusive }, 'killing a replica');
     try {
       for (;;) {
         const replica = registry.get(copyId);
@@ -127,7 +132,7 @@ export class Enforcer {
         if (now?.condemned === true && gone.every(Boolean) && now.killedAtMs === null) {
           const atMs = nowMs() + BOOT_TIME_ERROR_MS;
           registry.update(copyId, { killedAtMs: atMs });
-          log.info({ copyId, atMs }, 'a replica is dead');
+          this.#log('info', { copyId, atMs }, 'a replica is dead');
           this.#deps.onKilled(copyId, atMs);
         }
         await new Promise((resolve) => setTimeout(resolve, gone.every(Boolean) ? SWEEP_AGAIN_MS : RETRY_MS).unref());

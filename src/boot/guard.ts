@@ -34,13 +34,17 @@ supervised() { fields "$boot" && [ "$start" = "$ticks" ]; }
 
 killgroup() {
   if [ -d "/proc/$1" ] && { fields "$1"; [ "$start" != "$2" ]; }; then return; fi
-  kill -9 -- "-$1" 2>/dev/null
+  kill -s KILL -- "-$1" 2>/dev/null
+  groups="$groups$1 "
+}
+# What is left of $groups and their sessions. Reading every process is slow, so it comes after all other signals.
+killmembers() {
   for dir in /proc/[0-9]*; do
     fields "\${dir#/proc/}" || continue
-    if [ "$group" = "$1" ] || [ "$session" = "$1" ]; then
+    case $groups in *" $group "* | *" $session "*)
       left=1
       kill -9 "\${dir#/proc/}" 2>/dev/null
-    fi
+    esac
   done
 }
 killprocs() {
@@ -71,7 +75,7 @@ freezecgroup() {
 }
 # Fences what is due; $left=1 when something to kill was alive, $waiting=1 when something is not due yet.
 enforce() {
-  left=0 waiting=0
+  left=0 waiting=0 groups=' '
   {
     read -r _
     while read -r due kind what rest; do
@@ -86,6 +90,7 @@ enforce() {
       fi
     done
   } 2>/dev/null <"$file"
+  [ "$groups" = ' ' ] || killmembers
 }
 
 # As boot's and the agent's (adapters/host/priority.ts): a busy machine must not make it late.

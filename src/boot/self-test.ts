@@ -2,8 +2,10 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { accessSync, existsSync, mkdirSync, readdirSync, rmdirSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { cgroupMounts } from '../adapters/process/cgroup-fs.ts';
 import { readProcStat } from '../adapters/process/proc-fs.ts';
+import { backoffMs } from '../model/backoff.ts';
 import type { KillTarget, SelfTestResult } from '../model/boot-protocol.ts';
 
 type Kill = (target: KillTarget) => Promise<boolean>;
@@ -11,12 +13,14 @@ type Kill = (target: KillTarget) => Promise<boolean>;
 const CGROUP = 'task-org-selftest-';
 /** Much longer than a test takes. */
 const LEFT_BEHIND_MS = 60_000;
+const FIRST_RETRY_MS = 1000;
+const LONGEST_RETRY_MS = 60_000;
 
 /**
  * Can this boot do what exclusive tasks rest on? Starts throwaway processes in a group and in a cgroup of their own and
- * kills them the way it would kill a replica. Takes some 10 ms; leaves nothing behind.
+ * kills them the way it would kill a replica. Takes some 10 ms; leaves nothing behind. What passed `earlier` is not tried again.
  */
-export async function selfTest(kill: Kill): Promise<SelfTestResult> {
+export async function selfTest(kill: Kill, earlier?: SelfTestResult): Promise<SelfTestResult> {
   const problems: string[] = [];
   try {
     accessSync('/proc/uptime');
@@ -24,9 +28,25 @@ export async function selfTest(kill: Kill): Promise<SelfTestResult> {
     problems.push('there is no clock here that counts suspend (/proc/uptime)');
   }
   const hasClock = problems.length === 0;
-  const processGroup = hasClock && (await attempt(problems, 'a process group', () => testGroup(kill)));
-  const cgroup = await attempt(problems, 'a cgroup', () => testCgroup(kill));
+  const processGroup =
+    earlier?.processGroup || (hasClock && (await attempt(problems, 'a process group', () => testGroup(kill))));
+  const cgroup = earlier?.cgroup || (await attempt(problems, 'a cgroup', () => testCgroup(kill)));
   return { ok: problems.length === 0, problems, processGroup, cgroup };
+}
+
+/** Yields the first result, then each different one, until the test passes: a failure may be due to one slow moment. */
+export async function* selfTestResults(
+  kill: Kill,
+  pause: (ms: number) => Promise<void> = (ms) => sleep(ms, undefined, { ref: false }),
+): AsyncGenerator<SelfTestResult> {
+  let earlier: SelfTestResult | undefined;
+  for (let retries = 0; ; retries++) {
+    const result = await selfTest(kill, earlier);
+    if (result.problems.join() !== earlier?.problems.join()) yield result;
+    if (result.ok) return;
+    earlier = result;
+    await pause(backoffMs(FIRST_RETRY_MS, LONGEST_RETRY_MS, retries));
+  }
 }
 
 async function attempt(problems: string[], what: string, test: () => Promise<string | undefined>): Promise<boolean> {
@@ -37,7 +57,7 @@ async function attempt(problems: string[], what: string, test: () => Promise<str
 
 function throwaway(): { child: ReturnType<typeof spawn>; ended: Promise<unknown> } {
   const child = spawn('/bin/sh', ['-c', 'sleep 60 & sleep 60'], { detached: true, stdio: 'ignore' });
-  return { child, ended: once(child, 'exit') };
+  return { child, ended: once(child, 'exit').catch(() => undefined) };
 }
 
 async function testGroup(kill: Kill): Promise<string | undefined> {
@@ -51,7 +71,7 @@ async function testGroup(kill: Kill): Promise<string | undefined> {
     await ended;
     return child.signalCode === 'SIGKILL' ? undefined : `it ended by ${child.signalCode ?? child.exitCode} instead`;
   } finally {
-    if (child.signalCode === null) process.kill(-pgid, 'SIGKILL');
+    if (child.signalCode === null) killGroup(pgid);
   }
 }
 
@@ -104,11 +124,15 @@ async function killOneIn(dir: string, kill: Kill): Promise<string | undefined> {
     return child.signalCode === 'SIGKILL' ? undefined : `it ended by ${child.signalCode ?? child.exitCode} instead`;
   } finally {
     // Also whatever it had started before it was moved.
-    try {
-      process.kill(-child.pid, 'SIGKILL');
-    } catch {
-      // gone
-    }
+    killGroup(child.pid);
+  }
+}
+
+function killGroup(pgid: number): void {
+  try {
+    process.kill(-pgid, 'SIGKILL');
+  } catch {
+    // gone
   }
 }
 

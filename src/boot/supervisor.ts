@@ -25,7 +25,7 @@ import type { BootOptions } from './options.ts';
 import { ProbeResponder } from './probe-responder.ts';
 import { killNamed, lockDataDir, readProcessFile } from '../adapters/process/process-file.ts';
 import { type RegistryEntry, Registry } from './registry.ts';
-import { selfTest } from './self-test.ts';
+import { selfTestResults } from './self-test.ts';
 
 const toWire = ({ copyId, exclusive, targets, deadlineMs, killedAtMs }: RegistryEntry): RegisteredReplica => ({
   copyId,
@@ -73,8 +73,8 @@ export class Supervisor {
   readonly #unlock: () => void;
   readonly #runDir: string;
   readonly #leaseDir: string;
-  #testDone: (result: SelfTestResult) => void = () => undefined;
-  readonly #tested: Promise<SelfTestResult>;
+  readonly #firstTest = Promise.withResolvers<SelfTestResult>();
+  #latestTest: SelfTestResult | undefined;
   #finish: (code: number) => void = () => undefined;
   /** Resolves to the exit code when the agent has ended for good. */
   readonly finished: Promise<number>;
@@ -90,9 +90,6 @@ export class Supervisor {
     } catch (error) {
       throw error instanceof TaskOrgError ? error : cannotUse(options.dataDir, error);
     }
-    this.#tested = new Promise((resolve) => {
-      this.#testDone = resolve;
-    });
     this.finished = new Promise((resolve) => {
       this.#finish = resolve;
     });
@@ -139,15 +136,26 @@ export class Supervisor {
     await this.#probes.start(probePort, probeHost);
     // The agent takes longer to load than the test to run.
     this.#agent.start();
-    const result = await selfTest((target) => killTarget(target));
-    if (!result.ok)
-      this.#log.warn(
-        { problems: result.problems },
-        result.processGroup
-          ? 'no exclusive containers here; task-org doctor shows how process tasks are fenced'
-          : 'the self-test failed: no exclusive tasks here',
-      );
-    this.#testDone(result);
+    void this.#test();
+    await this.#firstTest.promise;
+  }
+
+  async #test(): Promise<void> {
+    for await (const result of selfTestResults((target) => killTarget(target))) {
+      if (!result.ok)
+        this.#log.warn(
+          { problems: result.problems },
+          result.processGroup
+            ? 'no exclusive containers here; task-org doctor shows how process tasks are fenced'
+            : 'the self-test failed: no exclusive tasks here until it passes',
+        );
+      if (this.#latestTest !== undefined) {
+        if (result.ok) this.#log.info({}, 'the self-test passed on a later attempt');
+        this.#send({ type: 'self-test', selfTest: result });
+      }
+      this.#latestTest = result;
+      this.#firstTest.resolve(result);
+    }
   }
 
   stop(signal: NodeJS.Signals): void {
@@ -240,7 +248,7 @@ export class Supervisor {
   }
 
   async #hello(): Promise<void> {
-    const selfTest = await this.#tested;
+    const first = await this.#firstTest.promise;
     this.#send({
       type: 'hello',
       version: BOOT_PROTOCOL_VERSION,
@@ -248,7 +256,7 @@ export class Supervisor {
       bootPid: process.pid,
       agentRestarts: this.#agent.starts - 1,
       probePort: this.#probes.port,
-      selfTest,
+      selfTest: this.#latestTest ?? first,
       registry: [...this.#registry.all()].map(toWire),
     });
   }

@@ -96,6 +96,8 @@ export type BootToAgent =
       readonly selfTest: SelfTestResult;
       readonly registry: readonly RegisteredReplica[];
     }
+  /** Replaces the result in `hello`. Earlier agents ignore it, like any unknown message, so it needs no new version. */
+  | { readonly type: 'self-test'; readonly selfTest: SelfTestResult }
   | { readonly type: 'registered'; readonly seq: number; readonly error: string | null }
   | { readonly type: 'killed'; readonly copyId: string; readonly atMs: number }
   /** Are you there? An agent that answers nothing for long is killed and started again. */

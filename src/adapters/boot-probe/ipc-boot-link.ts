@@ -41,6 +41,12 @@ interface Waiting {
 
 const Text = Type.String({ maxLength: 4096 });
 const Instant = Type.Union([Type.Number(), Type.Null()]);
+const SelfTest = Type.Object({
+  ok: Type.Boolean(),
+  problems: Type.Array(Text),
+  processGroup: Type.Boolean(),
+  cgroup: Type.Boolean(),
+});
 const words = Compile(
   Type.Union([
     Type.Object({
@@ -50,16 +56,12 @@ const words = Compile(
       bootPid: Type.Number(),
       agentRestarts: Type.Number(),
       probePort: Type.Number(),
-      selfTest: Type.Object({
-        ok: Type.Boolean(),
-        problems: Type.Array(Text),
-        processGroup: Type.Boolean(),
-        cgroup: Type.Boolean(),
-      }),
+      selfTest: SelfTest,
       registry: Type.Array(Type.Object({ copyId: Text, deadlineMs: Instant, killedAtMs: Instant })),
     }),
     Type.Object({ type: Type.Literal('registered'), seq: Type.Number(), error: Type.Union([Text, Type.Null()]) }),
     Type.Object({ type: Type.Literal('killed'), copyId: Text, atMs: Type.Number() }),
+    Type.Object({ type: Type.Literal('self-test'), selfTest: SelfTest }),
     Type.Object({ type: Type.Literal('ping') }),
   ]),
 );
@@ -213,6 +215,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
 
   #receive(message: BootToAgent): void {
     if (message.type === 'ping') this.#send({ type: 'pong' });
+    else if (message.type === 'self-test') this.facts = { ...this.facts, selfTest: message.selfTest };
     else if (message.type === 'registered') {
       const waiting = this.#waiting.get(message.seq);
       if (waiting === undefined) return;

@@ -4,7 +4,7 @@ import { backoffMs } from '../../model/backoff.ts';
 import type { KillTarget } from '../../model/boot-protocol.ts';
 import { readText, subdirectories, writeText } from '../host/sysfs.ts';
 import { cgroupMounts, cgroupPids, cgroupTree } from './cgroup-fs.ts';
-import { isSameProcess, listProcesses, readProcStat } from './proc-fs.ts';
+import { listProcesses, readProcStat } from './proc-fs.ts';
 
 // Kills a replica with neither agent nor engine: SIGKILL to every process of its cgroup (v2: cgroup.kill; v1: freeze, kill,
 // thaw), or of its process group and session. Shared by the runtimes and the supervisor, so it imports next to nothing.
@@ -49,7 +49,8 @@ async function killCgroups(paths: readonly string[], deadline: number): Promise<
     if (dirs.flatMap(cgroupPids).length === 0) return true;
     for (const dir of dirs) if (!writeText(join(dir, 'cgroup.kill'), '1')) await freezeAndKill(dir);
     if (dirs.flatMap(cgroupPids).length === 0) return true;
-    if (performance.now() > deadline) return false;
+    // A process needs a moment to die, however late its first signal was.
+    if (retries > 0 && performance.now() > deadline) return false;
     await pause(backoffMs(FIRST_PAUSE_MS, LONGEST_PAUSE_MS, retries));
   }
 }
@@ -97,17 +98,18 @@ async function killGroup(pgid: number, startTicks: number, deadline: number): Pr
   // 0 and 1 would mean our own group and everything we may signal.
   if (!Number.isInteger(pgid) || pgid <= 1) return false;
   for (let retries = 0; ; retries++) {
+    // Listing all processes can take seconds on a busy machine. Signal first, and let the caller signal its other targets.
+    if ((readProcStat(pgid)?.startTicks ?? startTicks) === startTicks) signal(-pgid);
+    await pause(backoffMs(FIRST_PAUSE_MS, LONGEST_PAUSE_MS, retries));
     const left = members(pgid, startTicks);
     if (left.length === 0) return true;
-    if (performance.now() > deadline) return false;
-    if (left.includes(-pgid)) signal(-pgid);
-    for (const pid of left) if (pid > 0) signal(pid);
-    await pause(backoffMs(FIRST_PAUSE_MS, LONGEST_PAUSE_MS, retries));
+    for (const pid of left) signal(pid);
+    if (retries > 0 && performance.now() > deadline) return false;
   }
 }
 
 /**
- * Living processes of the group and of its session, with -pgid first where the group as such may be signalled. A leader
+ * Living processes of the group and of its session, or -pgid where they cannot be listed. A leader
  * with other start ticks is another process that was given the number: then ours is gone, group and all, since the
  * kernel does not reuse a number that still names a group.
  */
@@ -116,10 +118,9 @@ function members(pgid: number, startTicks: number): number[] {
   if (all.length === 0) return groupExists(pgid) ? [-pgid] : []; // no /proc (macOS): the group only
   const leader = readProcStat(pgid);
   if (leader && leader.startTicks !== startTicks) return [];
-  const pids = all
+  return all
     .filter((p) => (p.pgrp === pgid || p.session === pgid) && p.state !== 'Z' && p.state !== 'X')
     .map((p) => p.pid);
-  return isSameProcess(pgid, startTicks) ? [-pgid, ...pids] : pids;
 }
 
 function groupExists(pgid: number): boolean {

@@ -1,0 +1,77 @@
+import { EventEmitter } from 'node:events';
+import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import { IpcSupervisorLink } from '../../src/adapters/boot-probe/ipc-boot-link.ts';
+import { killTarget } from '../../src/adapters/process/kill-target.ts';
+import * as procFs from '../../src/adapters/process/proc-fs.ts';
+import { createSupervisors } from '../../src/agent/supervisors.ts';
+import { Enforcer } from '../../src/boot/enforcer.ts';
+import { Registry } from '../../src/boot/registry.ts';
+import { selfTestResults } from '../../src/boot/self-test.ts';
+import type { KillTarget } from '../../src/model/boot-protocol.ts';
+import type { NodeId } from '../../src/model/ids.ts';
+import { BootBed } from './boot-bed.ts';
+
+vi.mock('../../src/adapters/process/proc-fs.ts', { spy: true });
+
+let bed: BootBed;
+beforeEach(async () => {
+  bed = await new BootBed().listen();
+});
+afterEach(async () => {
+  vi.restoreAllMocks();
+  await bed.dispose();
+});
+
+it('kills a process group although the time was over before the first signal', async () => {
+  const victim = bed.victim();
+  await killTarget(victim.target, -1);
+  await victim.ended;
+  expect(procFs.readProcStat(victim.pid)).toBeUndefined();
+});
+
+it('signals every replica that is due before it lists processes or logs', async () => {
+  const victims = [bed.victim(), bed.victim()];
+  const registry = new Registry(bed.dataDir, 'boot');
+  for (const { pid, target } of victims)
+    registry.register({ copyId: `r${pid}`, exclusive: true, targets: [target], deadlineMs: 0, disposable: true }, 0);
+  const signals = vi.spyOn(process, 'kill');
+  const write = vi.fn();
+  const log = { debug: write, info: write, warn: write, error: write };
+  vi.mocked(procFs.listProcesses).mockClear();
+  const others = { freeze: () => false, thaw: () => {}, onKilled: () => {} };
+  const enforcer = new Enforcer({ registry, nowMs: () => 1, kill: killTarget, log, ...others });
+  enforcer.look();
+  enforcer.stop();
+  expect(signals.mock.calls).toEqual(victims.map(({ pid }) => [-pid, 'SIGKILL']));
+  expect(procFs.listProcesses).not.toHaveBeenCalled();
+  expect(write).not.toHaveBeenCalled();
+  await Promise.all(victims.map(({ ended }) => ended));
+});
+
+it('repeats a failed self-test with growing pauses, and reports only changes', async () => {
+  let slowKills = 3;
+  const kill = async (target: KillTarget) =>
+    (await killTarget(target)) && (target.type === 'cgroup' || slowKills-- <= 0);
+  const pausesMs: number[] = [];
+  const results = selfTestResults(kill, async (ms) => void pausesMs.push(ms));
+  expect((await results.next()).value).toMatchObject({ ok: false, processGroup: false });
+  expect((await results.next()).value).toMatchObject({ processGroup: true });
+  expect(pausesMs).toEqual([1000, 2000, 4000]);
+});
+
+it('the agent takes over a later result of the self-test', async () => {
+  const channel = Object.assign(new EventEmitter(), { connected: true, send: () => true });
+  const attaching = IpcSupervisorLink.attach({ stopAllowanceMs: 1000 }, channel);
+  const hello = { type: 'hello', version: 2, bootId: 'b', bootPid: 2, agentRestarts: 0, probePort: 0, registry: [] };
+  channel.emit('message', { ...hello, selfTest: { ok: false, problems: ['slow'], processGroup: false, cgroup: true } });
+  const link = await attaching;
+  const supervisors = createSupervisors(link, 'a' as NodeId, { clusterId: 'c', secrets: [] } as never);
+  expect(supervisors.fenceProblems()).toEqual(['no exclusive tasks: slow']);
+  channel.emit('message', {
+    type: 'self-test',
+    selfTest: { ok: true, problems: [], processGroup: true, cgroup: true },
+  });
+  expect(supervisors.fenceProblems()).toEqual([]);
+  expect(link?.facts.selfTest.ok).toBe(true);
+  supervisors.prober.close();
+});
