@@ -113,7 +113,12 @@ export const COMMAND_SCHEMAS = {
   }),
   'slot.move': define('slot.move', { taskId: TaskIdSchema, slot: SlotNumber, to: Null(NodeIdSchema) }),
   'slot.drop': define('slot.drop', { ...slot, evidence: Evidence }),
-  'slot.close': define('slot.close', { ...slot, evidence: Evidence, evacuate: Type.Optional(Type.Literal(true)) }),
+  'slot.close': define('slot.close', {
+    ...slot,
+    evidence: Evidence,
+    evacuate: Type.Optional(Type.Literal(true)),
+    handOver: Type.Optional(Type.Literal(true)),
+  }),
   'slot.release': define('slot.release', { ...slot, backup: Type.Optional(BackupSchema) }),
   'slot.end': define('slot.end', {
     run: Type.Optional(Type.Object({ startedAt: WallSchema, interrupted: Type.Boolean() }, CLOSED)),

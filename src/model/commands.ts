@@ -117,6 +117,8 @@ export type Command = CommandMeta &
         readonly type: 'slot.close';
         /** Its machine is alive but cannot run it, and is to hand its data over. */
         readonly evacuate?: true;
+        /** A planned move by the master's own decision: its data leaves only by a hand-over. Since version 9. */
+        readonly handOver?: true;
         readonly taskId: TaskId;
         readonly slot: number;
         readonly generation: Generation;

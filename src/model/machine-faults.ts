@@ -25,6 +25,8 @@ export interface MachineFault {
   /** A clause that can follow the machine's name and a colon. Every change is sent to all peers, so leave out changing figures. */
   readonly cause: string;
   readonly remedy: string;
+  /** Its check passes again, but not yet for long enough to clear it. */
+  readonly recovering?: true;
 }
 
 export const describeFault = ({ cause, remedy }: MachineFault): string => `${cause}; ${remedy}`;
@@ -40,8 +42,9 @@ function dependsOn(spec: TaskSpec, impact: FaultImpact): boolean {
   }
 }
 
-/** The first of these faults that breaks something the task uses. */
+/** The fault that breaks something the task uses. Of several, one of storage comes first. */
 export const faultFor = (faults: readonly MachineFault[] | undefined, spec: TaskSpec): MachineFault | undefined =>
+  faults?.find(({ affects }) => affects.includes('storage')) ??
   faults?.find(({ affects }) => affects.some((impact) => dependsOn(spec, impact)));
 
 export const isAffected = (facts: Pick<NodeFacts, 'faults'> | undefined, impact: FaultImpact): boolean =>

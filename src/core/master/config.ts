@@ -7,6 +7,10 @@ export interface MasterConfig {
   readonly agentDownMs: DurationMs;
   /** A runtime may be down this long before its tasks move: long enough for a restart of the engine. */
   readonly runtimeDownMs: DurationMs;
+  /** Tasks leave a faulty machine after this, so that a fault that all machines share has been reported by all. */
+  readonly faultSettleMs: DurationMs;
+  /** A slot is not moved for the same fault again within this time, if the task may be its cause or the move failed. */
+  readonly faultMovePauseMs: DurationMs;
   /** A proposal not seen applied after this is thought lost and decided again. */
   readonly proposalTimeoutMs: DurationMs;
   /** Slots placed in one go; the rest follow in the next evaluation. */
@@ -33,6 +37,8 @@ export interface MasterConfig {
 export const DEFAULT_MASTER_CONFIG: MasterConfig = {
   agentDownMs: ms(5000),
   runtimeDownMs: ms(10_000),
+  faultSettleMs: ms(10_000),
+  faultMovePauseMs: ms(600_000),
   proposalTimeoutMs: ms(5000),
   placeAtOnce: 1024,
   submissionsAtOnce: 512,

@@ -166,6 +166,7 @@ export function createFleet(): Fleet {
       const head = JSON.stringify([
         facts.epoch?.id,
         facts.emulates,
+        facts.faults,
         name,
         os,
         arch,

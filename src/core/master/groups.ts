@@ -58,11 +58,15 @@ export function groupOutage(
   node: NodeId,
   now: MonoMs,
 ): string | undefined {
-  const members = membersOf(ctx.state, task.spec.name).filter(
-    (t) => t.desired === 'running' && !t.slots.every(hasEnded),
-  );
-  return [task, ...members].map((t) => runtimeOutage(m, ctx, t, node, now)).find((outage) => outage !== undefined);
+  return withRunningMembers(ctx.state, task)
+    .map((t) => runtimeOutage(m, ctx, t, node, now))
+    .find((outage) => outage !== undefined);
 }
+
+export const withRunningMembers = (state: ClusterState, task: TaskRecord): TaskRecord[] => [
+  task,
+  ...membersOf(state, task.spec.name).filter((t) => t.desired === 'running' && !t.slots.every(hasEnded)),
+];
 
 /** Extends an owner's request by its members, so that it goes where all fit. One that never had a machine blocks no failover. */
 export function withMembers(state: ClusterState, request: PlacementRequest): PlacementRequest[] {
@@ -81,6 +85,7 @@ export function withMembers(state: ClusterState, request: PlacementRequest): Pla
           slot,
           spec: { ...spec, priority: request.spec.priority },
           avoid: new Map(),
+          ...(request.faults && { faults: request.faults }),
         })),
     );
   return [request, ...followers].map((one) => ({ ...one, group }));

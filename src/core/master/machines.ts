@@ -2,6 +2,7 @@ import type { MonoMs, NodeId } from '../../model/ids.ts';
 import { forgetRuntimes, trackRuntimes } from './machine-fault.ts';
 import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
+import { trackFaults } from './reported-faults.ts';
 
 // What a change of a machine (its membership, its record, its facts) makes worth deciding again.
 
@@ -20,6 +21,7 @@ export function evaluateNode(m: MasterState, ctx: MasterContext, id: NodeId, now
     m.nodeStates.delete(id);
     m.fleet.forget(id);
     forgetRuntimes(m, id);
+    m.faultsSince.delete(id);
   } else m.nodeStates.set(id, state);
   if (condition.kind === 'ok') m.capacityFreed = true;
 }
@@ -29,6 +31,7 @@ export function evaluateFacts(m: MasterState, ctx: MasterContext, id: NodeId, no
   if (facts === undefined) return;
   trackRuntimes(m, facts, now);
   if (m.fleet.headChanged(facts)) {
+    trackFaults(m, facts, now);
     m.capacityFreed = true;
     m.leadershipDirty = true;
   }

@@ -53,6 +53,8 @@ export class MasterState {
   readonly provisionals = new Map<NodeId, readonly ReplicaFact[]>();
   /** Runtimes that do not answer, by `NODE/RUNTIME`. */
   readonly outages = new Map<string, { readonly since: MonoMs; readonly incarnation: number }>();
+  /** When each fault of a machine was first seen, by kind. */
+  readonly faultsSince = new Map<NodeId, ReadonlyMap<string, MonoMs>>();
   /** When the lease of an assigned slot was first seen expired (unrenewed.ts). */
   readonly unrenewedSince = new WeakMap<SlotRecord, MonoMs>();
   readonly nodeStates = new Map<NodeId, string>();
@@ -99,6 +101,7 @@ export class MasterState {
     this.drains.clear();
     this.waiting.clear();
     this.outages.clear();
+    this.faultsSince.clear();
     this.capacityFreed = false;
     this.unfinished = false;
     this.accounted = 0;

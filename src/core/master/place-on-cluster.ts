@@ -29,13 +29,17 @@ interface Scope {
 
 /** The machines that take tasks. A reachable machine that takes none, or is not `only`, still supplies its images. */
 export function placeable(ctx: Pick<MasterContext, 'state' | 'facts'>, on: Scope) {
+  const all: Candidate[] = [];
   const candidates: Candidate[] = [];
   const imagesElsewhere: string[] = [];
   for (const id of ctx.state.peers.keys()) {
     if (!on.isReachable(id)) continue;
-    const candidate = (on.only ?? id) === id ? on.fleet.candidate(ctx, id) : undefined;
-    if (candidate !== undefined) candidates.push(candidate);
-    else imagesElsewhere.push(...(ctx.facts.get(id)?.images ?? []));
+    const facts = ctx.facts.get(id);
+    const plain = on.fleet.candidate(ctx, id);
+    const candidate = plain && facts?.faults ? { ...plain, faults: { list: facts.faults, candidates: all } } : plain;
+    if (candidate !== undefined) all.push(candidate);
+    if (candidate !== undefined && (on.only ?? id) === id) candidates.push(candidate);
+    else imagesElsewhere.push(...(facts?.images ?? []));
   }
   return { candidates, imagesElsewhere };
 }

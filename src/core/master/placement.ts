@@ -23,6 +23,7 @@ import { keepsContainers } from '../state/restarts.ts';
 import { groupMachine, membersOf } from '../state/groups.ts';
 import { pathsLeftBehind } from '../state/replicated-volumes.ts';
 import { taskAt } from '../../model/task-update.ts';
+import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 
 // All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
 
@@ -52,6 +53,7 @@ export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decision
       avoid: w.task.spec.group === undefined ? m.avoidance.of(w.text, now) : new Map(),
       ...targetOf(m, ctx, w, now),
       ...dataNow(m, ctx, w),
+      ...faultRuleOf(m, ctx, w, now),
     }),
   );
   const isReachable = (id: NodeId): boolean => m.condition(ctx, id, now).kind === 'ok';
@@ -95,6 +97,22 @@ function dataNow(
   return { data: ahead === undefined ? data : { ...data, ahead } };
 }
 
+/** A slot that can only continue where it was accepts that machine's fault. */
+function faultRuleOf(
+  m: MasterState,
+  ctx: MasterContext,
+  { task, slot, need }: PendingPlacement,
+  now: MonoMs,
+): Pick<PlacementRequest, 'faults'> {
+  if (need.fromFault) return { faults: 'refuse' };
+  const { state } = slot;
+  const resumes = state.kind === 'closed' && !state.evacuate && unsavedOn(m, ctx, task, slot, now) !== undefined;
+  const last = state.kind === 'assigned' ? undefined : lastHolder(task, slot);
+  const returns =
+    last !== undefined && ctx.facts.get(last)?.faults !== undefined && whyBoundToMachine(task.spec) !== undefined;
+  return resumes || returns || task.spec.group !== undefined ? { faults: 'accept' } : {};
+}
+
 /** Where an operator wants it. While it can run on, nowhere else will do; then it has to go on somewhere that has all it wrote. */
 function targetOf(
   m: MasterState,
@@ -111,8 +129,10 @@ function targetOf(
   const hasWaited = state.kind === 'closed' && task.spec.onNodeLoss === 'wait' && state.reason.endsWith(GIVEN_UP);
   if (hasWaited && state.move === undefined && ctx.state.peers.get(state.node)?.availability === 'active')
     return { target: { to: state.node, from: state.node, must: true } };
-  // A service that was stopped or has exited prefers the machine that has its container's files.
-  const stoppedOn = state.kind === 'pending' && keepsContainers(task.spec) ? lastHolder(task, slot) : undefined;
+  // A service that was stopped or has exited prefers the machine that has its container's files, or its volumes without backup.
+  const hasLocalFiles =
+    keepsContainers(task.spec) || (task.spec.backup === undefined && pathsLeftBehind(ctx.state, task).length > 0);
+  const stoppedOn = state.kind === 'pending' && hasLocalFiles ? lastHolder(task, slot) : undefined;
   if (stoppedOn !== undefined) return { target: { to: stoppedOn, from: stoppedOn, must: false } };
   if (!('move' in state) || state.move === undefined) return {};
   const must = state.kind === 'assigned' && m.condition(ctx, state.node, now).kind === 'ok';

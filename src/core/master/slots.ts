@@ -6,6 +6,7 @@ import { isExclusive } from '../../model/task-spec.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 import { longestRunning } from './provisional.ts';
 import type { Condition } from './fleet.ts';
+import type { FaultVerdict } from './reported-faults.ts';
 
 // What one slot needs, from its record and its machine's condition. Pure: the core in master.ts does it.
 
@@ -20,6 +21,8 @@ export type Need =
       readonly about: NodeId | null;
       readonly close: boolean;
       readonly drain: boolean;
+      /** It leaves because of a fault, so it must not go to a machine with one. */
+      readonly fromFault?: true;
     }
   /**
    * Exclusive: g must be closed and its lease run out before g+1. `only: 'if-placeable'`: not before another machine is
@@ -33,6 +36,7 @@ export type Need =
       readonly only: 'always' | 'if-placeable';
       /** Its machine is alive but cannot run it. */
       readonly evacuate?: true;
+      readonly fromFault?: true;
       readonly drain: boolean;
     }
   /** A provisional replica goes on, as it runs, under g+1. */
@@ -45,6 +49,8 @@ export type Need =
     }
   /** The committed replica runs: provisional ones up to this stop. */
   | { readonly kind: 'drop'; readonly generation: Generation; readonly reason: string; readonly about: NodeId };
+
+export type Relocation = Extract<Need, { kind: 'place' | 'fence' }>;
 
 /** A provisional replica that a caretaker started, on a machine that is there. */
 export interface ProvisionalReplica {
@@ -76,6 +82,8 @@ export interface SlotView {
   readonly released: boolean;
   /** Set once its runtime has been down on its machine for too long. */
   readonly outage?: string | undefined;
+  /** Set once its machine has reported a fault that affects it. */
+  readonly fault?: FaultVerdict | undefined;
   /** The machine that still has the last replica of a slot with data, and is about to back up what that wrote. */
   readonly leaving: NodeId | undefined;
   /** The machine, not lost, that has yet to hand the slot over: until then it goes on there or nowhere. */
@@ -131,7 +139,7 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
   const name = v.nameOf(node);
   const condition = v.condition(node);
   // With data, a replica that could go on ends before the next one begins: that one has all it wrote.
-  const move = (reason: string, only: 'always' | 'if-placeable', drain = false): Need =>
+  const move = (reason: string, only: 'always' | 'if-placeable', drain = false): Relocation =>
     exclusive || (v.task.spec.backup !== undefined && only === 'if-placeable')
       ? { kind: 'fence', reason, about: node, close: true, only, drain }
       : { kind: 'place', reason, about: node, close: true, drain };
@@ -150,15 +158,19 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
   if (v.task.spec.group !== undefined) return NOTHING;
   const bound = whyBoundToMachine(v.task.spec);
   const fault = blockedHere(v.facts, v.task, v.slot) ?? (bound === undefined ? v.outage : undefined);
-  if (fault !== undefined) {
-    const need = move(`${name} cannot run it: ${fault}`, 'if-placeable');
-    return need.kind === 'fence' && v.task.spec.backup !== undefined ? { ...need, evacuate: true } : need;
-  }
+  const evacuate = (need: Relocation): Relocation =>
+    need.kind === 'fence' && v.task.spec.backup !== undefined ? { ...need, evacuate: true } : need;
+  if (fault !== undefined) return evacuate(move(`${name} cannot run it: ${fault}`, 'if-placeable'));
   if (wanted !== undefined)
     return move(`an operator moves it${wanted.to === null ? '' : ` to ${v.nameOf(wanted.to)}`}`, 'if-placeable');
   if (v.draining(node)) return move(`${name} is being drained`, 'if-placeable', true);
   if (v.outage !== undefined) return { kind: 'wait', reason: `${name} cannot run it: ${v.outage}; ${bound}` };
-  return NOTHING;
+  if (v.fault === undefined) return NOTHING;
+  const stays = bound ?? v.fault.stays;
+  if (stays !== undefined) return { kind: 'wait', reason: `${v.fault.reason}; ${stays}` };
+  const need = { ...move(v.fault.reason, 'if-placeable'), fromFault: true as const };
+  // With any other fault the machine can take a last backup, so the move never goes on without one.
+  return v.fault.isStorage ? evacuate(need) : need;
 }
 
 /** On heal the longest-running provisional replica goes on where the committed one does not run. */

@@ -17,12 +17,13 @@ import { mayCloseAt } from './close-delay.ts';
 import { landed, type MasterState, nameOf } from './master-state.ts';
 import { provisionalOf, REPORT_MS } from './provisional.ts';
 import { exclusiveBar } from './recovery.ts';
-import { blockedHere, type Need, needOf, type ProvisionalReplica } from './slots.ts';
+import { blockedHere, type Need, needOf, type ProvisionalReplica, type Relocation } from './slots.ts';
 import { closeLeaseUnlessStopping } from './stop-grace.ts';
 import type { MasterContext } from './types.ts';
 import { isUnrenewed, UNRENEWED } from './unrenewed.ts';
 import { groupOutage } from './groups.ts';
 import { groupMachine } from '../state/groups.ts';
+import { faultVerdict } from './reported-faults.ts';
 
 // From a task's record to what its slots need: commands that can be proposed at once go to `out`, slots that need a machine
 // to `placements`.
@@ -39,7 +40,7 @@ export interface PendingPlacement {
   readonly task: TaskRecord;
   readonly slot: SlotRecord;
   readonly text: string;
-  readonly need: Extract<Need, { kind: 'place' | 'fence' }>;
+  readonly need: Relocation;
   /** Asks only whether a machine would take it; if so, the slot is closed. */
   readonly dry: boolean;
 }
@@ -117,6 +118,7 @@ function lookAtSlot(
     nameOf: (id) => nameOf(ctx, id),
     draining: (id) => isDrainedFrom(ctx, task, id),
     outage: at === undefined ? undefined : groupOutage(m, ctx, task, at, now),
+    fault: at === undefined ? undefined : faultVerdict(m, ctx, { task, slot, node: at }, now),
     leaving,
     unsaved: unsavedOn(m, ctx, task, slot, now),
     released: at !== undefined && isExclusive(task.spec) && ctx.granter.isReleased(keyOf(task, slot), at),
@@ -355,6 +357,7 @@ export const closeCommand = (m: MasterState, ctx: MasterContext, { task, slot, n
   reason: need.reason,
   evidence: evidenceAbout(ctx, need.about),
   ...(need.kind === 'fence' && need.evacuate && clusterSupports(ctx.state, 8) ? { evacuate: true } : {}),
+  ...(need.fromFault && task.spec.backup !== undefined && { handOver: true }),
 });
 
 export const evidenceAbout = (ctx: MasterContext, node: NodeId | null): readonly string[] =>

@@ -12,6 +12,7 @@ import { reserved } from '../../model/reservations.ts';
 import { requiredGrants } from '../../model/host-access.ts';
 import { HOST_FILTERS } from './host-filters.ts';
 import { REPLICATION_FILTERS } from './replication-filters.ts';
+import { createFaultFilter } from './fault-filter.ts';
 
 // What keeps a machine from running a slot, in the order in which it is asked (swarmkit's pipeline of filters). A filter
 // says whether it passes; its words are made only when somebody must be told.
@@ -193,15 +194,14 @@ const replicaLimit: Filter = {
   summary: (r, one) => `${verb(one, 'has', 'have')} ${plural(replicaLimitPerNode(r.spec), 'replica')} already`,
 };
 
+const SUITS = [constraint, runtime, fence, ...HOST_FILTERS, ...REPLICATION_FILTERS, platformFilter];
+export const FAULT_RULE = createFaultFilter([...SUITS, device]);
+
 export const FILTERS: readonly Filter[] = [
   avoid,
   target,
-  constraint,
-  runtime,
-  fence,
-  ...HOST_FILTERS,
-  ...REPLICATION_FILTERS,
-  platformFilter,
+  ...SUITS,
+  FAULT_RULE.filter,
   image,
   cpu,
   memory,

@@ -2,6 +2,7 @@ import { pinnedBeside } from './host-filters.ts';
 import { needsEmulation, wantedImage } from './image-filters.ts';
 import type { NodeId } from '../../model/ids.ts';
 import {
+  FAULT_RULE,
   FILTERS,
   type Filter,
   hostPortKey,
@@ -57,9 +58,10 @@ const scratchCopy = ({ candidate, ...rest }: Machine): Machine => ({
 });
 
 /** Tries on copies of the machines first, so that a group that does not fit reserves nothing. Greedy, in the order given. */
-function placeGroup(members: readonly Prepared[], machines: readonly Machine[]): Placement[] {
+function placeGroup(group: readonly Prepared[], machines: readonly Machine[]): Placement[] {
+  const first = group[0] as Prepared;
+  const members = first.request.group?.colocate ? FAULT_RULE.forColocated(group, machines) : group;
   const placeAll = (on: readonly Machine[]): Placement[] => members.map((member) => placeOne(member, on, FILTERS));
-  const first = members[0] as Prepared;
   const choices = first.request.group?.colocate
     ? machines.toSorted((a, b) => compareScore(scoreOf(first, a), scoreOf(first, b))).map((machine) => [machine])
     : [machines];

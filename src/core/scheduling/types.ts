@@ -1,6 +1,7 @@
 import type { NodeId } from '../../model/ids.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { HostAccess } from '../../model/host-access.ts';
+import type { MachineFault } from '../../model/machine-faults.ts';
 
 /** A candidate machine as the master sees it now. */
 export interface Candidate {
@@ -20,6 +21,8 @@ export interface Candidate {
   readonly canFence: boolean;
   readonly canFenceProcesses?: true | undefined;
   readonly canReplicate?: true | undefined;
+  /** Absent: it has none. `candidates`: all machines that take tasks, to tell whether a fault can be avoided. */
+  readonly faults?: { readonly list: readonly MachineFault[]; readonly candidates: readonly Candidate[] };
   /** Reserved by assignments that stand (this batch's included as it goes on). */
   readonly used: { cpus: number; memoryBytes: number; gpus: number; replicas: number; hostPorts: Set<string> };
   /** Replicas of each task already here. */
@@ -43,6 +46,8 @@ export interface PlacementRequest {
   readonly spec: TaskSpec;
   /** Machines not to be used for this slot (e.g. the one just lost or drained), with the reason. */
   readonly avoid: ReadonlyMap<NodeId, string>;
+  /** Whether a machine with a fault that affects the task will do. Absent: only if no other machine suits the task. */
+  readonly faults?: 'accept' | 'refuse';
   /** An operator moves it to this machine (null: to any other) from that one. Not `must`: if it can be. */
   readonly target?: { readonly to: NodeId | null; readonly from: NodeId; readonly must: boolean };
   /** Requests with the same id are placed all or not at all; with `colocate`, on one machine. */
@@ -82,10 +87,3 @@ export type Placement =
       readonly reason: string;
       readonly rejections: readonly Rejection[];
     };
-
-/*
- * place(requests, candidates): Placement[]    pure; changes only `used` and `replicasOf` of the candidates given.
- * Filters in order: availability (done by the caller), avoid, target, constraints, runtime, fence, image (of any machine), cpu, memory, gpu, device, host
- * port. Scores: an operator's choice, then no emulation, then fewest replicas of the same task, then its data, then image present, then lowest reserved share, then load, then fewest
- * replicas, then id.
- */

@@ -178,7 +178,7 @@ export function slotClose(c: Change, command: Of<'slot.close'>): ApplyResult {
   const { node } = slot.state;
   // Data leaves a drained machine as by a move, and has to be handed over though the drain be taken back.
   const isDrained = task.spec.backup !== undefined && c.state.peers.get(node)?.availability === 'drain';
-  const move = slot.state.move ?? (isDrained || command.evacuate ? { to: null } : undefined);
+  const move = slot.state.move ?? (isDrained || command.evacuate || command.handOver ? { to: null } : undefined);
   const moved = move === undefined ? {} : { move, ...(command.evacuate && { evacuate: command.evacuate }) };
   const after = withState(slot, { kind: 'closed', node, at: c.at, reason: command.reason, ...moved });
   change(c, task, after, {

@@ -1,0 +1,88 @@
+import type { NodeFacts } from '../../model/facts.ts';
+import { sameGeneration } from '../../model/generation.ts';
+import type { MonoMs, NodeId } from '../../model/ids.ts';
+import { faultFor, type MachineFault } from '../../model/machine-faults.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import { withRunningMembers } from './groups.ts';
+import { type MasterState, nameOf } from './master-state.ts';
+import type { MasterContext } from './types.ts';
+
+// When a slot leaves a machine that reports a fault (model/machine-faults.ts).
+
+export interface FaultVerdict {
+  readonly reason: string;
+  readonly isStorage: boolean;
+  /** Why the slot does not move. */
+  readonly stays?: string;
+}
+
+/** Call when a machine's faults may have changed. */
+export function trackFaults(m: MasterState, { nodeId, faults }: NodeFacts, now: MonoMs): void {
+  const before = m.faultsSince.get(nodeId);
+  if (before === undefined && faults === undefined) return;
+  m.touchSlotsOn(nodeId);
+  if (faults === undefined) m.faultsSince.delete(nodeId);
+  else m.faultsSince.set(nodeId, new Map(faults.map(({ kind }) => [kind, before?.get(kind) ?? now])));
+}
+
+/** Part of the recorded reason of a move, by which a later master recognises it too. */
+const markerOf = ({ kind }: MachineFault): string => ` has a fault (${kind}): `;
+
+interface Assignment {
+  readonly task: TaskRecord;
+  readonly slot: SlotRecord;
+  readonly node: NodeId;
+}
+
+/**
+ * How much longer a slot stays because this fault has moved it before. A task that fills its disk would otherwise fill every
+ * machine's in turn, and one whose hand-over fails would be stopped and resumed without end.
+ */
+function pauseLeftMs(
+  m: MasterState,
+  ctx: MasterContext,
+  { task, slot, node }: Assignment,
+  fault: MachineFault,
+): number {
+  const assigned = task.decisions.findLast(
+    (d) =>
+      d.what === 'assigned' && d.slot === slot.slot && d.generation && sameGeneration(d.generation, slot.generation),
+  );
+  const marker = `${fault.affects.includes('storage') ? '' : nameOf(ctx, node)}${markerOf(fault)}`;
+  if (assigned === undefined || !assigned.reason.includes(marker)) return 0;
+  // The absolute value bounds the pause when clocks differ.
+  return m.config.faultMovePauseMs - Math.abs(ctx.wall - assigned.at);
+}
+
+/** Undefined while no fault of the machine affects the task or its group, or it is too early to act on one. */
+export function faultVerdict(
+  m: MasterState,
+  ctx: MasterContext,
+  at: Assignment,
+  now: MonoMs,
+): FaultVerdict | undefined {
+  const since = m.faultsSince.get(at.node);
+  if (since === undefined) return undefined;
+  const { task } = at;
+  const active = ctx.facts.get(at.node)?.faults?.filter(({ recovering }) => !recovering);
+  const fault = withRunningMembers(ctx.state, task)
+    .map(({ spec }) => faultFor(active, spec))
+    .find((one) => one !== undefined);
+  if (fault === undefined) return undefined;
+  const settledAt = (since.get(fault.kind) ?? now) + m.config.faultSettleMs;
+  if (now < settledAt) {
+    m.wakes.setEarlier(`t${task.id}`, settledAt);
+    return undefined;
+  }
+  const verdict = {
+    reason: `${nameOf(ctx, at.node)}${markerOf(fault)}${fault.cause}`,
+    isStorage: fault.affects.includes('storage'),
+  };
+  if (task.spec.mode === 'global') return { ...verdict, stays: 'the task runs on every machine' };
+  if (task.spec.oneOff !== undefined) return { ...verdict, stays: 'a one-off task is not started twice' };
+  const leftMs = pauseLeftMs(m, ctx, at, fault);
+  if (leftMs <= 0) return verdict;
+  m.wakes.setEarlier(`t${task.id}`, now + leftMs);
+  const pause = `it was moved for the same fault less than ${m.config.faultMovePauseMs / 60_000} minutes ago`;
+  return { ...verdict, stays: `${pause}, so it stays for now; to move it: task-org migrate ${task.spec.name}` };
+}

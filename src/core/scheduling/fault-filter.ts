@@ -1,0 +1,42 @@
+import { describeFault, faultFor, type MachineFault } from '../../model/machine-faults.ts';
+import type { Filter, Machine, Prepared } from './filters.ts';
+import type { Candidate } from './types.ts';
+
+// Keeps a task off a machine with a fault that affects it, unless every machine that suits the task has such a fault.
+
+const NO_IMAGES: ReadonlySet<string> = new Set();
+
+/** `suits`: the filters that do not depend on how full a machine is. */
+export function createFaultFilter(suits: readonly Filter[]) {
+  const answers = new WeakMap<Prepared, boolean>();
+
+  /** Whether a machine without a fault could run the task, if only once it has room. */
+  function hasAlternative(r: Prepared, candidates: readonly Candidate[]): boolean {
+    const isAlternative = (candidate: Candidate): boolean =>
+      faultFor(candidate.faults?.list, r.spec) === undefined &&
+      suits.every((filter) => filter.passes(r, { candidate, images: NO_IMAGES, inReach: NO_IMAGES }));
+    const answer = answers.get(r) ?? (r.spec.mode !== 'global' && candidates.some(isAlternative));
+    answers.set(r, answer);
+    return answer;
+  }
+
+  const filter: Filter = {
+    name: 'fault',
+    passes: (r, { candidate: { faults } }) =>
+      faults === undefined ||
+      r.request.faults === 'accept' ||
+      faultFor(faults.list, r.spec) === undefined ||
+      (r.request.faults !== 'refuse' && !hasAlternative(r, faults.candidates)),
+    reason: (r, { candidate }) => describeFault(faultFor(candidate.faults?.list, r.spec) as MachineFault),
+    summary: (_r, one) => `${one ? 'has' : 'have'} a fault`,
+  };
+
+  /** Tasks that must share a machine all accept a fault if one of them has no alternative. */
+  function forColocated(members: readonly Prepared[], machines: readonly Machine[]): readonly Prepared[] {
+    const faults = machines.find(({ candidate }) => candidate.faults)?.candidate.faults;
+    if (faults === undefined || members.every((member) => hasAlternative(member, faults.candidates))) return members;
+    return members.map((member) => ({ ...member, request: { faults: 'accept', ...member.request } }));
+  }
+
+  return { filter, forColocated };
+}
