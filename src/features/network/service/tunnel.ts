@@ -1,12 +1,15 @@
 import { spawn } from 'node:child_process';
 import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { once } from 'node:events';
-import { readFile, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type Names, type Topology, vxlanMac, wireguardConfig } from '../core/links.ts';
 import type { Device } from './host.ts';
 import { isUdpPortFree } from './ingress-ports.ts';
 import { attempt, batch, isInstalled, PROGRAM_ENV, requirePrograms, run } from './programs.ts';
+
+/** Ubuntu's AppArmor profile lets `wg` open files only here, which rules out /dev/stdin too. */
+const WIREGUARD_DIR = '/etc/wireguard';
 
 export interface KeyPair {
   readonly privateKey: string;
@@ -49,6 +52,18 @@ async function createWireguard(name: string): Promise<void> {
   if (code !== 0) throw new Error(`wireguard-go could not create ${name}; check that /dev/net/tun exists`);
 }
 
+/** The configuration holds the private key, so its file exists only for the call. `fallbackDir` serves where /etc is read-only. */
+async function configureWireguard(name: string, config: string, fallbackDir: string): Promise<void> {
+  const writeIn = async (dir: string): Promise<string> => {
+    const file = join(dir, `${name}.tmp`);
+    await mkdir(dir, { recursive: true, mode: 0o700 });
+    await writeFile(file, config, { mode: 0o600 });
+    return file;
+  };
+  const file = await writeIn(WIREGUARD_DIR).catch(() => writeIn(fallbackDir));
+  await run('wg', ['syncconf', name, file]).finally(() => rm(file, { force: true }));
+}
+
 function isCurrent(
   { ifname, address, linkinfo }: Device,
   { transport, names, port, uplink, index }: Topology,
@@ -84,11 +99,8 @@ export async function syncTunnel(
         `link add ${name} address ${vxlanMac(index)} type vxlan id 1 local ${uplink.address} dstport ${port} nolearning`,
       ]);
   }
-  if (transport === 'wireguard') {
-    const file = join(dir, 'wireguard.conf');
-    await writeFile(file, wireguardConfig(topology, keys.privateKey), { mode: 0o600 });
-    await run('wg', ['syncconf', name, file]);
-  } else
+  if (transport === 'wireguard') await configureWireguard(name, wireguardConfig(topology, keys.privateKey), dir);
+  else
     await batch(
       'bridge',
       others.map((other) => `fdb replace ${vxlanMac(other.index)} dev ${name} dst ${other.address}`),
