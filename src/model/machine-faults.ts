@@ -1,4 +1,5 @@
 import type { NodeFacts } from './facts.ts';
+import type { NodeId } from './ids.ts';
 import { isIngress, networkMode } from './task-network.ts';
 import type { TaskSpec } from './task-spec.ts';
 
@@ -6,7 +7,7 @@ import type { TaskSpec } from './task-spec.ts';
 
 /** The first records version whose facts have `faults`. */
 export const FAULTS_VERSION = 9;
-export const FAULT_LIMITS = { perMachine: 16, kindLength: 64, textLength: 512 } as const;
+export const FAULT_LIMITS = { perMachine: 16, kindLength: 64, textLength: 512, unreachable: 16 } as const;
 
 /**
  * What a fault breaks.
@@ -25,6 +26,8 @@ export interface MachineFault {
   /** A clause that can follow the machine's name and a colon. Every change is sent to all peers, so leave out changing figures. */
   readonly cause: string;
   readonly remedy: string;
+  /** Machines that it does not reach through the service network. Both ends then prefer other replicas. */
+  readonly unreachable?: readonly NodeId[];
   /** Its check passes again, but not yet for long enough to clear it. */
   readonly recovering?: true;
 }

@@ -261,6 +261,7 @@ const MachineFault = Type.Object(
     affects: Type.Array(Type.Enum(FAULT_IMPACTS), { maxItems: 16 }),
     cause: Str(FAULT_LIMITS.textLength),
     remedy: Str(FAULT_LIMITS.textLength),
+    unreachable: Type.Optional(Type.Array(NodeIdSchema, { maxItems: FAULT_LIMITS.unreachable })),
     recovering: Type.Optional(Type.Literal(true)),
   },
   CLOSED,

@@ -12,7 +12,7 @@ export function hasCaughtUp(peer: Source): boolean {
   return peer.leader() !== null && [...peer.state().assignments].every(hasReported);
 }
 
-/** Notices changes of records, replicas, addresses and membership. Cheap enough to poll: it does not look at tasks. */
+/** Notices changes of records, replicas, addresses, faults and membership. Cheap enough to poll: it does not look at tasks. */
 export class ClusterChanges {
   #inputs: readonly unknown[] = [];
 
@@ -20,7 +20,8 @@ export class ClusterChanges {
   hasChanged(peer: Source, more?: unknown): boolean {
     const before = this.#inputs;
     const inputs: unknown[] = [peer.state().applied, more];
-    for (const { copies, addresses } of peer.facts().values()) inputs.push(copies, ...addresses);
+    for (const { copies, addresses, faults } of peer.facts().values())
+      inputs.push(copies, JSON.stringify(faults), ...addresses);
     for (const { status } of peer.members().values()) inputs.push(status);
     this.#inputs = inputs;
     return inputs.length !== before.length || inputs.some((input, i) => input !== before[i]);

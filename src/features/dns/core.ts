@@ -17,7 +17,7 @@ export interface ReplicaEntry {
   readonly slot: number;
   readonly machine: MachineEntry;
   readonly healthy: boolean;
-  /** The task's stable address leads to it, although it may not be healthy. */
+  /** Whether the task's stable address leads to it. Absent: if it is healthy. */
   readonly isTarget?: boolean;
   /** In the service network. */
   readonly address?: string | undefined;
@@ -155,7 +155,7 @@ function externalRecords(task: TaskEntry): ZoneRecord[] {
 
 function internalRecords(task: TaskEntry, aliases: readonly string[]): ZoneRecord[] {
   const canonical = dnsName(task.name);
-  const targets = task.replicas.filter((replica) => (replica.healthy || replica.isTarget) && replica.address);
+  const targets = task.replicas.filter((replica) => (replica.isTarget ?? replica.healthy) && replica.address);
   const addresses = targets.flatMap((replica) => replica.address ?? []);
   const named = (name: string): ZoneRecord[] => [
     address(name, task.vip ? [task.vip] : addresses),

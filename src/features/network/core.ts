@@ -6,4 +6,5 @@ export {
   serviceDirectory,
   type ServiceReplica,
 } from './core/directory.ts';
+export { viaServiceNetwork } from './core/faults.ts';
 export { configOf, domainOf, machines, subnetOf, vipOf } from './core/records.ts';

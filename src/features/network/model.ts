@@ -39,6 +39,11 @@ export type Machine = Static<typeof Machine>;
  */
 export const GATEWAY_DNS_PORT = 7453;
 
+/** Other machines probe this port of a machine's gateway address. The rules refuse it, so no firewall needs to open it. */
+export const PROBE_PORT = 7454;
+/** Asks whether a machine has set up the service network. */
+export const METHOD_IS_CONNECTED = 'network.is-connected';
+
 /** Marks the service network's entries among a machine's problems. */
 export const PROBLEM_PREFIX = 'service network: ';
 

@@ -1,3 +1,4 @@
+import { encodeCbor } from '../../model/cbor.ts';
 import { clusterSupports } from '../../model/cluster-version.ts';
 import type { PeerSettings } from '../../model/config-schema.ts';
 import { TaskOrgError } from '../../model/errors.ts';
@@ -6,7 +7,7 @@ import type { FeatureContext } from '../context.ts';
 import { configure } from './core/commands.ts';
 import { type Service, serviceDirectory } from './core/directory.ts';
 import { configOf } from './core/records.ts';
-import { initialConfig, PROBLEM_PREFIX } from './model.ts';
+import { initialConfig, METHOD_IS_CONNECTED, PROBLEM_PREFIX } from './model.ts';
 import { networkRoutes } from './routes.ts';
 import type { ClosedPort } from './schemas.ts';
 import { coalesce } from './service/coalesce.ts';
@@ -32,7 +33,8 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
   const disabled = whyDisabled(ctx.settings);
   const reconciler = disabled ? undefined : await (await import('./service/reconciler.ts')).openReconciler(ctx);
   const directory = (): Service[] =>
-    reconciler?.directory() ?? serviceDirectory({ state: peer.state(), facts: peer.facts(), members: peer.members() });
+    reconciler?.directory() ??
+    serviceDirectory({ self: peer.self, state: peer.state(), facts: peer.facts(), members: peer.members() });
   const values = initialConfig(ctx.settings);
   const refusals: string[] = [];
   let unsubscribe = (): void => {};
@@ -50,6 +52,9 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
 
   return {
     directory,
+    checks: reconciler?.checks ?? [],
+    onRequest: (method) =>
+      method === METHOD_IS_CONNECTED ? Promise.resolve(encodeCbor(reconciler?.isConnected() ?? false)) : undefined,
     closedPorts: async () => reconciler?.closedPorts() ?? [],
     routes: (app, api) => networkRoutes(app, api, directory),
     problems: () =>

@@ -3,6 +3,7 @@ import { peerName } from '../../core/state/peer-name.ts';
 import type { ClusterState } from '../../core/state/types.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { describeFault } from '../../model/machine-faults.ts';
 import { Null } from '../../model/record-schemas.ts';
 import { BUILT_IN_NETWORKS } from './core/commands.ts';
 import type { Service } from './core/directory.ts';
@@ -55,12 +56,12 @@ export function viewNetworks(state: ClusterState, services: readonly Service[]):
   for (const name of BUILT_IN_NETWORKS) views.set(name, { name, origin: 'built-in', labels: {}, tasks: [] });
   for (const [name, { labels }] of networks.all(state)) views.set(name, { name, origin: 'created', labels, tasks: [] });
   for (const service of services.toSorted((a, b) => byName(a.spec, b.spec))) {
-    const { spec, vip = null, ready } = service;
+    const { spec, vip = null, ready, targets } = service;
     const replicas = service.replicas.map((one) => ({
       slot: one.slot,
       node: peerName(state, one.node),
       address: one.address ?? null,
-      ready: ready.includes(one),
+      ready: one.healthy && (one.address ? targets : ready).includes(one),
     }));
     for (const { name, aliases } of service.networks) {
       const view = views.get(name) ?? { name, origin: 'tasks', labels: {}, tasks: [] };
@@ -69,6 +70,16 @@ export function viewNetworks(state: ClusterState, services: readonly Service[]):
     }
   }
   return [...views.values()].sort(byName);
+}
+
+function networkProblems({ problems = [], faults = [] }: Partial<NodeFacts> = {}): string[] {
+  const own = faults.filter(
+    ({ kind, affects }) => kind.startsWith('tunnel') || affects.some((one) => one !== 'storage'),
+  );
+  return [
+    ...problems.filter((one) => one.startsWith(PROBLEM_PREFIX)).map((one) => one.slice(PROBLEM_PREFIX.length)),
+    ...own.map(describeFault),
+  ];
 }
 
 export function viewStatus(
@@ -81,9 +92,7 @@ export function viewStatus(
     name,
     subnet: subnetOf(state, nodeId)?.subnet ?? null,
     address: machines.get(state, nodeId)?.address ?? null,
-    problems: (facts.get(nodeId)?.problems ?? [])
-      .filter((one) => one.startsWith(PROBLEM_PREFIX))
-      .map((one) => one.slice(PROBLEM_PREFIX.length)),
+    problems: networkProblems(facts.get(nodeId)),
   }));
   const detached = services
     .filter(({ vip, ready }) => vip && ready.some(({ address }) => !address))

@@ -85,7 +85,13 @@ export class ClusterWatch {
     const peer = this.#peer;
     const state = peer.state();
     const previous = this.#services.flatMap(({ replicas }) => replicas);
-    const services = serviceDirectory({ state, facts: peer.facts(), members: peer.members(), previous });
+    const services = serviceDirectory({
+      self: peer.self,
+      state,
+      facts: peer.facts(),
+      members: peer.members(),
+      previous,
+    });
     this.#services = services;
     const nodes = new Map<NodeId, MachineEntry>();
     for (const { nodeId, name, addresses } of state.peers.values()) {

@@ -119,7 +119,13 @@ describe('directory', () => {
           { copies: [{ ...base, address: node, ...fact }] } as unknown as NodeFacts,
         ]),
       );
-      const [web] = serviceDirectory({ state, facts, members: new Map([[nodeId('n1'), { status }]]), previous });
+      const [web] = serviceDirectory({
+        self: nodeId('n4'),
+        state,
+        facts,
+        members: new Map([[nodeId('n1'), { status }]]),
+        previous,
+      });
       previous = web?.replicas ?? [];
       return { ready: addressesOf(web?.targets ?? []), connected: addressesOf(previous) };
     };

@@ -44,7 +44,12 @@ function cluster(seed: string, exclusive = false, backup = 'off') {
     onReplicaGone: (_m, { slot }) => {
       seen.fewestGood = Math.min(seen.fewestGood, versions().filter((version) => version !== 'bad').length);
       for (const one of alive().flatMap((m) => m.peer ?? [])) {
-        const [service] = serviceDirectory({ state: one.state(), facts: one.facts(), members: one.members() });
+        const [service] = serviceDirectory({
+          self: one.self,
+          state: one.state(),
+          facts: one.facts(),
+          members: one.members(),
+        });
         if (service?.ready.some((replica) => replica.slot === slot)) seen.stoppedInRotation++;
       }
     },

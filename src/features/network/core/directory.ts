@@ -5,6 +5,7 @@ import { compareGeneration, type Generation, sameGeneration } from '../../../mod
 import type { NodeId, TaskId } from '../../../model/ids.ts';
 import { type NetworkAttachment, networksOf } from '../../../model/task-network.ts';
 import type { TaskSpec } from '../../../model/task-spec.ts';
+import { viaMachinePorts, viaServiceNetwork } from './faults.ts';
 import { vipOf } from './records.ts';
 import { isDraining } from '../../../model/task-update.ts';
 
@@ -36,13 +37,14 @@ export interface Service {
   readonly networks: readonly NetworkAttachment[];
   /** Those that may have open connections: starting, unhealthy and stopping ones too. */
   readonly replicas: readonly ServiceReplica[];
-  /** The healthy ones that may get new connections, by slot. */
+  /** The healthy ones that may get new connections at their machines' addresses, by slot. */
   readonly ready: readonly ServiceReplica[];
-  /** Where the service network sends new connections: `ready` or, while a stack's service has none, those that run. */
+  /** Where the service network sends new connections from here: the healthy ones or, while a stack's service has none, those that run. */
   readonly targets: readonly ServiceReplica[];
 }
 
 export interface DirectoryInput {
+  readonly self: NodeId;
   readonly state: ClusterState;
   readonly facts: ReadonlyMap<NodeId, NodeFacts>;
   readonly members: ReadonlyMap<NodeId, Pick<MemberView, 'status'>>;
@@ -63,10 +65,12 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
       (a, b) => a.slot - b.slot || compareGeneration(b.generation, a.generation),
     );
     const reachable = known.filter(({ node }) => isReachable(input, node));
-    const ready = inRotation(reachable.filter(({ healthy }) => healthy));
+    const healthy = reachable.filter((one) => one.healthy);
     // Under Docker, health does not affect traffic, and a service may need a set-up container or its peers to become healthy.
-    const targets =
-      ready.length > 0 || spec.stack === undefined ? ready : inRotation(reachable.filter(({ stopping }) => !stopping));
+    const usable = healthy.length > 0 || spec.stack === undefined ? healthy : reachable.filter((one) => !one.stopping);
+    const attached = usable.filter(({ address }) => address);
+    const preferred = new Set(viaServiceNetwork(attached, input));
+    const targets = inRotation(usable.filter((one) => !one.address || preferred.has(one)));
     // Connections to an unreachable replica are kept until there is another one to turn to: the outage may be brief.
     return {
       id,
@@ -74,7 +78,7 @@ export function serviceDirectory(input: DirectoryInput): Service[] {
       vip: vipOf(state, id),
       networks: networksOf(spec),
       replicas: targets.length > 0 ? reachable : known,
-      ready,
+      ready: inRotation(viaMachinePorts(healthy, spec, input)),
       targets,
     };
   });

@@ -76,6 +76,10 @@ export const overlappingRoute = (routes: readonly HostRoute[], range: string, na
 export const vxlanMac = (index: number): string =>
   `02:74:6f:00:${index.toString(16).padStart(4, '0').replace(/^../, '$&:')}`;
 
+/** The largest packet to a machine whose uplink has this MTU. */
+export const pathMtu = ({ uplink, transport }: Topology, mtu: number): number =>
+  Math.min(mtu, uplink.mtu) - OVERHEAD[transport];
+
 /** Lines for `ip -batch`. They can be repeated. */
 export function routeCommands(topology: Topology, present: readonly HostRoute[]): string[] {
   const { range, transport, names, gateway, uplink } = topology;
@@ -93,7 +97,7 @@ export function routeCommands(topology: Topology, present: readonly HostRoute[])
       vxlan: `via ${hop} dev ${names.vxlan} onlink`,
       routes: `via ${address}`,
     };
-    wanted.set(subnet, `${path[transport]} mtu ${Math.min(mtu, uplink.mtu) - OVERHEAD[transport]}`);
+    wanted.set(subnet, `${path[transport]} mtu ${pathMtu(topology, mtu)}`);
   }
   for (const [dst, path] of wanted) lines.push(`route replace ${dst} ${path} src ${gateway} proto ${ROUTE_PROTOCOL}`);
   for (const route of present)

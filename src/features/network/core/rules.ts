@@ -1,6 +1,6 @@
 import type { TaskId } from '../../../model/ids.ts';
 import { isIngress } from '../../../model/task-network.ts';
-import { GATEWAY_DNS_PORT } from '../model.ts';
+import { GATEWAY_DNS_PORT, PROBE_PORT } from '../model.ts';
 import { contains, vipRange } from './addresses.ts';
 import type { Service, ServiceReplica } from './directory.ts';
 import type { Topology } from './links.ts';
@@ -64,7 +64,7 @@ function natChains({ topology, redirectsDns }: RulesInput): Record<string, Chain
   };
 }
 
-function filterChains({ range, transport, port, names }: Topology): Record<string, Chain> {
+function filterChains({ range, gateway, transport, port, names }: Topology): Record<string, Chain> {
   const bridge = `"${names.bridge}"`;
   const fromMachines = transport === 'routes' ? 'fib saddr . iif oif exists' : `iifname "${names[transport]}"`;
   const ifVxlan = (rule: string): string[] => (transport === 'vxlan' ? [rule] : []);
@@ -88,7 +88,11 @@ function filterChains({ range, transport, port, names }: Topology): Record<strin
     },
     input: {
       hook: 'type filter hook input priority -10',
-      rules: ifVxlan(`udp dport ${port} ip saddr != @machines drop`),
+      rules: [
+        ...ifVxlan(`udp dport ${port} ip saddr != @machines drop`),
+        // Answers the other machines' probes before the host's firewall can drop them.
+        `ip saddr ${range} ip daddr ${gateway} iifname != ${bridge} meta l4proto { tcp, udp } th dport ${PROBE_PORT} goto refuse`,
+      ],
     },
     outgoing: {
       hook: 'type filter hook output priority -10',

@@ -6,6 +6,7 @@ import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import { isIngress, networkMode } from '../../../model/task-network.ts';
+import type { MachineCheck } from '../../../ports/machine-check.ts';
 import type { FeatureContext } from '../../context.ts';
 import { CONTAINERS_PER_MACHINE, containerAt, contains, nextFree } from '../core/addresses.ts';
 import { type Service, type ServiceReplica, serviceDirectory } from '../core/directory.ts';
@@ -23,6 +24,7 @@ import { deviceFor } from './floating-address.ts';
 import { FloatingAddresses } from './floating-addresses.ts';
 import { IngressPorts } from './ingress-ports.ts';
 import { MachineLink } from './machine-link.ts';
+import { pathChecks } from './path-checks.ts';
 import { messageOf } from './programs.ts';
 import { loadView, type SavedView, saveView } from './saved-view.ts';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -47,6 +49,7 @@ export async function openReconciler(ctx: FeatureContext): Promise<Reconciler> {
 /** Keeps the kernel in step with the records and facts. Links and rules have separate queues: a failover never waits for the engine. */
 export class Reconciler {
   problems: readonly string[] = [];
+  readonly checks: readonly MachineCheck[];
   readonly #ctx: FeatureContext;
   readonly #dir: string;
   readonly #link: MachineLink;
@@ -77,6 +80,7 @@ export class Reconciler {
     this.#table = new NftTable(this.#link.names.table);
     this.#floating = new FloatingAddresses(ctx, saved.floating, () => this.#changed());
     this.#engineResolver = new EngineResolver(this.#link.bridge);
+    this.checks = pathChecks(ctx, () => this.#topology());
     this.#replicas = saved.replicas;
     this.#routed = { all: new Set(addressesOf(saved.replicas)), ready: new Set() };
   }
@@ -106,11 +110,16 @@ export class Reconciler {
   directory(): Service[] {
     const { peer } = this.#ctx.driver;
     return serviceDirectory({
+      self: peer.self,
       state: peer.state(),
       facts: peer.facts(),
       members: peer.members(),
       previous: this.#replicas,
     });
+  }
+
+  isConnected(): boolean {
+    return this.#topology() !== undefined;
   }
 
   /** Gives a container its address, and puts its rules in place before it sends its first packet. */

@@ -12,6 +12,7 @@ import {
   type Service,
   serviceDirectory,
   type ServiceReplica,
+  viaServiceNetwork,
 } from '../../network/core.ts';
 import type { Metadata, Reader, ViewContainer } from '../model.ts';
 
@@ -29,7 +30,6 @@ export interface Listing {
 }
 
 export interface ListingInput extends Omit<DirectoryInput, 'previous'> {
-  readonly self: NodeId;
   readonly readers: readonly Reader[];
   /** By task and spec version, so that a replica that has failed over is listed without a request to its new machine. */
   readonly metadata: ReadonlyMap<string, Metadata>;
@@ -90,10 +90,12 @@ export function listContainers({ previous, ...input }: ListingInput): Listing {
 }
 
 /** The replicas to which a proxy on this machine may send requests: the newest of each slot. */
-function serving({ replicas, ready }: Service, networkOwner: TaskSpec, input: Omit<ListingInput, 'previous'>) {
+function serving({ replicas, targets }: Service, networkOwner: TaskSpec, input: Omit<ListingInput, 'previous'>) {
+  const running = replicas.filter(
+    (one) => isReachable(input, one.node) && (!one.draining || (one.healthy && targets.includes(one))),
+  );
   return (
-    replicas
-      .filter((one) => isReachable(input, one.node) && (!one.draining || ready.includes(one)))
+    viaServiceNetwork(running, input)
       // A client looks for a container of the network `host` on its own machine.
       .filter((one) => networkMode(networkOwner) === 'bridge' || one.node === input.self)
       .filter((one, i, all) => all[i - 1]?.slot !== one.slot)

@@ -1,0 +1,83 @@
+import { Type } from 'typebox';
+import { readMessage } from '../../../model/cbor.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import { FAULTS_VERSION, isAffected } from '../../../model/machine-faults.ts';
+import { checker } from '../../../model/record-schemas.ts';
+import type { CheckResult, MachineCheck } from '../../../ports/machine-check.ts';
+import type { FeatureContext } from '../../context.ts';
+import { gatewayOf, subnetAt } from '../core/addresses.ts';
+import { pathMtu, type Topology } from '../core/links.ts';
+import { Paths, type ProbeResult, type Target } from '../core/paths.ts';
+import { machines } from '../core/records.ts';
+import { METHOD_IS_CONNECTED, PROBE_PORT } from '../model.ts';
+import { probePath } from './path-probe.ts';
+
+const EVERY_MS = 2000;
+const REQUEST_TIMEOUT_MS = 1000;
+/** Time for the other end to report that the fault is its own. */
+const BROKEN_PATH_DELAY_MS = 8000;
+
+const Answer = Type.Boolean();
+
+/** `topologyOf`: undefined while this machine is not on the service network. */
+export function pathChecks(ctx: FeatureContext, topologyOf: () => Topology | undefined): MachineCheck[] {
+  const paths = new Paths();
+  const whenConnected = (verdict: (topology: Topology) => CheckResult): CheckResult => {
+    const topology = topologyOf();
+    return topology === undefined ? 'healthy' : verdict(topology);
+  };
+  const probeRound = async (): Promise<CheckResult> => {
+    const topology = topologyOf();
+    const due = paths.startRound(topology ? targetsOf(ctx, topology) : [], ctx.clock.mono());
+    if (topology === undefined) return 'healthy';
+    const results = due.map(async (node) => [node, await probe(ctx, topology, node)] as const);
+    paths.endRound(new Map(await Promise.all(results)));
+    return paths.isolation(topology);
+  };
+  return [
+    { kind: 'tunnel', everyMs: EVERY_MS, raiseAfterMs: 0, run: probeRound },
+    {
+      kind: 'tunnel-path',
+      everyMs: EVERY_MS,
+      raiseAfterMs: BROKEN_PATH_DELAY_MS,
+      run: () => whenConnected((topology) => paths.brokenPaths(topology)),
+    },
+    { kind: 'tunnel-mtu', everyMs: EVERY_MS, raiseAfterMs: 0, run: () => paths.packetSize() },
+  ];
+}
+
+function targetsOf({ driver: { peer }, transport: { self } }: FeatureContext, topology: Topology): Target[] {
+  const state = peer.state();
+  // An earlier release lacks the rule that answers.
+  if (!clusterSupports(state, FAULTS_VERSION)) return [];
+  const routed = new Set(topology.others.map(({ index }) => index));
+  const ownKey = `${topology.transport} ${topology.range} ${topology.port} ${topology.uplink.address}`;
+  return [...state.peers.values()].flatMap(({ nodeId: node, name, witness, maintenance }) => {
+    const machine = machines.get(state, node);
+    const status = peer.members().get(node)?.status;
+    if (node === self || machine === undefined || !routed.has(machine.index) || witness || maintenance) return [];
+    if (status !== 'alive' && status !== 'suspect') return [];
+    return {
+      node,
+      name,
+      key: `${ownKey} ${machine.address} ${machine.publicKey}`,
+      isSuspect: status === 'suspect',
+      isFaulty: isAffected(peer.facts().get(node), 'service-network'),
+    };
+  });
+}
+
+async function probe({ driver, transport }: FeatureContext, topology: Topology, node: NodeId): Promise<ProbeResult> {
+  const machine = machines.get(driver.peer.state(), node);
+  if (machine === undefined) return 'unknown';
+  const gateway = gatewayOf(subnetAt(topology.range, machine.index));
+  const result = await probePath(gateway, PROBE_PORT, pathMtu(topology, machine.mtu));
+  if (result !== 'lost') return result;
+  // Its record stays when it is off the service network, for instance after a reboot without an engine.
+  const isConnected = await transport
+    .request(node, METHOD_IS_CONNECTED, new Uint8Array(), { timeoutMs: REQUEST_TIMEOUT_MS })
+    .then((bytes) => readMessage(bytes, checker(Answer), METHOD_IS_CONNECTED))
+    .catch(() => undefined);
+  return isConnected === false ? 'unknown' : 'lost';
+}
