@@ -1,8 +1,10 @@
+import { join } from 'node:path';
 import { raisePriority } from '../adapters/host/priority.ts';
 import { EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { escapeText } from '../model/terminal-text.ts';
 import { createBootLog } from './log.ts';
+import { startLogRotation } from './log-rotation.ts';
 import { parseBootArguments } from './options.ts';
 import { feedWatchdog } from './service-manager.ts';
 import { Supervisor } from './supervisor.ts';
@@ -12,7 +14,9 @@ export async function runBoot(argv: readonly string[]): Promise<number> {
   const log = createBootLog();
   let supervisor: Supervisor;
   try {
-    supervisor = new Supervisor(parseBootArguments(argv), log);
+    const options = parseBootArguments(argv);
+    supervisor = new Supervisor(options, log);
+    startLogRotation(join(options.dataDir, 'peer.log'), log);
   } catch (error) {
     const hint = error instanceof TaskOrgError && error.hint !== undefined ? `\n  hint: ${error.hint}` : '';
     process.stderr.write(

@@ -1,0 +1,45 @@
+import { appendFileSync, createReadStream, createWriteStream, fstatSync, ftruncateSync } from 'node:fs';
+import { open, rm, stat } from 'node:fs/promises';
+import { pipeline } from 'node:stream/promises';
+import type { Log } from '../ports/log.ts';
+
+// The supervisor and the agent share one inherited descriptor, which Node cannot replace. So the log is copied and then truncated.
+
+const MAX_LOG_BYTES = 10 * 1024 * 1024;
+const CHECK_MS = 10_000;
+const TAIL_BYTES = 64 * 1024;
+
+/** Moves the contents of `path` to `path.1`, if `fd` writes to that file and it has reached `maxBytes`. */
+export async function rotateLog(fd: number, path: string, maxBytes = MAX_LOG_BYTES): Promise<void> {
+  const { size, blocks, dev, ino } = fstatSync(fd);
+  // A file that was not opened for appending keeps its size after truncation, as a hole.
+  if (Math.min(size, blocks * 512) < maxBytes) return;
+  const named = await stat(path).catch(() => undefined);
+  if (named?.dev !== dev || named.ino !== ino) return;
+  const file = await open(path, 'r');
+  try {
+    await rm(`${path}.1`, { force: true });
+    await pipeline(
+      createReadStream(path, { start: Math.max(0, size - 2 * maxBytes), end: size - 1 }),
+      createWriteStream(`${path}.1`, { mode: 0o600 }),
+    );
+    // What was logged during the copy.
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(TAIL_BYTES), 0, TAIL_BYTES, size);
+    appendFileSync(`${path}.1`, buffer.subarray(0, bytesRead));
+  } finally {
+    // Also if the copy failed: on a full disk, the log must not hold on to its space.
+    ftruncateSync(fd);
+    await file.close();
+  }
+}
+
+/** Rotates `path` for as long as this process runs, if it is the standard error. */
+export function startLogRotation(path: string, log: Log): void {
+  if (!fstatSync(2).isFile()) return;
+  const later = (): void => void setTimeout(check, CHECK_MS).unref();
+  const check = (): void =>
+    void rotateLog(2, path)
+      .catch((error: unknown) => log.warn({ error: String(error) }, 'log rotation failed; earlier lines may be lost'))
+      .finally(later);
+  later();
+}
