@@ -121,6 +121,35 @@ it('enforces the role of every route in the OpenAPI document', async () => {
   );
 }, 120_000);
 
+it('lets a submitter name only the images that an operator has allowed', async () => {
+  await until('version 9', WAIT_MS, async () => (await local().cluster()).version.current >= 9);
+  const body = { source: { name: 'a', text: 'a' }, execute: { command: 'true' } };
+  const run = (role: string, image: string) =>
+    remote(tokens[role], 2)
+      .json('POST', '/v1/code', { ...body, image })
+      .catch(({ message, hint }: { message: string; hint: string }) => `${message}; ${hint}`);
+  const code = (...args: string[]) => cli(['--data-dir', cluster.dataDir(1), 'code', ...args]);
+  // What an accepted image meets next, as these peers have no engine.
+  const accepted = 'no machine can run containers';
+  const image = 'registry.example:5000/team/tools:1';
+  expect(await run('submitter', image)).toContain(`task-org code allow ${image}`);
+  expect(await run('operator', image)).toContain(accepted);
+  expect(await run('submitter', 'python:3.13')).toContain(accepted);
+  await remote(tokens.operator).json('POST', '/v1/code/images/allow', { images: [image] });
+  expect(await run('submitter', image)).toContain(accepted);
+  for (const entry of ['*', 'team/*', 'docker.io/sha256:*', 'a b'])
+    await expect(local().json('POST', '/v1/code/images/allow', { images: ['ok:1', entry] })).rejects.toThrow('NAME:*');
+  expect((await code('disallow', image, 'python:*')).code).toBe(0);
+  expect(await run('submitter', image)).toContain('not allowed');
+  expect((await code('images')).stdout.split(/\s+/, 5)).toEqual([
+    'IMAGE',
+    'busybox:*',
+    'eclipse-temurin:*',
+    'gcc:*',
+    '',
+  ]);
+});
+
 it('checks Host, Origin and the whole token, and keeps secrets out of answers', async () => {
   const version = (headers: object) => status(tokens.admin, 'GET', '/v1/version', headers);
   expect(await version({ origin: url(1) })).toBe(200);

@@ -10,6 +10,8 @@ import { Listeners } from './listeners.ts';
 import { infoRoutes, sessionRoutes, tokenRoutes } from './routes.ts';
 import { swaggerUiRoutes } from './swagger-ui.ts';
 
+export { principalOf } from './guard.ts';
+
 export function createAccessService(ctx: FeatureContext): FeatureService {
   const credentials = new Credentials(ctx);
   const audit = new AuditLog(ctx);

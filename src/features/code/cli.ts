@@ -4,6 +4,7 @@ import { clientAction, examples, forEachName, formatOption, whole } from '../../
 import { type Column, note, print, printList, time } from '../../terminal/output.ts';
 import { FILE_NAMES, STATUSES } from './model.ts';
 import { invalid, PHASE_DEFAULTS, type RunPage, type RunView } from './schemas.ts';
+import { allowedImageCommands } from './cli/images.ts';
 import { describePhase, download, printRun, runPath, waitForRun, writeOutput } from './cli/results.ts';
 import { readUpload } from './cli/uploads.ts';
 
@@ -137,4 +138,5 @@ export function codeCommands(program: Command): void {
     if (output === undefined) await writeOutput(process.stdout, content);
     else await writeFile(output, content).catch((error: Error) => Promise.reject(invalid('--output', error.message)));
   });
+  allowedImageCommands(code);
 }

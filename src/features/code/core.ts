@@ -1,6 +1,7 @@
 import type { LeaderController } from '../../core/peer/controllers.ts';
 import type { FeatureCore } from '../../core/peer/feature.ts';
 import { monoMs } from '../../model/ids.ts';
+import { changeAllowedImages, imageLists } from './core/allowed-images.ts';
 import {
   activeRuns,
   announceExecutor,
@@ -35,7 +36,7 @@ const retention: LeaderController = {
 };
 
 export const codeCore: FeatureCore = {
-  records: [activeRuns, finishedRuns, executors],
+  records: [activeRuns, finishedRuns, executors, imageLists],
   commands: [
     submitRun,
     assignRun,
@@ -46,6 +47,7 @@ export const codeCore: FeatureCore = {
     setHolders,
     pruneRuns,
     announceExecutor,
+    changeAllowedImages,
   ],
   controllers: [
     { name: 'code-dispatch', isActive: (state) => activeRuns.all(state).size > 0, create: () => dispatch },

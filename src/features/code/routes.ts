@@ -7,6 +7,7 @@ import { bytesOf, errors, query } from '../../services/api/openapi.ts';
 import { streamOf, whileWaited } from '../../services/api/streaming.ts';
 import { activeRuns, allRuns, cancelRun, getRun, submitRun } from './core/commands.ts';
 import { CODE_LIMITS, FILE_NAMES, type FileName, MIB, oneOf, type Run } from './model.ts';
+import { allowedImageRoutes, expectAllowedImage } from './routes-images.ts';
 import { invalid, RunPage, RunRequest, RunView, SearchQuery, tooLarge, toSpec } from './schemas.ts';
 import type { CodeParts } from './service/executor.ts';
 import { searchRuns, viewRun } from './views.ts';
@@ -72,9 +73,11 @@ function submitRoute(app: FastifyInstance, api: ApiContext, { worker, files, off
       onRequest: limitUploads(),
       schema: { summary: 'Compile and run a program', body: RunRequest, response: { 201: RunView, ...errors } },
     },
-    async ({ body }, reply) => {
+    async (request, reply) => {
+      const { body } = request;
       const signal = whileWaited(reply);
       const spec = toSpec(body);
+      if (spec.image !== null) await expectAllowedImage(api, request, spec.image);
       if (activeRuns.all(driver.peer.state()).size >= CODE_LIMITS.unfinishedRuns) throw queueFull();
       await offers.expectSandbox(spec);
       const stored = previous.then(() => worker.call('ingest', body, signal));
@@ -132,6 +135,7 @@ export function codeRoutes(app: FastifyInstance, api: ApiContext, parts: CodePar
   const view = async (id: string) => viewRun(driver.peer.state(), await findRun(api, id));
   submitRoute(app, api, parts);
   downloadRoute(app, api, parts);
+  allowedImageRoutes(app, api);
 
   app.get<{ Querystring: SearchQuery }>(
     '/code',

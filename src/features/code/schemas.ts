@@ -78,6 +78,9 @@ export type SearchQuery = Static<typeof SearchQuery>;
 export const RunPage = Type.Object({ items: Type.Array(RunView), total: Whole(), page: Whole(), pages: Whole() });
 export type RunPage = Static<typeof RunPage>;
 
+export const AllowedImages = Type.Object({ items: Type.Array(Type.Object({ image: Type.String() })) });
+export type AllowedImages = Static<typeof AllowedImages>;
+
 export const invalid = (field: string, message: string) => new TaskOrgError('invalid_input', `${field}: ${message}`);
 export const tooLarge = (field: string, limitBytes: number) =>
   new TaskOrgError('too_large', `${field} exceeds the limit of ${formatBytes(limitBytes)}`, {

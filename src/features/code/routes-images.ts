@@ -1,0 +1,69 @@
+import type { FastifyInstance, FastifyRequest } from 'fastify';
+import { Type } from 'typebox';
+import { clusterSupports } from '../../model/cluster-version.ts';
+import { TaskOrgError } from '../../model/errors.ts';
+import { normalizeImage } from '../../model/image-reference.ts';
+import { CLOSED } from '../../model/record-schemas.ts';
+import { type ApiContext, expectOk } from '../../services/api/context.ts';
+import { errors } from '../../services/api/openapi.ts';
+import { includesRole } from '../access/model.ts';
+import { principalOf } from '../access/service.ts';
+import {
+  ALLOWED_IMAGES_SINCE,
+  allowedImages,
+  changeAllowedImages,
+  isAllowedImage,
+  MAX_ALLOWED_IMAGES,
+} from './core/allowed-images.ts';
+import { AllowedImages, invalid } from './schemas.ts';
+
+/** `sha256:*` would match every image id. */
+const ENTRY = /^(?!sha256:\*)(?:[\w.-]+(?::\d+)?\/)*\w[\w.-]*(?::\*|(?::\w[\w.-]*)?(?:@sha256:[0-9a-f]{64})?)$/;
+
+/** Throws forbidden unless the caller may run code in this image. */
+export async function expectAllowedImage({ driver }: ApiContext, request: FastifyRequest, image: string) {
+  if (includesRole(principalOf(request).role, 'operator')) return;
+  // The list may have been changed through another peer a moment ago.
+  expectOk(await driver.readCurrent(), 'run code');
+  const state = driver.peer.state();
+  // Below this version, no operator could add to the list.
+  if (!clusterSupports(state, ALLOWED_IMAGES_SINCE) || isAllowedImage(state, image)) return;
+  throw new TaskOrgError('forbidden', `image: ${image} is not allowed for submitters`, {
+    hint: `use one that task-org code images lists, or ask an operator to run task-org code allow ${image}`,
+  });
+}
+
+function toEntry(image: string): string {
+  const entry = normalizeImage(image);
+  if (!ENTRY.test(entry))
+    throw invalid('images', `expected NAME:TAG, NAME:* or NAME@DIGEST, not ${JSON.stringify(image)}`);
+  return entry;
+}
+
+export function allowedImageRoutes(app: FastifyInstance, { driver, self, clock }: ApiContext): void {
+  const response = { 200: AllowedImages, ...errors };
+  const view = (): AllowedImages => ({ items: allowedImages(driver.peer.state()).map((image) => ({ image })) });
+  app.get(
+    '/code/images',
+    { config: { role: 'viewer' }, schema: { summary: 'The images that submitters may use', response } },
+    view,
+  );
+
+  // Normalizing may add `:latest`.
+  const entry = Type.String({ maxLength: 500, description: 'NAME:TAG, NAME:* for every tag, or NAME@DIGEST' });
+  const body = Type.Object({ images: Type.Array(entry, { minItems: 1, maxItems: MAX_ALLOWED_IMAGES }) }, CLOSED);
+  for (const [verb, summary] of [
+    ['allow', 'Let submitters use images'],
+    ['disallow', 'Take images off the list for submitters'],
+  ])
+    app.post<{ Body: { images: string[] } }>(
+      `/code/images/${verb}`,
+      { config: { role: 'operator' }, schema: { summary, body, response } },
+      async (request) => {
+        const change = { images: request.body.images.map(toEntry), allow: verb === 'allow' };
+        const command = changeAllowedImages.create({ by: self, at: clock.wall() }, change);
+        expectOk(await driver.propose(command), `${verb} images`);
+        return view();
+      },
+    );
+}
