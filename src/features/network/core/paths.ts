@@ -130,7 +130,7 @@ export class Paths {
     return {
       affects: [],
       cause: `full-size packets to ${namesOf(narrow)} are lost on the service network, while small ones arrive`,
-      remedy: "lower the MTU of this machine's network interface to what the network between them carries",
+      remedy: 'lower the MTU of the network interface at either end to what the network between them carries',
     };
   }
 

@@ -1,11 +1,12 @@
 import { createSocket } from 'node:dgram';
 import { connect } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { ProbeResult } from '../core/paths.ts';
 
 // Nothing listens on the probed port. The target's kernel refuses each packet, and that refusal is the answer.
 
-const FULL_SIZE_TIMEOUT_MS = 500;
-const RETRY_TIMEOUT_MS = 1000;
+const RETRY_AFTER_MS = 500;
+const TIMEOUT_MS = 1000;
 /** IPv4 and UDP. */
 const HEADER_BYTES = 28;
 
@@ -38,16 +39,18 @@ const overUdp = (host: string, port: number, bytes: number, timeoutMs: number): 
   });
 
 const overTcp = (host: string, port: number): Promise<Outcome> =>
-  exchange(RETRY_TIMEOUT_MS, (done) => {
+  exchange(TIMEOUT_MS, (done) => {
     const socket = connect({ host, port }, () => done()).on('error', done);
     return () => socket.destroy();
   });
 
 /** A working path costs one packet each way. */
 export async function probePath(host: string, port: number, mtu: number): Promise<ProbeResult> {
-  const fullSize = await overUdp(host, port, mtu - HEADER_BYTES, FULL_SIZE_TIMEOUT_MS);
-  if (fullSize !== 'lost') return fullSize;
+  const fullSize = overUdp(host, port, mtu - HEADER_BYTES, RETRY_AFTER_MS + TIMEOUT_MS);
+  const early = await Promise.race([fullSize, sleep(RETRY_AFTER_MS, undefined, { ref: false })]);
+  if (early !== undefined) return early;
   // UDP is refused with ICMP, which may be filtered or rate-limited. A TCP reset is not.
-  const [udp, tcp] = await Promise.all([overUdp(host, port, 1, RETRY_TIMEOUT_MS), overTcp(host, port)]);
-  return udp === 'answered' ? 'small-only' : tcp;
+  const [large, small, tcp] = await Promise.all([fullSize, overUdp(host, port, 1, TIMEOUT_MS), overTcp(host, port)]);
+  if (large === 'answered') return large;
+  return small === 'answered' ? 'small-only' : tcp;
 }

@@ -1,0 +1,141 @@
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest';
+import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
+import { requireTool } from '../../src/chaos/scenario/hosts/requirements.ts';
+import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import { NetworkLab, NOT_ON_FIRST, onHost, webServer } from '../fixtures/network-lab.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
+
+// Broken paths of the service network. The hosts drop whatever arrives unasked through the tunnel, as ufw does, and their wg
+// reads only /etc/wireguard, as on Ubuntu.
+
+const HOSTS = [1, 2, 3];
+const LAN = '10.164.0';
+const BIN = join(tmpdir(), 'tomfn-bin');
+const FIREWALL = `iptables -N faults; iptables -A INPUT -j faults; iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -i eth0 -j ACCEPT
+iptables -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT; iptables -P INPUT DROP`;
+const ISOLATED = /^node\d: it reaches no other machine through the service network; /;
+
+let lab: HostLab;
+let net: NetworkLab;
+let port: number | null;
+/** Enters the container of the task `client` on host 1. */
+let client: string;
+
+const eventually = <T>(ask: () => T, timeout = 45_000) => expect.poll(ask, { timeout, interval: 500 });
+const drop = async (host: number, match: string) =>
+  expect(await net.sh(host, `iptables -A faults ${match} -j DROP`)).toBe('');
+const problems = async (): Promise<string[]> =>
+  (await net.status()).machines.flatMap(({ name, problems }) => problems.map((one) => `${name}: ${one}`));
+
+/** The different answers to six requests: a machine's name, or `lost`. */
+async function answers(task: string): Promise<string[]> {
+  const { vip } = await net.ready(task);
+  const request = `${client} curl -so /dev/null --noproxy "*" -m 1 -w '%{local_port}\\n' ${vip}`;
+  const replicaOf = `conntrack -L -p tcp -d ${vip} --sport $port 2>/dev/null | grep -o 'src=[0-9.]*' | tail -1`;
+  const lines = await net.sh(1, `for i in 1 2 3 4 5 6; do port=$(${request}) && ${replicaOf} || echo lost; done`);
+  const { machines } = await net.status();
+  const nameOf = (line: string): string =>
+    machines.find(({ subnet }) => line.startsWith(`src=${subnet?.replace('0/24', '')}`))?.name ?? line;
+  return [...new Set(lines.split('\n').map(nameOf))].sort();
+}
+
+async function repairAll(): Promise<void> {
+  for (const host of HOSTS) await net.sh(host, 'iptables -F faults');
+  await eventually(problems, 90_000).toEqual([]);
+}
+
+describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:wireguard-go', 'program:curl'))(
+  'faults of the service network',
+  { timeout: 180_000 },
+  () => {
+    beforeAll(async () => {
+      mkdirSync(BIN, { recursive: true });
+      const confine = 'for a; do case $a in /etc/wireguard/*) ;; /*) exit 1;; esac; done';
+      writeFileSync(join(BIN, 'wg'), `#!/bin/sh\n${confine}\nexec ${requireTool('wg', 'wireguard-tools')} "$@"\n`, {
+        mode: 0o755,
+      });
+      vi.stubEnv('PATH', `${BIN}:${process.env.PATH}`);
+      lab = createHostLab({
+        hosts: 3,
+        dir: join(tmpdir(), 'tomfn'),
+        prefix: 'tomfn',
+        subnet: `${LAN}.0/24`,
+        docker: true,
+      });
+      net = new NetworkLab(lab);
+      await lab.up();
+      await Promise.all(HOSTS.map((host) => lab.loadImage(host, busyboxImage())));
+      for (const host of HOSTS) expect(await net.sh(host, FIREWALL)).toBe('');
+      await net.form();
+      await net.run(webServer('client', onHost(1)), webServer('web', { mode: 'global' }));
+      await net.run(webServer('single', NOT_ON_FIRST));
+      await net.ready('web', 3);
+      client = await net.enter(1, 'client');
+      ({ port } = await net.status());
+    }, 180_000);
+    afterEach(repairAll, 100_000);
+    afterAll(async () => {
+      vi.unstubAllEnvs();
+      net.fleet.close();
+      await lab.down();
+      rmSync(BIN, { recursive: true });
+    }, 180_000);
+
+    it('sets up WireGuard with a confined wg, and leaves no key in its directory', async () => {
+      expect(await net.sh(1, 'command -v wg; ls /etc/wireguard | grep torgw')).toBe(join(BIN, 'wg'));
+      expect((await net.status()).transport).toBe('wireguard');
+      await eventually(() => answers('web')).toEqual(['node1', 'node2', 'node3']);
+    });
+
+    it('reports nothing under packet loss, nor on a host that drops ICMP', async () => {
+      for (const host of HOSTS)
+        await drop(host, `-p udp --dport ${port} -m statistic --mode random --probability 0.05`);
+      await drop(2, '-p icmp');
+      for (let second = 0; second < 35; second++, await sleep(1000)) expect(await problems()).toEqual([]);
+    });
+
+    it('takes a machine with a blocked port out of rotation and moves its task, until the port is open again', async () => {
+      const { host } = await net.ready('single');
+      const other = `node${5 - host}`;
+      const start = Date.now();
+      await drop(host, `-p udp --dport ${port}`);
+      await eventually(problems).toEqual([
+        expect.stringMatching(`^node${host}: it reaches no .*open UDP port ${port}`),
+      ]);
+      console.log(`reported after ${Date.now() - start} ms`);
+      await eventually(() => answers('web')).toEqual(['node1', other]);
+      await eventually(() => answers('single')).toEqual([other]);
+      expect(await problems()).toEqual([expect.stringMatching(ISOLATED)]);
+      await repairAll();
+      await eventually(() => answers('web')).toEqual(['node1', 'node2', 'node3']);
+    });
+
+    it('reports a broken pair and a path that loses large packets, and moves nothing', async () => {
+      const before = await net.ready('single');
+      await drop(2, `-s ${LAN}.1 -p udp --dport ${port}`);
+      await drop(2, `-s ${LAN}.3 -p udp --dport ${port} -m length --length 1200:65535`);
+      await eventually(problems, 60_000).toEqual([
+        expect.stringContaining('node1: it does not reach node2 '),
+        expect.stringContaining('node2: it does not reach node1 '),
+        expect.stringContaining('node3: full-size packets to node2 '),
+      ]);
+      await eventually(() => answers('web')).toEqual(['node1', 'node3']);
+      expect(await net.ready('single')).toEqual(before);
+    });
+
+    it.each(['vxlan', 'routes'])('names the one machine that is cut off from %s', async (transport) => {
+      await net.useTransport(transport);
+      const host = transport === 'vxlan' ? 1 : 2;
+      // The network loses these packets, so they must not reach the host's own rules.
+      const match = transport === 'vxlan' ? `-p udp --dport ${port}` : `-i eth0 -d ${(await net.status()).range}`;
+      await net.sh(host, `iptables -t raw -I PREROUTING ${match} -j DROP`);
+      await eventually(problems).toEqual([expect.stringMatching(`^node${host}: it reaches no other machine`)]);
+      await net.sh(host, `iptables -t raw -D PREROUTING ${match} -j DROP`);
+    });
+  },
+);
