@@ -2,10 +2,13 @@ import { flushCompileCache } from 'node:module';
 import { setFlagsFromString } from 'node:v8';
 import { answerInterfacesAtOnce } from './adapters/host/interfaces.ts';
 import { raisePriority } from './adapters/host/priority.ts';
+import { awaitedCondition } from './adapters/host/start-wait.ts';
 import { reasonOfStop } from './agent/departure.ts';
 import { handleFaults } from './agent/faults.ts';
+import { reportWait, waitForPrerequisites } from './agent/prerequisites.ts';
+import { loadSettings } from './agent/settings.ts';
 import { startAgent } from './agent.ts';
-import { EXIT_CONFIGURATION } from './model/boot-protocol.ts';
+import { EXIT_AGAIN, EXIT_CONFIGURATION } from './model/boot-protocol.ts';
 import { TaskOrgError } from './model/errors.ts';
 import type { Maintenance } from './model/records.ts';
 import { escapeLine, escapeText } from './model/terminal-text.ts';
@@ -47,7 +50,11 @@ handleFaults();
 setFlagsFromString('--external-memory-accounted-in-global-limit');
 raisePriority();
 await answerInterfacesAtOnce();
+let dataDir: string | undefined;
 try {
+  const loaded = loadSettings(process.argv.slice(2), process.env);
+  dataDir = loaded.dataDir;
+  await waitForPrerequisites(loaded);
   const agent = await startAgent(process.argv.slice(2), process.env);
   // Else it would be written when the process ends, and one that is killed leaves nothing to its successor.
   flushCompileCache();
@@ -64,5 +71,9 @@ try {
   if (code === 0) await Promise.race([agent.stop(), new Promise((resolve) => setTimeout(resolve, 5000).unref())]);
   process.exit(code);
 } catch (error) {
-  process.exit(report(error));
+  const code = report(error);
+  // Such as a disk with room for the first write, but not for opening the store.
+  const condition = dataDir === undefined ? undefined : awaitedCondition(error, dataDir);
+  if (condition !== undefined) reportWait(condition);
+  process.exit(condition === undefined ? code : EXIT_AGAIN);
 }

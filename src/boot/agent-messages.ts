@@ -44,6 +44,8 @@ export function parseAgentMessage(v: unknown): AgentToBoot | undefined {
   if (!isObject(v)) return undefined;
   const ok = (valid: boolean): AgentToBoot | undefined => (valid ? (v as unknown as AgentToBoot) : undefined);
   switch (v.type) {
+    case 'waiting':
+      return ok(isText(v.condition, 2 * BOOT_LIMITS.pathLength));
     case 'attach':
       return ok(isStopAllowance(v.stopAllowanceMs));
     case 'identity':

@@ -54,6 +54,8 @@ export class AgentProcess {
   }
 
   start(): void {
+    // Stopped while the supervisor was still starting.
+    if (this.#finished) return;
     const { options, log } = this.#deps;
     this.starts++;
     this.#startedAt = performance.now();

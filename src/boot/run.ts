@@ -1,23 +1,28 @@
 import { join } from 'node:path';
 import { raisePriority } from '../adapters/host/priority.ts';
+import { retryWhileTemporary } from '../adapters/host/start-wait.ts';
 import { EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
 import { TaskOrgError } from '../model/errors.ts';
 import { escapeText } from '../model/terminal-text.ts';
 import { createBootLog } from './log.ts';
 import { startLogRotation } from './log-rotation.ts';
 import { parseBootArguments } from './options.ts';
-import { feedWatchdog } from './service-manager.ts';
-import { Supervisor } from './supervisor.ts';
+import { connectServiceManager } from './service-manager.ts';
+import { Supervisor, takeDataDir } from './supervisor.ts';
 
 /** Runs boot in this process until the agent has ended for good. Resolves to the exit code. */
 export async function runBoot(argv: readonly string[]): Promise<number> {
   const log = createBootLog();
+  // First, so that the watchdog is also fed while the supervisor waits.
+  const manager = connectServiceManager(process.env, log);
   let supervisor: Supervisor;
   try {
     const options = parseBootArguments(argv);
-    supervisor = new Supervisor(options, log);
+    const unlock = await retryWhileTemporary(() => takeDataDir(options.dataDir), options.dataDir, manager.waitingFor);
+    supervisor = new Supervisor(options, { unlock, waitingFor: manager.waitingFor, log });
     startLogRotation(join(options.dataDir, 'peer.log'), log);
   } catch (error) {
+    manager.close();
     const hint = error instanceof TaskOrgError && error.hint !== undefined ? `\n  hint: ${error.hint}` : '';
     process.stderr.write(
       escapeText(`task-org-peer: ${error instanceof Error ? error.message : String(error)}${hint}\n`),
@@ -30,11 +35,10 @@ export async function runBoot(argv: readonly string[]): Promise<number> {
   for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGUSR2'] as const) {
     process.on(signal, () => supervisor.stop(signal === 'SIGHUP' ? 'SIGTERM' : signal));
   }
-  const stopFeeding = feedWatchdog(process.env, log);
   raisePriority();
   await supervisor.start();
   const code = await supervisor.finished;
   await supervisor.close();
-  stopFeeding();
+  manager.close();
   return code;
 }

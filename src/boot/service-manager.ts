@@ -1,5 +1,6 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
+import { escapeLine } from '../model/terminal-text.ts';
 import type { Log } from '../ports/log.ts';
 import { Guard } from './guard.ts';
 import { openLeaseDir } from './lease-dir.ts';
@@ -9,22 +10,31 @@ import { isRunning, killNamed, readProcessFile } from '../adapters/process/proce
 
 /** Words to systemd within one of its watchdog's periods. */
 const WORDS_PER_PERIOD = 3;
+const NOTIFY_TIMEOUT_MS = 30_000;
+
+export interface ServiceManager {
+  /** Shows what the peer waits for in `systemctl status`. Undefined: nothing any more. */
+  waitingFor(condition: string | undefined): void;
+  close(): void;
+}
 
 /**
- * Feeds systemd's watchdog (sd_watchdog_enabled(3)) until the returned function is called; does nothing without one. The variables are
+ * Feeds systemd's watchdog (sd_watchdog_enabled(3)) until `close`; does nothing without systemd. The variables are
  * taken out of the environment: what runs below this process has no say in it.
  */
-export function feedWatchdog(env: NodeJS.ProcessEnv, log: Log): () => void {
+export function connectServiceManager(env: NodeJS.ProcessEnv, log: Log): ServiceManager {
   const { NOTIFY_SOCKET, WATCHDOG_USEC } = env;
   for (const name of ['NOTIFY_SOCKET', 'WATCHDOG_USEC', 'WATCHDOG_PID']) delete env[name];
+  if (NOTIFY_SOCKET === undefined) return { waitingFor: () => undefined, close: () => undefined };
   const periodMs = Number(WATCHDOG_USEC) / 1000;
-  if (NOTIFY_SOCKET === undefined || !(periodMs > 0)) return () => undefined;
+  let status: string | undefined;
   let failed = false;
-  const feed = (): void => {
+  // The status is repeated each time, because two runs of the program can overtake each other.
+  const notify = (): void => {
     execFile(
       'systemd-notify',
-      ['WATCHDOG=1'],
-      { env: { PATH: env.PATH, NOTIFY_SOCKET }, timeout: periodMs },
+      ['WATCHDOG=1', ...(status === undefined ? [] : [`STATUS=${status}`])],
+      { env: { PATH: env.PATH, NOTIFY_SOCKET }, timeout: NOTIFY_TIMEOUT_MS },
       (error) => {
         if (error !== null && !failed)
           log.warn({ error: error.message }, 'the service manager could not be told that the supervisor is alive');
@@ -32,9 +42,17 @@ export function feedWatchdog(env: NodeJS.ProcessEnv, log: Log): () => void {
       },
     );
   };
-  feed();
-  const timer = setInterval(feed, periodMs / WORDS_PER_PERIOD);
-  return () => clearInterval(timer);
+  const timer = periodMs > 0 ? setInterval(notify, periodMs / WORDS_PER_PERIOD) : undefined;
+  if (timer !== undefined) notify();
+  return {
+    waitingFor: (condition) => {
+      const text = condition === undefined ? '' : `waiting for ${escapeLine(condition)}`;
+      if (text === (status ?? '')) return;
+      status = text;
+      notify();
+    },
+    close: () => clearInterval(timer),
+  };
 }
 
 /**

@@ -1,5 +1,6 @@
 import { accessSync, constants, existsSync, mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { type BootTime, openBootTime } from '../adapters/clock/boot-time.ts';
 import { fenceTarget } from '../adapters/process/fence-target.ts';
 import { thaw } from '../adapters/process/freeze-target.ts';
@@ -23,9 +24,12 @@ import { Guard } from './guard.ts';
 import { openLeaseDir, retireLeaseFiles } from './lease-dir.ts';
 import type { BootOptions } from './options.ts';
 import { ProbeResponder } from './probe-responder.ts';
-import { killNamed, lockDataDir, readProcessFile } from '../adapters/process/process-file.ts';
+import { isRunning, killNamed, lockDataDir, readProcessFile } from '../adapters/process/process-file.ts';
 import { type RegistryEntry, Registry } from './registry.ts';
 import { selfTestResults } from './self-test.ts';
+import type { ServiceManager } from './service-manager.ts';
+
+const ORPHAN_POLL_MS = 20;
 
 const toWire = ({ copyId, exclusive, targets, deadlineMs, killedAtMs }: RegistryEntry): RegisteredReplica => ({
   copyId,
@@ -55,6 +59,23 @@ function cannotUse(dataDir: string, error: unknown): TaskOrgError {
   });
 }
 
+/** Locks the data directory and returns the release. Throws TaskOrgError data_dir_locked | data_dir_unusable | disk_full. */
+export function takeDataDir(dataDir: string): () => void {
+  try {
+    mkdirSync(join(dataDir, 'run'), { recursive: true, mode: 0o700 });
+    return lockDataDir(dataDir, join(dataDir, 'run', 'boot.lock'));
+  } catch (error) {
+    throw error instanceof TaskOrgError ? error : cannotUse(dataDir, error);
+  }
+}
+
+interface SupervisorDependencies {
+  /** From `takeDataDir`. */
+  readonly unlock: () => void;
+  readonly waitingFor: ServiceManager['waitingFor'];
+  readonly log: Log;
+}
+
 /**
  * Boot: keeps the agent running, fences exclusive replicas at their deadline, answers other machines' probes. Holds nothing
  * that a new boot could not take over from its files.
@@ -71,6 +92,7 @@ export class Supervisor {
   readonly #watch: AgentWatch;
   readonly #probes: ProbeResponder;
   readonly #unlock: () => void;
+  readonly #waitingFor: ServiceManager['waitingFor'];
   readonly #runDir: string;
   readonly #leaseDir: string;
   readonly #firstTest = Promise.withResolvers<SelfTestResult>();
@@ -79,17 +101,12 @@ export class Supervisor {
   /** Resolves to the exit code when the agent has ended for good. */
   readonly finished: Promise<number>;
 
-  /** Takes the data directory. Throws TaskOrgError data_dir_locked | data_dir_unusable. */
-  constructor(options: BootOptions, log: Log) {
+  constructor(options: BootOptions, { unlock, waitingFor, log }: SupervisorDependencies) {
     this.#options = options;
     this.#log = log;
     this.#runDir = join(options.dataDir, 'run');
-    try {
-      mkdirSync(this.#runDir, { recursive: true, mode: 0o700 });
-      this.#unlock = lockDataDir(options.dataDir, join(this.#runDir, 'boot.lock'));
-    } catch (error) {
-      throw error instanceof TaskOrgError ? error : cannotUse(options.dataDir, error);
-    }
+    this.#unlock = unlock;
+    this.#waitingFor = waitingFor;
     this.finished = new Promise((resolve) => {
       this.#finish = resolve;
     });
@@ -128,12 +145,15 @@ export class Supervisor {
     const { probePort, probeHost } = this.#options;
     // The agent of a boot that was killed: it holds the store, and nobody enforces for it any more.
     const orphan = readProcessFile(join(this.#runDir, 'agent.pid'));
-    if (killNamed(orphan)) this.#log.warn({ agentPid: orphan?.pid }, 'killed the agent of an earlier supervisor');
+    const isKilled = killNamed(orphan);
+    if (isKilled) this.#log.warn({ agentPid: orphan?.pid }, 'killed the agent of an earlier supervisor');
     this.#enforcer.look();
     const saved = (await this.#save()) === undefined;
     this.#guard.start();
     if (saved && this.#leaseDir !== this.#runDir) retireLeaseFiles(this.#runDir);
     await this.#probes.start(probePort, probeHost);
+    // Until it has exited, it holds the store and the port, which the next agent would take for a configuration error.
+    while (isKilled && orphan !== undefined && isRunning(orphan)) await sleep(ORPHAN_POLL_MS);
     // The agent takes longer to load than the test to run.
     this.#agent.start();
     void this.#test();
@@ -210,7 +230,11 @@ export class Supervisor {
   #handle(message: AgentToBoot): void {
     const registry = this.#registry;
     switch (message.type) {
+      case 'waiting':
+        this.#waitingFor(message.condition);
+        return;
       case 'attach':
+        this.#waitingFor(undefined);
         registry.stopAllowanceMs = message.stopAllowanceMs;
         // A backup's pause ends with the agent that took it.
         for (const { copyId, pausedBy } of registry.all()) if (pausedBy === 'freezer') this.#endPause(copyId);

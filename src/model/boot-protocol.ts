@@ -57,7 +57,9 @@ export interface SelfTestResult {
 export type PausedBy = 'freezer' | 'engine' | null;
 
 export type AgentToBoot =
-  /** First words of every agent; answered by `hello`. `stopAllowanceMs`: S, the time a kill may take. */
+  /** The agent cannot start yet; repeated until `attach`. Earlier supervisors log it as invalid, and count it as a sign of life. */
+  | { readonly type: 'waiting'; readonly condition: string }
+  /** Opens the conversation; answered by `hello`. `stopAllowanceMs`: S, the time a kill may take. */
   | { readonly type: 'attach'; readonly stopAllowanceMs: number }
   /** Who this peer is and what other peers' probes are checked with (base64, newest first). Kept in memory only. */
   | { readonly type: 'identity'; readonly clusterId: string; readonly nodeId: string; readonly keys: readonly string[] }

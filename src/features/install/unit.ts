@@ -17,6 +17,8 @@ export function renderUnit({ command, dataDir, env }: InstalledService, system: 
 Description=task-org peer
 # At shutdown the peer stops before these, and so can still back its tasks up.
 After=network.target docker.service
+# On the bare mount point, the peer would found a new cluster.
+RequiresMountsFor=${quote(dataDir)}
 StartLimitIntervalSec=0
 
 [Service]

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
@@ -195,13 +195,39 @@ describe('a peer that cannot start', () => {
       );
     });
 
-    test('a full disk', async () => {
-      mount(joiner('full'), 'size=64k');
-      const filler = spawnSync('dd', ['if=/dev/zero', `of=${join(joiner('full'), 'filler')}`, 'bs=4k']);
-      expect(filler.status).toBe(1);
-      const ended = await cluster.attempt(joiner('full'), local);
-      expectFinal(ended, /disk .*full/, /free some space/);
-      expect(readdirSync(joiner('full'))).toContain('filler');
+    /** A peer under a stand-in for systemd. Returns what that was told. */
+    async function launchAsService(node: number, host?: string) {
+      const bin = joiner(`bin${node}`);
+      mkdirSync(bin);
+      writeFileSync(join(bin, 'told'), '');
+      writeFileSync(join(bin, 'systemd-notify'), `#!/bin/sh\necho "$*" >>'${bin}/told'\n`, { mode: 0o755 });
+      const env = { PATH: `${bin}:${process.env.PATH}`, NOTIFY_SOCKET: join(bin, 'socket'), WATCHDOG_USEC: '900000' };
+      cluster.extras.set(node, { env, ...(host && { host }) });
+      const peer = await cluster.launch(node);
+      const isTold = (what: RegExp) =>
+        until(`systemd is told ${what}`, WAIT_MS, () => what.test(readFileSync(join(bin, 'told'), 'utf8')));
+      return { peer, isTold };
+    }
+
+    test('a full disk is waited for, with the watchdog fed', async () => {
+      mount(cluster.dataDir(5), 'size=8m');
+      const filler = join(cluster.dataDir(5), 'filler');
+      expect(spawnSync('dd', ['if=/dev/zero', `of=${filler}`, 'bs=4k']).status).toBe(1);
+      const { peer, isTold } = await launchAsService(5);
+      await peer.says(/waiting for free space: the disk of the data directory .* is full/);
+      await isTold(/(WATCHDOG=1 STATUS=waiting for free space.*\n){2}/);
+      rmSync(filler);
+      await peer.says(/"peer is up"/);
+      await isTold(/STATUS=\n$/);
+      await cluster.stop(5);
+    });
+
+    test('an address that the machine lacks is waited for, and the peer can be stopped meanwhile', async () => {
+      const { peer, isTold } = await launchAsService(6, '192.0.2.77');
+      await peer.says(/waiting for the address 192\.0\.2\.77, .*--listen/);
+      await isTold(/STATUS=waiting for the address 192\.0\.2\.77/);
+      peer.child.kill('SIGTERM');
+      expect((await peer.ended).code).toBe(0);
     });
   });
 
