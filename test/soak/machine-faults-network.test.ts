@@ -1,4 +1,4 @@
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -14,11 +14,14 @@ import { lacks } from '../fixtures/prerequisites.ts';
 // reads only /etc/wireguard, as on Ubuntu.
 
 const HOSTS = [1, 2, 3];
-const LAN = '10.164.0';
-const BIN = join(tmpdir(), 'tomfn-bin');
+const LAN = '10.174.0';
 const FIREWALL = `iptables -N faults; iptables -A INPUT -j faults; iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -i eth0 -j ACCEPT
 iptables -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT; iptables -P INPUT DROP`;
+const CONFINE = 'for a; do case $a in /etc/wireguard/*) ;; /*) exit 1;; esac; done';
 const ISOLATED = /^node\d: it reaches no other machine through the service network; /;
+
+// Each host has its own /run. The lab reads PATH when it is imported.
+vi.hoisted(() => vi.stubEnv('PATH', `/run:${process.env.PATH}`));
 
 let lab: HostLab;
 let net: NetworkLab;
@@ -54,12 +57,6 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:wiregu
   { timeout: 180_000 },
   () => {
     beforeAll(async () => {
-      mkdirSync(BIN, { recursive: true });
-      const confine = 'for a; do case $a in /etc/wireguard/*) ;; /*) exit 1;; esac; done';
-      writeFileSync(join(BIN, 'wg'), `#!/bin/sh\n${confine}\nexec ${requireTool('wg', 'wireguard-tools')} "$@"\n`, {
-        mode: 0o755,
-      });
-      vi.stubEnv('PATH', `${BIN}:${process.env.PATH}`);
       lab = createHostLab({
         hosts: 3,
         dir: join(tmpdir(), 'tomfn'),
@@ -69,6 +66,8 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:wiregu
       });
       net = new NetworkLab(lab);
       await lab.up();
+      const wg = `#!/bin/sh\n${CONFINE}\nexec ${requireTool('wg', 'wireguard-tools')} "$@"\n`;
+      for (const host of HOSTS) writeFileSync(join(lab.paths(host).run, 'wg'), wg, { mode: 0o755 });
       await Promise.all(HOSTS.map((host) => lab.loadImage(host, busyboxImage())));
       for (const host of HOSTS) expect(await net.sh(host, FIREWALL)).toBe('');
       await net.form();
@@ -83,11 +82,10 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:wiregu
       vi.unstubAllEnvs();
       net.fleet.close();
       await lab.down();
-      rmSync(BIN, { recursive: true });
     }, 180_000);
 
     it('sets up WireGuard with a confined wg, and leaves no key in its directory', async () => {
-      expect(await net.sh(1, 'command -v wg; ls /etc/wireguard | grep torgw')).toBe(join(BIN, 'wg'));
+      expect(await net.sh(1, 'command -v wg; ls /etc/wireguard | grep torgw')).toBe('/run/wg');
       expect((await net.status()).transport).toBe('wireguard');
       await eventually(() => answers('web')).toEqual(['node1', 'node2', 'node3']);
     });
