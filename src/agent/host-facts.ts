@@ -15,9 +15,13 @@ import { emulatedPlatforms } from '../adapters/host/emulation.ts';
 import { clusterSupports, clusterVersion } from '../model/cluster-version.ts';
 import { REPLICATION_VERSION } from '../model/task-replication.ts';
 import { missingForReplication } from '../features/replication/client.ts';
+import { describeFault, FAULTS_VERSION } from '../model/machine-faults.ts';
+import { startMachineMonitor } from './machine-monitor.ts';
 
 /** Facts are published more often than programs are installed or modules loaded. */
 const REPLICATION_CHECK_MS = 10_000;
+/** The limit of the facts' schema. */
+const MAX_PROBLEMS = 64;
 
 /** What this machine is and can do, and why not all, told to the others by its peer. */
 export async function publishHostFacts(deps: {
@@ -32,7 +36,7 @@ export async function publishHostFacts(deps: {
   readonly log: Log;
 }): Promise<HostWatch> {
   const { settings, dataDir, name, log } = deps;
-  const { boot, supervisors, runtimes, transport } = deps.adapters;
+  const { boot, clock, supervisors, runtimes, transport } = deps.adapters;
   const { driver, runtimeDriver } = deps.peer;
   const loopbackOnly = settings.listen.every((a) => a.includes('/127.'));
   const engineProblems = (): readonly string[] =>
@@ -47,6 +51,17 @@ export async function publishHostFacts(deps: {
       replication = { isPossible: missingForReplication().length === 0, checkedAt: performance.now() };
     return replication.isPossible;
   }
+  const monitor = startMachineMonitor(
+    deps.features.flatMap((feature) => feature.checks ?? []),
+    // Without reading the host again, which may hang on the very fault.
+    { clock, log, onChange: () => latest && post(latest) },
+  );
+  function withFaults(head: HostFacts): HostFacts {
+    const faults = monitor.faults();
+    if (faults.length === 0) return head;
+    if (clusterSupports(driver.peer.state(), FAULTS_VERSION)) return { ...head, faults };
+    return { ...head, problems: [...faults.map(describeFault), ...head.problems].slice(0, MAX_PROBLEMS) };
+  }
   function post(head: HostFacts): void {
     latest = head;
     const isSupported = clusterSupports(driver.peer.state(), 8);
@@ -58,7 +73,7 @@ export async function publishHostFacts(deps: {
       ...(canReplicate() && { canReplicate: true as const }),
       ...(hostAccess && { hostAccess }),
     };
-    driver.post({ type: 'host-facts', head: { ...head, resources } });
+    driver.post({ type: 'host-facts', head: withFaults({ ...head, resources }) });
   }
   const watch = await watchHost({
     settings,
@@ -88,5 +103,11 @@ export async function publishHostFacts(deps: {
     if (latest !== undefined) post(latest);
     watch.changed();
   });
-  return watch;
+  return {
+    changed: watch.changed,
+    stop: () => {
+      monitor.stop();
+      watch.stop();
+    },
+  };
 }

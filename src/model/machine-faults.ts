@@ -32,7 +32,11 @@ export interface MachineFault {
   readonly recovering?: true;
 }
 
-export const describeFault = ({ cause, remedy }: MachineFault): string => `${cause}; ${remedy}`;
+/** `unknown`: the check could not tell, for instance because it timed out. That neither raises nor clears a fault. */
+export type CheckResult = 'healthy' | 'unknown' | Omit<MachineFault, 'kind' | 'recovering'>;
+
+export const describeFault = ({ cause, remedy, recovering }: Omit<MachineFault, 'kind' | 'affects'>): string =>
+  recovering ? `recovering (was: ${cause})` : `${cause}; ${remedy}`;
 
 function dependsOn(spec: TaskSpec, impact: FaultImpact): boolean {
   switch (impact) {

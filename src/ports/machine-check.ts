@@ -1,7 +1,6 @@
-import type { MachineFault } from '../model/machine-faults.ts';
+import type { CheckResult } from '../model/machine-faults.ts';
 
-/** `unknown`: the check could not tell, for instance because it timed out. That neither raises nor clears a fault. */
-export type CheckResult = 'healthy' | 'unknown' | Omit<MachineFault, 'kind' | 'recovering'>;
+export type { CheckResult };
 
 /** A condition of this machine that the agent checks periodically. Runs of one check never overlap. */
 export interface MachineCheck {

@@ -24,15 +24,21 @@ import {
 } from '../../features/install/model.ts';
 import { missingForReplication } from '../../features/replication/client.ts';
 import type { NodeResources } from '../../model/facts.ts';
-import type { ClusterView, NodeView } from '../../services/api/schemas.ts';
+import type { ClusterView, FaultView, NodeView } from '../../services/api/schemas.ts';
 import { examples, formatOption, type GlobalOptions } from '../../terminal/command.ts';
 import { print } from '../../terminal/output.ts';
+import { describeFault } from '../../model/machine-faults.ts';
+
+const judgeFault = (fault: FaultView): Finding =>
+  fault.recovering
+    ? { check: 'fault', status: 'note', detail: describeFault(fault) }
+    : (fault.affects.length > 0 ? error : warning)('fault', fault.cause, fault.remedy);
 
 async function checkPeer(dataDir: string): Promise<Finding[]> {
   const client = new ApiClient({ host: `unix:${dataDir}/api.sock` });
   try {
     const { self, quorum, peers } = await client.get<ClusterView>('/v1/cluster');
-    const { name, problems } = await client.get<NodeView>(`/v1/nodes/${self}`);
+    const { name, problems, faults = [] } = await client.get<NodeView>(`/v1/nodes/${self}`);
     const away = peers.filter(({ status }) => status !== 'alive').map((peer) => peer.name);
     return [
       away.length === 0
@@ -42,6 +48,7 @@ async function checkPeer(dataDir: string): Promise<Finding[]> {
             `cannot reach ${away.join(', ')}`,
             'start those peers, and open the peer port (7420/tcp) and the three after it between machines',
           ),
+      ...faults.map(judgeFault),
       ...problems.map((problem) => warning('peer', problem, `see task-org node inspect ${name}, and the peer's log`)),
     ];
   } catch (cause) {

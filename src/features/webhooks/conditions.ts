@@ -17,6 +17,12 @@ const alert = (type: Alert['type'], subject: string, message: string, id = subje
 export const machineAlerts = ({ name, status }: Pick<NodeView, 'name' | 'status'>): Alert[] =>
   status === 'dead' ? [alert('machine.lost', name, `machine ${name} is lost`)] : [];
 
+/** One alert for each fault, until it is cleared. */
+export const faultAlerts = ({ name, faults = [] }: Pick<NodeView, 'name' | 'faults'>): Alert[] =>
+  faults.map(({ kind, cause, remedy }) =>
+    alert('machine.fault', name, `machine ${name}: ${cause}; ${remedy}`, `${name}/${kind}`),
+  );
+
 export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): Alert[] {
   const { name, data, slots, startedAt } = task;
   if (task.desired !== 'running') return [];

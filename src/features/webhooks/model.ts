@@ -12,6 +12,7 @@ export const ALERT_TYPES = [
   'replication.stalled',
   'replication.error',
   'replication.mismatch',
+  'machine.fault',
 ] as const;
 export const WEBHOOK_LIMITS = { webhooks: 16, openAlerts: 256, messageLength: 512 } as const;
 

@@ -6,7 +6,7 @@ import type { LastLooks } from '../../services/api/task-data.ts';
 import { look, viewNode, viewTask } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import { backupAlerts, branchAlerts, machineAlerts, replicationAlerts, taskAlerts } from './conditions.ts';
+import { backupAlerts, branchAlerts, faultAlerts, machineAlerts, replicationAlerts, taskAlerts } from './conditions.ts';
 import { webhooks } from './core.ts';
 import { type Alert, eventsOf } from './model.ts';
 import { Outbox } from './outbox.ts';
@@ -31,9 +31,11 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
     if (checks++ % BACKUPS_EVERY_CHECKS === 0) lastBackups = await api.data.looks();
     const view = look(peer, new Map(), lastBackups, await askPrimaries(api));
     const { peers, tasks, dataSets } = peer.state();
+    const nodes = [...peers.keys()].map((id) => viewNode(peer, id, clock.mono()));
     return [
       ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
-      ...[...peers.keys()].flatMap((id) => machineAlerts(viewNode(peer, id, clock.mono()))),
+      ...nodes.flatMap(machineAlerts),
+      ...nodes.flatMap(faultAlerts),
       ...[...tasks.values()].flatMap((task) => {
         const shown = viewTask(view, task);
         return [...taskAlerts(shown, task.spec.backup?.everyMs ?? 0, clock.wall()), ...replicationAlerts(shown)];

@@ -4,6 +4,7 @@ import type { Transport } from '../../ports/transport.ts';
 import type { VolumeStatuses } from '../../ports/volume-statuses.ts';
 import { replicationMetrics } from './replication-metrics.ts';
 import { replicationSources } from './replication-view.ts';
+import { faultsOf } from './fault-view.ts';
 
 /** Prometheus text: what the peer holds, sends and rejects. Gathered only when asked for. */
 export function createMetrics(deps: {
@@ -43,6 +44,22 @@ export function createMetrics(deps: {
     gauge('taskorg_applied_index', 'newest applied entry', () => peer.state().applied);
     gauge('taskorg_is_master', '1 on the master', () => (peer.leader() === peer.self ? 1 : 0));
     gauge('taskorg_peers', 'admitted peers', () => peer.state().peers.size);
+    gauge(
+      'taskorg_machines_faulty',
+      'living machines that report a fault',
+      () => [...peer.state().peers.keys()].filter((id) => faultsOf(peer, id).length > 0).length,
+    );
+    new Gauge({
+      name: 'taskorg_machine_fault',
+      help: '1 for each fault that a living machine reports',
+      labelNames: ['node', 'kind'],
+      registers: [r],
+      collect() {
+        this.reset();
+        for (const [id, { name }] of peer.state().peers)
+          for (const { kind } of faultsOf(peer, id)) this.set({ node: name, kind }, 1);
+      },
+    });
     gauge('taskorg_tasks', 'task records', () => peer.state().tasks.size);
     gauge('taskorg_pending_submissions', 'submissions not settled yet', () => peer.pending().size);
     new Counter({

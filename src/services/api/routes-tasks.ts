@@ -27,6 +27,8 @@ import { findTask, type Look, listing, look, viewDecisions, viewTask, viewWaitin
 import { hiddenVolumeWarnings, reusedVolumeWarnings } from './volume-warnings.ts';
 import { withDefaultSocketView } from './default-socket-view.ts';
 import { socketWarnings } from '../../model/task-socket-view.ts';
+import { describeFault } from '../../model/machine-faults.ts';
+import { activeFault } from './fault-view.ts';
 
 /** A submission nobody could settle is given up after this (protocol default). */
 export const SUBMISSION_EXPIRY_MS = 24 * 3_600_000;
@@ -87,7 +89,9 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
   /** Whether it is assigned to a machine that cannot run it. */
   const isStuck = (task: TaskRecord): boolean =>
     task.slots.some((slot) => {
-      const facts = slot.state.kind === 'assigned' ? peer.facts().get(slot.state.node) : undefined;
+      if (slot.state.kind !== 'assigned') return false;
+      if (activeFault(peer, slot.state.node, task.spec)) return true;
+      const facts = peer.facts().get(slot.state.node);
       return facts?.runtimes.includes(task.spec.runtime) === false || blockedHere(facts, task, slot) !== undefined;
     });
   /** One task, with every machine's reason when it waits. */
@@ -242,11 +246,15 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
       const view = viewTask(l, task);
       const cause = (isStuck(task) ? viewWaiting(l, task)?.reason : undefined) ?? view.error;
       const replication = explainReplication(l.replication, task, l.waiting.get(task.id)?.rejections ?? []);
+      const faults = new Set(
+        view.slots.flatMap(({ node, fault }) => (fault ? [`${node}: ${describeFault(fault)}`] : [])),
+      );
       return {
         id: task.id,
         name: task.spec.name,
         now: cause ? `${view.state}: ${cause}` : view.state,
         rejections: (viewWaiting(l, task)?.rejections ?? []).map((r) => r.reason),
+        ...(faults.size > 0 && { faults: [...faults] }),
         ...(replication.length > 0 && { replication }),
         decisions: viewDecisions(peer, task),
       };

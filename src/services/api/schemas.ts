@@ -3,6 +3,15 @@ import { Nullable, ReplicationView, RestoreReportView, TaskDataView } from './sc
 
 // The API's words: stable field names, one schema for validation, the OpenAPI document and the client's types.
 
+const FaultView = Type.Object({
+  kind: Type.String({ description: 'the check that found it' }),
+  affects: Type.Array(Type.String({ description: 'service-network | published-ports | storage' })),
+  cause: Type.String(),
+  remedy: Type.String(),
+  recovering: Type.Optional(Type.Literal(true, { description: 'its check passes again, but not yet for long enough' })),
+});
+export type FaultView = Static<typeof FaultView>;
+
 export const NodeView = Type.Object({
   id: Type.String(),
   name: Type.String(),
@@ -21,6 +30,7 @@ export const NodeView = Type.Object({
     Type.String({ description: 'ok, or what keeps it from running tasks; empty unless it is alive' }),
   ),
   problems: Type.Array(Type.String()),
+  faults: Type.Optional(Type.Array(FaultView, { description: "found by the machine's own checks" })),
   copies: Type.Number({ description: 'running replicas' }),
   priority: Type.Number(),
   incarnation: Type.Number(),
@@ -42,6 +52,7 @@ export const SlotView = Type.Object({
   restarts: Type.Number(),
   error: Type.String(),
   handle: Type.String(),
+  fault: Type.Optional(FaultView),
   restore: Type.Optional(RestoreReportView),
   replication: Type.Optional(ReplicationView),
   ports: Type.Array(
@@ -203,6 +214,9 @@ export const WhyView = Type.Object({
   name: Type.String(),
   now: Type.String({ description: 'state, and its error if any' }),
   rejections: Type.Array(Type.String({ description: 'machine: why it will not do' })),
+  faults: Type.Optional(
+    Type.Array(Type.String(), { description: 'machine: cause and remedy of a fault that affects it' }),
+  ),
   replication: Type.Optional(Type.Array(Type.String(), { description: 'the state of its replicated volumes' })),
   decisions: Type.Array(DecisionView),
 });

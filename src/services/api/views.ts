@@ -21,6 +21,7 @@ import { replicationField, replicationSources, type StatusesBySet } from './repl
 import { restoreField } from './restore-view.ts';
 import type { ClusterView, DecisionView, EventView, NodeView, SlotView, TaskView, WaitingView } from './schemas.ts';
 import { type LastLooks, viewTaskData } from './task-data.ts';
+import { activeFault, faultsOf, viewFault } from './fault-view.ts';
 
 // Records and facts, put together as people and programs see them. Read-only.
 
@@ -120,6 +121,7 @@ export function viewNode(peer: Peer, id: NodeId, now: MonoMs): NodeView {
     arch: facts?.arch ?? '',
     runtimes: [...(facts?.runtimes ?? [])],
     problems: [...(facts?.problems ?? [])],
+    faults: faultsOf(peer, id).map(viewFault),
     copies: facts?.copies.filter((c) => c.state === 'running').length ?? 0,
     priority: record?.priority ?? 0,
     incarnation: facts?.incarnation ?? 0,
@@ -185,6 +187,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
   const { state, error } = provisional ? replica : slotState(l, task, slot, replica);
   const node = provisional ? (placed?.node ?? null) : slot.state.kind === 'pending' ? null : slot.state.node;
   const ended = slot.state.kind === 'finished' || slot.state.kind === 'failed';
+  const fault = node === null || ended ? undefined : activeFault(l.peer, node, task.spec);
   return {
     slot: slot.slot,
     node: node === null ? null : nodeName(l.peer, node),
@@ -197,6 +200,7 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
     restarts: replica?.restarts ?? 0,
     error,
     handle: replica?.handle ?? '',
+    ...(fault && { fault: viewFault(fault) }),
     ports: (replica?.ports ?? []).map((port) => viewPort(task, port)),
     ...restoreField(provisional ? undefined : (dataOwner(l.peer, task)?.slots[0] ?? slot).restore, (id) =>
       nodeName(l.peer, id),
@@ -209,6 +213,8 @@ function taskState(task: TaskRecord, slots: readonly SlotView[]): string {
   if (task.desired === 'stopped')
     return slots.some((s) => s.state === 'running' || s.state === 'stopping') ? 'stopping' : 'stopped';
   if (slots.length === 0) return 'stopped';
+  if (slots.some((s) => s.state === 'running' && s.fault) && !slots.some((s) => s.state === 'failed'))
+    return 'degraded';
   const all = (state: string): boolean => slots.every((s) => s.state === state);
   for (const state of ['running', 'finished', 'failed', 'pending']) if (all(state)) return state;
   if (slots.some((s) => s.state === 'failed')) return 'failed';
@@ -222,6 +228,7 @@ function taskState(task: TaskRecord, slots: readonly SlotView[]): string {
 export function viewTask(l: Look, task: TaskRecord): TaskView {
   const slots = task.slots.map((s) => viewSlot(l, task, s));
   const started = slots.map((s) => s.startedAt).filter((s) => s !== null);
+  const faulty = slots.find(({ fault }) => fault);
   return {
     id: task.id,
     name: task.spec.name,
@@ -232,7 +239,7 @@ export function viewTask(l: Look, task: TaskRecord): TaskView {
     state: taskState(task, slots),
     generation: slots[0]?.generation ?? '',
     desired: task.desired,
-    error: slots.map((s) => s.error).find((e) => e !== '') ?? '',
+    error: slots.map((s) => s.error).find((e) => e !== '') ?? (faulty ? `${faulty.node}: ${faulty.fault?.cause}` : ''),
     startedAt: started.length > 0 ? Math.max(...started) : null,
     acceptedAt: task.acceptedAt,
     specVersion: task.specVersion,

@@ -61,6 +61,8 @@ export function Machines() {
                 <Badge state={node.status} /> {node.availability === 'drain' && <Badge state="drain" />}
               </>
             ),
+            Condition: (node) =>
+              node.condition === 'ok' ? 'ok' : node.condition && <small class="tinted warn">{node.condition}</small>,
             Role: (node) => node.role,
             Replicas: (node) => (node.status === 'dead' ? 0 : node.copies),
             Cores: (node) => node.cpus,
@@ -104,6 +106,11 @@ export function Machine({ name }: { name: string }) {
           </Action>
         )}
       </Heading>
+      {node.faults?.map(({ kind, affects, cause, remedy, recovering }) => (
+        <Notice key={kind} tone={affects.length > 0 && !recovering ? 'bad' : 'warn'}>
+          {recovering ? `Recovering. Was: ${cause}.` : `Fault: ${cause}.\nRemedy: ${remedy}.`}
+        </Notice>
+      ))}
       {node.problems.length > 0 && <Notice>{node.problems.join('\n')}</Notice>}
       <Card title="Details">
         <Facts

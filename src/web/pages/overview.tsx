@@ -20,14 +20,15 @@ function Chips({ replicas, more }: { replicas: readonly Replica[]; more: string 
   const troubledFirst = replicas.toSorted((a, b) => Number(a.state === 'running') - Number(b.state === 'running'));
   return (
     <div class="chips">
-      {troubledFirst.slice(0, MAX_CHIPS).map(({ task, slot, state, health, error }) => {
-        const shown = state === 'running' && health === 'unhealthy' ? health : state;
+      {troubledFirst.slice(0, MAX_CHIPS).map(({ task, slot, state, health, error, fault }) => {
+        const running = health === 'unhealthy' ? health : fault ? 'degraded' : state;
+        const shown = state === 'running' ? running : state;
         return (
           <a
             key={`${task.id}.${slot}`}
             class={`chip ${toneOf(shown)}`}
             href={href('tasks', task.name)}
-            title={error || shown}
+            title={error || fault?.cause || shown}
           >
             {task.slots.length > 1 ? `${task.name}.${slot}` : task.name}
             {shown !== 'running' && ` · ${shown}`}
@@ -43,7 +44,7 @@ function Chips({ replicas, more }: { replicas: readonly Replica[]; more: string 
 function MachineCard({ node, replicas }: { node: NodeView; replicas: readonly Replica[] }) {
   const load = node.load as NodeLoad | null;
   return (
-    <section class={`card machine ${toneOf(node.status)}`} aria-label={node.name}>
+    <section class={`card machine ${node.faults?.length ? 'warn' : toneOf(node.status)}`} aria-label={node.name}>
       <div class="heading">
         <h2>
           <Link to="machines" name={node.name} />

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import type { NodeFacts } from '../../../src/model/facts.ts';
 import { clusterId, type NodeId, taskId, wallMs } from '../../../src/model/ids.ts';
 import type { MachineFault } from '../../../src/model/machine-faults.ts';
 import type { TaskSpec } from '../../../src/model/task-spec.ts';
@@ -25,7 +26,9 @@ function runningOnC(spec: Partial<TaskSpec>) {
   return Object.assign(h, {
     after,
     report(node: NodeId, fault: MachineFault | undefined, forMs = 0): string[] {
-      h.fact(node, { faults: fault && [fault] });
+      const { faults: _, ...sound } = h.facts.get(node) as NodeFacts;
+      h.facts.set(node, sound);
+      h.fact(node, fault ? { faults: [fault] } : {});
       return after(forMs);
     },
     handOver: () => h.apply([{ type: 'slot.release', by: C, at: wallMs(h.now), ...key, reason: 'saved' }]),
@@ -41,7 +44,7 @@ test('a task leaves a faulty machine after ten seconds, and does not return by i
   expect(h.report(C, undefined, 3_600_000)).toEqual([]);
 });
 
-test.each([
+test.each<[string, MachineFault, Partial<TaskSpec>, boolean]>([
   ['a process', TUNNEL, {}, false],
   ['a container', TUNNEL, CONTAINER, true],
   ['a container on the host network', TUNNEL, { ...CONTAINER, networks: [{ name: 'host', aliases: [] }] }, false],
@@ -105,8 +108,7 @@ test.each([DISK, TUNNEL])('a task with data leaves only after its hand-over: $ki
 
 test('after a failed hand-over, a network fault leaves the task with its data and does not stop it again', () => {
   const h = runningOnC({ ...CONTAINER, backup: POLICY });
-  h.report(C, TUNNEL, 10_000);
-  expect(h.after(30_000)).toEqual(['assign t.0 g3 C']);
+  expect([...h.report(C, TUNNEL, 10_000), ...h.after(30_000)]).toEqual(['close t.0 g2', 'assign t.0 g3 C']);
   expect(h.after(500_000)).toEqual([]);
 });
 
@@ -139,7 +141,7 @@ test.each<[string, Partial<TaskSpec>]>([
 
 test('a stopped task whose volumes have no backup starts again where they are', () => {
   const h = runningOnC({ ...CONTAINER, volumes: [{ name: 'd', path: '/data', readOnly: false }] });
-  const desire = (desired) =>
+  const desire = (desired: 'running' | 'stopped') =>
     h.apply([{ type: 'task.desire', by: A, at: wallMs(h.now), taskId: taskId('t'), desired, restart: false }]);
   h.report(C, TUNNEL);
   desire('stopped');

@@ -83,7 +83,7 @@ it('passes over a run that can never fit, but not over one that only has to wait
   announceExecutor.apply(change(), { containers: false, processes: true, slots: 4, memoryBytes: 1000 * MIB });
   for (const memory of ['2g', '600m', '700m', '100m']) submit(memory, memory);
   const { commands } = dispatch(
-    { state, self: node, wall: 0 as WallMs, members: new Map(), isAlive: () => true },
+    { state, self: node, wall: 0 as WallMs, members: new Map(), facts: new Map(), isAlive: () => true },
     monoMs(0),
   );
   expect(commands).toMatchObject([{ name: 'code.assign', body: { id: '600m' } }]);

@@ -2,7 +2,8 @@ import type { Command } from 'commander';
 import { listPending } from '../../../features/pairing/cli.ts';
 import type { NodeView } from '../../../services/api/schemas.ts';
 import { clientAction, examples, listOptions } from '../../../terminal/command.ts';
-import { bytes, type Listing, type ListOptions, printList, shortId } from '../../../terminal/output.ts';
+import { applyFilters, bytes, type Listing, type ListOptions, printList, shortId } from '../../../terminal/output.ts';
+import { warnOfFaults } from '../fault-warnings.ts';
 
 export function lsCommand(node: Command): void {
   const command = listOptions(node.command('ls').description('list machines'));
@@ -36,5 +37,7 @@ export function lsCommand(node: Command): void {
       (n) => n.id,
       options,
     );
+    if (options.quiet || options.format === 'json' || options.trunc === false) return;
+    warnOfFaults(applyFilters(listing.items, options.filter));
   });
 }

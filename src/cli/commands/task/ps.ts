@@ -14,6 +14,7 @@ import {
 import { warnOfBackups } from './backup-warnings.ts';
 import { warnOfBranches } from './branch-warnings.ts';
 import { warnOfReplication } from './replication-warnings.ts';
+import { warnOfTaskFaults } from '../fault-warnings.ts';
 
 const addressPrefix = (ip: string | undefined): string =>
   ip === undefined ? '' : ip.includes(':') ? `[${ip}]:` : `${ip}:`;
@@ -115,6 +116,7 @@ export function psCommand(program: Command): void {
     );
     if (options.quiet || options.format === 'json') return;
     const shown = applyFilters(listing.items, options.filter);
+    warnOfTaskFaults(shown);
     warnOfReplication(shown);
     warnOfBackups(shown);
     warnOfBranches(shown);

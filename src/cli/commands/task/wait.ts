@@ -3,6 +3,7 @@ import { ignoreNotFound, TaskOrgError } from '../../../model/errors.ts';
 import type { SubmitView, TaskView, VerdictView } from '../../../services/api/schemas.ts';
 import { note } from '../../../terminal/output.ts';
 import { Poll } from '../../../terminal/poll.ts';
+import { warnOfTaskFaults } from '../fault-warnings.ts';
 
 const POLL_MS = 100;
 
@@ -28,6 +29,9 @@ export async function waitForVerdict(client: ApiClient, { id, name }: SubmitView
 const isSteady = (task: TaskView): boolean =>
   task.slots.every(({ startedAt }) => startedAt === null || Math.abs(Date.now() - startedAt) >= STEADY_MS);
 
+const runsDespiteFault = ({ state, slots }: TaskView): boolean =>
+  state === 'degraded' && slots.some(({ fault }) => fault) && slots.every((s) => /^(running|finished)$/.test(s.state));
+
 /** Whether an `autoRemove` task has run successfully. Throws if the task was removed in any other way. */
 async function finishedAndRemoved(client: ApiClient, id: string): Promise<boolean> {
   const { verdict, reason } = await client.get<VerdictView>(`/v1/submissions/${encodeURIComponent(id)}`);
@@ -46,6 +50,10 @@ export async function waitForTask(client: ApiClient, id: string, timeoutMs: numb
     const task = await client.get<TaskView>(`/v1/tasks/${encodeURIComponent(id)}`).catch(ignoreNotFound);
     if (task === undefined && (await finishedAndRemoved(client, id))) return undefined;
     if (task?.state === 'finished' || (task?.state === 'running' && isSteady(task))) return task;
+    if (task !== undefined && runsDespiteFault(task) && isSteady(task)) {
+      warnOfTaskFaults([task]);
+      return task;
+    }
     const failed = task?.slots.filter((s) => s.state === 'failed') ?? [];
     const generations = failed.map((s) => s.generation).join();
     if (failure?.generations !== generations) failure = { generations, since: Date.now() };

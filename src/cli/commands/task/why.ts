@@ -14,6 +14,7 @@ export function whyCommand(program: Command): void {
     if (options.format === 'json') return print(JSON.stringify(why));
     print(`${why.name}: ${why.now}`);
     for (const r of why.rejections) print(`  - ${r}`);
+    for (const line of why.faults ?? []) print(`fault of ${line}`);
     for (const line of why.replication ?? []) print(line);
     for (const d of why.decisions) {
       print(

@@ -6,6 +6,7 @@ import { type MonoMs, monoMs, type NodeId } from '../../../model/ids.ts';
 import { hashText } from '../../../model/rendezvous.ts';
 import { CODE_LIMITS, type Executor, hasSandboxFor, isAssigned, type Run } from '../model.ts';
 import { activeRuns, assignRun, executors, failAttempt, finishedRuns } from './commands.ts';
+import { isAffected } from '../../../model/machine-faults.ts';
 
 const RETRY_DELAY_MS = 500;
 
@@ -15,7 +16,7 @@ interface Vacancy {
   slots: number;
   memoryBytes: number;
 }
-type Context = Pick<ControllerContext, 'state' | 'self' | 'wall' | 'members' | 'isAlive'>;
+type Context = Pick<ControllerContext, 'state' | 'self' | 'wall' | 'members' | 'facts' | 'isAlive'>;
 
 const memoryOf = ({ spec }: Run): number => Math.max(spec.compile?.memoryBytes ?? 0, spec.execute.memoryBytes);
 const canHold = (executor: Executor, run: Run): boolean =>
@@ -29,12 +30,17 @@ export function waitingReason(state: ClusterState, run: Run): string {
 }
 
 /** Identical sources prefer the same machine, which has their compilation cached. A retry prefers another one. */
-function rank(vacancies: Iterable<Vacancy>, run: Run): Vacancy[] {
+function rank(vacancies: readonly Vacancy[], run: Run): Vacancy[] {
   const score = ({ node }: Vacancy) =>
     node === run.node ? -1 : hashText(`${node}/${run.input.files[0]?.chunks[0]}`) >>> 0;
-  return [...vacancies]
-    .filter((one) => one.slots > 0 && canHold(one.executor, run))
-    .sort((a, b) => score(b) - score(a));
+  return vacancies.filter((one) => one.slots > 0).sort((a, b) => score(b) - score(a));
+}
+
+/** Leaves out machines that cannot write, unless no other could hold the run. */
+function withWorkingDisk(vacancies: ReadonlyMap<NodeId, Vacancy>, facts: Context['facts'], run: Run): Vacancy[] {
+  const capable = [...vacancies.values()].filter(({ executor }) => canHold(executor, run));
+  const working = capable.filter(({ node }) => !isAffected(facts.get(node), 'storage'));
+  return working.length > 0 ? working : capable;
 }
 
 function reserve(vacancy: Vacancy | undefined, run: Run): void {
@@ -44,7 +50,7 @@ function reserve(vacancy: Vacancy | undefined, run: Run): void {
 }
 
 /** Retries the runs of lost executors, and assigns waiting runs in submission order. */
-export function dispatch({ state, self, wall, members, isAlive }: Context, now: MonoMs): ControllerResult {
+export function dispatch({ state, self, wall, members, facts, isAlive }: Context, now: MonoMs): ControllerResult {
   const meta = { by: self, at: wall };
   const commands: Command[] = [];
   const vacancies = new Map<NodeId, Vacancy>();
@@ -71,7 +77,7 @@ export function dispatch({ state, self, wall, members, isAlive }: Context, now: 
       delayed = true;
       continue;
     }
-    const ranked = rank(vacancies.values(), run);
+    const ranked = rank(withWorkingDisk(vacancies, facts, run), run);
     const chosen = ranked.find((one) => one.memoryBytes >= memoryOf(run));
     // Reserving for a run that does not fit yet keeps smaller ones from starving it.
     reserve(chosen ?? ranked[0], run);
