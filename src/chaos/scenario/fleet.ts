@@ -179,7 +179,12 @@ export class Fleet {
 
   async nodes(): Promise<readonly NodeStatus[]> {
     const answer = await this.#anyone((client) => client.nodes(ASK_TIMEOUT_MS));
-    return answer.items.map((node) => ({ node: nodeNumber(node.name) ?? 0, status: node.status, role: node.role }));
+    return answer.items.map((node) => ({
+      node: nodeNumber(node.name) ?? 0,
+      status: node.status,
+      role: node.role,
+      faults: (node as { faults?: readonly { kind: string }[] }).faults?.map(({ kind }) => kind) ?? [],
+    }));
   }
 
   async master(): Promise<number | undefined> {

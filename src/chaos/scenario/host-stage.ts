@@ -3,15 +3,16 @@ import { join } from 'node:path';
 import { TaskOrgError } from '../../model/errors.ts';
 import { nodeName } from './fleet.ts';
 import { launchPeer, peerDataDir } from './host-peer.ts';
+import { injectHostFault } from './hosts/host-faults.ts';
 import { createHostLab } from './hosts/host-lab.ts';
 import { busyboxImage } from './hosts/image.ts';
 import { commandLine, signalPid } from './hosts/processes.ts';
 import type { HostLab } from './hosts/types.ts';
-import { type LiveBackend, LiveStage } from './live-stage.ts';
+import { type Disturbance, type LiveBackend, LiveStage } from './live-stage.ts';
 import { apiSocket, isAgentCommand } from './peer-command.ts';
 import { LabCgroups } from './hosts/cgroups.ts';
 import type { RunBook } from './run-book.ts';
-import type { FaultAction, ScenarioStage, StageFault, StageOptions, Topology } from './types.ts';
+import { type FaultAction, HOST_FAULTS, type ScenarioStage, type StageOptions, type Topology } from './types.ts';
 import { EngineWitness, watchFreezers } from './witness.ts';
 
 export interface HostStageOptions extends StageOptions {
@@ -30,7 +31,8 @@ class HostBackend implements LiveBackend {
   readonly kind = 'hosts';
   readonly supports: ReadonlySet<FaultAction> = new Set<FaultAction>([
     ...(['kill', 'kill-agent', 'start', 'cut', 'heal', 'partition'] as const),
-    ...(['engine-kill', 'engine-start', 'freeze', 'thaw', 'join'] as const),
+    ...(['engine-kill', 'engine-start', 'freeze', 'thaw', 'join', 'disk-repair'] as const),
+    ...HOST_FAULTS,
   ]);
   readonly #options: HostStageOptions;
   readonly #witnesses = new Map<number, EngineWitness>();
@@ -92,20 +94,20 @@ class HostBackend implements LiveBackend {
     await this.#witnesses.get(node)?.listen();
   }
 
-  async disturb(fault: Exclude<StageFault, { readonly do: 'kill' | 'start' | 'join' }>): Promise<number> {
+  async disturb(fault: Disturbance): Promise<number> {
     const lab = this.#hosts;
     if (fault.do === 'partition') return await lab.partition(fault.groups);
     if (fault.do === 'heal' && fault.nodes.length === 0) return await lab.heal();
-    const moments = await Promise.all(fault.nodes.map((node) => this.#disturbOne(lab, fault.do, node)));
+    const moments = await Promise.all(fault.nodes.map((node) => this.#disturbOne(lab, fault, node)));
     return Math.min(...moments);
   }
 
   async #disturbOne(
     lab: HostLab,
-    action: Exclude<FaultAction, 'kill' | 'start' | 'join' | 'partition'>,
+    fault: Exclude<Disturbance, { readonly do: 'partition' }>,
     node: number,
   ): Promise<number> {
-    switch (action) {
+    switch (fault.do) {
       case 'cut':
         return await lab.cut(node);
       case 'heal':
@@ -127,6 +129,8 @@ class HostBackend implements LiveBackend {
         for (const pid of agents) signalPid(pid, 'SIGKILL');
         return Date.now();
       }
+      default:
+        return await injectHostFault(lab, node, fault.do, fault.setting);
     }
   }
 

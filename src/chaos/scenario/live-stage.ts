@@ -1,9 +1,11 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import { FaultReportLog } from './fault-reports.ts';
 import { Fleet, nodeName } from './fleet.ts';
 import { RunBook } from './run-book.ts';
 import type {
   ReplicaRun,
   FaultAction,
+  FaultReport,
   NodeStatus,
   ScenarioStage,
   StageEvent,
@@ -15,6 +17,9 @@ import type {
 } from './types.ts';
 import { FileWitness, witnessDocument } from './witness.ts';
 import { fleetJobs } from './job-load.ts';
+
+/** The faults that neither start nor end a machine. */
+export type Disturbance = Exclude<StageFault, { readonly do: 'kill' | 'start' | 'join' | 'disk-repair' }>;
 
 /** What differs between local processes and real hosts. */
 export interface LiveBackend {
@@ -30,13 +35,14 @@ export interface LiveBackend {
   kill(node: number): Promise<number>;
   /** Power on; the peer itself is started by `launch`. */
   powerOn(node: number): Promise<void>;
-  /** The faults other than kill, start and join; epoch ms. */
-  disturb(fault: Exclude<StageFault, { readonly do: 'kill' | 'start' | 'join' }>): Promise<number>;
+  /** Epoch ms. */
+  disturb(fault: Disturbance): Promise<number>;
   teardown(): Promise<void>;
 }
 
 /** How often a settled state is looked for when no witness says that anything changed. */
 const LOOK_EVERY_MS = 50;
+const ASK_FOR_FAULTS_EVERY_MS = 500;
 
 /** A stage of real time and real peers. */
 export class LiveStage implements ScenarioStage {
@@ -49,6 +55,8 @@ export class LiveStage implements ScenarioStage {
   readonly #events: StageEvent[] = [];
   readonly #log: (message: string) => void;
   readonly #up = new Set<number>();
+  readonly #reports = new FaultReportLog();
+  #isStopped = false;
   #topology: Topology | undefined;
   #changed: () => void = () => {};
 
@@ -70,6 +78,19 @@ export class LiveStage implements ScenarioStage {
     const startedAt = Date.now();
     await this.#fleet.form(topology);
     this.#note(`${topology.peers} peers form a cluster (${Date.now() - startedAt} ms)`);
+    if (topology.watchFaults) void this.#watchFaults();
+  }
+
+  async #watchFaults(): Promise<void> {
+    for (; !this.#isStopped; await delay(ASK_FOR_FAULTS_EVERY_MS)) {
+      // No peer may answer for a while. The verdict asks once more, and fails without an answer.
+      const nodes = await this.nodes().catch(() => undefined);
+      if (nodes) for (const change of this.#reports.record(nodes, Date.now())) this.#note(change);
+    }
+  }
+
+  faultReports(): readonly FaultReport[] {
+    return this.#reports.reports;
   }
 
   get jobs(): StageJobs {
@@ -132,6 +153,7 @@ export class LiveStage implements ScenarioStage {
   }
 
   async stop(): Promise<void> {
+    this.#isStopped = true;
     this.#files.stop();
     this.#fleet.close();
     await this.#backend.teardown();
@@ -143,6 +165,12 @@ export class LiveStage implements ScenarioStage {
         return await this.#each(fault.nodes, (node) => this.#kill(node));
       case 'start':
         return await this.#each(fault.nodes, (node) => this.#startAgain(node));
+      case 'disk-repair':
+        return await this.#each(fault.nodes, async (node) => {
+          const atMs = await this.#kill(node);
+          await this.#startAgain(node);
+          return atMs;
+        });
       case 'join':
         return await this.#each(fault.nodes, async (node) => {
           const atMs = Date.now();

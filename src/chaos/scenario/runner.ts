@@ -19,6 +19,7 @@ import type {
   Topology,
 } from './types.ts';
 import { type DoneFault, type Evidence, isSettled, judge, type TimesMode, type Verdict } from './verdict.ts';
+import { judgeFaultReports, needsFaultReports } from './fault-reports.ts';
 import { arrivalsOf, isJobRun, judgeJobs } from './job-load.ts';
 
 export interface ScenarioResult {
@@ -54,6 +55,7 @@ export async function runScenario(
     (action) => !stage.supports.has(action),
   );
   if (scenario.network && stage.kind === 'processes') unable.push('network shaping');
+  if (needsFaultReports(scenario.expectations) && !stage.faultReports) unable.push('reports of machine faults');
   if (unable.length > 0)
     throw new TaskOrgError(
       'refused',
@@ -115,6 +117,7 @@ class Run {
       witnesses,
       runtime,
       seed: this.#seed,
+      watchFaults: needsFaultReports(this.#scenario.expectations),
       ...(this.#scenario.network && { network }),
     };
     await this.#stage.start(topology);
@@ -240,6 +243,7 @@ class Run {
     if (fault.do === 'partition') return { do: 'partition', groups: fault.groups ?? [] };
     const nodes: number[] = [];
     for (const target of targetsOf(fault)) nodes.push(...(await this.#nodesOf(target, nodes)));
+    if (fault.do === 'sysctl') return { do: 'sysctl', nodes: [...new Set(nodes)], setting: fault.setting ?? '' };
     return { do: fault.do === 'kill-master' ? 'kill' : fault.do, nodes: [...new Set(nodes)] };
   }
 
@@ -311,11 +315,15 @@ class Run {
     if (this.#faults.length === 0) await this.#noteBefore();
     await this.#stage.waitUntil(this.#stage.now() + (watch === undefined ? WATCH_MS : durationMs(watch)));
     await Promise.all(this.#submissions);
+    const reported = needsFaultReports(expectations)
+      ? await judgeFaultReports(expectations, this.#stage, this.#faults, this.#times)
+      : [];
     const alive = async (): Promise<number> =>
       (await this.#stage.nodes()).filter((node) => node.status === 'alive').length;
     const wanted = expectations.peersAlive;
     if (wanted !== undefined) await this.#stage.settle(async () => (await alive()) === wanted, SETTLE_TIMEOUT_MS);
     const evidence: Evidence = {
+      reported,
       accepted: this.#accepted,
       refused: this.#refused,
       runs: this.#serviceRuns(),

@@ -6,6 +6,7 @@ import { DURATION_PATTERN, parseDurationMs } from '../../model/human-units.ts';
 import { checkValue } from '../../model/schema-check.ts';
 import { TaskDocument } from '../../model/task-document-schema.ts';
 import { readSingleSource } from '../../model/yaml-source.ts';
+import { type FaultAction, HOST_FAULTS, HOST_SETTING } from './types.ts';
 
 // The scenario format. Keep docs/scenarios.md in step with it.
 
@@ -47,6 +48,8 @@ export const FAULT_NAMES = [
   'freeze',
   'thaw',
   'join',
+  ...HOST_FAULTS,
+  'disk-repair',
 ] as const;
 
 const Fault = Type.Object(
@@ -58,9 +61,16 @@ const Fault = Type.Object(
       Type.Union([OneTarget, Type.Array(OneTarget, { minItems: 1, maxItems: MAX_NODES })], { expected: TARGET_WORDS }),
     ),
     groups: Type.Optional(Type.Array(Type.Array(NodeNumber), { minItems: 1 })),
+    setting: Type.Optional(
+      Type.String({
+        pattern: HOST_SETTING.source,
+        expected:
+          'NAME=NUMBER, where NAME is net.ipv4.ip_forward, net.ipv4.conf.*, net.ipv6.conf.* or net.bridge.bridge-nf-call-*',
+      }),
+    ),
     /** Not before everything runs as ordered. */
     whenSettled: Type.Optional(Type.Boolean()),
-    /** Undone this long after: kill -> start, cut and partition -> heal, freeze -> thaw, engine-kill -> engine-start. */
+    /** Undone this long after, as `UNDO` says. */
     undoAfter: Type.Optional(Duration),
     repeat: Type.Optional(Type.Integer({ minimum: 1, maximum: 10_000 })),
     /** Between the rounds. */
@@ -140,6 +150,12 @@ const Expectations = Type.Object(
     unchanged: Type.Optional(Type.Boolean()),
     /** Peers alive in the members' view at the end. */
     peersAlive: Type.Optional(Count),
+    /** Machines that were ever reported faulty. */
+    machinesFaulty: Type.Optional(Count),
+    /** From a fault that breaks a machine until that machine is reported faulty. */
+    faultReportedWithinMs: Type.Optional(Duration),
+    /** True: no machine is reported faulty at the end. */
+    faultsCleared: Type.Optional(Type.Boolean()),
   },
   closed,
 );
@@ -218,6 +234,8 @@ function checkMeaning(scenario: ScenarioDocument): FieldIssue[] {
     if (fault.do === 'partition' && !fault.groups)
       add('groups', 'a partition needs its groups, e.g. [[1, 2], [3, 4, 5]]');
     if (fault.do !== 'partition' && fault.groups) add('groups', 'only a partition has groups');
+    if (fault.do === 'sysctl' && !fault.setting) add('setting', 'sysctl needs a setting, e.g. net.ipv4.ip_forward=0');
+    if (fault.do !== 'sysctl' && fault.setting) add('setting', 'only sysctl has a setting');
     if (!['partition', 'heal', 'kill-master'].includes(fault.do) && fault.target === undefined)
       add('target', `${fault.do} needs a target`);
     if (fault.every !== undefined && fault.repeat === undefined)
@@ -233,13 +251,20 @@ function checkMeaning(scenario: ScenarioDocument): FieldIssue[] {
   return issues;
 }
 
-export const UNDO: Readonly<Record<string, 'start' | 'heal' | 'thaw' | 'engine-start'>> = {
+export const UNDO: Readonly<Record<string, Exclude<FaultAction, 'partition'>>> = {
   kill: 'start',
   'kill-master': 'start',
   cut: 'heal',
   partition: 'heal',
   freeze: 'thaw',
   'engine-kill': 'engine-start',
+  'tunnel-block': 'tunnel-unblock',
+  'firewall-reload': 'firewall-restore',
+  sysctl: 'sysctl-restore',
+  'disk-fill': 'disk-free',
+  'disk-read-only': 'disk-repair',
+  'cpu-saturate': 'cpu-release',
+  'memory-exhaust': 'memory-release',
 };
 
 export function targetsOf(fault: FaultDocument): readonly (number | string)[] {

@@ -3,6 +3,17 @@ import type { JobView } from '../../features/jobs/schemas.ts';
 
 // Words between the scenario runner and the stages it plays on.
 
+/** Faults of a machine that stays up, each followed by what undoes it. `disk-read-only` needs `disk-repair`. */
+export const HOST_FAULTS = [
+  ...(['tunnel-block', 'tunnel-unblock', 'firewall-reload', 'firewall-restore', 'sysctl', 'sysctl-restore'] as const),
+  ...(['cpu-saturate', 'cpu-release', 'memory-exhaust', 'memory-release'] as const),
+  ...(['disk-fill', 'disk-free', 'disk-read-only'] as const),
+] as const;
+export type HostFaultAction = (typeof HOST_FAULTS)[number];
+/** Lab hosts share a kernel, so only settings that belong to a network namespace can be changed. */
+export const HOST_SETTING =
+  /^net\.(ipv4\.ip_forward|ipv[46]\.conf\.[\w-]{1,15}\.\w{1,40}|bridge\.bridge-nf-call-(ip|ip6|arp)tables)=\d{1,9}$/;
+
 /** What may be done to a stage. `nodes` are numbers from 1. */
 export type StageFault =
   /** Power off: agent, boot and every replica at once. */
@@ -17,6 +28,9 @@ export type StageFault =
   | { readonly do: 'partition'; readonly groups: readonly (readonly number[])[] }
   | { readonly do: 'engine-kill' | 'engine-start'; readonly nodes: readonly number[] }
   | { readonly do: 'freeze' | 'thaw'; readonly nodes: readonly number[] }
+  | { readonly do: HostFaultAction; readonly nodes: readonly number[]; readonly setting?: string }
+  /** A power cycle, which mounts the disks again. */
+  | { readonly do: 'disk-repair'; readonly nodes: readonly number[] }
   /** A further machine, numbered after the first ones, joins. */
   | { readonly do: 'join'; readonly nodes: readonly number[] };
 export type FaultAction = StageFault['do'];
@@ -40,6 +54,8 @@ export interface StageJobs {
 
 export interface Topology {
   readonly network?: NetworkShaping | undefined;
+  /** Whether `faultReports` is needed, which costs two requests a second. */
+  readonly watchFaults?: boolean;
   readonly peers: number;
   /** Further machines that `join` may add later. */
   readonly joining: number;
@@ -70,6 +86,15 @@ export interface NodeStatus {
   readonly node: number;
   readonly status: string;
   readonly role: string;
+  /** The kinds of its machine faults. */
+  readonly faults?: readonly string[];
+}
+/** A period during which the peers reported a machine fault. */
+export interface FaultReport {
+  readonly node: number;
+  readonly kind: string;
+  readonly fromMs: number;
+  readonly toMs: number;
 }
 
 /**
@@ -125,6 +150,8 @@ export interface ScenarioStage {
   /** Every replica witnessed so far, in no order. */
   runs(): readonly ReplicaRun[];
   events(): readonly StageEvent[];
+  /** Oldest first. Absent where peers do not check their machines. */
+  faultReports?(): readonly FaultReport[];
   /** Asks whenever something may have changed. The milliseconds at which it first held; undefined after `timeoutMs`. */
   settle(holds: () => boolean | Promise<boolean>, timeoutMs: number): Promise<number | undefined>;
   stop(): Promise<void>;

@@ -21,6 +21,8 @@ export interface Evidence {
   readonly before: readonly TaskStatus[];
   readonly after: readonly TaskStatus[];
   readonly peersAlive: number;
+  /** Findings about the machine faults that the peers reported. */
+  readonly reported: readonly Finding[];
 }
 
 export interface Recovery {
@@ -65,6 +67,13 @@ const DISRUPTIVE: ReadonlySet<FaultAction> = new Set([
   'engine-kill',
   'engine-start',
   'freeze',
+  'tunnel-block',
+  'firewall-reload',
+  'sysctl',
+  'disk-fill',
+  'disk-read-only',
+  'disk-repair',
+  'memory-exhaust',
 ]);
 /**
  * Time without a witnessed replica, for every replica that a fault ended or that was replaced after it. From the fault itself
@@ -216,6 +225,7 @@ export function judge(expected: ExpectationDocument, evidence: Evidence, times: 
       happened: String(evidence.peersAlive),
       held: evidence.peersAlive === expected.peersAlive,
     });
+  findings.push(...evidence.reported);
   return {
     findings,
     recoveries,

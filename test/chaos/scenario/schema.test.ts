@@ -45,6 +45,11 @@ describe('scenario files', () => {
       'faults[0].undoAfter (line 5): join cannot be undone',
       good.replace('[]', '[{ at: 1s, do: join, target: 3, undoAfter: 1s }]'),
     ],
+    ['faults[0].setting (line 5): sysctl needs a setting', good.replace('[]', '[{ at: 1s, do: sysctl, target: 1 }]')],
+    ...['vm.swappiness=0', 'net.ipv4.conf.../../vm.x=1', 'net.ipv4.ip_forward'].map((setting) => [
+      'faults[0].setting (line 5): expected NAME=NUMBER',
+      good.replace('[]', `[{ at: 1s, do: sysctl, target: 1, setting: ${setting} }]`),
+    ]),
     ['topology.witnesses (line 3): must leave a peer', good.replace('peers: 3', 'peers: 3, witnesses: 3')],
     ['line 4: Flow map', good.replace('{ peers: 3, runtime: docker }', '{ peers: 3')],
   ])('%s', (message, text) => {

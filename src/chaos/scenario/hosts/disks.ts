@@ -34,6 +34,10 @@ const FORMATS: Readonly<Record<FileSystem, { readonly mkfs: readonly string[]; r
   xfs: { mkfs: ['mkfs.xfs', '-qf'], options: 'defaults' },
   btrfs: { mkfs: ['mkfs.btrfs', '-qf'], options: 'defaults' },
 };
+const FILLER = 'filler';
+/** Extends the file $0 in ever smaller steps, until not one block fits. */
+const FILL_SCRIPT = `command -v fallocate; touch "$0"; step=${DISK_BYTES}
+while [ $step -ge 4096 ]; do fallocate -o $(stat -c %s "$0") -l $step "$0" || step=$((step / 2)); done`;
 const PEER_DIRS = ['home', 'cow'];
 const ENGINE_DIRS = ['docker', 'containerd'];
 
@@ -83,6 +87,29 @@ export class LabDisks {
 
   async flush(host: number): Promise<void> {
     await run('sync', '--file-system', ...this.#disks(host).map((disk) => disk.mountPoint));
+  }
+
+  /** The space is allocated and not written, so the images stay sparse. */
+  async fill(host: number): Promise<void> {
+    await this.flush(host);
+    for (const { mountPoint } of this.#disks(host)) await run('sh', '-ec', FILL_SCRIPT, join(mountPoint, FILLER));
+  }
+
+  async free(host: number): Promise<void> {
+    for (const { mountPoint } of this.#disks(host)) rmSync(join(mountPoint, FILLER), { force: true });
+    // Freed blocks become available when the journal is committed.
+    await this.flush(host);
+  }
+
+  /** A plain read-only remount is refused while files are open for writing. */
+  async makeReadOnly(host: number): Promise<void> {
+    if (this.#options.fileSystem !== 'ext4') throw new HostLabError('bad_option', 'a read-only disk needs ext4');
+    for (const { mountPoint } of this.#disks(host)) {
+      const device = mounts().find(({ target }) => target === mountPoint)?.source;
+      if (!device?.startsWith('/dev/loop')) throw new HostLabError('failed', `${mountPoint} is not mounted`);
+      await run('mount', '-o', 'remount,errors=remount-ro', mountPoint);
+      writeFileSync(join('/sys/fs/ext4', basename(device), 'trigger_fs_error'), 'injected fault');
+    }
   }
 
   /** Nothing more is written to the host's disks: what is only in the page cache is lost. */

@@ -177,6 +177,12 @@ class Lab implements HostLab {
     await this.#disks?.flush(host);
   }
 
+  async disk(host: number, action: 'fill' | 'free' | 'read-only'): Promise<void> {
+    this.#check(host);
+    if (!this.#disks) throw new HostLabError('bad_option', 'disk faults need hosts with disks of their own');
+    await this.#disks[action === 'read-only' ? 'makeReadOnly' : action](host);
+  }
+
   /** Engines freeze containers for a moment to kill them, and may have died just then. */
   async #untilDead(inits: readonly number[], hosts: readonly number[]): Promise<void> {
     const thaw = (): void => {

@@ -100,6 +100,11 @@ export interface HostLab {
   kill(...hosts: readonly number[]): Promise<number>;
   /** Flushes the host's disks, so that what a test has put there survives a power cut. */
   flush(host: number): Promise<void>;
+  /**
+   * Acts on all of the host's disks. `fill` takes their free space until `free`. `read-only` is ext4's reaction to an
+   * I/O error, and lasts until `kill`.
+   */
+  disk(host: number, action: 'fill' | 'free' | 'read-only'): Promise<void>;
   /** Boots a killed host on the same disk; /run is cleared. */
   start(host: number): Promise<void>;
   /** Forgets a killed host's disk. */
