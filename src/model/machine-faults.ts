@@ -12,7 +12,7 @@ export const FAULT_LIMITS = { perMachine: 16, kindLength: 64, textLength: 512, u
 /**
  * What a fault breaks.
  * - `service-network`: traffic between its containers and those of other machines, ingress ports included.
- * - `published-ports`: traffic from outside to its containers' host ports and floating addresses.
+ * - `published-ports`: traffic from outside to its containers' host ports, which the engine publishes. A floating address needs none.
  * - `storage`: writes to its disk.
  */
 export const FAULT_IMPACTS = ['service-network', 'published-ports', 'storage'] as const;
@@ -45,7 +45,10 @@ function dependsOn(spec: TaskSpec, impact: FaultImpact): boolean {
     case 'service-network':
       return networkMode(spec) === 'bridge';
     case 'published-ports':
-      return networkMode(spec) === 'bridge' && (spec.address !== undefined || spec.ports.some((p) => !isIngress(p)));
+      return (
+        networkMode(spec) === 'bridge' &&
+        spec.ports.some((port) => !isIngress(port) && (spec.address === undefined || port.hostIp !== undefined))
+      );
   }
 }
 

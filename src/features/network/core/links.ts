@@ -1,5 +1,5 @@
 import type { CompleteConfig, Machine, Transport } from '../model.ts';
-import { addressAt, contains, overlaps, subnetAt } from './addresses.ts';
+import { addressAt, contains, overlaps, parseCidr, subnetAt } from './addresses.ts';
 
 // The devices and routes that connect this machine's subnet to the others.
 
@@ -83,7 +83,10 @@ export const pathMtu = ({ uplink, transport }: Topology, mtu: number): number =>
 /** Lines for `ip -batch`. They can be repeated. */
 export function routeCommands(topology: Topology, present: readonly HostRoute[]): string[] {
   const { range, transport, names, gateway, uplink } = topology;
-  const lines = [`link set ${names.bridge} type bridge nf_call_iptables 1`];
+  const lines = [
+    `link set ${names.bridge} up type bridge nf_call_iptables 1`,
+    `address replace ${gateway}/${parseCidr(topology.subnet).prefix} broadcast + dev ${names.bridge}`,
+  ];
   if (transport !== 'routes') lines.push(`link set ${names[transport]} mtu ${uplink.mtu - OVERHEAD[transport]} up`);
   // The whole range leads to the bridge, so that nothing addressed to it leaves by the default route.
   const wanted = new Map([[range, `dev ${names.bridge}`]]);

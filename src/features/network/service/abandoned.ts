@@ -2,8 +2,9 @@ import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { namesFor } from '../core/links.ts';
 import { Bridge } from './bridge.ts';
-import { NftTable, syncIptables } from './firewall.ts';
+import { NftTable } from './firewall.ts';
 import { readDevices } from './host.ts';
+import { removeIptables } from './iptables.ts';
 import { run } from './programs.ts';
 import { tunnelsAmong } from './tunnel.ts';
 
@@ -13,6 +14,6 @@ export async function removeAbandonedNetwork(clusterId: string): Promise<void> {
   if (!existsSync(`/sys/class/net/${names.bridge}`)) return;
   await new NftTable(names.table).remove();
   for (const { ifname } of tunnelsAmong(await readDevices(), names)) await run('ip', ['link', 'del', ifname]);
-  await syncIptables(names.table, undefined);
+  await removeIptables(names.table);
   await new Bridge(names.bridge).remove();
 }

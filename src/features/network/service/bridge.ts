@@ -1,14 +1,11 @@
-import { existsSync } from 'node:fs';
 import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { LABEL, type Owner, ownLabels } from '../../../adapters/docker/container-spec.ts';
 import { dockerClient } from '../../../adapters/docker/docker-client.ts';
 import { EngineApi, EngineError } from '../../../adapters/docker/engine-api.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { OVERHEAD, type Topology } from '../core/links.ts';
-import { attempt } from './programs.ts';
 
 const ENGINE_TIMEOUT_MS = 10_000;
-const BRIDGE_FILTER = '/proc/sys/net/bridge';
 
 export interface BridgeState {
   readonly owner: NodeId;
@@ -17,12 +14,6 @@ export interface BridgeState {
   readonly containers: ReadonlyMap<string, string>;
   /** Container ids by the id of their endpoint, which is new at every start. */
   readonly endpoints: ReadonlyMap<string, string>;
-}
-
-/** Without it, containers of one machine would bypass the rules. */
-export async function requireBridgeFilter(): Promise<void> {
-  if (!existsSync(BRIDGE_FILTER)) await attempt('modprobe', ['br_netfilter']);
-  if (!existsSync(BRIDGE_FILTER)) throw new Error('load the kernel module br_netfilter');
 }
 
 /** The cluster's Docker network on this machine. */
@@ -65,7 +56,8 @@ export class Bridge {
         'com.docker.network.bridge.enable_ip_masquerade': 'false',
         // It cannot change later, so it leaves room for any transport.
         'com.docker.network.driver.mtu': String(uplink.mtu - OVERHEAD.wireguard),
-        // Docker 28 drops routed traffic without this. 27 refuses the value, and earlier versions ignore the option.
+        // Docker 28 drops routed traffic without this. 27 refuses the value, and earlier versions ignore the option:
+        // for their bridges, core/iptables.ts has a rule.
         ...(!Version.startsWith('27.') && { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' }),
       },
     });

@@ -19,10 +19,11 @@ import {
 } from '../core/links.ts';
 import { completeConfig, configOf, machines } from '../core/records.ts';
 import { type CompleteConfig, initialConfig } from '../model.ts';
-import { Bridge, requireBridgeFilter } from './bridge.ts';
-import { syncIptables } from './firewall.ts';
+import { Bridge } from './bridge.ts';
 import { type Device, lanAddresses, readDevices, readRoutes } from './host.ts';
 import { isUdpPortFree } from './ingress-ports.ts';
+import { type IptablesState, readIptables, removeIptables, syncIptables } from './iptables.ts';
+import { enableOwnForwarding, hostSignature, requireBridgeFilter } from './kernel.ts';
 import { batch, messageOf, requirePrograms, run } from './programs.ts';
 import { hasWireguard, type KeyPair, loadKeys, syncTunnel, tunnelsAmong } from './tunnel.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
@@ -48,6 +49,10 @@ export class MachineLink {
   readonly #seed: number;
   #keys: KeyPair | undefined;
   #applied = '';
+  /** The machine's own networks. */
+  #lanDevices: readonly string[] = [];
+  /** `hostSignature` at the start of the last sync, if that left nothing to do. */
+  #syncedHost: string | undefined;
 
   constructor(ctx: FeatureContext, dir: string) {
     const hash = createHash('sha256').update(ctx.clusterId).digest();
@@ -62,16 +67,35 @@ export class MachineLink {
   async sync(): Promise<void> {
     const errors: unknown[] = [];
     const report = (error: unknown): void => void errors.push(error);
+    this.#syncedHost = undefined;
     await this.#sync(report).catch(report);
     if (errors.length > 0) this.#applied = '';
     this.problems = errors.map(messageOf);
     this.isDelayed = errors.some((error) => error instanceof TaskOrgError && error.retryable);
   }
 
+  /** Whether the last sync left something to do, or the machine's addresses or routes have changed since. */
+  isStale(): boolean {
+    try {
+      return this.problems.length > 0 || this.#syncedHost === undefined || this.#syncedHost !== hostSignature();
+    } catch {
+      return true;
+    }
+  }
+
+  /** The next sync applies everything, whether or not it seems to be in place. */
+  invalidate(): void {
+    this.#applied = '';
+  }
+
+  async readIptables(): Promise<IptablesState | undefined> {
+    return this.topology && readIptables(this.topology, this.#lanDevices);
+  }
+
   /** The kernel drops our routes together with their source address, the gateway. */
   async remove(): Promise<void> {
     for (const { ifname } of tunnelsAmong(await readDevices(), this.names)) await run('ip', ['link', 'del', ifname]);
-    await syncIptables(this.names.table, undefined);
+    await removeIptables(this.names.table);
     await this.bridge.remove();
   }
 
@@ -95,6 +119,7 @@ export class MachineLink {
     if (rival)
       throw new Error(`peer ${rival.name} has set up this machine; if it is gone, run task-org node rm ${rival.name}`);
 
+    const host = hostSignature();
     const [devices, routes] = await Promise.all([readDevices(), readRoutes()]);
     const config = completeConfig(this.#state) ?? (await this.#chooseConfig(routes));
     const overlap = overlappingRoute(routes, config.range, names);
@@ -119,12 +144,19 @@ export class MachineLink {
       if (needsBridge && bridge !== undefined) await this.bridge.remove();
       if (needsBridge) await this.bridge.create(topology, { clusterId, nodeId: self });
       if (!hasBridge())
-        throw new Error('the Docker Engine is rootless or remote; use one that runs as root on this machine');
+        throw new Error(
+          this.topology === undefined
+            ? 'the Docker Engine is rootless or remote; use one that runs as root on this machine'
+            : `the device ${names.bridge} was deleted; restart Docker`,
+        );
+      await enableOwnForwarding(topology).catch(report);
       await batch('ip', routeCommands(topology, needsBridge ? [] : routes)).catch(report);
       this.#applied = signature;
     }
-    await syncIptables(names.table, topology).catch(report);
+    this.#lanDevices = [...new Set(lanAddresses(devices).map(({ device }) => device))];
+    await syncIptables(topology, this.#lanDevices).catch(report);
     this.topology = topology;
+    if (bridge !== 'no engine') this.#syncedHost = host;
   }
 
   #uplink(devices: readonly Device[], routes: readonly HostRoute[]): HostAddress {

@@ -13,6 +13,7 @@ const PACKAGES = {
   ss: 'iproute2',
   nft: 'nftables',
   iptables: 'iptables',
+  'iptables-save': 'iptables',
   conntrack: 'conntrack',
   nsenter: 'util-linux',
   modprobe: 'kmod',

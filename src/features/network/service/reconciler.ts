@@ -7,6 +7,7 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import { isIngress, networkMode } from '../../../model/task-network.ts';
 import type { MachineCheck } from '../../../ports/machine-check.ts';
+import type { TaskSpec } from '../../../model/task-spec.ts';
 import type { FeatureContext } from '../../context.ts';
 import { CONTAINERS_PER_MACHINE, containerAt, contains, nextFree } from '../core/addresses.ts';
 import { type Service, type ServiceReplica, serviceDirectory } from '../core/directory.ts';
@@ -15,6 +16,7 @@ import type { Topology } from '../core/links.ts';
 import { configOf, vipOf } from '../core/records.ts';
 import { addressesOf, buildRules } from '../core/rules.ts';
 import type { ClosedPort } from '../schemas.ts';
+import { networkChecks } from './checks.ts';
 import { coalesce } from './coalesce.ts';
 import { rebalanceUdp, resetConnections } from './connections.ts';
 import { DnsRedirect } from './dns-redirect.ts';
@@ -29,8 +31,8 @@ import { messageOf } from './programs.ts';
 import { loadView, type SavedView, saveView } from './saved-view.ts';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** How soon a firewall reload, an engine restart or a new host address is noticed. */
-const CHECK_MS = 5000;
+/** How soon unfinished work is tried again, and a new host address is noticed. Damage is found by the checks. */
+const RETRY_MS = 5000;
 /** Changes within this time share one update. */
 const DEBOUNCE_MS = 10;
 /** A starting replica shows in the facts well within this time. */
@@ -68,9 +70,10 @@ export class Reconciler {
   #cursor = Math.floor(Math.random() * CONTAINERS_PER_MACHINE);
   #saved = '';
   #rulesError: string | undefined;
+  #hasAppliedRules = false;
   #shouldVerify = false;
   #isStopped = false;
-  #check: NodeJS.Timeout | undefined;
+  #retry: NodeJS.Timeout | undefined;
   #debounce: NodeJS.Timeout | undefined;
 
   constructor(ctx: FeatureContext, dir: string, saved: SavedView) {
@@ -80,17 +83,16 @@ export class Reconciler {
     this.#table = new NftTable(this.#link.names.table);
     this.#floating = new FloatingAddresses(ctx, saved.floating, () => this.#changed());
     this.#engineResolver = new EngineResolver(this.#link.bridge);
-    this.checks = pathChecks(ctx, () => this.#topology());
+    this.checks = [...this.#localChecks(), ...pathChecks(ctx, () => this.#topology())];
     this.#replicas = saved.replicas;
     this.#routed = { all: new Set(addressesOf(saved.replicas)), ready: new Set() };
   }
 
   start(): void {
-    this.#check = setInterval(() => {
-      this.#shouldVerify = true;
+    this.#retry = setInterval(() => {
       this.#changed();
-      void this.#syncLink();
-    }, CHECK_MS);
+      if (this.#link.isStale()) void this.#syncLink();
+    }, RETRY_MS);
     this.#changed();
     void this.#syncLink();
   }
@@ -142,8 +144,8 @@ export class Reconciler {
       await this.#syncRules();
       if (spec.hostname !== undefined) await this.#syncHostnames();
       const hostnames = hostnamesOf(this.#ctx.driver.peer.state().tasks.values());
-      if (this.#rulesError === undefined)
-        return { ...replica, network: { name: topology.names.bridge, address, dns: topology.gateway, hostnames } };
+      const network = { name: topology.names.bridge, address, dns: topology.gateway, hostnames };
+      if (this.#rulesError === undefined) return { ...replica, spec: await this.#withUsablePorts(spec), network };
     }
     // Without a VIP, the TCP proxy serves its ingress ports.
     const needsIngress = spec.ports.some(isIngress) && vipOf(this.#ctx.driver.peer.state(), taskId) !== undefined;
@@ -162,7 +164,7 @@ export class Reconciler {
   /** Leaves the kernel as it is, so traffic goes on. */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    clearInterval(this.#check);
+    clearInterval(this.#retry);
     clearTimeout(this.#debounce);
     this.#dnsRedirect.stop();
     await this.#syncRules();
@@ -189,6 +191,31 @@ export class Reconciler {
       await sleep(JOIN_RETRY_MS, undefined, { signal });
       await this.#syncLink();
     }
+  }
+
+  #localChecks(): MachineCheck[] {
+    return networkChecks({
+      topology: () => (this.#hasAppliedRules && !this.#isStopped ? this.#topology() : undefined),
+      hasTable: () => this.#table.isPresent(),
+      readIptables: () => this.#link.readIptables(),
+      repairLink: () => {
+        this.#link.invalidate();
+        return this.#syncLink();
+      },
+      repairTable: () => {
+        this.#shouldVerify = true;
+        return this.#syncRules();
+      },
+    });
+  }
+
+  /** Without its chains, Docker refuses a container that has host ports. Our rules serve a floating address without them. */
+  async #withUsablePorts(spec: TaskSpec): Promise<TaskSpec> {
+    if (spec.address === undefined) return spec;
+    const iptables = await this.#link.readIptables().catch(() => undefined);
+    return iptables?.engineLost.ports
+      ? { ...spec, ports: spec.ports.filter((port) => port.hostIp !== undefined) }
+      : spec;
   }
 
   #topology(): Topology | undefined {
@@ -287,6 +314,7 @@ export class Reconciler {
     await this.#table.apply(
       buildRules({ topology, services, starting: [...this.#starting.values()], ingress, floating, redirectsDns }),
     );
+    this.#hasAppliedRules = true;
     this.#routed = { all, ready };
     const gone = [...before.all].filter((address) => !all.has(address));
     const unready = [...before.ready].filter((address) => all.has(address) && !ready.has(address));
