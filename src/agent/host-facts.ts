@@ -9,7 +9,7 @@ import type { AgentAdapters } from './adapters.ts';
 import { type HostWatch, probeAddresses, watchHost } from './host-watch.ts';
 import type { AgentPeer } from './peer.ts';
 import { peerConfigOf } from './restore.ts';
-import { NO_ENGINE } from './runtimes.ts';
+import { engineProblemsOf } from './engine-problem.ts';
 import type { HostAccess } from '../model/host-access.ts';
 import { emulatedPlatforms } from '../adapters/host/emulation.ts';
 import { clusterSupports, clusterVersion } from '../model/cluster-version.ts';
@@ -39,8 +39,9 @@ export async function publishHostFacts(deps: {
   const { boot, clock, supervisors, runtimes, transport } = deps.adapters;
   const { driver, runtimeDriver } = deps.peer;
   const loopbackOnly = settings.listen.every((a) => a.includes('/127.'));
-  const engineProblems = (): readonly string[] =>
-    runtimes.some((r) => r.kind === 'docker') && !runtimeDriver.available().includes('docker') ? [NO_ENGINE] : [];
+  const engineProblems = engineProblemsOf(
+    () => runtimes.some((r) => r.kind === 'docker') && !runtimeDriver.available().includes('docker'),
+  );
   const leaseProblems = (): readonly string[] => otherTerms(settings.lease, driver.peer.state().cluster);
   let version = clusterVersion(driver.peer.state());
   let latest: HostFacts | undefined;

@@ -1,4 +1,5 @@
 import { createDockerRuntime } from '../adapters/docker/docker-runtime.ts';
+import { isEngineSlow } from '../adapters/docker/engine-outage.ts';
 import { createProcessRuntime } from '../adapters/process/process-runtime.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
 import { TaskOrgError, toTaskOrgError } from '../model/errors.ts';
@@ -8,8 +9,6 @@ import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 
 const ENGINE_ANSWER_MS = 3000;
-
-export const NO_ENGINE = 'no Docker Engine answers here: only process tasks run on this machine';
 
 /**
  * The runtimes asked for. An engine that does not answer yet is taken up as soon as it does: after a power cut it may well
@@ -30,7 +29,7 @@ export async function openRuntimes(o: {
   if (kind === 'docker' || kind === 'auto' || kind === 'both') {
     const docker = createDockerRuntime({ arbiter: o.arbiter, clusterId: o.clusterId, nodeId: o.nodeId, log: o.log });
     const answer = await docker.info(AbortSignal.timeout(ENGINE_ANSWER_MS)).catch(toTaskOrgError);
-    if (answer instanceof TaskOrgError && o.fresh && kind !== 'auto') {
+    if (answer instanceof TaskOrgError && o.fresh && kind !== 'auto' && !isEngineSlow(answer)) {
       await docker.close();
       throw new TaskOrgError('no_runtime', `no Docker Engine answers here: ${answer.message}`, {
         cause: answer,

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { KillTarget } from '../../model/boot-protocol.ts';
-import { TaskOrgError } from '../../model/errors.ts';
+import { hasCode, TaskOrgError } from '../../model/errors.ts';
 import { cgroupPids } from '../process/cgroup-fs.ts';
 import { isAlive } from '../process/kill-target.ts';
 import { signalNumber } from '../process/launcher.ts';
@@ -17,9 +17,18 @@ export const isEngineOutage = (error: unknown): error is TaskOrgError =>
 
 /** Nothing listens on the engine's socket. Unlike a hung engine, it will not carry out an earlier request later. */
 export function isEngineGone(error: unknown): boolean {
-  const code = isEngineOutage(error) ? (error.cause as NodeJS.ErrnoException | undefined)?.code : undefined;
-  return code === 'ECONNREFUSED' || code === 'ENOENT';
+  return ['ECONNREFUSED', 'ENOENT'].includes(socketError(error));
 }
+
+/** The socket is there, but this user may not open it. */
+export const isEngineDenied = (error: unknown): boolean => ['EACCES', 'EPERM'].includes(socketError(error));
+
+/** Something listens, but the request timed out, or the queue of connections is full. */
+export const isEngineSlow = (error: unknown): boolean =>
+  hasCode(error, 'aborted') || (isEngineOutage(error) && error.cause === undefined) || socketError(error) === 'EAGAIN';
+
+const socketError = (error: unknown): string =>
+  (isEngineOutage(error) && (error.cause as NodeJS.ErrnoException | undefined)?.code) || '';
 
 /** Sends the stop signal to the container's first process and waits up to `graceMs` for it to exit. The caller kills what is left. */
 export async function stopWithoutEngine(

@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { dockerClient } from '../../adapters/docker/docker-client.ts';
 import { EngineApi } from '../../adapters/docker/engine-api.ts';
+import { isEngineDenied, isEngineSlow } from '../../adapters/docker/engine-outage.ts';
 import { cgroupMounts, cgroupsOf, directoryOf } from '../../adapters/process/cgroup-fs.ts';
 import { findCommand } from '../../adapters/process/command-path.ts';
 import { bytes } from '../../terminal/output.ts';
@@ -48,21 +49,31 @@ export function hasDelegatedCgroup(pid: number | 'self'): boolean {
   );
 }
 
-export async function inspectEngine(): Promise<Finding> {
-  const docker = dockerClient(new EngineApi(), { timeoutMs: TIMEOUT_MS });
+export async function inspectEngine(timeoutMs = TIMEOUT_MS): Promise<Finding> {
+  const docker = dockerClient(new EngineApi(), { timeoutMs });
   return judgeEngine({ ...(await docker.info()), ...(await docker.version()) }, process.env.DOCKER_HOST);
 }
 
-export const checkEngine = (): Promise<Finding> =>
-  inspectEngine().catch(({ message }: Error) =>
-    warning(
+export const checkEngine = (timeoutMs?: number): Promise<Finding> =>
+  inspectEngine(timeoutMs).catch((cause: Error) => {
+    if (isEngineSlow(cause))
+      return warning(
+        'engine',
+        `Docker is there, but overloaded, starting or hung: ${cause.message}`,
+        'try again, then check the load and journalctl -u docker',
+      );
+    if (isEngineDenied(cause))
+      return warning(
+        'engine',
+        `Docker is there, but this user may not use it: ${cause.message}`,
+        'run as root, or join the docker group',
+      );
+    return warning(
       'engine',
-      `only process tasks can run: ${message}`,
-      message.includes('EACCES')
-        ? 'run as root, or join the docker group'
-        : 'install and start Docker, or set DOCKER_HOST',
-    ),
-  );
+      `only process tasks can run: ${cause.message}`,
+      'install and start Docker, or set DOCKER_HOST',
+    );
+  });
 
 export function checkTools(path: string): Finding[] {
   const missing = TOOLS.filter(([name]) => findCommand(name, path, '/') === undefined);
