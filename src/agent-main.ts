@@ -1,6 +1,7 @@
 import { flushCompileCache } from 'node:module';
 import { setFlagsFromString } from 'node:v8';
 import { answerInterfacesAtOnce } from './adapters/host/interfaces.ts';
+import { protectFromOomKiller } from './adapters/host/oom.ts';
 import { raisePriority } from './adapters/host/priority.ts';
 import { awaitedCondition } from './adapters/host/start-wait.ts';
 import { reasonOfStop } from './agent/departure.ts';
@@ -49,6 +50,7 @@ handleFaults();
 // 64 MB of them: that was two fifths of all processor time of a restore.
 setFlagsFromString('--external-memory-accounted-in-global-limit');
 raisePriority();
+protectFromOomKiller();
 await answerInterfacesAtOnce();
 let dataDir: string | undefined;
 try {

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { protectFromOomKiller } from '../adapters/host/oom.ts';
 import { raisePriority } from '../adapters/host/priority.ts';
 import { retryWhileTemporary } from '../adapters/host/start-wait.ts';
 import { EXIT_CONFIGURATION } from '../model/boot-protocol.ts';
@@ -36,6 +37,7 @@ export async function runBoot(argv: readonly string[]): Promise<number> {
     process.on(signal, () => supervisor.stop(signal === 'SIGHUP' ? 'SIGTERM' : signal));
   }
   raisePriority();
+  protectFromOomKiller();
   await supervisor.start();
   const code = await supervisor.finished;
   await supervisor.close();

@@ -75,6 +75,14 @@ export const CONTAINER_SPEC_FIELDS = {
     ),
   ),
   pidsLimit: Type.Optional(Type.Integer({ minimum: -1, maximum: MAX, description: 'Most processes; -1: unlimited.' })),
+  /** Since version 9. */
+  oomScoreAdj: Type.Optional(
+    Type.Integer({
+      minimum: -1000,
+      maximum: 1000,
+      description: 'Higher is killed sooner when the machine runs out of memory; by default it follows the priority.',
+    }),
+  ),
   init: Flag('Run an init process that forwards signals and reaps children.'),
   readOnly: Flag('Mount the root file system read-only.'),
   tty: Flag('Allocate a terminal. All output then counts as stdout.'),
@@ -225,7 +233,9 @@ export function readContainerOptions(doc: DocumentFields, runtime: string, issue
       issues.push({ path: `ulimits.${name}`, message: 'expected a soft limit no higher than the hard one' });
   if (doc.uts && doc.hostname)
     issues.push({ path: 'hostname', message: 'conflicts with uts: host; leave out one of them' });
-  const used = Object.keys(CONTAINER_SPEC_FIELDS).filter((field) => !isUnset(read[field]));
+  const used = Object.keys(CONTAINER_SPEC_FIELDS).filter((field) =>
+    field === 'oomScoreAdj' ? doc.oomScoreAdj !== undefined : !isUnset(read[field]),
+  );
   if (runtime !== 'docker')
     for (const path of used)
       issues.push({ path, message: 'applies only to containers; leave it out, or give an image' });

@@ -7,6 +7,7 @@ import { exposedPorts } from '../../model/task-container.ts';
 import { composeLabels } from '../../model/compose-labels.ts';
 import { formatGeneration, parseGeneration } from '../../model/generation.ts';
 import { type ClusterId, type NodeId, taskId, type WallMs } from '../../model/ids.ts';
+import { oomScoreOf } from '../../model/oom-score.ts';
 import { keepsLayer } from '../../model/task-spec.ts';
 import { deviceMappings } from './devices.ts';
 import { usesImageStopSignal } from '../../model/stop-signal.ts';
@@ -160,6 +161,7 @@ function hostConfig(
     // Only the agent starts replicas.
     RestartPolicy: { Name: 'no' },
     Privileged: false,
+    OomScoreAdj: oomScoreOf(replica),
     ...(owner.isolated ? { NetworkMode: 'none' } : networkHostConfig(replica)),
     PortBindings: Object.fromEntries(bindings),
     ...(pins !== undefined ? { CpusetCpus: pins } : spec.cpus > 0 ? { NanoCpus: Math.round(spec.cpus * NANO) } : {}),

@@ -2,7 +2,9 @@ import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { runHealthCheck } from '../../driver/health-check.ts';
 import type { HealthChecker } from '../../driver/runtime-driver.ts';
+import { oomScoreOf } from '../../model/oom-score.ts';
 import type { Sandbox } from '../../ports/sandbox.ts';
+import { setOomScore } from '../host/oom.ts';
 
 /** Beside the bundle that runs us, or its source, which Node runs as it is (tests). */
 const program = (): string =>
@@ -21,8 +23,9 @@ export const checkInside =
     const words = [process.execPath, program(), String(port), ...(check.type === 'http' ? [check.path] : [])];
     const [enter = '', ...more] = [...(await sandbox.inNetworkOf(observed, signal)), ...words];
     return await new Promise((resolve) => {
-      execFile(enter, more, { signal, env: {} }, (error, stdout, stderr) =>
+      const { pid } = execFile(enter, more, { signal, env: {} }, (error, stdout, stderr) =>
         resolve({ ok: error === null, output: stdout || stderr.trim().split('\n').at(-1) || (error?.message ?? '') }),
       );
+      if (pid !== undefined) setOomScore(pid, oomScoreOf(replica));
     });
   };

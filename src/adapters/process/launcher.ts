@@ -4,6 +4,7 @@ import { constants } from 'node:os';
 import { join } from 'node:path';
 import type { Writable } from 'node:stream';
 import { TaskOrgError } from '../../model/errors.ts';
+import { setOomScore } from '../host/oom.ts';
 import { usualPriority } from '../host/priority.ts';
 import { listProcesses } from './proc-fs.ts';
 
@@ -35,6 +36,7 @@ export interface LaunchOptions {
   readonly env: Readonly<Record<string, string>>;
   readonly uid: number | null;
   readonly gid: number | null;
+  readonly oomScore: number;
   /** Words before the launcher's own, which also make it that user. Absent: none. */
   readonly before?: readonly string[];
 }
@@ -99,6 +101,7 @@ async function launch(
   });
   // Before the gate opens: what stands behind it inherits this.
   usualPriority(child.pid as number);
+  setOomScore(child.pid as number, options.oomScore);
   const gate = child.stdio[3] as Writable;
   gate.on('error', () => {}); // it died first: its exit event tells
   return { child, pid: child.pid as number, open: () => gate.end('go\n') };

@@ -3,7 +3,9 @@ import { readlinkSync } from 'node:fs';
 import { resolve as resolvePath } from 'node:path';
 import { PassThrough, type Readable, Transform, type TransformCallback } from 'node:stream';
 import { TaskOrgError } from '../../model/errors.ts';
+import { OOM_SCORE } from '../../model/oom-score.ts';
 import type { ExecOptions, ExecSession, LogChunk } from '../../ports/runtime.ts';
+import { readOomScore } from '../host/oom.ts';
 import { findCommand } from './command-path.ts';
 import { enterCgroup } from './replica-cgroup.ts';
 import { fullEnv, type ReplicaRecord } from './replica-record.ts';
@@ -16,7 +18,7 @@ import { resolveUser } from './users.ts';
 const OUTPUT_CHUNKS = 64;
 
 /**
- * Runs a command beside a replica: same environment, directory, user and cgroup, a session of its own. A terminal is made by
+ * Runs a command beside a replica: same environment, directory, user, OOM score and cgroup, a session of its own. A terminal is made by
  * util-linux's `script`, since Node has no way to make one. `onEnd` is called when the command is over; `kill` ends it.
  * `isolated`: the replica has a network of its own, and so has the command.
  */
@@ -41,7 +43,8 @@ export async function execInReplica(
     });
   const argv = options.tty ? terminalCommand(options) : options.command;
   const before = isolated ? { before: inNetworkOf(record.pid, user) } : {};
-  const how = { argv, cwd, env, ...user, ...before, interactive: options.interactive };
+  const oomScore = readOomScore(record.pid) ?? OOM_SCORE.task;
+  const how = { argv, cwd, env, oomScore, ...user, ...before, interactive: options.interactive };
   const { child, pid, open } = await launchBeside(how);
   const startTicks = readProcStat(pid)?.startTicks ?? 0;
   const end = (): void => {

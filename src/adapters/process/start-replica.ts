@@ -1,5 +1,6 @@
 import { mkdirSync, statSync } from 'node:fs';
 import type { ReplicaId, DesiredReplica, ObservedReplica } from '../../core/reconcile/types.ts';
+import { oomScoreOf } from '../../model/oom-score.ts';
 import { unlessAborted } from '../../model/unless-aborted.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KillTarget } from '../../ports/runtime.ts';
@@ -66,7 +67,8 @@ export async function startReplica(
     group = createReplicaCgroup(ctx.groupParent, replicaId, { cpus: spec.cpus, pins, memoryBytes: spec.memoryBytes });
     signal.throwIfAborted();
     const before = ctx.isolated ? { before: inNewNetwork(user) } : {};
-    const launched = await launchReplica(dir, { argv: [...spec.command, ...spec.args], ...around, ...user, ...before });
+    const argv = [...spec.command, ...spec.args];
+    const launched = await launchReplica(dir, { argv, oomScore: oomScoreOf(desired), ...around, ...user, ...before });
     const startTicks = readProcStat(launched.pid)?.startTicks ?? 0;
     target = { type: 'process-group', pgid: launched.pid, startTicks };
     const record: ReplicaRecord = {

@@ -31,6 +31,7 @@ RestartPreventExitStatus=${EXIT_CONFIGURATION}
 # Tasks, the DNS sidecar and the guard that enforces leases must outlive the peer.
 KillMode=process
 OOMPolicy=continue
+ManagedOOMPreference=avoid
 WatchdogSec=30
 WatchdogSignal=SIGKILL
 NotifyAccess=all

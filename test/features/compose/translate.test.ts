@@ -12,6 +12,7 @@ it.each([
     { name: 'shop-web', stack: 'shop', command: [], args: ['a', 'b c'], restart: { policy: 'on-failure' } },
   ],
   ['entrypoint: []', { command: [''] }],
+  ['oom_score_adj: 0', { oomScoreAdj: 0 }],
   ['restart: "no"', { restart: { policy: 'no' } }],
   ['ports: ["0.0.0.0:80:81", "[::]:80:81"]', { ports: [{ host: 80, container: 81, mode: 'ingress' }] }],
   ['container_name: front', { networks: [{ name: 'shop_default', aliases: ['front', 'web'] }] }],

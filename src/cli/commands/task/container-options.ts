@@ -53,6 +53,7 @@ const OPTIONS: readonly Entry[] = [
   ['--shm-size <size>', 'shmSize', 'size of /dev/shm'],
   ['--ulimit <name=soft[:hard]>', 'ulimits', 'resource limit', ulimits],
   ['--pids-limit <n>', 'pidsLimit', 'most processes', (values) => values.map(integer).at(-1)],
+  ['--oom-score-adj <n>', 'oomScoreAdj', 'OOM score, -1000 to 1000', (values) => values.map(integer).at(-1)],
   ['--init', 'init', 'run an init process that forwards signals'],
   ['--read-only', 'readOnly', 'mount the root file system read-only'],
   ['-t, --tty', 'tty', 'allocate a terminal'],

@@ -5,6 +5,7 @@ import { existsSync } from 'node:fs';
 import { chown, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setOomScore } from '../../../adapters/host/oom.ts';
 import { cgroupPids } from '../../../adapters/process/cgroup-fs.ts';
 import {
   replicaCgroups,
@@ -13,6 +14,7 @@ import {
   removeCgroup,
   removeParentCgroup,
 } from '../../../adapters/process/replica-cgroup.ts';
+import { OOM_SCORE } from '../../../model/oom-score.ts';
 import { bubblewrapArgs, NOBODY, UNPRIVILEGED } from '../bubblewrap.ts';
 import {
   DISK_CHECK,
@@ -29,8 +31,8 @@ const WRAPPER_PROCESSES = 9;
 const REPORT_LENGTH = 4096;
 const DRAIN_MS = 2000;
 
-/** Waits until it is in its cgroup, and makes itself the kernel's first choice when memory runs out. */
-const GATE = 'read _ || exit 1; { echo 1000 >/proc/self/oom_score_adj; } 2>/dev/null; exec "$@"';
+/** Waits until it is in its cgroup and has its OOM score. */
+const GATE = 'read _ || exit 1; exec "$@"';
 /**
  * Descriptor 3 carries progress and 4 the compiled files; the command inherits neither. Its output passes through `cat` because
  * Node's pipes are sockets, which a program cannot reopen as /dev/stdout.
@@ -92,6 +94,7 @@ async function supervise(
   });
   await once(child, 'spawn');
   const pid = child.pid ?? 0;
+  setOomScore(pid, OOM_SCORE.code);
   const closed = once(child, 'close');
   const stop = (): void => {
     if (child.exitCode === null && child.signalCode === null) kill(-pid);

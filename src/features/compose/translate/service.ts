@@ -172,6 +172,7 @@ function resourceFields({ diagnostics }: Project, service: Service): Fields {
   return {
     ...(service.cpuset ? { cpuset: service.cpuset } : { cpus }),
     memory: limits?.memory ?? service.mem_limit,
+    oomScoreAdj: service.oom_score_adj,
     pidsLimit: limits?.pids ?? service.pids_limit,
     reservations: { cpus: reservations?.cpus, memory: reservations?.memory ?? service.mem_reservation },
     gpus: gpus.includes(-1) ? 'all' : gpus.reduce((sum, count) => sum + count, 0),

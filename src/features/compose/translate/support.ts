@@ -46,8 +46,8 @@ const GPU_REQUEST = {
 const SERVICE: Rule = {
   ...works(SAME_MEANING.join(' ')),
   ...works(`attach command configs container_name cpus cpuset depends_on devices entrypoint environment expose healthcheck image
-    label_file labels links mem_limit mem_reservation network_mode pids_limit platform profiles restart scale secrets
-    stop_grace_period tmpfs volumes_from working_dir`),
+    label_file labels links mem_limit mem_reservation network_mode oom_score_adj pids_limit platform profiles restart
+    scale secrets stop_grace_period tmpfs volumes_from working_dir`),
   build:
     works(`additional_contexts args cache_from cache_to context dockerfile dockerfile_inline extra_hosts labels network
     no_cache pull secrets shm_size ssh tags target`),

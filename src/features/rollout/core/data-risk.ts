@@ -23,7 +23,7 @@ import { dataSetAt, historyOf, revisionOf, specOf } from './history.ts';
 const OPERATIONAL_FIELDS: ReadonlySet<string> = new Set<keyof TaskSpec>([
   ...(['cpus', 'cpuset', 'memoryBytes', 'reservations', 'pidsLimit', 'shmSize', 'ulimits', 'logging'] as const),
   ...(['ports', 'expose', 'networks', 'labels', 'healthCheck', 'imageHealthCheck', 'dependsOn', 'job'] as const),
-  ...(['restart', 'update', 'autoRemove', 'stopSignal', 'stopSignalExplicit', 'stopGraceMs'] as const),
+  ...(['restart', 'update', 'autoRemove', 'stopSignal', 'stopSignalExplicit', 'stopGraceMs', 'oomScoreAdj'] as const),
   ...(['replicas', 'mode', 'maxReplicasPerNode', 'constraints', 'priority', 'onPartition', 'onNodeLoss'] as const),
   ...(['backup', 'replication', 'imagePins'] as const),
 ]);

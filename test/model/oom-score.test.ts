@@ -1,0 +1,18 @@
+import { expect, it } from 'vitest';
+import { taskId } from '../../src/model/ids.ts';
+import { OOM_SCORE, oomScoreOf } from '../../src/model/oom-score.ts';
+
+const JOB = 'batch-12-0-1-0';
+const score = (id: string, priority: number, own = {}) =>
+  oomScoreOf({ taskId: taskId(id), spec: { priority, ...own } });
+
+it('orders code runs, batch jobs and then tasks, each by priority', () => {
+  const priorities = [-1000, -1, 0, 1, 10, 1000];
+  expect(priorities.map((priority) => score(JOB, priority))).toEqual([990, 909, 900, 891, 869, 810]);
+  expect(priorities.map((priority) => score('batch-server', priority))).toEqual([700, 520, 500, 480, 431, 300]);
+  expect(OOM_SCORE.code).toBe(1000);
+});
+
+it("keeps the user's own score, also 0", () => {
+  expect(score(JOB, 5, { oomScoreAdj: 0 })).toBe(0);
+});
