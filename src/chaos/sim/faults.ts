@@ -172,6 +172,12 @@ const drain: Fault = (world, rng, victim) => {
   setAvailability(world, rng, victim, 'drain');
   world.after(rng.int(3000, 20_000), () => setAvailability(world, rng, victim, 'active'));
 };
+const reportedFault: Fault = (world, rng, victim) => {
+  victim.fault = { kind: 'disk-full', affects: ['storage'], cause: 'its disk is full', remedy: 'free space' };
+  world.after(rng.int(5000, 40_000), () => {
+    victim.fault = undefined;
+  });
+};
 const cleanStop: Fault = (_world, rng, victim) =>
   stopCleanly(victim, rng.next() < 0.5 ? 'restart' : 'shutdown', rng.int(500, 20_000));
 const join: Fault = (world, _rng, _victim, limits) => {
@@ -206,6 +212,7 @@ const FAULTS = {
   drain: [60, drain],
   join: [30, join],
   cleanStop: [50, cleanStop],
+  reportedFault: [40, reportedFault],
 } as const satisfies Record<string, readonly [number, Fault]>;
 export type FaultName = keyof typeof FAULTS;
 /** So much more often come those that are asked for. */
@@ -237,6 +244,7 @@ export function healAll(world: World): void {
   world.network.heal();
   for (const m of world.machines) {
     m.thaw();
+    m.fault = undefined;
     m.atNextWrite = undefined;
     m.atNextStart = undefined;
     m.powerOn();

@@ -14,6 +14,7 @@ import { frozen } from './frozen.ts';
 import type { LogRules } from './log-rules.ts';
 import { MachineEpochs } from './machine-epochs.ts';
 import type { World } from './world.ts';
+import type { MachineFault } from '../../model/machine-faults.ts';
 
 // One simulated machine: power and clock, and what lives by them: disk, boot, agent, and the runtime with its replicas.
 
@@ -41,6 +42,8 @@ export class Machine {
   readonly engine: SimEngine;
   /** Wall clock of this machine relative to the world's, ms. */
   wallOffset = 0;
+  /** What its checks report. It breaks nothing here. */
+  fault: MachineFault | undefined;
   /** Its own clock: counts from power-on, at a rate of its own. */
   readonly #rate: number;
   #clockFrom = 0;

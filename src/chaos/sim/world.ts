@@ -188,7 +188,7 @@ export class World {
       };
       this.#heads.set(machine.id, head);
     }
-    return head;
+    return machine.fault === undefined ? head : { ...head, faults: [machine.fault] };
   }
   configOf(machine: Machine): PeerConfig {
     const { lease } = this.config;

@@ -6,6 +6,7 @@ import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { withRunningMembers } from './groups.ts';
 import { type MasterState, nameOf } from './master-state.ts';
 import type { MasterContext } from './types.ts';
+import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 
 // When a slot leaves a machine that reports a fault (model/machine-faults.ts).
 
@@ -65,9 +66,8 @@ export function faultVerdict(
   if (since === undefined) return undefined;
   const { task } = at;
   const active = ctx.facts.get(at.node)?.faults?.filter(({ recovering }) => !recovering);
-  const fault = withRunningMembers(ctx.state, task)
-    .map(({ spec }) => faultFor(active, spec))
-    .find((one) => one !== undefined);
+  const specs = withRunningMembers(ctx.state, task).map(({ spec }) => spec);
+  const fault = specs.map((spec) => faultFor(active, spec)).find((one) => one !== undefined);
   if (fault === undefined) return undefined;
   const settledAt = (since.get(fault.kind) ?? now) + m.config.faultSettleMs;
   if (now < settledAt) {
@@ -79,7 +79,9 @@ export function faultVerdict(
     isStorage: fault.affects.includes('storage'),
   };
   if (task.spec.mode === 'global') return { ...verdict, stays: 'the task runs on every machine' };
-  if (task.spec.oneOff !== undefined) return { ...verdict, stays: 'a one-off task is not started twice' };
+  if (specs.some(({ oneOff }) => oneOff)) return { ...verdict, stays: 'a one-off task must not be interrupted' };
+  const bound = specs.map(whyBoundToMachine).find((why) => why !== undefined);
+  if (bound !== undefined) return { ...verdict, stays: bound };
   const leftMs = pauseLeftMs(m, ctx, at, fault);
   if (leftMs <= 0) return verdict;
   m.wakes.setEarlier(`t${task.id}`, now + leftMs);

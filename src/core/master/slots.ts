@@ -166,8 +166,8 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
   if (v.draining(node)) return move(`${name} is being drained`, 'if-placeable', true);
   if (v.outage !== undefined) return { kind: 'wait', reason: `${name} cannot run it: ${v.outage}; ${bound}` };
   if (v.fault === undefined) return NOTHING;
-  const stays = bound ?? v.fault.stays;
-  if (stays !== undefined) return { kind: 'wait', reason: `${v.fault.reason}; ${stays}` };
+
+  if (v.fault.stays !== undefined) return { kind: 'wait', reason: `${v.fault.reason}; ${v.fault.stays}` };
   const need = { ...move(v.fault.reason, 'if-placeable'), fromFault: true as const };
   // With any other fault the machine can take a last backup, so the move never goes on without one.
   return v.fault.isStorage ? evacuate(need) : need;

@@ -10,12 +10,13 @@ const NO_IMAGES: ReadonlySet<string> = new Set();
 export function createFaultFilter(suits: readonly Filter[]) {
   const answers = new WeakMap<Prepared, boolean>();
 
-  /** Whether a machine without a fault could run the task, if only once it has room. */
+  /** Whether the machine could run the task unaffected by a fault, if only once it has room. */
+  const isAlternative = (r: Prepared, candidate: Candidate): boolean =>
+    faultFor(candidate.faults?.list, r.spec) === undefined &&
+    suits.every((filter) => filter.passes(r, { candidate, images: NO_IMAGES, inReach: NO_IMAGES }));
+
   function hasAlternative(r: Prepared, candidates: readonly Candidate[]): boolean {
-    const isAlternative = (candidate: Candidate): boolean =>
-      faultFor(candidate.faults?.list, r.spec) === undefined &&
-      suits.every((filter) => filter.passes(r, { candidate, images: NO_IMAGES, inReach: NO_IMAGES }));
-    const answer = answers.get(r) ?? (r.spec.mode !== 'global' && candidates.some(isAlternative));
+    const answer = answers.get(r) ?? (r.spec.mode !== 'global' && candidates.some((one) => isAlternative(r, one)));
     answers.set(r, answer);
     return answer;
   }
@@ -31,10 +32,11 @@ export function createFaultFilter(suits: readonly Filter[]) {
     summary: (_r, one) => `${one ? 'has' : 'have'} a fault`,
   };
 
-  /** Tasks that must share a machine all accept a fault if one of them has no alternative. */
+  /** Tasks that must share a machine accept a fault if no machine is an alternative for all of them. */
   function forColocated(members: readonly Prepared[], machines: readonly Machine[]): readonly Prepared[] {
     const faults = machines.find(({ candidate }) => candidate.faults)?.candidate.faults;
-    if (faults === undefined || members.every((member) => hasAlternative(member, faults.candidates))) return members;
+    const suitsAll = (candidate: Candidate): boolean => members.every((member) => isAlternative(member, candidate));
+    if (faults === undefined || faults.candidates.some(suitsAll)) return members;
     return members.map((member) => ({ ...member, request: { faults: 'accept', ...member.request } }));
   }
 

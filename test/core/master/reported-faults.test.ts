@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { planRebalance } from '../../../src/features/rollout/core/rebalance.ts';
 import type { NodeFacts } from '../../../src/model/facts.ts';
 import { clusterId, type NodeId, taskId, wallMs } from '../../../src/model/ids.ts';
 import type { MachineFault } from '../../../src/model/machine-faults.ts';
@@ -149,4 +150,36 @@ test('a stopped task whose volumes have no backup starts again where they are', 
   desire('running');
   h.after(60_000);
   expect(h.where()).toMatch(/^assigned C/);
+});
+
+test.each<[string, Partial<TaskSpec>, string]>([
+  ['moves the whole group', {}, 'assigned B'],
+  ['moves nothing if the member can run nowhere else', { constraints: [`node.id==${C}`] }, 'assigned C'],
+  ['does not interrupt a one-off task', { oneOff: { service: 'app' } }, 'assigned C'],
+])('a fault that affects only a member %s', (_name, member, place) => {
+  const h = runningOnC({ onPartition: 'stop' });
+  const group = h.state.tasks.get(taskId('t'))?.spec.name as string;
+  h.submit({ ...CONTAINER, onPartition: 'stop', group, ...member }, 'u');
+  h.settle();
+  h.report(C, TUNNEL, 10_000);
+  for (let i = 0; i < 6; i++) h.after(30_000);
+  expect([h.where(), h.where(0, 'u')]).toEqual([expect.stringContaining(place), expect.stringContaining(place)]);
+});
+
+test('a group starts on a faulty machine if one member can run nowhere else', () => {
+  const h = runningOnC({});
+  h.report(B, TUNNEL);
+  h.submit({ ...CONTAINER, name: 'free', onPartition: 'stop', group: 'owner' }, 'free');
+  h.submit({ name: 'tied', onPartition: 'stop', group: 'owner', constraints: [`node.id==${B}`] }, 'tied');
+  h.submit({ name: 'owner', onPartition: 'stop' }, 'owner');
+  h.after(1000);
+  expect(['owner', 'free', 'tied'].map((id) => h.where(0, id).slice(0, 10))).toEqual(Array(3).fill('assigned B'));
+});
+
+test('a rebalance moves nothing to a faulty machine', () => {
+  const h = runningOnC({ replicas: 4 });
+  const plan = () => planRebalance({ ...h.contextAt(h.now), isAlive: () => true, condition: () => ({ kind: 'ok' }) });
+  expect(plan()).toHaveLength(2);
+  h.report(B, DISK);
+  expect(plan()).toEqual([]);
 });

@@ -89,6 +89,22 @@ it('passes over a run that can never fit, but not over one that only has to wait
   expect(commands).toMatchObject([{ name: 'code.assign', body: { id: '600m' } }]);
 });
 
+it('keeps runs off a machine whose disk is full, unless it is the only one', () => {
+  const { state, change, submit } = queue();
+  const offer = { containers: false, processes: true, slots: 4, memoryBytes: 4000 * MIB };
+  announceExecutor.apply(change(), offer);
+  for (const id of ['1', '2', '3', '4']) submit(id);
+  const facts = new Map([[node, { faults: [{ affects: ['storage'] }] } as never]]);
+  const chosen = () =>
+    dispatch({ state, self: node, wall: 0 as WallMs, members: new Map(), facts, isAlive: () => true }, monoMs(0))
+      .commands;
+  expect(chosen()).toMatchObject(Array(4).fill({ body: { node } }));
+  const other = 'b' as NodeId;
+  state.peers.set(other, { nodeId: other, name: 'b', availability: 'active' } as PeerRecord);
+  announceExecutor.apply({ ...change(), by: other }, { ...offer, slots: 1 });
+  expect(chosen()).toMatchObject([{ body: { node: other } }]);
+});
+
 it('bounds the queue, and prunes only finished runs', () => {
   const { state, change, submit } = queue();
   for (let i = 0; i < CODE_LIMITS.unfinishedRuns; i++) submit(String(i));

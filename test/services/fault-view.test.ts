@@ -1,0 +1,63 @@
+import { expect, test } from 'vitest';
+import { faultAlerts } from '../../src/features/webhooks/conditions.ts';
+import { monoMs, taskId } from '../../src/model/ids.ts';
+import type { MachineFault } from '../../src/model/machine-faults.ts';
+import type { TaskRecord } from '../../src/model/records.ts';
+import { createMetrics } from '../../src/services/api/metrics.ts';
+import { look, viewNode, viewTask } from '../../src/services/api/views.ts';
+import { A, B } from '../core/lease/fixtures.ts';
+import { harness } from '../core/master/harness.ts';
+
+const DISK: MachineFault = { kind: 'disk-full', affects: ['storage'], cause: 'its disk is full', remedy: 'free space' };
+
+/** A task that runs on B, as A sees it. */
+function seenWith(fault: MachineFault) {
+  const h = harness([A, B]);
+  h.fact(A, { runtimes: [] });
+  h.submit();
+  h.settle();
+  h.replica(B, 0, 1, {});
+  h.fact(B, { faults: [fault] });
+  const peer = {
+    self: A,
+    state: () => h.state,
+    facts: () => h.facts,
+    members: () => h.members,
+    factsAt: () => 0,
+    leader: () => A,
+    pending: () => h.pending,
+    consensus: () => h.contextAt(0).consensus,
+  } as never;
+  const transport = { misconduct: () => [], counters: () => ({}) };
+  const driver = { peer, persistence: { batches: 0 }, rejects: new Map() };
+  return {
+    h,
+    node: () => viewNode(peer, B, monoMs(0)),
+    task: () => viewTask(look(peer, new Map()), h.state.tasks.get(taskId('t')) as TaskRecord),
+    metrics: createMetrics({ driver, transport, dataChecks: {}, volumes: { statuses: () => [] } } as never),
+  };
+}
+
+test('a fault shows in the machine, its tasks, the alerts and the metrics, until the machine dies', async () => {
+  const { h, node, task, metrics } = seenWith(DISK);
+  const { name } = node();
+  expect(node()).toMatchObject({ condition: 'its disk is full; free space', faults: [DISK] });
+  expect(task()).toMatchObject({ state: 'degraded', error: `${name}: its disk is full`, slots: [{ fault: DISK }] });
+  expect(faultAlerts(node())).toMatchObject([
+    { type: 'machine.fault', subject: name, message: `machine ${name}: its disk is full; free space` },
+  ]);
+  expect(await metrics()).toContain(`taskorg_machine_fault{node="${name}",kind="disk-full"} 1`);
+  h.status(B, 'dead');
+  expect(faultAlerts(node())).toEqual([]);
+  expect(await metrics()).not.toContain('kind="disk-full"');
+  expect(await metrics()).toContain('taskorg_machines_faulty 0');
+});
+
+test.each<[string, MachineFault]>([
+  ['does not affect it', { ...DISK, affects: ['service-network'] }],
+  ['is over', { ...DISK, recovering: true }],
+])('a task reads running if the fault %s', (_name, fault) => {
+  const { node, task } = seenWith(fault);
+  expect(task()).toMatchObject({ state: 'running', error: '' });
+  expect(node().condition).not.toBe('ok');
+});
