@@ -18,7 +18,7 @@ import type { Submission } from '../model/records.ts';
 import type { SupervisorLink, SupervisorProber } from '../ports/boot.ts';
 import type { Clock } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
-import type { Store } from '../ports/store.ts';
+import type { DiskRefusal, Store } from '../ports/store.ts';
 import type { Channel, Topic, Transport } from '../ports/transport.ts';
 import { createBatcher } from './batcher.ts';
 import { type CatchUp, createCatchUp } from './catch-up.ts';
@@ -57,6 +57,10 @@ export interface PeerDriver {
   /** Handlers for the transport. */
   onMessage(from: NodeId, channel: Channel, payload: Uint8Array): void;
   onGossip(from: NodeId, topic: Topic, payload: Uint8Array): void;
+  /** Set while the store's writes wait for its disk. */
+  storeStall(): DiskRefusal | undefined;
+  /** The listener is called whenever they begin to. */
+  onStoreStall(listener: () => void): void;
   readonly catchUp: CatchUp;
   readonly persistence: Persistence;
   readonly rejects: ReadonlyMap<string, number>;
@@ -68,6 +72,8 @@ const APPLY_PATIENCE_MS = 1000;
 /** An election or a transfer is over sooner than this; what was certainly not proposed is tried again until then. */
 const NO_MASTER_PATIENCE_MS = 3000;
 const NO_MASTER_RETRY_MS = 50;
+/** Log entries that may wait in memory for a disk that refuses writes. */
+const MAX_STALLED_ENTRIES = 100_000;
 
 export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependencies): PeerDriver {
   const { clock, transport, log } = deps;
@@ -82,13 +88,27 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
   let cancelTimer: (() => void) | undefined;
   let timerAt: MonoMs | undefined;
 
+  let stall: { readonly refusal: DiskRefusal; readonly lastIndex: number } | undefined;
+  const stallListeners: (() => void)[] = [];
+  const fail = (error: unknown): void => {
+    // Closing the store ends a write that waits for the disk.
+    if (stopped && stall !== undefined) return;
+    stopped = true;
+    deps.onFatal(error);
+  };
+
+  function onStall(refusal: DiskRefusal | undefined): void {
+    stall = refusal && { refusal, lastIndex: peer.consensus().lastIndex };
+    if (refusal === undefined) log.info({}, 'the store is written again');
+    else log.warn({ disk: refusal }, 'the store cannot be written; this peer acknowledges nothing until it can');
+    post({ type: 'store-stalled', isStalled: refusal !== undefined });
+    if (refusal !== undefined) for (const listener of stallListeners) listener();
+  }
+
   const persistence = createPersistence(deps.store, {
     onPersisted: (persistId) => post({ type: 'persisted', persistId }),
     onStateWritten: (index) => post({ type: 'state-written', index }),
-    onFailure: (error) => {
-      stopped = true;
-      deps.onFatal(error);
-    },
+    onFailure: fail,
   });
   const catchUp = createCatchUp({ clock, peer, transport, store: deps.store, persistence, log, post: (e) => post(e) });
   const runtimes = deps.runtimes((event) => post({ type: 'runtime', event }));
@@ -138,6 +158,8 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
   function run(effect: PeerEffect): void {
     switch (effect.type) {
       case 'persist':
+        if (stall !== undefined && peer.consensus().lastIndex - stall.lastIndex > MAX_STALLED_ENTRIES)
+          return fail(new Error(`its disk has refused the last ${MAX_STALLED_ENTRIES} log entries`));
         return persistence.persist(effect.persistId, effect.ops);
       case 'write-state':
         return persistence.writeState(effect.puts, effect.applied);
@@ -199,7 +221,10 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
   };
 
   const ready = new Promise<void>((resolve) => {
-    persistence.local('incarnation', new TextEncoder().encode(String(options.incarnation)), resolve);
+    persistence.local('incarnation', new TextEncoder().encode(String(options.incarnation)), () => {
+      deps.store.retryRefusedWrites?.(onStall);
+      resolve();
+    });
   });
 
   /** Whoever changed something through this peer reads it back here: the answer waits until this peer has applied it too. */
@@ -264,7 +289,16 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
     catchUp,
     persistence,
     rejects,
-    submit: (submission) => ask((requestId) => ({ type: 'client-submit', requestId, submission })),
+    storeStall: () => stall?.refusal,
+    onStoreStall: (listener) => void stallListeners.push(listener),
+    submit: async (submission) => {
+      // A submission is accepted only once it is on this disk.
+      if (stall !== undefined)
+        throw new TaskOrgError('disk_full', `this machine accepts no task while its disk is ${stall.refusal}`, {
+          hint: 'run the command on another machine',
+        });
+      return await ask((requestId) => ({ type: 'client-submit', requestId, submission }));
+    },
     propose: async (command) => await appliedHere(await overHandover(() => proposeOnce(command))),
     readCurrent: () => overHandover(() => ask((requestId) => ({ type: 'client-read', requestId }))),
     onMessage: (from, channel, payload) => {
@@ -284,7 +318,7 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
       for (const resolve of replies.values())
         resolve({ ok: false, reason: 'timeout', message: 'this peer is stopping' });
       replies.clear();
-      await persistence.idle();
+      if (stall === undefined) await persistence.idle();
     },
   };
 }

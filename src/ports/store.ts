@@ -12,6 +12,8 @@ export interface Store {
   load(): Promise<StoreContents>;
   /** One fsynced batch, all or nothing. An error means the peer must stop. */
   write(batch: StoreBatch): Promise<void>;
+  /** From now on, a write that the disk refuses stays pending and is repeated until it succeeds or the store is closed. */
+  retryRefusedWrites?(listener: StallListener): void;
   /** Log entries [from, to] still kept, for neighbours' range requests. */
   entries(from: LogIndex, to: LogIndex): Promise<readonly LogEntry[]>;
   /** Replaces the whole state by a snapshot, atomically. */
@@ -23,6 +25,10 @@ export interface Store {
   }): Promise<void>;
   close(): Promise<void>;
 }
+
+export type DiskRefusal = 'full' | 'unwritable';
+/** Called when writes begin to wait for the disk, and with undefined once they succeed again. */
+export type StallListener = (refusal: DiskRefusal | undefined) => void;
 
 export interface StoreContents {
   readonly consensus: ConsensusRestore;

@@ -1,5 +1,6 @@
 import { readFileSync, statSync } from 'node:fs';
 import { type ErrorCode, TaskOrgError } from '../../model/errors.ts';
+import type { DiskRefusal } from '../../ports/store.ts';
 
 const UNUSABLE = new Set([
   'EACCES',
@@ -31,6 +32,13 @@ export function isCorruption(error: unknown): boolean {
     /\.ldb: (invalid argument|no such file)/i.test(text) ||
     /corrupt|missing files|does not exist \(create_if_missing|bad magic|not an sstable/i.test(text)
   );
+}
+
+/** Undefined for an error that waiting for the disk does not mend. */
+export function diskRefusal(error: unknown): DiskRefusal | undefined {
+  const { text } = chain(error);
+  if (/no space left|quota exceeded|file too large/i.test(text)) return 'full';
+  return /read-only file system|input\/output error|i\/o error/i.test(text) ? 'unwritable' : undefined;
 }
 
 /** Names a failure of opening or writing the store. `when` completes 'the store could not be ...'. */

@@ -5,13 +5,14 @@ import type { LogEntry, Membership } from '../../core/consensus/types.ts';
 import type { StatePut } from '../../core/state/types.ts';
 import { TaskOrgError } from '../../model/errors.ts';
 import type { LogIndex } from '../../model/ids.ts';
-import type { Store, StoreBatch, StoreContents } from '../../ports/store.ts';
+import type { StallListener, Store, StoreBatch, StoreContents } from '../../ports/store.ts';
 import { BatchBuilder, type Op, pairSum } from './batch-builder.ts';
 import { isCorruption, storeError } from './errors.ts';
 import { decodeEntry, LOG_PREFIX, logKey, logKeyIndex } from './log-codec.ts';
 import { type Contents, type Database, readContents } from './read-contents.ts';
 import { encode, prefixEnd, statePrefix, type Tail } from './tail.ts';
 import { VoteFile, type VoteRecord } from './vote-file.ts';
+import { WriteRetries } from './write-retries.ts';
 
 /** What the store says about itself; a pino logger is one. */
 export interface StoreLog {
@@ -96,6 +97,9 @@ class LevelStore implements Store {
   #busy = false;
   #draining: Promise<void> = Promise.resolve();
   #votesInFlight: Promise<unknown> = Promise.resolve();
+  readonly #retries = new WriteRetries();
+  /** The batches since the last fsync. A disk error may have dropped them. */
+  #unsynced: (readonly Op[])[] = [];
   #failed: TaskOrgError | undefined;
   #closed: Promise<void> | undefined;
 
@@ -172,6 +176,10 @@ class LevelStore implements Store {
     return this.#write((builder) => builder.add(batch));
   }
 
+  retryRefusedWrites(listener: StallListener): void {
+    this.#retries.listener = listener;
+  }
+
   #write(build: QueuedWrite['build']): Promise<void> {
     if (this.#failed) return Promise.reject(this.#failed);
     if (this.#closed) return Promise.reject(new TaskOrgError('aborted', 'the store is closed'));
@@ -201,7 +209,12 @@ class LevelStore implements Store {
       if (taken.length === 0) continue;
       const promise = builder.finish();
       try {
-        await this.#db.batch(builder.ops as Op[], { sync: builder.sync });
+        this.#unsynced.push(builder.ops);
+        await this.#retries.run(
+          () => this.#db.batch(builder.ops as Op[], { sync: builder.sync }),
+          () => this.#reopen(builder.tail),
+        );
+        if (builder.sync) this.#unsynced = [];
         this.#tail = builder.tail;
       } catch (error) {
         this.#fail(error, taken);
@@ -212,22 +225,37 @@ class LevelStore implements Store {
     this.#busy = false;
   }
 
+  /**
+   * LevelDB refuses all writes after a failed fsync or compaction, and its log may end in a torn record. Opening it again copies the
+   * log to a new, synced table, so nothing depends on pages whose write-back failed. Puts and deletions can be repeated in order.
+   */
+  async #reopen(expected: Tail): Promise<void> {
+    await this.#db.close();
+    await this.#db.open({ createIfMissing: false });
+    await this.#db.batch(this.#unsynced.flat(), { sync: true });
+    const { tail } = await readContents(this.#db, this.#votes.newest);
+    const summary = (t: Tail): string => [t.sequence, t.lost, t.lastIndex, t.state.applied, t.state.sum].join();
+    if (summary(tail) !== summary(expected)) throw new Error('it lost data while its disk refused writes');
+  }
+
   #settle(promise: VoteRecord | undefined, taken: readonly QueuedWrite[]): void {
     if (promise === undefined) {
       for (const write of taken) write.resolve();
       return;
     }
-    const written = this.#votes.write(promise).then(
-      () => {
-        for (const write of taken) write.resolve();
-      },
-      (error: unknown) => this.#fail(error, taken),
-    );
+    const written = this.#retries
+      .run(() => this.#votes.write(promise))
+      .then(
+        () => {
+          for (const write of taken) write.resolve();
+        },
+        (error: unknown) => this.#fail(error, taken),
+      );
     // Writes of the file end in order: the last one stands for all.
     this.#votesInFlight = written;
   }
 
-  /** After a failed write or fsync nobody knows what is on the disk: nothing more is written, and the peer must stop. */
+  /** After a write that failed for good nobody knows what is on the disk: nothing more is written, and the peer must stop. */
   #fail(error: unknown, taken: readonly QueuedWrite[]): void {
     this.#failed ??= storeError(error, this.#options.dataDir, 'written');
     for (const write of [...taken, ...this.#queue.splice(0)]) write.reject(this.#failed);
@@ -295,6 +323,7 @@ class LevelStore implements Store {
 
   close(): Promise<void> {
     this.#closed ??= (async () => {
+      this.#retries.close();
       await this.#draining;
       await this.#votesInFlight;
       await this.#db.close();

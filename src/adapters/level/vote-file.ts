@@ -88,6 +88,7 @@ export class VoteFile {
   #nextSlot: number;
   #written: number;
   #pending: VoteRecord | undefined;
+  #asked = NOTHING_PROMISED;
   #waiters: Waiter[] = [];
   #busy = false;
   /** The newest valid record: found when the file was opened, or written since. Undefined when there is none. */
@@ -128,7 +129,10 @@ export class VoteFile {
   /** Resolves when this record, or a later one, is durable. Records asked for during a write are merged: the newest stands for all. */
   write(record: VoteRecord): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.#pending = record;
+      // A write that is repeated after an error must not replace a newer record.
+      if (record.sequence < this.#asked.sequence && record.sequence <= this.#written) return resolve();
+      if (record.sequence >= this.#asked.sequence) this.#asked = record;
+      this.#pending = this.#asked;
       this.#waiters.push({ sequence: record.sequence, resolve, reject });
       if (!this.#busy) this.#next();
     });
@@ -145,7 +149,10 @@ export class VoteFile {
     write(this.#fd, encodeVote(record), 0, SLOT_BYTES, this.#nextSlot * SLOT_DISTANCE, (error, bytes) => {
       if (error !== null || bytes !== SLOT_BYTES) {
         const waiters = this.#waiters;
+        // The next write goes to this slot again, so the other one stays intact.
         this.#waiters = [];
+        this.#pending = undefined;
+        this.#busy = false;
         for (const waiter of waiters) waiter.reject(error ?? new Error(`short write of the vote file: ${bytes} bytes`));
         return;
       }

@@ -178,6 +178,11 @@ function handle(c: Core, event: ConsensusEvent): void {
     case 'rolled-back':
       giveUpVote(c);
       return;
+    case 'store-stalled':
+      c.isStalled = event.isStalled;
+      if (c.isStalled) onStepDown(c);
+      updatePart(c);
+      return;
     case 'step-down':
       onStepDown(c);
       return;

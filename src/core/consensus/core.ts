@@ -134,6 +134,8 @@ export interface Core {
 
   /** Entries up to here are durable. */
   durable: number;
+  /** The disk refuses writes. */
+  isStalled: boolean;
   persistId: number;
   persistedId: number;
   hardPersistId: number;
@@ -218,6 +220,7 @@ export function createCore(options: ConsensusOptions, now: MonoMs): Core {
     fetchAt: NEVER,
     fetchedTo: 0,
     durable: log.last,
+    isStalled: false,
     persistId: 0,
     persistedId: 0,
     hardPersistId: 0,
@@ -245,7 +248,7 @@ export function electorsOf(m: Membership): readonly NodeId[] {
  * Whether this peer may campaign: it votes under the newest membership, or did under one not yet superseded by a commit.
  * The latter matters (thesis 4.2.2): it may alone hold the entry that removes it, without which the others cannot go on.
  */
-export const isElector = (c: Core): boolean => c.mayVote && c.eligible;
+export const isElector = (c: Core): boolean => c.mayVote && c.eligible && !c.isStalled;
 
 export function computeEligible(c: Core): void {
   c.eligible = false;
@@ -260,6 +263,8 @@ export function computeEligible(c: Core): void {
 // ---- effects of one step
 
 export function send(c: Core, to: NodeId, message: RaftMessage, afterPersist: boolean): void {
+  // It would wait without a limit. To Raft it is a lost message.
+  if (afterPersist && c.isStalled) return;
   c.sends.push({ type: 'send', to, message, afterPersist });
 }
 

@@ -124,7 +124,7 @@ export function onVoteRequest(c: Core, from: NodeId, m: VoteRequest): void {
 /** Changes nothing durable: 'would you vote for me?' */
 function onPreVote(c: Core, from: NodeId, m: VoteRequest): void {
   const fresh = freshness(c, m);
-  const willing = m.term > c.term && c.mayVote && fresh >= 0;
+  const willing = m.term > c.term && c.mayVote && !c.isStalled && fresh >= 0;
   if (willing && hearsLeader(c)) {
     if (c.electors.includes(from)) c.refusedPreVotes.set(from, m.term);
     sendVoteReply(c, from, c.term, true, false);

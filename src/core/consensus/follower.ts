@@ -28,7 +28,8 @@ export function wellFormed(prevIndex: number, prevTerm: number, entries: readonl
 }
 
 function reply(c: Core, to: NodeId, ok: boolean, index: number, hintTerm: number, round: number): void {
-  const wait = c.ops.length > 0 || hardStatePending(c);
+  // Round 0 refuses an older term and promises nothing. Unless that leader hears it, a stalled peer would never follow one again.
+  const wait = (c.ops.length > 0 || hardStatePending(c)) && !(c.isStalled && !ok && round === 0);
   const message: RaftMessage = {
     type: 'append-reply',
     term: term(c.term),
@@ -64,6 +65,8 @@ export function onAppend(c: Core, from: NodeId, m: Append): void {
   if (!follow(c, from, m.term)) return;
   if (m.rolledBack === true) onToldOfRollback(c);
   c.asLearner = m.learner;
+  // The leader stops sending entries to a peer that acknowledges none.
+  if (c.isStalled) noteGap(c, m.commit);
   const end = m.prevIndex + m.entries.length;
   // Up to its commit index a log equals every later leader's (leader completeness): nothing to compare, nothing to take.
   if (end <= c.commit) {
@@ -124,6 +127,11 @@ export function onSnapshotOffer(c: Core, from: NodeId, m: SnapshotOffer): void {
   if (m.lastTerm > m.term || !follow(c, from, m.term)) return;
   if (m.index <= c.commit) {
     reply(c, from, true, c.commit, 0, 0);
+    return;
+  }
+  // It could not be stored.
+  if (c.isStalled) {
+    noteGap(c, m.index);
     return;
   }
   const busy = c.installing !== null && c.now - c.installing.at < INSTALL_RETRY_MS;

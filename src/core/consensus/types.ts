@@ -168,6 +168,8 @@ export type ConsensusEvent =
   | { readonly type: 'leader-lost' }
   /** This peer's disk is known to have gone back in time: it gives up its vote until it is readmitted. */
   | { readonly type: 'rolled-back' }
+  /** The disk refuses writes, or takes them again. Meanwhile this peer follows the log in memory, as a learner. */
+  | { readonly type: 'store-stalled'; readonly isStalled: boolean }
   /** A local stall or low health: hand over if leading. */
   | { readonly type: 'step-down'; readonly reason: string };
 

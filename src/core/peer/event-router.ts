@@ -81,7 +81,7 @@ export function createEventRouter(
     parts.controllers.invalidate();
     caretaking.mark();
     for (const id of changed) epochs.met(id, facts.all.get(id));
-    if (ctx.state().cluster?.parents !== undefined) memberSync.tellHealth();
+    if (ctx.state().cluster?.parents !== undefined || memberSync.voting().length < 3) memberSync.tellHealth();
     if (topology.refresh(ctx.state(), facts.all)) memberSync.tellTransport();
   }
 
@@ -172,6 +172,8 @@ export function createEventRouter(
         return memberStep({ type: 'boot-ack', peer: event.peer, attempt: event.attempt });
       case 'persisted':
         return ctx.stepConsensus({ type: 'persisted', persistId: event.persistId });
+      case 'store-stalled':
+        return ctx.stepConsensus(event);
       case 'state-written':
         return ctx.stepConsensus({ type: 'applied', index: event.index });
       case 'submission-kept':

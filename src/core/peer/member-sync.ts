@@ -35,6 +35,8 @@ export function createMemberSync(
     readonly search: (ids: readonly NodeId[]) => readonly NodeId[];
     /** It reads this peer's log: not of another epoch of a recovered cluster. */
     readonly shares: (id: NodeId) => boolean;
+    /** False while its disk is full or read-only: with fewer than three voters, commits must not wait for its copy. */
+    readonly canStore: (id: NodeId) => boolean;
     readonly memberStep: (event: MembershipEvent) => void;
   },
 ): MemberSync {
@@ -83,7 +85,8 @@ export function createMemberSync(
       tellTransport();
     },
     tellHealth: () => {
-      const counted = (id: NodeId): boolean => parts.view(id)?.status === 'alive' && parts.shares(id);
+      const counted = (id: NodeId): boolean =>
+        parts.view(id)?.status === 'alive' && parts.shares(id) && (voting().length >= 3 || parts.canStore(id));
       const alive = topology.ids().filter((id) => id === ctx.self || counted(id));
       ctx.stepConsensus({ type: 'health', alive });
     },

@@ -1,4 +1,5 @@
 import type { LogIndex, MonoMs, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
+import { isAffected } from '../../model/machine-faults.ts';
 import { createRng } from '../../model/random.ts';
 import { createConsensus } from '../consensus/consensus.ts';
 import type { ConsensusEffect, ConsensusEvent, ConsensusView, LogEntry, Membership } from '../consensus/types.ts';
@@ -97,6 +98,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     view: (id) => membership.view(id),
     monitored: () => membership.monitored(),
     shares: (id) => epochs.shares(facts.all.get(id)),
+    canStore: (id) => !isAffected(facts.all.get(id), 'storage'),
     memberStep,
   });
   const requests = createRequests();

@@ -93,6 +93,7 @@ export type PeerEvent =
   | { readonly type: 'dial-failed'; readonly peer: NodeId; readonly refused: boolean }
   | { readonly type: 'boot-ack'; readonly peer: NodeId; readonly attempt: number }
   | { readonly type: 'persisted'; readonly persistId: number }
+  | { readonly type: 'store-stalled'; readonly isStalled: boolean }
   /** The state batch with puts up to `index` is written. */
   | { readonly type: 'state-written'; readonly index: LogIndex }
   | { readonly type: 'submission-kept'; readonly id: TaskId }

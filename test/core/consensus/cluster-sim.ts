@@ -33,6 +33,9 @@ export interface SimNode {
   life: number;
   pending: Batch[];
   writing: boolean;
+  /** Writes wait until it is false again. */
+  isDiskFull?: boolean;
+  isStalled?: boolean;
   lastPersistId: number;
   held: { barrier: number; to: NodeId; message: RaftMessage }[];
   tickAt: number;
@@ -153,6 +156,7 @@ export class Cluster {
     n.pending = [];
     n.held = [];
     n.writing = false;
+    n.isStalled = false;
     n.tickAt = Number.POSITIVE_INFINITY;
     if (wipe) this.wiped.add(id);
     if (wipe) n.disk = { ...freshDisk({ voters: [], outgoing: null }), mayVote: false };
@@ -237,8 +241,13 @@ export class Cluster {
     const batches = n.pending;
     n.pending = [];
     const life = n.life;
-    this.at(this.#between(this.faults.writeMs), () => {
+    const attempt = (): void => {
       if (n.life !== life) return;
+      if ((n.isDiskFull ?? false) !== (n.isStalled ?? false)) {
+        n.isStalled = !n.isStalled;
+        this.step(n.id, { type: 'store-stalled', isStalled: n.isStalled });
+      }
+      if (n.isDiskFull) return this.at(100, attempt);
       n.writing = false;
       let persistId = 0;
       let applied = 0;
@@ -253,7 +262,8 @@ export class Cluster {
       }
       if (applied > 0) this.step(n.id, { type: 'applied', index: logIndex(applied) });
       this.#write(n);
-    });
+    };
+    this.at(this.#between(this.faults.writeMs), attempt);
   }
 
   #release(n: SimNode, upTo: number): void {

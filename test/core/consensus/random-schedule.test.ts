@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import type { NodeId } from '../../../src/model/ids.ts';
-import { CALM, Cluster, ROUGH } from './cluster-sim.ts';
+import { CALM, Cluster, ROUGH, type SimNode } from './cluster-sim.ts';
 import { lacks } from '../../fixtures/prerequisites.ts';
 
 // Random schedules: crashes with loss of what was not fsynced, restarts, partitions, a bad network, voter changes,
@@ -13,6 +13,7 @@ interface Plan {
   readonly steps: number;
   /** Whole disks lost, one at a time, each time awaiting re-admission. */
   readonly wipes?: boolean;
+  readonly fullDisks?: boolean;
 }
 
 function play(seed: string, plan: Plan): Cluster {
@@ -43,6 +44,7 @@ function play(seed: string, plan: Plan): Cluster {
     else if (dice < 94 && leader !== undefined) c.step(leader, { type: 'step-down', reason: 'test' });
     else if (dice < 97) c.step(id, { type: 'leader-lost' });
     else if (plan.wipes && wiped === null) wiped = wipe(c, plan.voters);
+    if (plan.fullDisks && c.rng.next() < 0.2) c.node(id).isDiskFull = c.rng.next() < 0.35;
     if (plan.wipes && wiped !== null) wiped = readmit(c, ids, wiped);
     c.check.logMatching();
   }
@@ -85,6 +87,7 @@ function readmit(c: Cluster, ids: readonly NodeId[], wiped: NodeId): NodeId | nu
 
 /** Faults stop: a proposal must commit within 10 s, and everybody must come to the same state. */
 function settles(c: Cluster): void {
+  for (const n of c.nodes.values()) n.isDiskFull = false;
   c.heal();
   let last = 0;
   let asked = -1000;
@@ -123,10 +126,33 @@ describe('random schedules keep the invariants of Raft', () => {
     '1 voter, 2 learners': { nodes: 3, voters: 1, steps: 150 },
     '3 voters, 4 learners, changing': { nodes: 7, voters: 3, steps: 150 },
     '3 voters, disks lost': { nodes: 4, voters: 3, steps: 200, wipes: true },
+    '3 voters, full disks': { nodes: 4, voters: 3, steps: 200, fullDisks: true },
   };
   for (const [name, plan] of Object.entries(plans)) {
     test.each(seeds)(`${name}: %s`, (seed) => {
       settles(play(`${name}/${seed}`, plan));
     });
   }
+});
+
+describe('a peer whose disk is full', () => {
+  test.each(['leader', 'follower'])('as a %s, follows the log in memory and catches up on disk later', (role) => {
+    const c = new Cluster(role, ['A', 'B', 'C'], ['A', 'B', 'C'], { logRetained: 40, maxAppendEntries: 16 });
+    expect(c.run(5000, () => c.leader() !== undefined)).toBe(true);
+    c.run(500);
+    const full = [...c.nodes.values()].find((n) => (n === c.leader()) === (role === 'leader')) as SimNode;
+    const stored = full.disk.entries.length;
+    full.isDiskFull = true;
+    for (let i = 0; i < 150; i++) {
+      c.propose(c.leader()?.id ?? full.id);
+      c.run(50);
+    }
+    c.run(1000);
+    expect(c.leader()).not.toBe(full);
+    expect(c.check.log.length).toBeGreaterThan(100);
+    expect(full.core?.view()).toMatchObject({ commit: c.check.log.length, leader: c.leader()?.id });
+    expect(full.pending.flatMap(({ apply }) => apply).at(-1)?.index).toBe(c.check.log.length);
+    expect(full.disk.entries.length).toBe(stored);
+    settles(c);
+  });
 });
