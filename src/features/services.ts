@@ -6,6 +6,7 @@ import { createCodeService } from './code/service.ts';
 import { createChainService } from './chains/service.ts';
 import { createStrategyService } from './strategies/service.ts';
 import type { FeatureContext } from './context.ts';
+import { createDiskService } from './disk/service.ts';
 import { createExportService } from './export/service.ts';
 import { createImageService, type ImageService } from './images/service.ts';
 import { SidecarService } from './sidecar/service.ts';
@@ -69,6 +70,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
   const chains = createChainService(ctx, { telemetry, images });
   const all: FeatureService[] = [
     createAccessService(ctx),
+    createDiskService(ctx),
     telemetry,
     createWebhookService(ctx),
     images,

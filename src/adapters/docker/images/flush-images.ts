@@ -7,16 +7,21 @@ import type { EngineApi } from '../engine-api.ts';
 /** Holds the images of an engine that uses the system's containerd. */
 const CONTAINERD_DIR = '/var/lib/containerd';
 
-/**
- * An engine records a new image durably but does not flush its files. After a power cut it would list the image with truncated
- * files, and nothing would fetch it again. Does nothing for an engine on another machine.
- */
-export async function flushImages(api: EngineApi, signal: AbortSignal): Promise<void> {
+/** Where the engine stores its files, its root first. Empty for an engine on another machine. */
+export async function engineDirectories(api: EngineApi, signal: AbortSignal): Promise<string[]> {
   const { DockerRootDir, DriverStatus } = (await dockerClient(api, { signal }).info()) as {
     DockerRootDir: string;
     DriverStatus?: string[][] | null;
   };
   const inContainerd = DriverStatus?.some(([, value]) => value?.startsWith('io.containerd.snapshotter'));
-  const dirs = [DockerRootDir, ...(inContainerd ? [CONTAINERD_DIR] : [])].filter((dir) => existsSync(dir));
+  return [DockerRootDir, ...(inContainerd ? [CONTAINERD_DIR] : [])].filter((dir) => existsSync(dir));
+}
+
+/**
+ * An engine records a new image durably but does not flush its files. After a power cut it would list the image with truncated
+ * files, and nothing would fetch it again.
+ */
+export async function flushImages(api: EngineApi, signal: AbortSignal): Promise<void> {
+  const dirs = await engineDirectories(api, signal);
   if (dirs.length > 0) await promisify(execFile)('sync', ['-f', ...dirs], { signal });
 }

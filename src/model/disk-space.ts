@@ -1,0 +1,33 @@
+// When a file system counts as full. See docs/disks.md.
+
+/** As `statfs` reports it. */
+export interface DiskSpace {
+  readonly bsize: number;
+  readonly blocks: number;
+  /** Without the blocks that only root may use, because containers often run as other users. */
+  readonly bavail: number;
+  /** 0 where inodes are allocated on demand. */
+  readonly files: number;
+  readonly ffree: number;
+}
+
+const LOW_SHARE = 0.02;
+const LOW_BYTES = 256 * 2 ** 20;
+const LOW_INODES = 1000;
+/** A disk that was full needs this many times the minimum, so that a few deleted files do not bring tasks back. */
+const RECOVERY_FACTOR = 4;
+
+const RESERVE_SHARE = 0.04;
+const RESERVE_BYTES = 32 * 2 ** 20;
+
+export const reserveBytesOf = ({ blocks, bsize }: DiskSpace): number =>
+  Math.min(RESERVE_BYTES, Math.floor(RESERVE_SHARE * blocks) * bsize);
+
+/** What the file system has run out of. */
+export function shortageOf(disk: DiskSpace, wasFull = false): 'space' | 'inodes' | undefined {
+  const factor = wasFull ? RECOVERY_FACTOR : 1;
+  // The released reserve alone must not end the fault.
+  const minBytes = factor * Math.min(LOW_BYTES, LOW_SHARE * disk.blocks * disk.bsize);
+  if (disk.bavail * disk.bsize < minBytes + (wasFull ? reserveBytesOf(disk) : 0)) return 'space';
+  return disk.ffree < factor * Math.min(LOW_INODES, LOW_SHARE * disk.files) ? 'inodes' : undefined;
+}
