@@ -18,6 +18,11 @@ switch (role) {
     serveTrees(parentPort, options);
     break;
   }
+  case 'streamed-capture': {
+    const { serveStreamedCapture } = await import('./storage/snapshots/streamed-capture.ts');
+    serveStreamedCapture(parentPort, options);
+    break;
+  }
   case 'images': {
     const { serveImages } = await import('./storage/images/image-worker.ts');
     serveImages(parentPort, options);

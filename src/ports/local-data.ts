@@ -8,7 +8,10 @@ export interface LocalData {
   stamp(set: DataSetId): Promise<LocalStamp | undefined>;
   /** All stamps as written. Unlike `stamp`, this does not check that the data still exists. */
   stamps(): Promise<readonly LocalStamp[]>;
-  write(stamp: LocalStamp): Promise<void>;
+  /** With `mayDefer`, a stamp that the disk refuses may be kept in memory only. That is for data that no replica writes. */
+  write(stamp: LocalStamp, mayDefer?: boolean): Promise<void>;
+  /** The stamps that are in memory only. */
+  deferred?(): readonly LocalStamp[];
   forget(set: DataSetId): Promise<void>;
   /**
    * Moves the contents of the parts' directories to a place beside them on the same disk, and records that until `discard`.

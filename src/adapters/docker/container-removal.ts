@@ -11,6 +11,9 @@ const AGAIN_MS = 500;
 /** Attempts, each with a kill, before an engine that is gone is no longer waited for: containerd may still finish a start. */
 const ATTEMPTS_WITHOUT_ENGINE = 16;
 
+export const isDiskRefusal = (error: unknown): boolean =>
+  /no space left|quota exceeded|read-only file system|input\/output error|\bEIO\b/i.test(String(error));
+
 export class ContainerRemovals {
   readonly #api: EngineApi;
   readonly #closing: AbortSignal;
@@ -77,7 +80,11 @@ export class ContainerRemovals {
 
   /** For a replica that has exited. Resolves once its layer, if any, is moved back; the container is removed in the background. */
   async later(replicaId: ReplicaId, id: string, ownLayer: boolean): Promise<void> {
-    if (ownLayer) await takeLayerBack(this.#api, id);
+    // A layer that a read-only disk keeps in place is backed up from there. The removal does not go past it.
+    if (ownLayer)
+      await takeLayerBack(this.#api, id).catch((error: NodeJS.ErrnoException) => {
+        if (error.code !== 'EROFS') throw error;
+      });
     this.#underWay.add(id);
     const removal = this.surely(id).finally(() => {
       this.#underWay.delete(id);

@@ -11,7 +11,7 @@ import { hasOwnLayer, stopWithMemory, takeLayerBack } from './container-layer.ts
 import { branchName } from './container-spec.ts';
 import { dockerClient } from './docker-client.ts';
 import { CALL_TIMEOUT_MS, type EngineApi, runtimeFailed } from './engine-api.ts';
-import type { ContainerRemovals } from './container-removal.ts';
+import { type ContainerRemovals, isDiskRefusal } from './container-removal.ts';
 import type { ContainerPauses } from './container-pause.ts';
 import { isEngineOutage, stopWithoutEngine } from './engine-outage.ts';
 import type { ContainerRuntimeState } from './engine-state.ts';
@@ -76,7 +76,8 @@ export class ContainerStops {
       if (name !== undefined && (await passSignal(this.#deps.api, id, name, signal)))
         ended = await untilDead(this.#deps.api, id, target, ownLayer, options.graceMs, signal);
     } catch (error) {
-      if (signal.aborted || !isEngineOutage(error)) throw error;
+      // An engine whose disk refuses writes answers with errors.
+      if (signal.aborted || !(isEngineOutage(error) || (target !== undefined && isDiskRefusal(error)))) throw error;
       const own = options.stopSignal === DEFAULT_STOP_SIGNAL ? this.#deps.state.stopSignals.get(id) : undefined;
       if (target) await stopWithoutEngine(target, own ?? options.stopSignal, graceEnd - performance.now(), signal);
     }
@@ -110,7 +111,10 @@ export class ContainerStops {
     pending?.callOff.abort();
     const target = this.#deps.state.containers.get(replicaId)?.target;
     const byEngine = this.#killByEngine(replicaId, signal, pending?.done);
-    const isOutage = byEngine.then(() => false, isEngineOutage);
+    const isOutage = byEngine.then(
+      () => false,
+      (error: unknown) => isEngineOutage(error) || isDiskRefusal(error),
+    );
     if ((await within(byEngine, ENGINE_PATIENCE_MS)) && !(await isOutage)) return byEngine;
     const known = target ?? this.#deps.state.containers.get(replicaId)?.target;
     // While a start is out at the engine, no process now does not mean none to come.

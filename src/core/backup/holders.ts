@@ -1,5 +1,6 @@
 import type { NodeFacts } from '../../model/facts.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { isAffected } from '../../model/machine-faults.ts';
 import { hashText, rendezvousScore } from '../../model/rendezvous.ts';
 import type { ClusterState } from '../state/types.ts';
 
@@ -59,7 +60,7 @@ export function holdersFor(
 
 const zoneOf = (id: NodeId, zone: string | undefined): string => (zone === undefined ? `node ${id}` : `zone ${zone}`);
 
-/** Machines that may hold backups: healthy members, including witnesses, that are not drained. */
+/** Machines that may hold backups: healthy members, including witnesses, that are not drained and whose disk takes writes. */
 export function storeCandidates(
   state: Pick<ClusterState, 'peers'>,
   facts: ReadonlyMap<NodeId, NodeFacts>,
@@ -68,7 +69,7 @@ export function storeCandidates(
   const found: StoreCandidate[] = [];
   for (const peer of state.peers.values()) {
     const f = facts.get(peer.nodeId);
-    if (f === undefined || peer.availability === 'drain' || !healthy(peer.nodeId)) continue;
+    if (f === undefined || peer.availability === 'drain' || !healthy(peer.nodeId) || isAffected(f, 'storage')) continue;
     const freeBytes = Math.max(0, f.resources.diskBytes - f.load.diskUsedBytes);
     found.push({ id: peer.nodeId, freeBytes, zone: peer.labels.zone ?? f.labels.zone });
   }

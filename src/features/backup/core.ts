@@ -9,6 +9,7 @@ import type { NodeId } from '../../model/ids.ts';
 import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { recordLiveCheck, releaseHolds } from './core-checks.ts';
+import { extendHandOver } from './core-hand-over.ts';
 import { chooseBackups } from './core-stack.ts';
 import { recordRestore } from '../../core/backup/record-restore.ts';
 
@@ -67,6 +68,6 @@ export const prefetchController: LeaderController = {
 };
 
 export const backupCore: FeatureCore = {
-  commands: [recordLiveCheck, releaseHolds, recordRestore, chooseBackups],
+  commands: [recordLiveCheck, releaseHolds, recordRestore, chooseBackups, extendHandOver],
   controllers: [prefetchController],
 };

@@ -1,3 +1,4 @@
+import { withDeferredStamps } from '../../adapters/data-dir/deferred-stamps.ts';
 import { openLocalData } from '../../adapters/data-dir/local-data.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import type { ChunkId } from '../../model/backups.ts';
@@ -69,7 +70,7 @@ export async function createBackupService(
     blobs,
     trees: blobs.trees,
     reuse: new ReuseChecks(),
-    local: await openLocalData(dataDir, log),
+    local: withDeferredStamps(await openLocalData(dataDir, log)),
     volumes,
     locks: createSetLocks(),
     unconfirmed: new Map(),

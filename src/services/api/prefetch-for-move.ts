@@ -10,11 +10,13 @@ import { whatIfView } from './task-data.ts';
 /** The last pass brings what was written during the one before: no more are made once one was as quick as that. */
 const PASSES = 4;
 const QUICK_MS = 1_000;
+/** The other machines lack space. Only the message says so, because the error may come from an earlier release. */
+const NOT_STORED = /no other machine stored/;
 
 /**
  * Restores the slot's data on the target while the replica still runs, so that the downtime covers only the last changes. `to`
  * null: the machine that placement would choose. Returns the machine that has the data; undefined if the move must transfer all
- * of it. Throws disk_full if either machine lacks the space, because the replica would be stopped for nothing.
+ * of it. Throws disk_full if the target lacks the space, because the replica would be stopped for nothing.
  */
 export async function prefetchForMove(
   { data, driver, clock, log }: ApiContext,
@@ -31,7 +33,15 @@ export async function prefetchForMove(
   try {
     for (let pass = 1; pass <= PASSES; pass++) {
       const begun = clock.mono();
-      await data.backUpNow(set, state.node, signal);
+      // The final backup needs no space on its machine.
+      const isBackedUp = await data.backUpNow(set, state.node, signal).then(
+        () => true,
+        (error: unknown) => {
+          if (toTaskOrgError(error).code !== 'disk_full' || NOT_STORED.test(String(error))) throw error;
+          return false;
+        },
+      );
+      if (!isBackedUp) return undefined;
       await data.prefetchData(set, placement.node, signal);
       const ms = Math.round(clock.mono() - begun);
       log.info({ set, on: placement.node, pass, ms }, 'data restored ahead of a move');

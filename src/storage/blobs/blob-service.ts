@@ -2,6 +2,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import { toTaskOrgError } from '../../model/errors.ts';
 import type { NodeId } from '../../model/ids.ts';
 import { collectChunks } from './garbage-collection.ts';
+import { createPutRemotely } from './put-remotely.ts';
 import { refetchingTrees, setDamagedAside, withRefetch } from './refetch-damaged.ts';
 import { createReplication } from './replicate.ts';
 import { inScratch } from './scratch.ts';
@@ -44,6 +45,7 @@ export function createBlobService(deps: BlobDeps): BlobService {
       const capture = await trees.capture(request, signal);
       return { ...capture, holders: await replication.keepCopies(capture.root, placement, signal) };
     },
+    putRemotely: createPutRemotely(deps),
     get,
     register: (user) => void users.push(user),
     inUse: () => users.some((user) => user.inUse()),

@@ -16,6 +16,7 @@ import { createDirectChannel } from '../transfer/direct-channel.ts';
 import { directListen } from '../transfer/direct-server.ts';
 import { createBlobService } from './blob-service.ts';
 import { makeScratchDir } from './scratch.ts';
+import { streamCaptureWith } from './stream-capture.ts';
 import type { BlobDeps, BlobService } from './types.ts';
 
 export interface AgentBlobs extends BlobService, FeatureService {
@@ -59,7 +60,7 @@ export async function openBlobs(
   }
 
   return {
-    ...createBlobService({ ...deps, store, trees, exchange, scratchDir }),
+    ...createBlobService({ ...deps, store, trees, exchange, scratchDir, streamCapture: streamCaptureWith(dataKeys) }),
     chunkOptions,
     openImageCache: (login) => {
       const blocks = { dir: join(dataDir, 'images'), dataKeys, ...limits, quotaBytes: null };

@@ -92,7 +92,7 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
   return { keepCopies, addHolders };
 }
 
-function notStored(name: string, cause: unknown): TaskOrgError {
+export function notStored(name: string, cause: unknown): TaskOrgError {
   const { code, message, retryable, hint = `check ${name}: task-org node ls` } = toTaskOrgError(cause);
   return new TaskOrgError(code, `no other machine stored the backup; ${name}: ${message}`, { retryable, hint, cause });
 }

@@ -1,7 +1,7 @@
 import type { Peer } from '../../core/peer/peer.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
-import type { ChunkStore } from '../../ports/chunk-store.ts';
+import type { ChunkStore, StoredBytes } from '../../ports/chunk-store.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Capture, CaptureRequest, DataPart, DataTrees } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
@@ -12,6 +12,18 @@ export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'> {
   readonly trees: DataTrees;
   /** Captures directories as a snapshot, then calls `keepCopies`. */
   put(request: CaptureRequest, placement: Placement, signal: AbortSignal): Promise<Capture & { holders: NodeId[] }>;
+  /**
+   * Like `put` for data that nothing writes, but needs no local space: it reads all of the data, and sends the holders what they lack.
+   * This machine is not among them. `onProgress` is called whenever they have confirmed more.
+   */
+  readonly putRemotely:
+    | ((
+        parts: readonly DataPart[],
+        placement: Placement,
+        signal: AbortSignal,
+        onProgress?: () => void,
+      ) => Promise<Capture & { holders: NodeId[] }>)
+    | undefined;
   /** Makes the blob complete in the local store. Returns the bytes fetched. Throws not_found if no reachable machine has a chunk. */
   get(blob: StoredBlob, signal: AbortSignal, onBytes?: (bytes: number) => void): Promise<number>;
   /**
@@ -78,6 +90,12 @@ export interface BlobDeps {
   readonly store: ChunkStore;
   readonly trees: DataTrees;
   readonly exchange: ChunkExchange;
+  /** Captures the parts and passes every chunk to `send`, one batch at a time. Without it there is no `putRemotely`. */
+  readonly streamCapture?: (
+    parts: readonly DataPart[],
+    send: (batch: readonly StoredBytes[]) => Promise<void>,
+    signal: AbortSignal,
+  ) => Promise<Capture>;
   readonly scratchDir: string;
   readonly clock: Clock;
   readonly log: Log;

@@ -61,6 +61,8 @@ export interface CaptureJob {
   readonly cachePath: string;
   readonly stagingDir: string;
   readonly canPause: boolean;
+  /** The disk may refuse writes, so no cache is saved and a failed flush does not stop the reading. Needs data without a writer. */
+  readonly isStreamed?: true;
   /** Limit on the disk usage of a container's writable layer. */
   readonly layerBytes: number;
 }
@@ -267,7 +269,7 @@ class CaptureRun {
   #readRunning(todo: readonly TreeNode[], open: OpenPath, part: OpenPart): void {
     const many = todo.length > MANY_FILES;
     let settledAt = Date.now();
-    if (many) flushFilesystem(open.fd(part.root) as number);
+    if (many && !this.#job.isStreamed) flushFilesystem(open.fd(part.root) as number);
     const linked = new Map<number, TreeNode>();
     for (const node of todo) {
       this.#guard();
@@ -328,7 +330,7 @@ class CaptureRun {
     const written = index.write(this.#parts);
     chunks.flush();
     const flushError = written.root === this.#job.previous ? undefined : flushChanges(changes);
-    if (this.#isCacheStale)
+    if (this.#isCacheStale && !this.#job.isStreamed)
       saveScanCache(
         this.#job.cachePath,
         {

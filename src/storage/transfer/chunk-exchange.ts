@@ -46,9 +46,9 @@ type RawChunks = Pick<ChunkStore, 'raw'>;
 export interface ChunkExchange {
   /**
    * Stores the content durably on a peer, which keeps it for `PIN_MS`. Returns the bytes sent. The peer is asked about every chunk,
-   * whatever it held earlier, because it may have collected those that no record names.
+   * whatever it held earlier, because it may have collected those that no record names. `source` replaces the local store.
    */
-  push(content: Content, to: NodeId, signal: AbortSignal): Promise<number>;
+  push(content: Content, to: NodeId, signal: AbortSignal, source?: RawChunks): Promise<number>;
   /**
    * Fetches the chunks that are missing here from all of `from` in parallel. Returns the bytes fetched, and reports them to `onBytes`
    * as they arrive. Throws not_found with the number of chunks that no peer has.
@@ -75,14 +75,14 @@ export function createChunkExchange(deps: {
   const levelsOf = (content: Content, signal: AbortSignal): Ids =>
     typeof content === 'string' ? trees.chunksOf(content, signal) : [content];
 
-  async function push(content: Content, to: NodeId, signal: AbortSignal): Promise<number> {
+  async function push(content: Content, to: NodeId, signal: AbortSignal, source?: RawChunks): Promise<number> {
     const batches = () => rebatched(levelsOf(content, signal), LIMITS.chunkIdsPerCall);
     return await transferAll(batches, async (ids) => {
       const answer = await transport.request(to, METHOD_MISSING, encode(ids), { timeoutMs: ASK_TIMEOUT_MS, signal });
       const missing = idsIn(answer);
-      const { bytes, left } =
-        missing.length >= MIN_DIRECT_CHUNKS ? await requestFetch(missing, to, signal) : { bytes: 0, left: missing };
-      return bytes + (left.length > 0 ? await put(left, to, signal) : 0);
+      const isDirect = source === undefined && missing.length >= MIN_DIRECT_CHUNKS;
+      const { bytes, left } = isDirect ? await requestFetch(missing, to, signal) : { bytes: 0, left: missing };
+      return bytes + (left.length > 0 ? await put(left, to, signal, source) : 0);
     });
   }
 
@@ -128,11 +128,16 @@ export function createChunkExchange(deps: {
   }
 
   /** Sends the chunks over one stream. The peer answers with an empty frame once all are durable. */
-  async function put(ids: readonly ChunkId[], to: NodeId, signal: AbortSignal): Promise<number> {
+  async function put(
+    ids: readonly ChunkId[],
+    to: NodeId,
+    signal: AbortSignal,
+    source: RawChunks = store,
+  ): Promise<number> {
     const stream = await transport.openStream(to, METHOD_PUT, new Uint8Array(0), signal);
     let bytes = 0;
     try {
-      for await (const { id, stored } of readStored(store, ids, signal)) {
+      for await (const { id, stored } of readStored(source, ids, signal)) {
         if (stored === undefined) throw new TaskOrgError('not_found', `chunk ${id} of the snapshot is not here`);
         await writeChunk(stream, { id, stored });
         bytes += stored.length;

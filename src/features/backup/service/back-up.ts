@@ -8,6 +8,8 @@ import { type Generation, sameGeneration } from '../../../model/generation.ts';
 import { unlessAborted } from '../../../model/unless-aborted.ts';
 import type { BackupContext } from './context.ts';
 import { takeSnapshot, type Writer } from './snapshots.ts';
+import { type StoredSnapshot, storeStoppedData } from './stopped-data.ts';
+import type { Placement } from '../../../storage/blobs/types.ts';
 import { commit } from '../../../services/commit.ts';
 import { groupWriters } from './group-writers.ts';
 
@@ -17,6 +19,7 @@ import { groupWriters } from './group-writers.ts';
  *
  * `writer` is the running replica, if any. Its `generation` is the recorded one, which differs from the one in its id
  * after an adoption. `entryOf` builds the command that records the backup, and is not called if nothing has changed.
+ * For `onProgress`, see `stopped-data.ts`.
  */
 export async function backUp(
   ctx: BackupContext,
@@ -24,6 +27,7 @@ export async function backUp(
   writer: (Writer & { readonly generation: Generation }) | undefined,
   signal: AbortSignal,
   entryOf = (backup: TakenBackup): Command => ordinaryEntry(found, backup),
+  onProgress?: () => void,
 ): Promise<BackupRecord> {
   const { peer, clock, log } = ctx;
   const { set } = found;
@@ -40,24 +44,44 @@ export async function backUp(
   if (writer === undefined) await groupWriters(ctx).untilStopped(group, signal);
   const generation = writer?.generation ?? found.generation;
   const sequence = nextSequence(ctx, found, generation);
-  const { taken, stamp: written } = await (writer === undefined
-    ? takeSnapshot(ctx, currentStamp(), undefined, sequence, signal)
-    : groupWriters(ctx).snapshot(group, signal, (members) =>
-        takeSnapshot(ctx, currentStamp(), { ...writer, members }, sequence, signal),
-      ));
-  const takenAt = clock.mono();
+  const copies = writer?.policy.copies ?? peer.state().tasks.get(found.taskId)?.spec.backup?.copies ?? DEFAULT_COPIES;
+  const newest = () => newestBackup(peer.state().dataSets.get(set));
+  const placement = (): Placement => ({ key: set, copies, previous: newest()?.holders });
+  const settled = writer === undefined;
+  let takenAt = begunAt;
+
+  async function throughLocalStore(s: AbortSignal): Promise<StoredSnapshot> {
+    const snapshot = await (writer === undefined
+      ? takeSnapshot(ctx, currentStamp(), undefined, sequence, s)
+      : groupWriters(ctx).snapshot(group, s, (members) =>
+          takeSnapshot(ctx, currentStamp(), { ...writer, members }, sequence, s),
+        ));
+    takenAt = clock.mono();
+    const { root } = snapshot.taken;
+    const before = newest();
+    return {
+      ...snapshot,
+      holders: before?.root === root ? before.holders : await ctx.blobs.keepCopies(root, placement(), s),
+    };
+  }
+
+  const {
+    taken,
+    holders,
+    stamp: written,
+  } = await (settled
+    ? storeStoppedData(ctx, { throughLocalStore, stamp: currentStamp, placement, sequence, onProgress }, signal)
+    : throughLocalStore(signal));
   if (taken.flushError !== undefined)
     log.error({ set, error: taken.flushError }, 'the disk cannot store this data; the next start uses the backup');
-  const settled = writer === undefined;
-  const markRecorded = (): Promise<void> => ctx.local.write({ ...written, parent: taken.root, recorded: true });
+  const markRecorded = (): Promise<void> =>
+    ctx.local.write({ ...written, parent: taken.root, recorded: true }, settled);
   const stamp = currentStamp();
-  const before = newestBackup(peer.state().dataSets.get(set));
+  const before = newest();
   if (before?.root === taken.root) {
     if (stamp.parent !== taken.root || stamp.recorded !== true) await markRecorded();
     return before;
   }
-  const copies = writer?.policy.copies ?? peer.state().tasks.get(stamp.taskId)?.spec.backup?.copies ?? DEFAULT_COPIES;
-  const holders = await ctx.blobs.keepCopies(taken.root, { key: set, copies, previous: before?.holders }, signal);
   const replicatedAt = clock.mono();
   const backup = recordOf(ctx, currentStamp(), { ...taken, generation, sequence, holders, at });
   ctx.unconfirmed.set(set, backup);

@@ -11,6 +11,7 @@ import { LIMITS } from '../../../model/limits.ts';
 import { backUp } from './back-up.ts';
 import { requireNotBranch, unsavedGroupData } from './final-backup.ts';
 import { instantNow } from './instant.ts';
+import { isEvacuated } from './evacuation.ts';
 import { handOver } from './hand-over.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
@@ -254,7 +255,9 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const set = owed?.set ?? (inOrder ? of?.set : undefined);
     try {
       if (set === undefined) return;
-      const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(FINAL_BACKUP_TIMEOUT_MS)]);
+      // An evacuated slot cannot resume here, so its backup continues for as long as it takes.
+      const timeoutMs = owed !== undefined && isEvacuated(owed) ? LIMITS.dataWorkMs : FINAL_BACKUP_TIMEOUT_MS;
+      const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(timeoutMs)]);
       await ctx.locks.urgent(set, signal, async (s) => {
         if (owed !== undefined && isInVolume(ctx, set)) return await handOver(ctx, owed, s);
         const stamp = of && (await stampOf(of, s));

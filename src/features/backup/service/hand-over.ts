@@ -7,6 +7,7 @@ import type { SlotRecord } from '../../../model/records.ts';
 import { isExclusive } from '../../../model/task-spec.ts';
 import { commit } from '../../../services/commit.ts';
 import { backUp } from './back-up.ts';
+import { extendOnProgress, isEvacuated } from './evacuation.ts';
 import { groupWriters } from './group-writers.ts';
 import { isInUse } from './orphaned-data.ts';
 import type { BackupContext } from './context.ts';
@@ -16,7 +17,8 @@ import { isInVolume } from './volume-context.ts';
 // The last step of a planned move, on the machine that the slot leaves. `core/backup/hand-over.ts` has the rule.
 
 /** The caller holds the set's lock and knows that no replica is running. Throws unless the commit is confirmed. */
-export async function handOver(ctx: BackupContext, { set, task, slot }: OwedSlot, signal: AbortSignal): Promise<void> {
+export async function handOver(ctx: BackupContext, owed: OwedSlot, signal: AbortSignal): Promise<void> {
+  const { set, task, slot } = owed;
   const { peer, clock } = ctx;
   const { generation } = slot;
   let isReleased = false;
@@ -34,7 +36,8 @@ export async function handOver(ctx: BackupContext, { set, task, slot }: OwedSlot
   const stamp = await trustedStamp(ctx, set, 'save');
   if (stamp !== undefined && isDataToHandOver(peer.state(), task, slot, stamp)) {
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
-    await backUp(ctx, { ...stamp, taskId: task.id, generation, epochId }, undefined, signal, release);
+    const onProgress = isEvacuated(owed) ? extendOnProgress(ctx, owed) : undefined;
+    await backUp(ctx, { ...stamp, taskId: task.id, generation, epochId }, undefined, signal, release, onProgress);
   }
   // Nothing was written since the newest backup.
   if (!isReleased) await commit(ctx, `the hand-over of ${set}`, release());

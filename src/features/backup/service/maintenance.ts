@@ -52,6 +52,13 @@ function isFailoverTarget({ peer }: BackupContext): boolean {
   return false;
 }
 
+async function writeDeferredStamps({ local, locks }: BackupContext, signal: AbortSignal): Promise<void> {
+  for (const stamp of local.deferred?.() ?? [])
+    await locks.run(stamp.set, signal, async () => {
+      if (local.deferred?.().includes(stamp)) await local.write(stamp, true);
+    });
+}
+
 /** Returns a function that runs one round. It yields false if there is no data or the records may be stale. */
 export function createRounds(
   ctx: BackupContext,
@@ -76,6 +83,7 @@ export function createRounds(
 
   return async (due) => {
     await handOverOwed(ctx, signal);
+    await writeDeferredStamps(ctx, signal);
     const keepsData =
       (due.collect && ctx.blobs.inUse()) || ctx.peer.state().dataSets.size > 0 || (await ctx.local.stamps()).length > 0;
     // Move or delete data only on current records: a holder that has just returned does not know about its successor

@@ -62,19 +62,21 @@ export async function takeSnapshot(
       await runHook(writer, 'after', policy.after, AbortSignal.timeout(HOOK_TIMEOUT_MS));
     }
   }
-  const written: LocalStamp = {
-    ...stamp,
-    root: taken.root,
-    settled: writer === undefined,
-    ...(taken.root === stamp.root ? {} : { sequence }),
-    ...(taken.flushError === undefined ? {} : { unflushed: true }),
-  };
+  const written = stampAfter(stamp, taken, writer === undefined, sequence);
   await deps.local.write(written);
   return { taken, stamp: written };
 }
 
+export const stampAfter = (stamp: LocalStamp, taken: Capture, settled: boolean, sequence: number): LocalStamp => ({
+  ...stamp,
+  root: taken.root,
+  settled,
+  ...(taken.root === stamp.root ? {} : { sequence }),
+  ...(taken.flushError === undefined ? {} : { unflushed: true }),
+});
+
 /** While a container exists, the engine owns its layer and the part's path is a link to it. */
-const resolveLayerLink = async ({ name, path }: DataPart): Promise<DataPart> => ({
+export const resolveLayerLink = async ({ name, path }: DataPart): Promise<DataPart> => ({
   name,
   path: name === 'layer' ? await realpath(path).catch(() => path) : path,
 });

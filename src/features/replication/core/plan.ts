@@ -1,6 +1,7 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
 import type { VolumeRecord } from '../../../core/state/replicated-volumes.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { isAffected } from '../../../model/machine-faults.ts';
 import { hashText, rendezvousScore } from '../../../model/rendezvous.ts';
 import type { ReplicationPolicy } from '../../../model/task-replication.ts';
 import type { CopyPlan } from './primary-state.ts';
@@ -31,6 +32,8 @@ export function planCopies(input: PlanInput): CopyPlan {
   const zoneOf = (node: NodeId) => view.state.peers.get(node)?.labels.zone ?? view.facts.get(node)?.labels.zone;
   const canHold = (node: NodeId): boolean => {
     if (node === volume.primary || isLost(node)) return false;
+    // An in-sync copy stays until it fails a write: it still protects the data.
+    if (!isMember(node) && isAffected(view.facts.get(node), 'storage')) return false;
     const isKnown = isMember(node) || current.includes(node);
     if (!isKnown && !(view.isAlive(node) && view.facts.get(node)?.resources.canReplicate)) return false;
     return isMember(node) || (input.mayAdd && view.state.peers.get(node)?.availability === 'active');

@@ -1,0 +1,28 @@
+import type { OwedSlot } from '../../../core/backup/hand-over.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
+import { extendHandOver, MAX_EXTENSION_MS } from '../core-hand-over.ts';
+import type { BackupContext } from './context.ts';
+
+// The master waits three minutes for the hand-over of a faulty machine. That limit is for one that is stuck, not for a large one.
+
+const EXTEND_EVERY_MS = 20_000;
+
+export const isEvacuated = ({ slot: { state } }: OwedSlot): boolean =>
+  state.kind === 'closed' && state.evacuate === true;
+
+/** Returns the function to call whenever the hand-over has made progress. It gives back the time spent until then. */
+export function extendOnProgress(
+  ctx: Pick<BackupContext, 'peer' | 'clock' | 'propose'>,
+  { task, slot: { slot, generation } }: OwedSlot,
+): () => void {
+  const { peer, clock } = ctx;
+  let extendedAt = clock.mono();
+  return () => {
+    const byMs = Math.min(MAX_EXTENSION_MS, Math.round(clock.mono() - extendedAt));
+    if (byMs < EXTEND_EVERY_MS || !clusterSupports(peer.state(), extendHandOver.since)) return;
+    extendedAt = clock.mono();
+    const body = { taskId: task.id, slot, generation, byMs };
+    // A lost extension costs only its own share of the limit.
+    ctx.propose(extendHandOver.create({ by: peer.self, at: clock.wall() }, body)).catch(() => {});
+  };
+}

@@ -1,0 +1,52 @@
+import type { LocalStamp } from '../../../core/backup/start.ts';
+import { toTaskOrgError } from '../../../model/errors.ts';
+import type { NodeId } from '../../../model/ids.ts';
+import type { Capture } from '../../../ports/data-trees.ts';
+import type { Placement } from '../../../storage/blobs/types.ts';
+import type { BackupContext } from './context.ts';
+import { resolveLayerLink, stampAfter } from './snapshots.ts';
+
+/** The local store reports no progress, so a hand-over that must show some uses it only this long. */
+const UNREPORTED_MS = 90_000;
+
+export interface StoredSnapshot {
+  readonly taken: Capture;
+  readonly stamp: LocalStamp;
+  readonly holders: readonly NodeId[];
+}
+
+interface StoppedData {
+  throughLocalStore(signal: AbortSignal): Promise<StoredSnapshot>;
+  stamp(): LocalStamp;
+  placement(): Placement;
+  readonly sequence: number;
+  /** Set if somebody gives up on this backup unless it makes progress. */
+  readonly onProgress: (() => void) | undefined;
+}
+
+function isDiskError(error: unknown): boolean {
+  const { code, message } = toTaskOrgError(error);
+  return code === 'disk_full' || code === 'store_failed' || /\b(ENOSPC|EDQUOT|EROFS|EIO)\b/.test(message);
+}
+
+/** Snapshots data that nothing writes, and copies it to its holders. If this machine's disk refuses, it goes straight to them. */
+export async function storeStoppedData(
+  ctx: BackupContext,
+  data: StoppedData,
+  signal: AbortSignal,
+): Promise<StoredSnapshot> {
+  const { putRemotely } = ctx.blobs;
+  if (putRemotely === undefined) return await data.throughLocalStore(signal);
+  const late = data.onProgress && AbortSignal.timeout(UNREPORTED_MS);
+  try {
+    return await data.throughLocalStore(late ? AbortSignal.any([signal, late]) : signal);
+  } catch (error) {
+    if (signal.aborted || !(late?.aborted || isDiskError(error))) throw error;
+    ctx.log.info({ set: data.stamp().set, error: String(error) }, 'the backup is sent without a local copy');
+  }
+  const parts = await Promise.all(data.stamp().parts.map(resolveLayerLink));
+  const { holders, ...taken } = await putRemotely(parts, data.placement(), signal, data.onProgress);
+  const stamp = stampAfter(data.stamp(), taken, true, data.sequence);
+  await ctx.local.write(stamp, true);
+  return { taken, stamp, holders };
+}
