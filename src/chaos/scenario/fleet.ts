@@ -183,7 +183,7 @@ export class Fleet {
       node: nodeNumber(node.name) ?? 0,
       status: node.status,
       role: node.role,
-      faults: (node as { faults?: readonly { kind: string }[] }).faults?.map(({ kind }) => kind) ?? [],
+      faults: node.faults?.map(({ kind }) => kind) ?? [],
     }));
   }
 

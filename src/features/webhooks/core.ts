@@ -23,7 +23,8 @@ export const addWebhook = defineCommand({
   schema: Webhook,
   apply: (change, hook) => {
     const before = webhooks.get(change.state, hook.name);
-    if (before?.sealed === hook.sealed && before.events.join() === hook.events.join()) return OK;
+    if (before?.sealed === hook.sealed && before.events.join() === hook.events.join() && before.format === hook.format)
+      return OK;
     if (before) return refused('already_exists', 'it exists; remove it first');
     if (webhooks.all(change.state).size >= WEBHOOK_LIMITS.webhooks)
       return refused('limit', `the limit of ${WEBHOOK_LIMITS.webhooks} webhooks is reached; remove one`);

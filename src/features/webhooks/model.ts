@@ -14,6 +14,9 @@ export const ALERT_TYPES = [
   'replication.mismatch',
   'machine.fault',
 ] as const;
+/** Services with a body of their own. A webhook without a format gets the alert's fields as JSON. */
+export const CHAT_FORMATS = ['slack', 'discord', 'mattermost', 'ntfy'] as const;
+export type ChatFormat = (typeof CHAT_FORMATS)[number];
 export const WEBHOOK_LIMITS = { webhooks: 16, openAlerts: 256, messageLength: 512 } as const;
 
 /** `key` identifies the condition. */
@@ -30,7 +33,13 @@ export type Alert = Static<typeof Alert>;
 export type AlertStatus = 'firing' | 'resolved';
 
 const Events = Type.Array(Type.Enum(ALERT_TYPES), { minItems: 1, maxItems: ALERT_TYPES.length });
-export const WebhookView = Type.Object({ name: Name, origin: Type.String({ maxLength: 2048 }), events: Events });
+const Format = Type.Optional(Type.Enum(CHAT_FORMATS));
+export const WebhookView = Type.Object({
+  name: Name,
+  origin: Type.String({ maxLength: 2048 }),
+  events: Events,
+  format: Format,
+});
 export type WebhookView = Static<typeof WebhookView>;
 
 /** `sealed`: the encrypted URL and signing secret. Branches up to `sinceIndex` are not new. */
@@ -49,6 +58,7 @@ export const NewWebhook = Type.Object(
     name: Name,
     url: Type.String({ maxLength: 2048 }),
     events: Type.Optional(Events),
+    format: Format,
     secret: Type.Optional(Type.String({ minLength: 1, maxLength: 256, description: 'key of the HMAC signature' })),
   },
   CLOSED,

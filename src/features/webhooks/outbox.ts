@@ -5,10 +5,14 @@ import { quorumOf } from '../../services/api/quorum.ts';
 import { openAlerts, recordDelivery } from './core.ts';
 import { AlertTracker, type Delivery } from './core-tracker.ts';
 import type { Alert, Webhook } from './model.ts';
-import { sendAlert } from './send.ts';
+import { DeliveryError, sendAlert } from './send.ts';
 
 const DELIVERIES_PER_ROUND = 10;
+/** Rounds are 2 s apart, and Slack allows one message a second. */
+const CHAT_DELIVERIES_PER_ROUND = 2;
 const MAX_BACKOFF_MS = 300_000;
+
+const isAboutMachine = ({ alert }: Delivery): boolean => alert.type.startsWith('machine.');
 
 /** Delivers one webhook's alerts at least once: it sends first, and records that afterwards. */
 export class Outbox {
@@ -43,15 +47,18 @@ export class Outbox {
     if (due.length === 0) this.error = '';
     if (this.#isBusy) return;
     this.#isBusy = true;
+    const limit = this.hook.format ? CHAT_DELIVERIES_PER_ROUND : DELIVERIES_PER_ROUND;
+    // A lost machine does not wait behind hundreds of failing tasks.
+    due.sort((a, b) => Number(isAboutMachine(b)) - Number(isAboutMachine(a)));
     try {
-      if (clock.mono() >= this.#retryAt)
-        for (const delivery of due.slice(0, DELIVERIES_PER_ROUND)) await this.#send(delivery);
+      if (clock.mono() >= this.#retryAt) for (const delivery of due.slice(0, limit)) await this.#send(delivery);
       for (const delivery of this.#unrecorded.values())
         if (quorumOf(driver.peer).ok)
           await driver.propose(recordDelivery.create({ by: self, at: clock.wall() }, { name, ...delivery }));
     } catch (error) {
       this.error = toTaskOrgError(error).message;
-      this.#retryAt = clock.mono() + backoffMs(1000, MAX_BACKOFF_MS, this.#failures++);
+      const askedMs = error instanceof DeliveryError ? error.retryAfterMs : 0;
+      this.#retryAt = clock.mono() + Math.max(askedMs, backoffMs(1000, MAX_BACKOFF_MS, this.#failures++));
       log.warn({ error: this.error }, 'alert not delivered');
     } finally {
       this.#isBusy = false;

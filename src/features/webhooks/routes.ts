@@ -35,13 +35,16 @@ export function webhookRoutes(app: FastifyInstance, api: ApiContext): void {
     '/webhooks',
     { schema: { summary: 'Send alerts to a URL', body: NewWebhook, response } },
     async ({ body }) => {
-      const { name, events = [...FIRST_ALERT_TYPES] } = body;
+      const { name, format, events = [...FIRST_ALERT_TYPES] } = body;
       const url = URL.parse(body.url);
       if (url?.protocol !== 'http:' && url?.protocol !== 'https:')
         throw new TaskOrgError('invalid_input', 'url: expected an http:// or https:// URL');
+      if (format === 'ntfy' && !/\/[\w-]{1,64}$/.test(url.pathname))
+        throw new TaskOrgError('invalid_input', 'url: expected the URL of a topic, such as https://ntfy.sh/TOPIC');
       const hook = {
         name,
         events,
+        ...(format && { format }),
         origin: url.origin,
         sealed: sealTarget(api, body),
         sinceIndex: driver.peer.state().applied,
