@@ -7,6 +7,7 @@ import type { NoticeBus } from '../services/api/context.ts';
 import type { FeatureService } from '../services/feature-service.ts';
 import type { AgentAdapters } from './adapters.ts';
 import { type HostWatch, probeAddresses, watchHost } from './host-watch.ts';
+import { createImageFacts } from './image-facts.ts';
 import type { AgentPeer } from './peer.ts';
 import { peerConfigOf } from './restore.ts';
 import { engineProblemsOf } from './engine-problem.ts';
@@ -81,7 +82,11 @@ export async function publishHostFacts(deps: {
     name,
     everyMs: peerConfigOf(settings).factsHeadMs,
     metrics: createHostMetrics({ dataDir }),
-    runtimes,
+    images: createImageFacts({
+      peer: driver.peer,
+      runtimes: () => runtimes.filter(({ kind }) => runtimeDriver.available().includes(kind)),
+      mayPull: settings.images.registry === 'fallback',
+    }),
     available: runtimeDriver.available,
     addresses: () => (settings.announce.length > 0 ? settings.announce : transport.addresses()),
     bootProbe: () => probeAddresses(boot?.facts.probePort ?? 0, loopbackOnly),

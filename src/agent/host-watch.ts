@@ -1,16 +1,14 @@
 import { networkInterfaces } from 'node:os';
 import type { HostFacts } from '../core/peer/types.ts';
 import type { PeerSettings } from '../model/config-schema.ts';
-import { ANY_IMAGE } from '../model/image-reference.ts';
 import { VERSION } from '../model/version.ts';
 import { RECORDS_VERSION } from '../model/wire.ts';
 import type { HostMetrics } from '../ports/host.ts';
 import type { Log } from '../ports/log.ts';
 import type { Runtime } from '../ports/runtime.ts';
 import { isServiceInterface } from '../adapters/libp2p/listen-addresses.ts';
+import type { ImageFacts } from './image-facts.ts';
 
-/** Image references told to others, at most. */
-const MAX_IMAGES = 256;
 const IMAGES_EVERY_MS = 10_000;
 
 /** Where this machine's boot can be probed: every address others may reach, loopback only when there is no other. */
@@ -36,7 +34,7 @@ export async function watchHost(options: {
   readonly name: string;
   readonly everyMs: number;
   readonly metrics: HostMetrics;
-  readonly runtimes: readonly Runtime[];
+  readonly images: ImageFacts;
   /** Those that answer now. */
   readonly available: () => readonly Runtime['kind'][];
   readonly addresses: () => readonly string[];
@@ -50,7 +48,6 @@ export async function watchHost(options: {
   const { settings } = options;
   const described = await options.metrics.describe();
   let { resources } = described;
-  let images: readonly string[] = [];
   let imagesAt = Number.NEGATIVE_INFINITY;
   let stopped = false;
   let busy = false;
@@ -61,20 +58,12 @@ export async function watchHost(options: {
     try {
       const load = await options.metrics.load();
       if (performance.now() - imagesAt > IMAGES_EVERY_MS) {
+        const isChanged = imagesAt === Number.NEGATIVE_INFINITY;
+        imagesAt = performance.now();
         // Devices are plugged in and out.
         const { devices, gpus } = (await options.metrics.describe()).resources;
         resources = { ...resources, devices, gpus };
-        const answering = options.available();
-        const lists = await Promise.all(
-          options.runtimes
-            .filter((r) => answering.includes(r.kind))
-            .map((r) => r.images(AbortSignal.timeout(2000)).catch(() => [])),
-        );
-        images = [...(settings.images.registry === 'fallback' ? [ANY_IMAGE] : []), ...lists.flat()].slice(
-          0,
-          MAX_IMAGES,
-        );
-        imagesAt = performance.now();
+        await options.images.refresh(isChanged);
       }
       if (stopped) return;
       const emulates = options.emulates?.() ?? [];
@@ -99,7 +88,7 @@ export async function watchHost(options: {
         labels: settings.labels,
         priority: settings.priority,
         witness: settings.witness,
-        images,
+        images: options.images.current(),
       });
     } catch (error) {
       options.log.warn({ error: String(error) }, 'host facts not read');

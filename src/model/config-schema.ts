@@ -151,6 +151,12 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       'fallback',
       'fallback: an image that no machine has is pulled from its registry, with the credentials of docker login. never: no registry is contacted.',
     ),
+    keepUnused: duration(
+      '7d',
+      1000,
+      3650 * 24 * HOUR,
+      'An image that the peer fetched is removed once nothing has used it for this long, or sooner if the disk is short.',
+    ),
   }),
   network: section(
     'The service network. Domain, range, transport and port are initial values for the whole cluster; change them with task-org network configure.',

@@ -55,7 +55,7 @@ export function allowedImageRoutes(app: FastifyInstance, { driver, self, clock }
   for (const [verb, summary] of [
     ['allow', 'Let submitters use images'],
     ['disallow', 'Take images off the list for submitters'],
-  ])
+  ] as const)
     app.post<{ Body: { images: string[] } }>(
       `/code/images/${verb}`,
       { config: { role: 'operator' }, schema: { summary, body, response } },

@@ -4,12 +4,14 @@ import { clusterSupports } from '../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import { currentPins, isPinnedReference, pinFor, pinnedReference } from '../../model/image-pin.ts';
 import { normalizeImage } from '../../model/image-reference.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
 import { taskAt } from '../../model/task-update.ts';
 import type { ApiContext } from '../../services/api/context.ts';
 import { errors, query } from '../../services/api/openapi.ts';
 import { listOf } from '../../services/api/schemas.ts';
 import { whileWaited } from '../../services/api/streaming.ts';
 import { listing, nodeName } from '../../services/api/views.ts';
+import { specsInUse } from '../rollout/model.ts';
 import type { ImageOperations } from './service/image-operations.ts';
 import { type ImageRemoval, REMOVAL_SINCE, References, Removal } from './service/image-removal.ts';
 
@@ -23,12 +25,16 @@ const ReplicaImage = Type.Object({
   platform: Type.String(),
   builtAt: Type.Number({ description: 'epoch ms; 0 if unknown' }),
   sizeBytes: Type.Optional(Type.Number({ description: 'absent if no machine in reach has the image' })),
-  pinned: Type.Array(Type.String(), { description: 'the local tags under which machines keep this version' }),
+  pinned: Type.Array(Type.String(), {
+    description: 'the local tags under which machines keep it and earlier revisions',
+  }),
 });
 export type ReplicaImage = Static<typeof ReplicaImage>;
 
 const RemovalView = Type.Object({ ...Removal.properties, node: Type.String() });
 export type RemovalView = Static<typeof RemovalView>;
+
+const pinnedTags = (spec: TaskSpec): string[] => currentPins(spec).map((pin) => pinnedReference(spec.image, pin));
 
 export function replicaImageRoute(app: FastifyInstance, api: ApiContext, { list }: ImageOperations): void {
   const { peer } = api.driver;
@@ -47,6 +53,7 @@ export function replicaImageRoute(app: FastifyInstance, api: ApiContext, { list 
       const tasks = [...peer.state().tasks.values()].filter(
         ({ spec }) => spec.runtime === 'docker' && (stack === undefined || spec.stack === stack),
       );
+      const revisions = Map.groupBy(specsInUse(peer.state()), ({ name }) => name);
       const items = tasks.flatMap((task) =>
         task.slots.map(({ slot, state }): ReplicaImage => {
           const { spec } = taskAt(task, slot);
@@ -65,7 +72,7 @@ export function replicaImageRoute(app: FastifyInstance, api: ApiContext, { list 
             platform: pin?.platform ?? '',
             builtAt: pin?.builtAt ?? 0,
             ...(local && { sizeBytes: local.sizeBytes }),
-            pinned: currentPins(spec).map((one) => pinnedReference(spec.image, one)),
+            pinned: [...new Set(revisions.get(spec.name)?.flatMap(pinnedTags))],
           };
         }),
       );

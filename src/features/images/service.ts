@@ -1,14 +1,20 @@
 import { createImageCatalog } from '../../adapters/docker/images/image-catalog.ts';
-import { imageUsers } from '../../adapters/docker/images/image-users.ts';
+import { freeShareForImages } from '../../adapters/docker/images/engine-disk.ts';
+import { imagesOfContainers, imageUsers } from '../../adapters/docker/images/image-users.ts';
 import { EngineApi } from '../../adapters/docker/engine-api.ts';
 import { removalRoute, replicaImageRoute } from './routes-stacks.ts';
 import { createImageRemoval } from './service/image-removal.ts';
 import { createImageTags } from './service/image-tags.ts';
 import { ImagePulls, METHOD_PULL } from './service/image-pulls.ts';
-import { createPinCleanup } from './service/pin-cleanup.ts';
+import { FetchedImages } from './service/fetched-images.ts';
+import { CLEANUP_EVERY_MS, cleanUpImages } from './service/image-cleanup.ts';
+import { createRegistryDigests } from './service/registry-digests.ts';
+import type { ImageCatalog } from '../../ports/image-catalog.ts';
+import type { ImageStore } from '../../ports/images.ts';
+import { startRounds } from '../../services/rounds.ts';
 import { TaskImages } from './service/task-images.ts';
 import type { AgentBlobs } from '../../storage/blobs/open-blobs.ts';
-import { createImageFetcher } from './service/image-fetcher.ts';
+import { createImageFetcher, type ImageFetcher } from './service/image-fetcher.ts';
 import { createImageOperations } from './service/image-operations.ts';
 import { startImageReplication } from './service/image-replication.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
@@ -25,12 +31,42 @@ export interface ImageService extends FeatureService {
   readonly fetch: (image: string, signal: AbortSignal) => Promise<void>;
 }
 
+function startCleanup(deps: FeatureContext, imageStore: ImageStore, catalog: ImageCatalog, fetched: FetchedImages) {
+  const { driver, clock, log } = deps;
+  const { keepUnusedMs } = deps.settings.images;
+  const api = new EngineApi();
+  const cleanup: Parameters<typeof cleanUpImages>[0] = {
+    driver,
+    imageStore,
+    catalog,
+    fetched,
+    imagesOfContainers: (signal) => imagesOfContainers(api, signal),
+    freeShare: (signal) => freeShareForImages(api, signal),
+    keepUnusedMs,
+    onChanged: deps.onHostChanged,
+    clock,
+    log,
+  };
+  const { signal, stop } = startRounds(
+    { clock, pauseMs: Math.min(CLEANUP_EVERY_MS, keepUnusedMs) },
+    async () => {
+      if (driver.peer.facts().get(driver.peer.self)?.runtimes.includes('docker')) await cleanUpImages(cleanup, signal);
+    },
+    (error) => log.warn({ error: String(error) }, 'looking for unused images failed'),
+  );
+  return stop;
+}
+
 /** Exchanges Docker images with other machines. The worker thread starts when the first image is needed. */
 export function createImageService(deps: FeatureContext, blobs: AgentBlobs, login: ClusterLogin): ImageService {
   const { settings, transport, clock, log } = deps;
   const { peer } = deps.driver;
   const imageStore = blobs.openImageCache(login);
   const { registry } = settings.images;
+  const mayPull = registry === 'fallback';
+  const catalog = createImageCatalog(undefined, login);
+  const digests = createRegistryDigests({ catalog, mayPull, clock });
+  const fetched = new FetchedImages(deps.dataDir, imageStore, log);
   const fetcher = createImageFetcher({
     peer,
     transport,
@@ -39,10 +75,33 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     log,
     registry,
     onArrived: deps.onHostChanged,
+    onPulled: digests.pulled,
   });
+  const bring: ImageFetcher['bring'] = (image, signal, onProgress) =>
+    fetched.track(image, 'peer', signal, () => fetcher.bring(image, signal, onProgress));
+  const pull: ImageStore['pull'] = (image, signal, onPercent) =>
+    fetched.track(image, 'peer', signal, async () => {
+      await imageStore.pull(image, signal, onPercent);
+      await digests.pulled(image, signal);
+    });
+  const tagFor =
+    (owner: 'peer' | 'user'): ImageCatalog['tag'] =>
+    (image, as, signal) =>
+      fetched.track(as, owner, signal, () => catalog.tag(image, as, signal));
+  const identifyForPin: ImageCatalog['identify'] = async (image, signal) => {
+    const version = await digests.identify(image, signal);
+    if (version !== undefined) fetched.markUsed(version.id);
+    return version;
+  };
   const remote = createImageOperations({ peer, transport, imageStore, fetcher });
-  const catalog = createImageCatalog(undefined, login);
-  const tags = createImageTags({ peer, transport, catalog, operations: remote, onChanged: deps.onHostChanged });
+  const tags = createImageTags({
+    peer,
+    transport,
+    // A tag that `image push` creates is the user's.
+    catalog: { ...catalog, identify: identifyForPin, tag: tagFor('user') },
+    operations: remote,
+    onChanged: deps.onHostChanged,
+  });
   const removal = createImageRemoval({
     driver: deps.driver,
     transport,
@@ -50,23 +109,20 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
     usersOf: (id, signal) => imageUsers(new EngineApi(), id, signal),
     onChanged: deps.onHostChanged,
   });
-  const mayPull = registry === 'fallback';
   const tasks = new TaskImages({
     driver: deps.driver,
-    catalog,
+    catalog: { ...catalog, tag: tagFor('peer') },
     tags,
-    fetcher,
+    fetcher: { bring },
     arch: process.arch,
     emulates: emulatedPlatforms,
     mayPull,
     clock,
     log,
   });
-  const pulls = new ImagePulls({ driver: deps.driver, transport, imageStore, tags, mayPull, clock });
-  const jobs = [
-    (signal: AbortSignal) => tasks.pinRunning(signal),
-    createPinCleanup({ peer, imageStore, catalog, clock, log }),
-  ];
+  const pulls = new ImagePulls({ driver: deps.driver, transport, imageStore: { pull }, tags, mayPull, clock });
+  const jobs = [(signal: AbortSignal) => tasks.pinRunning(signal)];
+  const stopCleanup = startCleanup(deps, imageStore, catalog, fetched);
   const maintenance = startImageReplication({ peer, imageStore, catalog, jobs, operations: remote, clock, log });
   const operations: ImageApiContext['images'] = {
     ...remote,
@@ -77,7 +133,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   return {
     tasks,
     operations,
-    fetch: (image, signal) => fetcher.bring(image, signal),
+    fetch: bring,
     routes: (app, api) => {
       imageRoutes(app, { ...api, images: operations });
       replicaImageRoute(app, api, remote);
@@ -96,7 +152,7 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
         ? pulls.serve(payload, stream, signal)
         : remote.onStream(method, payload, stream, signal)),
     stop: async () => {
-      await maintenance.stop();
+      await Promise.all([maintenance.stop(), stopCleanup()]);
       await fetcher.stop();
     },
   };

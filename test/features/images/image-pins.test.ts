@@ -1,10 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import type { DesiredReplica } from '../../../src/core/reconcile/types.ts';
 import { choosePins, type TaggedImage } from '../../../src/features/images/service/choose-pins.ts';
-import { CLEANUP_EVERY_MS, createPinCleanup } from '../../../src/features/images/service/pin-cleanup.ts';
 import { TaskImages } from '../../../src/features/images/service/task-images.ts';
 import { TaskOrgError } from '../../../src/model/errors.ts';
-import { type MonoMs, taskId } from '../../../src/model/ids.ts';
+import { taskId } from '../../../src/model/ids.ts';
 import { type ImagePin, imageFor, pinnedReference } from '../../../src/model/image-pin.ts';
 import type { TaskRecord } from '../../../src/model/records.ts';
 import { documentOf } from '../../../src/model/task-document-of.ts';
@@ -182,22 +181,4 @@ it('pins are no part of the document, and only replacing one restarts the task',
   m.run(update('app', { ...APP, image: 'other' }));
   expect(m.run(pinCommand(1)).result).toMatchObject({ code: 'stale' });
   expect(m.task().spec).not.toHaveProperty('imagePins');
-});
-
-it('cleanup removes only pinned references that stayed unused', async () => {
-  const [old, used] = [pinnedReference('app', pinned(1)), pinnedReference('app', pinned(2))];
-  const removed: string[] = [];
-  let now = 0;
-  const cleanUp = createPinCleanup({
-    peer: machine({ imagePins: [pinned(2)] }).peer,
-    imageStore: { list: async () => [{ id: '', sizeBytes: 0, references: ['other:1', old, used] }] },
-    catalog: { untag: async (reference) => void removed.push(reference) },
-    clock: { mono: () => now as MonoMs },
-    log: SILENT_LOG,
-  });
-  for (const expected of [[], [old]]) {
-    now += CLEANUP_EVERY_MS;
-    await cleanUp(SIGNAL);
-    expect(removed).toEqual(expected);
-  }
 });

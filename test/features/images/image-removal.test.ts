@@ -17,9 +17,15 @@ async function remove({
   isCurrent?: boolean;
 }) {
   const untagged: string[] = [];
-  const state = { ...createState(), tasks: new Map(spec ? [['t', { spec: { name: 'other', ...spec } }]] : []) };
+  const state = {
+    ...createState(),
+    tasks: new Map(spec ? [['t', { spec: { name: 'other', ...spec }, slots: [] }]] : []),
+  };
   const removal = createImageRemoval({
-    driver: { peer: { self: SELF, state: () => state }, readCurrent: async () => ({ ok: isCurrent }) },
+    driver: {
+      peer: { self: SELF, state: () => state, pending: () => new Map() },
+      readCurrent: async () => ({ ok: isCurrent }),
+    },
     catalog: {
       identify: async (reference: string) => (reference === 'app:1' ? { id: 'id', fingerprint: 'f' } : undefined),
       untag: async (reference: string) => untagged.push(reference),

@@ -8,12 +8,17 @@ export interface ImageUser {
   readonly taskId: string | undefined;
 }
 
-/** Every container of the engine, running or not, that was created from the image with this id. */
-export async function imageUsers(api: EngineApi, imageId: string, signal: AbortSignal): Promise<ImageUser[]> {
-  const containers = await dockerClient(api, { signal })
+const allContainers = (api: EngineApi, signal: AbortSignal) =>
+  dockerClient(api, { signal })
     .listContainers({ all: true })
     .catch((error: unknown) => Promise.reject(runtimeFailed(error, 'containers')));
-  return containers
+
+export const imagesOfContainers = async (api: EngineApi, signal: AbortSignal): Promise<ReadonlySet<string>> =>
+  new Set((await allContainers(api, signal)).map(({ ImageID }) => ImageID));
+
+/** Every container of the engine, running or not, that was created from the image with this id. */
+export async function imageUsers(api: EngineApi, imageId: string, signal: AbortSignal): Promise<ImageUser[]> {
+  return (await allContainers(api, signal))
     .filter(({ ImageID }) => ImageID === imageId)
     .map(({ Id, Names, Labels }) => ({ name: Names?.[0]?.slice(1) ?? Id, taskId: Labels?.[LABEL.task] }));
 }

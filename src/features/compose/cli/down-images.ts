@@ -9,6 +9,8 @@ import { imageOf } from '../translate/names.ts';
 import { fetchImages } from './images.ts';
 import { fetchServices } from './project.ts';
 
+const REFERENCES_PER_REQUEST = 256;
+
 /** The references that `down --rmi` removes, each with the image that it belongs to. */
 export type ImagesToRemove = ReadonlyMap<string, string>;
 
@@ -50,10 +52,11 @@ function declaredImages(options: LoadOptions, services: readonly string[]) {
 
 /** An image that is in use is only a warning, as in Docker. */
 export async function removeImages(client: ApiClient, references: ImagesToRemove): Promise<void> {
-  if (references.size === 0) return;
-  const { items } = await client.json<Listing<RemovalView>>('POST', '/v1/images/remove', {
-    images: [...references.keys()],
-  });
+  const items: RemovalView[] = [];
+  for (const left = [...references.keys()]; left.length > 0; ) {
+    const images = left.splice(0, REFERENCES_PER_REQUEST);
+    items.push(...(await client.json<Listing<RemovalView>>('POST', '/v1/images/remove', { images })).items);
+  }
   const results = items
     .map((one) => ({ ...one, image: references.get(one.image) ?? one.image }))
     .filter(({ image, outcome }) => outcome === 'failed' || !isPinnedReference(image));

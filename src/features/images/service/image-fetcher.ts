@@ -71,6 +71,7 @@ export function createImageFetcher(deps: {
   readonly registry: 'never' | 'fallback';
   /** Called when an image has arrived, so that other machines can be told. */
   readonly onArrived: () => void;
+  readonly onPulled?: (reference: string, signal: AbortSignal) => Promise<void>;
 }): ImageFetcher {
   const { peer, transport, imageStore, clock, log } = deps;
   const closing = new AbortController();
@@ -259,7 +260,8 @@ export function createImageFetcher(deps: {
     }
     if (deps.registry === 'fallback' && !isPinnedReference(image) && toTaskOrgError(failure).code !== 'disk_full') {
       report('pulling image from its registry', 0);
-      return await imageStore.pull(image, signal, (percent) => report(`pulling image ${percent} %`, percent));
+      await imageStore.pull(image, signal, (percent) => report(`pulling image ${percent} %`, percent));
+      return await deps.onPulled?.(image, signal);
     }
     if (failure !== undefined) throw failure;
     throw new TaskOrgError('image_missing', `no machine in reach has the image ${image}`, {

@@ -1,12 +1,15 @@
 import { encode } from '@ipld/dag-cbor';
 import { type Static, Type } from 'typebox';
 import type { Peer } from '../../../core/peer/peer.ts';
+import { referencedImages, relevanceRank } from '../../../core/state/image-references.ts';
 import { readMessage } from '../../../model/cbor.ts';
+import { clusterSupports } from '../../../model/cluster-version.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
 import { frame, splitFrames } from '../../../model/framing.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { LIMITS } from '../../../model/limits.ts';
 import { checker } from '../../../model/record-schemas.ts';
+import { slices } from '../../../storage/transfer/chunk-exchange.ts';
 import type { ImageStore, LocalImage } from '../../../ports/images.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';
 import { Wanted } from './image-exchange.ts';
@@ -16,8 +19,12 @@ import type { ImageFetcher, OnProgress } from './image-fetcher.ts';
 
 export const METHOD_BRING = 'image.bring';
 export const METHOD_LIST = 'image.list';
-const LIST_TIMEOUT_MS = 3_000;
-const MAX_LISTED = 1024;
+const LIST_TIMEOUT_MS = 10_000;
+const MAX_LISTED = 8192;
+/** What peers before records version 9 accept. */
+const MAX_LISTED_BEFORE_9 = 1024;
+const MAX_REFERENCES = 256;
+const MAX_LIST_BYTES = LIMITS.rpcFrameBytes * 0.75;
 
 const Progress = Type.Object({ words: Type.String({ maxLength: 256 }), percent: Type.Integer(), done: Type.Boolean() });
 type Progress = Static<typeof Progress>;
@@ -26,7 +33,7 @@ const checkList = checker(
   Type.Array(
     Type.Object({
       id: Type.String({ maxLength: 128 }),
-      references: Type.Array(Type.String({ maxLength: 512 }), { maxItems: 256 }),
+      references: Type.Array(Type.String({ maxLength: 512 }), { maxItems: MAX_REFERENCES }),
       sizeBytes: Type.Integer({ minimum: 0 }),
     }),
     { maxItems: MAX_LISTED },
@@ -40,6 +47,24 @@ export interface ImageOperations {
   list(signal: AbortSignal): Promise<ReadonlyMap<NodeId, readonly LocalImage[]>>;
   onRequest(method: string, signal: AbortSignal): Promise<Uint8Array> | undefined;
   onStream(method: string, payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> | undefined;
+}
+
+/** As much as one answer holds, the most relevant first. An image with many tags takes several entries. */
+export function fitList(images: readonly LocalImage[], referenced: ReadonlySet<string>, maxEntries: number) {
+  const rankOf = relevanceRank(referenced);
+  const entries = images.flatMap((image) => {
+    const parts = image.references.length === 0 ? [[]] : [...slices(image.references, MAX_REFERENCES)];
+    return parts.map((references) => ({
+      entry: { ...image, references },
+      rank: Math.min(...[image.id, ...references].map(rankOf)),
+    }));
+  });
+  let bytes = 0;
+  return entries
+    .sort((a, b) => a.rank - b.rank)
+    .slice(0, maxEntries)
+    .map(({ entry }) => entry)
+    .filter((entry) => (bytes += JSON.stringify(entry).length) <= MAX_LIST_BYTES);
 }
 
 export function createImageOperations(deps: {
@@ -77,8 +102,13 @@ export function createImageOperations(deps: {
     }
   }
 
-  const localList = async (signal: AbortSignal): Promise<readonly LocalImage[]> =>
-    (await imageStore.list(signal).catch(() => [])).slice(0, MAX_LISTED);
+  const localList = (signal: AbortSignal): Promise<readonly LocalImage[]> => imageStore.list(signal).catch(() => []);
+
+  async function serveList(signal: AbortSignal): Promise<Uint8Array> {
+    const images = await localList(signal);
+    const maxEntries = clusterSupports(peer.state(), 9) ? MAX_LISTED : MAX_LISTED_BEFORE_9;
+    return encode(fitList(images, referencedImages(peer.state(), peer.pending().values()), maxEntries));
+  }
 
   return {
     bring: async (reference, to, onProgress, signal) => {
@@ -106,8 +136,7 @@ export function createImageOperations(deps: {
       });
       return new Map(await Promise.all([localList(limited).then((all) => [peer.self, all] as const), ...others]));
     },
-    onRequest: (method, signal) =>
-      method === METHOD_LIST ? localList(signal).then((all) => encode(all.map((one) => ({ ...one })))) : undefined,
+    onRequest: (method, signal) => (method === METHOD_LIST ? serveList(signal) : undefined),
     onStream: (method, payload, stream, signal) =>
       method === METHOD_BRING ? serveBring(payload, stream, signal) : undefined,
   };

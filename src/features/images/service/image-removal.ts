@@ -1,6 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { type Static, Type } from 'typebox';
 import type { ImageUser } from '../../../adapters/docker/images/image-users.ts';
+import { referencedImages } from '../../../core/state/image-references.ts';
 import type { PeerDriver } from '../../../driver/peer-driver.ts';
 import { encodeCbor, readMessage } from '../../../model/cbor.ts';
 import { TaskOrgError, toTaskOrgError } from '../../../model/errors.ts';
@@ -60,6 +61,8 @@ export function createImageRemoval(deps: {
           currentPins(one).some(({ fingerprint }) => fingerprint === version.fingerprint),
       );
       if (spec !== undefined) return `the task ${spec.name}`;
+      const referenced = referencedImages(state, peer.pending().values());
+      if (referenced.has(normalizeImage(reference))) return 'a job, a schedule, a chain or a strategy';
       const isLeftover = (user: ImageUser): boolean =>
         user.taskId !== undefined && !state.tasks.has(taskId(user.taskId));
       const user = users.find((one) => !isLeftover(one) || performance.now() > deadline);

@@ -1,0 +1,110 @@
+import { referencedImages } from '../../../core/state/image-references.ts';
+import type { PeerDriver } from '../../../driver/peer-driver.ts';
+import { isPinnedReference } from '../../../model/image-pin.ts';
+import { normalizeImage } from '../../../model/image-reference.ts';
+import type { Clock } from '../../../ports/clock.ts';
+import type { ImageCatalog } from '../../../ports/image-catalog.ts';
+import type { ImageStore, LocalImage } from '../../../ports/images.ts';
+import type { Log } from '../../../ports/log.ts';
+import type { FetchedImages } from './fetched-images.ts';
+
+// Removes the pinned tags and the fetched images that nothing uses. README.md says why that is safe.
+
+export const CLEANUP_EVERY_MS = 60_000;
+const KEEP_PINNED_MS = 3_600_000;
+/** Applies when the disk is short, and after a restart or a jump of the clock. It covers a submission that is under way. */
+const KEEP_AT_LEAST_MS = 600_000;
+/** The engine's disk is short when less than this share of it is free. */
+const SHORT_SHARE = 0.15;
+const MAX_REMOVALS_PER_PASS = 200;
+
+interface Dependencies {
+  readonly driver: Pick<PeerDriver, 'peer' | 'readCurrent'>;
+  readonly imageStore: Pick<ImageStore, 'list' | 'find'>;
+  readonly catalog: Pick<ImageCatalog, 'untag'>;
+  readonly fetched: FetchedImages;
+  /** The ids of the images of all containers, running or not. */
+  readonly imagesOfContainers: (signal: AbortSignal) => Promise<ReadonlySet<string>>;
+  readonly freeShare: (signal: AbortSignal) => Promise<number>;
+  readonly keepUnusedMs: number;
+  readonly onChanged: () => void;
+  readonly clock: Pick<Clock, 'mono' | 'wall'>;
+  readonly log: Log;
+}
+
+/** Brings the times of last use up to date, and returns the unused images that have something to remove. */
+async function findUnused(deps: Dependencies, signal: AbortSignal): Promise<LocalImage[]> {
+  const { driver, imageStore, fetched, clock } = deps;
+  const recorded = [...fetched.entries.keys(), ...fetched.idleSince.keys()];
+  const images = await imageStore.list(signal);
+  fetched.noteUntagged(images);
+  const present = new Set(images.map(({ id }) => id));
+  for (const id of recorded.filter((one) => !present.has(one))) {
+    fetched.entries.delete(id);
+    fetched.idleSince.delete(id);
+  }
+  const own = images.filter(({ id, references }) => fetched.entries.has(id) || references.some(isPinnedReference));
+  if (own.length === 0) return [];
+  const inContainers = await deps.imagesOfContainers(signal);
+  const referenced = referencedImages(driver.peer.state(), driver.peer.pending().values());
+  return own.filter(({ id, references }) => {
+    const entry = fetched.entries.get(id);
+    // A listing leaves out digests. The other names on the list may have moved to a newer image.
+    const names = [id, ...references.map(normalizeImage), ...(entry?.names.filter((one) => one.includes('@')) ?? [])];
+    if (inContainers.has(id) || names.some((name) => referenced.has(name))) {
+      fetched.markUsed(id);
+      return false;
+    }
+    if (!fetched.idleSince.has(id)) fetched.idleSince.set(id, clock.mono());
+    if (entry !== undefined) entry.unusedSince ??= clock.wall();
+    return true;
+  });
+}
+
+/** The names to remove now. The engine deletes an image with its last name. */
+function expiredNames(deps: Dependencies, { id, references }: LocalImage, isShort: boolean): string[] {
+  const { fetched, clock, keepUnusedMs } = deps;
+  const idleMs = clock.mono() - (fetched.idleSince.get(id) ?? Number.POSITIVE_INFINITY);
+  if (idleMs < Math.min(keepUnusedMs, KEEP_AT_LEAST_MS)) return [];
+  const pinned = references.filter(isPinnedReference);
+  const entry = fetched.entries.get(id);
+  // An image whose tag has moved on is left with its digest, and is removed by id.
+  if (entry !== undefined && (isShort || clock.wall() - (entry.unusedSince ?? clock.wall()) >= keepUnusedMs))
+    return [...pinned, ...entry.names, ...(references.length === 0 ? [id] : [])];
+  return isShort || idleMs >= Math.min(keepUnusedMs, KEEP_PINNED_MS) ? pinned : [];
+}
+
+async function remove(deps: Dependencies, id: string, name: string, signal: AbortSignal): Promise<void> {
+  const { imageStore, catalog, fetched, log } = deps;
+  // Since the listing, the user may have moved the tag, or a submission may have resolved to the image.
+  if ((await imageStore.find(name, signal)) === id) {
+    if (!fetched.idleSince.has(id)) return;
+    await catalog.untag(name, signal);
+    log.info({ image: name }, 'unused image removed');
+  }
+  const entry = fetched.entries.get(id);
+  if (entry !== undefined) entry.names = entry.names.filter((one) => one !== name);
+}
+
+/** One pass. */
+export async function cleanUpImages(deps: Dependencies, signal: AbortSignal): Promise<void> {
+  const { driver, fetched, log } = deps;
+  await fetched.load();
+  const unused = await findUnused(deps, signal);
+  const isShort = unused.length > 0 && (await deps.freeShare(signal)) < SHORT_SHARE;
+  const expired = (images: readonly LocalImage[]) =>
+    images.flatMap((image) => expiredNames(deps, image, isShort).map((name) => ({ id: image.id, name })));
+  // Records that are out of date could miss a task that needs the image.
+  if (expired(unused).length > 0 && (await driver.readCurrent()).ok) {
+    let removals = 0;
+    for (const { id, name } of expired(await findUnused(deps, signal))) {
+      if (removals >= MAX_REMOVALS_PER_PASS || signal.aborted) break;
+      await remove(deps, id, name, signal).then(
+        () => removals++,
+        (error: unknown) => log.debug({ image: name, error: String(error) }, 'an unused image was not removed'),
+      );
+    }
+    if (removals > 0) deps.onChanged();
+  }
+  await fetched.save();
+}
