@@ -93,6 +93,5 @@ it.each(['README.md', 'docs/network.md'])('%s installs the packages that doctor 
   const installed = /^apt-get install (.+)$/m.exec(readFileSync(page, 'utf8'))?.[1]?.split(' ');
   const asked = checkTools('/nonexistent').map(({ remedy }) => remedy?.split(' ').at(-1));
   expect(asked).toContain('nftables');
-  // Only `task-org code` uses bubblewrap.
-  expect(asked.filter((name) => name !== 'bubblewrap' && !installed?.includes(name ?? ''))).toEqual([]);
+  expect(asked.filter((name) => !installed?.includes(name ?? ''))).toEqual([]);
 });

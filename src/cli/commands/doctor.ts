@@ -5,6 +5,7 @@ import { loadSettings } from '../../agent/settings.ts';
 import { selfTest } from '../../boot/self-test.ts';
 import { ApiClient } from '../../client/api-client.ts';
 import { defaultDataDir, installedService, isRoot, supervisorPid } from '../../client/local-peer.ts';
+import { checkSandbox } from '../../features/code/client.ts';
 import {
   checkClock,
   checkDisk,
@@ -89,6 +90,7 @@ export function doctorCommand(program: Command): void {
       needsEngine ? await checkEngine() : ok('engine', 'not used'),
       judgeFencing(await selfTest((target) => killTarget(target)), hasDelegatedCgroup(pid ?? 'self')),
       ...checkTools(`${process.env.PATH}:/usr/sbin:/sbin`),
+      ...(settings.witness || ['docker', 'none'].includes(settings.runtime) ? [] : [await checkSandbox()]),
       ...(await (pid === undefined ? checkPorts(settings.listen, settings.mdns) : checkPeer(dataDir))),
       ...(settings.witness ? [] : [await checkReplication(dataDir, pid !== undefined)]),
       await checkClock(),

@@ -1,6 +1,4 @@
-import { execFile } from 'node:child_process';
 import { readdirSync } from 'node:fs';
-import { MIB } from './model.ts';
 
 export const NOBODY = 65534;
 
@@ -23,9 +21,3 @@ export function bubblewrapArgs(diskBytes: number): string[] {
     ['--remount-ro', '/dev', '--remount-ro', '/', '--chdir', '/sandbox'],
   ].flat();
 }
-
-export const bubblewrapWorks = (): Promise<boolean> =>
-  new Promise<boolean>((resolve) => {
-    const args = [...bubblewrapArgs(MIB), 'prlimit', '--core=0', 'true'];
-    execFile('bwrap', args, { ...UNPRIVILEGED, timeout: 10_000 }, (error) => resolve(error === null));
-  }).catch(() => false);

@@ -24,7 +24,6 @@ const TOOLS = [
   ['conntrack', 'conntrack', 'resetting connections after a failover'],
   ['wg', 'wireguard-tools', 'encrypted container traffic'],
   ['arping', 'iputils-arping', 'floating addresses'],
-  ['bwrap', 'bubblewrap', 'task-org code without Docker'],
 ] as const;
 
 function isWritable(path: string): boolean {

@@ -2,9 +2,11 @@ import { realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { readTextFile } from '../../adapters/host/text-file.ts';
+import { hasCode } from '../../model/errors.ts';
 import { examples, formatOption, whole } from '../../terminal/command.ts';
 import { confirm } from '../../terminal/confirm.ts';
-import { note, printList } from '../../terminal/output.ts';
+import { note, printList, printWarnings } from '../../terminal/output.ts';
+import type { PackageOffer } from './operations.ts';
 
 const OPERATIONS = [
   ['up', 'install, start and join the machines of a hosts file over SSH'],
@@ -18,7 +20,23 @@ interface Options {
   readonly timeout: number;
   readonly format: string;
   readonly yes?: boolean;
+  readonly installPackages?: boolean;
 }
+
+const packageOffer = (isAllowed: boolean | undefined): PackageOffer => ({
+  warn: (line) => printWarnings([line]),
+  consent: async (lines) => {
+    for (const line of lines) note(line);
+    try {
+      await confirm('Install these packages?', isAllowed);
+      return true;
+    } catch (error) {
+      if (!hasCode(error, 'refused')) throw error;
+      printWarnings(['going on without these packages; --install-packages installs them']);
+      return false;
+    }
+  },
+});
 
 async function provision(operation: (typeof OPERATIONS)[number][0], options: Options): Promise<void> {
   const hosts = (await import('./model.ts')).parseHosts(readTextFile(options.file), options.file);
@@ -26,7 +44,8 @@ async function provision(operation: (typeof OPERATIONS)[number][0], options: Opt
   const release = (await import('./release.ts')).localRelease(resolve(realpathSync(process.argv[1] ?? ''), '../..'));
   const { sshMachine } = await import('./ssh-machine.ts');
   const machines = hosts.map((host) => sshMachine(host, release, options.sshConfig, note));
-  const items = await (await import('./operations.ts'))[operation](machines, options.timeout * 1000);
+  const offer = options.installPackages === false ? undefined : packageOffer(options.installPackages);
+  const items = await (await import('./operations.ts'))[operation](machines, options.timeout * 1000, offer);
   printList(
     { items },
     [
@@ -52,5 +71,9 @@ export function provisionCommands(cluster: Command): void {
       .action((options: Options) => provision(operation, options));
     if (operation === 'down') command.option('-y, --yes', 'do not ask for confirmation');
     else command.option('--timeout <seconds>', 'maximum wait for each machine to become ready', whole(1), 120);
+    if (operation === 'up')
+      command
+        .option('--install-packages', 'install the system packages that hosts lack, without asking')
+        .option('--no-install-packages', 'do not look for missing packages');
   }
 }

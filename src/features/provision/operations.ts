@@ -1,6 +1,7 @@
 import { Poll } from '../../terminal/poll.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { ServiceStatus } from '../install/client.ts';
+import type { MissingPackages } from './packages.ts';
 
 // `cluster up`, `down` and `upgrade`. They keep no state: each run starts from what the hosts report.
 
@@ -9,12 +10,20 @@ export interface Machine {
   /** Copies this release, unless it is there. Does not touch a running peer. */
   ship(): Promise<void>;
   status(): Promise<ServiceStatus>;
+  missingPackages(): Promise<MissingPackages>;
+  installPackages(script: string): Promise<void>;
   isCurrent(status: ServiceStatus): boolean;
   /** Runs this release with the file's options. Restarts the peer only if that is a change. */
   install(token?: string): Promise<void>;
   start(): Promise<void>;
   token(status: ServiceStatus): Promise<string>;
   uninstall(): Promise<string>;
+}
+
+export interface PackageOffer {
+  /** Gets one line for each host. Nothing is installed unless it resolves to true. */
+  consent(lines: readonly string[]): Promise<boolean>;
+  warn(line: string): void;
 }
 
 export interface HostResult {
@@ -89,7 +98,30 @@ async function untilReady(machine: Machine, timeoutMs: number, everyMember = fal
   }
 }
 
-export async function up(machines: readonly Machine[], timeoutMs: number): Promise<HostResult[]> {
+/** Asks once for all hosts. Returns those that did not fail; lacking a package is no failure. */
+async function offerPackages(machines: readonly Machine[], report: Report, offer: PackageOffer): Promise<Machine[]> {
+  const missing = new Map<Machine, MissingPackages>();
+  const probed = await report.each(machines, async (machine) => missing.set(machine, await machine.missingPackages()));
+  const scripts = new Map<Machine, string>();
+  const lines: string[] = [];
+  for (const machine of probed) {
+    const { names, install } = missing.get(machine) as MissingPackages;
+    if (names.length === 0) continue;
+    const line = `${machine.label} lacks ${names.join(', ')}`;
+    if ('obstacle' in install) offer.warn(`${line}; ${install.obstacle}`);
+    else {
+      lines.push(line);
+      scripts.set(machine, install.script);
+    }
+  }
+  if (lines.length === 0 || !(await offer.consent(lines))) return probed;
+  return await report.each(probed, async (machine) => {
+    const script = scripts.get(machine);
+    if (script !== undefined) await machine.installPackages(script);
+  });
+}
+
+export async function up(machines: readonly Machine[], timeoutMs: number, offer?: PackageOffer): Promise<HostResult[]> {
   const report = new Report(machines, 'there is no working cluster to join, and only the first host creates one');
   const known = new Map<Machine, ServiceStatus>();
   // Existing members start first, since none of them has a majority alone.
@@ -106,7 +138,9 @@ export async function up(machines: readonly Machine[], timeoutMs: number): Promi
     const isOutdated = status.installed && !machine.isCurrent(status);
     report.set(machine, isUp ? 'unchanged' : 'started', isOutdated ? 'runs another release: use cluster upgrade' : '');
   });
-  const ready = await report.each(reachable, async (machine) => {
+  // Before a peer first starts: the first machine's programs decide the cluster's network transport.
+  const equipped = offer ? await offerPackages(reachable, report, offer) : reachable;
+  const ready = await report.each(equipped, async (machine) => {
     const status = known.get(machine);
     if (status && whyNotReady(status, false)) known.set(machine, await untilReady(machine, timeoutMs));
   });

@@ -4,6 +4,7 @@ import { TaskOrgError } from '../../model/errors.ts';
 import type { ServiceStatus } from '../install/client.ts';
 import type { Host } from './model.ts';
 import type { Machine } from './operations.ts';
+import { findMissingScript, parseMissing } from './packages.ts';
 import type { Release } from './release.ts';
 import { runOverSsh, shellQuote } from './ssh.ts';
 
@@ -12,6 +13,8 @@ import { runOverSsh, shellQuote } from './ssh.ts';
 const PRELUDE = `umask 022; base=$HOME/.local/share/task-org; bin=$HOME/.local/bin
 if [ "$(id -u)" = 0 ]; then base=/opt/task-org; bin=/usr/local/bin; fi
 cli() { dir=$1; shift; "$dir/node" -- "$dir/dist/task-org.js" "$@"; }`;
+/** A login without a terminal often lacks these. */
+const WITH_SBIN = 'PATH=$PATH:/usr/sbin:/sbin';
 const PROBE = `echo "$(uname -sm)|$(node --version 2>/dev/null)|$(if [ -x "$release/node" ]; then echo present; fi)"`;
 /** Keeps the previous release, and never replaces a program that somebody else installed. */
 const ACTIVATE = `old=$(readlink "$base/current" || :)
@@ -71,6 +74,15 @@ export function sshMachine(
       await run(unpackScript(include), release.archive(include));
     },
     status: async () => JSON.parse(await run(cli('service', 'status', '--format', 'json'))) as ServiceStatus,
+    missingPackages: async () => parseMissing(await run(`${WITH_SBIN}\n${findMissingScript()}`)),
+    installPackages: async (script) => {
+      say(`${label}: installing packages`);
+      await run(`${WITH_SBIN}\n${script}`).catch((cause: Error) => {
+        throw new TaskOrgError('refused', `cannot install packages: ${cause.message}`, {
+          hint: 'install them yourself, or go on without them with --no-install-packages',
+        });
+      });
+    },
     isCurrent: ({ program }) => program?.includes(`/releases/${release.id}/`) === true,
     install: async (token) => {
       say(`${label}: ${token === undefined ? 'installing the service' : 'joining'}`);

@@ -1,14 +1,15 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import type { ServiceStatus } from '../../../src/features/install/client.ts';
 import { parseHosts } from '../../../src/features/provision/model.ts';
 import { type HostResult, type Machine, up, upgrade } from '../../../src/features/provision/operations.ts';
+import { parseMissing } from '../../../src/features/provision/packages.ts';
 import { RUNTIME_PACKAGES } from '../../../src/features/provision/release.ts';
 import { shellQuote, sshArguments } from '../../../src/features/provision/ssh.ts';
 
 /** A cluster is named after its master. */
-function fakes(hosts: Record<string, { cluster?: string; unreachable?: true; broken?: true }>) {
+function fakes(hosts: Record<string, { cluster?: string; unreachable?: true; broken?: true; lacks?: string }>) {
   const installs: string[] = [];
   const machines = Object.entries(hosts).map(
     ([label, host]): Machine => ({
@@ -28,6 +29,11 @@ function fakes(hosts: Record<string, { cluster?: string; unreachable?: true; bro
           peers: [{ id: label, status: 'alive' }],
         };
         return { installed: !!id, initialized: !!id, empty: false, cluster: id ? view : null } as ServiceStatus;
+      },
+      missingPackages: async () => parseMissing(host.lacks ?? 'Linux|0|debian|'),
+      installPackages: async () => {
+        if (host.broken) throw new Error('no such package');
+        installs.push(`${label} packages`);
       },
       isCurrent: () => false,
       install: async (token) => {
@@ -56,6 +62,27 @@ it('up neither creates a second cluster nor takes a member from one', async () =
   expect(results(await up(fakes({ a: {}, b: { cluster: 'b' }, c: { cluster: 'c' } }).machines, 0))).toBe(
     'joined unchanged failed',
   );
+});
+
+it.each([
+  [false, ['a', 'b', 'c', 'd']],
+  [true, ['a packages', 'a', 'b', 'c', 'd']],
+])('up asks once about packages, and installs them first if the answer is %s', async (answer, expected) => {
+  const hosts = { a: { lacks: 'Linux|0|debian| wg' }, b: {}, c: { lacks: 'Linux|1000|arch| nft' } };
+  const { machines, installs } = fakes({ ...hosts, d: { lacks: 'Linux|0|gentoo| nft' } });
+  const offer = { consent: vi.fn(async () => answer), warn: vi.fn() };
+  expect(results(await up(machines, 0, offer))).toBe('created joined joined joined');
+  expect(installs).toEqual(expected);
+  expect(offer.consent.mock.calls).toEqual([[['a lacks wireguard-tools']]]);
+  expect(offer.warn.mock.calls.flat()).toEqual([
+    'c lacks nftables; installing them needs root, or sudo: true',
+    'd lacks nftables; install them with its package manager',
+  ]);
+});
+
+it('up creates no second cluster when packages fail on the only member', async () => {
+  const { machines } = fakes({ a: {}, b: { cluster: 'b', broken: true, lacks: 'Linux|0|debian| wg' } });
+  expect(results(await up(machines, 0, { consent: async () => true, warn: () => {} }))).toBe('skipped failed');
 });
 
 it('upgrade takes the master last and stops at the first failure', async () => {

@@ -4,9 +4,9 @@ import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { expectOk } from '../../../services/api/context.ts';
 import type { FeatureContext } from '../../context.ts';
-import { bubblewrapWorks } from '../bubblewrap.ts';
 import { announceExecutor, executors } from '../core/commands.ts';
 import { type Executor, hasSandboxFor, type RunSpec } from '../model.ts';
+import { watchSandbox } from '../sandbox-check.ts';
 
 export const METHOD_ANNOUNCE = 'code.announce';
 const ASK_TIMEOUT_MS = 15_000;
@@ -16,12 +16,18 @@ export type Offers = ReturnType<typeof createOffers>;
 /** Machines record what they can run only once the cluster is asked to run code. */
 export function createOffers({ driver, transport, settings, clock }: FeatureContext, isAlive: (id: NodeId) => boolean) {
   const { peer } = driver;
+  const bubblewrapWorks = watchSandbox(() => clock.mono());
   let hasBubblewrap = false;
   let announcing: Promise<void> | undefined;
 
+  /** Stays true, so that a sandbox that breaks does not leave programs without one. */
   async function isSandboxed(): Promise<boolean> {
     hasBubblewrap ||= await bubblewrapWorks();
     return hasBubblewrap;
+  }
+
+  async function canRunProcesses(): Promise<boolean> {
+    return (await isSandboxed()) ? await bubblewrapWorks() : settings.code.allowUnsandboxed;
   }
 
   async function publish(): Promise<void> {
@@ -29,7 +35,7 @@ export function createOffers({ driver, transport, settings, clock }: FeatureCont
       !settings.witness && peer.facts().get(peer.self)?.runtimes.includes(kind) === true;
     const offer: Executor = {
       containers: offers('docker'),
-      processes: offers('process') && (settings.code.allowUnsandboxed || (await isSandboxed())),
+      processes: offers('process') && (await canRunProcesses()),
       slots: settings.code.slots || Math.ceil(availableParallelism() / 2),
       memoryBytes: settings.code.memoryBytes || Math.floor(totalmem() / 2),
     };
@@ -62,7 +68,7 @@ export function createOffers({ driver, transport, settings, clock }: FeatureCont
         hint: 'install Docker Engine, or leave out the image to run under bubblewrap',
       });
     throw new TaskOrgError('refused', 'no machine has a sandbox for code without an image', {
-      hint: "install bubblewrap 0.8 or later and allow unprivileged user namespaces, or use --image with Docker; a machine's owner can also set code.allowUnsandboxed",
+      hint: "install bubblewrap 0.8 or later and allow unprivileged user namespaces (task-org doctor says how), or use --image with Docker; a machine's owner can also set code.allowUnsandboxed",
     });
   }
 

@@ -1,0 +1,1 @@
+export { checkSandbox } from './sandbox-check.ts';
