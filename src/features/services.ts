@@ -20,6 +20,7 @@ import { createHostAccessService, enforceAllowList, type HostAccessService } fro
 import { hasSecret } from './secrets/model.ts';
 import { createSecretService } from './secrets/service.ts';
 import { createJobService } from './jobs/service.ts';
+import { createMachineService } from './machine/service.ts';
 import { createNetworkService } from './network/service.ts';
 import { createWebService } from './web/service.ts';
 import { createPairingService } from './pairing/service.ts';
@@ -41,6 +42,8 @@ export interface FeatureServices {
 /** Every feature's service. One that needs another gets it as an argument. */
 export async function createFeatureServices(ctx: FeatureContext): Promise<FeatureServices> {
   const { driver } = ctx;
+  // First, since it notes the records as the last run left them.
+  const machine = createMachineService(ctx);
   const blobs = await openBlobs({ ...ctx, peer: driver.peer, isCurrent: async () => (await driver.readCurrent()).ok });
   const hostAccess = createHostAccessService(ctx);
   const secrets = createSecretService(ctx);
@@ -86,6 +89,7 @@ export async function createFeatureServices(ctx: FeatureContext): Promise<Featur
     new SidecarService(ctx, (chain) => chains.localEntry(chain), network.closedPorts),
     createSocketViewService(ctx),
     createWebService(),
+    machine,
     createCodeService(ctx, blobs, images),
   ];
   all.push(createRolloutService(ctx, images, hasSecret, backup.startsFrom), createJobService(ctx), chains);

@@ -11,11 +11,16 @@ export const INCIDENT_KINDS = [
   'check-failed',
   'start-failed',
   'backup-failed',
+  'rebooted',
+  'peer-restarted',
 ] as const;
 export type IncidentKind = (typeof INCIDENT_KINDS)[number];
 
 /** First records version with `backup-failed`. */
 export const BACKUP_INCIDENT_VERSION = 9;
+
+/** First records version with `rebooted` and `peer-restarted`. */
+export const START_INCIDENT_VERSION = 9;
 
 /** Longest reason, in characters. */
 export const INCIDENT_REASON_LENGTH = 512;

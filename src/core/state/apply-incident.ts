@@ -12,6 +12,8 @@ const VERBS: Readonly<Record<IncidentKind, string>> = {
   'check-failed': 'failed a health check',
   'start-failed': 'did not start',
   'backup-failed': 'is not finished, because its last backup failed',
+  rebooted: 'was interrupted',
+  'peer-restarted': 'was interrupted',
 };
 
 /** Adds an incident to the task's history and the events. Old generations are accepted: a machine that was cut off reports late. */

@@ -1,0 +1,21 @@
+import type { FeatureService } from '../../services/feature-service.ts';
+import type { FeatureContext } from '../context.ts';
+import { clockCheck, METHOD_CLOCK } from './clock-check.ts';
+import { reportStart } from './start-report.ts';
+
+/** What the peer observes about its own machine's clock and reboots. */
+export function createMachineService(ctx: FeatureContext): FeatureService {
+  const stopped = new AbortController();
+  const report = reportStart(ctx);
+  return {
+    checks: [clockCheck(ctx)],
+    onRequest: (method) =>
+      method === METHOD_CLOCK ? Promise.resolve(Buffer.from(String(ctx.clock.wall()))) : undefined,
+    start: () => {
+      report(stopped.signal).catch((error: unknown) => {
+        if (!stopped.signal.aborted) ctx.log.warn({ error: String(error) }, 'the start was not recorded');
+      });
+    },
+    stop: () => stopped.abort(),
+  };
+}
