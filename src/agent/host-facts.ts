@@ -17,7 +17,7 @@ import { clusterSupports, clusterVersion } from '../model/cluster-version.ts';
 import { REPLICATION_VERSION } from '../model/task-replication.ts';
 import { missingForReplication } from '../features/replication/client.ts';
 import { describeFault, FAULTS_VERSION } from '../model/machine-faults.ts';
-import { startMachineMonitor } from './machine-monitor.ts';
+import { chooseChecks, startMachineMonitor } from './machine-monitor.ts';
 
 /** Facts are published more often than programs are installed or modules loaded. */
 const REPLICATION_CHECK_MS = 10_000;
@@ -53,8 +53,12 @@ export async function publishHostFacts(deps: {
       replication = { isPossible: missingForReplication().length === 0, checkedAt: performance.now() };
     return replication.isPossible;
   }
-  const monitor = startMachineMonitor(
+  const checks = chooseChecks(
     deps.features.flatMap((feature) => feature.checks ?? []),
+    settings.checks.disabled,
+  );
+  const monitor = startMachineMonitor(
+    checks.enabled,
     // Without reading the host again, which may hang on the very fault.
     { clock, log, onChange: () => latest && post(latest) },
   );
@@ -94,6 +98,7 @@ export async function publishHostFacts(deps: {
       ...engineProblems(),
       ...supervisors.fenceProblems(),
       ...leaseProblems(),
+      ...checks.problems,
       ...deps.features.flatMap((feature) => feature.problems?.() ?? []),
     ],
     emulates: () => (clusterSupports(driver.peer.state(), 8) ? emulatedPlatforms() : []),

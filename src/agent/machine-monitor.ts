@@ -58,6 +58,16 @@ function withRepair(check: MachineCheck, { clock, log }: Dependencies): (signal:
   };
 }
 
+/** Applies the setting `checks.disabled`. */
+export function chooseChecks(all: readonly MachineCheck[], disabled: readonly string[]) {
+  const kinds = all.map(({ kind }) => kind);
+  const unknown = disabled.filter((kind) => kind !== 'all' && !kinds.includes(kind));
+  return {
+    enabled: disabled.includes('all') ? [] : all.filter(({ kind }) => !disabled.includes(kind)),
+    problems: unknown.map((kind) => `checks.disabled: this peer has no check ${kind}; it has ${kinds.join(', ')}`),
+  };
+}
+
 /** Runs each check on its own timer, so that one that hangs delays no other. */
 export function startMachineMonitor(checks: readonly MachineCheck[], deps: Dependencies): MachineMonitor {
   const { clock, log } = deps;

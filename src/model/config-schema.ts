@@ -236,6 +236,13 @@ export const PeerConfigSchema = section('One peer of task-org.', {
       'Run programs even if bubblewrap is missing, with access to the files and network of this machine.',
     ),
   }),
+  checks: section("The peer's checks of its machine.", {
+    disabled: list(
+      '^[a-z]+(-[a-z]+)*$',
+      'the kind of a check, such as docker-firewall, or all',
+      'Kinds of checks that do not run here, or all. What they would find is neither repaired nor reported.',
+    ),
+  }),
   reserved: section('Kept free of tasks for the machine itself.', {
     cpus: number(0, 0, 4096, 'Cores.'),
     memory: size('0', 'Memory.'),

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { startMachineMonitor } from '../../src/agent/machine-monitor.ts';
+import { chooseChecks, startMachineMonitor } from '../../src/agent/machine-monitor.ts';
 import { stepCheck, UNCHECKED } from '../../src/core/machine-checks/check-state.ts';
 import { monoMs } from '../../src/model/ids.ts';
 import type { CheckResult } from '../../src/model/machine-faults.ts';
@@ -95,6 +95,15 @@ test('texts and the number of faults stay within what other peers accept', async
     expect(Math.max(cause.length, remedy.length)).toBeLessThanOrEqual(512);
     expect(cause.isWellFormed()).toBe(true);
   }
+});
+
+test('checks can be turned off, and a misspelt kind is named', () => {
+  const all = [{ kind: 'clock' }, { kind: 'tunnel' }] as MachineCheck[];
+  expect(chooseChecks(all, ['all'])).toEqual({ enabled: [], problems: [] });
+  expect(chooseChecks(all, ['clock', 'tunel'])).toEqual({
+    enabled: [{ kind: 'tunnel' }],
+    problems: ['checks.disabled: this peer has no check tunel; it has clock, tunnel'],
+  });
 });
 
 test('whatever a check finds, its fault is cleared at most 16 times in an hour', () => {

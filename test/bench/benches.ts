@@ -1,6 +1,7 @@
 import { benchBackup } from './backup.ts';
 import { benchChain } from './chain.ts';
 import { benchStrategy } from './strategy.ts';
+import { benchChecks } from './checks.ts';
 import { benchCode } from './code.ts';
 import { benchCommit } from './commit.ts';
 import { benchCore } from './core.ts';
@@ -132,5 +133,6 @@ export const BENCHES: ReadonlyMap<
   ['chain', { about: 'throughput and planning of a chain (against direct calls)', run: benchChain, trials: 3 }],
   ['strategy', { about: 'switch to a replacement after a power cut, and back', run: benchStrategy, trials: 3 }],
   ['telemetry', { about: 'CPU cost of telemetry (needs no hosts)', run: benchTelemetry, trials: 4 }],
+  ['checks', { about: "CPU cost of a peer's checks of its machine", run: benchChecks, trials: 7 }],
   ['footprint', { about: 'memory, idle CPU and traffic of a peer', run: benchFootprint, trials: 1 }],
 ]);
