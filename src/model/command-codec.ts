@@ -109,6 +109,12 @@ export const COMMAND_SCHEMAS = {
     ...slot,
     node: NodeIdSchema,
     adopts: Type.Optional(GenerationSchema),
+    evicts: Type.Optional(
+      Type.Array(Type.Object({ taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema }, CLOSED), {
+        minItems: 1,
+        maxItems: LIMITS.victimsPerAssignment,
+      }),
+    ),
     evidence: Evidence,
   }),
   'slot.move': define('slot.move', { taskId: TaskIdSchema, slot: SlotNumber, to: Null(NodeIdSchema) }),

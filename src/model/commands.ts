@@ -101,6 +101,12 @@ export type Command = CommandMeta &
         readonly node: NodeId;
         /** A provisional replica that runs there goes on as this generation, as it is. */
         readonly adopts?: Generation;
+        /** Slots on that machine that are closed to make room. Since version 9. */
+        readonly evicts?: readonly {
+          readonly taskId: TaskId;
+          readonly slot: number;
+          readonly generation: Generation;
+        }[];
         readonly reason: string;
         readonly evidence: readonly string[];
       }

@@ -26,6 +26,8 @@ export const LIMITS = {
   invitations: 256,
   settings: 256,
   decisionsPerTask: 64,
+  /** Replicas that one assignment may evict. */
+  victimsPerAssignment: 64,
   eventsKept: 10_000,
   /** Entries in one AppendEntries message. */
   appendEntries: 512,

@@ -94,6 +94,8 @@ export type SlotState =
       readonly base?: DataBase;
       /** Since version 9. */
       readonly previous?: PreviousReplica;
+      /** Others were evicted for it, and it starts when they have stopped. Since version 9. */
+      readonly evicts?: true;
     }
   /** Closed by the master: renewed only while its replica stops; may be granted again once the lease has run out. */
   | {
@@ -107,6 +109,8 @@ export type SlotState =
       readonly released?: true;
       /** Its machine cannot run it: the hand-over is awaited for a limited time only. */
       readonly evacuate?: true;
+      /** It made room for a higher priority. Since version 9. */
+      readonly evicted?: true;
     }
   /** The run ended by itself and is not to be repeated. */
   | {

@@ -57,6 +57,7 @@ const SlotState = Type.Union([
     adopted: Type.Optional(GenerationSchema),
     move,
     base: Type.Optional(Base),
+    evicts: Type.Optional(Type.Literal(true)),
     previous: Type.Optional(
       Type.Object({ node: NodeIdSchema, generation: GenerationSchema, released: Type.Optional(Type.Literal(true)) }),
     ),
@@ -69,6 +70,7 @@ const SlotState = Type.Union([
     move,
     released: Type.Optional(Type.Literal(true)),
     evacuate: Type.Optional(Type.Literal(true)),
+    evicted: Type.Optional(Type.Literal(true)),
   }),
   Type.Object({ kind: Type.Literal('finished'), ...ended }),
   Type.Object({ kind: Type.Literal('failed'), ...ended }),

@@ -1,5 +1,6 @@
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
+import { slotText } from '../lease/keys.ts';
 import type { PlacementRequest } from '../scheduling/types.ts';
 import { canOwnGroup, groupOwner, membersOf } from '../state/groups.ts';
 import { lastHolder } from '../state/state.ts';
@@ -28,6 +29,12 @@ export function markGroups(m: MasterState, { state }: MasterContext): void {
     if (members.length > 0) m.groupMembers.set(id, members);
     else m.groupMembers.delete(id);
   }
+}
+
+/** Where the assignment of a member's owner goes while it is in flight. The member's room is kept there. */
+export function ownerDestination(m: MasterState, { state }: MasterContext, { spec }: TaskRecord): NodeId | undefined {
+  const owner = groupOwner(state, spec);
+  return owner && m.inFlight.get(slotText({ taskId: owner.id, slot: 0 }))?.node;
 }
 
 /** A member that may still run under a lease. Its owner gets no new generation until there is none. */

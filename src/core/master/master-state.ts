@@ -76,6 +76,8 @@ export class MasterState {
   /** Capacity was freed or a machine's condition improved, so waiting slots may be tried again. */
   capacityFreed = false;
   retriedAt = Number.NEGATIVE_INFINITY;
+  /** The slot whose eviction of others is in flight. Nothing is placed meanwhile, since it is open which reservations count. */
+  evicting: { readonly taskId: TaskId; readonly text: string } | undefined;
   leadershipDirty = false;
   unfinished = false;
 
@@ -102,6 +104,7 @@ export class MasterState {
     this.waiting.clear();
     this.outages.clear();
     this.faultsSince.clear();
+    this.evicting = undefined;
     this.capacityFreed = false;
     this.unfinished = false;
     this.accounted = 0;

@@ -110,6 +110,8 @@ export function createMaster(
 
   function decide(ctx: MasterContext, now: MonoMs): Decisions['out'] {
     const to: Decisions = { placements: [], out: [] };
+    // Those that waited for an eviction are placed together with its victims, in order of priority.
+    if (m.evicting && m.dirtyTasks.has(m.evicting.taskId)) for (const id of m.waiting.keys()) m.dirtyTasks.add(id);
     markGroups(m, ctx);
     const ids = [...m.dirtyTasks];
     m.dirtyTasks.clear();

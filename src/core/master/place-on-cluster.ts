@@ -1,6 +1,6 @@
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import { slotText } from '../lease/keys.ts';
-import { place } from '../scheduling/scheduling.ts';
+import { type PlaceOptions, place } from '../scheduling/scheduling.ts';
 import type { Candidate, Placement, PlacementRequest } from '../scheduling/types.ts';
 import { withHostPins } from '../state/host-pins.ts';
 import { withInSyncCopies } from '../state/replicated-volumes.ts';
@@ -19,7 +19,7 @@ export function fleetOf(state: ClusterState, counts: (task: TaskId) => boolean =
   return fleet;
 }
 
-interface Scope {
+interface Scope extends Pick<PlaceOptions, 'evictableOn'> {
   readonly fleet: Fleet;
   readonly isReachable: (id: NodeId) => boolean;
   readonly only?: NodeId | undefined;
@@ -64,6 +64,9 @@ export function placeOnCluster(
     on.ignoreInSync ? r : withInSyncCopies(ctx.state, r),
   );
   return new Map(
-    schedule(grouped, candidates, { imagesElsewhere }).map((p) => [`${p.request.taskId}.${p.request.slot}`, p]),
+    schedule(grouped, candidates, { imagesElsewhere, evictableOn: on.evictableOn }).map((p) => [
+      `${p.request.taskId}.${p.request.slot}`,
+      p,
+    ]),
   );
 }

@@ -3,6 +3,7 @@ import type { MonoMs, NodeId } from '../../model/ids.ts';
 import { LIMITS } from '../../model/limits.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { dataOf } from '../backup/data-locations.ts';
+import { slotText } from '../lease/keys.ts';
 import type { Placement, PlacementRequest } from '../scheduling/types.ts';
 import { lastHolder, nextGeneration } from '../state/state.ts';
 import { type MasterState, nameOf } from './master-state.ts';
@@ -18,28 +19,27 @@ import {
 } from './tasks.ts';
 import type { MasterContext } from './types.ts';
 import { placeOnCluster } from './place-on-cluster.ts';
-import { unfencedMember } from './groups.ts';
+import { claimOf, describeEviction, inPlacementOrder, residentsOf } from './preemption.ts';
+import { groupOutage, unfencedMember, withRunningMembers } from './groups.ts';
 import { keepsContainers } from '../state/restarts.ts';
 import { groupMachine, membersOf } from '../state/groups.ts';
 import { pathsLeftBehind } from '../state/replicated-volumes.ts';
-import { taskAt } from '../../model/task-update.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
 
 // All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
 
 /** Half of what consensus takes: clients' proposals need capacity too. */
 const MAX_IN_FLIGHT = LIMITS.proposalsInFlight / 2;
+/** How soon a slot tries again when a possible victim was being placed or updated. */
+const EVICTION_RETRY_MS = 1000;
 
 export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decisions, now: MonoMs): void {
   const { out } = decisions;
-  const placements = decisions.placements.filter((w) => !waitsForGroup(m, ctx, w, now));
-  if (placements.length === 0) return;
-  placements.sort(
-    (a, b) =>
-      b.task.spec.priority - a.task.spec.priority ||
-      a.task.acceptedIndex - b.task.acceptedIndex ||
-      a.slot.slot - b.slot.slot,
-  );
+  if (m.evicting && !m.inFlight.has(m.evicting.text)) m.evicting = undefined;
+  const ready = decisions.placements.filter((w) => !waitsForGroup(m, ctx, w, now));
+  if (m.evicting) for (const w of ready) awaitTurn(m, w);
+  if (m.evicting || ready.length === 0) return;
+  const placements = inPlacementOrder(ctx.state, ready);
   const capacity = Math.min(m.config.placeAtOnce, MAX_IN_FLIGHT - m.inFlight.size);
   for (const w of placements.splice(Math.max(0, capacity))) {
     m.dirtyTasks.add(w.task.id);
@@ -49,7 +49,7 @@ export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decision
     (w): PlacementRequest => ({
       taskId: w.task.id,
       slot: w.slot.slot,
-      spec: taskAt(w.task, w.slot.slot).spec,
+      ...claimOf(ctx.state, w, mayEvict(m, ctx, w, now)),
       avoid: w.task.spec.group === undefined ? m.avoidance.of(w.text, now) : new Map(),
       ...targetOf(m, ctx, w, now),
       ...dataNow(m, ctx, w),
@@ -57,16 +57,33 @@ export function placeAll(m: MasterState, ctx: MasterContext, decisions: Decision
     }),
   );
   const isReachable = (id: NodeId): boolean => m.condition(ctx, id, now).kind === 'ok';
-  const byText = placeOnCluster(ctx, requests, { fleet: m.fleet, isReachable }, m.place);
+  const { evictableOn, hasSkipped } = residentsOf(ctx.state, m.fleet, (text) => m.inFlight.has(text));
+  const byText = placeOnCluster(ctx, requests, { fleet: m.fleet, isReachable, evictableOn }, m.place);
   for (const w of placements) {
     const placement = byText.get(w.text);
-    if (placement?.ok) carryOut(m, ctx, w, placement, now, out);
-    else if (placement !== undefined) {
+    if (placement === undefined) awaitTurn(m, w);
+    else if (placement.ok) carryOut(m, ctx, w, placement, now, out);
+    else {
       m.wait(w.task, w.slot, `${placement.reason} (${w.need.reason})`, placement.rejections);
       const retry = m.avoidance.nextOf(w.text, now);
       if (retry !== undefined) m.wakes.setEarlier(`t${w.task.id}`, retry);
+      if (hasSkipped()) m.wakes.setEarlier(`t${w.task.id}`, now + EVICTION_RETRY_MS);
     }
   }
+}
+
+const awaitTurn = (m: MasterState, { task, slot, need }: PendingPlacement): void =>
+  m.wait(task, slot, `waits until an eviction is recorded (${need.reason})`, []);
+
+/**
+ * Not for `migrate`, since the slot runs on, nor for a failed start, which could evict on every machine in turn. A slot that owes
+ * a hand-over may soon fit elsewhere.
+ */
+function mayEvict(m: MasterState, ctx: MasterContext, { task, slot, need }: PendingPlacement, now: MonoMs): boolean {
+  const { state } = slot;
+  if (state.kind !== 'assigned') return unsavedOn(m, ctx, task, slot, now) === undefined;
+  if (need.drain || need.fromFault || m.condition(ctx, state.node, now).kind === 'lost') return true;
+  return groupOutage(m, ctx, task, state.node, now) !== undefined;
 }
 
 /** A member waits for its owner's machine, and an owner for the end of its members' leases. */
@@ -162,12 +179,15 @@ function carryOut(
     const move = m.drains.get(need.about);
     if (move !== undefined && move.text !== w.text) {
       m.fleet.discardReservation(p.node);
+      // It ended the batch.
+      if (p.victims) m.capacityFreed = true;
       return;
     }
     const until = now + m.config.drainStepMs;
     m.drains.set(need.about, { text: w.text, taskId: task.id, slot: slot.slot, until });
     m.wakes.set(`n${need.about}`, until);
   }
+  if (p.victims) m.evicting = { taskId: task.id, text: w.text };
   if (w.dry) {
     m.fleet.discardReservation(p.node);
     close(m, ctx, w, now, out);
@@ -177,6 +197,8 @@ function carryOut(
   const generation = nextGeneration(ctx.state, slot);
   if (need.close) out.push(closeCommand(m, ctx, w));
   if (isExclusive(task.spec)) ctx.granter.assigning({ taskId: task.id, slot: slot.slot, generation });
+  const evicts = p.victims?.map((v) => ({ taskId: v.task.id, slot: v.slot.slot, generation: v.slot.generation }));
+  const choice = p.victims ? describeEviction(ctx.state, p.victims) : p.reason;
   out.push({
     type: 'slot.assign',
     by: m.self,
@@ -185,9 +207,12 @@ function carryOut(
     slot: slot.slot,
     generation,
     node: p.node,
-    reason: `${need.reason}; ${p.reason}${leftBehind(ctx, w, p.node)}`,
+    ...(evicts && { evicts }),
+    reason: `${need.reason}; ${choice}${leftBehind(ctx, w, p.node)}`,
     evidence: [...evidenceAbout(ctx, need.about), ...p.evidence].slice(0, MAX_EVIDENCE),
   });
   m.markInFlight(task, w.text, generation, p.node, now);
   m.hold(w.text, p.node, task, true);
+  for (const member of withRunningMembers(ctx.state, task).slice(1))
+    for (const one of member.slots) m.hold(slotText({ taskId: member.id, slot: one.slot }), p.node, member, false);
 }

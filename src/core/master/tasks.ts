@@ -21,7 +21,7 @@ import { blockedHere, type Need, needOf, type ProvisionalReplica, type Relocatio
 import { closeLeaseUnlessStopping } from './stop-grace.ts';
 import type { MasterContext } from './types.ts';
 import { isUnrenewed, UNRENEWED } from './unrenewed.ts';
-import { groupOutage } from './groups.ts';
+import { groupOutage, ownerDestination } from './groups.ts';
 import { groupMachine } from '../state/groups.ts';
 import { faultVerdict } from './reported-faults.ts';
 
@@ -88,7 +88,8 @@ function lookAtSlot(
   const flight = m.inFlight.get(text);
   if (flight !== undefined && (landed(flight, slot) || now >= flight.until || !running)) m.inFlight.delete(text);
   const flying = m.inFlight.get(text);
-  m.hold(text, flying?.node ?? (state.kind === 'assigned' && running ? state.node : undefined), task, false);
+  const holder = state.kind === 'assigned' ? state.node : ownerDestination(m, ctx, task);
+  m.hold(text, flying?.node ?? (running ? holder : undefined), task, false);
   if (flying !== undefined) {
     m.wakes.setEarlier(`t${task.id}`, flying.until);
     return;

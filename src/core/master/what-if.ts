@@ -2,15 +2,17 @@ import { type DataSetId, dataSetOf, newestBackup } from '../../model/backups.ts'
 import type { DurationMs, NodeId } from '../../model/ids.ts';
 import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
-import { dataOf } from '../backup/data-locations.ts';
 import { copiesHeld, type DataDistance, recoveryMs } from '../backup/recovery-estimate.ts';
 import { place } from '../scheduling/scheduling.ts';
-import type { Placement, PlacementRequest, Rejection } from '../scheduling/types.ts';
+import type { Placement, Rejection } from '../scheduling/types.ts';
+import { jobOf, slotLabel } from '../state/preemption.ts';
 import { activeVolume, pathsLeftBehind, replicatedVolumes } from '../state/replicated-volumes.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { ClusterView } from './cluster-view.ts';
+import { planFailover, requestOf } from './failover-plan.ts';
 import { createFleet } from './fleet.ts';
 import { fleetOf, placeOnCluster } from './place-on-cluster.ts';
+import type { TaskSlot } from './preemption.ts';
 
 // What the master would do if a machine died now: the same placement, on the same facts, and nothing is done.
 
@@ -29,8 +31,20 @@ export interface Loss {
   readonly expectedMs: DurationMs | null;
 }
 
+/** A replica on another machine that would be evicted. */
+export interface Yield {
+  readonly task: TaskRecord;
+  readonly slot: number;
+  readonly from: NodeId;
+  readonly yieldsTo: string;
+  /** Null: it would wait, for `reason`. */
+  readonly to: NodeId | null;
+  readonly reason: string;
+}
+
 export interface WhatIf {
   readonly losses: readonly Loss[];
+  readonly yields: readonly Yield[];
   /** A majority of the voters would be left. */
   readonly hasMajority: boolean;
   /** Data of stopped or removed tasks that no other machine in reach holds. */
@@ -43,21 +57,23 @@ export interface WhatIfView extends Pick<ClusterView, 'state' | 'facts' | 'isAli
   readonly hasMajorityWithout?: (node: NodeId) => boolean;
 }
 
-interface Victim {
-  readonly task: TaskRecord;
-  readonly slot: SlotRecord;
-}
-
 export function whatIf(now: WhatIfView, node: NodeId): WhatIf {
   const { state, voters } = now;
   const isLeft = (id: NodeId): boolean => id !== node && now.isAlive(id);
   const left = voters.filter(isLeft).length;
   const hasMajority = now.hasMajorityWithout?.(node) ?? left >= Math.floor(voters.length / 2) + 1;
-  const victims = victimsOn(state, node);
-  const held = victims.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
+  const lost = runningOn(state, node);
+  const held = lost.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
   const movable = held.filter((v) => v.task.spec.group === undefined && whyNot(v, hasMajority) === undefined);
-  const requests = movable.map((v) => requestOf(state, v));
-  const placed = placeOnCluster(now, requests, { fleet: fleetOf(state), isReachable: isLeft });
+  // A caretaker evicts nobody.
+  const { placed, yielded } = planFailover(now, movable, { isReachable: isLeft, mayEvict: hasMajority });
+  const yields = yielded
+    .filter(({ slot }) => slot.state.kind === 'assigned' && slot.state.node !== node)
+    .map(({ task, slot: { slot }, from, to }): Yield => {
+      const next = placed.get(`${task.id}.${slot}`);
+      const reason = next?.reason ?? (jobOf(state, task.id) ? 'its job is queued again' : 'it waits for its group');
+      return { task, slot, from, yieldsTo: slotLabel(to.task, to.slot.slot), to: next?.ok ? next.node : null, reason };
+    });
   const losses = held.map((v): Loss => {
     const { task, slot } = v;
     const of = { task, slot: slot.slot };
@@ -80,16 +96,8 @@ export function whatIf(now: WhatIfView, node: NodeId): WhatIf {
     const expectedMs = (decided + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;
     return { ...of, to: placement.node, reason: placement.reason, rejections: [], data, expectedMs };
   });
-  return { losses, hasMajority, onlyThere: onlyThere(state, node, isLeft) };
+  return { losses, yields, hasMajority, onlyThere: onlyThere(state, node, isLeft) };
 }
-
-const requestOf = (state: ClusterState, { task, slot }: Victim): PlacementRequest => ({
-  taskId: task.id,
-  slot: slot.slot,
-  spec: task.spec,
-  avoid: new Map(),
-  ...dataOf(state, task, { ...slot, state: { kind: 'pending', reason: '' } }),
-});
 
 /**
  * Where a slot would restart if its machine died now: the best place for a drill, and for prefetching before a move. A slot that
@@ -99,7 +107,9 @@ const requestOf = (state: ClusterState, { task, slot }: Victim): PlacementReques
 export function placeElsewhere(now: WhatIfView, task: TaskRecord, slot: SlotRecord, on: NodeId | undefined): Placement {
   const runsOn = slot.state.kind === 'assigned' ? slot.state.node : undefined;
   const isOther = (id: NodeId): boolean => id !== runsOn && now.isAlive(id);
-  const losses = runsOn === undefined ? [] : whatIf(now, runsOn).losses;
+  const found = runsOn === undefined ? undefined : whatIf(now, runsOn);
+  // A machine on which others would have to yield has no room now.
+  const losses = found?.yields.length === 0 ? found.losses : [];
   const next = on ?? losses.find((l) => l.task.id === task.id && l.slot === slot.slot)?.to;
   const where = {
     fleet: fleetOf(now.state),
@@ -127,8 +137,8 @@ export function couldGoOn(
   return placement?.ok === true;
 }
 
-function victimsOn(state: ClusterState, node: NodeId): Victim[] {
-  const found: Victim[] = [];
+function runningOn(state: ClusterState, node: NodeId): TaskSlot[] {
+  const found: TaskSlot[] = [];
   for (const { taskId, slot } of state.assignments.get(node)?.values() ?? []) {
     const task = state.tasks.get(taskId);
     const record = task?.slots[slot];
@@ -140,7 +150,7 @@ function victimsOn(state: ClusterState, node: NodeId): Victim[] {
 /** `stuck`: no remaining machine holds the backup or an in-sync copy, so the replica waits for one that does. */
 function dataLeft(
   state: ClusterState,
-  { task, slot }: Victim,
+  { task, slot }: TaskSlot,
   isLeft: (id: NodeId) => boolean,
 ): { readonly kind: Loss['data']; readonly stuck: boolean } {
   const { backup, name, group } = task.spec;
@@ -157,7 +167,7 @@ function dataLeft(
 }
 
 function whyNot(
-  { task, data }: Victim & { readonly data: ReturnType<typeof dataLeft> },
+  { task, data }: TaskSlot & { readonly data: ReturnType<typeof dataLeft> },
   hasMajority: boolean,
 ): string | undefined {
   if (task.spec.onNodeLoss === 'wait') return 'it waits for its machine (onNodeLoss: wait)';
@@ -170,7 +180,7 @@ function whyNot(
 
 /** Sets of running slots are told with their tasks. */
 function onlyThere(state: ClusterState, node: NodeId, isLeft: (id: NodeId) => boolean): DataSetId[] {
-  const running = new Set(victimsOn(state, node).map((v) => dataSetOf(v.task.spec.name, v.slot.slot)));
+  const running = new Set(runningOn(state, node).map((v) => dataSetOf(v.task.spec.name, v.slot.slot)));
   const replicated = [...replicatedVolumes.all(state).keys()] as DataSetId[];
   return [...new Set([...(state.heldData.get(node) ?? []), ...replicated])].filter((id) => {
     const inSync = activeVolume(state, id)?.inSync;

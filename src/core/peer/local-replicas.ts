@@ -196,6 +196,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
         ...(spec.restart.policy === 'no' && spec.stack !== undefined && isAwaited(state, spec) && { isAwaited: true }),
         ...(record.state.adopted === undefined ? {} : { runsAs: record.state.adopted }),
         ...(record.state.base === undefined ? {} : { base: record.state.base }),
+        ...(record.state.evicts && { evicts: true }),
       });
     }
     return replicas;

@@ -1,3 +1,4 @@
+import { VERSION_SETTING } from '../../model/cluster-version.ts';
 import type { NodeId, TaskId } from '../../model/ids.ts';
 import type { LogEntry } from '../consensus/types.ts';
 import { applyEntry } from '../state/state.ts';
@@ -54,7 +55,8 @@ export function createLogApplier(
       if (command.type === 'slot.assign' && result.ok) listeners.assigned(command.node);
       else if (command.type === 'slot.end') listeners.ended(command);
       else if (command.type === 'slot.incident') listeners.incident(command);
-      else if (command.type === 'setting.set' && command.key === SHRINK_VOTERS_SETTING) leaderRole.mark({ all: true });
+      else if (command.type === 'setting.set' && [SHRINK_VOTERS_SETTING, VERSION_SETTING].includes(command.key))
+        leaderRole.mark({ all: true });
     }
     for (const node of assignedByFeatures(results)) listeners.assigned(node);
     if (results.some((r) => ofCredentials(r.command.type))) ctx.emit({ type: 'credentials-changed' });

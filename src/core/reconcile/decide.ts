@@ -3,6 +3,7 @@ import { outlastsFirstCheck, UNCHECKED_SERVES_AFTER_MS } from '../../model/first
 import { assertNever, monoMs } from '../../model/ids.ts';
 import { afterExit, asNamed, type Replica, type Exit, mayRun } from './replica.ts';
 import { beginFinalBackup, mayHaveData } from './final-backup.ts';
+import { waitsForRoom } from './eviction.ts';
 import { setFrozen } from './freezing.ts';
 import type { ReconcileState } from './reconcile-state.ts';
 import { healthCheckOf, isFailureExcused, nextCheckMs, withHealthCheck } from './health.ts';
@@ -250,7 +251,7 @@ export function waitsFor(ctx: ReconcileState, c: Replica): string {
   // Records from a rolled-back disk lack the newest backups, so outdated local data would seem to be the newest.
   if (c.exclusive === true && c.spec?.backup !== undefined && !ctx.wasCurrent)
     return "waits until this machine has the cluster's current records";
-  return waitsForGroup(ctx, c) || waitsForNamespaces(ctx, c);
+  return waitsForRoom(ctx, c) || waitsForGroup(ctx, c) || waitsForNamespaces(ctx, c);
 }
 
 function startWaiting(ctx: ReconcileState): void {

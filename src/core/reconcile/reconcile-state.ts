@@ -38,6 +38,8 @@ export class ReconcileState {
   /** Replicas that belong to a group, and the stops of owners that wait for them. */
   readonly members = new Set<Replica>();
   readonly heldStops: ReconcileEffect[] = [];
+  /** Desired replicas for which others were evicted. */
+  evicting: readonly Replica[] = [];
   readonly rng: Rng;
   readonly config: ReconcileConfig;
   now = monoMs(0);

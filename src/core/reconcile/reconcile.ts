@@ -231,6 +231,7 @@ function onDesired(ctx: ReconcileState, event: Extract<ReconcileEvent, { type: '
     // As in Docker, `down` and `rm` leave no container of a service. Those of other tasks stay a while for their logs.
     if (c?.spec?.service !== undefined && c.endCommitted) clearKept(ctx, c);
   }
+  ctx.evicting = [...ctx.replicas.values()].filter((c) => c.desired?.evicts);
   ctx.graces = event.graces;
   for (const c of ctx.replicas.values()) if (ctx.graces?.get(c.id) === 0) ctx.dirty.add(c);
   if (current && !ctx.current) for (const c of ctx.replicas.values()) ctx.touch(c);

@@ -27,6 +27,8 @@ export interface DesiredReplica {
   readonly ignoreImageHealth?: true;
   /** Another task waits for it to complete. Set only where the restart policy is `no`. */
   readonly isAwaited?: true;
+  /** Others were evicted for it. */
+  readonly evicts?: true;
   /** Directories of its group's volumes on this machine, by name. Set just before the start. */
   readonly sharedVolumes?: ReadonlyMap<string, string>;
   /** The directory in a replicated volume that holds its data. Absent: the runtime keeps it. Set just before the start. */

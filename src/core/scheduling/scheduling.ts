@@ -12,7 +12,8 @@ import {
   prepare,
   prepareMachines,
 } from './filters.ts';
-import type { Candidate, Placement, PlacementRequest, Rejection } from './types.ts';
+import type { Candidate, Evictable, Placement, PlacementRequest, Rejection } from './types.ts';
+import { cheapestEvictions } from './victims.ts';
 import { reservedGpus } from '../../model/devices.ts';
 import { takesHostPort } from '../../model/task-network.ts';
 import { reserved } from '../../model/reservations.ts';
@@ -26,6 +27,8 @@ export { hostPortKey } from './filters.ts';
 export interface PlaceOptions {
   /** Images of machines in reach that are no candidates: they can be fetched from there. */
   readonly imagesElsewhere?: readonly string[];
+  /** For requests with `mayEvict`. The first that evicts ends the batch: those after it get no answer. */
+  readonly evictableOn?: ((node: NodeId) => readonly Evictable[]) | undefined;
 }
 
 /**
@@ -41,11 +44,43 @@ export function place(
   const byPriority = [...requests].sort((a, b) => b.spec.priority - a.spec.priority);
   const units = Map.groupBy(byPriority, (request) => request.group?.id ?? request);
   const prepareNow = (request: PlacementRequest): Prepared => pinnedBeside(prepare(request), machines);
-  return [...units].flatMap(([key, members]) =>
-    typeof key === 'string'
-      ? placeGroup(members.map(prepareNow), machines)
-      : placeOne(prepareNow(key), machines, FILTERS),
+  const { evictableOn } = options;
+  const decided: Placement[] = [];
+  for (const unit of units.values()) {
+    const members = unit.map(prepareNow);
+    const placements = placeUnit(members, machines);
+    const needsRoom = !placements[0]?.ok && unit[0]?.mayEvict && evictableOn !== undefined;
+    const evicting = needsRoom ? placeByEviction(members, machines, evictableOn) : undefined;
+    decided.push(...(evicting ?? placements));
+    if (evicting !== undefined) break;
+  }
+  return decided;
+}
+
+function placeUnit(members: readonly Prepared[], machines: readonly Machine[]): Placement[] {
+  const first = members[0] as Prepared;
+  return first.request.group === undefined ? [placeOne(first, machines, FILTERS)] : placeGroup(members, machines);
+}
+
+/** Puts all members on one machine. Among equally cheap evictions the usual scores decide. */
+function placeByEviction(
+  members: readonly Prepared[],
+  machines: readonly Machine[],
+  evictableOn: (node: NodeId) => readonly Evictable[],
+): Placement[] | undefined {
+  const { priority } = (members[0] as Prepared).spec;
+  const evictions = cheapestEvictions(
+    machines,
+    ({ candidate }) => evictableOn(candidate.id).filter((one) => one.priority < priority),
+    (machine) => placeUnit(members, [scratchCopy(machine)])[0]?.ok === true,
   );
+  const emptied = evictions.map(({ machine }) => scratchCopy(machine));
+  const [first, ...rest] = placeUnit(members, emptied);
+  if (!first?.ok) return undefined;
+  const isChosen = ({ candidate }: Machine): boolean => candidate.id === first.node;
+  for (const { request } of members) reserve((machines.find(isChosen) as Machine).candidate, request);
+  const victims = evictions.find(({ machine }) => isChosen(machine))?.victims.flatMap(({ slots }) => slots) ?? [];
+  return [{ ...first, victims, evidence: [`0 of ${machines.length} machines fit`] }, ...rest];
 }
 
 const scratchCopy = ({ candidate, ...rest }: Machine): Machine => ({

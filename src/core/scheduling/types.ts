@@ -1,4 +1,5 @@
 import type { NodeId } from '../../model/ids.ts';
+import type { SlotRecord, TaskRecord } from '../../model/records.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import type { HostAccess } from '../../model/host-access.ts';
 import type { MachineFault } from '../../model/machine-faults.ts';
@@ -54,6 +55,17 @@ export interface PlacementRequest {
   readonly group?: { readonly id: string; readonly colocate: boolean };
   /** Absent: it has no data that follows it. */
   readonly data?: DataPlaces;
+  /** If it fits nowhere, lower priorities make room. */
+  readonly mayEvict?: boolean;
+}
+
+/** Replicas on one machine that can only be evicted together, and what they reserve. */
+export interface Evictable {
+  readonly priority: number;
+  readonly cpus: number;
+  readonly memoryBytes: number;
+  readonly gpus: number;
+  readonly slots: readonly { readonly task: TaskRecord; readonly slot: SlotRecord }[];
 }
 
 /** Where a slot's data is. */
@@ -80,6 +92,8 @@ export type Placement =
       readonly node: NodeId;
       readonly reason: string;
       readonly evidence: readonly string[];
+      /** It fits only without these. Of a group, the first request has them. */
+      readonly victims?: Evictable['slots'];
     }
   | {
       readonly ok: false;

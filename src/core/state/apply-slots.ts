@@ -10,6 +10,7 @@ import { addEvent, type Change, type DecisionDraft, decided, putTask, withSlot }
 import { canOwnGroup, groupOwner, splitsGroup } from './groups.ts';
 import { recordPin } from './host-pins.ts';
 import { peerName } from './peer-name.ts';
+import { closeVictims, evictionRefusal, slotLabel } from './preemption.ts';
 import { hasLost } from './provisional.ts';
 import { OK, refused } from './results.ts';
 import type { ClusterState } from './types.ts';
@@ -69,6 +70,9 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
   if (unfit !== undefined) return refused('refused', unfit);
   const wrong = adoptionFault(task, slot, command.adopts);
   if (wrong !== undefined) return refused('refused', wrong);
+  const stale = evictionRefusal(c.state, task, command);
+  if (stale !== undefined) return stale;
+  closeVictims(c, task, command);
   recordPin(c, task.spec, slot.slot, command.node);
   const { adopts } = command;
   const adopted = adopts === undefined ? {} : { adopted: adopts };
@@ -83,6 +87,7 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
       ...adopted,
       ...(base === undefined ? {} : { base }),
       ...previousOf(c.state, task, slot),
+      ...(command.evicts && { evicts: true }),
     },
     ...(adopts === undefined || task.spec.backup === undefined ? {} : { grewFrom: adopts }),
   };
@@ -264,5 +269,4 @@ function change(c: Change, task: TaskRecord, slot: SlotRecord, decision: Decisio
   putTask(c, task, decided(c, withSlot(task, slot), decision));
 }
 
-const label = (task: TaskRecord, slot: SlotRecord): string =>
-  task.spec.replicas > 1 ? `${task.spec.name}.${slot.slot}` : task.spec.name;
+const label = (task: TaskRecord, slot: SlotRecord): string => slotLabel(task, slot.slot);

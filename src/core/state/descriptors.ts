@@ -107,6 +107,17 @@ export interface ApplyHook {
   checkTask?(state: ClusterState, id: TaskId, spec: TaskSpec): Refusal | undefined;
   /** What of this feature listens on a TCP port of every machine, such as `strategy web`. */
   portOwner?(state: ClusterState, port: number): string | undefined;
+  /** The running batch job that a task belongs to. */
+  jobOf?(state: ClusterState, id: TaskId): BatchJob | undefined;
+  /** Whether this feature forbids evicting the task. */
+  neverYields?(task: TaskRecord): boolean;
+}
+
+export interface BatchJob {
+  readonly name: string;
+  readonly priority: number;
+  /** The tasks that stop when one of them is evicted. Undefined: the attempt continues, and its task moves like a service. */
+  readonly requeuedTasks: readonly TaskId[] | undefined;
 }
 
 /** What a feature adds to the replicated state machine. */

@@ -179,10 +179,20 @@ export const LossView = Type.Object({
 });
 export type LossView = Static<typeof LossView>;
 
+const YieldView = Type.Object({
+  task: Type.String(),
+  slot: Type.Number(),
+  node: Type.String({ description: 'where it runs now' }),
+  yieldsTo: Type.String(),
+  runsOn: Nullable(Type.String({ description: 'where it would run then; null: it would wait' })),
+  reason: Type.String(),
+});
+
 export const WhatIfView = Type.Object({
   node: Type.String(),
   majority: Type.Boolean({ description: 'a majority of the voters would be left' }),
   items: Type.Array(LossView),
+  yields: Type.Optional(Type.Array(YieldView, { description: 'replicas on other machines that would be evicted' })),
   onlyThere: Type.Array(
     Type.String({ description: 'data of tasks that do not run, which no other machine in reach holds' }),
   ),

@@ -182,6 +182,14 @@ export function viewWhatIf(peer: Peer, looks: LastLooks, node: string, found: Wh
         expectedMs: l.expectedMs,
       };
     }),
+    yields: found.yields.map(({ task, slot, from, yieldsTo, to, reason }) => ({
+      task: task.spec.name,
+      slot,
+      node: nodeName(peer, from),
+      yieldsTo,
+      runsOn: to === null ? null : nodeName(peer, to),
+      reason: named(peer, reason),
+    })),
     onlyThere: [...found.onlyThere],
   };
 }

@@ -1,5 +1,6 @@
 import { groupOwner } from '../../core/state/groups.ts';
 import { isReproducible } from '../../model/task-mounts.ts';
+import { owesHandOver } from '../../core/backup/hand-over.ts';
 import type { Waiting } from '../../core/master/types.ts';
 import { replicaKey } from '../../core/peer/facts-store.ts';
 import type { Peer } from '../../core/peer/peer.ts';
@@ -143,8 +144,11 @@ function slotState(
       return task.desired === 'stopped'
         ? { state: 'stopped', error: '' }
         : { state: 'pending', error: named(peer, l.waiting.get(task.id)?.reason ?? slot.state.reason) };
-    case 'closed':
-      return { state: 'moving', error: named(peer, l.waiting.get(task.id)?.reason ?? slot.state.reason) };
+    case 'closed': {
+      const error = named(peer, l.waiting.get(task.id)?.reason ?? slot.state.reason);
+      const hasLeft = replica === undefined && owesHandOver(task, slot) === undefined;
+      return { state: slot.state.evicted && hasLeft ? 'pending' : 'moving', error };
+    }
     case 'finished':
     case 'failed':
       return { state: slot.state.kind, error: slot.state.error };
@@ -185,7 +189,11 @@ export function viewSlot(l: Look, task: TaskRecord, slot: SlotRecord): SlotView 
   const replica = placed?.fact;
   const provisional = replica?.generation.provisional !== undefined;
   const { state, error } = provisional ? replica : slotState(l, task, slot, replica);
-  const node = provisional ? (placed?.node ?? null) : slot.state.kind === 'pending' ? null : slot.state.node;
+  const node = provisional
+    ? (placed?.node ?? null)
+    : state === 'pending' || slot.state.kind === 'pending'
+      ? null
+      : slot.state.node;
   const ended = slot.state.kind === 'finished' || slot.state.kind === 'failed';
   const fault = node === null || ended ? undefined : activeFault(l.peer, node, task.spec);
   return {

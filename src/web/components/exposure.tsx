@@ -39,7 +39,7 @@ export function WhatIf({ node }: { node: string }) {
   const query = useQuery<WhatIfView>(v1`/nodes/${node}/what-if`, { everyMs: 3000 });
   return (
     <Loaded query={query}>
-      {({ majority, items, onlyThere }) => (
+      {({ majority, items, yields = [], onlyThere }) => (
         <>
           {!majority && <Notice>Without {node}, the cluster would lose its quorum.</Notice>}
           {onlyThere.length > 0 && (
@@ -64,6 +64,18 @@ export function WhatIf({ node }: { node: string }) {
               'Back in': (loss) => duration(loss.expectedMs),
             }}
           />
+          {yields.length > 0 && (
+            <Table
+              rows={yields}
+              pageSize={8}
+              columns={{
+                'Would yield': (one) => <Link to="tasks" name={one.task} />,
+                On: (one) => one.node,
+                To: (one) => one.yieldsTo,
+                'Moves to': (one) => one.runsOn ?? `nowhere: ${one.reason}`,
+              }}
+            />
+          )}
         </>
       )}
     </Loaded>

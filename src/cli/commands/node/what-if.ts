@@ -21,7 +21,7 @@ interface Options {
   readonly stack?: string;
 }
 
-const name = (l: LossView): string => `${l.task}.${l.slot}`;
+const name = (l: Pick<LossView, 'task' | 'slot'>): string => `${l.task}.${l.slot}`;
 
 const isReplicated = ({ data }: LossView): boolean => data === 'in-sync' || data === 'backup-only';
 
@@ -58,7 +58,10 @@ export function whatIfCommand(program: Command): void {
       const found = await client.get<WhatIfView>(`/v1/nodes/${encodeURIComponent(one)}/what-if`);
       if (node === undefined && options.format !== 'json') print(`${one === nodes[0] ? '' : '\n'}If ${one} were lost:`);
       const onlyThere = found.onlyThere.filter((set) => isChosen(set.slice(0, set.lastIndexOf('.'))));
-      printLosses({ ...found, items: found.items.filter(({ task }) => isChosen(task)), onlyThere }, options);
+      const items = found.items.filter(({ task }) => isChosen(task));
+      const concerns = (task: string): boolean => isChosen(task) || isChosen(task.replace(/\.\d+$/, ''));
+      const yields = (found.yields ?? []).filter(({ task, yieldsTo }) => isChosen(task) || concerns(yieldsTo));
+      printLosses({ ...found, items, yields, onlyThere }, options);
     }
   });
 }
@@ -81,6 +84,10 @@ function printLosses(found: WhatIfView, { format, stack }: Options): void {
       false,
     );
   for (const l of found.items) for (const r of l.rejections) print(`  ${name(l)}: ${r}`);
+  for (const y of found.yields ?? []) {
+    const then = y.runsOn === null ? `wait: ${y.reason}` : `run on ${y.runsOn}`;
+    print(`${name(y)} on ${y.node} would yield to ${y.yieldsTo}, and ${then}`);
+  }
   if (!found.majority) print('No majority of the voters would be left: exclusive tasks would wait, everywhere.');
   if (found.onlyThere.length > 0)
     print(`No other machine in reach has the data of: ${found.onlyThere.join(', ')} (not running).`);

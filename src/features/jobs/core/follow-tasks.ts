@@ -1,5 +1,6 @@
-import { type Change, putTask } from '../../../core/state/change.ts';
+import { addEvent, type Change, putTask } from '../../../core/state/change.ts';
 import type { ApplyHook } from '../../../core/state/descriptors.ts';
+import type { ClusterState } from '../../../core/state/types.ts';
 import type { Command, RunReport } from '../../../model/commands.ts';
 import { type NodeId, type TaskId, wallMs } from '../../../model/ids.ts';
 import type { TaskRecord } from '../../../model/records.ts';
@@ -15,6 +16,12 @@ export const followTasks: ApplyHook = {
   checkTask(state, id) {
     const job = indexOf(state).byTask.get(id);
     return job && refused('refused', `it belongs to the running job ${job.name}; task-org update changes its limits`);
+  },
+  jobOf(state, id) {
+    const job = indexOf(state).byTask.get(id);
+    if (job === undefined) return undefined;
+    const requeuedTasks = outlivesEviction(state, job) ? undefined : job.runs.map((run) => run.id);
+    return { name: job.name, priority: specOf(state, job).priority, requeuedTasks };
   },
   run(c, command) {
     if (jobs.all(c.state).size === 0) return;
@@ -48,12 +55,28 @@ function follow(c: Change, job: JobRecord, id: TaskId, command: Command): void {
     });
     const error = slot.kind === 'failed' ? `task ${template?.name}: ${slot.error}` : undefined;
     onTaskEnded(c, ended, error, command.type === 'slot.end' ? command.run : undefined);
+  } else if (slot.kind === 'closed' && slot.evicted) {
+    onEvicted(c, job, slot.reason);
   } else if (slot.kind === 'assigned') {
     const isMoved = command.type === 'slot.assign';
     const { cpus, memoryBytes, cpuset = [] } = isMoved ? repin(c, task, slot.node, template?.cpuset) : task.spec;
     if (isMoved || cpus !== run.cpus || memoryBytes !== run.memoryBytes || cpuset.join() !== run.cpuset.join())
       putJob(c, withRun({ node: slot.node, cpus, cpuset, memoryBytes }));
   }
+}
+
+/** A lone task with data keeps its attempt, because ending that would cancel the hand-over. */
+function outlivesEviction(state: ClusterState, job: JobRecord): boolean {
+  const { tasks } = specOf(state, job);
+  return tasks.length === 1 && tasks[0]?.spec.backup !== undefined;
+}
+
+function onEvicted(c: Change, job: JobRecord, reason: string): void {
+  if (outlivesEviction(c.state, job)) return;
+  const [assigned] = c.events;
+  endAttempt(c, job, 'requeued', reason);
+  // An entry has one event, and that of the assignment names every victim.
+  if (assigned) addEvent(c, assigned.type, assigned.subject, assigned.message);
 }
 
 function onTaskEnded(c: Change, before: JobRecord, error: string | undefined, report: RunReport | undefined): void {

@@ -1,4 +1,5 @@
 import type { ClusterView } from '../../../core/master/cluster-view.ts';
+import { YIELDED } from '../../../core/state/preemption.ts';
 import { peerName } from '../../../core/state/peer-name.ts';
 import type { JobRecord, JobSpec } from '../model.ts';
 import { taskNameOf } from '../model.ts';
@@ -42,7 +43,12 @@ export function createJobViewer(view: ClusterView, wall: number): (job: JobRecor
     if (taken !== undefined) return `waits until the task called ${taken} is removed`;
     const demand = demandOf(spec, job);
     if (!byDemand.has(demand)) byDemand.set(demand, whyUnplaced(job, spec));
-    return byDemand.get(demand) as string;
+    return `${byDemand.get(demand)}${job.reason.startsWith(YIELDED) ? `; ${job.reason}` : ''}`;
+  }
+
+  function evictionOf([run]: JobRecord['runs']): string | undefined {
+    const held = run && state.tasks.get(run.id)?.slots[0]?.state;
+    return held?.kind === 'closed' && held.evicted ? `waits for room; ${held.reason}` : undefined;
   }
 
   return (job) => {
@@ -50,6 +56,7 @@ export function createJobViewer(view: ClusterView, wall: number): (job: JobRecor
     const { name, submission, strategy, submittedAt, placedAt, finishedAt, history } = job;
     const runs = job.state === 'queued' ? [] : job.runs;
     const replicas = runs.map((run) => (run.state === 'running' ? replicaOf(view, run) : undefined));
+    const problem = replicas.find((one) => one?.error)?.error || evictionOf(runs) || job.reason;
     const starts = [job, ...replicas].flatMap((one) => one?.startedAt ?? []);
     return {
       name,
@@ -60,7 +67,7 @@ export function createJobViewer(view: ClusterView, wall: number): (job: JobRecor
       finishedAt,
       history,
       state: job.state,
-      reason: job.state === 'queued' ? whyQueued(job, spec) : (replicas.find((one) => one?.error)?.error ?? job.reason),
+      reason: job.state === 'queued' ? whyQueued(job, spec) : problem,
       exitCode:
         job.state === 'succeeded'
           ? 0

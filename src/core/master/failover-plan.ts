@@ -1,0 +1,92 @@
+import type { NodeId, TaskId } from '../../model/ids.ts';
+import { isExclusive } from '../../model/task-spec.ts';
+import { dataOf } from '../backup/data-locations.ts';
+import { slotText } from '../lease/keys.ts';
+import type { Placement, PlacementRequest } from '../scheduling/types.ts';
+import { jobOf } from '../state/preemption.ts';
+import type { ClusterState } from '../state/types.ts';
+import type { ClusterView } from './cluster-view.ts';
+import { fleetOf, placeOnCluster } from './place-on-cluster.ts';
+import { claimOf, describeEviction, inPlacementOrder, residentsOf, type TaskSlot } from './preemption.ts';
+
+// The master's placements after the loss of a machine, batch by batch, on a copy of the reservations.
+
+/** Each takes a batch, and the plan is made on the event loop. Slots beyond that are shown as waiting. */
+const MAX_EVICTIONS = 64;
+
+export interface Yielded extends TaskSlot {
+  readonly from: NodeId;
+  readonly to: TaskSlot;
+}
+
+export interface FailoverPlan {
+  /** The last outcome for each slot that was lost or evicted, by `TASK.SLOT`. None for the tasks of a job that is queued again. */
+  readonly placed: ReadonlyMap<string, Placement>;
+  /** The first eviction of each slot. */
+  readonly yielded: readonly Yielded[];
+}
+
+const textOf = ({ task, slot }: TaskSlot): string => slotText({ taskId: task.id, slot: slot.slot });
+
+export const requestOf = (state: ClusterState, one: TaskSlot, mayEvict = false): PlacementRequest => ({
+  taskId: one.task.id,
+  slot: one.slot.slot,
+  avoid: new Map(),
+  ...claimOf(state, one, mayEvict),
+  ...dataOf(state, one.task, { ...one.slot, state: { kind: 'pending', reason: '' } }),
+});
+
+/** `lost`: without the members of groups, which follow their owners. */
+export function planFailover(
+  view: Pick<ClusterView, 'state' | 'facts'>,
+  lost: readonly TaskSlot[],
+  on: { readonly isReachable: (id: NodeId) => boolean; readonly mayEvict: boolean },
+): FailoverPlan {
+  const { state } = view;
+  const fleet = fleetOf(state);
+  const placed = new Map<string, Placement>();
+  const yielded = new Map<string, Yielded>();
+  // Most slots are placed at once, a victim with a lease or data when it has stopped, and a lost one when its lease has expired.
+  let ready = lost.filter(({ task }) => !isExclusive(task.spec));
+  const stopping: TaskSlot[] = [];
+  const leased = lost.filter(({ task }) => isExclusive(task.spec));
+
+  function evict(victim: TaskSlot, from: NodeId, to: TaskSlot): void {
+    const { id, spec } = victim.task;
+    const text = textOf(victim);
+    if (!yielded.has(text)) yielded.set(text, { ...victim, from, to });
+    placed.delete(text);
+    fleet.hold(text, undefined, undefined, false);
+    const requeued = jobOf(state, id)?.requeuedTasks;
+    for (const taskId of requeued ?? []) fleet.hold(slotText({ taskId, slot: 0 }), undefined, undefined, false);
+    if (requeued === undefined && spec.group === undefined)
+      (isExclusive(spec) || spec.backup !== undefined ? stopping : ready).push(victim);
+  }
+
+  /** Returns whether it evicted. */
+  function placeBatch(mayEvict: boolean): boolean {
+    const batch = inPlacementOrder(state, ready);
+    const requests = batch.map((one) => requestOf(state, one, mayEvict));
+    const { evictableOn } = residentsOf(state, fleet, () => false);
+    const results = placeOnCluster(view, requests, { fleet, isReachable: on.isReachable, evictableOn });
+    ready = batch.filter((one) => !results.get(textOf(one))?.ok);
+    for (const [text, result] of results) {
+      placed.set(text, result);
+      if (result.ok) fleet.hold(text, result.node, state.tasks.get(result.request.taskId as TaskId), true);
+    }
+    for (const one of batch) {
+      const result = results.get(textOf(one));
+      if (!result?.ok || result.victims === undefined) continue;
+      placed.set(textOf(one), { ...result, reason: describeEviction(state, result.victims) });
+      for (const victim of result.victims) evict(victim, result.node, one);
+      return true;
+    }
+    return false;
+  }
+
+  for (let evictions = 0; ; ) {
+    if (ready.length > 0 && placeBatch(on.mayEvict && evictions < MAX_EVICTIONS)) evictions++;
+    else if (stopping.length + leased.length > 0) ready.push(...(stopping.length > 0 ? stopping : leased).splice(0));
+    else return { placed, yielded: [...yielded.values()] };
+  }
+}

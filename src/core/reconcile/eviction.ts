@@ -1,0 +1,22 @@
+import { reserved } from '../../model/reservations.ts';
+import type { TaskSpec } from '../../model/task-spec.ts';
+import type { ReconcileState } from './reconcile-state.ts';
+import { mayRun, type Replica } from './replica.ts';
+
+// The records give the room of evicted replicas away at once. Only their machine knows when it is really free.
+
+const takesRoom = (spec: TaskSpec): boolean => reserved(spec).cpus + reserved(spec).memoryBytes + spec.gpus > 0;
+
+/** One that a restarted agent found has no spec, and may hold anything. */
+const isLeaving = (c: Replica): boolean =>
+  c.desired === undefined && mayRun(c) && (c.spec === undefined || takesRoom(c.spec));
+
+/** Why a replica waits for evicted ones; '' if it does not. Other new replicas wait with it: they may have been given the rest. */
+export function waitsForRoom(ctx: ReconcileState, c: Replica): string {
+  if (ctx.evicting.length === 0 || c.desired === undefined || c.startedAt !== null) return '';
+  const isHeld =
+    c.desired.evicts ||
+    (takesRoom(c.desired.spec) && ctx.evicting.some((one) => one.phase === 'waiting' && one.startedAt === null));
+  const leaving = isHeld ? [...ctx.replicas.values()].find(isLeaving) : undefined;
+  return leaving ? `waits until ${leaving.spec?.name ?? 'an evicted replica'} has stopped and made room` : '';
+}

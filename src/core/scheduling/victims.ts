@@ -1,0 +1,61 @@
+import { LIMITS } from '../../model/limits.ts';
+import type { Machine } from './filters.ts';
+import type { Candidate, Evictable } from './types.ts';
+
+// Who makes room for a slot that fits nowhere. As in Kubernetes' scheduler, all that may be evicted from a machine are taken
+// away, and then as many as possible are put back.
+
+export interface Eviction {
+  /** As it would be without the victims. */
+  readonly machine: Machine;
+  /** Highest priority first. */
+  readonly victims: readonly Evictable[];
+}
+
+const RESOURCES = ['cpus', 'memoryBytes', 'gpus'] as const;
+
+function without(machine: Machine, victims: readonly Evictable[]): Machine {
+  const used = { ...machine.candidate.used };
+  for (const victim of victims) for (const resource of RESOURCES) used[resource] -= victim[resource];
+  return { ...machine, candidate: { ...machine.candidate, used } };
+}
+
+const shareOf = (candidate: Candidate, victim: Evictable): number =>
+  RESOURCES.reduce((sum, one) => sum + (candidate[one] > 0 ? Math.min(1, victim[one] / candidate[one]) : 0), 0);
+
+const slotCount = ({ victims }: Eviction): number => victims.reduce((sum, { slots }) => sum + slots.length, 0);
+
+/** No victim of the result can be spared. Higher priorities are spared first, then smaller ones, so that few go, then older ones. */
+function evictionOn(
+  machine: Machine,
+  evictable: readonly Evictable[],
+  fits: (machine: Machine) => boolean,
+): Eviction | undefined {
+  if (evictable.length === 0 || !fits(without(machine, evictable))) return undefined;
+  const { candidate } = machine;
+  const inOrder = evictable.toSorted(
+    (a, b) => b.priority - a.priority || shareOf(candidate, a) - shareOf(candidate, b),
+  );
+  const victims: Evictable[] = [];
+  for (const [i, one] of inOrder.entries())
+    if (!fits(without(machine, [...victims, ...inOrder.slice(i + 1)]))) victims.push(one);
+  return victims.length === 0 ? undefined : { machine: without(machine, victims), victims };
+}
+
+/**
+ * The cheapest ways to make a slot fit, all equally good: the lowest priority of the highest victim, then the fewest replicas.
+ * `evictableOn` lists the oldest first. `fits` must reserve nothing.
+ */
+export function cheapestEvictions(
+  machines: readonly Machine[],
+  evictableOn: (machine: Machine) => readonly Evictable[],
+  fits: (machine: Machine) => boolean,
+): Eviction[] {
+  const highest = ({ victims }: Eviction): number => (victims[0] as Evictable).priority;
+  const byCost = (a: Eviction, b: Eviction): number => highest(a) - highest(b) || slotCount(a) - slotCount(b);
+  const found = machines
+    .flatMap((machine) => evictionOn(machine, evictableOn(machine), fits) ?? [])
+    .filter((eviction) => slotCount(eviction) <= LIMITS.victimsPerAssignment)
+    .sort(byCost);
+  return found.filter((eviction) => byCost(eviction, found[0] as Eviction) === 0);
+}

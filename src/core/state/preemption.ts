@@ -1,0 +1,73 @@
+import type { ApplyResult, Command } from '../../model/commands.ts';
+import { sameGeneration } from '../../model/generation.ts';
+import type { TaskId } from '../../model/ids.ts';
+import type { SlotRecord, SlotState, TaskRecord } from '../../model/records.ts';
+import { type Change, type DecisionDraft, decided, putTask, withSlot } from './change.ts';
+import type { BatchJob } from './descriptors.ts';
+import { groupOwner, membersOf } from './groups.ts';
+import { refused } from './results.ts';
+import type { ClusterState } from './types.ts';
+
+// The victims of an assignment are closed in its own log entry. So nobody is evicted in vain, and the room is never unreserved.
+
+export const PREEMPTION_VERSION = 9;
+
+/** Starts the reason of an eviction. */
+export const YIELDED = 'it yielded to';
+
+/** Puts every job below every service: priorities run from -1000 to 1000. */
+const JOB_OFFSET = 2001;
+
+type Assign = Extract<Command, { type: 'slot.assign' }>;
+
+export function jobOf(state: ClusterState, id: TaskId): BatchJob | undefined {
+  for (const hook of state.catalog.hooks) {
+    const job = hook.jobOf?.(state, id);
+    if (job !== undefined) return job;
+  }
+  return undefined;
+}
+
+/** The priority by which a task is placed and evicted. A group moves as a whole, so it has that of its highest task. */
+export function effectivePriority(state: ClusterState, task: TaskRecord): number {
+  const job = jobOf(state, task.id);
+  if (job !== undefined) return job.priority - JOB_OFFSET;
+  const owner = groupOwner(state, task.spec) ?? task;
+  const members = membersOf(state, owner.spec.name).filter(({ desired }) => desired === 'running');
+  return Math.max(owner.spec.priority, ...members.map(({ spec }) => spec.priority));
+}
+
+export const slotLabel = ({ spec }: TaskRecord, slot: number): string =>
+  spec.replicas > 1 ? `${spec.name}.${slot}` : spec.name;
+
+/** As `db (priority 1000)` or `render (batch job)`. */
+export const withPriority = (state: ClusterState, task: TaskRecord, slot: number): string =>
+  `${slotLabel(task, slot)} (${jobOf(state, task.id) ? 'batch job' : `priority ${effectivePriority(state, task)}`})`;
+
+/** The master decided on older records, so its victims are checked again in log order. */
+export function evictionRefusal(state: ClusterState, task: TaskRecord, command: Assign): ApplyResult | undefined {
+  for (const { taskId, slot, generation } of command.evicts ?? []) {
+    const victim = state.tasks.get(taskId);
+    const record = victim?.slots[slot];
+    const isThere = record?.state.kind === 'assigned' && record.state.node === command.node;
+    if (victim === undefined || !isThere || !sameGeneration(record.generation, generation))
+      return refused('stale', `slot ${slot} of ${taskId} has left the machine`);
+    if (effectivePriority(state, victim) >= effectivePriority(state, task))
+      return refused('stale', `${victim.spec.name} has no lower priority than ${task.spec.name}`);
+  }
+  return undefined;
+}
+
+/** Call only if there is no `evictionRefusal`. A victim with data owes a hand-over, as in a planned move. */
+export function closeVictims(c: Change, task: TaskRecord, { evicts = [], node, slot: to }: Assign): void {
+  for (const { taskId, slot, generation } of evicts) {
+    const victim = c.state.tasks.get(taskId) as TaskRecord;
+    const record = victim.slots[slot] as SlotRecord;
+    if (record.state.kind !== 'assigned') continue;
+    const reason = `${YIELDED} ${withPriority(c.state, task, to)}`;
+    const move = record.state.move ?? (victim.spec.backup && { to: null });
+    const state: SlotState = { kind: 'closed', node, at: c.at, reason, evicted: true, ...(move && { move }) };
+    const decision: DecisionDraft = { slot, what: 'closed', generation, node, reason, evidence: [] };
+    putTask(c, victim, decided(c, withSlot(victim, { ...record, state }), decision));
+  }
+}
