@@ -9,6 +9,7 @@ import { ImagePulls, METHOD_PULL } from './service/image-pulls.ts';
 import { FetchedImages } from './service/fetched-images.ts';
 import { CLEANUP_EVERY_MS, cleanUpImages } from './service/image-cleanup.ts';
 import { createRegistryDigests } from './service/registry-digests.ts';
+import { isPinnedReference } from '../../model/image-pin.ts';
 import type { ImageCatalog } from '../../ports/image-catalog.ts';
 import type { ImageStore } from '../../ports/images.ts';
 import { startRounds } from '../../services/rounds.ts';
@@ -87,7 +88,10 @@ export function createImageService(deps: FeatureContext, blobs: AgentBlobs, logi
   const tagFor =
     (owner: 'peer' | 'user'): ImageCatalog['tag'] =>
     (image, as, signal) =>
-      fetched.track(as, owner, signal, () => catalog.tag(image, as, signal));
+      // A pinned tag says nothing about whose image it is on.
+      isPinnedReference(as)
+        ? catalog.tag(image, as, signal)
+        : fetched.track(as, owner, signal, () => catalog.tag(image, as, signal));
   const identifyForPin: ImageCatalog['identify'] = async (image, signal) => {
     const version = await digests.identify(image, signal);
     if (version !== undefined) fetched.markUsed(version.id);

@@ -63,8 +63,8 @@ function machine() {
     world,
     tag,
     refer: (record: object, prefix = 'job') => state.tables.set(prefix, new Map([['one', record]])),
-    fetch: (name: string, id: string, owner: 'peer' | 'user' = 'peer') =>
-      fetched.track(name, owner, SIGNAL, async () => tag(name, id)),
+    fetch: (name: string, id: string, owner: 'peer' | 'user' = 'peer', meanwhile = async () => {}) =>
+      fetched.track(name, owner, SIGNAL, () => Promise.resolve(tag(name, id)).then(meanwhile)),
     restart: () => {
       fetched = new FetchedImages(dir, imageStore, SILENT_LOG);
     },
@@ -118,6 +118,13 @@ it("keeps the user's tags and images", async () => {
   m.world.free = 0;
   expect(await m.after(WEEK)).toEqual(['alias:1', 'built:1', 'pushed:1', 'rebuilt:1', 'own:1']);
   expect([...m.ids]).toEqual(['by-digest', 'a', 'pulled-over-it', 'b', 'd', 'e']);
+});
+
+it('knows an image as its own although a pass saw it arrive', async () => {
+  const m = machine();
+  await m.fetch(PIN, 'a', 'peer', async () => void (await m.after(0)));
+  await m.fetch('app:1', 'a');
+  expect(await m.after(WEEK)).toEqual([]);
 });
 
 it('removes the version that a later pull left without a tag', async () => {

@@ -1,7 +1,6 @@
 import { join } from 'node:path';
 import { Type } from 'typebox';
 import { readJson, writeWhole } from '../../../adapters/data-dir/data-dir.ts';
-import { isPinnedReference } from '../../../model/image-pin.ts';
 import { normalizeImage } from '../../../model/image-reference.ts';
 import { checker, Null } from '../../../model/record-schemas.ts';
 import type { ImageStore, LocalImage } from '../../../ports/images.ts';
@@ -14,7 +13,7 @@ const checkFile = checker(
 );
 
 export interface FetchedImage {
-  /** The tags and digests that the peer gave it, other than pinned tags. They may have moved since. */
+  /** The tags and digests that the peer gave it. They may have moved since. */
   names: string[];
   /** Wall time; null while it is in use. */
   unusedSince: number | null;
@@ -28,7 +27,7 @@ export class FetchedImages {
   readonly #path: string;
   readonly #find: ImageStore['find'];
   readonly #log: Log;
-  #untagged: ReadonlySet<string> = new Set();
+  #others: ReadonlySet<string> = new Set();
   #saved = '{}';
   #io: Promise<void> | undefined;
 
@@ -63,12 +62,9 @@ export class FetchedImages {
     return this.#io;
   }
 
-  /** The user may keep an image by id or digest alone. A tag that the peer adds to it would take it along when removed. */
-  noteUntagged(images: readonly LocalImage[]): void {
-    const untagged = images.filter(
-      ({ id, references }) => !this.entries.has(id) && references.every(isPinnedReference),
-    );
-    this.#untagged = new Set(untagged.map(({ id }) => id));
+  /** A tag that the peer adds to an image of the user's is not recorded: removing it could delete an image that has no other. */
+  noteExisting(images: readonly LocalImage[]): void {
+    this.#others = new Set(images.map(({ id }) => id).filter((id) => !this.entries.has(id)));
   }
 
   markUsed(id: string): void {
@@ -87,7 +83,8 @@ export class FetchedImages {
     signal: AbortSignal,
     work: () => Promise<void>,
   ): Promise<void> {
-    if (isPinnedReference(reference)) return await work();
+    // A listing during the work may already show the new image.
+    const others = this.#others;
     const name = normalizeImage(reference);
     await this.load();
     const before = await this.#find(name, signal);
@@ -97,7 +94,8 @@ export class FetchedImages {
     const id = await this.#find(name, signal);
     if (id === undefined || id === before) return;
     const names = this.entries.get(id)?.names.filter((one) => one !== name);
-    if (isOwn && !this.#untagged.has(id)) this.entries.set(id, { names: [...(names ?? []), name], unusedSince: null });
+    if (isOwn && (names !== undefined || !others.has(id)))
+      this.entries.set(id, { names: [...(names ?? []), name], unusedSince: null });
     else if (names !== undefined) this.entries.set(id, { names, unusedSince: null });
     this.markUsed(id);
     await this.save();

@@ -37,7 +37,7 @@ async function findUnused(deps: Dependencies, signal: AbortSignal): Promise<Loca
   const { driver, imageStore, fetched, clock } = deps;
   const recorded = [...fetched.entries.keys(), ...fetched.idleSince.keys()];
   const images = await imageStore.list(signal);
-  fetched.noteUntagged(images);
+  fetched.noteExisting(images);
   const present = new Set(images.map(({ id }) => id));
   for (const id of recorded.filter((one) => !present.has(one))) {
     fetched.entries.delete(id);
@@ -70,7 +70,7 @@ function expiredNames(deps: Dependencies, { id, references }: LocalImage, isShor
   const entry = fetched.entries.get(id);
   // An image whose tag has moved on is left with its digest, and is removed by id.
   if (entry !== undefined && (isShort || clock.wall() - (entry.unusedSince ?? clock.wall()) >= keepUnusedMs))
-    return [...pinned, ...entry.names, ...(references.length === 0 ? [id] : [])];
+    return [...new Set([...pinned, ...entry.names]), ...(references.length === 0 ? [id] : [])];
   return isShort || idleMs >= Math.min(keepUnusedMs, KEEP_PINNED_MS) ? pinned : [];
 }
 
