@@ -1,11 +1,26 @@
 import { randomBytes } from 'node:crypto';
+import { setTimeout as delay } from 'node:timers/promises';
 import { type ClusterCredentials, saveCredentials } from '../adapters/data-dir/data-dir.ts';
+import { diskRefusal } from '../adapters/level/errors.ts';
 import type { Libp2pTransport } from '../adapters/libp2p/transport.ts';
 import type { ClusterState } from '../core/state/types.ts';
 import { clusterVersion } from '../model/cluster-version.ts';
 
 /** Setting in the replicated records that holds the cluster secret once it was rotated. */
 export const SECRET_SETTING = 'cluster.secret';
+
+const RETRY_MS = 2000;
+
+/** Meanwhile the records hold the new secret, and the saved one still admits this peer after a restart. */
+async function saveWhenWritable(dataDir: string, credentials: ClusterCredentials): Promise<void> {
+  for (;;)
+    try {
+      return await saveCredentials(dataDir, credentials);
+    } catch (error) {
+      if (diskRefusal(error) === undefined) throw error;
+      await delay(RETRY_MS, undefined, { ref: false });
+    }
+}
 
 /**
  * Follows the records: committed invitations admit joiners, and a rotated secret replaces the present one (peers
@@ -25,7 +40,7 @@ export function createCredentialStore(
 
   const save = (next: ClusterCredentials): void => {
     credentials = next;
-    saving = saving.then(() => saveCredentials(options.dataDir, next)).catch(options.onFailure);
+    saving = saving.then(() => saveWhenWritable(options.dataDir, next)).catch(options.onFailure);
   };
 
   return {

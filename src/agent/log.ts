@@ -1,12 +1,21 @@
 import { pino } from 'pino';
 import type { Log } from '../ports/log.ts';
 
+/** While the output refuses writes, as on a full disk, lines beyond this are dropped. */
+const MAX_BUFFERED_BYTES = 16 * 1024 * 1024;
+const RETRY_MS = 1000;
+
+function standardError(): ReturnType<typeof pino.destination> {
+  const output = pino.destination({ fd: 2, sync: false, maxLength: MAX_BUFFERED_BYTES });
+  // With a full buffer, no new line would start another attempt.
+  const retry = setTimeout(() => output.write(''), RETRY_MS).unref();
+  output.on('error', () => retry.refresh());
+  return output;
+}
+
 /** The agent's log: JSON lines on standard error, so that standard output stays the program's own. */
 export function createAgentLog(level: string, fields: Readonly<Record<string, unknown>>): Log {
-  const logger = pino(
-    { level, base: { ...fields }, timestamp: pino.stdTimeFunctions.isoTime },
-    pino.destination({ fd: 2, sync: false }),
-  );
+  const logger = pino({ level, base: { ...fields }, timestamp: pino.stdTimeFunctions.isoTime }, standardError());
   return {
     error: (f, message) => logger.error(f, message),
     warn: (f, message) => logger.warn(f, message),

@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { dockerClient } from '../../adapters/docker/docker-client.ts';
 import { EngineApi } from '../../adapters/docker/engine-api.ts';
+import { shortageOf } from '../../model/disk-space.ts';
 import { isEngineDenied, isEngineSlow } from '../../adapters/docker/engine-outage.ts';
 import { cgroupMounts, cgroupsOf, directoryOf } from '../../adapters/process/cgroup-fs.ts';
 import { findCommand } from '../../adapters/process/command-path.ts';
@@ -14,7 +15,7 @@ import { bytes } from '../../terminal/output.ts';
 import { error, type Finding, judgeEngine, ok, warning } from './model.ts';
 
 const TIMEOUT_MS = 5000;
-const DISK_BYTES = { error: 256 * 2 ** 20, warning: 2 * 2 ** 30 };
+const DISK_WARNING_BYTES = 2 * 2 ** 30;
 const MAX_SOCKET_PATH_BYTES = 107;
 const NFS_MAGIC = 0x6969;
 const TMPFS_MAGIC = 0x01021994;
@@ -144,11 +145,15 @@ export function checkDisk(dataDir: string): Finding {
     return error('disk', `${dir} is not a writable directory`, `run as its owner, or ${elsewhere}`);
   if (Buffer.byteLength(join(dataDir, 'api.sock')) > MAX_SOCKET_PATH_BYTES)
     return error('disk', `${dataDir} is too long a path for a socket`, elsewhere);
-  const { bavail, bsize, type } = statfsSync(dir);
+  const disk = statfsSync(dir);
+  const { bavail, bsize, type } = disk;
   const free = bavail * bsize;
   const detail = `${bytes(free)} free for ${dataDir}`;
-  if (free < DISK_BYTES.warning)
-    return (free < DISK_BYTES.error ? error : warning)('disk', `only ${detail}`, `free some space, or ${elsewhere}`);
+  const shortage = shortageOf(disk);
+  if (shortage === 'inodes')
+    return error('disk', `only ${disk.ffree} inodes free for ${dataDir}`, `delete unused files, or ${elsewhere}`);
+  if (free < DISK_WARNING_BYTES)
+    return (shortage === undefined ? warning : error)('disk', `only ${detail}`, `free some space, or ${elsewhere}`);
   return type === NFS_MAGIC || type === TMPFS_MAGIC
     ? warning('disk', `${dataDir} is not on a local disk`, elsewhere)
     : ok('disk', detail);

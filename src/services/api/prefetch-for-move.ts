@@ -10,8 +10,8 @@ import { whatIfView } from './task-data.ts';
 /** The last pass brings what was written during the one before: no more are made once one was as quick as that. */
 const PASSES = 4;
 const QUICK_MS = 1_000;
-/** The other machines lack space. Only the message says so, because the error may come from an earlier release. */
-const NOT_STORED = /no other machine stored/;
+/** Shortages that the other machines have, or probably share. Only the message tells, also from an earlier release. */
+const NOT_ONLY_LOCAL = /no other machine stored|of its quota/;
 
 /**
  * Restores the slot's data on the target while the replica still runs, so that the downtime covers only the last changes. `to`
@@ -37,7 +37,7 @@ export async function prefetchForMove(
       const isBackedUp = await data.backUpNow(set, state.node, signal).then(
         () => true,
         (error: unknown) => {
-          if (toTaskOrgError(error).code !== 'disk_full' || NOT_STORED.test(String(error))) throw error;
+          if (toTaskOrgError(error).code !== 'disk_full' || NOT_ONLY_LOCAL.test(String(error))) throw error;
           return false;
         },
       );

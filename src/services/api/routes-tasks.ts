@@ -255,6 +255,7 @@ export function taskRoutes(app: FastifyInstance, ctx: ApiContext): void {
         now: cause ? `${view.state}: ${cause}` : view.state,
         rejections: (viewWaiting(l, task)?.rejections ?? []).map((r) => r.reason),
         ...(faults.size > 0 && { faults: [...faults] }),
+        ...(view.data?.error && { backup: view.data.error }),
         ...(replication.length > 0 && { replication }),
         decisions: viewDecisions(peer, task),
       };

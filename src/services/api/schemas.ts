@@ -217,6 +217,7 @@ export const WhyView = Type.Object({
   faults: Type.Optional(
     Type.Array(Type.String(), { description: 'machine: cause and remedy of a fault that affects it' }),
   ),
+  backup: Type.Optional(Type.String({ description: 'why its last backup failed, or what that backup lacks' })),
   replication: Type.Optional(Type.Array(Type.String(), { description: 'the state of its replicated volumes' })),
   decisions: Type.Array(DecisionView),
 });

@@ -22,6 +22,7 @@ import { logIndex, term } from '../../../src/model/ids.ts';
 import type { StoreContents } from '../../../src/ports/store.ts';
 import { append, batch, command, commands, readmission, vote } from '../../contract/store-batches.ts';
 import { storeContract } from '../../contract/store-contract.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
 
 const fresh = (): Promise<string> => mkdtemp(join(tmpdir(), 'task-org-store-'));
 
@@ -263,6 +264,41 @@ describe('level store on a damaged disk', () => {
     ]);
     expect(JSON.parse(output.toString())).toEqual([true, ['store_failed']]);
     expect((await loadAndClose()).consensus.mayVote).toBe(true);
+  });
+
+  it.skipIf(lacks('program:prlimit'))('repeats a refused write, and resolves it only once it is stored', async () => {
+    const limited = `
+      import { execFileSync } from 'node:child_process';
+      import { setTimeout as delay } from 'node:timers/promises';
+      import { openLevelStore } from ${JSON.stringify(new URL('../../../src/adapters/level/level-store.ts', import.meta.url).href)};
+      import { append, batch, command } from ${JSON.stringify(new URL('../../contract/store-batches.ts', import.meta.url).href)};
+      const limit = (bytes) => execFileSync('prlimit', ['--pid', String(process.pid), '--fsize=' + bytes + ':']);
+      const store = await openLevelStore({ dataDir: process.argv[1] });
+      await store.load();
+      const events = [];
+      store.retryRefusedWrites((refusal) => {
+        events.push(refusal ?? 'writable');
+        if (refusal) delay(200).then(() => (events.push('freed'), limit('unlimited')));
+      });
+      const write = (i, bytes) => store.write(batch({ consensus: [append(command(i, 1, 'y'.repeat(bytes)))] })).then(() => events.push(i));
+      // Only the vote file's second slot lies beyond this limit.
+      limit(2000);
+      await Promise.all([write(1, 10), write(2, 10), write(3, 10)]);
+      // The database's log is torn within the record.
+      limit(6000);
+      await write(4, 10000);
+      await write(5, 10);
+      console.log(JSON.stringify(events.filter((event) => !(event < 3))));
+      process.exit();`;
+    const output = execFileSync(process.execPath, ['--input-type=module', '-e', limited, dataDir]);
+    const stall = ['full', 'freed', 'writable'];
+    expect(JSON.parse(output.toString())).toEqual([...stall, 3, ...stall, 4, 5]);
+    const { consensus, problems } = await loadAndClose();
+    expect([consensus.entries.map(({ index }) => index), consensus.mayVote, problems]).toEqual([
+      [1, 2, 3, 4, 5],
+      true,
+      [],
+    ]);
   });
 });
 

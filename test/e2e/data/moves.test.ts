@@ -137,6 +137,12 @@ describe('a planned move loses no write', () => {
       expect((await slotOf('large'))?.generation).toBe(before?.generation);
     });
 
+    test('ps and why name the cause of the failing backups, on another machine too', async () => {
+      const cause = 'no new data is stored: the store uses';
+      expect((await cluster.cli(1, ['ps'])).stderr).toContain(`warning: backup of large: ${cause}`);
+      expect((await cluster.cli(1, ['why', 'large'])).stdout).toContain(`backup: ${cause}`);
+    });
+
     test('it waits for its drained machine, and says so', async () => {
       await cluster.cli(1, ['node', 'drain', '--detach', from]);
       await until('it waits', WAIT_MS, async () =>

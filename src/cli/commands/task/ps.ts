@@ -109,7 +109,7 @@ export function psCommand(program: Command): void {
         ...(listing.items.some((t) => t.unprotected?.length) ? [UNPROTECTED] : []),
         ...(listing.items.some((t) => t.data?.branches) ? [BRANCH_COLUMN] : []),
         { title: 'PORTS', value: ports, width: 30 },
-        { title: 'ERROR', value: (t) => t.error, width: 48 },
+        { title: 'ERROR', value: (t) => t.error || (t.data?.error ? `backup: ${t.data.error}` : ''), width: 48 },
       ],
       (t) => t.id,
       options,

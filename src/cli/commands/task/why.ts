@@ -15,6 +15,7 @@ export function whyCommand(program: Command): void {
     print(`${why.name}: ${why.now}`);
     for (const r of why.rejections) print(`  - ${r}`);
     for (const line of why.faults ?? []) print(`fault of ${line}`);
+    if (why.backup) print(`backup: ${why.backup}`);
     for (const line of why.replication ?? []) print(line);
     for (const d of why.decisions) {
       print(

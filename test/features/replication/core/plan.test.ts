@@ -9,6 +9,7 @@ interface Machines {
   zones?: Record<string, string>;
   inSync?: string;
   stale?: string;
+  full?: string;
 }
 
 /** Machines are the letters a to e, and a is the primary. */
@@ -21,6 +22,7 @@ function plan(machines: Machines, more: object = {}) {
     },
     facts: each((id) => ({
       labels: {},
+      faults: machines.full?.includes(id) ? [{ affects: ['storage'] }] : [],
       resources: { canReplicate: !unable.includes(id), diskBytes: 9 },
       load: { diskUsedBytes: 0 },
     })),
@@ -41,6 +43,7 @@ function plan(machines: Machines, more: object = {}) {
 test.each<[string, Machines, object, string]>([
   ['a member stays', { inSync: 'ad', stale: 'b' }, {}, 'd'],
   ['a machine that returns comes before a new one', { stale: 'c' }, { current: ['b'] }, 'c'],
+  ['a full disk gets no copy', { stale: 'c', full: 'cde' }, {}, 'b'],
   ['a resync is not begun twice', {}, { current: ['e'] }, 'e'],
   [
     'the target of a move comes first, even if it failed before',
