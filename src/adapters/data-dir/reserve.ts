@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { stat, truncate } from 'node:fs/promises';
+import { readdir, stat, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 
@@ -7,6 +7,8 @@ import { promisify } from 'node:util';
 
 /** Enough to reopen the store. The rest stays allocated, because whatever filled the disk may take freed space first. */
 const STEP_BYTES = 8 * 2 ** 20;
+/** LevelDB begins a new log after about 4 MiB. */
+const LOG_BYTES = 5 * 2 ** 20;
 
 const fileOf = (dataDir: string): string => join(dataDir, 'reserve');
 
@@ -17,6 +19,18 @@ const sizeOf = async (dataDir: string): Promise<number> =>
 export async function takeReserve(dataDir: string, sizeBytes: number, signal: AbortSignal): Promise<void> {
   if ((await sizeOf(dataDir)) >= sizeBytes) return;
   await promisify(execFile)('fallocate', ['-l', String(sizeBytes), fileOf(dataDir)], { signal });
+}
+
+/** The file to which the store appends now. */
+export async function currentStoreLog(dataDir: string): Promise<string | undefined> {
+  const logs = (await readdir(join(dataDir, 'db'))).filter((name) => /^\d+\.log$/.test(name));
+  const newest = logs.sort((a, b) => Number.parseInt(a, 10) - Number.parseInt(b, 10)).at(-1);
+  return newest && join(dataDir, 'db', newest);
+}
+
+/** Allocates blocks beyond the end of that file. Unlike freed space, no other program can take them. */
+export async function preallocateStoreLog(file: string, signal: AbortSignal): Promise<void> {
+  await promisify(execFile)('fallocate', ['--keep-size', '-l', String(LOG_BYTES), file], { signal });
 }
 
 /** Frees the next part. False if nothing was left. */

@@ -1,6 +1,7 @@
 import { backoffMs } from '../../model/backoff.ts';
 import type { NodeFacts } from '../../model/facts.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
+import { isAffected } from '../../model/machine-faults.ts';
 import type { PeerRecord } from '../../model/records.ts';
 import {
   chooseVoters,
@@ -113,7 +114,7 @@ export function createLeadership(config: MasterConfig): Leadership {
     return [{ type: 'change-voters', voters: next }];
   };
 
-  /** Voters that could lead now, best rank first; this peer among them. */
+  /** Voters that could lead now, best rank first; this peer among them, unless its disk has a fault. */
   const ranked = (ctx: MasterContext, self: NodeId): NodeId[] => {
     const able = ctx.consensus.membership.voters.filter(
       (id) =>
@@ -121,6 +122,7 @@ export function createLeadership(config: MasterConfig): Leadership {
         ctx.state.peers.get(id)?.maintenance === undefined &&
         alive(ctx, self, id) &&
         caughtUp(ctx, self, id) &&
+        !isAffected(ctx.facts.get(id), 'storage') &&
         ctx.consensus.logLost?.has(id) !== true,
     );
     const rank = new Map(able.map((id) => [id, rankOf(ctx, ctx.state.peers.get(id) as PeerRecord)]));

@@ -15,6 +15,8 @@ export interface DiskDeps {
   storeStall(): DiskRefusal | undefined;
   statfs(dir: string): Promise<DiskSpace>;
   isReadOnly(dir: string): Promise<boolean>;
+  storeLog(): Promise<string | undefined>;
+  preallocateStoreLog(file: string, signal: AbortSignal): Promise<void>;
   takeReserve(sizeBytes: number, signal: AbortSignal): Promise<void>;
   releaseReserve(): Promise<boolean>;
   readonly clock: Pick<Clock, 'mono'>;
@@ -29,6 +31,8 @@ export function createDiskChecks(deps: DiskDeps): { readonly checks: MachineChec
   /** By directory: how many runs in a row have found it full. */
   const fullRuns = new Map<string, number>();
   let reserveAt = 0;
+  let preallocatedLog: string | undefined;
+  const notAllocated = (error: unknown): void => log.debug({ error: String(error) }, 'no disk reserve was allocated');
 
   async function releaseIfNeeded(): Promise<void> {
     if (deps.storeStall() !== 'full') return;
@@ -37,12 +41,15 @@ export function createDiskChecks(deps: DiskDeps): { readonly checks: MachineChec
   }
 
   async function keepReserve(disk: DiskSpace, signal: AbortSignal): Promise<void> {
+    const storeLog = await deps.storeLog().catch(() => undefined);
+    if (storeLog !== undefined && storeLog !== preallocatedLog && shortageOf(disk) === undefined) {
+      preallocatedLog = storeLog;
+      await deps.preallocateStoreLog(storeLog, signal).catch(notAllocated);
+    }
     // Only with space to spare, so that taking it cannot fill the disk.
     if (clock.mono() < reserveAt || shortageOf(disk, true) !== undefined) return;
     reserveAt = clock.mono() + RESERVE_RETRY_MS;
-    await deps
-      .takeReserve(reserveBytesOf(disk), signal)
-      .catch((error: unknown) => log.debug({ error: String(error) }, 'no disk reserve was allocated'));
+    await deps.takeReserve(reserveBytesOf(disk), signal).catch(notAllocated);
   }
 
   async function checkSpace(signal: AbortSignal): Promise<CheckResult> {

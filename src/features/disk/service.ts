@@ -1,6 +1,6 @@
 import { statfs } from 'node:fs/promises';
 import { join } from 'node:path';
-import { releaseReserve, takeReserve } from '../../adapters/data-dir/reserve.ts';
+import { currentStoreLog, preallocateStoreLog, releaseReserve, takeReserve } from '../../adapters/data-dir/reserve.ts';
 import { isReadOnly } from '../../adapters/host/read-only.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
@@ -33,6 +33,8 @@ export function createDiskService({ dataDir, driver, runtime, clock, log }: Feat
     storeStall: driver.storeStall,
     statfs,
     isReadOnly,
+    storeLog: () => currentStoreLog(dataDir),
+    preallocateStoreLog,
     takeReserve: (sizeBytes, signal) => takeReserve(dataDir, sizeBytes, signal),
     releaseReserve: () => releaseReserve(dataDir),
     clock,

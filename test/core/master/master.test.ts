@@ -371,6 +371,16 @@ describe('voters and mastery', () => {
     expect(said).toEqual([{ type: 'transfer', to: C, reason: 'higher rank, healthy and caught up' }]);
   });
 
+  test('a master with a full disk hands over, but not to another full one', () => {
+    const h = harness([A, B, C]);
+    h.voters = [A, B, C];
+    const faults = [{ kind: 'disk-full', affects: ['storage' as const], cause: 'full', remedy: '' }];
+    for (const id of [A, C]) h.fact(id, { faults, resources: { ...nodeFacts(id).resources, cpus: 64 } });
+    expect(roles(h.decide())).toEqual([]);
+    const due = monoMs(h.now + 10_000);
+    expect(roles(h.master.evaluate(h.contextAt(due), due))).toMatchObject([{ type: 'transfer', to: B }]);
+  });
+
   test('not while the leases of a machine that was just lost run out', () => {
     const D = nodeId('D');
     const h = harness([A, B, C, D]);

@@ -34,6 +34,8 @@ function machine() {
     readOnly: '',
     stall: undefined as DiskRefusal | undefined,
     reserveBytes: 0,
+    storeLog: '3.log',
+    preallocated: [] as string[],
   };
   const { checks } = createDiskChecks({
     dataDir: '/data',
@@ -41,6 +43,8 @@ function machine() {
     storeStall: () => state.stall,
     statfs: async (dir) => state.disks[dir] ?? Promise.reject(new Error('ENOENT')),
     isReadOnly: async (dir) => dir === state.readOnly,
+    storeLog: async () => state.storeLog,
+    preallocateStoreLog: async (file) => void state.preallocated.push(file),
     takeReserve: async (sizeBytes) => {
       state.reserveBytes = sizeBytes;
     },
@@ -82,6 +86,15 @@ it('the reserve is released for the store only, and taken again when there is sp
   expect(await reserveAfter(0, 'full')).toBe(0);
   expect(await reserveAfter(40)).toBe(0);
   expect(await reserveAfter(500)).toBe(32);
+});
+
+it("each of the store's logs is preallocated once", async () => {
+  const { state, run } = machine();
+  for (const storeLog of ['3.log', '3.log', '5.log', '5.log']) {
+    state.storeLog = storeLog;
+    await run('disk-full');
+  }
+  expect(state.preallocated).toEqual(['3.log', '5.log']);
 });
 
 it('a store that cannot be written is a fault, whatever the file system reports', async () => {
