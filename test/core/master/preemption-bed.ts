@@ -33,6 +33,13 @@ export function preemptionBed(nodes: readonly NodeId[], version = 9) {
         run({ type: 'slot.assign', ...next, node, reason: '', evidence: [] });
       }
     },
+    renewLeases(node: NodeId): void {
+      const leases = [...(h.state.assignments.get(node)?.values() ?? [])].flatMap((key) => {
+        const generation = task(key.taskId).slots[key.slot]?.generation;
+        return generation ? { ...key, generation } : [];
+      });
+      h.granter.onRenew(node, { type: 'lease-renew', seq: ++seq, leases, released: [] }, monoMs(h.now));
+    },
     /** Evicted replicas have stopped, and their machines say so. Returns whether there were any. */
     stopVictims(): boolean {
       let hasStopped = false;

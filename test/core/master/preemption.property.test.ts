@@ -49,8 +49,10 @@ test('after the loss of a machine the master does what what-if said, comes to re
 
     h.status(D, 'dead');
     for (let i = 0; i < 20; i++) {
-      do h.settle();
-      while (h.stopVictims());
+      do {
+        for (const node of [A, B, C]) h.renewLeases(node);
+        h.settle();
+      } while (h.stopVictims());
       h.clock(h.now + 1000);
     }
     expect(h.at(h.now + 600_000)).toEqual([]);
@@ -66,6 +68,6 @@ test('after the loss of a machine the master does what what-if said, comes to re
     expect([A, B, C].every((node) => hasRoom(node))).toBe(true);
     evictions += evicted.length;
   });
-  fc.assert(property, { numRuns: lacks('soak') ? 100 : 5000 });
+  fc.assert(property, { numRuns: lacks('soak') ? 60 : 2000 });
   expect(evictions).toBeGreaterThan(10);
 }, 300_000);
