@@ -359,7 +359,7 @@ export const TaskDocument = Type.Object(
         'reschedule (default): run elsewhere when its machine dies. wait: stay down until it is back.',
       ),
     ),
-    priority: Type.Optional(Whole(-1000, 1000, 'Higher first when not all fit; 0 by default.')),
+    priority: Type.Optional(Whole(-1000, 1000, 'Higher first when not all fit, evicting lower ones; 0 by default.')),
     job: Type.Optional(
       Type.String({
         pattern: NAME_PATTERN,

@@ -155,7 +155,7 @@ export function runCommand(program: Command): void {
     .option('--replication <sync|none>', 'sync: a write is on another machine before fsync returns')
     .option('--on-partition <stop|keep>', 'stop: never runs twice; keep: may run on both sides of a partition')
     .option('--on-node-loss <reschedule|wait>', 'when its machine dies: run elsewhere, or wait for it')
-    .option('--priority <n>', 'higher priorities are scheduled first')
+    .option('--priority <n>', 'higher priorities are scheduled first, and evict lower ones')
     .option('--gpus <n|all>', 'GPUs wanted')
     .option('--device <path|class>', 'device it needs, e.g. /dev/ttyUSB0 or serial', collect, [])
     .option('--id <id>', 'idempotency key: submitting it twice creates one task')
