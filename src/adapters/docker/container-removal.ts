@@ -11,8 +11,12 @@ const AGAIN_MS = 500;
 /** Attempts, each with a kill, before an engine that is gone is no longer waited for: containerd may still finish a start. */
 const ATTEMPTS_WITHOUT_ENGINE = 16;
 
-export const isDiskRefusal = (error: unknown): boolean =>
-  /no space left|quota exceeded|read-only file system|input\/output error|\bEIO\b/i.test(String(error));
+/** The engine failed because of its disk, or that disk is read-only. */
+export function isDiskRefusal(error: unknown): boolean {
+  // Node's own errors come from moving a layer, which may then be half done. Its data must not be backed up in that state.
+  if (/\b(ENOSPC|EDQUOT|EIO)\b/.test(String(error))) return false;
+  return /no space left|quota exceeded|read-only file system|input\/output error/i.test(String(error));
+}
 
 export class ContainerRemovals {
   readonly #api: EngineApi;

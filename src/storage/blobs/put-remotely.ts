@@ -1,3 +1,4 @@
+import { StartSlots } from '../../adapters/docker/start-slots.ts';
 import { holdersFor, storeCandidates } from '../../core/backup/holders.ts';
 import { peerName } from '../../core/state/peer-name.ts';
 import type { ChunkId } from '../../model/backups.ts';
@@ -11,12 +12,18 @@ import type { BlobDeps, BlobService } from './types.ts';
 
 /** A machine that takes longer for one batch is dropped, so that it does not hold up the others. */
 const BATCH_TIMEOUT_MS = 60_000;
+/** Each has a thread, and about 32 MiB of chunks in memory. */
+const MAX_CONCURRENT = 2;
 
 export function createPutRemotely(deps: BlobDeps): BlobService['putRemotely'] {
   const { peer, exchange, clock, log, streamCapture } = deps;
   if (streamCapture === undefined) return undefined;
 
-  return async (parts, { key, copies, previous }, signal, onProgress) => {
+  const slots = new StartSlots(MAX_CONCURRENT);
+  /** A queue that advances is progress for those in it. */
+  const queued = new Set<() => void>();
+
+  const put: NonNullable<BlobService['putRemotely']> = async (parts, { key, copies, previous }, signal, onProgress) => {
     const candidates = storeCandidates(peer.state(), peer.facts(), (id) => peer.members().get(id)?.status === 'alive');
     const tried = new Set<NodeId>([peer.self]);
     let failure = new TaskOrgError('disk_full', 'neither this machine nor any other can store the backup', {
@@ -42,6 +49,7 @@ export function createPutRemotely(deps: BlobDeps): BlobService['putRemotely'] {
         await Promise.all([...holders].map(pushTo));
         if (holders.size === 0) throw failure;
         onProgress?.();
+        for (const listener of queued) listener();
       }
 
       async function send(batch: readonly StoredBytes[]): Promise<void> {
@@ -68,5 +76,11 @@ export function createPutRemotely(deps: BlobDeps): BlobService['putRemotely'] {
         if (signal.aborted || holders.size > 0) throw error;
       }
     }
+  };
+
+  return async (parts, placement, signal, onProgress = () => {}) => {
+    queued.add(onProgress);
+    const leave = await slots.acquire(signal).finally(() => queued.delete(onProgress));
+    return await put(parts, placement, signal, onProgress).finally(leave);
   };
 }
