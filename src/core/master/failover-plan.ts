@@ -1,4 +1,5 @@
 import type { NodeId, TaskId } from '../../model/ids.ts';
+import type { TaskRecord } from '../../model/records.ts';
 import { isExclusive } from '../../model/task-spec.ts';
 import { dataOf } from '../backup/data-locations.ts';
 import { slotText } from '../lease/keys.ts';
@@ -44,6 +45,7 @@ export function planFailover(
 ): FailoverPlan {
   const { state } = view;
   const fleet = fleetOf(state);
+  const { evictableOn, forget } = residentsOf(state, fleet, () => false);
   const placed = new Map<string, Placement>();
   const yielded = new Map<string, Yielded>();
   // Most slots are placed at once, a victim with a lease or data when it has stopped, and a lost one when its lease has expired.
@@ -51,14 +53,19 @@ export function planFailover(
   const stopping: TaskSlot[] = [];
   const leased = lost.filter(({ task }) => isExclusive(task.spec));
 
+  function hold(text: string, node?: NodeId, task?: TaskRecord): void {
+    for (const changed of [fleet.holderOf(text), node]) if (changed !== undefined) forget(changed);
+    fleet.hold(text, node, task, true);
+  }
+
   function evict(victim: TaskSlot, from: NodeId, to: TaskSlot): void {
     const { id, spec } = victim.task;
     const text = textOf(victim);
     if (!yielded.has(text)) yielded.set(text, { ...victim, from, to });
     placed.delete(text);
-    fleet.hold(text, undefined, undefined, false);
+    hold(text);
     const requeued = jobOf(state, id)?.requeuedTasks;
-    for (const taskId of requeued ?? []) fleet.hold(slotText({ taskId, slot: 0 }), undefined, undefined, false);
+    for (const taskId of requeued ?? []) hold(slotText({ taskId, slot: 0 }));
     if (requeued === undefined && spec.group === undefined)
       (isExclusive(spec) || spec.backup !== undefined ? stopping : ready).push(victim);
   }
@@ -67,12 +74,11 @@ export function planFailover(
   function placeBatch(mayEvict: boolean): boolean {
     const batch = inPlacementOrder(state, ready);
     const requests = batch.map((one) => requestOf(state, one, mayEvict));
-    const { evictableOn } = residentsOf(state, fleet, () => false);
     const results = placeOnCluster(view, requests, { fleet, isReachable: on.isReachable, evictableOn });
     ready = batch.filter((one) => !results.get(textOf(one))?.ok);
     for (const [text, result] of results) {
       placed.set(text, result);
-      if (result.ok) fleet.hold(text, result.node, state.tasks.get(result.request.taskId as TaskId), true);
+      if (result.ok) hold(text, result.node, state.tasks.get(result.request.taskId as TaskId));
     }
     for (const one of batch) {
       const result = results.get(textOf(one));

@@ -74,9 +74,11 @@ export interface Residents {
   evictableOn(node: NodeId): readonly Evictable[];
   /** Whether something was left out that may be evicted a little later. */
   hasSkipped(): boolean;
+  /** The machine's reservations have changed. */
+  forget(node: NodeId): void;
 }
 
-/** For one placement: it remembers its answers. `isBusy`: a decision about that slot is in flight. */
+/** It remembers its answers until told to forget. `isBusy`: a decision about that slot is in flight. */
 export function residentsOf(state: ClusterState, fleet: Fleet, isBusy: (text: string) => boolean): Residents {
   const known = new Map<NodeId, readonly Evictable[]>();
   let hasSkipped = false;
@@ -119,6 +121,7 @@ export function residentsOf(state: ClusterState, fleet: Fleet, isBusy: (text: st
       return found;
     },
     hasSkipped: () => hasSkipped,
+    forget: (node) => void known.delete(node),
   };
 }
 

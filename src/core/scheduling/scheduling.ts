@@ -68,11 +68,14 @@ function placeByEviction(
   machines: readonly Machine[],
   evictableOn: (node: NodeId) => readonly Evictable[],
 ): Placement[] | undefined {
-  const { priority } = (members[0] as Prepared).spec;
+  const leader = members[0] as Prepared;
   const evictions = cheapestEvictions(
     machines,
-    ({ candidate }) => evictableOn(candidate.id).filter((one) => one.priority < priority),
-    (machine) => placeUnit(members, [scratchCopy(machine)])[0]?.ok === true,
+    ({ candidate }) => evictableOn(candidate.id).filter((one) => one.priority < leader.spec.priority),
+    (machine) =>
+      members.length === 1
+        ? FILTERS.every((filter) => filter.passes(leader, machine))
+        : placeUnit(members, [scratchCopy(machine)])[0]?.ok === true,
   );
   const emptied = evictions.map(({ machine }) => scratchCopy(machine));
   const [first, ...rest] = placeUnit(members, emptied);

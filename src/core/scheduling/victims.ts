@@ -14,9 +14,14 @@ export interface Eviction {
 
 const RESOURCES = ['cpus', 'memoryBytes', 'gpus'] as const;
 
-function without(machine: Machine, victims: readonly Evictable[]): Machine {
+/** The machine without these replicas, or with `sign` 1, with them again. */
+function changed(machine: Machine, replicas: readonly Evictable[], sign: 1 | -1): Machine {
   const used = { ...machine.candidate.used };
-  for (const victim of victims) for (const resource of RESOURCES) used[resource] -= victim[resource];
+  for (const { cpus, memoryBytes, gpus } of replicas) {
+    used.cpus += sign * cpus;
+    used.memoryBytes += sign * memoryBytes;
+    used.gpus += sign * gpus;
+  }
   return { ...machine, candidate: { ...machine.candidate, used } };
 }
 
@@ -31,15 +36,20 @@ function evictionOn(
   evictable: readonly Evictable[],
   fits: (machine: Machine) => boolean,
 ): Eviction | undefined {
-  if (evictable.length === 0 || !fits(without(machine, evictable))) return undefined;
+  if (evictable.length === 0) return undefined;
+  let emptied = changed(machine, evictable, -1);
+  if (!fits(emptied)) return undefined;
   const { candidate } = machine;
   const inOrder = evictable.toSorted(
     (a, b) => b.priority - a.priority || shareOf(candidate, a) - shareOf(candidate, b),
   );
   const victims: Evictable[] = [];
-  for (const [i, one] of inOrder.entries())
-    if (!fits(without(machine, [...victims, ...inOrder.slice(i + 1)]))) victims.push(one);
-  return victims.length === 0 ? undefined : { machine: without(machine, victims), victims };
+  for (const one of inOrder) {
+    const spared = changed(emptied, [one], 1);
+    if (fits(spared)) emptied = spared;
+    else victims.push(one);
+  }
+  return victims.length === 0 ? undefined : { machine: emptied, victims };
 }
 
 /**
