@@ -3,8 +3,10 @@ import { join } from 'node:path';
 import { afterEach, expect, it, vi } from 'vitest';
 import { formatReplicaId } from '../../../src/core/reconcile/replica-id.ts';
 import { createBackupScheduler } from '../../../src/features/backup/service/backup-scheduler.ts';
+import type { BackupContext } from '../../../src/features/backup/service/context.ts';
 import { nodeId } from '../../../src/model/ids.ts';
-import { DataCluster } from '../../fixtures/data-cluster.ts';
+import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import type { DataMachine } from '../../fixtures/data-machines.ts';
 
 vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
 
@@ -39,5 +41,38 @@ it.each(['known', 'found a moment ago'])(
     expect(cluster.newest?.root).not.toBe(before);
     await scheduler.stop();
     records.close(cluster.slot);
+  },
+);
+
+it.each(['nothing', 'a part'])(
+  'a replica that stops unstarted, with %s of its data, leaves the backups alone',
+  async (has) => {
+    const { records } = cluster;
+    const stop = async (name: string, startedAt: number | null, prepare: (ctx: BackupContext) => Promise<void>) => {
+      records.assign(cluster.slot, nodeId(name));
+      mkdirSync(cluster.volume(name), { recursive: true });
+      const ctx = await cluster.ctx(machines[name] as DataMachine);
+      await prepare(ctx);
+      const replica = { ...cluster.slot, taskId: records.task.id, specVersion: records.task.specVersion };
+      const replicas = () => [{ ...replica, state: 'stopping', startedAt }] as never;
+      const scheduler = createBackupScheduler({ ...ctx, peer: { ...ctx.peer, replicas } });
+      await scheduler.beforeStop(formatReplicaId(replica));
+      await scheduler.afterStop(formatReplicaId(replica), true);
+      await scheduler.stop();
+      records.close(cluster.slot);
+    };
+    const machines: Record<string, DataMachine> = {
+      source: cluster.machines.add('source'),
+      second: cluster.machines.add('second'),
+    };
+    await stop('source', 1, async () => writeFileSync(join(cluster.volume('source'), 'n'), has));
+    const before = records.latest.dataSets.get(SET);
+    await stop('second', null, async ({ local }) => {
+      const { generation } = cluster.slot;
+      const root = cluster.newest?.root ?? null;
+      const stamp = { set: SET, taskId: records.task.id, parts: cluster.parts('second'), generation, epochId: '' };
+      if (has === 'a part') await local.write({ ...stamp, root, parent: root, settled: false, partial: true });
+    });
+    expect(records.latest.dataSets.get(SET)).toEqual(before);
   },
 );

@@ -73,6 +73,8 @@ interface RunningReplica extends Writer {
   readonly set: DataSetId;
   /** Carries the generation in the current records, which for an adopted replica is the committed one. */
   readonly replica: DesiredReplica;
+  /** False if it is stopped before it could start, for instance for want of its image. */
+  readonly hasStarted: boolean;
 }
 
 interface Entry {
@@ -103,7 +105,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
   /** The running or stopping replicas on this machine that have a backup policy. */
   function presentReplicas(): Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }> {
     const found = new Map<DataSetId, { readonly of: RunningReplica; readonly isRunning: boolean }>();
-    for (const { taskId, slot, generation, state, specVersion: reported = 1 } of peer.replicas()) {
+    for (const { taskId, slot, generation, state, startedAt, specVersion: reported = 1 } of peer.replicas()) {
       const task = peer.state().tasks.get(taskId);
       const runtime = task && ctx.runtime(task.spec.runtime);
       if (state !== 'running' && state !== 'stopping') continue;
@@ -120,7 +122,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const of =
         specVersion !== wanted && known?.replicaId === replicaId
           ? known
-          : { set, replicaId, replica, runtime, policy: task.spec.backup };
+          : { set, replicaId, replica, runtime, policy: task.spec.backup, hasStarted: startedAt !== null };
       if (!stopping.has(replicaId)) found.set(set, { of, isRunning: state === 'running' });
     }
     return found;
@@ -260,7 +262,10 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
       const signal = AbortSignal.any([closing.signal, AbortSignal.timeout(timeoutMs)]);
       await ctx.locks.urgent(set, signal, async (s) => {
         if (owed !== undefined && isInVolume(ctx, set)) return await handOver(ctx, owed, s);
-        const stamp = of && (await stampOf(of, s));
+        // Its data may never have been restored. An empty or partial backup would take the place of the newest.
+        const found = await dataOf(ctx, set).local.stamp(set);
+        const hasData = of?.hasStarted === true || (found !== undefined && found.partial !== true);
+        const stamp = of && hasData ? await stampOf(of, s) : undefined;
         if (owed !== undefined) await handOver(ctx, owed, s);
         else if (of !== undefined && stamp !== undefined) {
           const backup = await backUp(dataOf(ctx, set), stamp, undefined, s);
