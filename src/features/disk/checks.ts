@@ -62,21 +62,20 @@ export function createDiskChecks(deps: DiskDeps): { readonly checks: MachineChec
       const runs = fullRuns.get(dir) ?? 0;
       const shortage = disk && shortageOf(disk, runs >= 2);
       fullRuns.set(dir, shortage === undefined ? 0 : runs + 1);
-      if (shortage === 'space') found.push(fault(`the disk of ${dir} is full`, 'free some space there'));
-      if (shortage === 'inodes')
-        found.push(fault(`the disk of ${dir} has no inodes left`, 'delete unused files there'));
+      if (shortage === 'space') found.push(fault(`its disk is full (${dir})`, 'free some space there'));
+      if (shortage === 'inodes') found.push(fault(`its disk has no inodes left (${dir})`, 'delete unused files there'));
       if (disk !== undefined && dir === dataDir && deps.storeStall() === undefined) await keepReserve(disk, signal);
     }
     // A quota does not show in the free space.
     if (deps.storeStall() === 'full')
-      found.push(fault(`the disk of ${dataDir} is full`, 'free some space there, or raise its quota'));
+      found.push(fault(`its disk is full (${dataDir})`, 'free some space there, or raise its quota'));
     return found[0] ?? 'healthy';
   }
 
   async function checkWritable(): Promise<CheckResult> {
     const remedy = 'look for disk errors in dmesg, repair the file system and mount it again';
     for (const dir of dirs())
-      if (await deps.isReadOnly(dir).catch(() => false)) return fault(`the disk of ${dir} is read-only`, remedy);
+      if (await deps.isReadOnly(dir).catch(() => false)) return fault(`its disk is read-only (${dir})`, remedy);
     return deps.storeStall() === 'unwritable' ? fault(`writes to ${dataDir} fail`, remedy) : 'healthy';
   }
 

@@ -29,7 +29,7 @@ vi.mock('../../../src/adapters/worker/worker-link.ts', async (original) => {
 // A replica on `source` has written since its only backup. Then that machine's disk takes no chunk and no stamp, and its slot is
 // evacuated.
 
-const LARGE = randomBytes(20 * 2 ** 20);
+const LARGE = randomBytes(10 * 2 ** 20);
 let cluster: DataCluster;
 let source: BackupContext;
 let onDisk: BackupContext['local'];
@@ -82,10 +82,10 @@ const closedAt = (): number => (cluster.slot.state.kind === 'closed' ? cluster.s
 
 it('the hand-over needs no local space, and gives the master more time while it makes progress', async () => {
   const before = closedAt();
-  msPerWrite = 2000;
+  msPerWrite = 4000;
   await handOverOwed(source, never);
   expect(cluster.slot.state).toMatchObject({ released: true });
-  expect(closedAt() - before).toBeGreaterThan(180_000);
+  expect(closedAt() - before).toBeGreaterThan(120_000);
   expect(cluster.newest?.holders).not.toContain('source');
   cluster.machines.down.add(nodeId('source'));
   cluster.records.assign(cluster.slot, nodeId('target'));

@@ -69,7 +69,7 @@ it("the engine's disk is full until it has clearly more space; one low reading d
     state.disks['/engine'] = disk(900, freeMiB);
     results.push(await run('disk-full'));
   }
-  const full = 'the disk of /engine is full';
+  const full = 'its disk is full (/engine)';
   expect(results).toEqual([full, 'healthy', full, full, full, 'healthy']);
 });
 
@@ -101,11 +101,11 @@ it('a store that cannot be written is a fault, whatever the file system reports'
   const { state, run } = machine();
   expect(await run('disk-read-only')).toBe('healthy');
   state.stall = 'full';
-  expect(await run('disk-full')).toBe('the disk of /data is full');
+  expect(await run('disk-full')).toBe('its disk is full (/data)');
   state.stall = 'unwritable';
   expect(await run('disk-read-only')).toBe('writes to /data fail');
   state.readOnly = '/engine';
-  expect(await run('disk-read-only')).toBe('the disk of /engine is read-only');
+  expect(await run('disk-read-only')).toBe('its disk is read-only (/engine)');
 });
 
 it('an ext4 that stopped after an error is recognised by its device', () => {
