@@ -137,7 +137,7 @@ export class LiveStage implements ScenarioStage {
   }
 
   events(): readonly StageEvent[] {
-    return this.#events;
+    return this.#events.toSorted((a, b) => a.atMs - b.atMs);
   }
 
   async settle(holds: () => boolean | Promise<boolean>, timeoutMs: number): Promise<number | undefined> {
