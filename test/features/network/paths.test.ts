@@ -58,7 +58,9 @@ function cluster(size: number) {
     return [...blamed].sort((a, b) => a - b);
   };
   const unreachable = () =>
-    all.map((paths) => paths.brokenPaths(TUNNEL)).map((one) => (one === 'healthy' ? '' : one.unreachable?.join()));
+    all
+      .map((paths) => paths.brokenPaths(TUNNEL))
+      .map((one) => (typeof one === 'string' ? '' : one.unreachable?.join()));
   run(SETTLING, working);
   return { all, suspects, run, isolated, unreachable, where };
 }

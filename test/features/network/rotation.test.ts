@@ -29,7 +29,7 @@ const TUNNEL = fault('tunnel', { affects: ['service-network'] });
 const PORTS = fault('chains', { affects: ['published-ports'] });
 const DISK = fault('disk', { affects: ['storage'] });
 const NO_PATH_TO_1 = fault('tunnel-path', { unreachable: [nodeId('n1')] });
-const INGRESS = { ports: [{ host: 8080, container: 80, protocol: 'tcp', mode: 'ingress' }] } as const;
+const INGRESS: Partial<TaskSpec> = { ports: [{ host: 8080, container: 80, protocol: 'tcp', mode: 'ingress' }] };
 
 interface Scene {
   /** By machine. */

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../../model/ids.ts';
-import { FAULT_LIMITS, type MachineFault } from '../../../model/machine-faults.ts';
+import { type CheckResult, FAULT_LIMITS } from '../../../model/machine-faults.ts';
 import type { CompleteConfig } from '../model.ts';
 
 // Which machines to probe through the service network, and whose fault a failure is. README.md gives the reasoning.
@@ -41,7 +41,6 @@ interface Path {
   smallOnly: number;
 }
 
-type Fault = Omit<MachineFault, 'kind'>;
 type Tunnel = Pick<CompleteConfig, 'transport' | 'port'>;
 
 const remedyFor = ({ transport, port }: Tunnel): string =>
@@ -102,7 +101,7 @@ export class Paths {
   }
 
   /** Whether this machine reaches no other. A single failing target proves nothing: either end may be at fault. */
-  isolation(tunnel: Tunnel): Fault | 'healthy' | 'unknown' {
+  isolation(tunnel: Tunnel): CheckResult {
     if (this.#silentRounds === 0) return 'healthy';
     if (!this.#isIsolated()) return 'unknown';
     return {
@@ -113,7 +112,7 @@ export class Paths {
   }
 
   /** Failing paths that neither end's own fault explains. */
-  brokenPaths(tunnel: Tunnel): Fault | 'healthy' {
+  brokenPaths(tunnel: Tunnel): CheckResult {
     const broken = this.#counted().filter(({ lost, target }) => lost >= LOST_PROBES && !target.isFaulty);
     if (broken.length === 0 || this.#isIsolated()) return 'healthy';
     return {
@@ -124,7 +123,7 @@ export class Paths {
     };
   }
 
-  packetSize(): Fault | 'healthy' {
+  packetSize(): CheckResult {
     const narrow = this.#counted().filter(({ smallOnly }) => smallOnly >= SMALL_ONLY_PROBES);
     if (narrow.length === 0) return 'healthy';
     return {
