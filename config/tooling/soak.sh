@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # `npm run soak`: every test including the slow ones, and long simulations. With arguments, only the matching test files.
+# With qemu and mmdebstrap, that includes a Debian virtual machine. TEST_VM_CACHE names the directory that keeps its image.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export PATH="$PWD/node_modules/.bin:$PATH"

@@ -1,0 +1,238 @@
+import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
+import { createHostLab } from '../../src/chaos/scenario/hosts/host-lab.ts';
+import { busyboxImage } from '../../src/chaos/scenario/hosts/image.ts';
+import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
+import type { Finding } from '../../src/features/install/model.ts';
+import { OOM_SCORE } from '../../src/model/oom-score.ts';
+import { webServer } from '../fixtures/network-lab.ts';
+import { lacks } from '../fixtures/prerequisites.ts';
+import { run, stockImage, writeFiles } from '../fixtures/stock-image.ts';
+import { EMULATION_TIMEOUT_MS, MACHINE_PORT, StockMachine } from '../fixtures/stock-machine.ts';
+import { WriteRecorder } from '../fixtures/write-recorder.ts';
+
+// What lab hosts cannot show: systemd, cgroup v2, a real shutdown and Debian's own firewall unit.
+// The machine `stock` joins the lab host `node1`, which keeps the only vote. The test itself has an address on their switch.
+
+const PREFIX = 'tostock';
+const SWITCH = `${PREFIX}-sw`;
+const LAN = '10.138.0';
+const [HOST, STOCK, FLOATING, OUTSIDE] = [`${LAN}.1`, `${LAN}.9`, `${LAN}.50`, `${LAN}.254`];
+const UNIT = 'task-org-peer';
+/** Shell expressions for process ids on the machine. */
+const SUPERVISOR = `$(systemctl show ${UNIT} --value -p MainPID)`;
+const AGENT = "$(cut -d ' ' -f 1 /var/lib/task-org/run/agent.pid)";
+const WEB = "$(docker inspect -f '{{.State.Pid}}' $(docker ps -qf name=taskorg-web-))";
+const LEASE_MS = 20_000;
+const TIMEOUT_MS = 3 * EMULATION_TIMEOUT_MS;
+/** The defaults, stretched for an emulated machine. */
+const SETTINGS = `images: { registry: never }
+membership: { probeInterval: 3s, ackTimeout: 2500ms, bootProbeTimeout: 1s, suspicionMin: 3s, suspicionMax: 10s, agentDown: 2m, lateTick: 1500ms }
+consensus: { electionTimeoutMin: 6s, electionTimeoutMax: 10s, heartbeat: 1500ms, transferTimeout: 5s }
+lease: { lease: ${LEASE_MS}ms, renewEvery: 2s, stopAllowance: 4s }
+telemetry: { interval: 30s }
+`;
+const PROGRAMS = [
+  ...(['program:qemu-system-x86_64', 'program:mmdebstrap', 'program:systemctl', 'program:ssh'] as const),
+  ...(['program:nft', 'program:conntrack', 'program:wireguard-go', 'program:curl'] as const),
+];
+
+let dir: string;
+let machine: StockMachine;
+let recorder: WriteRecorder;
+const lab = createHostLab({
+  hosts: 1,
+  dir: join(tmpdir(), PREFIX),
+  prefix: PREFIX,
+  subnet: `${LAN}.0/24`,
+  docker: true,
+});
+const fleet = fleetOnHosts(lab, () => ['--priority', '10', '--config', join(dir, 'local/etc/peer.yaml')]);
+
+const eventually = <T>(ask: () => T) => expect.poll(ask, { timeout: EMULATION_TIMEOUT_MS, interval: 2000 });
+const onSwitch = (...argv: string[]): Promise<string> => run('ip', 'netns', 'exec', SWITCH, ...argv);
+const unitProperty = (name: string): Promise<string> => machine.sh(`systemctl show ${UNIT} --value -p ${name}`);
+const taskOrg = (...args: string[]): Promise<string> =>
+  run(process.execPath, join(peerProgram(), '../task-org.js'), '--host', `unix:${fleet.socketPath(1)}`, ...args);
+
+/** Installs the packed package into the machine's /usr/local. npm runs outside it, because emulated it takes many minutes. */
+async function installPackage(usrLocal: string): Promise<void> {
+  const tarball = (await run('npm', 'pack', '--silent', '--pack-destination', dir)).trim().split('\n').at(-1) ?? '';
+  await run('npm', 'install', '-g', '--prefix', usrLocal, '--prefer-offline', '--no-audit', join(dir, tarball));
+  // Debian's own Node is too old.
+  copyFileSync(process.execPath, join(usrLocal, 'bin/node'));
+  await writeFiles(usrLocal, { 'etc/peer.yaml': SETTINGS });
+  writeFileSync(join(usrLocal, 'busybox.tar'), busyboxImage());
+}
+
+async function untilHealthy(): Promise<void> {
+  const stock = async () => (await fleet.client(1).nodes()).items.find(({ name }) => name === 'stock');
+  await eventually(stock).toMatchObject({ status: 'alive', condition: 'ok', problems: [] });
+}
+
+async function untilRunning(task: string, node: string): Promise<void> {
+  const find = async () => (await fleet.client(1).tasks()).items.find(({ name }) => name === task);
+  await eventually(find).toMatchObject({ state: 'running', node });
+}
+
+async function start(document: { readonly name: string }, node: string): Promise<void> {
+  await fleet.client(1).request('POST', '/v1/tasks', { ...document, constraints: [`node.name==${node}`] });
+  await untilRunning(document.name, node);
+}
+
+const untilWriting = (address: string, sinceMs = Date.now()) =>
+  until(`writes from ${address}`, EMULATION_TIMEOUT_MS, () => recorder.writesFrom(address, sinceMs).length >= 10, 500);
+
+async function moveWriterToStock(): Promise<void> {
+  await untilHealthy();
+  const writer = (await fleet.client(1).tasks()).items.find(({ name }) => name === 'writer');
+  if (writer?.node !== 'stock') await taskOrg('migrate', 'writer', '--to', 'stock', '--timeout', '600');
+  await untilWriting(STOCK);
+}
+
+/** Isolated ports of a bridge do not reach each other, but both reach the bridge's own address. */
+async function setPartition(state: 'on' | 'off'): Promise<void> {
+  for (const port of ['p1', MACHINE_PORT]) await onSwitch('bridge', 'link', 'set', 'dev', port, 'isolated', state);
+}
+
+async function diagnose(): Promise<void> {
+  const commands = [
+    ['node', 'ls'],
+    ['ps', '--no-trunc'],
+    ['network', 'status'],
+  ];
+  for (const args of commands) console.log(await taskOrg(...args).catch(String));
+  console.log(readFileSync(join(lab.paths(1).log, UNIT), 'utf8').slice(-8000));
+  console.log(await machine.sh(`journalctl -u ${UNIT} -n 80 -o cat`, 60_000).catch(String));
+}
+
+describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a stock Debian machine', { timeout: TIMEOUT_MS }, () => {
+  beforeAll(async () => {
+    dir = mkdtempSync(join(tmpdir(), `${PREFIX}-machine-`));
+    const usrLocal = join(dir, 'local');
+    const image = await stockImage();
+    await installPackage(usrLocal);
+    await lab.up();
+    await onSwitch('ip', 'address', 'add', `${OUTSIDE}/24`, 'dev', 'br0');
+    recorder = new WriteRecorder(SWITCH, OUTSIDE);
+    machine = new StockMachine({
+      image,
+      dir,
+      usrLocal,
+      hostname: 'stock',
+      namespace: SWITCH,
+      gateway: OUTSIDE,
+      address: STOCK,
+    });
+    await machine.start();
+    await machine.sh('docker load -i /usr/local/busybox.tar');
+    await lab.loadImage(1, busyboxImage());
+    await fleet.form({ peers: 1, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
+  }, 2 * TIMEOUT_MS);
+  afterEach(async ({ task }) => {
+    if (task.result?.state === 'fail') await diagnose();
+  });
+  afterAll(async () => {
+    fleet.close();
+    recorder?.close();
+    await machine?.destroy();
+    await lab.down();
+    rmSync(dir, { recursive: true, force: true });
+  });
+
+  it('joins as a systemd service, and doctor finds no error', async () => {
+    const token = await fleet.client(1).createToken(1);
+    // `install` waits two minutes for the peer, which is too short while the emulator has less than a core.
+    await machine.sh(
+      `task-org service install -- --join ${token} --config /usr/local/etc/peer.yaml || task-org service start`,
+    );
+    await untilHealthy();
+    expect(await machine.sh(`systemctl is-active ${UNIT}; systemctl is-enabled ${UNIT}`)).toBe('active\nenabled');
+    const report = await machine.sh('task-org doctor --format json');
+    const findings = report.split('\n').map((line): Finding => JSON.parse(line));
+    console.log(report);
+    const passed = findings.filter(({ status }) => status === 'ok').map(({ check }) => check);
+    expect(passed).toEqual(expect.arrayContaining(['platform', 'engine', 'cgroups', 'ports']));
+  });
+
+  it('has the kernel kill a container before the peer when memory runs out', async () => {
+    await start(webServer('web'), 'stock');
+    const scores = await machine.sh(`for pid in ${SUPERVISOR} ${AGENT} ${WEB}; do cat /proc/$pid/oom_score_adj; done`);
+    expect(scores.split('\n').map(Number)).toEqual([OOM_SCORE.peer, OOM_SCORE.peer, OOM_SCORE.task]);
+  });
+
+  it('restarts a killed peer, which keeps its containers', async () => {
+    const container = () => machine.sh(`echo ${WEB}`);
+    const before = await container();
+    const restarts = Number(await unitProperty('NRestarts'));
+    await machine.sh(`systemctl kill --kill-whom=main --signal=KILL ${UNIT}`);
+    await eventually(() => unitProperty('NRestarts')).toBe(String(restarts + 1));
+    await eventually(() =>
+      machine.sh('curl -sf --unix-socket /var/lib/task-org/api.sock http://peer/v1/version'),
+    ).toContain('clusterId');
+    await untilHealthy();
+    await untilRunning('web', 'stock');
+    expect(await container()).toBe(before);
+  });
+
+  it("backs up a container's last writes at a reboot, and comes back by itself", async () => {
+    await fleet.client(1).request('POST', '/v1/tasks', recorder.task('writer'));
+    await until('the first write', EMULATION_TIMEOUT_MS, () => recorder.writes[0]);
+    await moveWriterToStock();
+    const rebootAtMs = Date.now();
+    await machine.reboot();
+    await untilWriting(HOST, rebootAtMs);
+
+    const reported = recorder.writesFrom(STOCK, 0).map(({ line }) => line);
+    expect(reported.at(-1)).toMatch(/ last$/);
+    const restored = await lab.run(1, ['sh', '-c', 'docker exec $(docker ps -qf name=taskorg-writer-) cat /data/log']);
+    const found = new Set(restored.split('\n'));
+    expect(reported.filter((line) => !found.has(line))).toEqual([]);
+
+    await untilHealthy();
+    await untilRunning('web', 'stock');
+    await eventually(() => taskOrg('why', 'web')).toContain('rebooted on stock');
+    console.log(await taskOrg('why', 'writer'), await taskOrg('why', 'web'));
+  });
+
+  it.each([
+    { fault: 'is cut off', begin: () => setPartition('on'), end: () => setPartition('off') },
+    // Only the guard is left to fence, until systemd's watchdog replaces the peer.
+    { fault: 'has a stalled peer', begin: () => machine.sh(`kill -STOP ${SUPERVISOR} ${AGENT}`), end: async () => {} },
+  ])('fences an exclusive container before its successor starts when it $fault', async ({ begin, end }) => {
+    expect(await machine.sh('stat -fc %T /sys/fs/cgroup')).toBe('cgroup2fs');
+    await moveWriterToStock();
+    onTestFinished(end);
+    await begin();
+    const faultAtMs = Date.now();
+    await untilWriting(HOST, faultAtMs);
+    await end();
+    await eventually(() => machine.sh('docker ps -qf name=taskorg-writer-')).toBe('');
+
+    // The recorder still heard the old container after the fault, so its silence was the fence.
+    const lastOld = recorder.writesFrom(STOCK, faultAtMs).at(-1);
+    const firstNew = recorder.writesFrom(HOST, faultAtMs)[0];
+    console.log(faultAtMs, lastOld, firstNew);
+    expect(lastOld?.atMs).toBeLessThan(firstNew?.atMs ?? 0);
+    expect(lastOld?.atMs).toBeLessThan(faultAtMs + LEASE_MS);
+  });
+
+  it('carries service traffic and starts a floating address after a firewall reload', async () => {
+    await untilHealthy();
+    await start(webServer('client'), 'node1');
+    const fromClient = () =>
+      lab.run(1, ['sh', '-c', 'docker exec $(docker ps -qf name=taskorg-client-) timeout 10 wget -qO- web']);
+    await eventually(fromClient).toBe('web.0\n');
+
+    await machine.sh('nft add table ip canary && systemctl reload nftables');
+    expect(await machine.sh('nft list tables')).not.toContain('canary');
+    await start(webServer('floating', { address: FLOATING, ports: [80] }), 'stock');
+    await eventually(() => onSwitch('curl', '-sS', '--noproxy', '*', '-m', '10', FLOATING)).toBe('floating.0\n');
+    await eventually(fromClient).toBe('web.0\n');
+    await untilHealthy();
+  });
+});
