@@ -47,7 +47,6 @@ describe.skipIf(lacks('newer-engine', 'lab', ...PROGRAMS))('an upgrade of Docker
     await net.form();
     const ports = [{ host: 8080, container: 80, mode: 'ingress' }, '8081:80'];
     await net.run(webServer('near', onHost(1)), webServer('far', { ...onHost(2), ports, volumes: ['data:/data'] }));
-    await expectTraffic();
   }, TEST_MS);
   afterAll(async () => {
     net.fleet.close();
@@ -56,6 +55,7 @@ describe.skipIf(lacks('newer-engine', 'lab', ...PROGRAMS))('an upgrade of Docker
 
   it('keeps traffic and data, on the bridge that the old engine made', async () => {
     const network = () => net.sh(2, 'docker network ls -qf name=torg-');
+    await expectTraffic();
     const before = await network();
     await inFar('echo written >/data/file');
     await lab.dockerd(2, 'stop');
@@ -68,6 +68,15 @@ describe.skipIf(lacks('newer-engine', 'lab', ...PROGRAMS))('an upgrade of Docker
     expect(await net.sh(2, 'iptables -t raw -S PREROUTING')).toMatch(/! -i torg-\w+ -j DROP/);
     expect(await inFar('cat /data/file')).toBe('written');
     expect(await network()).toBe(before);
+  });
+
+  it('would lose that traffic without our raw rule, which the peer restores', async () => {
+    const { vip } = await net.ready('far');
+    await eventually(async () => {
+      await lab.run(2, ['sh', '-c', 'iptables -t raw -S | grep taskorg_ | sed s/^-A/-D/ | xargs -r iptables -t raw']);
+      return from(1, 'near', vip);
+    }).toMatch(/^curl: \(28\)/);
+    await expectTraffic();
   });
 
   it.each(['routes', 'vxlan'])('keeps traffic over %s', async (transport) => {

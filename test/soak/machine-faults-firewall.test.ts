@@ -14,6 +14,7 @@ const LAN = '10.143.0';
 const OUTSIDE = 4;
 const TEST_MS = 180_000;
 const CURL = 'curl -sS --noproxy "*" -m 1';
+const DROPPED = /^curl: \(28\)/;
 const PROGRAMS = ['program:nft', 'program:conntrack', 'program:arping', 'program:curl'] as const;
 
 /** A bridge such as libvirt's, with two guests. */
@@ -38,7 +39,7 @@ const from = async (host: number, task: string, url: string): Promise<string> =>
   net.sh(host, `${await net.enter(host, task)} ${CURL} ${url}`);
 const fromOutside = (url: string): Promise<string> => net.sh(OUTSIDE, `${CURL} ${url}`);
 const nodes = async (): Promise<string> =>
-  (await cli(['--host', `unix:${net.fleet.socketPath(1)}`, 'node', 'ls'])).stdout;
+  (await cli(['--host', `unix:${net.fleet.socketPath(1)}`, 'node', 'ls', '--format', 'json'])).stdout;
 
 /** Into, within and out of host 2. */
 async function expectTraffic(): Promise<void> {
@@ -80,7 +81,10 @@ describe.skipIf(lacks('lab', ...PROGRAMS))("faults of a machine's firewall and k
     await onSecond(UNLOAD_BRIDGE_FILTER);
     await eventually(ping).toContain('1 packets received');
     await net.run(webServer('apart', { ...onHost(2), networks: ['apart'] }));
-    expect(await from(2, 'far', (await net.ready('apart')).address)).toMatch(/^curl: \(28\)/);
+    const { address } = await net.ready('apart');
+    expect(await from(2, 'far', address)).toMatch(DROPPED);
+    await onSecond(`ip link set ${bridge} type bridge nf_call_iptables 0`);
+    await eventually(() => from(2, 'far', address)).toMatch(DROPPED);
     await expectTraffic();
   });
 
@@ -89,7 +93,6 @@ describe.skipIf(lacks('lab', ...PROGRAMS))("faults of a machine's firewall and k
     'ip -4 address flush dev BRIDGE',
     'ip route flush proto 174',
     'ip link del $(ls /sys/class/net | grep "^torg[vw]-")',
-    'ip link set BRIDGE type bridge nf_call_iptables 0',
     'echo 0 >/proc/sys/net/ipv4/conf/BRIDGE/forwarding',
     'iptables -F',
   ])('repairs %s', async (damage) => {
