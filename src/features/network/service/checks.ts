@@ -46,7 +46,8 @@ export function networkChecks(network: CheckedNetwork, read: ReadText = readText
     check('ip-forwarding', (topology) => forwarding(topology, read)),
     { ...check('network-devices', (topology) => devices(topology, read)), repair: () => network.repairLink() },
     { ...check('firewall', firewall), repair: repairFirewall },
-    check('docker-firewall', () => engineRules(iptables)),
+    // It reads nothing itself. A short pause lets machines that were reloaded together report before any task moves.
+    { ...check('docker-firewall', () => engineRules(iptables)), everyMs: 1000 },
     check('conntrack', () => conntrack(read)),
   ];
 }
