@@ -37,34 +37,39 @@ describe.skipIf(lacks('soak', 'root'))('a full disk on one of two machines', { t
   }, WAIT_MS);
   afterAll(() => cluster.dispose());
 
-  test("the only voter's: it still records the move of its task, which loses no write", async () => {
-    const file = join(cluster.dir, 'acks');
+  test.each(['automatic', 'migrate'])("the only voter's: its task moves and loses no write (%s)", async (how) => {
+    await until('node1 is ok', WAIT_MS, async () => (await cluster.node(2, 1))?.condition === 'ok', 500);
+    const file = join(cluster.dir, how);
     const acks = (): string[] => readFileSync(file, 'utf8').trim().split('\n');
-    const nodeOf = async () => (await cluster.untilRunning(2, 'counter')).slots[0]?.node;
+    const nodeOf = async () => (await cluster.untilRunning(2, how)).slots[0]?.node;
     await cluster.fleet.submit({
-      name: 'counter',
+      name: how,
       runtime: 'process',
       command: ['sh', '-c', `trap told=1 TERM; ${COUNTER}`],
       env: { ACKS: file },
       volumes: [{ name: 'count', path: '/data' }],
       backup: { every: '1h' },
     });
-    if ((await nodeOf()) !== 'node1') await cluster.cli(1, ['migrate', 'counter']);
+    if ((await nodeOf()) !== 'node1') await cluster.cli(1, ['migrate', how]);
     const agent = cluster.agentPid(1);
     keepFull(1);
+    if (how === 'migrate') {
+      await until('backups fail', WAIT_MS, async () => (await cluster.cli(2, ['backup', 'now', how])).code !== 0);
+      expect(await cluster.cli(2, ['migrate', how])).toMatchObject({ code: 0 });
+    }
     await until('it has moved', WAIT_MS, async () => (await nodeOf()) === 'node2', 500);
     const before = acks().length;
     await until('it counts on', WAIT_MS, () => acks().length > before);
     expect(acks().filter((n, i, all) => all.indexOf(n) < i)).toEqual([]);
     expect(cluster.agentPid(1)).toBe(agent);
-    await cluster.cli(1, ['rm', '--force', '--volumes', 'counter']);
+    await cluster.cli(1, ['rm', '--force', '--volumes', how]);
   });
 
   test("the other one's: changes commit without it, and it follows them in memory", async () => {
     await until('node1 is ok', WAIT_MS, async () => (await cluster.node(2, 1))?.condition === 'ok', 500);
     const agent = cluster.agentPid(2);
     keepFull(2);
-    await until('node2 is full', WAIT_MS, async () => (await cluster.node(1, 2))?.condition.includes('is full'), 500);
+    await until('node2 is full', WAIT_MS, async () => (await cluster.node(1, 2))?.condition?.includes('is full'), 500);
     const large = (name: string) => sleeper(name, { env: { A: 'a'.repeat(30_000) }, constraints: ['node.name==none'] });
     // More than the preallocated log and the reserve together.
     for (let i = 0; i < 200; i++) await cluster.call(1, 'POST', '/v1/tasks', large(`task${i}`));
