@@ -61,7 +61,7 @@ it.each([
 it.each(CHAT_FORMATS)('%s takes any message as text', async (format) => {
   const markup = '@everyone \\@here <!channel> <@123> **x** [a](http://a.example) <http://a.example|b>';
   const longest = ['&', '語', '`', '\\'].map((one) => one.repeat(WEBHOOK_LIMITS.messageLength));
-  const messages = [markup, `\`${markup}`, `\n\n# ${markup}\n\n`, 'a\r\nX-Click: http://a.example', ...longest];
+  const messages = [markup, `a\` ${markup} \`b`, `\n\n# ${markup}\n\n`, 'a\r\nX-Click: http://a.example', ...longest];
   for (const message of messages) await sendAlert(api, hookFor(format), failing(message, message), 'firing');
   const own = format === 'discord' || format === 'mattermost' ? ['**[firing]**'] : [];
   expect(mock.posts.map(({ active }) => active)).toEqual(messages.map(() => own));
