@@ -113,6 +113,20 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:wiregu
       await eventually(() => answers('web')).toEqual(['node1', 'node2', 'node3']);
     });
 
+    it('names the machine whose own forward chain drops by default, and moves its task', async () => {
+      const { host } = await net.ready('single');
+      const chain = 'add chain inet own forward { type filter hook forward priority 0; policy drop; }';
+      expect(await net.sh(host, `nft 'add table inet own; ${chain}'`)).toBe('');
+      await eventually(problems).toEqual([expect.stringMatching(`^node${host}: its firewall drops traffic`)]);
+      await eventually(() => answers('web')).toEqual(['node1', `node${5 - host}`]);
+      await eventually(() => answers('single')).toEqual([`node${5 - host}`]);
+      const { range } = await net.status();
+      await net.sh(host, `nft add rule inet own forward ip saddr ${range} ip daddr ${range} accept`);
+      await eventually(problems, 90_000).toEqual([]);
+      await eventually(() => answers('web')).toEqual(['node1', 'node2', 'node3']);
+      await net.sh(host, 'nft delete table inet own');
+    });
+
     it('reports a broken pair and a path that loses large packets, and moves nothing', async () => {
       const before = await net.ready('single');
       await drop(2, `-s ${LAN}.1 -p udp --dport ${port}`);

@@ -5,6 +5,7 @@ import { contains, vipRange } from './addresses.ts';
 import type { Service, ServiceReplica } from './directory.ts';
 import type { Topology } from './links.ts';
 import type { Chain, Ruleset } from './ruleset.ts';
+import { countingChains, PROBE_COUNTERS } from './forwarding.ts';
 
 // The nftables table of one cluster on one machine. README.md follows a packet through it.
 
@@ -28,8 +29,15 @@ export const addressesOf = (replicas: readonly ServiceReplica[]): string[] =>
 export function buildRules(input: RulesInput): Ruleset {
   const members = new Set(input.topology.others.map(({ address }) => address));
   const ruleset: Ruleset = {
-    chains: new Map(Object.entries({ ...natChains(input), ...filterChains(input.topology) })),
+    chains: new Map(
+      Object.entries({
+        ...natChains(input),
+        ...filterChains(input.topology),
+        ...countingChains(input.topology.subnet),
+      }),
+    ),
     sets: new Map([['machines', { type: 'ipv4_addr', elements: members }]]),
+    counters: PROBE_COUNTERS,
   };
   addServices(ruleset, input);
   addPublishedPorts(ruleset, input);

@@ -16,6 +16,8 @@ export interface NamedSet {
 export interface Ruleset {
   readonly chains: Map<string, Chain>;
   readonly sets: Map<string, NamedSet>;
+  /** Created with the table, and never changed. */
+  readonly counters?: readonly string[];
 }
 
 const kindOf = (set: NamedSet): string => (set.type.includes(':') ? 'map' : 'set');
@@ -29,6 +31,7 @@ export const deleteTableScript = (name: string): string => `add table ip ${name}
 export function updateScript(name: string, before: Ruleset | undefined, after: Ruleset): string {
   const table = `ip ${name}`;
   const lines = before === undefined ? [deleteTableScript(name), `add table ${table}`] : [];
+  if (before === undefined) for (const id of after.counters ?? []) lines.push(`add counter ${table} ${id}`);
   for (const [id, { hook }] of after.chains)
     if (!before?.chains.has(id)) lines.push(`add chain ${table} ${id}${hook ? ` { ${hook}; }` : ''}`);
   for (const [id, set] of after.sets) {

@@ -1,5 +1,6 @@
 import { deleteTableScript, type Ruleset, updateScript } from '../core/ruleset.ts';
 import { attempt, run } from './programs.ts';
+import { parseProbeCounts, type ProbeCounts } from '../core/forwarding.ts';
 
 /** The cluster's nftables table. Calls must not overlap. */
 export class NftTable {
@@ -24,6 +25,11 @@ export class NftTable {
     const { stdout, error } = await attempt('nft', ['list', 'chain', 'ip', this.#name, 'forward']);
     if (error !== undefined && !/No such file|does not exist/.test(error)) throw new Error(error);
     return stdout.includes('@sources');
+  }
+
+  /** Undefined without the table. May overlap with other calls. */
+  async probeCounts(): Promise<ProbeCounts | undefined> {
+    return parseProbeCounts((await attempt('nft', ['list', 'counters', 'table', 'ip', this.#name])).stdout);
   }
 
   /** If the table was flushed or deleted, the next `apply` writes all of it. */

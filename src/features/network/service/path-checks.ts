@@ -11,12 +11,16 @@ import { pathMtu, type Topology } from '../core/links.ts';
 import { Paths, type ProbeResult, type Target } from '../core/paths.ts';
 import { machines } from '../core/records.ts';
 import { METHOD_IS_CONNECTED, PROBE_PORT } from '../model.ts';
-import { probePath } from './path-probe.ts';
+import { probePath, sendForwardProbe } from './path-probe.ts';
+import { forwardProbeAddress, judgeForwarding, type ProbeCounts } from '../core/forwarding.ts';
 
 const EVERY_MS = 2000;
 const REQUEST_TIMEOUT_MS = 1000;
 /** Time for the other end to report that the fault is its own. */
 const BROKEN_PATH_DELAY_MS = 8000;
+
+/** Longer than the peer takes to restore its own rules after a reload of the firewall. Two such periods must fail. */
+const FORWARDING_EVERY_MS = 8000;
 
 const Answer = Type.Boolean();
 
@@ -47,6 +51,25 @@ export function pathChecks(ctx: FeatureContext, topologyOf: () => Topology | und
   ];
 }
 
+export function forwardingCheck(
+  topologyOf: () => Topology | undefined,
+  readCounts: () => Promise<ProbeCounts | undefined>,
+): MachineCheck {
+  let counts: ProbeCounts | undefined;
+  return {
+    kind: 'forwarding',
+    everyMs: FORWARDING_EVERY_MS,
+    raiseAfterMs: FORWARDING_EVERY_MS,
+    run: async () => {
+      const topology = topologyOf();
+      if (topology === undefined || topology.others.length === 0) return 'healthy';
+      const before = counts;
+      counts = await readCounts();
+      return judgeForwarding(before, counts, topology);
+    },
+  };
+}
+
 function targetsOf({ driver: { peer }, transport: { self } }: FeatureContext, topology: Topology): Target[] {
   const state = peer.state();
   // An earlier release lacks the rule that answers.
@@ -71,8 +94,9 @@ function targetsOf({ driver: { peer }, transport: { self } }: FeatureContext, to
 async function probe({ driver, transport }: FeatureContext, topology: Topology, node: NodeId): Promise<ProbeResult> {
   const machine = machines.get(driver.peer.state(), node);
   if (machine === undefined) return 'unknown';
-  const gateway = gatewayOf(subnetAt(topology.range, machine.index));
-  const result = await probePath(gateway, PROBE_PORT, pathMtu(topology, machine.mtu));
+  const subnet = subnetAt(topology.range, machine.index);
+  sendForwardProbe(forwardProbeAddress(subnet), PROBE_PORT);
+  const result = await probePath(gatewayOf(subnet), PROBE_PORT, pathMtu(topology, machine.mtu));
   if (result !== 'lost') return result;
   // Its record stays when it is off the service network, for instance after a reboot without an engine.
   const isConnected = await transport

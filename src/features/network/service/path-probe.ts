@@ -2,6 +2,7 @@ import { createSocket } from 'node:dgram';
 import { connect } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ProbeResult } from '../core/paths.ts';
+import { FORWARD_PROBE_PAYLOAD } from '../core/forwarding.ts';
 
 // Nothing listens on the probed port. The target's kernel refuses each packet, and that refusal is the answer.
 
@@ -43,6 +44,13 @@ const overTcp = (host: string, port: number): Promise<Outcome> =>
     const socket = connect({ host, port }, () => done()).on('error', done);
     return () => socket.destroy();
   });
+
+/** Its receiver counts it, and does not answer. */
+export function sendForwardProbe(host: string, port: number): void {
+  const socket = createSocket('udp4');
+  socket.once('error', () => socket.close());
+  socket.send(FORWARD_PROBE_PAYLOAD, port, host, () => socket.removeAllListeners('error').close());
+}
 
 /** A working path costs one packet each way. */
 export async function probePath(host: string, port: number, mtu: number): Promise<ProbeResult> {

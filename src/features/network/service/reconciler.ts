@@ -26,7 +26,7 @@ import { deviceFor } from './floating-address.ts';
 import { FloatingAddresses } from './floating-addresses.ts';
 import { IngressPorts } from './ingress-ports.ts';
 import { MachineLink } from './machine-link.ts';
-import { pathChecks } from './path-checks.ts';
+import { forwardingCheck, pathChecks } from './path-checks.ts';
 import { messageOf } from './programs.ts';
 import { loadView, type SavedView, saveView } from './saved-view.ts';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -83,7 +83,12 @@ export class Reconciler {
     this.#table = new NftTable(this.#link.names.table);
     this.#floating = new FloatingAddresses(ctx, saved.floating, () => this.#changed());
     this.#engineResolver = new EngineResolver(this.#link.bridge);
-    this.checks = [...this.#localChecks(), ...pathChecks(ctx, () => this.#topology())];
+    const topology = (): Topology | undefined => this.#topology();
+    this.checks = [
+      ...this.#localChecks(),
+      ...pathChecks(ctx, topology),
+      forwardingCheck(topology, () => this.#table.probeCounts()),
+    ];
     this.#replicas = saved.replicas;
     this.#routed = { all: new Set(addressesOf(saved.replicas)), ready: new Set() };
   }
