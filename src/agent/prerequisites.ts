@@ -1,10 +1,8 @@
 import { once } from 'node:events';
 import { createServer, isIPv4, isIPv6 } from 'node:net';
 import { prepareDataDir } from '../adapters/data-dir/data-dir.ts';
-import { releaseReserve } from '../adapters/data-dir/reserve.ts';
 import { retryWhileTemporary } from '../adapters/host/start-wait.ts';
 import type { AgentToBoot } from '../model/boot-protocol.ts';
-import { hasCode } from '../model/errors.ts';
 import type { LoadedSettings } from './settings.ts';
 
 /** For the service manager's status. It also shows the supervisor that the agent does not hang. */
@@ -35,11 +33,7 @@ export async function checkListenAddresses(listen: readonly string[]): Promise<v
 /** Waits for a disk that takes writes and for the listen addresses. Other listeners are retried while the peer runs. */
 export async function waitForPrerequisites({ settings, dataDir }: LoadedSettings): Promise<void> {
   const check = async (): Promise<void> => {
-    await prepareDataDir(dataDir).catch(async (error: unknown) => {
-      // The next attempt may then succeed, and the peer can hand its tasks over.
-      if (hasCode(error, 'disk_full')) await releaseReserve(dataDir).catch(() => {});
-      throw error;
-    });
+    await prepareDataDir(dataDir);
     await checkListenAddresses(settings.listen);
   };
   await retryWhileTemporary(check, dataDir, (condition) => {

@@ -2,11 +2,13 @@ import { existsSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { escapeLine } from '../../model/terminal-text.ts';
+import { releaseReserve } from '../data-dir/reserve.ts';
 
 // What keeps a peer from starting but can end without a change of its settings. The supervisor loads this, so it imports little.
 
 const RETRY_MS = 1000;
 const MAX_CAUSES = 8;
+const DISK_FULL = /\b(ENOSPC|EDQUOT):|no space left|quota exceeded/i;
 
 /** Messages too: LevelDB and libp2p keep the system's error only as text. */
 function describeCauses(error: unknown, depth = 0): string {
@@ -22,8 +24,7 @@ export function awaitedCondition(error: unknown, dataDir: string): string | unde
   const address = /\bEADDRNOTAVAIL: address not available (\S+?)(:\d+)?$/m.exec(text)?.[1];
   if (address !== undefined)
     return `the address ${address}, which this machine does not have; if it is wrong, change --listen`;
-  if (/\b(ENOSPC|EDQUOT):|no space left|quota exceeded/i.test(text))
-    return `free space: the disk of the data directory ${dataDir} is full`;
+  if (DISK_FULL.test(text)) return `free space: the disk of the data directory ${dataDir} is full`;
   // For a new peer, a read-only directory is more likely the wrong one.
   if (/\b(EROFS|EIO):|read-only file system/i.test(text) && existsSync(join(dataDir, 'identity.key')))
     return `the disk of the data directory ${dataDir}, which is read-only or failing; see dmesg`;
@@ -45,6 +46,8 @@ export async function retryWhileTemporary<T>(
       if (condition !== printed) printWait(condition);
       printed = condition;
       onWait(condition);
+      // The next attempt may then succeed, and the peer can hand its tasks over.
+      if (DISK_FULL.test(describeCauses(error))) await releaseReserve(dataDir).catch(() => {});
     }
 }
 
