@@ -13,16 +13,16 @@ export const OOM_SCORE = {
   code: 1000,
 } as const;
 
-/** How far the priority moves a score, at most. The ranges of tasks and batch jobs do not overlap. */
-const SPREAD = { task: 200, batch: 90 } as const;
+/** How far its priority moves a task's score, at most. The tasks of a job do not carry the job's priority. */
+const SPREAD = 200;
 
 export function oomScoreOf(replica: {
   readonly taskId: TaskId;
   readonly spec: Pick<TaskSpec, 'priority' | 'oomScoreAdj'>;
 }): number {
   const { priority, oomScoreAdj } = replica.spec;
-  const kind = /^batch-\d+-\d+-\d+-\d+$/.test(replica.taskId) ? 'batch' : 'task';
+  const isBatch = /^batch-\d+-\d+-\d+-\d+$/.test(replica.taskId);
   // From -1 to 1, on a logarithmic scale, because most priorities in use are small.
   const rank = (Math.sign(priority) * Math.log1p(Math.abs(priority))) / Math.log1p(1000);
-  return oomScoreAdj ?? OOM_SCORE[kind] - Math.round(rank * SPREAD[kind]);
+  return oomScoreAdj ?? (isBatch ? OOM_SCORE.batch : OOM_SCORE.task - Math.round(rank * SPREAD));
 }

@@ -51,13 +51,15 @@ export function claimOf(
   };
 }
 
+/** A job task without data has `onNodeLoss: wait` only because the job's own controller replaces it. */
+export const isRetriedByJob = (state: ClusterState, { id, spec }: TaskRecord): boolean =>
+  spec.onPartition === 'keep' && spec.backup === undefined && jobOf(state, id) !== undefined;
+
 /** It could not continue elsewhere with its data, or must not run a second time. */
 function neverYields(state: ClusterState, task: TaskRecord): boolean {
-  const { onNodeLoss, mode, oneOff, backup, onPartition } = task.spec;
-  // Other job tasks always have `wait`, because the job's own controller replaces them.
-  const isReplaced = onPartition === 'keep' && backup === undefined && jobOf(state, task.id) !== undefined;
+  const { onNodeLoss, mode, oneOff } = task.spec;
   return (
-    (onNodeLoss === 'wait' && !isReplaced) ||
+    (onNodeLoss === 'wait' && !isRetriedByJob(state, task)) ||
     mode === 'global' ||
     oneOff !== undefined ||
     pathsLeftBehind(state, task).length > 0 ||

@@ -12,7 +12,7 @@ import type { ClusterView } from './cluster-view.ts';
 import { planFailover, requestOf } from './failover-plan.ts';
 import { createFleet } from './fleet.ts';
 import { fleetOf, placeOnCluster } from './place-on-cluster.ts';
-import type { TaskSlot } from './preemption.ts';
+import { isRetriedByJob, type TaskSlot } from './preemption.ts';
 
 // What the master would do if a machine died now: the same placement, on the same facts, and nothing is done.
 
@@ -64,7 +64,7 @@ export function whatIf(now: WhatIfView, node: NodeId): WhatIf {
   const hasMajority = now.hasMajorityWithout?.(node) ?? left >= Math.floor(voters.length / 2) + 1;
   const lost = runningOn(state, node);
   const held = lost.map((v) => ({ ...v, data: dataLeft(state, v, isLeft) }));
-  const movable = held.filter((v) => v.task.spec.group === undefined && whyNot(v, hasMajority) === undefined);
+  const movable = held.filter((v) => v.task.spec.group === undefined && whyNot(state, v, hasMajority) === undefined);
   // A caretaker evicts nobody.
   const { placed, yielded } = planFailover(now, movable, { isReachable: isLeft, mayEvict: hasMajority });
   const yields = yielded
@@ -78,7 +78,7 @@ export function whatIf(now: WhatIfView, node: NodeId): WhatIf {
     const { task, slot } = v;
     const of = { task, slot: slot.slot };
     const placement = placed.get(`${task.id}.${slot.slot}`);
-    const waits = whyNot(v, hasMajority);
+    const waits = whyNot(state, v, hasMajority);
     if (placement === undefined || !placement.ok)
       return {
         ...of,
@@ -167,9 +167,11 @@ function dataLeft(
 }
 
 function whyNot(
+  state: ClusterState,
   { task, data }: TaskSlot & { readonly data: ReturnType<typeof dataLeft> },
   hasMajority: boolean,
 ): string | undefined {
+  if (isRetriedByJob(state, task)) return 'its job is queued again, within its lossRetries';
   if (task.spec.onNodeLoss === 'wait') return 'it waits for its machine (onNodeLoss: wait)';
   if (data.kind === 'backup-only') return 'no other live machine has an in-sync copy of its volumes';
   if (data.stuck) return 'no other machine in reach holds its data';

@@ -103,6 +103,11 @@ export async function checkPorts(listen: readonly string[], mdns: boolean): Prom
     if (!(port > 0 && port < 65_533) || (host === '::' && listen.length > 1)) continue;
     for (const next of [port, port + 1, port + 2, port + 3]) {
       const code = await bindError(host, next);
+      if (code === 'EADDRNOTAVAIL') {
+        const advice = 'give it that address, or choose another with --listen; the peer waits for it';
+        findings.push(error('ports', `this machine has no address ${host}`, advice));
+        break;
+      }
       if (code)
         findings.push((next === port ? error : warning)('ports', `cannot listen on ${host}:${next} (${code})`, remedy));
     }

@@ -3,6 +3,7 @@ import { type DataSetRecord, dataSetOf } from '../../model/backups.ts';
 import { describeDifference, describeProgress } from '../../services/api/replication-text.ts';
 import type { NodeView, TaskView } from '../../services/api/schemas.ts';
 import { type Alert, WEBHOOK_LIMITS } from './model.ts';
+import type { TaskRecord } from '../../model/records.ts';
 
 /** A backup is stale after three intervals, but not before this. */
 const MIN_STALE_MS = 120_000;
@@ -40,6 +41,13 @@ export function taskAlerts(task: TaskView, backupEveryMs: number, now: number): 
     alerts.push(alert('backup.stale', name, data.error ? `${message}: ${data.error}` : message));
   }
   return alerts;
+}
+
+/** Takes the record, because a view does not tell a replica that lost its machine from one that never had one. */
+export function waitingAlerts({ spec: { name }, desired, slots }: TaskRecord): Alert[] {
+  const [reason] = slots.flatMap(({ state }) => (state.kind === 'closed' ? state.reason : []));
+  if (desired !== 'running' || reason === undefined) return [];
+  return [alert('task.waiting', name, `task ${name} waits for a machine (${reason}); see task-org why ${name}`)];
 }
 
 /** A volume counts as degraded until it is in sync again, so that a resync that has only begun does not resolve the alert. */

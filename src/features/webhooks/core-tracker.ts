@@ -4,6 +4,8 @@ import { type Alert, type AlertStatus, WEBHOOK_LIMITS } from './model.ts';
 const RESOLVE_AFTER_MS = 30_000;
 /** How long a condition must last. Others fire at once. */
 const FIRE_AFTER_MS: Partial<Record<Alert['type'], number>> = {
+  // Every failover and move passes through this state.
+  'task.waiting': 60_000,
   // A machine that is slow to answer makes its backups look stale for a moment.
   'backup.stale': 30_000,
   // Every new volume and every failover is short of a copy for a while.

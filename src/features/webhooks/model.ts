@@ -13,6 +13,7 @@ export const ALERT_TYPES = [
   'replication.error',
   'replication.mismatch',
   'machine.fault',
+  'task.waiting',
 ] as const;
 /** Services with a body of their own. A webhook without a format gets the alert's fields as JSON. */
 export const CHAT_FORMATS = ['slack', 'discord', 'mattermost', 'ntfy'] as const;

@@ -6,11 +6,20 @@ import type { LastLooks } from '../../services/api/task-data.ts';
 import { look, viewNode, viewTask } from '../../services/api/views.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import type { FeatureContext } from '../context.ts';
-import { backupAlerts, branchAlerts, faultAlerts, machineAlerts, replicationAlerts, taskAlerts } from './conditions.ts';
+import {
+  backupAlerts,
+  branchAlerts,
+  faultAlerts,
+  machineAlerts,
+  replicationAlerts,
+  taskAlerts,
+  waitingAlerts,
+} from './conditions.ts';
 import { webhooks } from './core.ts';
 import { type Alert, eventsOf } from './model.ts';
 import { Outbox } from './outbox.ts';
 import { webhookRoutes } from './routes.ts';
+import { FAULTS_VERSION } from '../../model/machine-faults.ts';
 
 const CHECK_MS = 2000;
 /** Asking for the state of backups costs a request to each machine. */
@@ -36,6 +45,7 @@ export function createWebhookService({ driver: { peer }, notices, clock, log }: 
       ...(clusterSupports(peer.state(), BACKUP_CHECKS_VERSION) ? [...dataSets.values()].flatMap(backupAlerts) : []),
       ...nodes.flatMap(machineAlerts),
       ...nodes.flatMap(faultAlerts),
+      ...(clusterSupports(peer.state(), FAULTS_VERSION) ? [...tasks.values()].flatMap(waitingAlerts) : []),
       ...[...tasks.values()].flatMap((task) => {
         const shown = viewTask(view, task);
         return [...taskAlerts(shown, task.spec.backup?.everyMs ?? 0, clock.wall()), ...replicationAlerts(shown)];

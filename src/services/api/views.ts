@@ -145,9 +145,13 @@ function slotState(
         ? { state: 'stopped', error: '' }
         : { state: 'pending', error: named(peer, l.waiting.get(task.id)?.reason ?? slot.state.reason) };
     case 'closed': {
-      const error = named(peer, l.waiting.get(task.id)?.reason ?? slot.state.reason);
+      const { reason, evicted } = slot.state;
+      const waits = l.waiting.get(task.id)?.reason ?? reason;
+      // The eviction comes first, because a listing shows only the beginning.
+      const isWrapped = evicted && waits.endsWith(` (${reason})`);
+      const error = named(peer, isWrapped ? `${reason}: ${waits.slice(0, -reason.length - 3)}` : waits);
       const hasLeft = replica === undefined && owesHandOver(task, slot) === undefined;
-      return { state: slot.state.evicted && hasLeft ? 'pending' : 'moving', error };
+      return { state: evicted && hasLeft ? 'pending' : 'moving', error };
     }
     case 'finished':
     case 'failed':

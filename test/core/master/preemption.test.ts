@@ -177,6 +177,7 @@ test('jobs yield before any service, lowest first, and are queued again without 
   const tasks = ['a', 'b'].map((name) => ({ name, cpus: 1.5 }));
   const pair = startJobOn(h, 'pair', [A, B], { tasks, priority: 5, lossRetries: 0 });
   const urgent = startJobOn(h, 'urgent', [A], { cpus: 1.5, priority: 1000 });
+  expect(h.whatIf(B).losses).toMatchObject([{ reason: expect.stringContaining('its job is queued again') }]);
   h.submit({ cpus: 1, priority: -999, constraints: ['node.name==node-A'] }, 'db');
   h.settle();
   expect(h.on('db', 'spare')).toBe('A A');

@@ -36,7 +36,10 @@ test('a victim stops before its successor starts, and continues elsewhere with e
 
   await cluster.kill(Number(lost?.slice('node'.length)));
   const waiting = await cluster.untilTask(1, 'spare', ({ state }) => state === 'pending', 'spare has yielded');
-  expect(waiting.slots[0]).toMatchObject({ node: null, error: expect.stringContaining('yielded to db (priority 10)') });
+  expect(waiting.slots[0]).toMatchObject({
+    node: null,
+    error: expect.stringMatching(/^it yielded to db \(priority 10\)/),
+  });
   await until('db starts again', WAIT_MS, () => lines().lastIndexOf('db') > 0);
   expect(lines().slice(-2)).toEqual(['stopped', 'db']);
   expect(await say('why', 'db')).toContain('spare (priority 0) yields');

@@ -56,6 +56,9 @@ it('doctor finds a taken port, a missing tool and an unusable directory', async 
   await once(server, 'listening');
   const [port] = await checkPorts([`/ip4/127.0.0.1/tcp/${(server.address() as AddressInfo).port}`], false);
   expect(port).toMatchObject({ status: 'error', detail: expect.stringContaining('EADDRINUSE') });
+  expect(await checkPorts(['/ip4/192.0.2.77/tcp/21500'], false)).toMatchObject([
+    { detail: 'this machine has no address 192.0.2.77' },
+  ]);
   expect(checkTools(dir).map(({ remedy }) => remedy)).toContain('install the package nftables');
   expect(checkDisk(join(import.meta.filename, 'data')).status).toBe('error');
 });

@@ -4,6 +4,7 @@ import {
   machineAlerts,
   replicationAlerts,
   taskAlerts,
+  waitingAlerts,
 } from '../../../src/features/webhooks/conditions.ts';
 import { AlertTracker } from '../../../src/features/webhooks/core-tracker.ts';
 import type { DataSetRecord } from '../../../src/model/backups.ts';
@@ -21,6 +22,21 @@ it('keeps an alert due until it is delivered, and resolves it after a quiet peri
   expect(tracker.step([], new Map(), 1)).toMatchObject([{ status: 'firing' }]);
   expect([tracker.step([], open, 2), tracker.step(lost, open, 3), tracker.step([], open, 40_000)].flat()).toEqual([]);
   expect(tracker.step([], open, 70_000)).toMatchObject([{ status: 'resolved' }]);
+});
+
+it('reports a replica that has waited a minute since it lost its machine, but not a new one', () => {
+  const alerts = (kind: string) =>
+    waitingAlerts({
+      spec: { name: 'v' },
+      desired: 'running',
+      slots: [{ state: { kind, reason: 'it yielded' } }],
+    } as never);
+  expect(alerts('pending')).toEqual([]);
+  const tracker = new AlertTracker();
+  expect([0, 59_000].flatMap((now) => tracker.step(alerts('closed'), new Map(), now))).toEqual([]);
+  expect(tracker.step(alerts('closed'), new Map(), 60_000)).toMatchObject([
+    { alert: { key: 'task.waiting/v', message: expect.stringContaining('(it yielded)') } },
+  ]);
 });
 
 it('reports a backup that stays stale while its task runs', () => {

@@ -36,7 +36,7 @@ function submitCommand(parent: Command): void {
     .option('-v, --volume <name:path>', 'may be repeated', collect, [])
     .option('-w, --workdir <dir>', 'working directory')
     .option('-u, --user <user>', 'user, or user:group')
-    .option('--priority <n>', 'higher first, under the priority strategy')
+    .option('--priority <n>', 'higher is evicted later, and starts first under the priority strategy')
     .option('--retries <n>', 'further attempts after a failure or timeout')
     .option('--time-limit <duration>', 'longest run of one attempt, such as 10m')
     .option('--array <count-or-range>', 'such as 100 or 1-100; sets TASKORG_ARRAY_INDEX')
