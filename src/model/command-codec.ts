@@ -117,7 +117,12 @@ export const COMMAND_SCHEMAS = {
     ),
     evidence: Evidence,
   }),
-  'slot.move': define('slot.move', { taskId: TaskIdSchema, slot: SlotNumber, to: Null(NodeIdSchema) }),
+  'slot.move': define('slot.move', {
+    taskId: TaskIdSchema,
+    slot: SlotNumber,
+    to: Null(NodeIdSchema),
+    diskError: Type.Optional(Type.Literal(true)),
+  }),
   'slot.drop': define('slot.drop', { ...slot, evidence: Evidence }),
   'slot.close': define('slot.close', {
     ...slot,

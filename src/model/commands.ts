@@ -132,7 +132,13 @@ export type Command = CommandMeta &
         readonly evidence: readonly string[];
       }
     /** An operator wants an assigned slot to run elsewhere: on `to`, or null: on any other machine. `to` its own: never mind. */
-    | { readonly type: 'slot.move'; readonly taskId: TaskId; readonly slot: number; readonly to: NodeId | null }
+    | {
+        readonly type: 'slot.move';
+        readonly taskId: TaskId;
+        readonly slot: number;
+        readonly to: NodeId | null;
+        readonly diskError?: true;
+      }
     | {
         readonly type: 'slot.release';
         readonly taskId: TaskId;

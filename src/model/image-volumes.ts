@@ -24,7 +24,7 @@ export const volumesOf = ({ spec, imageVolumes = [] }: Pick<TaskRecord, 'spec' |
 ];
 
 /** Mount paths whose data exists on one machine only, because the task has no backup. */
-export const unprotectedPaths = (task: TaskRecord): string[] =>
+export const unprotectedPaths = (task: Pick<TaskRecord, 'spec' | 'imageVolumes'>): string[] =>
   task.spec.backup === undefined
     ? [...ownDataVolumes(task.spec), ...volumesOf(task).slice(task.spec.volumes.length)].map(({ path }) => path)
     : [];

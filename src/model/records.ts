@@ -62,6 +62,8 @@ export interface InvitationRecord {
 /** Null: to any other machine. */
 export interface Move {
   readonly to: NodeId | null;
+  /** Not an operator but its machine asks for it, because the disk of its replicated volume fails. Since version 9. */
+  readonly diskError?: true;
 }
 
 /** The replica that a slot with data was taken from. */

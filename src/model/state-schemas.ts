@@ -42,7 +42,7 @@ const Base = Type.Object({
   at: WallSchema,
   sizeBytes: Whole(),
 });
-const move = Type.Optional(Type.Object({ to: Null(NodeIdSchema) }));
+const move = Type.Optional(Type.Object({ to: Null(NodeIdSchema), diskError: Type.Optional(Type.Literal(true)) }));
 const restore = Type.Optional(RestoreReportSchema);
 const SlotState = Type.Union([
   Type.Object({

@@ -121,7 +121,7 @@ describe.skipIf(lacks('lab', 'program:nft', 'program:conntrack', 'program:wiregu
       await eventually(() => answers('web')).toEqual(['node1', `node${5 - host}`]);
       await eventually(() => answers('single')).toEqual([`node${5 - host}`]);
       const { range } = await net.status();
-      await net.sh(host, `nft add rule inet own forward ip saddr ${range} ip daddr ${range} accept`);
+      await net.sh(host, `for end in saddr daddr; do nft add rule inet own forward ip $end ${range} accept; done`);
       await eventually(problems, 90_000).toEqual([]);
       await eventually(() => answers('web')).toEqual(['node1', 'node2', 'node3']);
       await net.sh(host, 'nft delete table inet own');

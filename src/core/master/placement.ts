@@ -126,7 +126,7 @@ function faultRuleOf(
   const resumes = state.kind === 'closed' && !state.evacuate && unsavedOn(m, ctx, task, slot, now) !== undefined;
   const last = state.kind === 'assigned' ? undefined : lastHolder(task, slot);
   const returns =
-    last !== undefined && ctx.facts.get(last)?.faults !== undefined && whyBoundToMachine(task.spec) !== undefined;
+    last !== undefined && ctx.facts.get(last)?.faults !== undefined && whyBoundToMachine(task) !== undefined;
   return resumes || returns || task.spec.group !== undefined ? { faults: 'accept' } : {};
 }
 

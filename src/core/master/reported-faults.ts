@@ -7,6 +7,7 @@ import { withRunningMembers } from './groups.ts';
 import { type MasterState, nameOf } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
+import { pathsLeftBehind } from '../state/replicated-volumes.ts';
 
 // When a slot leaves a machine that reports a fault (model/machine-faults.ts).
 
@@ -66,7 +67,8 @@ export function faultVerdict(
   if (since === undefined) return undefined;
   const { task } = at;
   const active = ctx.facts.get(at.node)?.faults?.filter(({ recovering }) => !recovering);
-  const specs = withRunningMembers(ctx.state, task).map(({ spec }) => spec);
+  const tasks = withRunningMembers(ctx.state, task);
+  const specs = tasks.map(({ spec }) => spec);
   const fault = specs.map((spec) => faultFor(active, spec)).find((one) => one !== undefined);
   if (fault === undefined) return undefined;
   const settledAt = (since.get(fault.kind) ?? now) + m.config.faultSettleMs;
@@ -80,8 +82,10 @@ export function faultVerdict(
   };
   if (task.spec.mode === 'global') return { ...verdict, stays: 'the task runs on every machine' };
   if (specs.some(({ oneOff }) => oneOff)) return { ...verdict, stays: 'a one-off task must not be interrupted' };
-  const bound = specs.map(whyBoundToMachine).find((why) => why !== undefined);
+  const bound = tasks.map(whyBoundToMachine).find((why) => why !== undefined);
   if (bound !== undefined) return { ...verdict, stays: bound };
+  const unprotected = tasks.find((one) => pathsLeftBehind(ctx.state, one).length > 0)?.spec.name;
+  if (unprotected !== undefined) return { ...verdict, stays: `the volumes of ${unprotected} have no backup` };
   const leftMs = pauseLeftMs(m, ctx, at, fault);
   if (leftMs <= 0) return verdict;
   m.wakes.setEarlier(`t${task.id}`, now + leftMs);

@@ -156,11 +156,15 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
   if (condition.kind === 'unsure') return NOTHING;
   // A member moves only with its group's owner.
   if (v.task.spec.group !== undefined) return NOTHING;
-  const bound = whyBoundToMachine(v.task.spec);
-  const fault = blockedHere(v.facts, v.task, v.slot) ?? (bound === undefined ? v.outage : undefined);
+  const bound = whyBoundToMachine(v.task);
+  // A machine keeps retrying a task that is bound to it, but does not count the volumes adopted from an image.
+  const isAdopted = bound !== undefined && v.task.imageVolumes !== undefined;
+  const fault =
+    (isAdopted ? undefined : blockedHere(v.facts, v.task, v.slot)) ?? (bound === undefined ? v.outage : undefined);
   const evacuate = (need: Relocation): Relocation =>
     need.kind === 'fence' && v.task.spec.backup !== undefined ? { ...need, evacuate: true } : need;
   if (fault !== undefined) return evacuate(move(`${name} cannot run it: ${fault}`, 'if-placeable'));
+  if (wanted?.diskError) return move(`${name} cannot write its replicated volumes`, 'if-placeable');
   if (wanted !== undefined)
     return move(`an operator moves it${wanted.to === null ? '' : ` to ${v.nameOf(wanted.to)}`}`, 'if-placeable');
   if (v.draining(node)) return move(`${name} is being drained`, 'if-placeable', true);

@@ -23,7 +23,8 @@ export function onStartFailed(
   c.exit = undefined;
   c.startTries++;
   ctx.report(c, 'start-failed', event.error);
-  const mayMove = event.machineFault === true && c.spec !== undefined && whyBoundToMachine(c.spec) === undefined;
+  const mayMove =
+    event.machineFault === true && c.spec !== undefined && whyBoundToMachine({ spec: c.spec }) === undefined;
   if (!event.retryable || (mayMove && c.startTries >= ATTEMPTS_PER_MACHINE)) {
     // The missing start time distinguishes it from a run that failed.
     c.startedAt = null;

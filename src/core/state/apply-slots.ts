@@ -136,7 +136,8 @@ export function slotMove(c: Change, command: Of<'slot.move'>): ApplyResult {
   const owner = groupOwner(c.state, task.spec);
   if (owner !== undefined && canOwnGroup(owner.spec)) return slotMove(c, { ...command, taskId: owner.id, slot: 0 });
   const { move: _, ...stays } = state;
-  const after = to === state.node ? stays : { ...stays, move: { to } };
+  const after =
+    to === state.node ? stays : { ...stays, move: { to, ...(command.diskError && { diskError: command.diskError }) } };
   const unfit = to === null || to === state.node ? undefined : unfitness(c.state, to);
   if (unfit !== undefined) return refused('refused', unfit);
   putTask(c, task, withSlot(task, withState(slot, after)));

@@ -140,6 +140,25 @@ test.each<[string, Partial<TaskSpec>]>([
   expect(h.why()).toContain(reason);
 });
 
+test.each<[string, (h: ReturnType<typeof runningOnC>) => unknown]>([
+  ['a fault', (h) => h.report(C, TUNNEL)],
+  ['an engine that is down', (h) => h.fact(C, { runtimes: [] })],
+  ['a failed start', (h) => h.replica(C, 0, 1, { state: 'failed', startedAt: null, error: 'no space left' })],
+])("a task stays with its image's volumes that have no backup, despite %s", (_name, breakMachine) => {
+  const h = runningOnC(CONTAINER);
+  const volumes = [{ name: 'adopted', path: '/data', readOnly: false }];
+  h.apply([{ type: 'task.image-volumes', by: C, at: wallMs(h.now), taskId: taskId('t'), specVersion: 1, volumes }]);
+  breakMachine(h);
+  expect(h.after(60_000)).toEqual([]);
+});
+
+test('a move that a failing replicated volume asks for is not blamed on an operator', () => {
+  const h = runningOnC({});
+  h.apply([{ type: 'slot.move', by: C, at: wallMs(h.now), taskId: taskId('t'), slot: 0, to: null, diskError: true }]);
+  h.settle();
+  expect(h.state.tasks.get(taskId('t'))?.decisions.at(-1)?.reason).toMatch(/^node-C cannot write its replicated/);
+});
+
 test('a stopped task whose volumes have no backup starts again where they are', () => {
   const h = runningOnC({ ...CONTAINER, volumes: [{ name: 'd', path: '/data', readOnly: false }] });
   const desire = (desired: 'running' | 'stopped') =>

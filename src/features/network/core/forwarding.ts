@@ -52,6 +52,6 @@ export function judgeForwarding(
   return {
     affects: ['service-network'],
     cause: 'its firewall drops traffic from other machines to its containers',
-    remedy: `accept traffic within ${range} in every forward chain; nft list ruleset and iptables-save show them`,
+    remedy: `accept traffic from and to ${range} in every forward chain; nft list ruleset and iptables-save show them`,
   };
 }

@@ -194,7 +194,7 @@ export class MountReconciler {
       mount,
       tracked,
       'move',
-      driver.propose({ type: 'slot.move', by: driver.peer.self, at: clock.wall(), ...key, to: null }),
+      driver.propose({ type: 'slot.move', by: driver.peer.self, at: clock.wall(), ...key, to: null, diskError: true }),
     );
   }
 

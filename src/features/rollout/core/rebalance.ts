@@ -5,7 +5,6 @@ import { fleetOf, placeable, placeOnCluster } from '../../../core/master/place-o
 import { whyBoundToMachine } from '../../../core/scheduling/machine-bound.ts';
 import { membersOf } from '../../../core/state/groups.ts';
 import { type NodeId, taskId } from '../../../model/ids.ts';
-import { volumesOf } from '../../../model/image-volumes.ts';
 import type { TaskRecord } from '../../../model/records.ts';
 
 export const MAX_MOVES = 100;
@@ -24,7 +23,7 @@ function isMovable(task: TaskRecord): boolean {
   const { spec } = task;
   if (task.rollout !== undefined || spec.mode === 'global' || spec.cpuset !== undefined) return false;
   if (spec.restart.policy !== 'always' && spec.stack === undefined) return false;
-  return whyBoundToMachine({ ...spec, volumes: volumesOf(task) }) === undefined;
+  return whyBoundToMachine(task) === undefined;
 }
 
 /**
