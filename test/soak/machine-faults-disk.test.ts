@@ -141,4 +141,16 @@ describe.skipIf(lacks('lab', 'program:curl'))("faults of a machine's disks", { t
     expect(await rowOf(3, 3)).toContain('is read-only');
     expect((await run(1, 'backup', 'ls', 'db')).stdout).not.toContain('branch');
   });
+
+  it.skipIf(lacks('volumes'))('a replicated volume leaves a read-only disk with every write', async () => {
+    fleet.setReachable([3], false);
+    await lab.kill(3);
+    await lab.start(3);
+    await fleet.restart(3);
+    await eventually(() => rowOf(3)).toMatch(/ ok\b/);
+    expect(await run(1, 'volume', 'convert', 'db', '--replication', 'sync')).toMatchObject({ code: 0 });
+    await eventually(async () => (await run(1, 'why', 'db')).stdout).toContain('in sync 2/2');
+    await expectMove(2, 3, () => lab.disk(2, 'read-only'));
+    expect((await run(1, 'why', 'db')).stdout).toMatch(/node2 (cannot write its replicated volumes|has a fault)/);
+  });
 });

@@ -100,6 +100,14 @@ describe.skipIf(lacks('lab', ...PROGRAMS))("faults of a machine's firewall and k
     await expectTraffic();
   });
 
+  it('restores the route to its own subnet', async () => {
+    const route = () => net.sh(2, `ip route show dev ${bridge} proto kernel`);
+    const before = await route();
+    expect(before).toContain('/24');
+    await onSecond(`ip route flush dev ${bridge} proto kernel`);
+    await eventually(route).toBe(before);
+  });
+
   it('keeps traffic and starts a floating address after nft flush ruleset, and names what Docker lost', async () => {
     const before = await net.enter(2, 'far');
     await onSecond('nft flush ruleset; iptables -P FORWARD DROP');

@@ -25,6 +25,7 @@ import { keepsContainers } from '../state/restarts.ts';
 import { groupMachine, membersOf } from '../state/groups.ts';
 import { pathsLeftBehind } from '../state/replicated-volumes.ts';
 import { whyBoundToMachine } from '../scheduling/machine-bound.ts';
+import { evacuationLimit } from './evacuation.ts';
 
 // All slots that need a machine are placed together, so that each sees those before it, and go out as one batch.
 
@@ -123,7 +124,8 @@ function faultRuleOf(
 ): Pick<PlacementRequest, 'faults'> {
   if (need.fromFault) return { faults: 'refuse' };
   const { state } = slot;
-  const resumes = state.kind === 'closed' && !state.evacuate && unsavedOn(m, ctx, task, slot, now) !== undefined;
+  const resumes =
+    unsavedOn(m, ctx, task, slot, now) !== undefined && (evacuationLimit(ctx, task, slot)?.leftMs ?? 0) <= 0;
   const last = state.kind === 'assigned' ? undefined : lastHolder(task, slot);
   const returns =
     last !== undefined && ctx.facts.get(last)?.faults !== undefined && whyBoundToMachine(task) !== undefined;

@@ -28,7 +28,7 @@ export function trackFaults(m: MasterState, { nodeId, faults }: NodeFacts, now: 
 }
 
 /** Part of the recorded reason of a move, by which a later master recognises it too. */
-const markerOf = ({ kind }: MachineFault): string => ` has a fault (${kind}): `;
+export const faultMarker = (kind: string): string => ` has a fault (${kind}): `;
 
 interface Assignment {
   readonly task: TaskRecord;
@@ -50,7 +50,7 @@ function pauseLeftMs(
     (d) =>
       d.what === 'assigned' && d.slot === slot.slot && d.generation && sameGeneration(d.generation, slot.generation),
   );
-  const marker = `${fault.affects.includes('storage') ? '' : nameOf(ctx, node)}${markerOf(fault)}`;
+  const marker = `${fault.affects.includes('storage') ? '' : nameOf(ctx, node)}${faultMarker(fault.kind)}`;
   if (assigned === undefined || !assigned.reason.includes(marker)) return 0;
   // The absolute value bounds the pause when clocks differ.
   return m.config.faultMovePauseMs - Math.abs(ctx.wall - assigned.at);
@@ -77,7 +77,7 @@ export function faultVerdict(
     return undefined;
   }
   const verdict = {
-    reason: `${nameOf(ctx, at.node)}${markerOf(fault)}${fault.cause}`,
+    reason: `${nameOf(ctx, at.node)}${faultMarker(fault.kind)}${fault.cause}`,
     isStorage: fault.affects.includes('storage'),
   };
   if (task.spec.mode === 'global') return { ...verdict, stays: 'the task runs on every machine' };

@@ -24,14 +24,13 @@ import { isUnrenewed, UNRENEWED } from './unrenewed.ts';
 import { groupOutage, ownerDestination } from './groups.ts';
 import { groupMachine } from '../state/groups.ts';
 import { faultVerdict } from './reported-faults.ts';
+import { evacuationLimit, LEAVING_MS } from './evacuation.ts';
 
 // From a task's record to what its slots need: commands that can be proposed at once go to `out`, slots that need a machine
 // to `placements`.
 
 /** How often to check whether a replica has left its machine. */
 const LEAVING_LOOK_MS = 20;
-/** Longer than a machine takes to give up a replica's last backup. */
-const LEAVING_MS = 180_000;
 
 /** Facts of a death or of candidates that are kept with one decision. */
 export const MAX_EVIDENCE = 16;
@@ -197,6 +196,8 @@ function leavingFrom(
   const { state, generation } = slot;
   if (task.spec.backup === undefined || state.kind === 'assigned' || task.desired === 'stopped') return undefined;
   if (state.kind === 'closed' && state.reason.endsWith(UNRENEWED)) return undefined;
+  const limit = evacuationLimit(ctx, task, slot);
+  if (limit?.outcome === 'fail-over' && limit.leftMs <= 0) return undefined;
   if (isAddedSlot(slot)) return scaledAwayOn(m, ctx, task, slot, now);
   const node = dataOf(ctx.state, task, slot).data?.ranLast;
   if (node === undefined || m.condition(ctx, node, now).kind !== 'ok') return undefined;
@@ -236,12 +237,9 @@ export function unsavedOn(
   now: MonoMs,
 ): NodeId | undefined {
   const node = owesHandOver(task, slot);
-  if (node !== undefined && slot.state.kind === 'closed' && slot.state.evacuate) {
-    // A faulty machine may never manage it. What it holds then becomes a branch, as after its death.
-    const leftMs = slot.state.at + task.spec.stopGraceMs + LEAVING_MS - ctx.wall;
-    if (leftMs <= 0) return undefined;
-    m.wakes.setEarlier(`t${task.id}`, now + leftMs);
-  }
+  const limit = node === undefined ? undefined : evacuationLimit(ctx, task, slot);
+  if (limit !== undefined && limit.leftMs > 0) m.wakes.setEarlier(`t${task.id}`, now + limit.leftMs);
+  else if (limit?.outcome === 'fail-over') return undefined;
   return node === undefined || m.condition(ctx, node, now).kind === 'lost' ? undefined : node;
 }
 

@@ -23,8 +23,16 @@ export function createPutRemotely(deps: BlobDeps): BlobService['putRemotely'] {
   /** A queue that advances is progress for those in it. */
   const queued = new Set<() => void>();
 
-  const put: NonNullable<BlobService['putRemotely']> = async (parts, { key, copies, previous }, signal, onProgress) => {
-    const candidates = storeCandidates(peer.state(), peer.facts(), (id) => peer.members().get(id)?.status === 'alive');
+  const put: NonNullable<BlobService['putRemotely']> = async (
+    parts,
+    { key, copies, previous, minFreeBytes = 0 },
+    signal,
+    onProgress,
+  ) => {
+    const isAlive = (id: NodeId): boolean => peer.members().get(id)?.status === 'alive';
+    const candidates = storeCandidates(peer.state(), peer.facts(), isAlive).filter(
+      ({ freeBytes }) => freeBytes >= minFreeBytes,
+    );
     const tried = new Set<NodeId>([peer.self]);
     let failure = new TaskOrgError('disk_full', 'neither this machine nor any other can store the backup', {
       retryable: true,

@@ -19,7 +19,7 @@ export interface BlobService extends Pick<ChunkStore, 'usage' | 'scrub'> {
   readonly putRemotely:
     | ((
         parts: readonly DataPart[],
-        placement: Placement,
+        placement: Placement & { readonly minFreeBytes?: number },
         signal: AbortSignal,
         onProgress?: () => void,
       ) => Promise<Capture & { holders: NodeId[] }>)

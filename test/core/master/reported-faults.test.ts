@@ -7,6 +7,7 @@ import type { TaskSpec } from '../../../src/model/task-spec.ts';
 import { A, B, C } from '../lease/fixtures.ts';
 import { POLICY } from '../state/fixtures.ts';
 import { harness } from './harness.ts';
+import { replicatedVolumes } from '../../../src/core/state/replicated-volumes.ts';
 
 const DISK: MachineFault = { kind: 'disk-full', affects: ['storage'], cause: 'its disk is full', remedy: 'free space' };
 const TUNNEL: MachineFault = { kind: 'tunnel', affects: ['service-network'], cause: 'no tunnel', remedy: 'open it' };
@@ -111,6 +112,26 @@ test('after a failed hand-over, a network fault leaves the task with its data an
   const h = runningOnC({ ...CONTAINER, backup: POLICY });
   expect([...h.report(C, TUNNEL, 10_000), ...h.after(30_000)]).toEqual(['close t.0 g2', 'assign t.0 g3 C']);
   expect(h.after(500_000)).toEqual([]);
+});
+
+test.each([
+  ['resumes on a full disk', DISK, 60_000, 'C'],
+  ['gives up a read-only disk', { ...DISK, kind: 'disk-read-only' }, 180_000, 'B'],
+])('a task whose hand-over never comes %s', (_name, fault, waitMs, node) => {
+  const h = runningOnC({ backup: POLICY, stopGraceMs: 1000 as never });
+  expect([...h.report(C, fault, 10_000), ...h.after(waitMs)]).toEqual(['close t.0 g2']);
+  expect(h.after(1000)).toEqual([`assign t.0 g3 ${node}`]);
+  expect(h.after(500_000)).toEqual([]);
+});
+
+test('a replicated volume does not wait long for a machine that cannot close it', () => {
+  const h = runningOnC({ backup: POLICY, stopGraceMs: 1000 as never });
+  const volume = { epochId: 'e', primary: C, stale: [], inSync: [C, B], active: { chosen: '' } };
+  h.state.tables.set(replicatedVolumes.prefix, new Map([['t.0', volume]]));
+  h.fact(B, { resources: { ...(h.facts.get(B) as NodeFacts).resources, canReplicate: true } });
+  h.replica(C, 0, 2, { state: 'stopping' });
+  expect([...h.report(C, DISK, 10_000), ...h.after(10_000)]).toEqual(['close t.0 g2']);
+  expect(h.after(1000)).toEqual(['assign t.0 g3 B']);
 });
 
 test('a task that fills the next disk too stays for ten minutes, also under a new master', () => {

@@ -9,7 +9,9 @@ import type { BackupContext } from '../../../src/features/backup/service/context
 import { handOverOwed } from '../../../src/features/backup/service/hand-over.ts';
 import { createRounds } from '../../../src/features/backup/service/maintenance.ts';
 import { VERSION_SETTING } from '../../../src/model/cluster-version.ts';
-import { monoMs, nodeId } from '../../../src/model/ids.ts';
+import type { NodeFacts } from '../../../src/model/facts.ts';
+import { createPutRemotely } from '../../../src/storage/blobs/put-remotely.ts';
+import { monoMs, type NodeId, nodeId } from '../../../src/model/ids.ts';
 import { createBlobService } from '../../../src/storage/blobs/blob-service.ts';
 import { streamCaptureWith } from '../../../src/storage/blobs/stream-capture.ts';
 import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
@@ -100,6 +102,20 @@ it('the hand-over needs no local space, and gives the master more time while it 
     never,
   )({ scrub: false, collect: false });
   expect(await onDisk.stamp(SET)).toMatchObject({ root: cluster.newest?.root, settled: true, recorded: true });
+});
+
+it('nothing is sent to machines that lack the room to store and restore what was added', async () => {
+  const facts = source.peer.facts() as Map<NodeId, NodeFacts>;
+  const tight = [...facts].map(([id, f]) => {
+    const load = { ...f.load, diskUsedBytes: f.resources.diskBytes - 1.5 * LARGE.length };
+    return [id, { ...f, load }] as const;
+  });
+  const peer = { ...source.peer, facts: () => new Map(tight) };
+  const streamCapture = vi.fn();
+  const blobs = { ...source.blobs, putRemotely: createPutRemotely({ ...source, peer, streamCapture } as never) };
+  await handOverOwed({ ...source, blobs }, never);
+  expect(streamCapture).not.toHaveBeenCalled();
+  expect(cluster.slot.state).not.toHaveProperty('released');
 });
 
 it('a holder that fails is replaced; if all fail, nothing is released and no time is added', async () => {

@@ -1,7 +1,10 @@
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { newestBackup } from '../../../model/backups.ts';
 import type { LocalStamp } from '../../../core/backup/start.ts';
-import { toTaskOrgError } from '../../../model/errors.ts';
+import { hasCode, toTaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
-import type { Capture } from '../../../ports/data-trees.ts';
+import type { Capture, DataPart } from '../../../ports/data-trees.ts';
 import type { Placement } from '../../../storage/blobs/types.ts';
 import type { BackupContext } from './context.ts';
 import { resolveLayerLink, stampAfter } from './snapshots.ts';
@@ -29,6 +32,15 @@ function isDiskError(error: unknown): boolean {
   return code === 'disk_full' || code === 'store_failed' || /\b(ENOSPC|EDQUOT|EROFS|EIO)\b/.test(message);
 }
 
+/** 0 if it cannot be measured. */
+async function diskUsage(parts: readonly DataPart[], signal: AbortSignal): Promise<number> {
+  const paths = parts.map(({ path }) => path);
+  const { stdout } = await promisify(execFile)('du', ['-skxc', '--', ...paths], { signal }).catch(() => ({
+    stdout: '',
+  }));
+  return 1024 * Number(/(\d+)\s+\S+\s*$/.exec(stdout)?.[1] ?? 0);
+}
+
 /** Snapshots data that nothing writes, and copies it to its holders. If this machine's disk refuses, it goes straight to them. */
 export async function storeStoppedData(
   ctx: BackupContext,
@@ -38,14 +50,25 @@ export async function storeStoppedData(
   const { putRemotely } = ctx.blobs;
   if (putRemotely === undefined) return await data.throughLocalStore(signal);
   const late = data.onProgress && AbortSignal.timeout(UNREPORTED_MS);
+  let isFull = false;
   try {
     return await data.throughLocalStore(late ? AbortSignal.any([signal, late]) : signal);
   } catch (error) {
     if (signal.aborted || !(late?.aborted || isDiskError(error))) throw error;
+    isFull = hasCode(error, 'disk_full');
     ctx.log.info({ set: data.stamp().set, error: String(error) }, 'the backup is sent without a local copy');
   }
   const parts = await Promise.all(data.stamp().parts.map(resolveLayerLink));
-  const { holders, ...taken } = await putRemotely(parts, data.placement(), signal, data.onProgress);
+  // The data may be what filled the disk, and chunks sent in vain would crowd out other tasks' backups. So a holder must have room
+  // for the growth twice: as chunks, and restored.
+  const backedUpBytes = newestBackup(ctx.peer.state().dataSets.get(data.stamp().set))?.sizeBytes ?? 0;
+  const minFreeBytes = isFull ? 2 * ((await diskUsage(parts, signal)) - backedUpBytes) : 0;
+  const { holders, ...taken } = await putRemotely(
+    parts,
+    { ...data.placement(), minFreeBytes },
+    signal,
+    data.onProgress,
+  );
   const stamp = stampAfter(data.stamp(), taken, true, data.sequence);
   await ctx.local.write(stamp, true);
   return { taken, stamp, holders };

@@ -86,6 +86,8 @@ export function routeCommands(topology: Topology, present: readonly HostRoute[])
   const lines = [
     `link set ${names.bridge} up type bridge nf_call_iptables 1`,
     `address replace ${gateway}/${parseCidr(topology.subnet).prefix} broadcast + dev ${names.bridge}`,
+    // The kernel adds this route with the address, but not again if somebody deletes it.
+    `route replace ${topology.subnet} dev ${names.bridge} proto kernel scope link src ${gateway}`,
   ];
   if (transport !== 'routes') lines.push(`link set ${names[transport]} mtu ${uplink.mtu - OVERHEAD[transport]} up`);
   // The whole range leads to the bridge, so that nothing addressed to it leaves by the default route.

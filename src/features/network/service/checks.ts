@@ -7,7 +7,7 @@ import { isForwardingOff, linkDefect, type ReadText, readText } from './kernel.t
 const TIMING = { everyMs: 5000, raiseAfterMs: 10_000 };
 const CONNTRACK_FULL = 0.95;
 const ALL_TRAFFIC = ['service-network', 'published-ports'] as const;
-const SEE_STATUS = 'task-org network status shows what keeps the peer from restoring it';
+const SEE_LOG = 'the peer keeps trying to restore it, and its log says what fails';
 
 export interface CheckedNetwork {
   /** Undefined until this machine is on the service network. */
@@ -33,11 +33,11 @@ export function networkChecks(network: CheckedNetwork, read: ReadText = readText
   });
   const firewall = async (): Promise<CheckResult> => {
     if (!(await network.hasTable()))
-      return { affects: ['service-network'], cause: "the peer's nftables table is missing", remedy: SEE_STATUS };
+      return { affects: ['service-network'], cause: "the peer's nftables table is missing", remedy: SEE_LOG };
     iptables = await network.readIptables();
     if (!iptables?.changes.some(({ isOptional }) => !isOptional)) return 'healthy';
     const affects = iptables.dropsByDefault ? (['service-network'] as const) : [];
-    return { affects, cause: "one of the peer's iptables rules is missing or out of date", remedy: SEE_STATUS };
+    return { affects, cause: "one of the peer's iptables rules is missing or out of date", remedy: SEE_LOG };
   };
   const repairFirewall = async (): Promise<void> => {
     await Promise.all([network.repairTable(), network.repairLink()]);
@@ -72,7 +72,7 @@ function devices(topology: Topology, read: ReadText): CheckResult {
     // Which of two machines is at fault when they cannot reach each other is for the tunnel check to say.
     affects: defect.isLocal ? ['service-network'] : [],
     cause: defect.cause,
-    remedy: hasBridge ? SEE_STATUS : 'restart Docker, which creates it again',
+    remedy: hasBridge ? SEE_LOG : 'restart Docker, which creates it again',
   };
 }
 

@@ -13,6 +13,7 @@ import { machines } from '../core/records.ts';
 import { METHOD_IS_CONNECTED, PROBE_PORT } from '../model.ts';
 import { probePath, sendForwardProbe } from './path-probe.ts';
 import { forwardProbeAddress, judgeForwarding, type ProbeCounts } from '../core/forwarding.ts';
+import { linkDefect, readText } from './kernel.ts';
 
 const EVERY_MS = 2000;
 const REQUEST_TIMEOUT_MS = 1000;
@@ -65,7 +66,9 @@ export function forwardingCheck(
       if (topology === undefined || topology.others.length === 0) return 'healthy';
       const before = counts;
       counts = await readCounts();
-      return judgeForwarding(before, counts, topology);
+      const result = judgeForwarding(before, counts, topology);
+      // A missing device or route loses the packets too, and has its own check.
+      return typeof result === 'object' && linkDefect(topology, readText)?.isLocal ? 'unknown' : result;
     },
   };
 }

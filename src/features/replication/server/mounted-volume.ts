@@ -170,7 +170,11 @@ export class MountedVolume {
       onLinkDown: (node, error) => this.#log('warn', { on: node, error }, 'the connection to a copy has ended'),
       onDiskFailed: () => {
         this.#hasFailed = true;
-        rmSync(this.#savedFile(), { force: true });
+        try {
+          rmSync(this.#savedFile(), { force: true });
+        } catch {
+          // The disk is read-only. No other server can start on it, and this one must live to report the error.
+        }
       },
     });
     try {
@@ -345,7 +349,8 @@ export class MountedVolume {
     await this.#setUp.catch(() => {});
     await closed;
     if (this.#isMounted()) await ext4.unmount(this.dir, true).catch(() => {});
-    await rm(this.#savedFile(), { force: true });
+    // A file that stays is void, because its mount is gone.
+    await rm(this.#savedFile(), { force: true }).catch(() => {});
     if (!this.#isMounted())
       await rm(join(this.dir, DATA_NAME), { force: true })
         .then(() => rmdir(this.dir))
