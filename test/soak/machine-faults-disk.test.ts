@@ -148,7 +148,7 @@ describe.skipIf(lacks('lab', 'program:curl'))("faults of a machine's disks", { t
     await lab.start(3);
     await fleet.restart(3);
     await eventually(() => rowOf(3)).toMatch(/ ok\b/);
-    expect(await run(1, 'volume', 'convert', 'db', '--replication', 'sync')).toMatchObject({ code: 0 });
+    expect(await run(1, 'volume', 'convert', 'db')).toMatchObject({ code: 0 });
     await eventually(async () => (await run(1, 'why', 'db')).stdout).toContain('in sync 2/2');
     await expectMove(2, 3, () => lab.disk(2, 'read-only'));
     expect((await run(1, 'why', 'db')).stdout).toMatch(/node2 (cannot write its replicated volumes|has a fault)/);

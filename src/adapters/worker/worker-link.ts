@@ -1,4 +1,3 @@
-import { once } from 'node:events';
 import { type Transferable, Worker } from 'node:worker_threads';
 import { TaskOrgError } from '../../model/errors.ts';
 import { dataWorkerFile, type WorkerStart } from './data-worker-file.ts';
@@ -75,7 +74,8 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     if (worker === undefined) return;
     this.#failAll(new TaskOrgError('aborted', 'the data worker is being stopped'));
     worker.ref();
-    const ended = once(worker, 'exit');
+    // Not `events.once`, which would reject if the worker's cleanup fails, as on a read-only disk.
+    const ended = new Promise((resolve) => worker.once('exit', resolve));
     worker.postMessage({ id: 0, do: 'close' } satisfies ToWorker);
     await ended;
   }

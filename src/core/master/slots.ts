@@ -164,7 +164,8 @@ function assignedNeed(v: SlotView, node: NodeId, exclusive: boolean, wanted: Mov
   const evacuate = (need: Relocation): Relocation =>
     need.kind === 'fence' && v.task.spec.backup !== undefined ? { ...need, evacuate: true } : need;
   if (fault !== undefined) return evacuate(move(`${name} cannot run it: ${fault}`, 'if-placeable'));
-  if (wanted?.diskError) return evacuate(move(`${name} cannot write its replicated volumes`, 'if-placeable'));
+  if (wanted?.diskError)
+    return evacuate({ ...move(`${name} cannot write its replicated volumes`, 'if-placeable'), fromFault: true });
   if (wanted !== undefined)
     return move(`an operator moves it${wanted.to === null ? '' : ` to ${v.nameOf(wanted.to)}`}`, 'if-placeable');
   if (v.draining(node)) return move(`${name} is being drained`, 'if-placeable', true);

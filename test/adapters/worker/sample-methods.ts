@@ -5,6 +5,7 @@ import { TaskOrgError } from '../../../src/model/errors.ts';
 // A worker's program for the tests of the link.
 
 let closedStreams = 0;
+const cleanup = { fails: false };
 let leftBehind: Uint8Array<ArrayBuffer> | undefined;
 
 const methods = {
@@ -31,7 +32,13 @@ const methods = {
   untilAborted: (_: null, signal: AbortSignal) =>
     new Promise<string>((resolve) => signal.addEventListener('abort', () => resolve('nobody hears this'))),
   die: () => process.exit(3),
+  failCleanup: () => {
+    cleanup.fails = true;
+  },
 };
 export type SampleWorkerMethods = typeof methods;
 
-if (parentPort !== null) serve(parentPort, methods, () => {});
+if (parentPort !== null)
+  serve(parentPort, methods, () => {
+    if (cleanup.fails) throw new Error('read-only file system');
+  });

@@ -24,6 +24,11 @@ describe('worker link', () => {
     });
   });
 
+  it("closes although the worker's cleanup fails", async () => {
+    await link.call('failCleanup', undefined, signal);
+    await expect(link.close()).resolves.toBeUndefined();
+  });
+
   it('hands buffers over', async () => {
     const { bytes } = await link.call('bytes', 1000, signal);
     expect(bytes).toEqual(new Uint8Array(1000).fill(7));

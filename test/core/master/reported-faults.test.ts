@@ -173,10 +173,13 @@ test.each<[string, (h: ReturnType<typeof runningOnC>) => unknown]>([
   expect(h.after(60_000)).toEqual([]);
 });
 
-test('a move that a failing replicated volume asks for is not blamed on an operator', () => {
+test('a move that a failing replicated volume asks for waits for a sound machine, and names its cause', () => {
   const h = runningOnC({});
+  h.report(B, DISK);
   h.apply([{ type: 'slot.move', by: C, at: wallMs(h.now), taskId: taskId('t'), slot: 0, to: null, diskError: true }]);
-  h.settle();
+  h.report(C, DISK);
+  expect(h.after(5000)).toEqual([]);
+  h.report(B, undefined, 1000);
   expect(h.state.tasks.get(taskId('t'))?.decisions.at(-1)?.reason).toMatch(/^node-C cannot write its replicated/);
 });
 

@@ -182,20 +182,26 @@ export class MountReconciler {
   #leaveFailingDisk(mount: MountView, volume: VolumeRecord, tracked: Tracked): void {
     const { driver, clock, log } = this.#ctx;
     tracked.diskErrorSince = mount.hasDiskError ? (tracked.diskErrorSince ?? clock.mono()) : undefined;
-    if (clock.mono() - (tracked.diskErrorSince ?? Number.POSITIVE_INFINITY) < DISK_ERROR_MS) return;
-    const view = driver.clusterView();
-    const owner = ownerOf(view.state, mount.set);
-    if (owner?.slot.state.kind !== 'assigned' || owner.slot.state.move !== undefined || volume.active === undefined)
+    const owner = ownerOf(driver.peer.state(), mount.set);
+    if (owner?.slot.state.kind !== 'assigned' || volume.active === undefined) return;
+    const { self } = driver.peer;
+    const move = {
+      type: 'slot.move',
+      by: self,
+      at: clock.wall(),
+      taskId: owner.task.id,
+      slot: owner.slot.slot,
+    } as const;
+    const wanted = owner.slot.state.move;
+    // The disk has recovered before another machine could take the task.
+    if (wanted?.diskError && !mount.hasDiskError)
+      this.#act(mount, tracked, 'move', driver.propose({ ...move, to: self }));
+    if (wanted !== undefined || clock.mono() - (tracked.diskErrorSince ?? Number.POSITIVE_INFINITY) < DISK_ERROR_MS)
       return;
+    const view = driver.clusterView();
     if (!volume.inSync.some((node) => node !== volume.primary && view.isAlive(node))) return;
     log.error({ set: mount.set, error: mount.status.error }, 'a task moves to another copy of its volumes');
-    const key = { taskId: owner.task.id, slot: owner.slot.slot };
-    this.#act(
-      mount,
-      tracked,
-      'move',
-      driver.propose({ type: 'slot.move', by: driver.peer.self, at: clock.wall(), ...key, to: null, diskError: true }),
-    );
+    this.#act(mount, tracked, 'move', driver.propose({ ...move, to: null, diskError: true }));
   }
 
   /** If the server and the holder are killed together, the mount is lost and the replica gets only errors until it is restarted. */
