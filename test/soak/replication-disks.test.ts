@@ -91,6 +91,8 @@ describe.skipIf(lacks('soak', 'volumes'))('the disks of a replicated volume', { 
     const stop = async () => {
       await task.cli('stop', 'undone');
       await until('it is unmounted', WAIT_MS, () => !cluster.mounts().some((path) => path.endsWith('undone.0')));
+      // The last checkpoint follows the unmount, and would write a current header over the old data.
+      await until('its copies are closed', WAIT_MS, () => ![2, 3].some((node) => task.hasOpenCopyOn(node)));
     };
     const saved = join(cluster.dir, 'saved');
     await stop();
