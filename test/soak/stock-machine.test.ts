@@ -69,15 +69,11 @@ async function installPackage(usrLocal: string): Promise<void> {
   writeFileSync(join(usrLocal, 'busybox.tar'), busyboxImage());
 }
 
-async function untilHealthy(): Promise<void> {
-  const stock = async () => (await fleet.client(1).nodes()).items.find(({ name }) => name === 'stock');
-  await eventually(stock).toMatchObject({ status: 'alive', condition: 'ok', problems: [] });
-}
-
-async function untilRunning(task: string, node: string): Promise<void> {
-  const find = async () => (await fleet.client(1).tasks()).items.find(({ name }) => name === task);
-  await eventually(find).toMatchObject({ state: 'running', node });
-}
+const stockNode = async () => (await fleet.client(1).nodes()).items.find(({ name }) => name === 'stock');
+const findTask = async (task: string) => (await fleet.client(1).tasks()).items.find(({ name }) => name === task);
+const untilHealthy = () => eventually(stockNode).toMatchObject({ status: 'alive', condition: 'ok', problems: [] });
+const untilRunning = (task: string, node: string) =>
+  eventually(() => findTask(task)).toMatchObject({ state: 'running', node });
 
 async function start(document: { readonly name: string }, node: string): Promise<void> {
   await fleet.client(1).request('POST', '/v1/tasks', { ...document, constraints: [`node.name==${node}`] });
@@ -87,10 +83,13 @@ async function start(document: { readonly name: string }, node: string): Promise
 const untilWriting = (address: string, sinceMs = Date.now()) =>
   until(`writes from ${address}`, EMULATION_TIMEOUT_MS, () => recorder.writesFrom(address, sinceMs).length >= 10, 500);
 
-async function moveWriterToStock(): Promise<void> {
-  await untilHealthy();
-  const writer = (await fleet.client(1).tasks()).items.find(({ name }) => name === 'writer');
-  if (writer?.node !== 'stock') await taskOrg('migrate', 'writer', '--to', 'stock', '--timeout', '600');
+async function runWriterOnStock(): Promise<void> {
+  if (!(await findTask('writer'))) await fleet.client(1).request('POST', '/v1/tasks', recorder.task('writer'));
+  await eventually(() => findTask('writer')).toMatchObject({ state: 'running' });
+  if ((await findTask('writer'))?.node !== 'stock') {
+    await untilHealthy();
+    await taskOrg('migrate', 'writer', '--to', 'stock', '--timeout', '600');
+  }
   await untilWriting(STOCK);
 }
 
@@ -128,10 +127,11 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a stock Debian machine', { t
       gateway: OUTSIDE,
       address: STOCK,
     });
-    await machine.start();
-    await machine.sh('docker load -i /usr/local/busybox.tar');
-    await lab.loadImage(1, busyboxImage());
-    await fleet.form({ peers: 1, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
+    await Promise.all([
+      machine.start().then(() => machine.sh('docker load -i /usr/local/busybox.tar')),
+      lab.loadImage(1, busyboxImage()),
+      fleet.form({ peers: 1, joining: 0, witnesses: 0, runtime: 'docker', seed: '' }),
+    ]);
   }, 2 * TIMEOUT_MS);
   afterEach(async ({ task }) => {
     if (task.result?.state === 'fail') await diagnose();
@@ -152,11 +152,13 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a stock Debian machine', { t
     );
     await untilHealthy();
     expect(await machine.sh(`systemctl is-active ${UNIT}; systemctl is-enabled ${UNIT}`)).toBe('active\nenabled');
-    const report = await machine.sh('task-org doctor --format json');
-    const findings = report.split('\n').map((line): Finding => JSON.parse(line));
-    console.log(report);
-    const passed = findings.filter(({ status }) => status === 'ok').map(({ check }) => check);
-    expect(passed).toEqual(expect.arrayContaining(['platform', 'engine', 'cgroups', 'ports']));
+    const doctor = async () =>
+      (await machine.sh('task-org doctor --format json')).split('\n').map((line): Finding => JSON.parse(line));
+    // A check can time out while the new peer sets up its network.
+    const passed = ['platform', 'engine', 'cgroups', 'tools', 'ports', 'disk'].map((check) =>
+      expect.objectContaining({ check, status: 'ok' }),
+    );
+    await eventually(doctor).toEqual(expect.arrayContaining(passed));
   });
 
   it('has the kernel kill a container before the peer when memory runs out', async () => {
@@ -179,34 +181,18 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a stock Debian machine', { t
     expect(await container()).toBe(before);
   });
 
-  it("backs up a container's last writes at a reboot, and comes back by itself", async () => {
-    await fleet.client(1).request('POST', '/v1/tasks', recorder.task('writer'));
-    await until('the first write', EMULATION_TIMEOUT_MS, () => recorder.writes[0]);
-    await moveWriterToStock();
-    const rebootAtMs = Date.now();
-    await machine.reboot();
-    await untilWriting(HOST, rebootAtMs);
-
-    const reported = recorder.writesFrom(STOCK, 0).map(({ line }) => line);
-    expect(reported.at(-1)).toMatch(/ last$/);
-    const restored = await lab.run(1, ['sh', '-c', 'docker exec $(docker ps -qf name=taskorg-writer-) cat /data/log']);
-    const found = new Set(restored.split('\n'));
-    expect(reported.filter((line) => !found.has(line))).toEqual([]);
-
-    await untilHealthy();
-    await untilRunning('web', 'stock');
-    await eventually(() => taskOrg('why', 'web')).toContain('rebooted on stock');
-    console.log(await taskOrg('why', 'writer'), await taskOrg('why', 'web'));
-  });
-
   it.each([
     { fault: 'is cut off', begin: () => setPartition('on'), end: () => setPartition('off') },
-    // Only the guard is left to fence, until systemd's watchdog replaces the peer.
-    { fault: 'has a stalled peer', begin: () => machine.sh(`kill -STOP ${SUPERVISOR} ${AGENT}`), end: async () => {} },
+    // Only the guard is left to fence: systemd's watchdog comes after the lease has expired.
+    {
+      fault: 'has a stalled peer',
+      begin: () => machine.sh(`kill -STOP ${SUPERVISOR} ${AGENT}`),
+      end: () => machine.sh(`kill -CONT ${SUPERVISOR} ${AGENT} || true`),
+    },
   ])('fences an exclusive container before its successor starts when it $fault', async ({ begin, end }) => {
     expect(await machine.sh('stat -fc %T /sys/fs/cgroup')).toBe('cgroup2fs');
-    await moveWriterToStock();
-    onTestFinished(end);
+    await runWriterOnStock();
+    onTestFinished(async () => void (await end()));
     await begin();
     const faultAtMs = Date.now();
     await untilWriting(HOST, faultAtMs);
@@ -216,14 +202,12 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a stock Debian machine', { t
     // The recorder still heard the old container after the fault, so its silence was the fence.
     const lastOld = recorder.writesFrom(STOCK, faultAtMs).at(-1);
     const firstNew = recorder.writesFrom(HOST, faultAtMs)[0];
-    console.log(faultAtMs, lastOld, firstNew);
     expect(lastOld?.atMs).toBeLessThan(firstNew?.atMs ?? 0);
     expect(lastOld?.atMs).toBeLessThan(faultAtMs + LEASE_MS);
   });
 
   it('carries service traffic and starts a floating address after a firewall reload', async () => {
-    await untilHealthy();
-    await start(webServer('client'), 'node1');
+    await Promise.all([runWriterOnStock(), start(webServer('client'), 'node1')]);
     const fromClient = () =>
       lab.run(1, ['sh', '-c', 'docker exec $(docker ps -qf name=taskorg-client-) timeout 10 wget -qO- web']);
     await eventually(fromClient).toBe('web.0\n');
@@ -233,6 +217,27 @@ describe.skipIf(lacks('soak', 'lab', ...PROGRAMS))('a stock Debian machine', { t
     await start(webServer('floating', { address: FLOATING, ports: [80] }), 'stock');
     await eventually(() => onSwitch('curl', '-sS', '--noproxy', '*', '-m', '10', FLOATING)).toBe('floating.0\n');
     await eventually(fromClient).toBe('web.0\n');
+    await untilWriting(STOCK);
+    // Only a restart of Docker brings its chains back.
+    await eventually(stockNode).toMatchObject({ faults: [{ kind: 'docker-firewall' }] });
+    await fleet.client(1).removeTask('floating');
+  });
+
+  it("backs up a container's last writes at a reboot, and comes back by itself", async () => {
+    const sinceMs = Date.now();
+    await runWriterOnStock();
+    const rebootAtMs = Date.now();
+    await machine.reboot();
+    await untilWriting(HOST, rebootAtMs);
+
+    const reported = recorder.writesFrom(STOCK, sinceMs).map(({ line }) => line);
+    expect(reported.at(-1)).toMatch(/ last$/);
+    const restored = await lab.run(1, ['sh', '-c', 'docker exec $(docker ps -qf name=taskorg-writer-) cat /data/log']);
+    const found = new Set(restored.split('\n'));
+    expect(reported.filter((line) => !found.has(line))).toEqual([]);
+
     await untilHealthy();
+    await untilRunning('web', 'stock');
+    await eventually(() => taskOrg('why', 'web')).toContain('rebooted on stock');
   });
 });
