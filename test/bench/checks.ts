@@ -18,7 +18,7 @@ const WITHOUT = 3;
 /** Idle CPU of two followers in one cluster, at the same time. One of them runs no machine checks. */
 export async function benchChecks(context: BenchContext): Promise<BenchReport> {
   const windows = await onHosts(context, HOSTS, true, async (lab) => {
-    const options: Record<number, string[]> = { 1: ['--priority', '10'], [WITHOUT]: ['--checks-disabled', 'all'] };
+    const options: Record<number, string[]> = { 1: ['--priority', '10'], [WITHOUT]: ['--set', 'checks.disabled=all'] };
     const fleet = fleetOnHosts(lab, (host) => options[host] ?? []);
     try {
       await fleet.form({ peers: HOSTS, joining: 0, witnesses: 0, runtime: 'docker', seed: '' });
