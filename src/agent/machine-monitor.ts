@@ -25,15 +25,27 @@ interface Dependencies {
 /** A text longer than its schema allows would make other peers reject all of this machine's facts. */
 const bounded = (text: string): string => text.slice(0, FAULT_LIMITS.textLength).toWellFormed();
 
+/** Cancels its timer, unlike `AbortSignal.timeout`, which would wake an idle peer once more for every run. */
+async function withTimeout<T>(signal: AbortSignal, work: (signal: AbortSignal) => Promise<T> | T): Promise<T> {
+  const timeout = new AbortController();
+  const timer = setTimeout(() => timeout.abort(new Error(`no result within ${RUN_TIMEOUT_MS} ms`)), RUN_TIMEOUT_MS);
+  timer.unref();
+  try {
+    return await work(AbortSignal.any([signal, timeout.signal]));
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
 /** Returns a function that runs the check once, repairs if it can, and gives the result after that. */
 function withRepair(check: MachineCheck, { clock, log }: Dependencies): (signal: AbortSignal) => Promise<CheckResult> {
   const { kind } = check;
+  const run = (signal: AbortSignal) => check.run(signal);
   let failedRepairs = 0;
   let repairAt = Number.NEGATIVE_INFINITY;
   let loggedAt = Number.NEGATIVE_INFINITY;
-  const limited = (signal: AbortSignal): AbortSignal => AbortSignal.any([signal, AbortSignal.timeout(RUN_TIMEOUT_MS)]);
   return async (signal) => {
-    const found = await check.run(limited(signal));
+    const found = await withTimeout(signal, run);
     if (found === 'healthy') {
       failedRepairs = 0;
       repairAt = Number.NEGATIVE_INFINITY;
@@ -41,12 +53,12 @@ function withRepair(check: MachineCheck, { clock, log }: Dependencies): (signal:
     if (typeof found === 'string' || check.repair === undefined || clock.mono() < repairAt) return found;
     repairAt = clock.mono() + backoffMs(check.everyMs, REPAIR_PAUSE_CAP_MS, failedRepairs++);
     try {
-      await check.repair(limited(signal));
+      await withTimeout(signal, (limited) => check.repair?.(limited));
     } catch (error) {
       if (!signal.aborted) log.warn({ kind, cause: found.cause, error: String(error) }, 'repair failed');
       return found;
     }
-    const result = await check.run(limited(signal));
+    const result = await withTimeout(signal, run);
     if (result !== 'healthy') return result;
     failedRepairs = 0;
     repairAt = Number.NEGATIVE_INFINITY;

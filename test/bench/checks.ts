@@ -10,7 +10,8 @@ import { type BenchContext, onHosts } from './rig.ts';
 
 const HOSTS = 3;
 const REST_MS = 60_000;
-const WINDOW_MS = 20_000;
+/** A multiple of the periods of the checks that start programs. */
+const WINDOW_MS = 40_000;
 const LIMIT_PERCENT = 0.5;
 const WITH = 2;
 const WITHOUT = 3;
