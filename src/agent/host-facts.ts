@@ -16,13 +16,11 @@ import { emulatedPlatforms } from '../adapters/host/emulation.ts';
 import { clusterSupports, clusterVersion } from '../model/cluster-version.ts';
 import { REPLICATION_VERSION } from '../model/task-replication.ts';
 import { missingForReplication } from '../features/replication/client.ts';
-import { describeFault, FAULTS_VERSION } from '../model/machine-faults.ts';
+import { withFaults } from '../core/peer/with-faults.ts';
 import { chooseChecks, startMachineMonitor } from './machine-monitor.ts';
 
 /** Facts are published more often than programs are installed or modules loaded. */
 const REPLICATION_CHECK_MS = 10_000;
-/** The limit of the facts' schema. */
-const MAX_PROBLEMS = 64;
 
 /** What this machine is and can do, and why not all, told to the others by its peer. */
 export async function publishHostFacts(deps: {
@@ -62,12 +60,6 @@ export async function publishHostFacts(deps: {
     // Without reading the host again, which may hang on the very fault.
     { clock, log, onChange: () => latest && post(latest) },
   );
-  function withFaults(head: HostFacts): HostFacts {
-    const faults = monitor.faults();
-    if (faults.length === 0) return head;
-    if (clusterSupports(driver.peer.state(), FAULTS_VERSION)) return { ...head, faults };
-    return { ...head, problems: [...faults.map(describeFault), ...head.problems].slice(0, MAX_PROBLEMS) };
-  }
   function post(head: HostFacts): void {
     latest = head;
     const isSupported = clusterSupports(driver.peer.state(), 8);
@@ -79,7 +71,10 @@ export async function publishHostFacts(deps: {
       ...(canReplicate() && { canReplicate: true as const }),
       ...(hostAccess && { hostAccess }),
     };
-    driver.post({ type: 'host-facts', head: withFaults({ ...head, resources }) });
+    driver.post({
+      type: 'host-facts',
+      head: withFaults({ ...head, resources }, monitor.faults(), driver.peer.state().cluster),
+    });
   }
   const watch = await watchHost({
     settings,

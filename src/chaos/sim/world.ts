@@ -1,5 +1,6 @@
 import type { LogEntry } from '../../core/consensus/types.ts';
 import type { ClientResult, HostFacts, PeerConfig, PeerNotice } from '../../core/peer/types.ts';
+import { withFaults } from '../../core/peer/with-faults.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
 import type { Command } from '../../model/commands.ts';
 import { type NodeId, nodeId, type TaskId, taskId, wallMs } from '../../model/ids.ts';
@@ -188,7 +189,7 @@ export class World {
       };
       this.#heads.set(machine.id, head);
     }
-    return machine.fault === undefined ? head : { ...head, faults: [machine.fault] };
+    return withFaults(head, machine.fault === undefined ? [] : [machine.fault], machine.peer?.state().cluster);
   }
   configOf(machine: Machine): PeerConfig {
     const { lease } = this.config;
