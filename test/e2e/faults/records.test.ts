@@ -96,7 +96,7 @@ describe('three peers', () => {
   });
 
   test.skipIf(lacks('root'))(
-    'a disk that fills up: the peer stops and says so, comes back with room, and has every record',
+    'a disk that fills up: the peer says so, keeps running, and has every record',
     async () => {
       const filler = join(cluster.dataDir(3), 'filler');
       spawnSync('dd', ['if=/dev/zero', `of=${filler}`, 'bs=4k']);
@@ -104,7 +104,7 @@ describe('three peers', () => {
       let full: unknown;
       const fills = cluster
         .peer(3)
-        .says(/disk .*full/, said)
+        .says(/the store cannot be written/, said)
         .then((match) => {
           full = match;
         });
@@ -115,10 +115,15 @@ describe('three peers', () => {
       }
       await fills;
       for (const node of [1, 2]) await expectRecords(cluster, node, known);
-      const back = cluster.peer(3).text.length;
       rmSync(filler);
-      await cluster.peer(3).says(/"peer is up"/, back);
+      await cluster.peer(3).says(/the store is written again/, said);
       await cluster.fleet.ready(3);
+      await expectRecords(cluster, 3, known);
+      expect(cluster.peer(3).text.slice(said)).not.toMatch(/agent started/);
+      // What it holds in memory must be on its disk too.
+      await cluster.kill(3);
+      await cluster.restart(3);
+      expect(cluster.peer(3).text).not.toMatch(/the store has a problem/);
       await expectRecords(cluster, 3, known);
       expect((await cluster.task(1, 'keeper'))?.slots[0]?.startedAt).toBe(keeper);
     },
