@@ -1,5 +1,5 @@
 import { endianness } from 'node:os';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import {
   engineForwards,
   enginePublishes,
@@ -122,6 +122,19 @@ describe('network checks', () => {
   const only = (text: string) => [expect.stringContaining(text)];
   const withIptables = (state: Partial<IptablesState>) =>
     faults({}, { readIptables: async () => ({ ...INTACT, ...state }) });
+
+  it("notice the loss of Docker's rules when the firewall check is disabled", async () => {
+    let state = INTACT;
+    const readIptables = vi.fn(async () => state);
+    const network = { topology: () => topology, readIptables } as unknown as CheckedNetwork;
+    const check = networkChecks(network).find(({ kind }) => kind === 'docker-firewall');
+    const run = async () => await check?.run(new AbortController().signal);
+    expect(await run()).toBe('healthy');
+    state = { ...INTACT, engineLost: { ports: true, forwarding: true } };
+    for (let i = 0; i < 10; i++) await run();
+    expect(await run()).toMatchObject({ affects: ['published-ports'] });
+    expect(readIptables).toHaveBeenCalledTimes(2);
+  });
 
   it('pass on a healthy machine, and on one outside the service network', async () => {
     expect(await faults({})).toEqual([]);

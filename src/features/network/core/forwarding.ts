@@ -21,7 +21,8 @@ export const forwardProbeAddress = (subnet: string): string => containerAt(subne
 
 export function countingChains(subnet: string): Record<string, Chain> {
   const length = UDP_HEADER_BYTES + FORWARD_PROBE_PAYLOAD.length;
-  const match = `ip daddr ${forwardProbeAddress(subnet)} udp dport ${PROBE_PORT} udp length ${length} @th,64,32 0x746f7267`;
+  const payload = new DataView(FORWARD_PROBE_PAYLOAD.buffer).getUint32(0).toString(16);
+  const match = `ip daddr ${forwardProbeAddress(subnet)} udp dport ${PROBE_PORT} udp length ${length} @th,64,32 0x${payload}`;
   return {
     probes_arrived: { hook: 'type filter hook prerouting priority -350', rules: [`${match} counter name arrived`] },
     probes_forwarded: {

@@ -5,6 +5,8 @@ import { isForwardingOff, linkDefect, type ReadText, readText } from './kernel.t
 
 /** `raiseAfterMs` leaves time for a repair, and for Docker to restore its rules after a reload of firewalld. */
 const TIMING = { everyMs: 5000, raiseAfterMs: 10_000 };
+/** Runs of `docker-firewall` after which it reads the rules itself, because `firewall` is disabled or fails. */
+const MAX_REUSES = 8;
 const CONNTRACK_FULL = 0.95;
 const ALL_TRAFFIC = ['service-network', 'published-ports'] as const;
 const SEE_LOG = 'the peer keeps trying to restore it, and its log says what fails';
@@ -23,6 +25,14 @@ export interface CheckedNetwork {
 export function networkChecks(network: CheckedNetwork, read: ReadText = readText): MachineCheck[] {
   /** Shared by two checks, because reading it starts a program. */
   let iptables: IptablesState | undefined;
+  let reusesLeft = 0;
+  const readIptables = async (): Promise<IptablesState | undefined> => {
+    iptables = await network.readIptables();
+    reusesLeft = MAX_REUSES;
+    return iptables;
+  };
+  const dockerFirewall = async (): Promise<CheckResult> =>
+    engineRules(reusesLeft-- > 0 ? iptables : await readIptables());
   const check = (kind: string, run: (topology: Topology) => Promise<CheckResult> | CheckResult): MachineCheck => ({
     kind,
     ...TIMING,
@@ -34,7 +44,7 @@ export function networkChecks(network: CheckedNetwork, read: ReadText = readText
   const firewall = async (): Promise<CheckResult> => {
     if (!(await network.hasTable()))
       return { affects: ['service-network'], cause: "the peer's nftables table is missing", remedy: SEE_LOG };
-    iptables = await network.readIptables();
+    await readIptables();
     if (!iptables?.changes.some(({ isOptional }) => !isOptional)) return 'healthy';
     const affects = iptables.dropsByDefault ? (['service-network'] as const) : [];
     return { affects, cause: "one of the peer's iptables rules is missing or out of date", remedy: SEE_LOG };
@@ -46,8 +56,8 @@ export function networkChecks(network: CheckedNetwork, read: ReadText = readText
     check('ip-forwarding', (topology) => forwarding(topology, read)),
     { ...check('network-devices', (topology) => devices(topology, read)), repair: () => network.repairLink() },
     { ...check('firewall', firewall), repair: repairFirewall },
-    // It reads nothing itself. A short pause lets machines that were reloaded together report before any task moves.
-    { ...check('docker-firewall', () => engineRules(iptables)), everyMs: 1000 },
+    // A short pause lets machines that were reloaded together report before any task moves.
+    { ...check('docker-firewall', dockerFirewall), everyMs: 1000 },
     check('conntrack', () => conntrack(read)),
   ];
 }
