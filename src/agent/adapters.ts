@@ -104,7 +104,7 @@ export async function openAdapters(deps: {
     await transport.stop();
     supervisors.prober.close();
     for (const runtime of runtimes) await runtime.close();
-    await keeper.idle();
+    await keeper.close();
     await store.close();
     clock.close();
   };

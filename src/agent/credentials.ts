@@ -12,13 +12,14 @@ export const SECRET_SETTING = 'cluster.secret';
 const RETRY_MS = 2000;
 
 /** Meanwhile the records hold the new secret, and the saved one still admits this peer after a restart. */
-async function saveWhenWritable(dataDir: string, credentials: ClusterCredentials): Promise<void> {
+async function saveWhenWritable(dataDir: string, credentials: ClusterCredentials, closed: AbortSignal): Promise<void> {
   for (;;)
     try {
       return await saveCredentials(dataDir, credentials);
     } catch (error) {
       if (diskRefusal(error) === undefined) throw error;
-      await delay(RETRY_MS, undefined, { ref: false });
+      if (closed.aborted) return;
+      await delay(RETRY_MS, undefined, { ref: false, signal: closed }).catch(() => {});
     }
 }
 
@@ -37,10 +38,11 @@ export function createCredentialStore(
 ) {
   let credentials = initial;
   let saving = Promise.resolve();
+  const closed = new AbortController();
 
   const save = (next: ClusterCredentials): void => {
     credentials = next;
-    saving = saving.then(() => saveWhenWritable(options.dataDir, next)).catch(options.onFailure);
+    saving = saving.then(() => saveWhenWritable(options.dataDir, next, closed.signal)).catch(options.onFailure);
   };
 
   return {
@@ -67,7 +69,11 @@ export function createCredentialStore(
       options.onSecrets(credentials.secrets);
     },
     newSecret: (): string => randomBytes(32).toString('base64url'),
-    idle: (): Promise<void> => saving,
+    /** Waits for pending saves. One that the disk refuses gets a last attempt. */
+    close(): Promise<void> {
+      closed.abort();
+      return saving;
+    },
   };
 }
 export type CredentialStore = ReturnType<typeof createCredentialStore>;
