@@ -41,21 +41,24 @@ async function* tarOf(
 }
 
 describe('files', () => {
-  it('go into an archive and come out as they were, large ones too', async () => {
-    const from = fresh('from');
-    const big = Buffer.alloc(5_000_001, 'abcdefg');
-    mkdirSync(join(from, 'deep/er'), { recursive: true });
-    writeFileSync(join(from, 'deep/er/big'), big);
-    writeFileSync(join(from, 'empty'), '');
-    writeFileSync(join(from, `${'long'.repeat(50)} ü`), 'x', { mode: 0o640 });
-    symlinkSync('/etc/passwd', join(from, 'link'));
-    const to = fresh('to');
-    const archive = packFiles(readFiles(from, 'from'), (path) => path);
-    expect(await unpackFiles(archive, to, { top: 'copy' }, never)).toBe(4);
-    expect(readdirSync(join(to, 'copy')).sort()).toEqual(readdirSync(from).sort());
-    expect(readFileSync(join(to, 'copy/deep/er/big')).equals(big)).toBe(true);
-    expect(readlinkSync(join(to, 'copy/link'))).toBe('/etc/passwd');
-  });
+  it.each([false, true])(
+    'go into an archive and come out as they were, large ones too (blocking: %s)',
+    async (mayBlock) => {
+      const from = fresh(`from-${mayBlock}`);
+      const big = Buffer.alloc(5_000_001, 'abcdefg');
+      mkdirSync(join(from, 'deep/er'), { recursive: true });
+      writeFileSync(join(from, 'deep/er/big'), big);
+      writeFileSync(join(from, 'empty'), '');
+      writeFileSync(join(from, `${'long'.repeat(50)} ü`), 'x', { mode: 0o640 });
+      symlinkSync('/etc/passwd', join(from, 'link'));
+      const to = fresh(`to-${mayBlock}`);
+      const archive = packFiles(readFiles(from, 'from'), (path) => path);
+      expect(await unpackFiles(archive, to, { top: 'copy', mayBlock }, never)).toBe(4);
+      expect(readdirSync(join(to, 'copy')).sort()).toEqual(readdirSync(from).sort());
+      expect(readFileSync(join(to, 'copy/deep/er/big')).equals(big)).toBe(true);
+      expect(readlinkSync(join(to, 'copy/link'))).toBe('/etc/passwd');
+    },
+  );
 
   it('a file that cannot be read ends the archive with its reason', async () => {
     const archive = packFiles(readFiles(join(dir, 'nowhere'), 'x'), (path) => path);
@@ -64,10 +67,10 @@ describe('files', () => {
 });
 
 describe('an archive', () => {
-  it('reaches nothing outside its directory', async () => {
-    const outside = fresh('outside');
+  it.each([false, true])('reaches nothing outside its directory (blocking: %s)', async (mayBlock) => {
+    const outside = fresh(`outside-${mayBlock}`);
     writeFileSync(join(outside, 'kept'), 'kept');
-    const into = fresh('into');
+    const into = fresh(`into-${mayBlock}`);
     symlinkSync(outside, join(into, 'before'));
     const link = { name: 'out', type: 'symlink', linkname: outside } as const;
     for (const entries of [
@@ -75,12 +78,21 @@ describe('an archive', () => {
       [{ name: 'before/kept', text: 'lost' }],
       [link, { name: 'out/kept', text: 'lost' }],
       [link, { name: 'hard', type: 'link', linkname: 'out/kept' }],
-      [{ name: 'hard', type: 'link', linkname: '../outside/kept' }],
+      [{ name: 'hard', type: 'link', linkname: `../outside-${mayBlock}/kept` }],
+      [{ name: 'seen/a' }, { ...link, name: 'seen' }, { name: 'seen/kept', text: 'lost' }],
       [{ name: 'device', type: 'character-device' }],
     ] as const)
-      await expect(unpackFiles(tarOf(...entries), into, {}, never), JSON.stringify(entries)).rejects.toThrow();
+      await expect(
+        unpackFiles(tarOf(...entries), into, { mayBlock }, never),
+        JSON.stringify(entries),
+      ).rejects.toThrow();
     // A link gives way to a file of its name; what it led to stays.
-    await unpackFiles(tarOf({ name: 'before', text: 'new' }, { name: '/abs', text: 'inside' }), into, {}, never);
+    await unpackFiles(
+      tarOf({ name: 'before', text: 'new' }, { name: '/abs', text: 'inside' }),
+      into,
+      { mayBlock },
+      never,
+    );
     expect(readFileSync(join(into, 'before'), 'utf8')).toBe('new');
     expect(readFileSync(join(into, 'abs'), 'utf8')).toBe('inside');
     expect(readdirSync(outside)).toEqual(['kept']);

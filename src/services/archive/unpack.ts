@@ -1,12 +1,13 @@
 import { execFile } from 'node:child_process';
-import { randomBytes } from 'node:crypto';
-import { chmod, lchown, link, lstat, mkdir, open, rename, rm, symlink, utimes } from 'node:fs/promises';
+import { randomUUID } from 'node:crypto';
+import { link, lstat, rm, symlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { Readable } from 'node:stream';
 import { promisify } from 'node:util';
 import { extract, type Header } from 'tar-stream';
 import { TaskOrgError } from '../../model/errors.ts';
 import { bytesOfName as raw, printable, printableOf } from '../../model/file-names.ts';
+import { ASYNC_CALLS, BLOCKING_CALLS, type FileCalls } from './file-calls.ts';
 
 // Unpacks a tar stream into a directory that nothing else writes to meanwhile. The archive is not trusted: nothing is created outside
 // the directory or written through a link. Paths are kept in printable form, and become bytes again at each system call.
@@ -18,6 +19,16 @@ export interface UnpackOptions {
   readonly owner?: 'kept' | 'self';
   /** Names that may be in it. */
   accepts?(name: string): boolean;
+  /** Faster, for a command that has nothing else to do. Never in the agent. */
+  readonly mayBlock?: boolean;
+}
+
+interface Destination {
+  readonly fs: FileCalls;
+  readonly dir: string;
+  readonly top: string | undefined;
+  /** The last parent directory that was checked. Unpacking never removes a directory. */
+  checkedParent?: string;
 }
 
 /** What is at a path below `dir`, reached through real directories only. */
@@ -35,7 +46,7 @@ export async function whatIsAt(dir: string, names: readonly string[]): Promise<'
 const isRoot = process.getuid?.() === 0;
 const SETUID = 0o4000;
 const SETGID = 0o2000;
-const partialIn = (dir: string): Buffer => raw(join(dir, `.task-org-${randomBytes(6).toString('hex')}.partial`));
+const partialIn = (dir: string): Buffer => raw(join(dir, `.task-org-${randomUUID().slice(-12)}.partial`));
 
 /** Returns how many files there were. Throws invalid_input for an archive that is none, or leads out. */
 export async function unpackFiles(
@@ -47,6 +58,8 @@ export async function unpackFiles(
   const owner = await lstat(into);
   const dir = printableOf(into);
   const top = options.top === undefined ? undefined : printableOf(options.top);
+  const fs = options.mayBlock ? BLOCKING_CALLS : ASYNC_CALLS;
+  const destination: Destination = { fs, dir, top };
   const directories: { readonly path: string; readonly mode: number }[] = [];
   const tar = extract({ filenameEncoding: 'latin1' } as Parameters<typeof extract>[0]);
   const input = Readable.from(source, { objectMode: false });
@@ -65,25 +78,25 @@ export async function unpackFiles(
             'invalid_input',
             `the archive holds ${names.join('/')}, which is no part of this data`,
           );
-        const path = await place(dir, names, header.type);
-        await make(entry as AsyncIterable<Uint8Array>, header, dir, path, top);
+        const path = await place(destination, names, header.type);
+        await make(destination, entry as AsyncIterable<Uint8Array>, header, path);
         if (isRoot && options.owner !== 'self') {
           const { uid, gid } = options.owner === 'kept' ? { uid: header.uid ?? 0, gid: header.gid ?? 0 } : owner;
-          await lchown(raw(path), uid, gid);
+          await fs.lchown(raw(path), uid, gid);
         }
         const mode = (header.mode ?? 0o644) & 0o7777;
         if (header.type === 'file' || header.type === 'fifo')
-          await chmod(raw(path), await safeMode(path, mode, header));
+          await fs.chmod(raw(path), await safeMode(path, mode, header));
         if (header.type !== 'directory') files++;
         else {
-          await chmod(raw(path), mode | 0o700);
+          await fs.chmod(raw(path), mode | 0o700);
           if ((mode & 0o700) !== 0o700) directories.push({ path, mode });
         }
       }
       entry.resume();
     }
     // Last, and children first, because a directory's mode may forbid writing.
-    for (const { path, mode } of directories.reverse()) await chmod(raw(path), mode);
+    for (const { path, mode } of directories.reverse()) await fs.chmod(raw(path), mode);
   } catch (cause) {
     input.destroy();
     if (cause instanceof TaskOrgError || signal.aborted || (cause as NodeJS.ErrnoException).errno !== undefined)
@@ -120,17 +133,19 @@ function namesOf(path: string): string[] {
 }
 
 /** Creates the entry's parents, and removes what is at its path. A directory stays, and so does what a file replaces once it is complete. */
-async function place(dir: string, names: readonly string[], type: Header['type']): Promise<string> {
+async function place(destination: Destination, names: readonly string[], type: Header['type']): Promise<string> {
+  const { fs, dir, checkedParent } = destination;
+  const path = join(dir, names.join('/'));
   let at = dir;
-  for (const name of names.slice(0, -1)) {
+  for (const name of dirname(path) === checkedParent ? [] : names.slice(0, -1)) {
     at = join(at, name);
-    const there = await lstat(raw(at)).catch(() => undefined);
-    if (there === undefined) await mkdir(raw(at), 0o755);
+    const there = await fs.lstat(raw(at));
+    if (there === undefined) await fs.mkdir(raw(at), { mode: 0o755 });
     else if (!there.isDirectory())
       throw new TaskOrgError('refused', `${names.join('/')} cannot be written: ${name} is no directory there`);
   }
-  const path = join(at, names.at(-1) as string);
-  const there = await lstat(raw(path)).catch(() => undefined);
+  destination.checkedParent = dirname(path);
+  const there = await fs.lstat(raw(path));
   if (there?.isDirectory() === true && type !== 'directory')
     throw new TaskOrgError('refused', `${names.join('/')} is a directory there, and a file in the archive`);
   const isFile = type === 'file' || type === 'contiguous-file';
@@ -139,15 +154,14 @@ async function place(dir: string, names: readonly string[], type: Header['type']
 }
 
 async function make(
+  { fs, dir, top }: Destination,
   content: AsyncIterable<Uint8Array>,
   { type, name, linkname, mtime }: Header,
-  dir: string,
   path: string,
-  top: string | undefined,
 ): Promise<void> {
   switch (type) {
     case 'directory':
-      await mkdir(raw(path), { recursive: true });
+      await fs.mkdir(raw(path), { recursive: true });
       return;
     case 'symlink':
       await symlink(raw(linkname ?? ''), raw(path));
@@ -156,7 +170,7 @@ async function make(
       // Node cannot create a pipe, and can pass only UTF-8 to a program.
       const partial = partialIn(dir);
       await promisify(execFile)('mkfifo', ['-m', '600', '--', partial.toString()]);
-      await rename(partial, raw(path));
+      await fs.rename(partial, raw(path));
       return;
     }
     case 'link': {
@@ -169,15 +183,15 @@ async function make(
     case 'contiguous-file': {
       // An archive that breaks off leaves no truncated file under the real name.
       const partial = partialIn(dirname(path));
-      const file = await open(partial, 'wx', 0o600);
+      const fd = await fs.open(partial, 'wx', 0o600);
       try {
         try {
-          for await (const piece of content) await file.writeFile(piece);
+          for await (const piece of content) await fs.writeFile(fd, piece);
         } finally {
-          await file.close();
+          await fs.close(fd);
         }
-        if (mtime != null) await utimes(partial, mtime, mtime);
-        await rename(partial, raw(path));
+        if (mtime != null) await fs.utimes(partial, mtime, mtime);
+        await fs.rename(partial, raw(path));
       } catch (error) {
         await rm(partial, { force: true });
         throw error;

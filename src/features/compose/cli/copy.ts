@@ -91,7 +91,7 @@ async function copyOut(client: ApiClient, replica: Replica, from: string, to: st
   await unpackFiles(
     archiveOf(path),
     into,
-    { owner: 'self', ...(!isContents && { top: name }) },
+    { owner: 'self', mayBlock: true, ...(!isContents && { top: name }) },
     new AbortController().signal,
   );
   note(`copied ${replica.name}:${from} to ${to}`);

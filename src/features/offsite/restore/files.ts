@@ -53,7 +53,9 @@ export async function copyOut(source: Source, wanted: TaskPath, to: string): Pro
   const top = dir === target ? basename(resolve('/', wanted.path)) || saved.name : basename(target);
   const nameOf = (path: string): string => (isBelow(path, saved.path) ? `top${path.slice(saved.path.length)}` : '');
   noteSnapshot(source);
-  const files = await withArchive(saved, nameOf, (archive) => unpackFiles(archive, dir, { top }, NEVER));
+  const files = await withArchive(saved, nameOf, (archive) =>
+    unpackFiles(archive, dir, { top, mayBlock: true }, NEVER),
+  );
   print(`${files} file${files === 1 ? '' : 's'} to ${to}`);
 }
 

@@ -32,7 +32,12 @@ async function copyOut(
   const isDirectory = (await stat(target).catch(() => undefined))?.isDirectory() === true;
   const source = download(client, filesOf(task, query));
   const dir = isDirectory ? target : dirname(target);
-  const files = await unpackFiles(source, dir, isDirectory ? {} : { top: basename(target) }, NEVER);
+  const files = await unpackFiles(
+    source,
+    dir,
+    { mayBlock: true, ...(!isDirectory && { top: basename(target) }) },
+    NEVER,
+  );
   print(`${files} file${files === 1 ? '' : 's'} to ${to}`);
 }
 
