@@ -32,6 +32,8 @@ const MAX_RETRY_MS = 30_000;
 /** What pipes, HTTP/2 windows and sockets hold between the store and the target. */
 const BUFFERED_BYTES = 8 << 20;
 const EXIT_DIRECTORY_NOT_FOUND = 3;
+/** Go's garbage collector takes up to a third of the time of a short listing. The limit is a soft one. */
+const RARE_COLLECTION = { GOGC: '400', GOMEMLIMIT: '128MiB' };
 /** `serve restic` moves the files of a directory named `data` into subdirectories. */
 const OBJECT_NAME = /^(?!(.*\/)?data\/)\w[\w.-]*(\/\w[\w.-]*)*$/;
 
@@ -146,7 +148,8 @@ class RcloneStore implements ObjectStore {
   async #listOnce(directory: string, signal: AbortSignal): Promise<StoredObject[]> {
     const { location, credentials } = this.#connection;
     const flags = ['--recursive', '--files-only', '--fast-list', '--no-modtime', '--no-mimetype'];
-    const { child, ended } = startRclone(this.#launch, ['lsjson', ...flags, remotePath(location, directory)]);
+    const launch = { ...this.#launch, env: { ...this.#launch.env, ...RARE_COLLECTION } };
+    const { child, ended } = startRclone(launch, ['lsjson', ...flags, remotePath(location, directory)]);
     const stalled = new AbortController();
     const stall = setTimeout(() => stalled.abort(), this.#stallMs);
     const lines: string[] = [];
