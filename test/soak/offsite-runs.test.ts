@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, describe, expect, it, onTestFailed } from 'vitest';
 import { until } from '../../src/chaos/scenario/until.ts';
@@ -64,7 +64,7 @@ async function restoredRows(cluster: TestCluster, from: string): Promise<Buffer>
   return readFileSync(join(cluster.dataDir(1), 'volumes', 'ledger.0', 'book', 'rows'));
 }
 
-describe.skipIf(lacks('soak', 'program:rclone'))('an off-site run', { timeout: 580_000 }, () => {
+describe.skipIf(lacks('soak', 'program:rclone'))('an off-site run', { timeout: 1_200_000 }, () => {
   it('survives kill -9 of rclone, the runner, the agent and the master in mid-upload', async () => {
     const cluster = await start(3);
     const rows = randomBytes(6 << 20);
@@ -97,6 +97,62 @@ describe.skipIf(lacks('soak', 'program:rclone'))('an off-site run', { timeout: 5
     await offsite.update('vault', { bwlimit: 'off' });
     expect((await offsite.result('vault', first.id as number, 120_000)).error).toBeUndefined();
     expect((await restoredRows(await start(1), disk)).equals(rows)).toBe(true);
+  });
+
+  it('that is killed at any change of the target, also while it prunes, leaves every snapshot restorable', async () => {
+    const cluster = await start(1);
+    const [disk, copy, keyFile, out] = ['disk', 'copy', 'key', 'out'].map((name) => join(cluster.dir, name));
+    writeFileSync(keyFile, RECOVERY_KEY, { mode: 0o600 });
+    const file = join(await startLedger(cluster), 'rows');
+    // Half of the rows stay for one more snapshot, so that the pruner has to repack them.
+    let last = randomBytes(2 << 20);
+    const written: { at: number; rows: Buffer }[] = [];
+    function write(): void {
+      const rows = Buffer.concat([last, randomBytes(4 << 20)]);
+      last = rows.subarray(-2 << 20);
+      writeFileSync(file, rows);
+      written.unshift({ at: Date.now(), rows });
+    }
+    write();
+    const offsite = offsiteOf(cluster, 1);
+    // The limit makes it use rclone.
+    await offsite.add('vault', { ...directory(disk), bwlimit: '1g', keep: 1 });
+    await offsite.when('vault', 'is checked', ({ check, runs }) => check && runs.length === 0);
+
+    let killsWhilePruning = 0;
+    for (let killAt = 1, isKilled = true; isKilled; killAt++) {
+      write();
+      const id = await offsite.queue('vault', 'backup');
+      const runner = await childOf(cluster.agentPid(1), /offsite-runner/);
+      const changed = new Set<string>();
+      isKilled = false;
+      const watchers = ['manifests', 'index', 'condemned', 'packs'].map((name) => {
+        directory(join(disk, name));
+        return watch(join(disk, name), (type, entry) => {
+          if (type !== 'rename' || isKilled || !isLive(runner)) return;
+          if (changed.add(`${entry} ${existsSync(join(disk, name, String(entry)))}`).size < killAt) return;
+          isKilled = true;
+          process.kill(-runner, 'SIGKILL');
+          // Before the next attempt repairs it.
+          cpSync(disk, copy, { recursive: true });
+        });
+      });
+      await ended(runner);
+      for (const watcher of watchers) watcher.close();
+      if (!isKilled) cpSync(disk, copy, { recursive: true });
+      if (readdirSync(join(copy, 'condemned')).length > 0) killsWhilePruning++;
+
+      const listed = (await cluster.cli(1, ['offsite', 'snapshots', '-q', copy])).stdout.trim().split('\n');
+      for (const at of listed) {
+        const args = ['offsite', 'cp', copy, '--key-file', keyFile, '--at', at, 'ledger:/book/rows', out];
+        expect(await cluster.cli(1, args), `killed at change ${killAt}`).toMatchObject({ code: 0 });
+        expect(written.find((one) => one.at <= Date.parse(at))?.rows.equals(readFileSync(out))).toBe(true);
+      }
+      rmSync(copy, { recursive: true });
+      expect((await offsite.result('vault', id, 120_000)).error).toBeUndefined();
+      await offsite.when('vault', 'is idle', ({ runs }) => runs.length === 0);
+    }
+    expect(killsWhilePruning).toBeGreaterThan(0);
   });
 
   it('that hangs delays neither local backups nor a failover', async () => {
