@@ -153,7 +153,10 @@ class OpenLeaf {
     this.#pending = [];
     this.#weight = 0;
     const leaf = pending[0]?.node.leaf;
-    if (leaf !== undefined && this.#before.get(leaf) === pending.length && pending.every((n) => n.node.leaf === leaf)) {
+    // A file with several rows may span several leaves, of which `node.leaf` names only one.
+    const isInLeaf = ({ node }: PendingRow): boolean =>
+      node.leaf === leaf && (node.content?.pieces.length ?? 0) <= MAX_PIECES;
+    if (leaf !== undefined && this.#before.get(leaf) === pending.length && pending.every(isInLeaf)) {
       this.#leaves.set(leaf, pending.length);
       return leaf;
     }

@@ -79,6 +79,17 @@ it('writes the same index as earlier releases', () => {
   );
 });
 
+it('writes the same index again for an unchanged file whose pieces fill several leaves', () => {
+  const root = newNode('', undefined, STAT);
+  const pieces = Array.from({ length: 6 * MAX_PIECES }, (_, i) => piece('large', i, 1));
+  const file = newNode('large', root, { ...STAT, kind: 'file', size: pieces.length });
+  root.children.push(Object.assign(file, { content: { pieces, digest: undefined } }));
+  const parts = [{ name: 'work', root }];
+  const first = new IndexWriter(idOf, new Map());
+  const written = first.write(parts).root;
+  expect(new IndexWriter(idOf, first.leaves).write(parts).root).toBe(written);
+});
+
 it('writes the same scan cache as earlier releases, and reads it back', () => {
   const dir = mkdtempSync(join(tmpdir(), 'stored-format-'));
   onTestFinished(() => rmSync(dir, { recursive: true }));
