@@ -101,7 +101,8 @@ describe.skipIf(lacks('soak', 'program:rclone'))('an off-site run', { timeout: 1
 
   it('that is killed at any change of the target, also while it prunes, leaves every snapshot restorable', async () => {
     const cluster = await start(1);
-    const [disk, copy, keyFile, out] = ['disk', 'copy', 'key', 'out'].map((name) => join(cluster.dir, name));
+    const [disk, copy] = [join(cluster.dir, 'disk'), join(cluster.dir, 'copy')];
+    const [keyFile, out] = [join(cluster.dir, 'key'), join(cluster.dir, 'out')];
     writeFileSync(keyFile, RECOVERY_KEY, { mode: 0o600 });
     const file = join(await startLedger(cluster), 'rows');
     // Half of the rows stay for one more snapshot, so that the pruner has to repack them.
