@@ -61,7 +61,7 @@ export const BENCHES: ReadonlyMap<
     'elect',
     { about: 'the master loses power: the next is elected after ... (against etcd)', run: benchElect, trials: 5 },
   ],
-  ['commit', { about: 'latency and rate of committed writes (against etcd)', run: benchCommit, trials: 2 }],
+  ['commit', { about: 'latency and rate of committed writes (against etcd)', run: benchCommit, trials: 3 }],
   [
     'deploy',
     {

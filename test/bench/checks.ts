@@ -1,11 +1,10 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { ApiClient } from '../../src/client/api-client.ts';
 import type { TaskView } from '../../src/services/api/schemas.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { webServer } from '../fixtures/network-lab.ts';
-import type { BenchReport } from './report.ts';
+import { type BenchReport, limit } from './report.ts';
 import { type BenchContext, onHosts } from './rig.ts';
 
 const HOSTS = 3;
@@ -41,7 +40,6 @@ export async function benchChecks(context: BenchContext): Promise<BenchReport> {
     }
   });
   const costs = windows.map(([on, off]) => on - off);
-  const ours = percentile(costs, 50);
   const unit = '% of a core';
   return {
     name: 'checks',
@@ -53,16 +51,6 @@ export async function benchChecks(context: BenchContext): Promise<BenchReport> {
       { subject: 'without checks', metric: 'idle CPU', unit, samples: windows.map(([, off]) => off) },
       { subject: 'difference', metric: 'idle CPU', unit, samples: costs },
     ],
-    // A difference of zero or less means that noise hid the cost, which is no result.
-    comparisons: [
-      {
-        metric: 'CPU of the checks',
-        ours,
-        reference: LIMIT_PERCENT,
-        isLimit: true,
-        ratio: ours > 0 ? LIMIT_PERCENT / ours : 0,
-        target: 1,
-      },
-    ],
+    comparisons: [limit('CPU of the checks', costs, LIMIT_PERCENT)],
   };
 }

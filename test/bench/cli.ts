@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { parseBytes } from '../../src/model/human-units.ts';
 import { BENCHES } from './benches.ts';
-import { formatReport, targetsReached } from './report.ts';
+import { exitCodeOf, formatReport, MIN_SAMPLES } from './report.ts';
 import { DEFAULT_DIR, DEFAULT_PREFIX, DEFAULT_SUBNET, type Side } from './rig.ts';
 
 const USAGE = `usage: npm run bench -- NAME... [options]
@@ -21,7 +21,8 @@ ${[...BENCHES].map(([name, { about }]) => `  ${name.padEnd(16)} ${about}`).join(
   --subnet CIDR             default ${DEFAULT_SUBNET}
   --json FILE               the reports, as JSON, too
 
-Needs root, and the reference's own packages. Exit code: 0 targets reached, 1 a target missed, 2 could not be run.`;
+Needs root, and the reference's own packages.
+Exit code: 0 targets reached, 1 a target missed, 2 could not be run or an impossible figure, 3 fewer than ${MIN_SAMPLES} samples.`;
 
 /** Returns the exit code. */
 async function main(argv: readonly string[]): Promise<number> {
@@ -85,7 +86,7 @@ async function main(argv: readonly string[]): Promise<number> {
     process.stdout.write(`${formatReport(report)}\n\n`);
   }
   if (values.json !== undefined) writeFileSync(values.json, `${JSON.stringify(reports, null, 2)}\n`);
-  return reports.every(targetsReached) ? 0 : 1;
+  return exitCodeOf(reports);
 }
 
 function count(name: string, text: string | undefined): number | undefined {

@@ -1,7 +1,6 @@
 import { execSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import type { RunView } from '../../src/features/code/schemas.ts';
 import { type BenchReport, limit } from './report.ts';
 
@@ -37,6 +36,7 @@ export async function benchCode({ trials }: { readonly trials: number }): Promis
     await cluster.dispose();
   }
   const measured = { metric: 'compile and run', unit: 'ms' };
+  const overheads = ours.map((ms, trial) => ms - Number(bare[trial]));
   return {
     name: 'code',
     setting: ['compile-and-run: 3 peers on loopback, bubblewrap, a one-line C program, uncached'],
@@ -44,6 +44,6 @@ export async function benchCode({ trials }: { readonly trials: number }): Promis
       { ...measured, subject: 'task-org', samples: ours },
       { ...measured, subject: 'bare commands', samples: bare },
     ],
-    comparisons: [limit('compile-and-run overhead, ms', percentile(ours, 50) - percentile(bare, 50), TARGET_MS)],
+    comparisons: [limit('compile-and-run overhead, ms', overheads, TARGET_MS)],
   };
 }

@@ -1,4 +1,3 @@
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { ExampleApp } from '../fixtures/example-app.ts';
 import { loadExampleImages } from '../fixtures/example-images.ts';
 import { OurCluster } from './ours.ts';
@@ -24,7 +23,7 @@ export async function benchCompose(context: BenchContext): Promise<BenchReport> 
     series.find((one) => one.subject === subject && one.metric === metric);
   const within = (metric: string, allowedMs: number) => {
     const ours = find(metric);
-    return ours && limit(`${metric}, median`, percentile(ours.samples, 50), allowedMs);
+    return ours && limit(`${metric}, median`, ours.samples, allowedMs);
   };
   return {
     name: 'compose',

@@ -4,7 +4,7 @@ import { nodeId } from '../../src/model/ids.ts';
 import { LIMITS } from '../../src/model/limits.ts';
 import { assign, init, story, submit } from '../core/state/fixtures.ts';
 import { taskSpec } from '../model/fixtures.ts';
-import { type BenchReport, limit, type Series } from './report.ts';
+import { type BenchReport, limit, limitTotal, type Series } from './report.ts';
 import type { BenchContext } from './rig.ts';
 
 const GIB = 1024 ** 3;
@@ -30,8 +30,8 @@ export async function benchCore({ trials }: BenchContext): Promise<BenchReport> 
     setting: [`placement on ${MACHINES} machines; limits apply to the best trial`],
     series: [applied, many, few],
     comparisons: [
-      limit(applied.metric, best(applied), APPLY_LIMIT_MS),
-      limit('placement time, 1000 replicas over 100', best(many) / best(few), GROWTH_LIMIT),
+      limit(applied.metric, applied.samples, APPLY_LIMIT_MS, 0),
+      { ...limitTotal('placement time, 1000 replicas over 100', best(many) / best(few), GROWTH_LIMIT), samples: trials },
     ],
   };
 }

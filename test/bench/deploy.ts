@@ -2,7 +2,7 @@ import { OurCluster } from './ours.ts';
 import { removeDirectDeploy, timeDirectDeploy } from './reference/engine.ts';
 import { SWARM_DEFAULTS, Swarm } from './reference/swarm.ts';
 import { type BenchReport, compare, type Series } from './report.ts';
-import { type BenchContext, onHosts, repeat } from './rig.ts';
+import { type BenchContext, onHosts, repeatWarm } from './rig.ts';
 
 const HOSTS = 3;
 const CONTAINERS = 200;
@@ -26,9 +26,9 @@ export async function benchDeploy(context: BenchContext): Promise<BenchReport> {
       try {
         await cluster.form();
         await cluster.lastingMaster();
-        const single = await repeat(context, `task-org, ${SINGLE}`, SINGLES, (n) => cluster.timeDeploy(`one${n}`, 1));
+        const single = await repeatWarm(context, `task-org, ${SINGLE}`, SINGLES, (n) => cluster.timeDeploy(`one${n}`, 1));
         await cluster.removeTasks();
-        const many = await repeat(context, 'task-org', context.trials, async (round) => {
+        const many = await repeatWarm(context, 'task-org', context.trials, async (round) => {
           const elapsedMs = await cluster.timeDeploy(`many${round}`, CONTAINERS);
           await cluster.removeTasks();
           return rate(elapsedMs);
@@ -42,11 +42,11 @@ export async function benchDeploy(context: BenchContext): Promise<BenchReport> {
   }
   if (context.sides.has('reference')) {
     await onHosts(context, hosts, true, async (lab, all) => {
-      const single = await repeat(context, `engines directly, ${SINGLE}`, SINGLES, (n) =>
+      const single = await repeatWarm(context, `engines directly, ${SINGLE}`, SINGLES, (n) =>
         timeDirectDeploy(lab, [all[n % all.length] ?? 1], 1, 1),
       );
       await removeDirectDeploy(lab, all);
-      const many = await repeat(context, 'engines directly', context.trials, async () => {
+      const many = await repeatWarm(context, 'engines directly', context.trials, async () => {
         const elapsedMs = await timeDirectDeploy(lab, all, CONTAINERS, CONCURRENCY);
         await removeDirectDeploy(lab, all);
         return rate(elapsedMs);
@@ -85,7 +85,7 @@ async function swarm(
     const cluster = new Swarm(lab, all, all.length, SWARM_DEFAULTS);
     try {
       await cluster.form();
-      return await repeat(context, 'swarm', context.trials, async (round) => {
+      return await repeatWarm(context, 'swarm', context.trials, async (round) => {
         const elapsedMs = await cluster.timeDeploy(`many${round}`, CONTAINERS);
         await cluster.remove(`many${round}`);
         return rate(elapsedMs);

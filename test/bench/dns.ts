@@ -9,7 +9,7 @@ import { buildZone } from '../../src/features/dns/core.ts';
 import { SidecarLink } from '../../src/features/sidecar/link.ts';
 import { SILENT_LOG } from '../../src/ports/log.ts';
 import { freePort } from '../fixtures/free-port.ts';
-import { type BenchReport, compare, limit, type Series } from './report.ts';
+import { type BenchReport, compare, limitTotal, type Series } from './report.ts';
 import type { BenchContext } from './rig.ts';
 
 const HOST = '127.0.0.1';
@@ -33,7 +33,7 @@ export async function benchDns({ sides, trials, referenceTrials }: BenchContext)
       series: [ours?.rate, reference].filter((one) => one !== undefined),
       comparisons: [
         compare(`${RATE} a second`, ours?.rate, reference, 'larger', 0.3),
-        ours && limit('sidecar memory after the load, PSS (MB)', ours.pssBytes / 1e6, 30),
+        ours && limitTotal('sidecar memory after the load, PSS (MB)', ours.pssBytes / 1e6, 30),
       ].filter((one) => one !== undefined),
     };
   } catch (cause) {

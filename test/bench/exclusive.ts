@@ -49,7 +49,7 @@ export async function benchExclusive(context: BenchContext): Promise<BenchReport
     ],
     series,
     comparisons: CASES.map(({ metric, allowedMs }, index) =>
-      limit(`${metric}: worst`, Math.max(...(series[index]?.samples ?? [])), allowedMs),
+      limit(`${metric}: worst`, series[index]?.samples ?? [], allowedMs, 100),
     ),
   };
 }

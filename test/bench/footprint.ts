@@ -4,7 +4,7 @@ import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { OurCluster } from './ours.ts';
 import { SerfCluster } from './reference/serf.ts';
-import type { BenchReport, Comparison, Series } from './report.ts';
+import { type BenchReport, type Comparison, limit, type Series } from './report.ts';
 import { type BenchContext, onHosts } from './rig.ts';
 
 const SIZES = [5, 50];
@@ -59,16 +59,8 @@ function growth(series: readonly Series[], sizes: readonly number[]): readonly C
     const metricBefore = metric.replace(peers(large), peers(small));
     const before = series.find((s) => s.subject === subject && s.metric === metricBefore && s.unit === one.unit);
     if (subject !== 'task-org' || !metric.endsWith(peers(large)) || before === undefined) return [];
-    const ours = percentile(samples, 50);
-    const reference = percentile(before.samples, 50) * GROWTH_LIMIT;
-    return {
-      metric: `${metric} (${one.unit}): ${GROWTH_LIMIT} times that of ${small}`,
-      ours,
-      reference,
-      isLimit: true,
-      ratio: reference / ours,
-      target: 1,
-    };
+    const allowed = percentile(before.samples, 50) * GROWTH_LIMIT;
+    return limit(`${metric} (${one.unit}): ${GROWTH_LIMIT} times that of ${small}`, samples, allowed);
   });
 }
 
@@ -76,14 +68,13 @@ const peers = (size: number): string => `, ${size} peers`;
 
 /** A ratio of at least 1 is within the limit. */
 function againstLimit(one: Series): Comparison | undefined {
-  const limit = one.metric.startsWith('memory, PSS')
+  const allowed = one.metric.startsWith('memory, PSS')
     ? LIMIT.memoryMiB
     : one.metric.startsWith('CPU')
       ? LIMIT.cpuPercent
       : undefined;
-  if (limit === undefined || one.subject !== 'task-org') return undefined;
-  const ours = percentile(one.samples, 50);
-  return { metric: `${one.metric}: limit`, ours, reference: limit, isLimit: true, ratio: limit / ours, target: 1 };
+  if (allowed === undefined || one.subject !== 'task-org') return undefined;
+  return limit(`${one.metric}: limit`, one.samples, allowed);
 }
 
 async function measure(

@@ -4,7 +4,7 @@ import { nodeName } from '../../src/chaos/scenario/fleet.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { peerProgram } from '../../src/chaos/scenario/peer-command.ts';
 import { OurCluster } from './ours.ts';
-import { type BenchReport, compare, limit, type Series } from './report.ts';
+import { type BenchReport, compare, limitTotal, type Series } from './report.ts';
 import { timeRestore } from './restore.ts';
 import { type BenchContext, onHosts } from './rig.ts';
 
@@ -59,7 +59,7 @@ export async function benchJobFiles(context: BenchContext): Promise<BenchReport>
     comparisons: [
       compare('submit to start: restore', seriesOf('whole'), seriesOf('restore'), 'larger', SHARE_OF_RESTORE),
       compare('accepted to start: restore', seriesOf('delivery'), seriesOf('restore'), 'larger', SHARE_OF_RESTORE),
-      copies === undefined ? undefined : limit("copies of the input that the array's host received", copies, 1.1),
+      copies === undefined ? undefined : limitTotal("copies of the input that the array's host received", copies, 1.1),
     ].filter((one) => one !== undefined),
   };
 }

@@ -4,14 +4,13 @@ import type { Fleet } from '../../src/chaos/scenario/fleet.ts';
 import { commandLine } from '../../src/chaos/scenario/hosts/processes.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { isAgentCommand } from '../../src/chaos/scenario/peer-command.ts';
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { DEFAULT_SETTINGS, isFinished } from '../../src/features/jobs/model.ts';
 import type { JobDetail, JobPage, SchedulerView } from '../../src/features/jobs/schemas.ts';
 import { OurCluster } from './ours.ts';
 import { startNomad } from './reference/nomad.ts';
-import { type BenchReport, compare, limit, type Series } from './report.ts';
-import { type BenchContext, onHosts, repeat } from './rig.ts';
+import { type BenchReport, compare, limit, limitTotal, type Series } from './report.ts';
+import { type BenchContext, onHosts, repeatWarm } from './rig.ts';
 import { benchCode } from './code.ts';
 
 const TIMEOUT_MS = 600_000;
@@ -52,12 +51,12 @@ async function measureOurs(
   add(
     RATE,
     '1/s',
-    await repeat(context, RATE, context.trials, (n) => perSecond(count, () => run(`rate${n}`, { array: count }))),
+    await repeatWarm(context, RATE, context.trials, (n) => perSecond(count, () => run(`rate${n}`, { array: count }))),
   );
   add(
     START,
     'ms',
-    await repeat(context, START, 5 * context.trials, (n) =>
+    await repeatWarm(context, START, 5 * context.trials, (n) =>
       run(`one${n}`).then((job) => Number(job.startedAt) - job.submittedAt),
     ),
   );
@@ -116,7 +115,7 @@ export async function benchJobs(context: BenchContext): Promise<BenchReport> {
           subject,
           metric: RATE,
           unit: '1/s',
-          samples: await repeat(context, subject, context.referenceTrials, (n) => perSecond(count, () => work(n))),
+          samples: await repeatWarm(context, subject, context.referenceTrials, (n) => perSecond(count, () => work(n))),
         });
       await measure('xargs -P', () =>
         lab.run(1, ['sh', '-c', `seq ${count} | xargs -n1 -P${hosts * availableParallelism()} /bin/true`]),
@@ -126,14 +125,15 @@ export async function benchJobs(context: BenchContext): Promise<BenchReport> {
     });
   const find = (metric: string, subject = 'task-org') =>
     series.find((one) => one.subject === subject && one.metric === metric);
+  const samplesOf = (metric: string) => find(metric)?.samples ?? [];
   const atMost = (metric: string, allowed: number) =>
-    find(metric) && limit(metric, percentile(find(metric)?.samples ?? [], 50), allowed);
+    find(metric) && limitTotal(metric, Math.max(...samplesOf(metric)), allowed);
   const comparisons = [
     compare('jobs per second: nomad', find(RATE), find(RATE, 'nomad'), 'larger', 2),
     compare('jobs per second: xargs -P', find(RATE), find(RATE, 'xargs -P'), 'larger'),
-    atMost(START, DEFAULT_SETTINGS.waitTimeMs + 100),
+    find(START) && limit(START, samplesOf(START), DEFAULT_SETTINGS.waitTimeMs + 100),
     atMost(IDLE, 10),
-    compare('CPU per job: 10,000 queued against 1,000', find(costAt(10_000)), find(costAt(1000)), 'smaller', 0.8),
+    atMost(costAt(10_000), Math.max(...samplesOf(costAt(1000))) / 0.8),
     atMost(MEMORY, 300),
   ];
   const code = context.sides.has('ours') ? await benchCode(context) : { setting: [], series: [], comparisons: [] };

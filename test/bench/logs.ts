@@ -4,7 +4,6 @@ import { fleetOnHosts } from '../../src/chaos/scenario/host-peer.ts';
 import { BUSYBOX_IMAGE } from '../../src/chaos/scenario/hosts/image.ts';
 import { commandLine } from '../../src/chaos/scenario/hosts/processes.ts';
 import { isAgentCommand } from '../../src/chaos/scenario/peer-command.ts';
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { ApiClient } from '../../src/client/api-client.ts';
 import { readOutput } from '../../src/client/output.ts';
@@ -85,7 +84,6 @@ export async function benchLogs(context: BenchContext): Promise<BenchReport> {
     }
   });
   const costs = (key: keyof Cpu): number[] => copied.map((cpu, i) => cpu[key] - (plain[i]?.[key] ?? 0));
-  const ours = percentile(costs('agents'), 50);
   const unit = '% of a core';
   return {
     name: 'logs',
@@ -104,7 +102,6 @@ export async function benchLogs(context: BenchContext): Promise<BenchReport> {
       }),
       { subject: 'with copies', metric: 'rate', unit: 'lines/s', samples: rates },
     ],
-    // A difference of zero or less means that noise hid the cost, which is no result.
-    comparisons: [{ ...limit('CPU of log copies', ours, LIMIT_PERCENT), ...(!(ours > 0) && { ratio: 0 }) }],
+    comparisons: [limit('CPU of log copies', costs('agents'), LIMIT_PERCENT)],
   };
 }

@@ -10,7 +10,7 @@ import { NetworkLab, NOT_ON_FIRST, onHost, webServer } from '../fixtures/network
 import { sampleInput, sampleService } from '../fixtures/network-rules.ts';
 import { benchDns } from './dns.ts';
 import { plainContainer, routeByHand, startKeepalived } from './reference/network.ts';
-import { type BenchReport, type Comparison, compare, limit, type Series } from './report.ts';
+import { type BenchReport, type Comparison, compare, limit, limitTotal, type Series } from './report.ts';
 import { type BenchContext, inTurn, onHosts, repeat } from './rig.ts';
 
 const WAIT_MS = 60_000;
@@ -24,7 +24,7 @@ type Measurement = (context: BenchContext, net: NetworkLab) => Promise<Result[]>
 
 const limited = (metric: string, unit: string, samples: readonly number[], allowed: number): Result => ({
   series: [{ subject: 'task-org', metric, unit, samples }],
-  comparison: limit(`${metric}: worst`, Math.max(...samples), allowed),
+  comparison: limit(`${metric}: worst`, samples, allowed, 100),
 });
 const lanAddress = (lab: HostLab, last: number): string => lab.address(1).replace(/\d+$/, String(last));
 
@@ -137,7 +137,9 @@ const memory: Measurement = async (_context, { lab }) => {
     return (kibibytes * 1024) / 1e6;
   };
   const [on, off] = await Promise.all([megabytes(4, true), megabytes(5, false)]);
-  return [limited('added memory per peer, PSS', 'MB', [on - off], 30)];
+  const metric = 'added memory per peer, PSS';
+  const series = [{ subject: 'task-org', metric, unit: 'MB', samples: [on - off] }];
+  return [{ series, comparison: limitTotal(metric, on - off, 30) }];
 };
 
 async function keepalivedTakeovers(context: BenchContext, net: NetworkLab): Promise<readonly number[]> {

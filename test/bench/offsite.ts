@@ -11,7 +11,7 @@ import type { TargetView } from '../../src/features/offsite/schemas.ts';
 import { TestCluster } from '../fixtures/cluster.ts';
 import { S3_KEY, type S3Server, startS3 } from '../fixtures/storage-servers.ts';
 import { Restic } from './reference/restic.ts';
-import { type BenchReport, type Comparison, compare, limit, type Series } from './report.ts';
+import { type BenchReport, type Comparison, compare, limitTotal, type Series } from './report.ts';
 import type { BenchContext } from './rig.ts';
 import { changeSampleTree, makeSampleTree, type SampleTree, writePages } from './sample-tree.ts';
 
@@ -20,7 +20,6 @@ export const OFFSITE_PARTS = ['speed', 'memory'];
 const SPEED_BYTES = 300e6;
 const MEMORY_BYTES = 1e9;
 const MEMORY_GROWTH = 1.25;
-const MIN_SAMPLES = 3;
 const SAMPLE_EVERY_MS = 50;
 const TIMEOUT_MS = 3_600_000;
 const OURS = 'task-org';
@@ -77,18 +76,19 @@ export async function benchOffsite(context: BenchContext): Promise<BenchReport> 
       'restore: `offsite cp`; into a new cluster: `cluster restore` until the task runs; restic: `restore` without its cache for both',
       'every command is started anew; restored files are on disk, and equal to the source',
       'niceness: both uploads 5; our restore commands inherit it, and restic restores at -10',
-      `no verdict from fewer than ${MIN_SAMPLES} trials; memory is the peak RSS of one first upload, ours with its rclone`,
+      'memory is the peak RSS of one first upload, ours with its rclone',
     ],
     series: all,
     comparisons: [
       ...all.flatMap((ours): Comparison[] => {
         if (ours.subject !== OURS) return [];
         const reference = series.get(`${ours.metric.replace(/, [^:]*/, '')} ${restic}`);
-        const target = ours.samples.length >= MIN_SAMPLES ? 1 : null;
+        // Memory is measured once, so it is shown without a target.
+        const target = ours.unit === 'MiB' ? null : 1;
         const comparison = compare(ours.metric, ours, reference, 'smaller', target);
         return comparison === undefined ? [] : [comparison];
       }),
-      ...(small && large ? [limit('memory at --size, MiB', large, small * MEMORY_GROWTH)] : []),
+      ...(small && large ? [limitTotal('memory at --size, MiB', large, small * MEMORY_GROWTH)] : []),
     ],
   };
 }

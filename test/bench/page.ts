@@ -1,4 +1,3 @@
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { type BenchReport, limit } from './report.ts';
 
 const TASKS = 1000;
@@ -60,6 +59,6 @@ export async function benchPage({ trials }: { readonly trials: number }): Promis
     name: 'page',
     setting: [`one peer on loopback, ${TASKS} tasks that wait for a machine, headless Chromium with an empty cache`],
     series,
-    comparisons: series.map((one) => limit(`${one.metric}, ${one.unit}`, percentile(one.samples, 50), one.allowed)),
+    comparisons: series.map((one) => limit(`${one.metric}, ${one.unit}`, one.samples, one.allowed)),
   };
 }

@@ -13,7 +13,6 @@ import { raisePriority, usualPriority } from '../../src/adapters/host/priority.t
 import { freeze, thaw } from '../../src/adapters/process/freeze-target.ts';
 import { MAX_PAUSE_MS } from '../../src/features/backup/service/snapshots.ts';
 import type { ChunkId } from '../../src/model/backups.ts';
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { openSampleTrees } from './backup.ts';
 import { type BenchReport, limit, type Series } from './report.ts';
 import type { BenchContext } from './rig.ts';
@@ -59,7 +58,7 @@ export async function benchPause(context: BenchContext): Promise<BenchReport> {
     ],
     series,
     comparisons: series.map((one) =>
-      limit(`p99, ${one.metric}`, percentile(one.samples, 99), one.unit === 'ms lag' ? MOST_LAG_MS : MOST_PAUSE_MS),
+      limit(`p99, ${one.metric}`, one.samples, one.unit === 'ms lag' ? MOST_LAG_MS : MOST_PAUSE_MS, 99),
     ),
   };
 }

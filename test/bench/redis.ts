@@ -1,7 +1,6 @@
 import { nodeName } from '../../src/chaos/scenario/fleet.ts';
 import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import { OurCluster } from './ours.ts';
 import { REDIS_IMAGE, redisImage } from './redis-image.ts';
@@ -116,20 +115,19 @@ export async function benchRedis(context: BenchContext): Promise<BenchReport> {
       ...longest('power cut (longest)', host, DOWN_MS),
       ...longest('power cut of the master (longest)', master, DOWN_MS),
       ...longest('power cut of an available one (longest)', alive, AVAILABLE_DOWN_MS),
-      limit('planned move (half of them)', percentile(moved.samples, 50), MOVE_MS),
+      limit('planned move (half of them)', moved.samples, MOVE_MS),
       limit(
         'recovery point (largest): interval and one backup',
-        Math.max(...recoveryPoint.samples),
-        EVERY_MS + BACKUP_MS,
+        recoveryPoint.samples, EVERY_MS + BACKUP_MS, 100,
       ),
-      limit('acknowledged writes lost in moves: none', Math.max(...lostInMoves.samples), 0),
+      limit('acknowledged writes lost in moves: none', lostInMoves.samples, 0, 100),
     ],
   };
 }
 
 /** None where it never came to that. */
 const longest = (what: string, { samples }: Series, most: number): readonly Comparison[] =>
-  samples.length > 0 ? [limit(what, Math.max(...samples), most)] : [];
+  samples.length > 0 ? [limit(what, samples, most, 100)] : [];
 
 /** A redis of that name that is filled, backed up and counted in while `work` goes on. */
 async function underLoad<T>(

@@ -4,7 +4,7 @@ import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import type { TaskDocument } from '../../src/chaos/scenario/types.ts';
 import { until } from '../../src/chaos/scenario/until.ts';
 import type { OurCluster } from './ours.ts';
-import { type BenchReport, type Comparison, limit, type Series } from './report.ts';
+import { type BenchReport, type Comparison, limitTotal, type Series } from './report.ts';
 import type { BenchContext } from './rig.ts';
 
 export const WAIT_MS = 300_000;
@@ -85,7 +85,7 @@ export class ReplicationCluster {
   }
 
   discardedSamples(): Comparison {
-    return limit('samples discarded because the volume was not in sync', this.#discarded, 0);
+    return limitTotal('samples discarded because the volume was not in sync', this.#discarded, 0);
   }
 
   /** Runs a shell script in the task's container. Returns the seconds that it took, measured inside. */

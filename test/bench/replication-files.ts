@@ -1,4 +1,3 @@
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import {
   busyboxTask,
   type PartReport,
@@ -8,7 +7,7 @@ import {
   seriesOf,
   wholeBlocks,
 } from './replication-cluster.ts';
-import { compare, type Comparison } from './report.ts';
+import { atLeast, compare, type Comparison } from './report.ts';
 import { inTurn } from './rig.ts';
 
 const FILE = '/data/file';
@@ -65,7 +64,5 @@ export async function measureFiles(cluster: ReplicationCluster): Promise<PartRep
 }
 
 function againstWriteTarget(samples: readonly number[]): Comparison | undefined {
-  if (samples.length === 0) return undefined;
-  const [ours, reference] = [percentile(samples, 50), TARGET.writeMBps];
-  return { metric: `${WRITES}, MB/s: at least`, ours, reference, isLimit: true, ratio: ours / reference, target: 1 };
+  return samples.length === 0 ? undefined : atLeast(`${WRITES}, MB/s: at least`, samples, TARGET.writeMBps);
 }

@@ -11,7 +11,7 @@ import {
   type ReplicationCluster,
   wholeBlocks,
 } from './replication-cluster.ts';
-import { type Comparison, limit, type Series } from './report.ts';
+import { type Comparison, limitTotal, type Series } from './report.ts';
 
 const VOLUMES = 20;
 /** Written to each volume first, so that its buffers have been used. */
@@ -85,8 +85,8 @@ async function measureIdle({ lab, workers, context }: ReplicationCluster, volume
   return {
     series: [of('PSS', 'MB', memory), ...parts, of('idle CPU', '% of a core', cpu)],
     comparisons: [
-      limit(`PSS in MB, ${suffix}: worst`, Math.max(...memory), LIMIT.machineMB + LIMIT.volumeMB * volumes),
-      limit(`idle CPU in %, ${suffix}: worst`, Math.max(...cpu), LIMIT.cpuPercent),
+      limitTotal(`PSS in MB, ${suffix}: worst`, Math.max(...memory), LIMIT.machineMB + LIMIT.volumeMB * volumes),
+      limitTotal(`idle CPU in %, ${suffix}: worst`, Math.max(...cpu), LIMIT.cpuPercent),
     ],
   };
 }

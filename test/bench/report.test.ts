@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest';
 import { pool, share } from './pool.ts';
-import { compare, formatReport, limit, targetsReached } from './report.ts';
+import { atLeast, type Comparison, compare, exitCodeOf, formatReport, limit, limitTotal, verdictOf } from './report.ts';
+import { inTurn } from './rig.ts';
 import { percentile, summarize } from '../../src/chaos/scenario/statistics.ts';
 
 const series = (subject: string, samples: number[]) => ({ subject, metric: 'time', unit: 'ms', samples });
@@ -20,7 +21,7 @@ test('a ratio above one means that we are ahead, whichever way is better', () =>
 });
 
 test('the report shows both sides, the ratio and whether the target is reached', () => {
-  const missed = compare('recovery', series('ours', [200]), series('other', [1000]), 'smaller', 10);
+  const missed = compare('recovery', series('ours', [200, 200, 200]), series('other', [1000, 1000, 1000]), 'smaller', 10);
   const report = {
     name: 'x',
     setting: ['5 hosts'],
@@ -30,11 +31,42 @@ test('the report shows both sides, the ratio and whether the target is reached',
   const text = formatReport(report);
   expect(text).toMatch(/ours +time +ms +2 +200 +200 +210\.5/);
   expect(text).toMatch(/recovery +200 +1000 +5 +>= 10 +MISSED/);
-  expect(targetsReached(report)).toBe(false);
+  expect(exitCodeOf([report])).toBe(1);
+});
+
+test.each<[string, Comparison | undefined, string, number]>([
+  ['a median within its limit', limit('x', [1, 2, 9], 5), 'reached', 0],
+  ['a worst case over its limit', limit('x', [1, 2, 9], 5, 100), 'MISSED', 1],
+  ['a rate below its limit', atLeast('x', [1, 2, 9], 5), 'MISSED', 1],
+  ['two samples', limit('x', [1, 2], 5), 'TOO FEW SAMPLES', 3],
+  ['no sample', limit('x', [], 5, 100), 'TOO FEW SAMPLES', 3],
+  ['one slow sample of a median', limit('x', [9], 5), 'TOO FEW SAMPLES', 3],
+  ['one slow sample of a worst case', limit('x', [9], 5, 100), 'MISSED', 1],
+  ['one sample of the reference', compare('x', series('a', [1, 1, 1]), series('b', [2]), 'smaller', 1), 'TOO FEW SAMPLES', 3],
+  ['a count of zero', limitTotal('x', 0, 0), 'reached', 0],
+  ['a negative overhead', limit('x', [-82], 200), 'IMPOSSIBLE', 2],
+  ['an infinite rate', atLeast('x', [1 / 0, 1 / 0, 1 / 0], 5), 'IMPOSSIBLE', 2],
+  ['a total that is not a number', limitTotal('x', 0 / 0, 5), 'IMPOSSIBLE', 2],
+])('verdict and exit code of %s', (_, comparison, verdict, code) => {
+  const comparisons = comparison ? [comparison] : [];
+  expect(comparisons.map(verdictOf)).toEqual([verdict]);
+  expect(exitCodeOf([{ name: 'x', setting: [], series: [], comparisons }])).toBe(code);
+});
+
+test('sides are warmed up and take turns in alternating order', async () => {
+  const order: string[] = [];
+  const side = (subject: string, trials: number) => ({
+    subject,
+    trials,
+    trial: async (round: number) => order.push(`${subject}${round}`),
+  });
+  const samples = await inTurn({ log() {} }, [side('a', 3), side('b', 2), side('off', 0)]);
+  expect(order).toEqual(['a-1', 'b-1', 'a0', 'b0', 'b1', 'a1', 'a2']);
+  expect(Object.fromEntries(samples)).toEqual({ a: [3, 6, 7], b: [4, 5] });
 });
 
 test('a fixed limit is not called a reference', () => {
-  const text = formatReport({ name: 'x', setting: [], series: [], comparisons: [limit('move', 500, 1000)] });
+  const text = formatReport({ name: 'x', setting: [], series: [], comparisons: [limit('move', [500], 1000)] });
   expect(text).toMatch(/limits +ours +limit/);
   expect(text).not.toContain('reference');
 });

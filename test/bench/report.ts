@@ -21,7 +21,15 @@ export interface Comparison {
   readonly ratio: number;
   /** The ratio that must be reached; null = none stated. */
   readonly target: number | null;
+  /** How many samples the figure rests on; of two sides, the fewer. Absent for a total over many events. */
+  readonly samples?: number;
+  /** The figure is the worst sample, so further samples cannot undo a miss. */
+  readonly isWorst?: true;
 }
+
+export const MIN_SAMPLES = 3;
+
+export type Verdict = 'reached' | 'MISSED' | 'TOO FEW SAMPLES' | 'IMPOSSIBLE';
 
 export interface BenchReport {
   readonly name: string;
@@ -45,18 +53,46 @@ export function compare(
   if (!ours?.samples.length || !reference?.samples.length) return undefined;
   const a = percentile(ours.samples, 50);
   const b = percentile(reference.samples, 50);
-  return { metric, ours: a, reference: b, ratio: better === 'smaller' ? b / a : a / b, target };
+  const ratio = better === 'smaller' ? ratioOf(b, a) : ratioOf(a, b);
+  const samples = Math.min(ours.samples.length, reference.samples.length);
+  return { metric, ours: a, reference: b, ratio, target, samples };
 }
 
-/** A limit that must not be passed, as a ratio: 1 and more is within it. */
-export function limit(metric: string, worst: number, allowed: number): Comparison {
-  const ratio = worst <= allowed ? Math.max(1, allowed / Math.max(worst, 1)) : allowed / worst;
-  return { metric, ours: worst, reference: allowed, isLimit: true, ratio, target: 1 };
+const ratioOf = (a: number, b: number): number => (a === b ? 1 : a / b);
+
+/** An upper limit on a percentile of the samples: the median by default, 100 for the worst. */
+export function limit(metric: string, samples: readonly number[], allowed: number, rank = 50): Comparison {
+  const total = limitTotal(metric, percentile(samples, rank), allowed);
+  return { ...total, samples: samples.length, ...(rank === 100 && { isWorst: true }) };
 }
 
-/** True when every stated target is reached. */
-export function targetsReached(report: BenchReport): boolean {
-  return report.comparisons.every((one) => one.target === null || one.ratio >= one.target);
+/** An upper limit on a figure that needs no repetition: a count over many events, or a size. Not for one timing. */
+export function limitTotal(metric: string, ours: number, allowed: number): Comparison {
+  return { metric, ours, reference: allowed, isLimit: true, ratio: ratioOf(allowed, ours), target: 1 };
+}
+
+/** A lower limit on the median of the samples. */
+export function atLeast(metric: string, samples: readonly number[], required: number): Comparison {
+  const median = limit(metric, samples, required);
+  return { ...median, ratio: ratioOf(median.ours, required) };
+}
+
+/** Undefined if no target is stated. Times, sizes and overheads are never negative: such a figure is noise or a fault. */
+export function verdictOf(one: Comparison): Verdict | undefined {
+  const isTooFew = (one.samples ?? MIN_SAMPLES) < MIN_SAMPLES;
+  const isPossible = [one.ours, one.reference].every((value) => Number.isFinite(value) && value >= 0);
+  if (!isPossible && one.samples !== 0) return 'IMPOSSIBLE';
+  if (one.target === null) return undefined;
+  if (isTooFew && !(one.isWorst && one.ratio < one.target)) return 'TOO FEW SAMPLES';
+  return one.ratio >= one.target ? 'reached' : 'MISSED';
+}
+
+/** 0 only if every stated target is reached. */
+export function exitCodeOf(reports: readonly BenchReport[]): number {
+  const verdicts = new Set(reports.flatMap((report) => report.comparisons.map(verdictOf)));
+  if (verdicts.has('IMPOSSIBLE')) return 2;
+  if (verdicts.has('MISSED')) return 1;
+  return verdicts.has('TOO FEW SAMPLES') ? 3 : 0;
 }
 
 export function formatNumber(value: number): string {
@@ -98,14 +134,13 @@ function seriesRow(series: Series): string[] {
 }
 
 function comparisonRow(one: Comparison): string[] {
-  const verdict = one.target === null ? '' : one.ratio >= one.target ? 'reached' : 'MISSED';
   return [
     one.metric,
     formatNumber(one.ours),
     formatNumber(one.reference),
     formatNumber(one.ratio),
     one.target === null ? '' : `>= ${one.target}`,
-    verdict,
+    verdictOf(one) ?? '',
   ];
 }
 

@@ -6,7 +6,7 @@ import { until } from '../../src/chaos/scenario/until.ts';
 import { OurCluster } from './ours.ts';
 import { copyByTcp } from './reference/tcp.ts';
 import { type BenchReport, compare, type Series } from './report.ts';
-import { type BenchContext, onHosts, repeat } from './rig.ts';
+import { type BenchContext, inTurn, onHosts } from './rig.ts';
 
 const HOSTS = 4;
 const MEGABYTES = 1000;
@@ -19,27 +19,26 @@ const RESTORED = 'data restored from its backup';
 export async function benchRestore(context: BenchContext): Promise<BenchReport> {
   const hosts = context.hosts ?? HOSTS;
   const series = await onHosts(context, hosts, false, async (lab, all) => {
-    const found: Series[] = [];
     const rate = (ms: number): number => (MEGABYTES * 1000) / ms;
-    if (context.sides.has('reference')) {
-      const samples = await repeat(context, 'TCP, MB/s', context.referenceTrials, async () =>
-        rate(await copyByTcp(lab, 1, 2, MEGABYTES)),
-      );
-      found.push({ subject: 'plain TCP', metric: METRIC, unit: 'MB/s', samples });
+    const cluster = new OurCluster(lab, all);
+    try {
+      if (context.sides.has('ours')) await cluster.form();
+      const measured = await inTurn(context, [
+        {
+          subject: 'plain TCP',
+          trials: context.sides.has('reference') ? context.referenceTrials : 0,
+          trial: async () => rate(await copyByTcp(lab, 1, 2, MEGABYTES)),
+        },
+        {
+          subject: 'task-org',
+          trials: context.sides.has('ours') ? context.trials : 0,
+          trial: async (round) => rate(await timeRestore(context, lab, cluster, all, `data${round}`)),
+        },
+      ]);
+      return Array.from(measured, ([subject, samples]): Series => ({ subject, metric: METRIC, unit: 'MB/s', samples }));
+    } finally {
+      cluster.close();
     }
-    if (context.sides.has('ours')) {
-      const cluster = new OurCluster(lab, all);
-      try {
-        await cluster.form();
-        const samples = await repeat(context, 'task-org, MB/s', context.trials, async (round) =>
-          rate(await timeRestore(context, lab, cluster, all, `data${round}`)),
-        );
-        found.push({ subject: 'task-org', metric: METRIC, unit: 'MB/s', samples });
-      } finally {
-        cluster.close();
-      }
-    }
-    return found;
   });
   const find = (subject: string): Series | undefined => series.find((one) => one.subject === subject);
   const comparison = compare('rate: plain TCP', find('task-org'), find('plain TCP'), 'larger', SHARE_OF_TCP);

@@ -79,28 +79,41 @@ export interface Contender<S extends string> {
   readonly trial: (round: number) => Promise<number>;
 }
 
-/** One trial of each, then the next ones: what slows the machine down for some minutes meets all of them. Every result is logged. */
+/**
+ * One unmeasured trial of each (round -1), then one trial of each per round, in alternating order: a slow minute of the
+ * machine affects all of them, and none always comes second. Every result is logged.
+ */
 export async function inTurn<S extends string>(
-  context: BenchContext,
+  context: Pick<BenchContext, 'log'>,
   all: readonly Contender<S>[],
 ): Promise<ReadonlyMap<S, readonly number[]>> {
-  const samples = new Map<S, readonly number[]>();
-  for (let round = 0; round < Math.max(...all.map(({ trials }) => trials)); round += 1)
-    for (const { subject, trials, trial } of all) {
-      if (round >= trials) continue;
-      const value = await trial(round);
-      samples.set(subject, [...(samples.get(subject) ?? []), value]);
-      context.log(`${subject}: ${Math.round(value * 100) / 100} (${round + 1} of ${trials})`);
-    }
+  const active = all.filter(({ trials }) => trials > 0);
+  const samples = new Map(active.map(({ subject }): [S, number[]] => [subject, []]));
+  for (const { trial } of active) await trial(-1);
+  for (let round = 0; round < Math.max(...active.map(({ trials }) => trials)); round += 1)
+    for (const one of round % 2 === 0 ? active : active.toReversed())
+      if (round < one.trials) samples.get(one.subject)?.push(await logged(context, one, round));
   return samples;
 }
 
-/** Runs `trial` again and again. */
+/** Runs `trial` repeatedly without a warm-up, for events such as a failover, whose first occurrence counts. */
 export async function repeat(
   context: BenchContext,
-  what: string,
+  subject: string,
   trials: number,
   trial: (round: number) => Promise<number>,
 ): Promise<readonly number[]> {
-  return (await inTurn(context, [{ subject: what, trials, trial }])).get(what) ?? [];
+  const samples: number[] = [];
+  for (let round = 0; round < trials; round += 1) samples.push(await logged(context, { subject, trials, trial }, round));
+  return samples;
+}
+
+/** Like `repeat`, after one unmeasured trial (round -1). */
+export const repeatWarm: typeof repeat = async (context, subject, trials, trial) =>
+  (await inTurn(context, [{ subject, trials, trial }])).get(subject) ?? [];
+
+async function logged({ log }: Pick<BenchContext, 'log'>, one: Contender<string>, round: number): Promise<number> {
+  const value = await one.trial(round);
+  log(`${one.subject}: ${Math.round(value * 100) / 100} (${round + 1} of ${one.trials})`);
+  return value;
 }

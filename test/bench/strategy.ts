@@ -3,7 +3,7 @@ import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
 import { clientOf, startCalls, stopStrategy, untilOnlyMain } from '../fixtures/strategy-lab.ts';
 import { OurCluster } from './ours.ts';
 import { notThe } from './recovery.ts';
-import { type BenchReport, limit, type Series } from './report.ts';
+import { type BenchReport, limit, limitTotal, type Series } from './report.ts';
 import { type BenchContext, onHosts, repeat } from './rig.ts';
 
 const HOSTS = 3;
@@ -95,8 +95,8 @@ export async function benchStrategy(context: BenchContext): Promise<BenchReport>
     ],
     series,
     comparisons: [
-      ...series.map(({ metric, samples }) => limit(`${metric}: worst`, Math.max(...samples), ALLOWED_MS)),
-      limit(`failed requests on the way back, of ${total('sent')}`, total('failed'), 0),
+      ...series.map(({ metric, samples }) => limit(`${metric}: worst`, samples, ALLOWED_MS, 100)),
+      limitTotal(`failed requests on the way back, of ${total('sent')}`, total('failed'), 0),
     ],
   };
 }

@@ -1,6 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { readProcStat, TICKS_PER_SECOND } from '../../src/adapters/process/proc-fs.ts';
-import { percentile } from '../../src/chaos/scenario/statistics.ts';
 import { type BenchReport, limit } from './report.ts';
 import type { BenchContext } from './rig.ts';
 
@@ -39,6 +38,6 @@ export async function benchTelemetry({ trials }: Pick<BenchContext, 'trials'>): 
       { subject: 'task-org', metric: 'CPU added by telemetry', unit: '% of a core', samples: cpu },
       { subject: 'task-org', metric: 'resident memory of the agent', unit: 'MB', samples: memory },
     ],
-    comparisons: [limit('CPU added by telemetry', percentile(cpu, 50), 1)],
+    comparisons: [limit('CPU added by telemetry', cpu, 1)],
   };
 }
