@@ -1,4 +1,5 @@
 import { benchBackup } from './backup.ts';
+import { BIG_VOLUME_PARTS, benchBigVolume } from './big-volume.ts';
 import { benchChain } from './chain.ts';
 import { benchStrategy } from './strategy.ts';
 import { benchChecks } from './checks.ts';
@@ -53,6 +54,16 @@ export const BENCHES: ReadonlyMap<
       about: 'a task that must run once, and its host loses power, or it is moved: it runs elsewhere after ...',
       run: benchExclusive,
       trials: 5,
+    },
+  ],
+  [
+    'big-volume',
+    {
+      about:
+        'a task with a large backed-up volume loses its host: it runs elsewhere after ..., and the estimate of that',
+      run: benchBigVolume,
+      trials: 3,
+      parts: BIG_VOLUME_PARTS,
     },
   ],
   ['code', { about: 'overhead of compile-and-run (against the bare commands)', run: benchCode, trials: 20 }],

@@ -17,8 +17,10 @@ export interface BenchContext {
   readonly parts: readonly string[] | null;
   /** Factor for the sizes and durations of a bench that has parts. */
   readonly scale: number;
-  /** The larger of the two amounts of data in `offsite`. Null: only the smaller. */
+  /** The larger of the two amounts of data in `offsite`, or the data of `big-volume`. Null: the default. */
   readonly sizeBytes: number | null;
+  /** The small files of `big-volume`. Null: its default. */
+  readonly files: number | null;
   readonly dir: string;
   /** Of the hosts' names, and their network: the same prefix means the same hosts. */
   readonly prefix: string;
@@ -104,7 +106,8 @@ export async function repeat(
   trial: (round: number) => Promise<number>,
 ): Promise<readonly number[]> {
   const samples: number[] = [];
-  for (let round = 0; round < trials; round += 1) samples.push(await logged(context, { subject, trials, trial }, round));
+  for (let round = 0; round < trials; round += 1)
+    samples.push(await logged(context, { subject, trials, trial }, round));
   return samples;
 }
 

@@ -1,0 +1,135 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { nodeName } from '../../src/chaos/scenario/fleet.ts';
+import { EngineApi } from '../../src/chaos/scenario/hosts/engine-api.ts';
+import { BUSYBOX_IMAGE } from '../../src/chaos/scenario/hosts/image.ts';
+import type { HostLab } from '../../src/chaos/scenario/hosts/types.ts';
+import { until } from '../../src/chaos/scenario/until.ts';
+import { formatBytes } from '../../src/model/human-units.ts';
+import type { WhatIfView } from '../../src/services/api/schemas-data.ts';
+import { requireFiles, writeFiles } from './big-volume-files.ts';
+import { OurCluster } from './ours.ts';
+import { type BenchReport, type Comparison, limit, type Series } from './report.ts';
+import { type BenchContext, onHosts } from './rig.ts';
+
+export const BIG_VOLUME_PARTS = ['standby', 'no-standby'] as const;
+type Part = (typeof BIG_VOLUME_PARTS)[number];
+
+const HOSTS = 3;
+const SIZE_BYTES = 3000 * 1024 * 1024;
+const FILES = 50_000;
+const TASK = 'big';
+const ALLOWED_MS = 6_000;
+const ESTIMATE_FACTOR = 1.5;
+const TIMEOUT_MS = 3_600_000;
+/** The other hosts have finished their restores and checks when they stay below QUIET_CORES for longer than a refresh interval. */
+const QUIET_CORES = 0.25;
+const QUIET_STEP_MS = 5_000;
+const QUIET_STEPS = 7;
+const APPEND = 'while :; do echo $(($(wc -l </data/log) + 1)) >>/data/log; sleep 1; done';
+
+interface Scene {
+  readonly context: BenchContext;
+  readonly lab: HostLab;
+  readonly cluster: OurCluster;
+  readonly all: readonly number[];
+}
+
+/** In ms: the recovery, and what `ps` and `what-if` expected just before. */
+type Trial = Readonly<Record<'real' | 'ps' | 'what-if', number>>;
+
+/** A task with a large backed-up volume appends a line a second, and its host loses power. */
+export async function benchBigVolume(context: BenchContext): Promise<BenchReport> {
+  const sizeBytes = (context.sizeBytes ?? SIZE_BYTES) * context.scale;
+  const files = Math.round((context.files ?? FILES) * context.scale);
+  const series: Series[] = [];
+  const comparisons: Comparison[] = [];
+  for (const part of BIG_VOLUME_PARTS) {
+    if (context.parts?.includes(part) === false) continue;
+    const trials = await measure(context, part, sizeBytes, files);
+    const real = trials.map((trial) => trial.real);
+    series.push({ subject: part, metric: 'power cut to running', unit: 'ms', samples: real });
+    if (part === 'standby') comparisons.push(limit(`${part}: power cut to running`, real, ALLOWED_MS));
+    for (const by of ['ps', 'what-if'] as const) {
+      series.push({ subject: part, metric: `estimate of ${by}`, unit: 'ms', samples: trials.map((one) => one[by]) });
+      const factors = trials.map((one) => Math.max(one[by] / one.real, one.real / one[by]));
+      comparisons.push(limit(`${part}: factor between ${by} and the real time`, factors, ESTIMATE_FACTOR));
+    }
+  }
+  return {
+    name: 'big-volume',
+    setting: [
+      `${context.hosts ?? HOSTS} hosts of one machine; ${formatBytes(sizeBytes)} of random bytes in large files, and ${files} small files`,
+      'the power is cut once the other hosts are idle; times until the start event of another engine; every recovered file is compared',
+    ],
+    series,
+    comparisons,
+  };
+}
+
+function measure(context: BenchContext, part: Part, sizeBytes: number, files: number): Promise<Trial[]> {
+  return onHosts(context, context.hosts ?? HOSTS, true, async (lab, all) => {
+    const cluster = new OurCluster(lab, all, () => (part === 'standby' ? [] : ['--set', 'data.standby=0']));
+    const scene = { context, lab, cluster, all };
+    try {
+      await cluster.form();
+      const command = ['sh', '-c', `touch /data/log; ${APPEND}`];
+      await cluster.fleet.submit({ name: TASK, image: BUSYBOX_IMAGE, command, volumes: ['data:/data'] });
+      let { host, dir } = await findVolume(scene);
+      const written = writeFiles(dir, sizeBytes, files);
+      const trials: Trial[] = [];
+      for (let round = 1; round <= context.trials; round++) {
+        const lines = readFileSync(join(dir, 'log'), 'utf8');
+        await cluster.fleet.client(host).request('POST', `/v1/tasks/${TASK}/backup`, undefined, TIMEOUT_MS);
+        context.log('backed up');
+        await untilOthersAreIdle(scene, host);
+        const victim = host;
+        const trial = { ...(await estimates(scene, victim)), real: await cluster.timeRecovery(victim, TASK) };
+        context.log(`${part}: ${JSON.stringify(trial)} (${round} of ${context.trials})`);
+        trials.push(trial);
+        ({ host, dir } = await findVolume(scene));
+        await requireFiles(dir, written, ['log']);
+        if (!readFileSync(join(dir, 'log'), 'utf8').startsWith(lines)) throw new Error('backed-up lines were lost');
+        if (round < context.trials) await cluster.restore(victim);
+      }
+      return trials;
+    } finally {
+      cluster.close();
+    }
+  });
+}
+
+/** The host whose engine runs the task, and the volume's directory as seen from outside. */
+function findVolume({ lab, all }: Scene): Promise<{ readonly host: number; readonly dir: string }> {
+  return until(`${TASK} runs`, TIMEOUT_MS, async () => {
+    for (const host of all.filter((one) => lab.isUp(one))) {
+      const engine = new EngineApi(lab.socketPath(host));
+      const running = await engine.call('GET', '/containers/json').finally(() => engine.close());
+      const mounts = (running as { Mounts: { Source: string; Destination: string }[] }[]).flatMap((c) => c.Mounts);
+      const source = mounts.find((mount) => mount.Destination === '/data')?.Source;
+      if (source !== undefined) return { host, dir: `/proc/${lab.initPid(host)}/root${source}` };
+    }
+    return undefined;
+  });
+}
+
+async function untilOthersAreIdle({ context, lab, all }: Scene, host: number): Promise<void> {
+  const others = all.filter((other) => other !== host);
+  const deadline = performance.now() + TIMEOUT_MS;
+  for (let quiet = 0; quiet < QUIET_STEPS; ) {
+    if (performance.now() > deadline) throw new Error('the other hosts do not become idle');
+    const before = others.map((other) => lab.cpuSeconds(other).daemons);
+    await sleep(QUIET_STEP_MS);
+    const cores = others.map((other, i) => (lab.cpuSeconds(other).daemons - (before[i] ?? 0)) / (QUIET_STEP_MS / 1000));
+    context.log(`cores in use on the other hosts: ${cores.map((one) => one.toFixed(2)).join(', ')}`);
+    quiet = Math.max(...cores) < QUIET_CORES ? quiet + 1 : 0;
+  }
+}
+
+async function estimates({ cluster }: Scene, host: number): Promise<Omit<Trial, 'real'>> {
+  const client = cluster.fleet.client(host);
+  const ps = (await client.tasks()).items.find(({ name }) => name === TASK)?.data?.recoveryMs;
+  const { items } = await client.request<WhatIfView>('GET', `/v1/nodes/${nodeName(host)}/what-if`);
+  return { ps: ps ?? Number.NaN, 'what-if': items.find(({ task }) => task === TASK)?.expectedMs ?? Number.NaN };
+}
