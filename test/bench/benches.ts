@@ -17,6 +17,7 @@ import { benchRecovery } from './recovery.ts';
 import { benchPartition } from './partition.ts';
 import { benchPage } from './page.ts';
 import { benchPause } from './pause.ts';
+import { benchPostgres, POSTGRES_PARTS } from './postgres.ts';
 import { benchRedis } from './redis.ts';
 import { benchReplication, REPLICATION_PARTS } from './replication.ts';
 import { benchJobFiles, JOB_FILES_PARTS } from './job-files.ts';
@@ -95,6 +96,15 @@ export const BENCHES: ReadonlyMap<
       about: 'a real redis under load: its host loses power, and it is moved; what it still knows',
       run: benchRedis,
       trials: 20,
+    },
+  ],
+  [
+    'postgres',
+    {
+      about: 'PostgreSQL under pgbench on a replicated volume: from a power cut to its next commit',
+      run: benchPostgres,
+      trials: 3,
+      parts: POSTGRES_PARTS,
     },
   ],
   [
