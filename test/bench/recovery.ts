@@ -1,14 +1,18 @@
+import { BUSYBOX_IMAGE } from '../../src/chaos/scenario/hosts/image.ts';
 import { OurCluster } from './ours.ts';
 import { SWARM_DEFAULTS, SWARM_FASTEST, Swarm, type SwarmSettings } from './reference/swarm.ts';
-import { type BenchReport, compare, type Series } from './report.ts';
+import { type BenchReport, compare, limit, type Series } from './report.ts';
 import { type BenchContext, forReference, onHosts, repeat } from './rig.ts';
+import { timeServedAgain, WEB_SERVER } from './web-client.ts';
 
 const HOSTS = 5;
 const MANAGERS = 3;
-const OTHER = 'host lost, running elsewhere after';
-const LEADER = 'host lost that is also master, running elsewhere after';
+const PORT = 8000;
+const TARGET_MS = 700;
+const OTHER = 'host lost, served again after';
+const LEADER = 'host lost that is also master, served again after';
 
-/** A task's host loses power: how long until its container runs elsewhere, as the other hosts' engines tell. */
+/** A task's host loses power: how long until a client on another host is served again. */
 export async function benchRecovery(context: BenchContext): Promise<BenchReport> {
   const hosts = context.hosts ?? HOSTS;
   const series: Series[] = [];
@@ -29,11 +33,14 @@ export async function benchRecovery(context: BenchContext): Promise<BenchReport>
       1,
     ),
   ]);
+  const samples = find('task-org', OTHER)?.samples;
+  if (samples) comparisons.push(limit(`${OTHER}, median, ms`, samples, TARGET_MS));
   return {
     name: 'recovery',
     setting: [
       `${hosts} hosts of one machine, one Docker Engine each, image already there; swarm has ${Math.min(MANAGERS, hosts)} managers`,
-      'power cut without a FIN; times from the cut to the start event of another engine',
+      'power cut without a FIN; times from the cut until a client, which asks every 10 ms, has a page from a new container',
+      "task-org's client uses one ingress port; swarm's tries a published port of every host, which needs no IPVS",
     ],
     series,
     comparisons: comparisons.filter((one) => one !== undefined),
@@ -46,8 +53,19 @@ async function ours(context: BenchContext, hosts: number): Promise<readonly Seri
     try {
       await cluster.form();
       const trial = async (victim: number, prefix: string): Promise<number> => {
-        const task = await cluster.runOn(victim, prefix);
-        const elapsedMs = await cluster.timeRecovery(victim, task);
+        let port = PORT;
+        await cluster.runOn(victim, prefix, (name) => ({
+          name,
+          image: BUSYBOX_IMAGE,
+          command: WEB_SERVER,
+          stopSignal: 'SIGKILL',
+          ports: [{ host: ++port, container: 80, mode: 'ingress' }],
+        }));
+        const client = notThe(all, victim, 0);
+        const elapsedMs = await timeServedAgain(lab, client, [`${lab.address(client)}:${port}`], () => {
+          cluster.fleet.setReachable([victim], false);
+          return lab.kill(victim);
+        });
         await cluster.restore(victim);
         await cluster.removeTasks();
         return elapsedMs;
@@ -82,8 +100,9 @@ async function swarm(
     try {
       await cluster.form();
       const trial = async (victim: number, service: string): Promise<number> => {
-        await cluster.runOn(victim, service);
-        const elapsedMs = await cluster.timeRecovery(victim, service);
+        await cluster.runOn(victim, service, WEB_SERVER, PORT);
+        const addresses = all.map((host) => `${lab.address(host)}:${PORT}`);
+        const elapsedMs = await timeServedAgain(lab, notThe(all, victim, 0), addresses, () => lab.kill(victim));
         await lab.start(victim);
         await cluster.untilComplete();
         await cluster.remove(service);

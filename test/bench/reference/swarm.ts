@@ -92,14 +92,17 @@ export class Swarm {
     );
   }
 
-  /** Starts a service of one task on that host, free to run anywhere afterwards. Resolves once its container runs. */
-  async runOn(host: number, service: string, command: readonly string[] = SLEEP): Promise<void> {
+  /**
+   * Starts a service of one task on that host, free to run anywhere afterwards. Resolves once its container runs.
+   * `port` leads to the container's port 80, on the host that runs it.
+   */
+  async runOn(host: number, service: string, command: readonly string[] = SLEEP, port?: number): Promise<void> {
     const spot = `spot-${service}`;
     await this.#label(spot, [host]);
     const watch = this.#watch(service, [host], FORM_TIMEOUT_MS, 1);
     try {
       await watch.opened;
-      await this.#create(service, 1, [`node.labels.${spot}==yes`], command);
+      await this.#create(service, 1, [`node.labels.${spot}==yes`], command, port);
       await watch.done;
     } finally {
       watch.stop();
@@ -108,19 +111,6 @@ export class Swarm {
       spot,
       this.#hosts.filter((one) => one !== host),
     );
-  }
-
-  /** Power cut; milliseconds until the service's container starts on another host, by that host's engine. */
-  async timeRecovery(victim: number, service: string, timeoutMs = 180_000): Promise<number> {
-    const others = this.#hosts.filter((host) => host !== victim);
-    const watch = this.#watch(service, others, timeoutMs, 1);
-    try {
-      await watch.opened;
-      const at = await this.#lab.kill(victim);
-      return (await watch.done) - at;
-    } finally {
-      watch.stop();
-    }
   }
 
   /** Milliseconds from the order to the last container's start. */
@@ -172,7 +162,9 @@ export class Swarm {
     replicas: number,
     constraints: readonly string[],
     command: readonly string[] = SLEEP,
+    port?: number,
   ): Promise<void> {
+    const Ports = port === undefined ? [] : [{ TargetPort: 80, PublishedPort: port, PublishMode: 'host' }];
     await this.#manager('POST', '/services/create', {
       Name: service,
       TaskTemplate: {
@@ -181,7 +173,7 @@ export class Swarm {
         RestartPolicy: { Condition: 'any', Delay: this.#settings.restartDelaySeconds * SECOND_NS },
       },
       Mode: { Replicated: { Replicas: replicas } },
-      EndpointSpec: { Mode: 'dnsrr' }, // no virtual address: it needs IPVS, and we publish nothing
+      EndpointSpec: { Mode: 'dnsrr', Ports }, // no virtual address: it needs IPVS
     });
   }
 
