@@ -63,6 +63,12 @@ class Database {
     return until('the client commits', WAIT_MS, find, 500);
   }
 
+  /** Milliseconds between this commit and the one before it. */
+  gapBefore({ row, atMs }: Commit): number {
+    const commits = this.#commits();
+    return atMs - (commits[commits.findIndex((one) => one.row === row) - 1]?.atMs ?? Number.NaN);
+  }
+
   /** Runs `work` after pgbench has loaded the primary for a while, and while it still does. */
   async underLoad<T>(primary: number, work: () => Promise<T>): Promise<T> {
     await this.nextCommit(Date.now(), (host) => host === primary);
@@ -122,6 +128,19 @@ async function timePowerCut(database: Database, isMaster: boolean): Promise<numb
   }
 }
 
+/** Milliseconds between the last commit before a planned move and the first one after it. */
+async function timeMove(database: Database): Promise<number> {
+  const { peers } = database;
+  const primary = await database.untilInSync();
+  const first = await database.underLoad(primary, async () => {
+    const since = Date.now();
+    await peers.fleet.client(primary).moveTask(TASK);
+    return await database.nextCommit(since, (host) => host !== primary);
+  });
+  await database.checkRows(first.address);
+  return database.gapBefore(first);
+}
+
 const PARTS = [
   {
     name: 'follower',
@@ -135,6 +154,7 @@ const PARTS = [
     limitMs: 3000,
     trial: (database: Database) => timePowerCut(database, true),
   },
+  { name: 'move', metric: 'planned move, between two commits', limitMs: 1500, trial: timeMove },
 ];
 export const POSTGRES_PARTS = PARTS.map(({ name }) => name);
 
