@@ -31,7 +31,10 @@ export async function benchCore({ trials }: BenchContext): Promise<BenchReport> 
     series: [applied, many, few],
     comparisons: [
       limit(applied.metric, applied.samples, APPLY_LIMIT_MS, 0),
-      { ...limitTotal('placement time, 1000 replicas over 100', best(many) / best(few), GROWTH_LIMIT), samples: trials },
+      {
+        ...limitTotal('placement time, 1000 replicas over 100', best(many) / best(few), GROWTH_LIMIT),
+        samples: trials,
+      },
     ],
   };
 }

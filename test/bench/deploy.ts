@@ -26,7 +26,9 @@ export async function benchDeploy(context: BenchContext): Promise<BenchReport> {
       try {
         await cluster.form();
         await cluster.lastingMaster();
-        const single = await repeatWarm(context, `task-org, ${SINGLE}`, SINGLES, (n) => cluster.timeDeploy(`one${n}`, 1));
+        const single = await repeatWarm(context, `task-org, ${SINGLE}`, SINGLES, (n) =>
+          cluster.timeDeploy(`one${n}`, 1),
+        );
         await cluster.removeTasks();
         const many = await repeatWarm(context, 'task-org', context.trials, async (round) => {
           const elapsedMs = await cluster.timeDeploy(`many${round}`, CONTAINERS);

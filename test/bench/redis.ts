@@ -116,10 +116,7 @@ export async function benchRedis(context: BenchContext): Promise<BenchReport> {
       ...longest('power cut of the master (longest)', master, DOWN_MS),
       ...longest('power cut of an available one (longest)', alive, AVAILABLE_DOWN_MS),
       limit('planned move (half of them)', moved.samples, MOVE_MS),
-      limit(
-        'recovery point (largest): interval and one backup',
-        recoveryPoint.samples, EVERY_MS + BACKUP_MS, 100,
-      ),
+      limit('recovery point (largest): interval and one backup', recoveryPoint.samples, EVERY_MS + BACKUP_MS, 100),
       limit('acknowledged writes lost in moves: none', lostInMoves.samples, 0, 100),
     ],
   };

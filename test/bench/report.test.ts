@@ -21,7 +21,13 @@ test('a ratio above one means that we are ahead, whichever way is better', () =>
 });
 
 test('the report shows both sides, the ratio and whether the target is reached', () => {
-  const missed = compare('recovery', series('ours', [200, 200, 200]), series('other', [1000, 1000, 1000]), 'smaller', 10);
+  const missed = compare(
+    'recovery',
+    series('ours', [200, 200, 200]),
+    series('other', [1000, 1000, 1000]),
+    'smaller',
+    10,
+  );
   const report = {
     name: 'x',
     setting: ['5 hosts'],
@@ -42,7 +48,12 @@ test.each<[string, Comparison | undefined, string, number]>([
   ['no sample', limit('x', [], 5, 100), 'TOO FEW SAMPLES', 3],
   ['one slow sample of a median', limit('x', [9], 5), 'TOO FEW SAMPLES', 3],
   ['one slow sample of a worst case', limit('x', [9], 5, 100), 'MISSED', 1],
-  ['one sample of the reference', compare('x', series('a', [1, 1, 1]), series('b', [2]), 'smaller', 1), 'TOO FEW SAMPLES', 3],
+  [
+    'one sample of the reference',
+    compare('x', series('a', [1, 1, 1]), series('b', [2]), 'smaller', 1),
+    'TOO FEW SAMPLES',
+    3,
+  ],
   ['a count of zero', limitTotal('x', 0, 0), 'reached', 0],
   ['a negative overhead', limit('x', [-82], 200), 'IMPOSSIBLE', 2],
   ['an infinite rate', atLeast('x', [1 / 0, 1 / 0, 1 / 0], 5), 'IMPOSSIBLE', 2],
