@@ -9,11 +9,12 @@ import { until } from '../../src/chaos/scenario/until.ts';
 import { formatBytes } from '../../src/model/human-units.ts';
 import type { WhatIfView } from '../../src/services/api/schemas-data.ts';
 import { requireFiles, writeFiles } from './big-volume-files.ts';
+import { measureRunning } from './big-volume-running.ts';
 import { OurCluster } from './ours.ts';
 import { type BenchReport, type Comparison, limit, type Series } from './report.ts';
 import { type BenchContext, onHosts } from './rig.ts';
 
-export const BIG_VOLUME_PARTS = ['standby', 'no-standby'] as const;
+export const BIG_VOLUME_PARTS = ['standby', 'no-standby', 'running'] as const;
 type Part = (typeof BIG_VOLUME_PARTS)[number];
 
 const HOSTS = 3;
@@ -47,7 +48,18 @@ export async function benchBigVolume(context: BenchContext): Promise<BenchReport
   const comparisons: Comparison[] = [];
   for (const part of BIG_VOLUME_PARTS) {
     if (context.parts?.includes(part) === false) continue;
-    const trials = await measure(context, part, sizeBytes, files);
+    if (part === 'running') {
+      const running = await withTask(context, part, async (scene) => {
+        const { host, dir } = await findVolume(scene);
+        writeFiles(dir, sizeBytes, files);
+        await backUp(scene, host);
+        return await measureRunning(scene, host, TASK);
+      });
+      series.push(...running.series);
+      comparisons.push(...running.comparisons);
+      continue;
+    }
+    const trials = await withTask(context, part, (scene) => measure(scene, part, sizeBytes, files));
     const real = trials.map((trial) => trial.real);
     series.push({ subject: part, metric: 'power cut to running', unit: 'ms', samples: real });
     if (part === 'standby') comparisons.push(limit(`${part}: power cut to running`, real, ALLOWED_MS));
@@ -68,36 +80,45 @@ export async function benchBigVolume(context: BenchContext): Promise<BenchReport
   };
 }
 
-function measure(context: BenchContext, part: Part, sizeBytes: number, files: number): Promise<Trial[]> {
+function withTask<T>(context: BenchContext, part: Part, work: (scene: Scene) => Promise<T>): Promise<T> {
   return onHosts(context, context.hosts ?? HOSTS, true, async (lab, all) => {
-    const cluster = new OurCluster(lab, all, () => (part === 'standby' ? [] : ['--set', 'data.standby=0']));
+    const cluster = new OurCluster(lab, all, () => (part === 'no-standby' ? ['--set', 'data.standby=0'] : []));
     const scene = { context, lab, cluster, all };
     try {
       await cluster.form();
       const command = ['sh', '-c', `touch /data/log; ${APPEND}`];
       await cluster.fleet.submit({ name: TASK, image: BUSYBOX_IMAGE, command, volumes: ['data:/data'] });
-      let { host, dir } = await findVolume(scene);
-      const written = writeFiles(dir, sizeBytes, files);
-      const trials: Trial[] = [];
-      for (let round = 1; round <= context.trials; round++) {
-        const lines = readFileSync(join(dir, 'log'), 'utf8');
-        await cluster.fleet.client(host).request('POST', `/v1/tasks/${TASK}/backup`, undefined, TIMEOUT_MS);
-        context.log('backed up');
-        await untilOthersAreIdle(scene, host);
-        const victim = host;
-        const trial = { ...(await estimates(scene, victim)), real: await cluster.timeRecovery(victim, TASK) };
-        context.log(`${part}: ${JSON.stringify(trial)} (${round} of ${context.trials})`);
-        trials.push(trial);
-        ({ host, dir } = await findVolume(scene));
-        await requireFiles(dir, written, ['log']);
-        if (!readFileSync(join(dir, 'log'), 'utf8').startsWith(lines)) throw new Error('backed-up lines were lost');
-        if (round < context.trials) await cluster.restore(victim);
-      }
-      return trials;
+      return await work(scene);
     } finally {
       cluster.close();
     }
   });
+}
+
+async function backUp({ context, cluster }: Scene, host: number): Promise<void> {
+  await cluster.fleet.client(host).request('POST', `/v1/tasks/${TASK}/backup`, undefined, TIMEOUT_MS);
+  context.log('backed up');
+}
+
+async function measure(scene: Scene, part: Part, sizeBytes: number, files: number): Promise<Trial[]> {
+  const { context, cluster } = scene;
+  let { host, dir } = await findVolume(scene);
+  const written = writeFiles(dir, sizeBytes, files);
+  const trials: Trial[] = [];
+  for (let round = 1; round <= context.trials; round++) {
+    const lines = readFileSync(join(dir, 'log'), 'utf8');
+    await backUp(scene, host);
+    await untilOthersAreIdle(scene, host);
+    const victim = host;
+    const trial = { ...(await estimates(scene, victim)), real: await cluster.timeRecovery(victim, TASK) };
+    context.log(`${part}: ${JSON.stringify(trial)} (${round} of ${context.trials})`);
+    trials.push(trial);
+    ({ host, dir } = await findVolume(scene));
+    await requireFiles(dir, written, ['log']);
+    if (!readFileSync(join(dir, 'log'), 'utf8').startsWith(lines)) throw new Error('backed-up lines were lost');
+    if (round < context.trials) await cluster.restore(victim);
+  }
+  return trials;
 }
 
 /** The host whose engine runs the task, and the volume's directory as seen from outside. */

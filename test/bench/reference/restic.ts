@@ -7,6 +7,8 @@ import { mustRun } from '../../../src/chaos/scenario/hosts/command.ts';
 import { findTool } from '../../../src/chaos/scenario/hosts/requirements.ts';
 
 const TIMEOUT_MS = 3_600_000;
+/** Older releases, such as Debian 12's, are slower and would flatter the comparison. */
+const MIN_MINOR = 18;
 
 /**
  * A repository of restic as it makes them by itself: compressed, encrypted, deduplicated. It works at the priority that our own threads
@@ -31,13 +33,14 @@ export class Restic {
     mkdirSync(dir, { recursive: true });
   }
 
-  /** Throws, with what to do, where there is none. */
+  /** Throws if restic is missing or older than 0.MIN_MINOR. */
   static async version(): Promise<string> {
-    if (findTool('restic') === undefined)
-      throw new Error(
-        'restic is not installed (on Debian: apt-get install restic); or measure ours alone: --only ours',
-      );
-    return /restic \S+/.exec(await mustRun(['restic', 'version']))?.[0] ?? 'restic';
+    const advice = 'install it with `micromamba install -c conda-forge restic`, or measure ours alone: --only ours';
+    if (findTool('restic') === undefined) throw new Error(`restic is not installed; ${advice}`);
+    const [name = 'this restic', major, minor] =
+      /restic (\d+)\.(\d+)\S*/.exec(await mustRun(['restic', 'version'])) ?? [];
+    if (Number(major) > 0 || Number(minor) >= MIN_MINOR) return name;
+    throw new Error(`${name} is too old: the comparison needs 0.${MIN_MINOR} or newer; ${advice}`);
   }
 
   async init(): Promise<void> {
