@@ -26,6 +26,13 @@ export interface DataTrees {
     options?: RestoreOptions,
   ): Promise<{ readonly files: number; readonly sizeBytes: number }>;
   /**
+   * Turns a restore of `from` into one of `root`, in place and durably, at a cost that follows their difference. If it throws,
+   * the directories hold neither. An abort counts only until the first change, and is then reported as `refused`.
+   */
+  update(request: UpdateRequest, signal: AbortSignal): Promise<UpdateResult>;
+  /** A number that changes with any change to the directories through the file system. It reads every inode, but no content. */
+  fingerprint(parts: readonly DataPart[], background: boolean, signal: AbortSignal): Promise<number>;
+  /**
    * Yields the root and the ids below it level by level, so a fetching peer can store one batch before it needs the next. Throws
    * not_found with the first missing index chunk. Chunks shared with the earlier snapshot `than` are omitted; only the indexes
    * are compared, so the cost is proportional to the change.
@@ -58,6 +65,23 @@ export interface DataTrees {
   compareLive(request: LiveRequest, signal: AbortSignal): Promise<LiveFindings>;
   close(): Promise<void>;
 }
+
+export interface UpdateRequest {
+  readonly set: string;
+  readonly from: ChunkId;
+  readonly root: ChunkId;
+  readonly parts: readonly DataPart[];
+  /** As in `RestoreOptions`. */
+  readonly background?: boolean;
+  /** The fingerprint that the directories should have. */
+  readonly fingerprint?: number | undefined;
+}
+
+/**
+ * `refused`: why nothing was changed. `fingerprint`: the one that the directories should have now. They have it only if they had
+ * the one in the request.
+ */
+export type UpdateResult = { readonly refused: string } | { readonly fingerprint: number | undefined };
 
 export interface RepairOptions {
   /** Accepts changes that may be deliberate: files with a new modification time, extra files, modes and owners. */
@@ -104,6 +128,8 @@ export interface RestoreOptions {
   readonly former?: { readonly root: ChunkId; readonly parts: readonly DataPart[] } | undefined;
   /** Resolves when all chunks have arrived. The restore may start on those already here, and fails if this rejects. */
   readonly download?: Promise<unknown>;
+  /** One thread at low priority, because no replica is waiting. */
+  readonly background?: boolean;
 }
 
 export interface TreeEntry extends TreeFile {

@@ -16,9 +16,12 @@ import type {
   TreeChange,
   TreeEntry,
   TreeFile,
+  UpdateRequest,
+  UpdateResult,
 } from '../../ports/data-trees.ts';
 import type { ChunkFilesOptions } from '../chunks/chunk-files.ts';
 import type { CaptureJob } from './capture.ts';
+import { addTerms } from './fingerprint-terms.ts';
 import { endDownload, type DownloadFlag, type Flag, newDownloadFlag, newFlag, raise } from './flag.ts';
 import type { RestoredTree, RestoreJob } from './restore.ts';
 import { Pause } from './pause.ts';
@@ -38,6 +41,10 @@ export interface DirectoryTreesOptions {
 
 /** Each costs 10 MB, and starting one takes as long as restoring 50 MB. */
 const PREWARMED_THREADS = 2;
+/** Each thread lists every directory, so more gain little. */
+const FINGERPRINT_THREADS = 4;
+/** One large standby and one small. */
+const BACKGROUND_JOBS = 2;
 /** Below this size, one thread finishes before a second one has started. */
 const SMALL = { files: 256, bytes: 8 * 1024 * 1024 } as const;
 
@@ -52,8 +59,8 @@ class DirectoryTrees implements DataTrees {
   /** For comparisons with live volumes, which must not delay captures: one in the background and one on request. */
   readonly #comparisons: Threads;
   #isAwaitingDownload = false;
-  /** For background checks, which must delay neither a backup nor a restore. */
-  readonly #scrubs: Threads;
+  /** For standbys, which must neither delay a backup or a restore, nor wait for one when a failover needs them. */
+  readonly #standbys: Threads;
   /** For listing and reading at the consumer's pace, which must not hold up the other pools. */
   readonly #reader: Thread;
 
@@ -62,7 +69,7 @@ class DirectoryTrees implements DataTrees {
     this.#captures = new Threads(options.chunks, options.captures);
     this.#restores = new Threads(options.chunks, options.restorers);
     this.#downloadRestores = new Threads(options.chunks, options.restorers);
-    this.#scrubs = new Threads(options.chunks, 1);
+    this.#standbys = new Threads(options.chunks, BACKGROUND_JOBS + FINGERPRINT_THREADS);
     this.#comparisons = new Threads(options.chunks, 2);
     this.#reader = newThread(options.chunks);
   }
@@ -105,8 +112,12 @@ class DirectoryTrees implements DataTrees {
     root: ChunkId,
     parts: readonly DataPart[],
     signal: AbortSignal,
-    { set, former, download }: RestoreOptions = {},
+    { set, former, download, background }: RestoreOptions = {},
   ): Promise<RestoredTree> {
+    if (background) {
+      await download;
+      return await this.#restore(this.#standbys, { root, parts, former, background }, set, signal);
+    }
     if (download === undefined) return await this.#restore(this.#restores, { root, parts, former }, set, signal);
     if (this.#isAwaitingDownload) {
       await download;
@@ -139,7 +150,8 @@ class DirectoryTrees implements DataTrees {
       threads.run(signal, (thread) => thread.call('prepare', { job: wanted, flag, downloadFlag }, NEVER)),
     );
     const job = { ...wanted, former: reuses ? wanted.former : undefined };
-    const shares = restored.files < SMALL.files && restored.sizeBytes < SMALL.bytes ? 1 : this.#options.restorers;
+    const isSmall = restored.files < SMALL.files && restored.sizeBytes < SMALL.bytes;
+    const shares = isSmall || job.background ? 1 : this.#options.restorers;
     await flagged(signal, async (flag) => {
       let failure: unknown;
       const fills = Array.from({ length: shares }, (_, share) =>
@@ -158,6 +170,27 @@ class DirectoryTrees implements DataTrees {
     return restored;
   }
 
+  async update({ set, fingerprint, ...job }: UpdateRequest, signal: AbortSignal): Promise<UpdateResult> {
+    const cachePath = this.#cachePath(set);
+    const done = await flagged(signal, (flag) =>
+      this.#standbys.run(NEVER, (thread) => thread.call('update', { job, cachePath, flag }, NEVER)),
+    );
+    if ('refused' in done) return done;
+    return { fingerprint: fingerprint === undefined ? undefined : addTerms(fingerprint, done.added) };
+  }
+
+  fingerprint(parts: readonly DataPart[], background: boolean, signal: AbortSignal): Promise<number> {
+    const shares = background ? 1 : Math.min(this.#options.restorers, FINGERPRINT_THREADS);
+    return flagged(signal, async (flag) => {
+      const sums = Array.from({ length: shares }, (_, share) =>
+        this.#standbys.run(signal, (thread) =>
+          thread.call('fingerprint', { parts, background, share, shares, flag }, NEVER),
+        ),
+      );
+      return (await Promise.all(sums)).reduce(addTerms);
+    });
+  }
+
   async repair(
     root: ChunkId,
     parts: readonly DataPart[],
@@ -166,7 +199,7 @@ class DirectoryTrees implements DataTrees {
   ): Promise<RepairResult> {
     const { keepEdits, background, skipLostChunks = false } = options;
     const job = { root, parts, keepEdits, fromDisk: background, skipLostChunks };
-    const threads = background ? this.#scrubs : this.#restores;
+    const threads = background ? this.#standbys : this.#restores;
     const { files, sizeBytes } = await threads.run(signal, (thread) => thread.call('sizeOf', root, signal));
     const worthwhile = 1 + Math.floor(files / SMALL.files + sizeBytes / SMALL.bytes);
     const shares = background ? 1 : Math.min(worthwhile, this.#options.restorers);
@@ -249,7 +282,7 @@ class DirectoryTrees implements DataTrees {
       this.#captures.close(),
       this.#restores.close(),
       this.#downloadRestores.close(),
-      this.#scrubs.close(),
+      this.#standbys.close(),
       this.#comparisons.close(),
       this.#reader.close(),
     ]);

@@ -115,6 +115,18 @@ export function* entriesOf(chunks: ChunkLoader, part: Part): Generator<readonly 
   order.end();
 }
 
+/** Each entry is validated by itself, but not its order or its parent. */
+export function entriesOfLeaf(chunks: ChunkLoader, id: ChunkId): readonly Entry[] {
+  const leaf = decodeIndex('leaf', chunks.load(id), id);
+  const info = { id, chunks: leaf.chunks, rowCount: leaf.rows.length };
+  return leaf.rows.map((row) => {
+    const entry = entryOf(row, info);
+    if (entry.path !== '') checkPath(entry);
+    checkPieces(entry);
+    return entry;
+  });
+}
+
 /** Limit on the rows, pieces and chunks that a thread caches from its last restore: about 10 MB. */
 const MAX_CACHED_ITEMS = 65_536;
 const itemsIn = (entries: readonly Entry[]): number =>
@@ -173,7 +185,7 @@ class OrderCheck {
       this.#place(entry, id);
       this.#missingBytes = kind === 'file' ? entry.size : 0;
     }
-    this.#missingBytes -= this.#pieces(entry);
+    this.#missingBytes -= checkPieces(entry);
     if (this.#missingBytes < 0 || (kind !== 'file' && kind !== 'more' && entry.packedPieces.length > 0))
       throw broken(id, 'pieces are longer than their file');
     this.#last = entry;
@@ -191,8 +203,7 @@ class OrderCheck {
       this.#open.push({ path, last: '' });
       return;
     }
-    if (!staysInside(path)) throw broken(id, 'an invalid path');
-    if (name.length > NAME_BYTES || path.length > PATH_BYTES) throw broken(id, 'a name that is too long');
+    checkPath(entry);
     while (this.#open.length > 0 && this.#open.at(-1)?.path !== directory) this.#open.pop();
     const parent = this.#open.at(-1);
     if (parent === undefined) throw broken(id, 'an entry without a parent directory');
@@ -201,17 +212,23 @@ class OrderCheck {
     if (kind === 'same' && !staysInside(firstPathOf(entry))) throw broken(id, 'a hard link to a path outside the part');
     if (kind === 'directory') this.#open.push({ path, last: '' });
   }
+}
 
-  #pieces({ packedPieces: pieces, leaf }: Entry): number {
-    let sum = 0;
-    if (pieces.length % PIECE_SLOTS !== 0) throw broken(leaf.id, 'an incomplete piece');
-    for (let i = 0; i < pieces.length; i += PIECE_SLOTS) {
-      if ((pieces[i + PIECE.chunk] as number) > leaf.chunks.length)
-        throw broken(leaf.id, 'a piece that refers to an unlisted chunk');
-      sum += pieces[i + PIECE.length] as number;
-    }
-    return sum;
+function checkPath({ path, name, leaf }: Entry): void {
+  if (!staysInside(path)) throw broken(leaf.id, 'an invalid path');
+  if (name.length > NAME_BYTES || path.length > PATH_BYTES) throw broken(leaf.id, 'a name that is too long');
+}
+
+/** Returns their total length. */
+function checkPieces({ packedPieces: pieces, leaf }: Entry): number {
+  let sum = 0;
+  if (pieces.length % PIECE_SLOTS !== 0) throw broken(leaf.id, 'an incomplete piece');
+  for (let i = 0; i < pieces.length; i += PIECE_SLOTS) {
+    if ((pieces[i + PIECE.chunk] as number) > leaf.chunks.length)
+      throw broken(leaf.id, 'a piece that refers to an unlisted chunk');
+    sum += pieces[i + PIECE.length] as number;
   }
+  return sum;
 }
 
 /** Larger files are written by all workers together, and only where they differ from a reused file. */

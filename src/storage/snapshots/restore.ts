@@ -57,6 +57,8 @@ export interface RestoreJob {
   readonly parts: readonly DataPart[];
   /** An earlier restore whose matching files may be reused. */
   readonly former?: Former | undefined;
+  /** No replica is waiting for it. */
+  readonly background?: boolean | undefined;
 }
 
 export interface RestoredTree {
@@ -233,7 +235,7 @@ function targetsOf(job: RestoreJob, chunks: ChunkLoader): readonly Target[] {
   });
 }
 
-function checkFreeSpace(path: string, bytes: number, inodes: number): void {
+export function checkFreeSpace(path: string, bytes: number, inodes: number): void {
   const disk = statfsSync(path);
   const free = disk.bavail * disk.bsize;
   // File systems that allocate inodes on demand report 0 of 0.

@@ -51,7 +51,7 @@ export class FormerFiles {
   }
 }
 
-const areEqual = (a: readonly Uint8Array[], b: readonly Uint8Array[]): boolean =>
+export const areEqual = (a: readonly Uint8Array[], b: readonly Uint8Array[]): boolean =>
   a.length === b.length && a.every((bytes, i) => Buffer.compare(bytes, b[i] as Uint8Array) === 0);
 
 export function withFormer(

@@ -2,13 +2,14 @@ import type { MessagePort } from 'node:worker_threads';
 import type { LiveFindings } from '../../model/backup-checks.ts';
 import type { ChunkId } from '../../model/backups.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { LiveRequest, TreeChange, TreeEntry, TreeFile } from '../../ports/data-trees.ts';
+import type { DataPart, LiveRequest, TreeChange, TreeEntry, TreeFile } from '../../ports/data-trees.ts';
 import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts';
 import { Chunker } from '../chunks/chunker.ts';
 import { Moved, serve } from '../../adapters/worker/serve.ts';
 import { type CaptureJob, captureTrees, type Stage } from './capture.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
 import { type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
+import { fingerprint } from './fingerprint.ts';
 import { compareLive } from './live-comparison.ts';
 import { readRoot } from './index-reader.ts';
 import { type Findings, inspect, type IntegrityJob, repair } from './integrity.ts';
@@ -17,6 +18,13 @@ import { fill, finish, type RestoredTree, type RestoreJob, prepare } from './res
 import { BlockingLoader } from './blocking-loader.ts';
 import { recordRestored } from './restore-cache.ts';
 import { chunksOf, list, partsOf, read, walk } from './reading.ts';
+import { applyUpdate, planUpdate, type UpdateJob, type UpdatePlan } from './update.ts';
+
+/** Even a background update of up to this size gets a high priority: it cannot be cancelled, so a failover may wait for it. */
+const QUICK_UPDATE_BYTES = 256 * 1024 * 1024;
+
+const prioritized = <T>(isBackground: boolean | undefined, work: () => T): T =>
+  isBackground ? work() : withHighPriority(work);
 
 export function serveTrees(port: MessagePort, options: unknown): void {
   const methods = new TreeWorkerMethods(options as ChunkFilesOptions);
@@ -44,20 +52,40 @@ export class TreeWorkerMethods {
   ready(): void {}
 
   prepare({ job, flag, downloadFlag }: Omit<Share, 'share' | 'shares'>): ReturnType<typeof prepare> {
-    return this.#loader.during(downloadFlag, guardOf(flag), () => withHighPriority(() => prepare(job, this.#loader)));
+    return this.#loader.during(downloadFlag, guardOf(flag), () =>
+      prioritized(job.background, () => prepare(job, this.#loader)),
+    );
   }
 
   fill({ job, share, shares, flag, downloadFlag }: Share): void {
     const guard = guardOf(flag);
     this.#loader.during(downloadFlag, guard, () =>
-      withHighPriority(() => fill(job, this.#loader, share, shares, guard)),
+      prioritized(job.background, () => fill(job, this.#loader, share, shares, guard)),
     );
   }
 
   /** `cachePath` is where the first snapshot after this restore looks for its cache. */
   finish({ job, cachePath }: { readonly job: RestoreJob; readonly cachePath: string | undefined }): void {
-    const touchedAt = withHighPriority(() => finish(job, this.#loader));
+    const touchedAt = prioritized(job.background, () => finish(job, this.#loader));
     if (cachePath !== undefined) recordRestored(cachePath, job, touchedAt);
+  }
+
+  /** Returns what the fingerprint has gained, or why nothing was changed. */
+  update({ job, cachePath, flag }: UpdateCall): { readonly added: number } | { readonly refused: string } {
+    let plan: UpdatePlan;
+    try {
+      plan = prioritized(job.background, () => planUpdate(job, this.#chunks, guardOf(flag)));
+    } catch (error) {
+      return { refused: String(error) };
+    }
+    const isSlow = job.background && plan.bytes > QUICK_UPDATE_BYTES;
+    const { touchedAt, added } = prioritized(isSlow, () => applyUpdate(plan, this.#chunks));
+    recordRestored(cachePath, job, touchedAt);
+    return { added };
+  }
+
+  fingerprint({ parts, background, share, shares, flag }: FingerprintShare): number {
+    return prioritized(background, () => fingerprint(parts, share, shares, guardOf(flag)));
   }
 
   chunksOf({ root, than }: Compared): Generator<readonly ChunkId[], void, undefined> {
@@ -95,8 +123,7 @@ export class TreeWorkerMethods {
   }
 
   inspect({ job, share, shares, flag }: IntegrityShare): Findings {
-    const work = () => inspect(job, this.#chunks, share, shares, guardOf(flag));
-    return job.fromDisk ? work() : withHighPriority(work);
+    return prioritized(job.fromDisk, () => inspect(job, this.#chunks, share, shares, guardOf(flag)));
   }
 
   repair({ job, damaged, flag }: Pick<IntegrityShare, 'job' | 'flag'> & Pick<Findings, 'damaged'>): string[] {
@@ -113,6 +140,17 @@ export class TreeWorkerMethods {
 }
 
 type IntegrityShare = Pick<Share, 'share' | 'shares' | 'flag'> & { readonly job: IntegrityJob };
+
+interface FingerprintShare extends Pick<Share, 'share' | 'shares' | 'flag'> {
+  readonly parts: readonly DataPart[];
+  readonly background: boolean;
+}
+
+interface UpdateCall {
+  readonly job: UpdateJob;
+  readonly cachePath: string;
+  readonly flag: Flag;
+}
 
 interface Compared {
   readonly root: ChunkId;

@@ -1,5 +1,5 @@
-import { existsSync, mkdtempSync, readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, mkdirSync, mkdtempSync, readdirSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
 import { encodeIndex, ROW_KINDS, type RowKind, type Row } from '../../../src/storage/snapshots/snapshot-format.ts';
@@ -65,13 +65,18 @@ describe('a snapshot that would write elsewhere, or without end', () => {
     ['pieces shorter than the file', [root, row('file', 'a', { size: 2 ** 50 })]],
     ['a piece of a chunk that is not named', [root, row('file', 'a', { pieces: [2, 0, content.length] })]],
     ['a name that is too long', [root, row('file', 'a'.repeat(256))]],
-  ])('is refused before anything is written: %s', async (_, rows) => {
+  ])('is refused before anything is written, and cannot update a standby: %s', async (_, rows) => {
     const target = join(mkdtempSync(join(dir, 'around-')), 'target');
     await expect(trees.restore(snapshotOf(rows), [{ name: 'work', path: target }], never)).rejects.toMatchObject({
       code: 'internal',
       message: expect.stringMatching(/^snapshot index bafkrei\w+ cannot be used: /),
     });
     expect(existsSync(target)).toBe(false);
+    mkdirSync(target);
+    const request = { set: target, from: snapshotOf([root]), root: snapshotOf(rows) };
+    const updated = trees.update({ ...request, parts: [{ name: 'work', path: target }] }, never);
+    expect(await updated.catch(() => ({ refused: 'midway' }))).toHaveProperty('refused');
+    expect(readdirSync(dirname(target))).toEqual(['target']);
   });
 
   it('is refused when a few chunks expand to more than the free disk space', async () => {

@@ -4,7 +4,15 @@ import type { ChunkId } from '../../../model/backups.ts';
 import { chunkIdOf } from '../../../model/chunk-id.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { ChunkFiles } from '../../../ports/chunks.ts';
-import type { Capture, CaptureRequest, DataPart, DataTrees, RepairResult } from '../../../ports/data-trees.ts';
+import type {
+  Capture,
+  CaptureRequest,
+  DataPart,
+  DataTrees,
+  RepairResult,
+  UpdateRequest,
+  UpdateResult,
+} from '../../../ports/data-trees.ts';
 import type { Actor, Turns } from './turns.ts';
 
 // Snapshots of simulated data: a few files of one chunk each, and a root that lists them. The files are simulated, but
@@ -61,7 +69,7 @@ export interface DataOfMachine {
   readonly remembered: Map<string, ChunkId>;
 }
 
-type Needed = Pick<DataTrees, 'capture' | 'restore' | 'repair' | 'parts' | 'chunksOf' | 'prewarm'>;
+type Needed = Pick<DataTrees, 'capture' | 'restore' | 'update' | 'repair' | 'parts' | 'chunksOf' | 'prewarm'>;
 
 export class SimTrees implements Needed {
   readonly #turns: Turns;
@@ -109,6 +117,18 @@ export class SimTrees implements Needed {
       for (const id of chunksBelow(root)) this.#read(id);
       this.#data.files.set(parts[0]?.path ?? '', filesOf(root));
       return { files: 1, sizeBytes: 100 };
+    });
+  }
+
+  /** Writes only the files that differ, so a wrong `from` leaves wrong data. */
+  update({ from, root, parts }: UpdateRequest): Promise<UpdateResult> {
+    return this.#turns.wait(this.#thread, () => {
+      if (![from, ...chunksBelow(root)].every((id) => this.#chunks.has(id))) return { refused: 'a chunk is missing' };
+      const path = parts[0]?.path ?? '';
+      const [was, onDisk] = [filesOf(from), this.#data.files.get(path) ?? []];
+      const updated = filesOf(root).map((file, i) => (file === was[i] ? (onDisk[i] ?? '') : file));
+      this.#data.files.set(path, updated);
+      return { fingerprint: undefined };
     });
   }
 

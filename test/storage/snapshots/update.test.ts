@@ -1,0 +1,126 @@
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import fc from 'fast-check';
+import { afterAll, expect, it } from 'vitest';
+import type { ChunkId } from '../../../src/model/backups.ts';
+import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
+import { close, openDirectory, removeXattr, setXattr } from '../../../src/storage/snapshots/system-calls.ts';
+import { planUpdate } from '../../../src/storage/snapshots/update.ts';
+import { anyTree, bytesOf, makeTree } from '../../fixtures/random-trees.ts';
+import { rot, unnoticed } from '../../fixtures/rot.ts';
+import { chunksIn, describeTree, never, treesForTest, untilTimesAreOld } from '../../fixtures/trees.ts';
+
+const { trees, dir, end } = treesForTest();
+afterAll(end);
+
+const MIB = 1024 * 1024;
+const partsAt = (path: string) => [{ name: 'work', path }];
+const capture = async (path: string, previous: ChunkId | null = null): Promise<ChunkId> =>
+  (await trees.capture({ set: path, parts: partsAt(path), previous }, never)).root;
+
+async function restored(fill: (source: string) => void) {
+  const [source, copy] = [fs.mkdtempSync(join(dir, 'source-')), fs.mkdtempSync(join(dir, 'copy-'))];
+  fill(source);
+  const from = await capture(source);
+  const parts = partsAt(copy);
+  await trees.restore(from, parts, never);
+  const fingerprint = () => trees.fingerprint(parts, false, never);
+  const before = await trees.fingerprint(parts, true, never);
+  const update = (root: ChunkId, signal = never) =>
+    trees.update({ set: copy, from, root, parts, fingerprint: before }, signal);
+  return { source, copy, from, before, fingerprint, update };
+}
+
+function sample(source: string): void {
+  fs.mkdirSync(join(source, 'dir'));
+  for (const name of ['dir/a', 'dir/b', 'c']) fs.writeFileSync(join(source, name), name);
+}
+
+it('turns any tree without hard links into any other, and predicts its fingerprint', async () => {
+  await fc.assert(
+    fc.asyncProperty(anyTree, anyTree, fc.nat(100), async (some, others, share) => {
+      const [before, added] = [some, others].map((tree) => tree.filter(({ kind }) => kind !== 'hard')) as [
+        typeof some,
+        typeof some,
+      ];
+      const { copy, update, fingerprint } = await restored((source) => makeTree(source, before));
+      const next = fs.mkdtempSync(join(dir, 'source-'));
+      makeTree(next, [...before.filter((_, i) => (i * 37) % 100 < share), ...added.slice(0, 10)]);
+      expect(await update(await capture(next))).toEqual({ fingerprint: await fingerprint() });
+      expect(describeTree(copy)).toEqual(describeTree(next));
+    }),
+    { numRuns: Number(process.env.TASKORG_TEST_RESTORES ?? 5) },
+  );
+}, 600_000);
+
+it('patches files, changes kinds, drops attributes, and keeps the time of a directory that gains a name', async () => {
+  const { source, copy, from, update, fingerprint } = await restored((path) => {
+    sample(path);
+    for (const name of ['pages', 'sparse']) fs.writeFileSync(join(path, name), bytesOf(2 * MIB, 1));
+    fs.mkdirSync(join(path, 'was-directory/below'), { recursive: true });
+    fs.symlinkSync('c', join(path, 'link'));
+    const fd = openDirectory(undefined, path) as number;
+    setXattr(fd, 'c', { name: 'user.gone', value: Buffer.from('x') });
+    close(fd);
+  });
+  const at = (name: string): string => join(source, name);
+  rot(at('pages'), MIB);
+  fs.truncateSync(at('sparse'), MIB / 2);
+  fs.truncateSync(at('sparse'), 3 * MIB);
+  fs.rmSync(at('was-directory'), { recursive: true });
+  fs.renameSync(at('link'), at('was-directory'));
+  fs.mkdirSync(at('link'), 0o500);
+  unnoticed(at('dir'), () => fs.renameSync(at('dir/a'), at('dir/z')));
+  const fd = openDirectory(undefined, source) as number;
+  removeXattr(fd, 'c', 'user.gone');
+  close(fd);
+  expect(await update(await capture(source, from))).toEqual({ fingerprint: await fingerprint() });
+  expect(describeTree(copy)).toEqual(describeTree(source));
+});
+
+it('reads and touches only what differs', async () => {
+  const { source, copy, from } = await restored((path) => {
+    for (let i = 0; i < 2000; i++) fs.writeFileSync(join(path, `file${i}`), '');
+  });
+  fs.writeFileSync(join(source, 'file1000'), 'changed');
+  const job = { from, root: await capture(source, from), parts: partsAt(copy) };
+  const chunks = openChunkFiles(chunksIn(dir));
+  let loads = 0;
+  const counting = { has: (id: ChunkId) => chunks.has(id), load: (id: ChunkId) => ++loads && chunks.load(id) };
+  const plan = planUpdate(job, counting as unknown as typeof chunks, () => {});
+  chunks.close();
+  expect(plan.parts.flatMap(({ steps }) => steps.map(({ path }) => path))).toEqual(['file1000']);
+  // Two roots and two leaves.
+  expect(loads).toBe(4);
+});
+
+it.each<[string, (source: string, copy: string) => AbortSignal | undefined]>([
+  ['hard link', (source) => void fs.linkSync(join(source, 'c'), join(source, 'd'))],
+  ['hard link', (_, copy) => void fs.linkSync(join(copy, 'c'), `${copy}-outside`)],
+  ['changed since its restore', (_, copy) => void fs.writeFileSync(join(copy, 'c'), 'by hand')],
+  ['cancelled', () => AbortSignal.abort()],
+])('changes nothing if it refuses: %s', async (why, change) => {
+  const { source, copy, from, update } = await restored(sample);
+  for (const name of ['a', 'c']) fs.appendFileSync(join(source, name), 'more');
+  const signal = change(source, copy);
+  const before = describeTree(copy);
+  expect(await update(await capture(source, from), signal)).toEqual({ refused: expect.stringContaining(why) });
+  expect(describeTree(copy)).toEqual(before);
+});
+
+it.each<[string, (at: (name: string) => string) => void]>([
+  ['content', (at) => rot(at('dir/b'), 0)],
+  ['content of a file that the update patches', (at) => rot(at('c'), 0)],
+  ['a mode', (at) => fs.chmodSync(at('dir/b'), 0o777)],
+  ['a new file', (at) => unnoticed(at('dir'), () => fs.writeFileSync(at('dir/new'), ''))],
+  ['a removed file', (at) => unnoticed(at('dir'), () => fs.rmSync(at('dir/b')))],
+])('keeps an alteration with unchanged times visible in the fingerprint: %s', async (_, alter) => {
+  const { source, copy, from, before, update, fingerprint } = await restored(sample);
+  await untilTimesAreOld();
+  alter((name) => join(copy, name));
+  expect(await fingerprint()).not.toBe(before);
+  for (const name of ['dir/other', 'c']) fs.appendFileSync(join(source, name), 'more');
+  const updated = await update(await capture(source, from));
+  expect(updated).toEqual({ fingerprint: expect.any(Number) });
+  expect(updated).not.toEqual({ fingerprint: await fingerprint() });
+});
