@@ -30,6 +30,9 @@ const isPair = (v: unknown): v is readonly [string, number | null] =>
 
 export const isStopAllowance = (v: unknown): v is number => isNumber(v) && v >= 0 && v <= 60_000;
 
+const isAllowancePair = (v: unknown): v is readonly [string, number] =>
+  Array.isArray(v) && v.length === 2 && isId(v[0]) && isStopAllowance(v[1]);
+
 export const isRegistration = (
   v: unknown,
 ): v is Pick<RegisteredReplica, 'copyId' | 'exclusive' | 'targets' | 'deadlineMs'> =>
@@ -55,7 +58,10 @@ export function parseAgentMessage(v: unknown): AgentToBoot | undefined {
     case 'pause':
       return ok(isNumber(v.seq) && isId(v.copyId) && (v.by === null || v.by === 'freezer' || v.by === 'engine'));
     case 'deadline':
-      return ok(isList(v.deadlines, BOOT_LIMITS.replicas, isPair));
+      return ok(
+        isList(v.deadlines, BOOT_LIMITS.replicas, isPair) &&
+          (v.allowances === undefined || isList(v.allowances, BOOT_LIMITS.replicas, isAllowancePair)),
+      );
     case 'forget':
       return ok(isList(v.copyIds, BOOT_LIMITS.replicas, isId));
     case 'pong':

@@ -9,9 +9,10 @@ import { killNamed, nameProcess, readProcessFile, writeProcessFile } from '../ad
 // stopped) itself. While there is nothing to watch it sleeps in a read from boot's pipe and costs nothing; otherwise it
 // looks every fifth of the stop allowance, without starting another process but `sleep`.
 //
-// Its file: first line `COUNT DUE PERIOD`, then one line for each thing to kill: `DUE p PGID STARTTICKS` or `DUE c DIR`,
+// Its file: first line `COUNT DUE PERIOD [NEAR]`, then one line for each thing to kill: `DUE p PGID STARTTICKS` or `DUE c DIR`,
 // and for each cgroup to freeze: `DUE f DIR`. The guard never lifts a fence.
-// DUE is in hundredths of a second since the machine started, as /proc/uptime shows them.
+// DUE is in hundredths of a second since the machine started, as /proc/uptime shows them. NEAR is the period that a short lease
+// needs. It applies only from one PERIOD before the first DUE, so a lease that is renewed in time costs no more processes.
 
 /** The guard comes this share of the stop allowance after boot, so that it acts only when boot does not. */
 const GUARD_DELAY = 0.4;
@@ -97,8 +98,8 @@ enforce() {
 echo -10 2>/dev/null >/proc/self/autogroup
 renice -n -10 -p $$ >/dev/null 2>&1
 while :; do
-  count=0 due=0 period=1
-  read -r count due period 2>/dev/null <"$file"
+  count=0 due=0 period=1 near=
+  read -r count due period near 2>/dev/null <"$file"
   if [ "\${count:-0}" -eq 0 ]; then
     supervised || exit 0
     # Ends with a line when there is something to watch, or with boot itself.
@@ -114,6 +115,7 @@ while :; do
     enforce
     [ "$left$waiting" = 00 ] && ! supervised && exit 0
   fi
+  [ -n "$near" ] && [ "$((due - now))" -le "\${period%.*}\${period#*.}" ] && period=$near
   sleep "$period"
 done
 `;
@@ -123,6 +125,8 @@ export function guardFile(
   replicas: readonly {
     readonly targets: readonly KillTarget[];
     readonly killAtMs: number;
+    /** If it has its own. */
+    readonly stopAllowanceMs?: number | undefined;
     /** For each target, the cgroup to freeze instead of killing it. */
     readonly freezers?: readonly (string | undefined)[];
   }[],
@@ -130,8 +134,10 @@ export function guardFile(
 ): string {
   const lines: string[] = [];
   let earliest = Number.POSITIVE_INFINITY;
-  for (const { targets, killAtMs, freezers } of replicas) {
-    const due = Math.max(0, Math.floor((killAtMs + GUARD_DELAY * stopAllowanceMs) / 10) - 1);
+  let leastMs = stopAllowanceMs;
+  for (const { targets, killAtMs, freezers, stopAllowanceMs: allowanceMs = stopAllowanceMs } of replicas) {
+    const due = Math.max(0, Math.floor((killAtMs + GUARD_DELAY * allowanceMs) / 10) - 1);
+    leastMs = Math.min(leastMs, allowanceMs);
     earliest = Math.min(earliest, due);
     for (const [i, target] of targets.entries()) {
       if (freezers?.[i] !== undefined) lines.push(`${due} f ${freezers[i]}`);
@@ -139,8 +145,8 @@ export function guardFile(
       else for (const path of target.paths) lines.push(`${due} c ${path}`);
     }
   }
-  const period = Math.max(0.02, stopAllowanceMs / 5000).toFixed(2);
-  return `${[`${lines.length} ${lines.length === 0 ? 0 : earliest} ${period}`, ...lines].join('\n')}\n`;
+  const periods = [...new Set([stopAllowanceMs, leastMs])].map((ms) => Math.max(0.02, ms / 5000).toFixed(2));
+  return `${[`${lines.length} ${lines.length === 0 ? 0 : earliest} ${periods.join(' ')}`, ...lines].join('\n')}\n`;
 }
 
 export class Guard {

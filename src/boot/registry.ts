@@ -19,6 +19,8 @@ export interface RegistryEntry extends RegisteredReplica {
   readonly condemned: boolean;
   readonly disposable?: boolean;
   readonly pausedBy?: PausedBy;
+  /** Of a short lease, instead of the machine's. */
+  readonly stopAllowanceMs?: number | undefined;
 }
 
 /** Whether freezing is a sufficient fence. It is not while the engine has the replica paused: its unpause would lift the fence. */
@@ -61,7 +63,8 @@ export function parseRegistry(text: string): StoredRegistry | undefined {
 
 function isEntry(v: unknown): v is RegistryEntry {
   if (!isRegistration(v)) return false;
-  const { registeredAtMs, killedAtMs, condemned } = v as Partial<RegistryEntry>;
+  const { registeredAtMs, killedAtMs, condemned, stopAllowanceMs } = v as Partial<RegistryEntry>;
+  if (stopAllowanceMs !== undefined && !isStopAllowance(stopAllowanceMs)) return false;
   return isTime(registeredAtMs) && (killedAtMs === null || isTime(killedAtMs)) && typeof condemned === 'boolean';
 }
 
@@ -126,7 +129,7 @@ export class Registry {
 
   update(
     replicaId: string,
-    change: Partial<Pick<RegistryEntry, 'deadlineMs' | 'killedAtMs' | 'condemned' | 'pausedBy'>>,
+    change: Partial<Pick<RegistryEntry, 'deadlineMs' | 'stopAllowanceMs' | 'killedAtMs' | 'condemned' | 'pausedBy'>>,
   ): void {
     const replica = this.#replicas.get(replicaId);
     if (replica !== undefined) this.#replicas.set(replicaId, { ...replica, ...change });
@@ -147,7 +150,7 @@ export class Registry {
     if (!replica.exclusive) return undefined;
     return replica.deadlineMs === null
       ? replica.registeredAtMs + BOOT_GRACE_MS
-      : replica.deadlineMs - this.#stopAllowanceMs;
+      : replica.deadlineMs - (replica.stopAllowanceMs ?? this.#stopAllowanceMs);
   }
 
   /** What is left for the guard to watch: exclusive or condemned replicas not proven dead. */
@@ -179,6 +182,7 @@ export class Registry {
       copyId: replica.copyId,
       targets: replica.targets,
       killAtMs: this.fenceAtMs(replica) ?? 0,
+      stopAllowanceMs: replica.stopAllowanceMs,
       freezers: mayFreeze(replica) ? replica.targets.map(freezerOf) : [],
     }));
     const guard = guardFile(watched, this.#stopAllowanceMs);

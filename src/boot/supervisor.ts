@@ -254,12 +254,15 @@ export class Supervisor {
       case 'pause':
         void this.#pause(message);
         return;
-      case 'deadline':
+      case 'deadline': {
+        const allowances = new Map(message.allowances);
         for (const [replicaId, deadlineMs] of message.deadlines) {
-          registry.update(replicaId, deadlineMs === null ? { condemned: true } : { deadlineMs });
+          const stopAllowanceMs = allowances.get(replicaId);
+          registry.update(replicaId, deadlineMs === null ? { condemned: true } : { deadlineMs, stopAllowanceMs });
         }
         void this.#save();
         return;
+      }
       case 'forget':
         for (const replicaId of message.copyIds) registry.forget(replicaId);
         void this.#save();

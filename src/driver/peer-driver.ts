@@ -197,7 +197,7 @@ export function createPeerDriver(options: PeerOptions, deps: PeerDriverDependenc
         return runtimes.run(effect.effect);
       case 'lease-deadline': {
         const prefix = `${effect.key.taskId}.${effect.key.slot}.${formatGeneration(effect.key.generation)}.`;
-        return runtimes.deadline(prefix, effect.deadline);
+        return runtimes.deadline(prefix, effect.deadline, effect.stopAllowanceMs);
       }
       case 'fetch-entries':
         return catchUp.fetchEntries(effect.from, effect.to, effect.peers);

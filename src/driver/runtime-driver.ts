@@ -31,7 +31,7 @@ type StopEffect = Extract<RuntimeEffect, { type: 'stop' }>;
 export interface RuntimeDriver {
   run(effect: RuntimeEffect): void;
   /** Deadline of every replica whose id starts with `prefix`. */
-  deadline(prefix: string, deadline: MonoMs | undefined): void;
+  deadline(prefix: string, deadline: MonoMs | undefined, stopAllowanceMs?: number): void;
   runtime(kind: 'docker' | 'process'): Runtime | undefined;
   /** Runtimes that answer now. */
   available(): readonly ('docker' | 'process')[];
@@ -64,7 +64,7 @@ export function createRuntimeDriver(deps: {
   const replicas = new Set<ReplicaId>(boot.registered().keys());
   /** Replicas that were started since the machine booted. The supervisor remembers them across restarts of the peer. */
   const ofThisBoot = new Set(replicas);
-  const deadlines = new Map<string, MonoMs | undefined>();
+  const deadlines = new Map<string, { readonly at: MonoMs; readonly stopAllowanceMs: number | undefined }>();
   const starting = new Map<ReplicaId, AbortController>();
   const ending = new Map<ReplicaId, AbortController>();
   /** Stops in good order that are under way. Each tells whether it came to its end. */
@@ -155,7 +155,8 @@ export function createRuntimeDriver(deps: {
             replicas.add(replicaId);
             ofThisBoot.add(replicaId);
             await boot.register(replicaId, isExclusive(replica.spec), [target]);
-            if (isExclusive(replica.spec)) boot.deadline(replicaId, deadlines.get(prefixOf(replicaId)));
+            const deadline = deadlines.get(prefixOf(replicaId));
+            if (isExclusive(replica.spec)) boot.deadline(replicaId, deadline?.at, deadline?.stopAllowanceMs);
             for (const step of lastSteps.splice(0)) await step();
           },
           signal,
@@ -334,11 +335,12 @@ export function createRuntimeDriver(deps: {
       else if (effect.type === 'back-up') track(backUp(effect));
       else track(checkHealth(effect));
     },
-    deadline: (prefix, deadline) => {
+    deadline: (prefix, deadline, stopAllowanceMs) => {
       // The supervisor fences at the deadline that it already has.
       if (deadline === undefined) return void deadlines.delete(prefix);
-      deadlines.set(prefix, deadline);
-      for (const replicaId of replicas) if (replicaId.startsWith(prefix)) boot.deadline(replicaId, deadline);
+      deadlines.set(prefix, { at: deadline, stopAllowanceMs });
+      for (const replicaId of replicas)
+        if (replicaId.startsWith(prefix)) boot.deadline(replicaId, deadline, stopAllowanceMs);
     },
     runtime: (kind) => byKind.get(kind),
     available: () => [...answering].sort(),
@@ -346,7 +348,7 @@ export function createRuntimeDriver(deps: {
       aborted.abort();
       const late = Promise.withResolvers<void>();
       const isFenced = (replicaId: ReplicaId): boolean =>
-        (deadlines.get(prefixOf(replicaId)) ?? NO_DEADLINE) < NO_DEADLINE;
+        (deadlines.get(prefixOf(replicaId))?.at ?? NO_DEADLINE) < NO_DEADLINE;
       const timer = setTimeout(() => [...stopping.keys()].some(isFenced) && late.resolve(), FENCED_STOP_MS);
       await Promise.race([Promise.allSettled([...running]), late.promise]);
       clearTimeout(timer);

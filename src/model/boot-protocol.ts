@@ -80,6 +80,8 @@ export type AgentToBoot =
   | {
       readonly type: 'deadline';
       readonly deadlines: readonly (readonly [replicaId: string, deadlineMs: number | null])[];
+      /** Of those that are short leases. An earlier supervisor ignores it, and so fences them sooner. */
+      readonly allowances?: readonly (readonly [replicaId: string, stopAllowanceMs: number])[];
     }
   | { readonly type: 'forget'; readonly copyIds: readonly string[] }
   /** Answers `ping`. */

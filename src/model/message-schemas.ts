@@ -143,10 +143,9 @@ const CommittedEntries = Type.Object(
 
 // ---- leases ----------------------------------------------------------------------------------------------------------
 
-const Leases = list(
-  Type.Object({ taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema }, CLOSED),
-  LEASES,
-);
+const LEASE_KEY = { taskId: TaskIdSchema, slot: SlotNumber, generation: GenerationSchema };
+const Leases = list(Type.Object(LEASE_KEY, CLOSED), LEASES);
+const ShortLeases = list(Type.Object({ ...LEASE_KEY, leaseMs: Whole(1) }, CLOSED), LEASES);
 const LEASE = {
   'lease-renew': define('lease-renew', {
     seq: Whole(),
@@ -154,7 +153,7 @@ const LEASE = {
     released: Leases,
     patient: Type.Optional(Type.Literal(true)),
   }),
-  'lease-ack': define('lease-ack', { seq: Whole(), acked: Leases, refused: Leases }),
+  'lease-ack': define('lease-ack', { seq: Whole(), acked: Leases, refused: Leases, short: Type.Optional(ShortLeases) }),
 };
 
 // ---- facts -----------------------------------------------------------------------------------------------------------

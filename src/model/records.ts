@@ -142,6 +142,8 @@ export interface SlotRecord {
    * also after the assignment is over.
    */
   readonly grewFrom?: Generation;
+  /** The length of this generation's lease, if it is shorter than the cluster's. It never changes. Since version 9. */
+  readonly shortLeaseMs?: number;
   /** What this generation started from, after a failover or a move. Since version 9. */
   readonly restore?: RestoreReport;
 }

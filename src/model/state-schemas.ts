@@ -137,6 +137,7 @@ export const RECORD_SCHEMAS = {
     state: SlotState,
     dropped: Type.Optional(GenerationSchema),
     grewFrom: Type.Optional(GenerationSchema),
+    shortLeaseMs: Type.Optional(Whole(1)),
     restore,
   }),
   decision: Type.Object({

@@ -15,8 +15,8 @@ export interface SupervisorLink {
     targets: readonly KillTarget[],
     disposable?: boolean,
   ): Promise<void>;
-  /** `undefined`: kill now. */
-  deadline(replicaId: ReplicaId, deadline: MonoMs | undefined): void;
+  /** `undefined`: kill now. `stopAllowanceMs`: of a short lease, instead of the machine's. */
+  deadline(replicaId: ReplicaId, deadline: MonoMs | undefined, stopAllowanceMs?: number): void;
   forget(replicaId: ReplicaId): void;
   /** Replicas whose every process boot has reaped, also those reported while the agent was away. */
   onKilled(callback: (replicaId: ReplicaId) => void): void;

@@ -79,6 +79,7 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   readonly #killedCallbacks: ((replicaId: ReplicaId) => void)[] = [];
   readonly #waiting = new Map<number, Waiting>();
   readonly #deadlines = new Map<ReplicaId, number | null>();
+  readonly #allowances = new Map<ReplicaId, number>();
   #sequence = 0;
   facts: BootFacts;
 
@@ -173,18 +174,22 @@ export class IpcSupervisorLink implements SupervisorLink, PauseArbiter {
   }
 
   /** Deadlines of one turn of the event loop go out together. */
-  deadline(replicaId: ReplicaId, deadline: MonoMs | undefined): void {
+  deadline(replicaId: ReplicaId, deadline: MonoMs | undefined, stopAllowanceMs?: number): void {
     if (!this.#registered.has(replicaId)) return;
     this.#registered.set(replicaId, deadline);
     if (this.#deadlines.size === 0) queueMicrotask(() => this.#flush());
     this.#deadlines.set(replicaId, deadline ?? null);
+    if (stopAllowanceMs === undefined) this.#allowances.delete(replicaId);
+    else this.#allowances.set(replicaId, stopAllowanceMs);
   }
 
   #flush(): void {
     if (this.#deadlines.size === 0) return;
     const deadlines = [...this.#deadlines];
+    const allowances = [...this.#allowances];
     this.#deadlines.clear();
-    this.#send({ type: 'deadline', deadlines });
+    this.#allowances.clear();
+    this.#send({ type: 'deadline', deadlines, ...(allowances.length > 0 && { allowances }) });
   }
 
   forget(replicaId: ReplicaId): void {

@@ -2,9 +2,9 @@ import { compareGeneration, sameGeneration } from '../../model/generation.ts';
 import { type MonoMs, monoMs, type NodeId, type Term } from '../../model/ids.ts';
 import type { LeaseTerms } from '../../model/records.ts';
 import type { ClusterState } from '../state/types.ts';
-import { granterWaitMs, LEASES_PER_RENEWAL, leaseText, slotRecord, slotText } from './keys.ts';
-import { asGranter } from './terms.ts';
-import type { LeaseConfig, LeaseKey, RenewAckMessage, RenewMessage, SlotKey } from './types.ts';
+import { granterWaitMs, LEASES_PER_RENEWAL, leaseText, shortLeaseMsOf, slotRecord, slotText } from './keys.ts';
+import { asGranter, shortened } from './terms.ts';
+import type { LeaseConfig, LeaseKey, RenewAckMessage, RenewMessage, ShortLease, SlotKey } from './types.ts';
 
 // Leases (Gray & Cheriton 1989), master's side. A renewal is acknowledged only after a quorum round begun after its
 // receipt (ReadIndex, Ongaro's thesis 6.4), and a slot is granted again only when every lease that any master may have
@@ -54,8 +54,10 @@ export interface LeaseGranter {
    * `now` once it is closed, released or run out.
    */
   stoppingUntil(key: LeaseKey, node: NodeId, limitMs: number, now: MonoMs): MonoMs;
-  /** When the lease of `key` will have expired unless it is renewed. Closes nothing. */
+  /** When the lease of `key` will have expired unless it is renewed, counted as an ordinary one. Closes nothing. */
   expiresAt(key: LeaseKey, now: MonoMs): MonoMs;
+  /** The same by its own length, which may be short. */
+  expiresSoonestAt(key: LeaseKey, now: MonoMs): MonoMs;
   /** Earliest time at which the slot of a closed key may be granted again; undefined when the key is not closed here. */
   mayGrantAt(key: LeaseKey): MonoMs | undefined;
   /** The holder said, with boot's proof, that this replica is dead and will not be started again under this generation. */
@@ -69,6 +71,8 @@ export interface GranterDeps {
   readonly pendingAssign: (slot: SlotKey) => boolean;
   /** Deadline of a lease of this slot that this machine holds without a renewal (single-machine.ts). */
   readonly heldHereUntil?: (slot: SlotKey) => MonoMs | undefined;
+  /** As the applied records have it. */
+  readonly shortLeaseMs?: (key: LeaseKey) => number | undefined;
   /** Told of each key newly released, so that the master core can look at the task. */
   readonly onReleased?: (key: LeaseKey, from: NodeId) => void;
   /** First read id; defaults to 1. Lets a composition share one id space with other readers. */
@@ -103,6 +107,7 @@ function wasScaledDown(state: ClusterState, key: LeaseKey, node: NodeId): boolea
 
 /** Owns its maps; never keeps a reference to `state`. */
 export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): LeaseGranter {
+  let ordinary = config;
   let waitMs = granterWaitMs(config);
   let agreed: LeaseTerms | undefined;
   let term: Term | undefined;
@@ -178,18 +183,24 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
   };
 
   /** When every lease of the slot that was acknowledged so far, by any master, has run out. */
-  const runsOutAt = (key: LeaseKey, now: number): number => {
+  const runsOutAt = (key: LeaseKey, now: number, wait = waitMs): number => {
     const last = received.get(slotText(key));
-    const inherited = assignedHere.has(leaseText(key)) ? 0 : inheritedAt + waitMs;
-    return Math.max(last === undefined ? now : last + waitMs, inherited);
+    const inherited = assignedHere.has(leaseText(key)) ? 0 : inheritedAt + wait;
+    return Math.max(last === undefined ? now : last + wait, inherited);
   };
 
   const answer = (pending: Pending, state: ClusterState): GranterEffect => {
     const acked: LeaseKey[] = [];
     const refused: LeaseKey[] = [...pending.message.released];
-    for (const key of pending.message.leases.slice(0, LEASES_PER_RENEWAL))
-      (grantable(pending.from, key, state) ? acked : refused).push(key);
-    return { type: 'send', to: pending.from, message: { type: 'lease-ack', seq: pending.message.seq, acked, refused } };
+    const short: ShortLease[] = [];
+    for (const key of pending.message.leases.slice(0, LEASES_PER_RENEWAL)) {
+      const leaseMs = shortLeaseMsOf(state, key);
+      if (!grantable(pending.from, key, state)) refused.push(key);
+      else if (leaseMs === undefined) acked.push(key);
+      else short.push({ ...key, leaseMs });
+    }
+    const ack = { type: 'lease-ack', seq: pending.message.seq, acked, refused } as const;
+    return { type: 'send', to: pending.from, message: short.length === 0 ? ack : { ...ack, short } };
   };
 
   const noteReleased = (from: NodeId, keys: readonly LeaseKey[]): void => {
@@ -210,7 +221,8 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     agree(terms) {
       if (terms === agreed) return;
       agreed = terms;
-      waitMs = granterWaitMs(asGranter(config, terms));
+      ordinary = asGranter(config, terms);
+      waitMs = granterWaitMs(ordinary);
       granter.waitMs = waitMs;
     },
     becameMaster(newTerm, earlierUntil, now) {
@@ -260,7 +272,7 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
     close(key, node, now) {
       if (term === undefined || isClosed(key)) return;
       stopLimits.delete(leaseText(key));
-      closing.set(slotText(key), { key, node, notBefore: monoMs(runsOutAt(key, Math.ceil(now))) });
+      closing.set(slotText(key), { key, node, notBefore: granter.expiresSoonestAt(key, monoMs(Math.ceil(now))) });
     },
     stoppingUntil(key, node, limitMs, now) {
       if (term === undefined || isClosed(key) || released.has(obituary(key, node))) return now;
@@ -269,6 +281,8 @@ export function createLeaseGranter(config: LeaseConfig, deps: GranterDeps): Leas
       return monoMs(Math.min(limit, runsOutAt(key, now)));
     },
     expiresAt: (key, now) => monoMs(runsOutAt(key, now)),
+    expiresSoonestAt: (key, now) =>
+      monoMs(runsOutAt(key, now, granterWaitMs(shortened(ordinary, deps.shortLeaseMs?.(key))))),
     mayGrantAt(key) {
       const c = closing.get(slotText(key));
       if (c === undefined || !sameGeneration(c.key.generation, key.generation)) return undefined;

@@ -1,8 +1,8 @@
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { LeaseTerms } from '../../model/records.ts';
 import { holderLeaseMs, LEASES_PER_RENEWAL, leaseText } from './keys.ts';
-import { asHolder } from './terms.ts';
-import type { HeldLease, LeaseConfig, LeaseKey, RenewAckMessage, RenewMessage } from './types.ts';
+import { asHolder, shortened } from './terms.ts';
+import type { HeldLease, LeaseConfig, LeaseDeadline, LeaseKey, RenewAckMessage, RenewMessage } from './types.ts';
 
 // Leases (Gray & Cheriton 1989), holder's side: one renewal message for all exclusive replicas of the machine. A deadline
 // counts from the SEND time of the newest acknowledged renewal, so neither the network's nor the master's delay adds to
@@ -17,13 +17,8 @@ const PATIENT_RENEWALS = 3;
 
 export type HolderEffect =
   | { readonly type: 'send'; readonly to: NodeId; readonly message: RenewMessage }
-  /** To reconcile and to boot. `undefined`: it has expired, and the supervisor fences the replica. */
-  | {
-      readonly type: 'lease';
-      readonly key: LeaseKey;
-      readonly deadline: MonoMs | undefined;
-      readonly reason: 'granted' | 'renewed' | 'adopted' | 'expired';
-    };
+  /** To reconcile and to boot. */
+  | ({ readonly type: 'lease'; readonly reason: 'granted' | 'renewed' | 'adopted' | 'expired' } & LeaseDeadline);
 
 export interface LeaseHolder {
   /** The cluster's terms, from its record. To be told before anything is desired by it. */
@@ -38,7 +33,7 @@ export interface LeaseHolder {
   /** Reconcile's `released`: said in every renewal until the master echoes it. */
   released(key: LeaseKey, now: MonoMs): HolderEffect[];
   /** A deadline boot kept for an earlier life of this agent. Before `desired`, in the same turn. */
-  adopt(key: LeaseKey, deadline: MonoMs, now: MonoMs): HolderEffect[];
+  adopt(key: LeaseKey, deadline: MonoMs, now: MonoMs, shortLeaseMs?: number): HolderEffect[];
   /** Later renewals are numbered from here at least: the master may have seen higher numbers before a rollback. */
   skipTo(firstSeq: number): void;
   onAck(from: NodeId, message: RenewAckMessage, now: MonoMs): HolderEffect[];
@@ -55,6 +50,8 @@ interface Entry {
   /** Newest seq that was answered for this key. */
   answeredSeq: number;
   deadline: MonoMs | undefined;
+  /** The terms of the latest deadline, if they are those of a short lease. */
+  short?: LeaseConfig | undefined;
 }
 
 export interface HolderOptions {
@@ -73,7 +70,7 @@ function trim(kept: Map<string, unknown> | Set<string>): void {
 }
 
 export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): LeaseHolder {
-  let leaseMs = holderLeaseMs(config);
+  let ordinary = config;
   const entries = new Map<string, Entry>();
   const releases = new Map<string, LeaseKey>();
   /** Keys released in this life: never renewed again, whatever is desired; desired once more, they are said again. */
@@ -87,11 +84,17 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   /** Earliest deadline - S over all entries; undefined = none; kept lazily. */
   let nextExpiry: number | undefined;
 
+  const shortTerms = (leaseMs: number | undefined): LeaseConfig | undefined =>
+    leaseMs === undefined ? undefined : shortened(ordinary, leaseMs);
+  const fenceAt = (deadline: number, short: LeaseConfig | undefined): number =>
+    deadline - (short ?? config).stopAllowanceMs;
+  const allowanceOf = (short: LeaseConfig | undefined) => short && { stopAllowanceMs: short.stopAllowanceMs };
+
   const recomputeExpiry = (): void => {
     nextExpiry = undefined;
     for (const e of entries.values()) {
       if (e.deadline === undefined) continue;
-      const at = e.deadline - config.stopAllowanceMs;
+      const at = fenceAt(e.deadline, e.short);
       if (nextExpiry === undefined || at < nextExpiry) nextExpiry = at;
     }
   };
@@ -100,7 +103,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     if (nextExpiry === undefined || now < nextExpiry) return [];
     const effects: HolderEffect[] = [];
     for (const [text, e] of entries) {
-      if (e.deadline === undefined || now < e.deadline - config.stopAllowanceMs) continue;
+      if (e.deadline === undefined || now < fenceAt(e.deadline, e.short)) continue;
       e.deadline = undefined;
       if (!e.wanted) entries.delete(text);
       effects.push({ type: 'lease', key: e.key, deadline: undefined, reason: 'expired' });
@@ -112,10 +115,12 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
   const renew = (now: number): HolderEffect[] => {
     const leases: LeaseKey[] = [];
     let patient = releases.size === 0;
+    let everyMs: number = config.renewEveryMs;
     for (const e of entries.values()) {
       if (!e.wanted || leases.length >= LEASES_PER_RENEWAL) continue;
-      const left = (e.deadline ?? now) - config.stopAllowanceMs - now;
-      if (left < PATIENT_RENEWALS * config.renewEveryMs) patient = false;
+      const left = fenceAt(e.deadline ?? now, e.short) - now;
+      if (e.short !== undefined || left < PATIENT_RENEWALS * config.renewEveryMs) patient = false;
+      everyMs = Math.min(everyMs, e.short?.renewEveryMs ?? everyMs);
       if (e.firstSeq < 0) e.firstSeq = seq;
       leases.push(e.key);
     }
@@ -125,11 +130,11 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     }
     lastRenewAt = now;
     for (const [old, s] of sent) {
-      if (now - s.at <= leaseMs) break;
+      if (now - s.at <= holderLeaseMs(ordinary)) break;
       sent.delete(old);
     }
     sent.set(seq, { at: Math.floor(now), to: master });
-    nextRenewAt = now + config.renewEveryMs;
+    nextRenewAt = now + everyMs;
     const message: RenewMessage = {
       type: 'lease-renew',
       seq,
@@ -147,15 +152,16 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
     return [];
   };
 
-  const applyAck = (key: LeaseKey, seqOf: number, sentAt: number, now: number): HolderEffect[] => {
+  const applyAck = (key: LeaseKey, seqOf: number, sentAt: number, now: number, short?: LeaseConfig): HolderEffect[] => {
     const e = entries.get(leaseText(key));
     if (e === undefined || !e.wanted || e.firstSeq < 0 || seqOf < e.firstSeq || seqOf <= e.answeredSeq) return [];
     e.answeredSeq = seqOf;
-    const deadline = monoMs(sentAt + leaseMs);
-    if (now >= deadline - config.stopAllowanceMs || (e.deadline !== undefined && deadline <= e.deadline)) return [];
+    const deadline = monoMs(sentAt + holderLeaseMs(short ?? ordinary));
+    if (now >= fenceAt(deadline, short) || (e.deadline !== undefined && deadline <= e.deadline)) return [];
     const first = e.deadline === undefined;
     e.deadline = deadline;
-    return [{ type: 'lease', key: e.key, deadline, reason: first ? 'granted' : 'renewed' }];
+    e.short = short;
+    return [{ type: 'lease', key: e.key, deadline, ...allowanceOf(short), reason: first ? 'granted' : 'renewed' }];
   };
 
   /**
@@ -171,7 +177,7 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
 
   return {
     agree: (terms) => {
-      leaseMs = holderLeaseMs(asHolder(config, terms));
+      ordinary = asHolder(config, terms);
     },
     skipTo: (firstSeq) => {
       seq = Math.max(seq, firstSeq);
@@ -225,13 +231,14 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       effects.push(...renewSoon(now));
       return effects;
     },
-    adopt(key, deadline, now) {
+    adopt(key, deadline, now, shortLeaseMs) {
       const effects = expire(now);
+      const short = shortTerms(shortLeaseMs);
+      const adopted = { type: 'lease', key, deadline, ...allowanceOf(short), reason: 'adopted' } as const;
       // Expired: it grants nothing, but tells reconciliation that the supervisor has the replica fenced.
-      if (now >= deadline - config.stopAllowanceMs)
-        return [...effects, { type: 'lease', key, deadline, reason: 'adopted' }];
+      if (now >= fenceAt(deadline, short)) return [...effects, adopted];
       const text = leaseText(key);
-      const e = entries.get(text) ?? {
+      const e: Entry = entries.get(text) ?? {
         key,
         wanted: false,
         firstSeq: -1,
@@ -241,8 +248,9 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       entries.set(text, e);
       if (e.deadline !== undefined && e.deadline >= deadline) return effects;
       e.deadline = deadline;
+      e.short = short;
       recomputeExpiry();
-      effects.push({ type: 'lease', key, deadline, reason: 'adopted' });
+      effects.push(adopted);
       return effects;
     },
     onAck(from, message, now) {
@@ -250,6 +258,8 @@ export function createLeaseHolder(config: LeaseConfig, options: HolderOptions): 
       const s = sent.get(message.seq);
       if (s === undefined || s.to !== from) return effects;
       for (const key of message.acked) effects.push(...applyAck(key, message.seq, s.at, now));
+      for (const key of message.short ?? [])
+        effects.push(...applyAck(key, message.seq, s.at, now, shortTerms(key.leaseMs)));
       for (const key of message.refused) applyRefusal(key, message.seq);
       recomputeExpiry();
       return effects;

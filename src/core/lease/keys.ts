@@ -1,4 +1,4 @@
-import { formatGeneration } from '../../model/generation.ts';
+import { formatGeneration, sameGeneration } from '../../model/generation.ts';
 import type { DurationMs } from '../../model/ids.ts';
 import type { SlotRecord } from '../../model/records.ts';
 import type { ClusterState } from '../state/types.ts';
@@ -11,6 +11,12 @@ export function slotRecord(state: ClusterState, key: SlotKey): SlotRecord | unde
   const slots = state.tasks.get(key.taskId)?.slots;
   const direct = slots?.[key.slot];
   return direct === undefined || direct.slot === key.slot ? direct : slots?.find((s) => s.slot === key.slot);
+}
+
+/** Undefined: it has an ordinary lease, or the records no longer say. */
+export function shortLeaseMsOf(state: ClusterState, key: LeaseKey): number | undefined {
+  const slot = slotRecord(state, key);
+  return slot !== undefined && sameGeneration(slot.generation, key.generation) ? slot.shortLeaseMs : undefined;
 }
 
 /** `TASKID.SLOT`: the map key of a slot. */

@@ -2,8 +2,8 @@ import { sameGeneration } from '../../model/generation.ts';
 import { type MonoMs, monoMs, type NodeId } from '../../model/ids.ts';
 import type { ClusterState } from '../state/types.ts';
 import type { HolderEffect, LeaseHolder } from './holder.ts';
-import { holderLeaseMs, leaseText, slotRecord, slotText } from './keys.ts';
-import { asHolder, termsOf } from './terms.ts';
+import { holderLeaseMs, leaseText, shortLeaseMsOf, slotRecord, slotText } from './keys.ts';
+import { asHolder, shortened, termsOf } from './terms.ts';
 import type { LeaseConfig, LeaseKey, SlotKey } from './types.ts';
 
 // The only machine of a cluster has no rival, so its leases do not expire. README.md ("One machine") has the safety argument.
@@ -48,11 +48,14 @@ export function withSingleMachineLeases(inner: LeaseHolder, options: Options): S
   /** From here on it is an ordinary lease, as if renewed now. */
   function limit(key: LeaseKey, now: MonoMs): HolderEffect[] {
     if (!unlimited.has(leaseText(key))) return [];
-    const deadline = monoMs(Math.floor(now) + holderLeaseMs(asHolder(config, termsOf(state?.cluster))));
-    const others = visible(inner.adopt(key, deadline, now));
+    const shortLeaseMs = state && shortLeaseMsOf(state, key);
+    const terms = shortened(asHolder(config, termsOf(state?.cluster)), shortLeaseMs);
+    const deadline = monoMs(Math.floor(now) + holderLeaseMs(terms));
+    const others = visible(inner.adopt(key, deadline, now, shortLeaseMs));
+    const allowance = shortLeaseMs !== undefined && { stopAllowanceMs: terms.stopAllowanceMs };
     unlimited.delete(leaseText(key));
     limitedUntil.set(slotText(key), deadline);
-    return [{ type: 'lease', key, deadline, reason: 'renewed' }, ...others];
+    return [{ type: 'lease', key, deadline, ...allowance, reason: 'renewed' }, ...others];
   }
 
   return {
@@ -61,8 +64,8 @@ export function withSingleMachineLeases(inner: LeaseHolder, options: Options): S
     master: (node, now) => visible(inner.master(node, now)),
     tick: (now) => visible(inner.tick(now)),
     released: (key, now) => [...limit(key, now), ...visible(inner.released(key, now))],
-    adopt: (key, deadline, now) =>
-      deadline >= NO_DEADLINE ? [extend(key, 'adopted')] : visible(inner.adopt(key, deadline, now)),
+    adopt: (key, deadline, now, shortLeaseMs) =>
+      deadline >= NO_DEADLINE ? [extend(key, 'adopted')] : visible(inner.adopt(key, deadline, now, shortLeaseMs)),
     onAck: (from, message, now) =>
       visible(inner.onAck(from, message, now)).map((effect) => {
         if (from !== self || effect.type !== 'lease') return effect;

@@ -27,6 +27,26 @@ export const asGranter = (own: LeaseConfig, agreed: LeaseTerms): LeaseConfig => 
   clockRateError: Math.max(own.clockRateError, agreed.clockRateError),
 });
 
+/** Share of the stop allowance that a short lease keeps. */
+const SHORT_ALLOWANCE_SHARE = 0.3;
+const SHORT_ALLOWANCE_MS = SHORT_ALLOWANCE_SHARE * DEFAULT_LEASE_CONFIG.stopAllowanceMs;
+
+/** The same for a short lease of `leaseMs`; `ordinary` comes from asHolder or asGranter. Undefined: the lease is not short. */
+export const shortened = (ordinary: LeaseConfig, leaseMs: number | undefined): LeaseConfig =>
+  leaseMs === undefined
+    ? ordinary
+    : {
+        ...ordinary,
+        leaseMs: durationMs(Math.min(ordinary.leaseMs, leaseMs)),
+        renewEveryMs: durationMs(ordinary.renewEveryMs / 2),
+        stopAllowanceMs: durationMs(
+          Math.max(
+            SHORT_ALLOWANCE_SHARE * ordinary.stopAllowanceMs,
+            Math.min(SHORT_ALLOWANCE_MS, ordinary.stopAllowanceMs),
+          ),
+        ),
+      };
+
 /** Words for whoever set this machine otherwise; none when it has the cluster's terms. */
 export function otherTerms(own: LeaseConfig, cluster: ClusterRecord | undefined): readonly string[] {
   const agreed = termsOf(cluster);

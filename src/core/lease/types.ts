@@ -33,6 +33,11 @@ export interface LeaseKey extends SlotKey {
   readonly generation: Generation;
 }
 
+/** A lease with the length that its assignment has fixed. */
+export interface ShortLease extends LeaseKey {
+  readonly leaseMs: number;
+}
+
 /** Holder -> master, one for all its exclusive slots. `seq` rises; the holder remembers the send time of each. */
 export interface RenewMessage {
   readonly type: 'lease-renew';
@@ -49,8 +54,18 @@ export interface RenewAckMessage {
   readonly seq: number;
   readonly acked: readonly LeaseKey[];
   readonly refused: readonly LeaseKey[];
+  /** Renewed like `acked`, but for their own length. Since version 9. */
+  readonly short?: readonly ShortLease[];
 }
 export type LeaseMessage = RenewMessage | RenewAckMessage;
+
+export type LeaseDeadline = {
+  readonly key: LeaseKey;
+  /** `undefined`: it has expired, and the supervisor fences the replica. */
+  readonly deadline: MonoMs | undefined;
+  /** Of a short lease, instead of the machine's. */
+  readonly stopAllowanceMs?: number;
+};
 
 /** Holder: a replica may run while now < deadline - S; it is dead by deadline. */
 export interface HeldLease {

@@ -1,5 +1,7 @@
+import { dataSetOf } from '../../model/backups.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { LeaseKey } from '../lease/types.ts';
+import { activeVolume } from '../state/replicated-volumes.ts';
 import type { MasterState } from './master-state.ts';
 import type { MasterContext } from './types.ts';
 
@@ -22,7 +24,20 @@ export function mayCloseAt(m: MasterState, ctx: MasterContext, key: LeaseKey, no
   // Remembered, because the voters may change meanwhile: the missing machine may lose its vote.
   m.reconnectingUntil = Math.max(m.reconnectingUntil, since === undefined ? now + RECHECK_MS : since + waitMs);
   const latest = Math.max(member.since, m.masterSince) + 2 * waitMs;
-  return Math.min(latest, Math.max(ctx.granter.expiresAt(key, now), m.reconnectingUntil));
+  const expiresAt = hasOtherCopy(m, ctx, key, now)
+    ? ctx.granter.expiresSoonestAt(key, now)
+    : ctx.granter.expiresAt(key, now);
+  return Math.min(latest, Math.max(expiresAt, m.reconnectingUntil));
+}
+
+/** Whether a successor could start now and lose nothing. If not, a short lease is no reason to give the replica up sooner. */
+function hasOtherCopy(m: MasterState, ctx: MasterContext, key: LeaseKey, now: MonoMs): boolean {
+  const spec = ctx.state.tasks.get(key.taskId)?.spec;
+  const volume =
+    spec && activeVolume(ctx.state, dataSetOf(spec.group ?? spec.name, spec.group === undefined ? key.slot : 0));
+  const isUsable = (node: NodeId): boolean =>
+    m.condition(ctx, node, now).kind !== 'lost' && ctx.state.peers.get(node)?.availability === 'active';
+  return volume?.inSync.some(isUsable) === true;
 }
 
 /** Since when a majority of the voters has been alive in this peer's view. Undefined if it is not. */

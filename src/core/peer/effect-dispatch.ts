@@ -59,8 +59,7 @@ export function createEffectDispatch(
     for (const effect of effects) {
       if (effect.type === 'runtime') ctx.emit({ type: 'runtime', effect: effect.effect });
       else if (effect.type === 'renew') leaseTo(ctx.leader() ?? ctx.self, effect.message);
-      else if (effect.type === 'deadline')
-        ctx.emit({ type: 'lease-deadline', key: effect.key, deadline: effect.deadline });
+      else if (effect.type === 'deadline') ctx.emit({ ...effect, type: 'lease-deadline' });
       else if (effect.type === 'facts') facts.replicasChanged();
       else if (effect.type === 'incident') proposals.report(effect.report);
       else proposals.fromLocalReplicas(effect);

@@ -4,7 +4,7 @@ import type { MonoMs, NodeId, TaskId, Term, WallMs } from '../../model/ids.ts';
 import type { Submission } from '../../model/records.ts';
 import type { ConsensusView } from '../consensus/types.ts';
 import { createLeaseGranter, type GranterEffect } from '../lease/granter.ts';
-import { slotText } from '../lease/keys.ts';
+import { shortLeaseMsOf, slotText } from '../lease/keys.ts';
 import { termsOf } from '../lease/terms.ts';
 import type { RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
 import { createMaster } from '../master/master.ts';
@@ -65,6 +65,7 @@ export function createLeaderRole(
   const evidence = new Map<NodeId, readonly string[]>();
   let localHealth = 0;
   let leading = false;
+  let records: ClusterState | undefined;
   const released = new Set<TaskId>();
   const evidenceOf = (node: NodeId): readonly string[] => evidence.get(node) ?? [];
 
@@ -72,6 +73,7 @@ export function createLeaderRole(
     leading: () => ledTerm(),
     pendingAssign: (slot) => assigning.has(slotText(slot)),
     heldHereUntil,
+    shortLeaseMs: (key) => records && shortLeaseMsOf(records, key),
     onReleased: (key) => void released.add(key.taskId),
   });
   const master = createMaster({ agentDownMs: config.membership.agentDownMs }, self, { place });
@@ -86,6 +88,7 @@ export function createLeaderRole(
       const leads = ctx.consensus.role === 'leader';
       if (!leads && !leading) return [];
       leading = leads;
+      records = ctx.state;
       granter.agree(termsOf(ctx.state.cluster));
       if (!leads) assigning.clear();
       if (released.size > 0) {

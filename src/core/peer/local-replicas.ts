@@ -10,7 +10,7 @@ import { createLeaseHolder, type HolderEffect } from '../lease/holder.ts';
 import { leaseText } from '../lease/keys.ts';
 import { withSingleMachineLeases } from '../lease/single-machine.ts';
 import { termsOf } from '../lease/terms.ts';
-import type { LeaseKey, RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
+import type { LeaseDeadline, LeaseKey, RenewAckMessage, RenewMessage, SlotKey } from '../lease/types.ts';
 import { createReconcile } from '../reconcile/reconcile.ts';
 import { parseReplicaId } from '../reconcile/replica-id.ts';
 import type { DesiredReplica, ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
@@ -29,7 +29,7 @@ import { taskAt } from '../../model/task-update.ts';
 export type LocalReplicasEffect =
   | { readonly type: 'runtime'; readonly effect: RuntimeEffect }
   | { readonly type: 'renew'; readonly message: RenewMessage }
-  | { readonly type: 'deadline'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
+  | ({ readonly type: 'deadline' } & LeaseDeadline)
   | { readonly type: 'facts' }
   | { readonly type: 'incident'; readonly report: IncidentReport }
   | {
@@ -82,7 +82,11 @@ export interface LocalReplicasOptions {
   readonly incarnation: Incarnation;
   readonly isOnlyVoter: () => boolean;
   /** Deadlines boot kept over a restart of the agent. */
-  readonly adopted: readonly { readonly key: LeaseKey; readonly deadline: MonoMs }[];
+  readonly adopted: readonly {
+    readonly key: LeaseKey;
+    readonly deadline: MonoMs;
+    readonly shortLeaseMs?: number | undefined;
+  }[];
 }
 
 export function createLocalReplicas(options: LocalReplicasOptions): LocalReplicas {
@@ -118,8 +122,9 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
     for (const effect of effects) {
       if (effect.type === 'send') out.push({ type: 'renew', message: effect.message });
       else {
-        out.push({ type: 'deadline', key: effect.key, deadline: effect.deadline });
-        run({ type: 'lease', key: effect.key, deadline: effect.deadline });
+        const { reason: _, ...lease } = effect;
+        out.push({ ...lease, type: 'deadline' });
+        run(lease);
       }
     }
   }
@@ -232,7 +237,7 @@ export function createLocalReplicas(options: LocalReplicasOptions): LocalReplica
   const turn = (at: MonoMs, wallNow: WallMs, work: () => void): LocalReplicasEffect[] => {
     now = at;
     wall = wallNow;
-    for (const a of adopted) hold(holder.adopt(a.key, a.deadline, now));
+    for (const a of adopted) hold(holder.adopt(a.key, a.deadline, now, a.shortLeaseMs));
     adopted = [];
     work();
     while (stepped) follow();

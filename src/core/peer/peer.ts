@@ -4,6 +4,7 @@ import { createRng } from '../../model/random.ts';
 import { createConsensus } from '../consensus/consensus.ts';
 import type { ConsensusEffect, ConsensusEvent, ConsensusView, LogEntry, Membership } from '../consensus/types.ts';
 import { type ClusterView, createClusterView } from '../master/cluster-view.ts';
+import { shortLeaseMsOf } from '../lease/keys.ts';
 import { createMembership } from '../membership/membership.ts';
 import type { MemberChange, MembershipEvent, MemberView } from '../membership/types.ts';
 import { createCatalog } from '../state/catalog.ts';
@@ -113,7 +114,7 @@ export function createPeer(options: PeerOptions, startedAt: MonoMs) {
     config,
     seed: `${options.seed}/workshop`,
     incarnation: options.incarnation,
-    adopted: options.adoptedLeases,
+    adopted: options.adoptedLeases.map((lease) => ({ ...lease, shortLeaseMs: shortLeaseMsOf(state, lease.key) })),
     isOnlyVoter: () => memberSync.voting().every((id) => id === self),
   });
   const dispatch: EffectDispatch = createEffectDispatch(ctx, epochs, () => ({

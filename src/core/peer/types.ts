@@ -12,7 +12,7 @@ import type {
   PersistOp,
   RaftMessage,
 } from '../consensus/types.ts';
-import type { LeaseConfig, LeaseKey, LeaseMessage, SlotKey } from '../lease/types.ts';
+import type { LeaseConfig, LeaseDeadline, LeaseKey, LeaseMessage, SlotKey } from '../lease/types.ts';
 import type { MemberChange, MembershipConfig, MembershipMessage, MemberUpdate } from '../membership/types.ts';
 import type { ReconcileEvent, RuntimeEffect } from '../reconcile/types.ts';
 import type { ReadCommand, StatePut } from '../state/types.ts';
@@ -154,7 +154,7 @@ export type PeerEffect =
   | { readonly type: 'incarnation'; readonly incarnation: Incarnation }
   | { readonly type: 'runtime'; readonly effect: RuntimeEffect }
   /** Tell boot until when this exclusive slot's replicas may live; undefined = kill now. */
-  | { readonly type: 'lease-deadline'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
+  | ({ readonly type: 'lease-deadline' } & LeaseDeadline)
   | {
       readonly type: 'fetch-entries';
       readonly from: LogIndex;

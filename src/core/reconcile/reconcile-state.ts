@@ -1,4 +1,4 @@
-import { type MonoMs, monoMs, type WallMs } from '../../model/ids.ts';
+import { monoMs, type WallMs } from '../../model/ids.ts';
 import type { IncidentKind } from '../../model/incidents.ts';
 import { createRng, type Rng } from '../../model/random.ts';
 import type { LeaseKey } from '../lease/types.ts';
@@ -24,7 +24,7 @@ export class ReconcileState {
   readonly runtimes = new Map<RuntimeKind, { state: 'up' | 'down'; reason: string }>();
   /** Runtimes listed at least once in this life: only then is what was not seen known not to exist. */
   readonly listed = new Set<RuntimeKind>();
-  readonly leases = new Map<string, { readonly deadline: MonoMs; readonly slotText: string }>();
+  readonly leases = new Map<string, { readonly fenceAt: number; readonly slotText: string }>();
   /** Exclusive keys of the first desired set, until their runtime's first listing shows whether a replica of them exists. */
   readonly inherited = new Set<string>();
   /** Keys whose deadline the supervisor holds, expired or not: it fences their replicas. Others without a lease are killed. */
@@ -106,7 +106,7 @@ export class ReconcileState {
 
   leaseValid(c: Replica): boolean {
     const lease = this.leases.get(c.keyText);
-    return lease !== undefined && this.now < lease.deadline - this.config.stopAllowanceMs;
+    return lease !== undefined && this.now < lease.fenceAt;
   }
 
   /** A newer replica of the same slot is wanted on this machine: a committed fact, so this one is superseded for certain. */

@@ -2,7 +2,7 @@ import type { ReplicaFact } from '../../model/facts.ts';
 import { sameGeneration } from '../../model/generation.ts';
 import { assertNever, type MonoMs, monoMs, type WallMs } from '../../model/ids.ts';
 import { leaseText, slotText } from '../lease/keys.ts';
-import type { LeaseKey } from '../lease/types.ts';
+import type { LeaseDeadline, LeaseKey } from '../lease/types.ts';
 import { claims, leaseKeys } from './claims.ts';
 import { DEFAULT_RECONCILE_CONFIG, type ReconcileConfig } from './config.ts';
 import { asNamed, type Replica, createReplica, factOf, listedExit, mayRun } from './replica.ts';
@@ -106,7 +106,7 @@ function onEvent(ctx: ReconcileState, event: Exclude<ReconcileEvent, { type: 'de
       onStarted(ctx, event.replica);
       return;
     case 'lease':
-      onLease(ctx, event.key, event.deadline);
+      onLease(ctx, event);
       return;
     case 'incident':
     case 'start-progress':
@@ -343,15 +343,16 @@ function onStarted(ctx: ReconcileState, o: ObservedReplica): void {
   } else if (o.running && c.phase !== 'ended') adopt(ctx, c);
 }
 
-function onLease(ctx: ReconcileState, key: LeaseKey, deadline: MonoMs | undefined): void {
+function onLease(ctx: ReconcileState, { key, deadline, stopAllowanceMs }: LeaseDeadline): void {
   const keyText = leaseText(key);
   if (deadline === undefined || ctx.released.has(keyText)) {
     ctx.leases.delete(keyText);
     ctx.timers.delete(`l${keyText}`);
   } else {
     ctx.supervised.add(keyText);
-    ctx.leases.set(keyText, { deadline, slotText: slotText(key) });
-    ctx.timers.set(`l${keyText}`, deadline - ctx.config.stopAllowanceMs);
+    const fenceAt = deadline - (stopAllowanceMs ?? ctx.config.stopAllowanceMs);
+    ctx.leases.set(keyText, { fenceAt, slotText: slotText(key) });
+    ctx.timers.set(`l${keyText}`, fenceAt);
   }
   for (const c of ctx.bySlot.get(slotText(key)) ?? []) if (c.keyText === keyText) ctx.dirty.add(c);
 }

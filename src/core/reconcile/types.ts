@@ -1,10 +1,10 @@
 import type { DataBase } from '../../model/backups.ts';
 import type { ReplicaFact } from '../../model/facts.ts';
 import type { Generation } from '../../model/generation.ts';
-import type { MonoMs, TaskId, WallMs } from '../../model/ids.ts';
+import type { TaskId, WallMs } from '../../model/ids.ts';
 import type { Incident, IncidentKind } from '../../model/incidents.ts';
 import type { HealthCheck, TaskSpec } from '../../model/task-spec.ts';
-import type { LeaseKey } from '../lease/types.ts';
+import type { LeaseDeadline, LeaseKey } from '../lease/types.ts';
 import type { RunReport } from '../../model/commands.ts';
 
 // Per-machine reconciliation: desired replicas (from the replicated assignments of this node) against observed replicas (from
@@ -134,7 +134,7 @@ export type ReconcileEvent =
       readonly pause?: 'skipped' | 'interrupted';
     }
   /** Lease of an exclusive replica: deadline moved on, or refused/expired (undefined). */
-  | { readonly type: 'lease'; readonly key: LeaseKey; readonly deadline: MonoMs | undefined }
+  | ({ readonly type: 'lease' } & LeaseDeadline)
   /**
    * `data-lost`: the machine restarted since the run, so its last writes may never have reached the disk.
    * `recorded` with an error: the results are not acceptable, and the run fails.

@@ -13,6 +13,7 @@ import { peerName } from './peer-name.ts';
 import { closeVictims, evictionRefusal, slotLabel } from './preemption.ts';
 import { hasLost } from './provisional.ts';
 import { OK, refused } from './results.ts';
+import { shortLeaseFor } from './short-lease.ts';
 import type { ClusterState } from './types.ts';
 
 // Who runs a slot. The rules of fencing stand here: a generation is given once, to one node, and only when no other is open.
@@ -90,6 +91,7 @@ export function slotAssign(c: Change, command: Of<'slot.assign'>): ApplyResult {
       ...(command.evicts && { evicts: true }),
     },
     ...(adopts === undefined || task.spec.backup === undefined ? {} : { grewFrom: adopts }),
+    ...shortLeaseFor(c.state, task, slot),
   };
   change(c, task, after, {
     slot: slot.slot,

@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import { FLOATING_LABEL } from '../../../adapters/libp2p/listen-addresses.ts';
 import { addressLifetime, KERNEL_DELAY_MS } from '../core/floating.ts';
 import { isOnLink } from '../core/links.ts';
@@ -25,6 +26,8 @@ interface Dependencies {
   now(): number;
   /** End of the lease of the local replica that owns the address; undefined if there is none. */
   deadline(): number | undefined;
+  /** Until when an earlier replica's machine may still have it. */
+  notBefore(): number;
   onChange(): void;
 }
 
@@ -69,10 +72,11 @@ export class FloatingAddress {
   }
 
   async #hold(): Promise<void> {
-    const { now, deadline } = this.#deps;
+    const { now, deadline, notBefore } = this.#deps;
     this.#device ??= await this.#claim();
     const device = this.#device;
     const startedAt = now();
+    if (startedAt < notBefore()) return;
     const seconds = addressLifetime(deadline() ?? 0, startedAt);
     if (seconds === 0 || startedAt + seconds * 1000 < this.#expiresAt + RENEW_MS / 2) return;
     const name = `${device}${FLOATING_LABEL}`;
@@ -96,6 +100,8 @@ export class FloatingAddress {
     const { stdout, error } = await attempt('arping', ['-D', '-c', '1', '-w', '1', '-I', device, this.#address]);
     const holder = /\[([0-9A-F:]{17})\]/i.exec(stdout)?.[1];
     if (error !== undefined) throw new Error(holder ? `it is taken by the host ${holder}; choose a free one` : error);
+    const { now, notBefore } = this.#deps;
+    while (now() < notBefore()) await delay(notBefore() - now());
     this.isClaimed = true;
     return device;
   }

@@ -1,8 +1,10 @@
+import { leaseText, shortLeaseMsOf } from '../../../core/lease/keys.ts';
 import { termsOf } from '../../../core/lease/terms.ts';
 import { parseReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { FeatureContext } from '../../context.ts';
 import type { Service } from '../core/directory.ts';
+import { SHORT_LEASE_EXTENSION_MS, successorWaitMs } from '../core/floating.ts';
 import { FloatingAddress } from './floating-address.ts';
 
 /** Decides which floating addresses this machine holds. */
@@ -12,6 +14,8 @@ export class FloatingAddresses {
   readonly #held = new Map<string, FloatingAddress>();
   /** The task that has, or last had, each address. `notBefore`: when an earlier owner's lease has ended. */
   readonly #owners = new Map<string, { task: TaskId | undefined; notBefore: number }>();
+  /** By address: the short lease that is assigned to this machine, and when its predecessors' addresses are gone. */
+  #successions = new Map<string, { lease: string; notBefore: number }>();
   #inherited: readonly string[];
   #wanted = new Set<string>();
 
@@ -33,12 +37,17 @@ export class FloatingAddresses {
   async sync(services: readonly Service[]): Promise<void> {
     const { clock, transport } = this.#ctx;
     this.#followOwners(services);
+    this.#followAssignments(services);
     const local = services.filter(({ replicas }) => replicas.some(({ node }) => node === transport.self));
     this.#wanted = new Set(local.flatMap(({ spec }) => spec.address ?? []));
     for (const address of this.#wanted) {
       if (this.#held.has(address)) continue;
-      const deps = { now: () => clock.mono(), deadline: () => this.#deadline(address), onChange: this.#onChange };
-      const held = new FloatingAddress(address, this.#inherited.includes(address), deps);
+      const held = new FloatingAddress(address, this.#inherited.includes(address), {
+        now: () => clock.mono(),
+        deadline: () => this.#deadline(address),
+        notBefore: () => this.#successions.get(address)?.notBefore ?? 0,
+        onChange: this.#onChange,
+      });
       this.#held.set(address, held);
       void held.sync();
     }
@@ -73,12 +82,37 @@ export class FloatingAddresses {
       this.#owners.set(address, { task, notBefore: this.#owners.get(address)?.notBefore ?? 0 });
   }
 
+  #followAssignments(services: readonly Service[]): void {
+    const { clock, driver, supervisor, transport } = this.#ctx;
+    const { tasks, cluster } = driver.peer.state();
+    const before = this.#successions;
+    this.#successions = new Map();
+    for (const { id, spec } of services) {
+      const { address } = spec;
+      const slot = tasks.get(id)?.slots[0];
+      if (address === undefined || slot?.shortLeaseMs === undefined) continue;
+      const lease = leaseText({ taskId: id, ...slot });
+      const known = before.get(address);
+      if (known?.lease === lease) this.#successions.set(address, known);
+      else if ('node' in slot.state && slot.state.node === transport.self) {
+        // The previous agent has waited already.
+        const isRunning = [...supervisor.registered().keys()].some((replicaId) => replicaId.startsWith(`${lease}.`));
+        const hasWaited = isRunning && this.#inherited.includes(address);
+        const waitMs = hasWaited ? 0 : successorWaitMs(termsOf(cluster).clockRateError);
+        this.#successions.set(address, { lease, notBefore: clock.mono() + waitMs });
+      }
+    }
+  }
+
   #deadline(address: string): number | undefined {
     const owner = this.#owners.get(address);
     if (!this.#wanted.has(address) || owner === undefined || owner.notBefore > this.#ctx.clock.mono()) return undefined;
     const deadlines = [...this.#ctx.supervisor.registered()].flatMap(([id, deadline]) => {
       const replica = parseReplicaId(id);
-      return replica?.taskId === owner.task && replica?.slot === 0 ? (deadline ?? []) : [];
+      if (deadline === undefined || replica === undefined || replica.taskId !== owner.task || replica.slot !== 0)
+        return [];
+      if (shortLeaseMsOf(this.#ctx.driver.peer.state(), replica) === undefined) return deadline;
+      return this.#successions.get(address)?.lease === leaseText(replica) ? deadline + SHORT_LEASE_EXTENSION_MS : [];
     });
     return deadlines.length === 0 ? undefined : Math.max(...deadlines);
   }
