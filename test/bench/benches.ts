@@ -21,6 +21,7 @@ import { benchPostgres, POSTGRES_PARTS } from './postgres.ts';
 import { benchRedis } from './redis.ts';
 import { benchReplication, REPLICATION_PARTS } from './replication.ts';
 import { benchJobFiles, JOB_FILES_PARTS } from './job-files.ts';
+import { benchScale, SCALE_PARTS } from './scale.ts';
 import { benchRestore } from './restore.ts';
 import type { BenchReport } from './report.ts';
 import type { BenchContext } from './rig.ts';
@@ -170,6 +171,15 @@ export const BENCHES: ReadonlyMap<
     },
   ],
   ['page', { about: 'size and speed of the web page with 1,000 tasks (needs no hosts)', run: benchPage, trials: 5 }],
+  [
+    'scale',
+    {
+      about: 'up to 1,000 simulated machines lose a tenth; the simulator against 20 real peers (needs no hosts)',
+      run: benchScale,
+      trials: 1,
+      parts: SCALE_PARTS,
+    },
+  ],
   ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
   ['jobs', { about: 'batch jobs and compile-and-run (against Nomad and xargs -P)', run: benchJobs, trials: 3 }],
   ['chain', { about: 'throughput and planning of a chain (against direct calls)', run: benchChain, trials: 3 }],

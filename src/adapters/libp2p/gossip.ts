@@ -171,7 +171,10 @@ export class GossipService {
           (stream, connection) => {
             if (this.#hooks.admitted(connection)) {
               const peer = nodeId(connection.remotePeer.toString());
-              stream.addEventListener('message', ({ data }) => this.#conduct.spend(peer, 'bytes', data.byteLength));
+              stream.addEventListener('message', ({ data }) => {
+                this.#counters.add('gossip_rpc_bytes_in', data.byteLength);
+                this.#conduct.spend(peer, 'bytes', data.byteLength);
+              });
               return handler(stream, connection);
             }
             this.#counters.add('refused_gossip_stream');
@@ -215,6 +218,7 @@ export class GossipService {
     );
     const receive = gossip.handleReceivedRpc.bind(gossip);
     gossip.handleReceivedRpc = async (from, { messages = [], ...rest }) => {
+      this.#counters.add('gossip_rpcs_in');
       await this.#turn();
       if (!this.#conduct.spend(nodeId(from.toString()), 'gossip', Math.max(1, messages.length))) return;
       await receive(from, { ...rest, messages: [] });

@@ -167,7 +167,7 @@ export class SimAgent {
     const { trace } = world;
     trace.event(world.now, machine.index, event);
     if (world.has('refusal-kills')) machine.engine.flaws.refused(event);
-    const effects = this.#stepped(peer, event);
+    const effects = world.meter?.step(machine, () => this.#stepped(peer, event)) ?? this.#stepped(peer, event);
     for (const effect of effects) {
       if (this.life !== life) return;
       if (world.crashesNow(machine)) {

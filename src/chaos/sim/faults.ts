@@ -255,7 +255,7 @@ export function healAll(world: World): void {
   }
 }
 
-const recordOf = (m: Machine) => ({
+export const recordOf = (m: Machine) => ({
   nodeId: m.id,
   name: `node${m.index + 1}`,
   addresses: [`/sim/${m.index}`],

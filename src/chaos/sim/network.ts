@@ -2,6 +2,7 @@ import type { GossipMessage, PeerEffect, PeerEvent } from '../../core/peer/types
 import type { NodeId } from '../../model/ids.ts';
 import type { Rng } from '../../model/random.ts';
 import { flawedArrival, flawedMessage, forgedAnswers } from './flawed-wire.ts';
+import { GossipMesh } from './gossip-mesh.ts';
 import type { Machine } from './machine.ts';
 import type { World } from './world.ts';
 
@@ -34,11 +35,15 @@ export class Network {
   readonly #redialling = new Set<string>();
   /** Names of directions and links, made once. */
   readonly #names = new Map<NodeId, Map<NodeId, { readonly way: string; readonly link: string }>>();
+  readonly #mesh: GossipMesh | undefined;
 
-  constructor(world: World, options: NetworkOptions) {
+  /** `hasMesh`: gossip follows the model of gossipsub; otherwise it takes one hop. */
+  constructor(world: World, options: NetworkOptions, hasMesh: boolean) {
     this.#world = world;
     this.#options = options;
     this.#rng = world.rngFor('network');
+    const carries = (from: Machine, to: Machine): boolean => this.reaches(from.id, to.id) && !this.#lost();
+    this.#mesh = hasMesh ? new GossipMesh(world, { carries, delayMs: () => this.#delay() }) : undefined;
   }
 
   #name(from: NodeId, to: NodeId): { readonly way: string; readonly link: string } {
@@ -100,6 +105,7 @@ export class Network {
       );
     world.tally.messages += 1;
     if (!arrives) return;
+    world.meter?.frame(from, world.machine(to), effect.message);
     const event = { ...flawedMessage(world, from, effect), from: from.id, type: 'message' } as PeerEvent;
     this.#deliver(from, to, event);
     const { duplicate } = this.#options;
@@ -115,11 +121,12 @@ export class Network {
   }
 
   publish(from: Machine, gossip: GossipMessage): void {
+    if (this.#mesh !== undefined) return this.#mesh.publish(from, gossip);
     const world = this.#world;
     const event = { ...gossip, type: 'gossip', from: from.id } as PeerEvent;
     for (const target of world.machines) {
       if (target === from) continue;
-      // Gossip reaches whoever is joined by any chain of links; one hop stands for it here, with a longer delay.
+      // Everybody is connected, so flood publishing reaches everybody in one hop. Forwarded copies are left out.
       if (!this.reaches(from.id, target.id) || this.#lost()) continue;
       world.tally.messages += 1;
       world.after(this.#delay() * 2 + world.stallOf(target), () => {
@@ -158,6 +165,7 @@ export class Network {
       const both = this.reaches(from.id, to) && this.reaches(to, from.id) && !target.frozen && !from.frozen;
       if (both && target.up) {
         this.#links.add(link);
+        this.#mesh?.connected(from, target);
         target.post({ type: 'connected', peer: from.id });
         from.post({ type: 'connected', peer: to });
       } else {
@@ -184,6 +192,7 @@ export class Network {
   #close(near: Machine, far: Machine, nearMs: number, farMs: number): void {
     const { link } = this.#name(near.id, far.id);
     if (!this.#links.delete(link)) return;
+    this.#mesh?.disconnected(near, far);
     const lost = (end: Machine, other: Machine): void => {
       if (!end.up || this.#links.has(link)) return;
       end.post({ type: 'disconnected', peer: other.id });
@@ -209,7 +218,9 @@ export class Network {
     if (!neighbour) return;
     world.after(2 * this.#delay(), () => {
       const entries = neighbour.entries(lo, hi);
-      if (entries && entries.entries.length > 0) from.post({ type: 'range-reply', entries });
+      if (!entries || entries.entries.length === 0) return;
+      world.meter?.frame(neighbour, from, entries);
+      from.post({ type: 'range-reply', entries });
     });
   }
   fetchSnapshot(from: Machine, effect: Extract<PeerEffect, { type: 'fetch-snapshot' }>): void {

@@ -14,6 +14,7 @@ import { createEventHeap } from './event-heap.ts';
 import { InvariantViolation } from './invariant-violation.ts';
 import { Invariants } from './invariants.ts';
 import { Machine } from './machine.ts';
+import type { Meter } from './meter.ts';
 import { Network, type NetworkOptions } from './network.ts';
 import { NO_TALLY, type Tally } from './counters.ts';
 import { createTrace, NO_TRACE, type Trace } from './trace.ts';
@@ -42,6 +43,8 @@ export interface WorldOptions {
   readonly defects: readonly Defect[];
   /** All that happens is hashed, so that two runs can be compared. */
   readonly traced: boolean;
+  /** Machine ids are padded to this length, where bytes are counted. */
+  readonly idLength?: number;
 }
 
 /** What a bystander notes, for timelines and recovery times. */
@@ -69,6 +72,7 @@ export class World {
   readonly defects: ReadonlySet<Defect>;
   readonly tally: Tally = { ...NO_TALLY };
   readonly observers = new Set<WorldObserver>();
+  meter: Meter | undefined;
   now = 0;
   /** Off while faults stop and the cluster is to settle. */
   faultsOn = true;
@@ -89,7 +93,7 @@ export class World {
     this.trace = options.traced ? createTrace() : NO_TRACE;
     this.defects = new Set(options.defects);
     this.backups = new SimBackups(this);
-    this.network = new Network(this, options.network);
+    this.network = new Network(this, options.network, options.machines > options.config.membership.fullMeshPeers);
     for (let i = 0; i < options.machines; i++) this.addMachine(options.witness && i === options.machines - 1);
   }
 
@@ -132,7 +136,7 @@ export class World {
   /** Machine 0 founds the cluster; the rest know it and are admitted through any that is up. */
   addMachine(witness = false): Machine {
     const index = this.machines.length;
-    const id = nodeId(`12D3Sim${String(index).padStart(3, '0')}`);
+    const id = nodeId(`12D3Sim${String(index).padStart(3, '0')}`.padEnd(this.#options.idLength ?? 0, 'x'));
     const error = this.has('wild-clocks') ? 0.3 : this.#options.clockRateError;
     const rate = 1 + (this.rngFor(`clock/${index}`).next() * 2 - 1) * error;
     const seeds = this.machines.map((m) => ({ id: m.id, addresses: [`/sim/${m.index}`] }));
