@@ -1,9 +1,8 @@
-import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { ShellPool } from './shell-pool.ts';
 
 const TIMEOUT_MS = 20_000;
-const MAX_OUTPUT_BYTES = 64 * 1024 * 1024;
 const DIRECTORIES = [...(process.env.PATH ?? '').split(':').filter(Boolean), '/usr/sbin', '/sbin'];
 
 /** The Debian package of each program. */
@@ -24,6 +23,7 @@ const PACKAGES = {
 type Program = keyof typeof PACKAGES;
 
 export const PROGRAM_ENV = { PATH: DIRECTORIES.join(':'), LC_ALL: 'C' };
+const shells = new ShellPool(PROGRAM_ENV);
 
 export const isInstalled = (program: Program): boolean => DIRECTORIES.some((dir) => existsSync(join(dir, program)));
 
@@ -35,20 +35,15 @@ export function requirePrograms(...programs: Program[]): void {
 }
 
 /** Never rejects. */
-export function attempt(
+export async function attempt(
   program: Program,
   args: readonly string[],
   input?: string,
 ): Promise<{ stdout: string; error?: string }> {
-  return new Promise((resolve) => {
-    const options = { env: PROGRAM_ENV, timeout: TIMEOUT_MS, maxBuffer: MAX_OUTPUT_BYTES };
-    const child = execFile(program, args, options, (error, stdout, stderr) => {
-      const message = (stderr || error?.message || '').trim().replaceAll(/\s+/g, ' ').slice(0, 400);
-      resolve({ stdout, ...(error && { error: `${program}: ${message}` }) });
-    });
-    // A program that exits early reports through its status.
-    child.stdin?.on('error', () => {}).end(input === undefined ? undefined : `${input}\n`);
-  });
+  const text = input === undefined ? '' : `${input}\n`;
+  const { stdout, stderr, failure } = await shells.run([program, ...args], text, TIMEOUT_MS);
+  if (failure === undefined) return { stdout };
+  return { stdout, error: `${program}: ${(stderr || failure).trim().replaceAll(/\s+/g, ' ').slice(0, 400)}` };
 }
 
 export async function run(program: Program, args: readonly string[], input?: string): Promise<string> {
