@@ -59,8 +59,8 @@ export async function createNetworkService(ctx: FeatureContext): Promise<Network
     routes: (app, api) => networkRoutes(app, api, directory),
     problems: () =>
       [...refusals, ...(reconciler?.problems ?? [])].slice(0, MAX_PROBLEMS).map((problem) => PROBLEM_PREFIX + problem),
-    preStart: async (replica, { signal }) => {
-      if (reconciler !== undefined) return reconciler.attach(replica, signal);
+    preStart: async (replica, { signal, beforeRun }) => {
+      if (reconciler !== undefined) return reconciler.attach(replica, signal, beforeRun);
       if (replica.spec.address === undefined) return replica;
       throw new TaskOrgError(
         'runtime_failed',

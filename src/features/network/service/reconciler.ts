@@ -130,7 +130,11 @@ export class Reconciler {
   }
 
   /** Gives a container its address, and puts its rules in place before it sends its first packet. */
-  async attach(replica: DesiredReplica, signal: AbortSignal): Promise<DesiredReplica> {
+  async attach(
+    replica: DesiredReplica,
+    signal: AbortSignal,
+    beforeRun?: (step: () => Promise<void>) => void,
+  ): Promise<DesiredReplica> {
     const { spec, taskId, slot } = replica;
     if (spec.address !== undefined)
       await deviceFor(spec.address).catch((error: unknown) => {
@@ -146,8 +150,14 @@ export class Reconciler {
     if (topology !== undefined && bridge !== undefined) {
       const address = this.#allocate(topology.subnet, [...bridge.containers.keys()]);
       this.#starting.set(`${taskId}/${slot}`, { taskId, address, at: this.#ctx.clock.mono() });
-      await this.#syncRules();
-      if (spec.hostname !== undefined) await this.#syncHostnames();
+      const applied = this.#syncRules().then(() => (spec.hostname === undefined ? undefined : this.#syncHostnames()));
+      // While rules can be applied, the container is created meanwhile.
+      if (beforeRun === undefined || !this.#hasAppliedRules || this.#rulesError !== undefined) await applied;
+      else
+        beforeRun(async () => {
+          await applied;
+          if (this.#rulesError !== undefined) throw cannotStart(`its network rules: ${this.#rulesError}`);
+        });
       const hostnames = hostnamesOf(this.#ctx.driver.peer.state().tasks.values());
       const network = { name: topology.names.bridge, address, dns: topology.gateway, hostnames };
       if (this.#rulesError === undefined) return { ...replica, spec: await this.#withUsablePorts(spec), network };
