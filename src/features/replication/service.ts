@@ -52,8 +52,7 @@ export async function openMountedVolumes({ dataDir, driver, log }: FeatureContex
     },
     close: async (set, signal) => {
       const mountId = mountOf(set)?.mountId;
-      if (link !== undefined && mountId !== undefined)
-        await unlessAborted(link.call('close', { mountId, force: false }), signal);
+      if (link !== undefined && mountId !== undefined) await unlessAborted(link.call('handOver', { mountId }), signal);
     },
   };
 }

@@ -1,4 +1,4 @@
-import { closeSync, openSync, readFileSync, readSync, writeFileSync, writeSync } from 'node:fs';
+import { chmodSync, closeSync, mkdtempSync, openSync, readFileSync, readSync, writeFileSync, writeSync } from 'node:fs';
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
@@ -81,6 +81,18 @@ describe.skipIf(lacks('volumes'))('a replicated volume', () => {
     await db.counts();
     expect((await db.inSync()).primary).toBe(spare);
     expect(cluster.mounts()).toEqual([join(cluster.dataDir(spare), 'mounts/db.0')]);
+  });
+
+  test('moves while the engine still has it mounted, and that mount takes no more writes', async () => {
+    const { primary, replica } = await db.inSync();
+    const bound = mkdtempSync(join(cluster.dir, 'bound-'));
+    execFileSync('mount', ['--bind', dataOn(primary), bound]);
+    onTestFinished(() => void execFileSync('umount', ['--lazy', bound]));
+    writeFileSync(join(bound, 'unflushed'), 'last words');
+    await db.cli('migrate', 'db', '--to', `node${replica}`);
+    await db.counts();
+    expect(() => chmodSync(bound, 0o700)).toThrow('EROFS');
+    expect(readFileSync(join(dataOn(replica), 'unflushed'), 'utf8')).toBe('last words');
   });
 
   test('fails over with every acknowledged write', async () => {

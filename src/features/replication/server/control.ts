@@ -73,6 +73,8 @@ export interface ServerCalls {
   update(request: { readonly set: DataSetId; readonly term: number } & MountSettings): Promise<void>;
   /** Whatever still uses the volume gets I/O errors. With `force` it is not flushed first. */
   close(request: { readonly mountId: string; readonly force: boolean }): Promise<void>;
+  /** Closes it too, but resolves once the members have its final state, which may be before the engine lets go of it. */
+  handOver(request: { readonly mountId: string }): Promise<void>;
   /** Resolves when everything written to the file system so far is on every member. */
   flush(request: { readonly set: DataSetId }): Promise<void>;
   /** Compares every copy that is in sync, and resolves when that is done, with the counts of this pass. */

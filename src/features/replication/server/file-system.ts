@@ -97,6 +97,10 @@ export const grow = (device: string, bytes: number): Promise<string> => run('res
 export const mount = (device: string, dir: string): Promise<string> =>
   run('mount', ['-t', 'ext4', '-o', 'discard,noinit_itable,errors=remount-ro', device, dir]);
 
+/** Applies to every mount of the file system. Rejects while a file is open for writing. */
+export const makeReadOnly = (dir: string): Promise<string> =>
+  run('mount', ['--no-canonicalize', '-o', 'remount,ro', dir]);
+
 export const unmount = (dir: string, isLazy: boolean): Promise<string> =>
   run('umount', ['--no-canonicalize', ...(isLazy ? ['--lazy'] : []), dir]);
 

@@ -301,27 +301,50 @@ export class MountedVolume {
     };
   }
 
-  /** Flushes, unmounts, and takes a checkpoint so that the next primary has nothing to compare. No replica may be using it. */
-  async close(): Promise<void> {
+  /**
+   * Flushes, unmounts, and takes a checkpoint so that the next primary has nothing to compare. No replica may be using it.
+   * `onCheckpoint` is called if that succeeds, and nothing can write to the file system any more.
+   */
+  async close(onCheckpoint?: () => void): Promise<void> {
     if (this.phase !== 'mounted') return await this.abort();
     const { signal } = this.#aborted;
     this.phase = 'closing';
     this.#deps.onChange();
+    let isClean = false;
     try {
+      const isReadOnly = await unlessAborted(this.#writeOut(), signal);
       if (!(await unlessAborted(this.#unmount(signal), signal))) return;
-      const checkpoint = this.#released.promise.then(() => this.runner?.checkpoint());
-      await Promise.race([checkpoint, delay(LAST_CHECKPOINT_MS, undefined, { signal })]);
+      const finish = async (): Promise<void> => {
+        if (!isReadOnly) await this.#released.promise;
+        await this.runner?.checkpoint();
+        isClean = true;
+        onCheckpoint?.();
+        await this.#released.promise;
+      };
+      await Promise.race([finish(), delay(LAST_CHECKPOINT_MS, undefined, { signal })]);
     } catch (error) {
-      this.#log('warn', { error: String(error) }, 'a replicated volume was not closed cleanly');
+      if (!isClean) this.#log('warn', { error: String(error) }, 'a replicated volume was not closed cleanly');
     } finally {
       await this.abort();
     }
   }
 
+  /**
+   * The unmount writes nothing while there is a mount elsewhere, and the engine keeps a container's until it has taken the
+   * network down. False if the file system could only be flushed, not made read-only.
+   */
+  async #writeOut(): Promise<boolean> {
+    try {
+      await ext4.makeReadOnly(this.dir);
+      return true;
+    } catch {
+      await ext4.flush(this.dir);
+      return false;
+    }
+  }
+
   /** False if it stays busy. Something like an operator's shell must not keep a task from moving, so it is then only flushed. */
   async #unmount(signal: AbortSignal): Promise<boolean> {
-    // A mount elsewhere, such as a container's, would keep the unmount from writing anything.
-    await ext4.flush(this.dir);
     for (const until = performance.now() + BUSY_MS; performance.now() < until; ) {
       await ext4.unmount(this.dir, false).catch(() => delay(BUSY_RETRY_MS, undefined, { signal }));
       if (!this.#isMounted()) return true;

@@ -135,6 +135,11 @@ export class VolumeServer {
       const volume = this.mounts().find((one) => one.mountId === mountId);
       await (force ? volume?.abort() : volume?.close());
     },
+    handOver: async ({ mountId }) => {
+      const volume = this.mounts().find((one) => one.mountId === mountId);
+      if (volume !== undefined)
+        await new Promise<void>((resolve, reject) => volume.close(resolve).then(resolve, reject));
+    },
     flush: async ({ set }) => void (await flush(this.#mounted(set).dir)),
     scrub: async ({ set }) => {
       const volume = this.#mounted(set);

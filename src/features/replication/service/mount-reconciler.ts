@@ -91,7 +91,8 @@ export class MountReconciler {
     const volume = mounter.recordOf(set);
     const holder = assignedTo(state, set);
     const abort = (reason: string): void => {
-      if (tracked.sent !== reason) log.warn({ set, reason }, 'a replicated volume is aborted');
+      // After a hand-over it is closing until the engine lets go of it.
+      if (tracked.sent !== reason && phase !== 'closing') log.warn({ set, reason }, 'a replicated volume is aborted');
       tracked.sent = reason;
       link.call('close', { mountId, force: true }).catch(() => {});
     };
