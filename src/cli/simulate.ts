@@ -7,6 +7,7 @@ import { runWorkerPool } from '../chaos/sim/worker-pool.ts';
 import { runStalls, type StallResult } from '../chaos/sim/stalls.ts';
 import { createTrace } from '../chaos/sim/trace.ts';
 import { NO_TALLY, type Tally } from '../chaos/sim/counters.ts';
+import { createRng } from '../model/random.ts';
 
 // `npm run simulate`: many seeds of the random campaign, on all cores, until the cluster-hours asked for are reached. A broken
 // invariant ends it with the seed that replays it.
@@ -60,6 +61,7 @@ function runSeed(settings: Settings, seed: string): CampaignResult {
     seconds: settings.seconds,
     faultEveryMs: settings.faultEveryMs,
     tasks: 6,
+    replicated: createRng(`${seed}/replicated`).next() < 0.5,
   });
 }
 

@@ -229,6 +229,15 @@ describe('deadlines of exclusive replicas', () => {
     await victim.ended;
   });
 
+  it('a deadline is enforced with the allowance that comes with it', async () => {
+    bed.boot();
+    await bed.event('hello');
+    const victim = bed.victim();
+    const deadlineMs = await bed.lease('c', victim.target, 59_000);
+    bed.tell({ do: 'deadline', copyId: 'c', deadlineMs, stopAllowanceMs: 60_000 });
+    expect(await victim.ended).toBeLessThan(deadlineMs - 2000);
+  });
+
   it('an exclusive replica that never gets a deadline is killed after the grace', async () => {
     bed.boot();
     await bed.event('hello');

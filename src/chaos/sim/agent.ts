@@ -263,7 +263,11 @@ export class SimAgent {
       case 'lease-deadline':
         // The supervisor fences at the deadline that it already has.
         if (effect.deadline === undefined) return;
-        return machine.boot.set(effect.key, this.#renewals.counted(this.#event, effect.deadline));
+        return machine.boot.set(
+          effect.key,
+          this.#renewals.counted(this.#event, effect.deadline),
+          effect.stopAllowanceMs,
+        );
       case 'fetch-entries':
         return world.network.fetchEntries(machine, effect.from, effect.to, effect.peers);
       case 'fetch-snapshot':

@@ -27,6 +27,7 @@ interface Lease {
   readonly key: LeaseKey;
   /** On the machine's own clock. */
   deadline: number;
+  allowanceMs: number;
   armed: boolean;
   /** Kept past its deadline, for a frozen replica. */
   expired: boolean;
@@ -71,15 +72,18 @@ export class SimBoot {
     this.#leases.clear();
   }
 
-  set(key: LeaseKey, deadline: number): void {
+  set(key: LeaseKey, deadline: number, allowanceMs: number = this.#machine.world.config.lease.stopAllowanceMs): void {
     const name = leaseName(key);
-    // A shorter deadline needs a timer of its own.
-    if (deadline < (this.#leases.get(name)?.deadline ?? deadline)) this.#leases.delete(name);
-    const lease = this.#leases.get(name) ?? { key, deadline, armed: false, expired: false };
+    const before = this.#leases.get(name);
+    if (before?.expired && deadline - allowanceMs <= this.#machine.now()) return;
+    // An earlier fence needs a timer of its own.
+    if (before !== undefined && deadline - allowanceMs < before.deadline - before.allowanceMs)
+      this.#leases.delete(name);
+    const lease = this.#leases.get(name) ?? { key, deadline, allowanceMs, armed: false, expired: false };
     const { world } = this.#machine;
-    if (lease.expired && deadline - world.config.lease.stopAllowanceMs <= this.#machine.now()) return;
     lease.expired = false;
     lease.deadline = deadline;
+    lease.allowanceMs = allowanceMs;
     this.#leases.set(name, lease);
     const until = this.#machine.worldTimeOf(deadline);
     for (const replica of this.#replicas(name)) if (replica.interval) replica.interval.until = until;
@@ -110,7 +114,7 @@ export class SimBoot {
       return this.#kill(lease.key, deadline);
     }
     const expiredAt = lease.deadline;
-    const takes = rng.next() * (rng.next() < 0.2 ? world.config.lease.stopAllowanceMs : 5);
+    const takes = rng.next() * (rng.next() < 0.2 ? lease.allowanceMs : 5);
     machine.at(Math.max(world.now, Math.min(world.now + takes, deadline - 0.01)), () => {
       if (machine.supervisors !== supervisors || lease.deadline !== expiredAt) return;
       for (const { interval, desired } of this.#replicas(name)) {
@@ -138,7 +142,7 @@ export class SimBoot {
    */
   #endsInOrder(name: string, lease: Lease | undefined): void {
     const { world, id } = this.#machine;
-    const left = (lease?.deadline ?? 0) - this.#machine.now() - world.config.lease.stopAllowanceMs;
+    const left = lease === undefined ? 0 : lease.deadline - this.#machine.now() - lease.allowanceMs;
     if (left > EPSILON_MS && this.#replicas(name).some((replica) => !replica.condemned))
       throw new InvariantViolation(
         'no kill inside a lease',
@@ -152,9 +156,8 @@ export class SimBoot {
     lease.armed = true;
     const machine = this.#machine;
     const { world, supervisors } = machine;
-    const { stopAllowanceMs } = world.config.lease;
-    const allowance = world.has('late-kill') ? -500 : stopAllowanceMs;
-    const killAt = (): number => machine.worldTimeOf(lease.deadline - allowance);
+    const killAt = (): number =>
+      machine.worldTimeOf(lease.deadline - (world.has('late-kill') ? -500 : lease.allowanceMs));
     const look = (): void => {
       if (machine.supervisors !== supervisors || this.#leases.get(name) !== lease) return;
       if (killAt() > world.now) return machine.at(killAt(), tick);

@@ -6,6 +6,7 @@ import { DEFAULT_PEER_TIMES, type PeerConfig } from '../../core/peer/types.ts';
 import { taskId } from '../../model/ids.ts';
 import { createRng, type Rng } from '../../model/random.ts';
 import { parseTaskDocument } from '../../model/task-document.ts';
+import { DEFAULT_REPLICATION } from '../../model/task-replication.ts';
 import type { TaskSpec } from '../../model/task-spec.ts';
 import { chooseBackup } from './backups.ts';
 import type { Defect } from './defects.ts';
@@ -13,6 +14,7 @@ import { admit, type FaultName, foundWith, healAll, injectFault } from './faults
 import { InvariantViolation } from './invariant-violation.ts';
 import { loseMajority } from './losses.ts';
 import type { Machine } from './machine.ts';
+import { keepVolumeRecords } from './replicated-tasks.ts';
 import { checkRecords, unsettled } from './settled.ts';
 import type { Tally } from './counters.ts';
 import { World, type WorldOptions } from './world.ts';
@@ -41,6 +43,7 @@ const RECORDS_EVERY = 8;
 const JOINS = { mixed: 2, given: 1 };
 
 const ROLLBACK_SHARE = 0.3;
+const DEGRADED_SHARE = 0.2;
 
 export interface CampaignOptions {
   readonly seed: string;
@@ -59,6 +62,8 @@ export interface CampaignOptions {
   readonly losses?: boolean;
   /** The run ends with a machine restored from a snapshot. Undefined: left to the seed. */
   readonly rollback?: boolean;
+  /** Exclusive tasks with data have replicated volumes, and so short leases. */
+  readonly replicated?: boolean;
   /** Faults that come more often than they would. */
   readonly favour?: readonly FaultName[];
 }
@@ -90,6 +95,9 @@ export function makeSpec(name: string, exclusive: boolean, replicas = 1, backup 
   if (!parsed.ok) throw new Error(parsed.issues.map((i) => `${i.path}: ${i.message}`).join('; '));
   return parsed.spec;
 }
+
+export const replicated = (spec: TaskSpec): TaskSpec =>
+  spec.onPartition === 'stop' && spec.backup !== undefined ? { ...spec, replication: DEFAULT_REPLICATION } : spec;
 
 export function makeWorld(
   seed: string,
@@ -172,10 +180,12 @@ export function runCampaign(options: CampaignOptions): CampaignResult {
   const machines = world.machines.length;
   world.faultsOn = false;
   formCluster(world);
+  const adapt = options.replicated ? replicated : (spec: TaskSpec) => spec;
+  keepVolumeRecords(world, DEGRADED_SHARE);
   for (let i = 0; i < options.tasks; i++)
     world.submit(
       rng.pick(world.machines.filter((m) => m.up)) as Machine,
-      makeSpec(`task${i}`, i % 2 === 0, i % 5 === 4 ? 3 : 1, backupOf(rng)),
+      adapt(makeSpec(`task${i}`, i % 2 === 0, i % 5 === 4 ? 3 : 1, backupOf(rng))),
     );
   settle(world, 'the first tasks');
   world.faultsOn = true;
@@ -185,7 +195,7 @@ export function runCampaign(options: CampaignOptions): CampaignResult {
   let submitted = options.tasks;
   const work = (): void => {
     const at = rng.pick(world.machines.filter((m) => m.up));
-    if (at && rng.next() < 0.5) submitOne(world, rng, at, submitted++);
+    if (at && rng.next() < 0.5) submitOne(world, rng, at, submitted++, adapt);
     else if (at && (rng.next() > CHOICES || !chooseBackup(world, rng, at))) changeOne(world, rng, at);
   };
   const lossAt = rng.int(2, LOSS_EVERY - 1);
@@ -226,9 +236,9 @@ export function runCampaign(options: CampaignOptions): CampaignResult {
 const backupOf = (rng: Rng): string => (rng.next() < 0.5 ? '10s' : 'off');
 
 /** Now and then by a name that another task bears, or bore: it finds that one's data. */
-function submitOne(world: World, rng: Rng, at: Machine, n: number): void {
+function submitOne(world: World, rng: Rng, at: Machine, n: number, adapt: (spec: TaskSpec) => TaskSpec): void {
   const name = `task${rng.next() < OLD_NAMES ? rng.int(0, n) : n}`;
-  world.submit(at, makeSpec(name, rng.next() < 0.5, 1, backupOf(rng)), taskId(`t-task${n}`));
+  world.submit(at, adapt(makeSpec(name, rng.next() < 0.5, 1, backupOf(rng))), taskId(`t-task${n}`));
 }
 
 /**

@@ -20,6 +20,7 @@ const GROUND: Partial<Record<Defect, Partial<CampaignOptions>>> = {
   'living-named-dead': { losses: true },
   'forget-submissions': { favour: ['majorityDown', 'blackout'] },
   'clock-without-suspend': { favour: ['freeze'] },
+  'short-lease-held-long': { replicated: true },
   'never-thaws': { favour: ['switchOutage'] },
   'restart-thaws': { favour: ['agentDown'] },
   'torn-entry': { favour: ['crashInWrite'] },

@@ -22,6 +22,8 @@ function flawedLease(world: World, from: Machine, message: Lease): Lease {
       ? { ...message, released: [...message.released, ...message.leases] }
       : message;
   if (world.has('renew-after-close')) return { ...message, acked: [...message.acked, ...message.refused], refused: [] };
+  if (world.has('short-lease-held-long'))
+    return { ...message, acked: [...message.acked, ...(message.short ?? [])], short: [] };
   if (world.has('renew-from-memory')) return { ...message, acked: from.remembered(message), refused: [] };
   return message;
 }

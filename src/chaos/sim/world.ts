@@ -179,7 +179,14 @@ export class World {
         priority: 0,
         witness: machine.witness && !this.has('witness-works'),
         images: [],
-        resources: { cpus: 64, memoryBytes: 64 * 2 ** 30, diskBytes: 2 ** 40, gpus: [], devices: [] },
+        resources: {
+          cpus: 64,
+          memoryBytes: 64 * 2 ** 30,
+          diskBytes: 2 ** 40,
+          gpus: [],
+          devices: [],
+          canReplicate: true,
+        },
         load: {
           cpuUsage: 0.1,
           cpuFrequencyMHz: null,
