@@ -137,6 +137,7 @@ export class Mounter {
     const { lost, minCopies } = this.planner.settingsFor(set, asPrimary, this.#link.mounts).plan;
     // The first flush would otherwise wait for them.
     const drop = lost.filter((node) => inSync.includes(node)).slice(0, Math.max(0, inSync.length - minCopies));
+    if (drop.includes(volume.primary)) this.planner.failedOver(set);
     await this.commit(set, openVolume, { set, id, revision, mountId, drop }, (now) => (now?.term ?? 0) > term);
   }
 

@@ -16,6 +16,8 @@ const FAILING_MS = 5000;
 const AVOID_MS = 600_000;
 /** A copy is moved only if the task could not have run there for this long. An engine's restart must not cause a resync. */
 const UNFIT_MS = 120_000;
+/** After a failover the application recovers first. A resync beside it would take the disk and the volume server, and slow both. */
+const RECOVERY_MS = 3000;
 
 interface Memory {
   targets: readonly NodeId[];
@@ -32,6 +34,7 @@ export class Planner {
   readonly #driver: PeerDriver;
   readonly #clock: Clock;
   readonly #memory = new Map<DataSetId, Memory>();
+  readonly #recoveringUntil = new Map<DataSetId, number>();
 
   constructor(driver: PeerDriver, clock: Clock) {
     this.#driver = driver;
@@ -40,6 +43,11 @@ export class Planner {
 
   forget(set: DataSetId): void {
     this.#memory.delete(set);
+  }
+
+  /** This machine has taken the volume over from one that was lost. */
+  failedOver(set: DataSetId): void {
+    this.#recoveringUntil.set(set, this.#clock.mono() + RECOVERY_MS);
   }
 
   /** `fallback` applies while the task has no policy. */
@@ -75,6 +83,7 @@ export class Planner {
     }
     const held = owner?.slot.state;
     const resyncing = mounts.filter((mount) => mount.status.copies.some(({ state }) => state === 'resyncing'));
+    if (now >= (this.#recoveringUntil.get(set) ?? now)) this.#recoveringUntil.delete(set);
     const plan = planCopies({
       view,
       volume,
@@ -84,7 +93,7 @@ export class Planner {
       failing: [...memory.avoidedUntil.keys()],
       // With too few copies the application waits, so such a volume never does.
       mayAdd:
-        resyncing.length < MAX_RESYNCS ||
+        (resyncing.length < MAX_RESYNCS && !this.#recoveringUntil.has(set)) ||
         resyncing.slice(0, MAX_RESYNCS).some((mount) => mount.set === set) ||
         memory.policy.minCopies > 1 ||
         status?.copies.some(({ node, state }) => state === 'streaming' && !volume.inSync.includes(node)) === true,
