@@ -4,6 +4,7 @@ import { parseArgs } from 'node:util';
 import { DISK_LAYOUTS, FILE_SYSTEMS } from '../../src/chaos/scenario/hosts/types.ts';
 import { runCampaign } from './campaign.ts';
 import { playRows, ROWS } from './few-machines.ts';
+import { loadMain } from './load.ts';
 import { number, oneOf } from './options.ts';
 import { runPowerCuts } from './power-cuts/campaign.ts';
 import { formatPowerCuts, powerCutsPassed } from './power-cuts/report.ts';
@@ -15,6 +16,7 @@ const DEFAULTS = { hosts: '5', kills: '300', partitions: '60', freezes: '20' };
 export const CAMPAIGN_USAGE = `usage: npm run campaign -- [options]
 
   replication        instead: faults under replicated volumes; see 'replication --help'
+  load               instead: saturated CPUs and a lossy network must disturb nothing; see 'load --help'
   --kills N          of agent, boot, both, engine, host, leader in turn (default ${DEFAULTS.kills})
   --partitions N     cut, half, ring, one-way, flapping in turn (default ${DEFAULTS.partitions})
   --freezes N        hosts frozen and thawed (default ${DEFAULTS.freezes})
@@ -44,6 +46,7 @@ export async function campaignMain(argv: readonly string[], io: CampaignIo = {})
   const err = io.err ?? ((text) => process.stderr.write(`${text}\n`));
   try {
     if (argv[0] === 'replication') return await replicationMain(argv.slice(1), out, err);
+    if (argv[0] === 'load') return await loadMain(argv.slice(1), out, err);
     const { values } = parseArgs({
       args: [...argv],
       options: {
