@@ -143,7 +143,10 @@ export const PeerConfigSchema = section('One peer of task-org.', {
   data: section('Backups kept on this machine, its own tasks and those of others.', {
     quota: size('0', 'Disk quota for backups. 0: half of the disk.'),
     keepFree: size('0', 'Disk space to keep free; backups that would use it are refused. 0: 5 %, at most 8 GiB.'),
-    standby: size('1TiB', 'Largest data set of a remote task that is kept restored here for a fast failover, if the disk has room to spare. 0: none.'),
+    standby: size(
+      '1TiB',
+      'Largest data set of a remote task that is kept restored here for a fast failover, if the disk has room to spare. 0: none.',
+    ),
   }),
   images: section('Images of containers. They travel between the machines of the cluster.', {
     registry: oneOf(

@@ -8,6 +8,8 @@ export interface LastBackup {
   readonly error: string;
   /** No replica runs, and the newest backup has everything that the last one wrote. */
   readonly isFinal?: boolean;
+  /** The holders that could take over: the time in ms to make their standby usable, or null if they have none. */
+  readonly standbys?: ReadonlyMap<NodeId, number | null>;
 }
 
 /** What task listings and moves need from the backup service of any machine. */
@@ -19,5 +21,5 @@ export interface TaskBackups {
   /** Asks that the replica's memory be saved when it is stopped, which must follow shortly. */
   keepMemory(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
   /** Restores the newest backup on that machine in advance of a replica's start. Throws if the restore fails. */
-  prefetchData(set: DataSetId, on: NodeId, signal: AbortSignal): Promise<void>;
+  prefetchData(set: DataSetId, on: NodeId, signal: AbortSignal, isFailover?: boolean): Promise<void>;
 }

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { chmod, chown, mkdir, readdir, rename, rm, stat } from 'node:fs/promises';
+import { chmod, chown, lstat, mkdir, readdir, rename, rm, stat, unlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { type Static, Type } from 'typebox';
 import { Compile } from 'typebox/compile';
@@ -154,7 +154,7 @@ export function localDataIn(dataDir: string, log: Log): LocalData {
       return found;
     },
     discard: async ({ id, parts }) => {
-      for (const part of parts) await rm(part.path, { recursive: true, force: true });
+      for (const part of parts) await removeTree(Buffer.from(part.path));
       await rm(join(asideDir, `${id}.json`), { force: true });
     },
   };
@@ -192,6 +192,20 @@ async function holdsAnything(dir: string): Promise<boolean> {
     throw cause;
   });
   return names.length > 0;
+}
+
+const UNLINKS_AT_ONCE = 32;
+
+/** A recursive `rm` alone would queue all files at once on the thread pool, ahead of the writes of the records. */
+async function removeTree(path: Buffer): Promise<void> {
+  const isDirectory = (await lstat(path).catch(() => undefined))?.isDirectory();
+  const entries = isDirectory ? await readdir(path, { withFileTypes: true, encoding: 'buffer' }) : [];
+  const pathOf = ({ name }: { readonly name: Buffer }): Buffer => Buffer.concat([path, Buffer.from('/'), name]);
+  for (const entry of entries) if (entry.isDirectory()) await removeTree(pathOf(entry));
+  const files = entries.filter((entry) => !entry.isDirectory());
+  for (let i = 0; i < files.length; i += UNLINKS_AT_ONCE)
+    await Promise.all(files.slice(i, i + UNLINKS_AT_ONCE).map((entry) => unlink(pathOf(entry))));
+  await rm(path, { recursive: true, force: true });
 }
 
 /** The directory takes its new name, and one like it stands in its place. */

@@ -1,4 +1,10 @@
-import { type BackupRecord, type DataSetRecord, newestBackup, partsOfDataSet } from '../../model/backups.ts';
+import {
+  type BackupRecord,
+  type DataSetRecord,
+  type DataSize,
+  newestBackup,
+  partsOfDataSet,
+} from '../../model/backups.ts';
 import type { DurationMs, NodeId } from '../../model/ids.ts';
 import type { ClusterState } from '../state/types.ts';
 
@@ -24,45 +30,72 @@ const AVAILABLE_MS = 1_000;
 const EXCLUSIVE_MS = 5_000;
 /** The part of EXCLUSIVE_MS that overlaps with the restore: from detecting the death until the lease expires. */
 const PREFETCH_MS = 3_000;
-/** Defaults for when nothing has been measured. Most disks and networks reach these rates. */
-const RESTORE_BYTES_PER_MS = 100_000;
+/** Defaults for when nothing has been measured: two cores with an SSD, and a gigabit network. */
+const RESTORE = { bytesPerMs: 250_000, filesPerMs: 16 } as const;
 const NETWORK_BYTES_PER_MS = 50_000;
+/** The checks of a standby, per core. */
+const COMPARE = { bytesPerMs: 400_000, filesPerMs: 20 } as const;
+const INODES_PER_MS = 150;
+const USEFUL_CORES = 4;
 /** A smaller restore is dominated by fixed costs and says nothing about throughput. */
-const MEASURABLE_BYTES = 16 * 1024 * 1024;
+export const MEASURABLE_BYTES = 16 * 1024 * 1024;
 
 /** The data as the target machine sees it: none, already restored, chunks stored locally, or chunks remote. */
 export type DataDistance = 'none' | 'ready' | 'held' | 'elsewhere';
 
 export type Measured = Pick<DataSetRecord, 'verified' | 'drilled'>;
 
-/** Restore throughput in bytes per millisecond, from the latest successful trial or drill that was large enough. */
-function restoreRate({ verified, drilled }: Measured): number {
-  const trials = [verified, drilled && { ...drilled, ms: drilled.restoreMs }]
+/** Whether a trial or drill restored enough of the data, as it is now, to predict its restore. */
+export const isRepresentative = (restoredBytes: number, sizeBytes: number): boolean =>
+  restoredBytes >= Math.max(MEASURABLE_BYTES, sizeBytes / 2);
+
+/** At the rate of the latest successful trial or drill that is representative. */
+function restoreMs(sizeBytes: number, files: number, { verified, drilled }: Measured): number {
+  const [trial] = [verified, drilled && { ...drilled, ms: drilled.restoreMs }]
     .filter((t) => t !== undefined)
-    .filter((t) => t.error === '' && t.sizeBytes >= MEASURABLE_BYTES)
+    .filter((t) => t.error === '' && isRepresentative(t.sizeBytes, sizeBytes))
     .sort((a, b) => b.at - a.at);
-  return trials[0] === undefined ? RESTORE_BYTES_PER_MS : trials[0].sizeBytes / Math.max(1, trials[0].ms);
+  if (trial === undefined) return sizeBytes / RESTORE.bytesPerMs + files / RESTORE.filesPerMs;
+  return (sizeBytes / trial.sizeBytes) * trial.ms;
 }
 
-/** Time until the replica runs elsewhere. Includes the task's own start-up time only if a drill has measured it. */
+/** The check of a standby before its use: of its inodes if it `isChecked` by content already, otherwise of everything. */
+export const standbyCheckMs = ({ sizeBytes, files }: DataSize, isChecked: boolean, cores: number): number =>
+  (isChecked ? files / INODES_PER_MS : sizeBytes / COMPARE.bytesPerMs + files / COMPARE.filesPerMs) /
+  Math.min(cores, USEFUL_CORES);
+
+/**
+ * Time until the replica runs elsewhere. Includes the task's own start-up time only if a drill has measured it. `standbyMs` is
+ * what the target machine reports, if it has a standby.
+ */
 export function recoveryMs(
   exclusive: boolean,
   distance: DataDistance,
   sizeBytes: number,
   measured: Measured = {},
+  {
+    files = 0,
+    standbyMs,
+  }: { readonly files?: number | undefined; readonly standbyMs?: number | null | undefined } = {},
 ): DurationMs {
-  const restoreMs = sizeBytes / restoreRate(measured);
   const start = measured.drilled?.error === '' ? measured.drilled.startMs : 0;
+  const fetchMs = distance === 'elsewhere' ? sizeBytes / NETWORK_BYTES_PER_MS : 0;
   const data =
-    distance === 'none' || distance === 'ready'
-      ? 0
-      : restoreMs + (distance === 'elsewhere' ? sizeBytes / NETWORK_BYTES_PER_MS : 0);
+    distance === 'none' || distance === 'ready' ? 0 : fetchMs + (standbyMs ?? restoreMs(sizeBytes, files, measured));
   const decided = exclusive ? EXCLUSIVE_MS + Math.max(0, data - PREFETCH_MS) : AVAILABLE_MS + data;
   return Math.round(decided + start) as DurationMs;
 }
 
-/** Assumes that a holder takes over, since placement prefers holders. */
-export function expectedRecoveryMs(set: DataSetRecord | undefined, exclusive: boolean): DurationMs | null {
+/** Assumes that a holder takes over, since placement prefers holders: the slowest of those that reported `standbys`. */
+export function expectedRecoveryMs(
+  set: DataSetRecord | undefined,
+  exclusive: boolean,
+  standbys: ReadonlyMap<NodeId, number | null> = new Map(),
+): DurationMs | null {
   const newest = newestBackup(set);
-  return newest === undefined ? null : recoveryMs(exclusive, 'held', newest.sizeBytes, set);
+  if (newest === undefined) return null;
+  const { sizeBytes, files } = newest;
+  const reported = standbys.size === 0 ? [null] : [...standbys.values()];
+  const times = reported.map((standbyMs) => recoveryMs(exclusive, 'held', sizeBytes, set, { files, standbyMs }));
+  return Math.max(...times) as DurationMs;
 }

@@ -1,7 +1,7 @@
 import { type DataSetRecord, newestBackup } from '../../model/backups.ts';
 import type { NodeId, WallMs } from '../../model/ids.ts';
 import type { ClusterState } from '../state/types.ts';
-import { runsOn } from './recovery-estimate.ts';
+import { isRepresentative, MEASURABLE_BYTES, runsOn } from './recovery-estimate.ts';
 
 /** Time between trial restores of a data set that has a newer backup, and the shorter time after a failed trial. */
 const AGAIN_MS = 24 * 3_600_000;
@@ -34,5 +34,8 @@ export function nextTrial(
 function isDue({ verified, backups }: DataSetRecord, now: WallMs): boolean {
   if (verified === undefined) return true;
   if (verified.error !== '') return now - verified.at > AFTER_FAILURE_MS;
+  // The recovery estimate needs a trial of about the present size.
+  const sizeBytes = backups.at(-1)?.sizeBytes ?? 0;
+  if (sizeBytes > 2 * MEASURABLE_BYTES && !isRepresentative(verified.sizeBytes, sizeBytes)) return true;
   return verified.root !== backups.at(-1)?.root && now - verified.at > AGAIN_MS;
 }

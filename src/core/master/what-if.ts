@@ -81,6 +81,8 @@ export interface WhatIfView extends Pick<ClusterView, 'state' | 'facts' | 'isAli
   readonly voters: readonly NodeId[];
   /** From a caller that also knows of changes under way and of voters that cannot vote. Otherwise `voters` are counted. */
   readonly hasMajorityWithout?: (node: NodeId) => boolean;
+  /** The time that a machine needs to make its standby usable, if it has reported one. */
+  readonly standbyMs?: (set: DataSetId, node: NodeId) => number | null | undefined;
 }
 
 export function whatIf(now: WhatIfView, node: NodeId): WhatIf {
@@ -101,13 +103,13 @@ export function lostSlots(now: WhatIfView, node: NodeId) {
   const known = { hasMajority, onlyThere: onlyThere(state, node, isLeft) };
   const describe = (plan: FailoverPlan): WhatIf => ({
     ...known,
-    ...describePlan(state, node, held, hasMajority, plan),
+    ...describePlan(now, node, held, hasMajority, plan),
   });
   return { movable, hasMajority, isLeft, describe };
 }
 
 function describePlan(
-  state: ClusterState,
+  { state, standbyMs }: WhatIfView,
   node: NodeId,
   held: readonly (TaskSlot & { readonly data: ReturnType<typeof dataLeft> })[],
   hasMajority: boolean,
@@ -138,7 +140,8 @@ function describePlan(
     const newest = newestBackup(set);
     const data = v.data.kind === 'elsewhere' && newest?.holders.includes(placement.node) ? 'held' : v.data.kind;
     const distance = data === 'held' || data === 'elsewhere' ? data : 'none';
-    const decided = recoveryMs(isExclusive(task.spec), distance, newest?.sizeBytes ?? 0, set);
+    const target = { files: newest?.files, standbyMs: set && standbyMs?.(set.id, placement.node) };
+    const decided = recoveryMs(isExclusive(task.spec), distance, newest?.sizeBytes ?? 0, set, target);
     const expectedMs = (decided + (hasMajority ? 0 : CARETAKER_MS)) as DurationMs;
     return { ...of, to: placement.node, reason: placement.reason, rejections: [], data, expectedMs };
   });

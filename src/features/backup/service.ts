@@ -1,3 +1,4 @@
+import { statfs } from 'node:fs/promises';
 import { withDeferredStamps } from '../../adapters/data-dir/deferred-stamps.ts';
 import { openLocalData } from '../../adapters/data-dir/local-data.ts';
 import type { DesiredReplica } from '../../core/reconcile/types.ts';
@@ -76,6 +77,7 @@ export async function createBackupService(
     unconfirmed: new Map(),
     trials: new Map(),
     standbyBytes: deps.settings.data.standbyBytes,
+    disk: { keepFreeBytes: deps.settings.data.keepFreeBytes, statfs },
     clock,
     log,
   };

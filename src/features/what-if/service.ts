@@ -4,6 +4,8 @@ import { errors, NodeParam } from '../../services/api/openapi.ts';
 import { WhatIfView } from '../../services/api/schemas-data.ts';
 import { whatIfView } from '../../services/api/task-data.ts';
 import { findNode, nodeName } from '../../services/api/views.ts';
+import type { DataSetId } from '../../model/backups.ts';
+import type { NodeId } from '../../model/ids.ts';
 import { viewWhatIf } from '../../services/api/views-data.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 
@@ -33,11 +35,13 @@ export const createWhatIfService = (): FeatureService => ({
       async (request) => {
         const node = findNode(peer, request.params.node);
         const { whatIfPlanned } = await import('./core.ts');
+        const looks = await data.looks();
+        const standbyMs = (set: DataSetId, on: NodeId) => looks.get(set)?.standbys?.get(on);
         const ofPeer = { self: peer.self, members: peer.members(), consensus: peer.consensus() };
-        const work = whatIfPlanned({ ...driver.clusterView(), ...whatIfView(driver), ...ofPeer }, node);
+        const work = whatIfPlanned({ ...driver.clusterView(), ...whatIfView(driver), ...ofPeer, standbyMs }, node);
         let step = work.next();
         for (; !step.done; step = work.next()) await nextTurn();
-        return viewWhatIf(peer, await data.looks(), nodeName(peer, node), step.value);
+        return viewWhatIf(peer, looks, nodeName(peer, node), step.value);
       },
     );
   },

@@ -46,9 +46,10 @@ function recoveryMsOf(
   set: DataSetId,
   known: DataSetRecord | undefined,
   exclusive: boolean,
+  look: LastBackup | undefined,
 ): number | null {
   const volume = activeVolume(peer.state(), set);
-  if (volume === undefined) return expectedRecoveryMs(known, exclusive);
+  if (volume === undefined) return expectedRecoveryMs(known, exclusive, look?.standbys);
   return volume.inSync.filter(isThere(peer)).length < 2 ? null : recoveryMs(exclusive, 'ready', 0, known);
 }
 
@@ -78,7 +79,7 @@ export function viewSlotData(
     ),
     drilledAt: known?.drilled?.at ?? null,
     drilledError: known?.drilled?.error ?? '',
-    recoveryMs: recoveryMsOf(peer, set, known, task !== undefined && isExclusive(task.spec)),
+    recoveryMs: recoveryMsOf(peer, set, known, task !== undefined && isExclusive(task.spec), look),
     branches: known?.branches.length ?? 0,
     error: look?.error ?? '',
   };

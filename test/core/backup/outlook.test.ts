@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { expectedRecoveryMs, recoveryMs } from '../../../src/core/backup/recovery-estimate.ts';
 import { nextTrial } from '../../../src/core/backup/trials.ts';
-import { dataSetOf, type Drill, type VerifiedRestore } from '../../../src/model/backups.ts';
+import { type DataSetRecord, dataSetOf, type Drill, type VerifiedRestore } from '../../../src/model/backups.ts';
 import { nodeId, type WallMs, wallMs } from '../../../src/model/ids.ts';
 import { assign, commit, type Draft, init, POLICY, rootOf, START, story, submit, taken } from '../state/fixtures.ts';
 
@@ -23,7 +23,7 @@ describe('the expected time to be back', () => {
     expect(recoveryMs(true, 'held', 2 * GIB, { verified: trial() })).toBe(42_000);
     // What is restored before the lease has run out costs nothing.
     expect(recoveryMs(true, 'held', GIB / 10, undefined)).toBe(5000);
-    expect(recoveryMs(false, 'held', GIB / 10, undefined)).toBeGreaterThan(2000);
+    expect(recoveryMs(false, 'held', GIB / 2, undefined)).toBeGreaterThan(3000);
     const measured = { verified: trial() };
     expect(recoveryMs(true, 'elsewhere', GIB, measured)).toBeGreaterThan(recoveryMs(true, 'held', GIB, measured));
   });
@@ -39,6 +39,17 @@ describe('the expected time to be back', () => {
     ['the drill failed', { error: 'exit code 1' }, 22_000],
   ])('%s', (_name, fields, ms) => {
     expect(recoveryMs(true, 'held', GIB, { verified: trial(), drilled: drill(fields) })).toBe(ms);
+  });
+  it('counts files, and ignores a trial of much less data', () => {
+    const plain = recoveryMs(true, 'held', 3 * GIB);
+    expect(recoveryMs(true, 'held', 3 * GIB, { verified: trial() })).toBe(plain);
+    expect(recoveryMs(true, 'held', 3 * GIB, {}, { files: 500_000 })).toBeGreaterThan(plain + 10_000);
+  });
+  it('takes the time that the slowest possible successor reports for its standby', () => {
+    const set = { backups: [taken('t1', 1, 1, { sizeBytes: GIB })], verified: trial() } as unknown as DataSetRecord;
+    const expected = (...times: (number | null)[]) =>
+      expectedRecoveryMs(set, true, new Map(times.map((ms, i) => [nodeId(`n${i}`), ms])));
+    expect([expected(100), expected(100, 4000), expected(100, null), expected()]).toEqual([5000, 6000, 22_000, 22_000]);
   });
   it('is not known without a backup', () => expect(expectedRecoveryMs(undefined, true)).toBeNull());
 });
@@ -75,6 +86,15 @@ describe('trial restores', () => {
     expect(next(s, 'n3', START, ['n1', 'n3'])).toBe('t1.0');
     expect(next(s, 'n1', START, ['n1'])).toBe('t1.0');
     expect(next(s, 'n2', START, ['n2'], 999)).toBeUndefined();
+  });
+  it('come again when the data has more than doubled', () => {
+    const s = kept();
+    for (const name of ['t1', 't2']) s.run(verify(name, { sizeBytes: GIB / 4 }));
+    const holders = [nodeId('n1'), nodeId('n2')];
+    s.run(commit('t1', 0, taken('twice', 3, 2, { holders, sizeBytes: GIB / 2 })));
+    expect(next(s, 'n2')).toBeUndefined();
+    s.run(commit('t1', 0, taken('more', 3, 3, { holders, sizeBytes: GIB })));
+    expect(next(s, 'n2')).toBe('t1.0');
   });
   it('come again a day after, when there is something new; sooner after a failure', () => {
     const s = kept();

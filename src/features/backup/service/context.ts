@@ -2,6 +2,7 @@ import type { Peer } from '../../../core/peer/peer.ts';
 import type { ClientResult } from '../../../core/peer/types.ts';
 import type { DataSetId, TakenBackup, VerifiedRestore } from '../../../model/backups.ts';
 import type { Command } from '../../../model/commands.ts';
+import type { DiskSpace } from '../../../model/disk-space.ts';
 import type { Clock } from '../../../ports/clock.ts';
 import type { DataTrees } from '../../../ports/data-trees.ts';
 import type { LocalData } from '../../../ports/local-data.ts';
@@ -37,6 +38,8 @@ export interface BackupContext {
   readonly trials: Map<DataSetId, Promise<VerifiedRestore>>;
   /** The largest data set that is kept restored here as a standby. */
   readonly standbyBytes: number;
+  /** Limits standbys to spare space. `keepFreeBytes` is the setting, where 0 means the default. */
+  readonly disk?: { readonly keepFreeBytes: number; readonly statfs: (path: string) => Promise<DiskSpace> };
   readonly clock: Clock;
   readonly log: Log;
 }

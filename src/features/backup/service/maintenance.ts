@@ -7,7 +7,7 @@ import { createHoldingsCheck } from './holdings-check.ts';
 import { reconcileOrphanedData } from './orphaned-data.ts';
 import { refillBackups, repairBackups } from './repair.ts';
 import type { BackupContext } from './context.ts';
-import { createStandbys } from './standbys.ts';
+import { createStandbys, freeStandbySpace } from './standbys.ts';
 import { createThinning } from './thinning.ts';
 import { createTrials } from './trial-restore.ts';
 
@@ -40,7 +40,12 @@ export function startMaintenance(ctx: BackupContext, deps: MaintenanceDeps): { s
     if (await runRound(due)) trials.begin();
   }
 
-  return { stop: () => stop().then(() => trials.done) };
+  return {
+    stop: () =>
+      stop()
+        .then(() => trials.done)
+        .then(() => ctx.reuse.background?.done),
+  };
 }
 
 /** Whether this machine holds the newest backup of a slot that runs elsewhere, and so is a likely failover target. */
@@ -83,6 +88,9 @@ export function createRounds(
 
   return async (due) => {
     await handOverOwed(ctx, signal);
+    await freeStandbySpace(ctx, signal).catch((error: unknown) =>
+      ctx.log.debug({ error: String(error) }, 'the space of standbys was not checked'),
+    );
     await writeDeferredStamps(ctx, signal);
     const keepsData =
       (due.collect && ctx.blobs.inUse()) || ctx.peer.state().dataSets.size > 0 || (await ctx.local.stamps()).length > 0;

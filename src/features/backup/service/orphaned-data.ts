@@ -6,7 +6,7 @@ import { toTaskOrgError } from '../../../model/errors.ts';
 import type { AsideData } from '../../../ports/local-data.ts';
 import { backUp } from './back-up.ts';
 import type { BackupContext } from './context.ts';
-import { isStandby } from './standby-policy.ts';
+import { keepsStandby } from './standby-policy.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 
 // Handles local data whose slot has no replica on this machine: writes that a killed or lost replica made after its
@@ -15,9 +15,10 @@ import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
 
 export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSignal): Promise<void> {
   const { local, locks, log } = ctx;
+  const isBeingRefreshed = (set: DataSetId): boolean => ctx.reuse.background?.set === set;
   for (const stamp of await local.stamps()) {
     signal.throwIfAborted();
-    if (isInUse(ctx, stamp)) continue;
+    if (isInUse(ctx, stamp) || isBeingRefreshed(stamp.set)) continue;
     await locks
       .run(stamp.set, signal, async (s) => {
         const now = await trustedStamp(ctx, stamp.set);
@@ -31,6 +32,7 @@ export async function reconcileOrphanedData(ctx: BackupContext, signal: AbortSig
   for (const aside of await local.aside()) {
     signal.throwIfAborted();
     const { set, partial } = aside.stamp;
+    if (partial && isBeingRefreshed(set)) continue;
     // Partial data contains nothing unique. Take the lock to delete it, because a restore may be reusing its files.
     const done = partial ? locks.run(set, signal, () => local.discard(aside)) : saveAsBranch(ctx, aside, signal);
     await done.catch((error: unknown) =>
@@ -71,7 +73,7 @@ async function reconcile(ctx: BackupContext, stamp: LocalStamp, signal: AbortSig
   // saved.
   const isNewest = stamp.settled && stamp.root !== null && newestBackup(set)?.root === stamp.root;
   const isWanted = stamp.partial !== true || ownerOf(ctx.peer.state(), stamp.set) !== undefined;
-  const isFollowing = stamp.settled && isStandby(ctx, stamp.set);
+  const isFollowing = stamp.settled && keepsStandby(ctx, stamp.set);
   if ((isNewest && isWanted) || isFollowing || (stamp.partial !== true && !isSavedHere(ctx, stamp))) return;
   await removeData(ctx, stamp);
 }
@@ -97,6 +99,8 @@ export const wasRemoved = ({ peer }: Pick<BackupContext, 'peer'>, { set, taskId,
 export async function removeData(ctx: BackupContext, stamp: LocalStamp): Promise<void> {
   const aside = await ctx.local.setAside(stamp, stamp.parts);
   await ctx.local.forget(stamp.set);
+  const candidate = ctx.reuse.candidates.get(stamp.set);
+  if (candidate !== undefined) candidate.refreshed = undefined;
   if (aside !== undefined) await ctx.local.discard(aside);
 }
 

@@ -4,6 +4,7 @@ import { runsOn } from '../../../core/backup/recovery-estimate.ts';
 import { prefetchData } from './restore.ts';
 import { fullySavedSets, idleSets, saveStopped } from './save-stopped.ts';
 import { checkLive } from './live-check.ts';
+import { standbyTimes } from './standbys.ts';
 import { tryRestore } from './trial-restore.ts';
 import type { BackupScheduler } from './backup-scheduler.ts';
 import type { BackupContext } from './context.ts';
@@ -44,11 +45,16 @@ export const METHOD_TRY = 'data.try-restore';
 export const METHOD_COMPARE = 'data.compare-live';
 export const METHOD_DRILL = 'data.drill';
 const METHOD_SAVE_STOPPED = 'data.save-stopped';
+const METHOD_STANDBYS = 'data.standbys';
 const STATUS_TIMEOUT_MS = 400;
 /** Limit on the data sets in one response, at about 100 bytes each. */
 const MAX_STATUSES = 5000;
 
 const SetQuestion = checker(Type.Object({ set: DataSetIdSchema }));
+const PrefetchQuestion = checker(Type.Object({ set: DataSetIdSchema, isFailover: Type.Optional(Type.Boolean()) }));
+const StandbysAnswer = checker(
+  Type.Array(Type.Object({ set: DataSetIdSchema, ms: Null(Whole()) }), { maxItems: MAX_STATUSES }),
+);
 const StatusAnswer = checker(
   Type.Array(
     Type.Object({
@@ -88,6 +94,7 @@ export function createRemoteData(deps: {
 }): RemoteData {
   const { ctx, scheduler, drills, transport } = deps;
   const { peer, clock } = ctx;
+  const isAlive = (node: NodeId): boolean => node === peer.self || peer.members().get(node)?.status === 'alive';
 
   async function ownStatuses(): Promise<{ set: DataSetId; agoMs: number | null; error: string; isFinal?: boolean }[]> {
     const stopped = (await fullySavedSets(ctx)).map((set) => ({ set, agoMs: null, error: '', isFinal: true }));
@@ -100,17 +107,44 @@ export function createRemoteData(deps: {
     return [...running, ...stopped].slice(0, MAX_STATUSES);
   }
 
-  async function statusesOf(node: NodeId): ReturnType<typeof ownStatuses> {
-    if (node === peer.self) return ownStatuses();
+  const ownStandbys = () => standbyTimes(ctx).slice(0, MAX_STATUSES);
+  const statusesOf = (node: NodeId) =>
+    node === peer.self ? ownStatuses() : listOf(node, METHOD_STATUSES, StatusAnswer);
+
+  /** Asks the holders of the running replicas' newest backups. */
+  async function standbys(): Promise<Map<DataSetId, Map<NodeId, number | null>>> {
+    const holders = new Set<NodeId>();
+    const runners = new Map<DataSetId, NodeId | null>();
+    for (const set of peer.state().dataSets.values()) {
+      const runner = runsOn(peer.state(), set);
+      runners.set(set.id, runner);
+      if (runner !== null) for (const node of newestBackup(set)?.holders ?? []) if (node !== runner) holders.add(node);
+    }
+    const found = new Map<DataSetId, Map<NodeId, number | null>>();
+    const asked = [...holders].filter(isAlive).map(async (node) => {
+      for (const { set, ms } of node === peer.self
+        ? ownStandbys()
+        : await listOf(node, METHOD_STANDBYS, StandbysAnswer))
+        if (runners.get(set) !== node) found.set(set, (found.get(set) ?? new Map()).set(node, ms));
+    });
+    await Promise.all(asked);
+    return found;
+  }
+
+  /** Empty if the machine does not answer in time, or does not know the method. */
+  async function listOf<T>(
+    node: NodeId,
+    method: string,
+    check: (value: unknown, bytes?: number) => Checked<T[]>,
+  ): Promise<T[]> {
     const options = { timeoutMs: STATUS_TIMEOUT_MS };
-    const bytes = await transport.request(node, METHOD_STATUSES, new Uint8Array(0), options).catch(() => undefined);
+    const bytes = await transport.request(node, method, new Uint8Array(0), options).catch(() => undefined);
     const decoded = bytes && decodeCbor(bytes, LIMITS.rpcFrameBytes);
-    const checked = decoded?.ok ? StatusAnswer(decoded.value, bytes?.length) : undefined;
+    const checked = decoded?.ok ? check(decoded.value, bytes?.length) : undefined;
     return checked?.ok ? checked.value : [];
   }
 
   function machinesWithBackups(): Set<NodeId> {
-    const isAlive = (node: NodeId): boolean => node === peer.self || peer.members().get(node)?.status === 'alive';
     const found = new Set(
       idleSets(peer.state())
         .map(({ node }) => node)
@@ -132,10 +166,11 @@ export function createRemoteData(deps: {
     set: DataSetId,
     check: (value: unknown) => Checked<T>,
     signal: AbortSignal,
+    more: { readonly isFailover?: boolean } = {},
   ): Promise<T> {
     // Large data takes long. A dead machine is detected sooner, when its connection closes.
     const options = { timeoutMs: LIMITS.dataWorkMs, signal };
-    const bytes = await transport.request(to, method, encode({ set }), options);
+    const bytes = await transport.request(to, method, encode({ set, ...more }), options);
     const decoded = decodeCbor(bytes, LIMITS.rpcFrameBytes);
     const checked = decoded.ok ? check(decoded.value) : decoded;
     if (!checked.ok) throw new TaskOrgError('internal', `another machine's answer is not understood: ${checked.error}`);
@@ -165,15 +200,18 @@ export function createRemoteData(deps: {
 
   return {
     looks: async () => {
-      const answers = await Promise.all([...machinesWithBackups()].map(statusesOf));
+      const [ofHolders, ...answers] = await Promise.all([standbys(), ...[...machinesWithBackups()].map(statusesOf)]);
       const now = clock.wall();
       return new Map(
-        answers
-          .flat()
-          .map(({ set, agoMs, error, isFinal = false }) => [
-            set,
-            { at: agoMs === null ? null : wallMs(now - agoMs), error, isFinal },
-          ]),
+        answers.flat().map(({ set, agoMs, error, isFinal = false }) => [
+          set,
+          {
+            at: agoMs === null ? null : wallMs(now - agoMs),
+            error,
+            isFinal,
+            standbys: ofHolders.get(set) ?? new Map(),
+          },
+        ]),
       );
     },
     backUpNow: async (set, on, signal, memory = false) => {
@@ -185,9 +223,9 @@ export function createRemoteData(deps: {
       if (on === peer.self) await scheduler.keepMemory(set);
       else await ask(on, METHOD_KEEP_MEMORY, set, DoneAnswer, signal);
     },
-    prefetchData: async (set, on, signal) => {
-      if (on === peer.self) await prefetchData(ctx, set, signal, 'soon');
-      else await ask(on, METHOD_PREFETCH, set, DoneAnswer, signal);
+    prefetchData: async (set, on, signal, isFailover = false) => {
+      if (on === peer.self) await prefetchData(ctx, set, signal, isFailover ? 'failover' : 'soon');
+      else await ask(on, METHOD_PREFETCH, set, DoneAnswer, signal, { isFailover });
     },
     tryRestore: async (set, signal) => {
       const runner = runsOn(peer.state(), set);
@@ -209,7 +247,11 @@ export function createRemoteData(deps: {
       if (method === METHOD_BACK_UP || method === METHOD_CHECKPOINT)
         return scheduler.backUpNow(setIn(payload), method === METHOD_CHECKPOINT).then(({ root }) => encode({ root }));
       if (method === METHOD_KEEP_MEMORY) return scheduler.keepMemory(setIn(payload)).then(() => encode({}));
-      if (method === METHOD_PREFETCH) return prefetchData(ctx, setIn(payload), signal, 'soon').then(() => encode({}));
+      if (method === METHOD_STANDBYS) return Promise.resolve(encode(ownStandbys()));
+      if (method === METHOD_PREFETCH) {
+        const { set, isFailover } = readMessage(payload, PrefetchQuestion, 'a prefetch request', LIMITS.rpcFrameBytes);
+        return prefetchData(ctx, set, signal, isFailover ? 'failover' : 'soon').then(() => encode({}));
+      }
       if (method === METHOD_TRY) return tryHere(setIn(payload), signal).then((verified) => encode({ ...verified }));
       if (method === METHOD_COMPARE) return checkLive(ctx, scheduler, setIn(payload), signal).then(encode);
       if (method === METHOD_DRILL) return drills.run(setIn(payload)).then((drilled) => encode({ ...drilled }));

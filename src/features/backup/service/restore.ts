@@ -25,9 +25,12 @@ import {
   withRemovedVolumes,
 } from './image-parts.ts';
 import { isInUse, isSavedHere, removeData, wasRemoved } from './orphaned-data.ts';
-import { confirmLocalData, type Purpose, restoreAndConfirm } from './reused-data.ts';
+import { confirmLocalData, isBackground, type Purpose, restoreAndConfirm } from './reused-data.ts';
 import type { BackupContext } from './context.ts';
+import { isLarge } from './standby-policy.ts';
+import { hasRoom } from './standby-space.ts';
 import { trustedStamp, unknownStamp } from './trusted-stamp.ts';
+import { updateStandby } from './update-standby.ts';
 
 // Puts a replica's data in place before the replica starts, by reusing local data or restoring a backup.
 
@@ -67,8 +70,9 @@ async function prepareData(
   const found = await trustedStamp(ctx, set);
   const isRemoved = found !== undefined && wasRemoved(ctx, found);
   if (isRemoved) await removeData(ctx, found);
-  const stamp = isRemoved ? undefined : found;
-  const parts = await partsOf(ctx, runtime, replica, { stamp, root: base?.root }, signal);
+  const before = isRemoved ? undefined : found;
+  const parts = await partsOf(ctx, runtime, replica, { stamp: before, root: base?.root }, signal);
+  const stamp = base ? await updateStandby(ctx, before, { taskId, base, parts }, 'start', signal) : before;
   const recorded = base !== undefined || stamp?.recorded === true ? { recorded: true as const } : {};
   const epochId = epochIdOf(ctx.peer.state().cluster, generation.epoch);
   const next = { set, taskId, parts, generation, epochId, settled: false, ...recorded };
@@ -88,7 +92,7 @@ async function prepareData(
   if (base !== undefined) {
     await local.write({ ...next, root: base.root, parent: base.root, partial: true });
     const restored = await restoreAndConfirm(ctx, { set, root: base.root, parts }, former, 'start', signal, () =>
-      restoreBase(ctx, set, base, parts, former, signal, onProgress),
+      restoreBase(ctx, set, base, parts, former, signal, { onProgress }),
     );
     ctx.log.info(restored, RESTORED);
   }
@@ -123,7 +127,7 @@ export async function hasAllVolumes(
  * Restores a slot's newest backup here while its replica runs elsewhere. If the replica moves here, only later changes
  * remain to be fetched. Throws if that is not possible; no data is lost then, and a later start is not blocked.
  *
- * With `soon`, a move or failover is waiting, so other work on the data set is cancelled. That work could be stuck
+ * With `soon` or `failover`, a move or failover is waiting, so other work on the data set is cancelled. That work could be stuck
  * sending an older replica's last writes to a machine that has just died.
  */
 export async function prefetchData(
@@ -134,6 +138,7 @@ export async function prefetchData(
 ): Promise<void> {
   const { peer, local } = ctx;
   const newest = newestBackup(peer.state().dataSets.get(set));
+  const isSlow = isBackground(purpose) && isLarge(newest);
   const work = async (signal: AbortSignal): Promise<void> => {
     const owner = ownerOf(peer.state(), set);
     const backup = newestBackup(peer.state().dataSets.get(set));
@@ -141,7 +146,7 @@ export async function prefetchData(
       throw new TaskOrgError('not_found', `there is no backup of ${set} that a task has now`);
     const { task, slot } = owner;
     const runtime = ctx.runtime(task.spec.runtime);
-    const stamp = await trustedStamp(ctx, set);
+    let stamp = await trustedStamp(ctx, set);
     const { id: taskId, specVersion, spec } = task;
     const next = nextGeneration(peer.state(), slot);
     const nextEpoch = epochIdOf(peer.state().cluster, next.epoch);
@@ -155,6 +160,13 @@ export async function prefetchData(
     const replica = { taskId, slot: slot.slot, generation: next, specVersion, spec, exclusive: false };
     const parts = await partsOf(ctx, runtime, replica, { stamp, root: backup.root }, signal);
     const { root, generation } = backup;
+    const known = peer.state().dataSets.get(set);
+    const present = stamp?.settled && stamp.root !== null ? (backupOf(known, stamp.root) ?? backup) : undefined;
+    if (isBackground(purpose) && !(await hasRoom(ctx, parts, backup, present)))
+      throw new TaskOrgError('disk_full', `this disk has no room to spare for a standby of ${set}`);
+    stamp = await updateStandby(ctx, stamp, { taskId, base: baseOf(backup), parts }, purpose, signal);
+    const isUpdated = !canReuse && stamp?.partial === true && canReuseLocalData(successor, nextEpoch, stamp);
+    if (isUpdated && (await confirmLocalData(ctx, stamp, successor, purpose, signal))) return;
     const epochId = epochIdOf(peer.state().cluster, generation.epoch);
     const prefetched: LocalStamp = {
       set,
@@ -170,7 +182,7 @@ export async function prefetchData(
     const former = await clearForRestore(ctx, stamp, unknownStamp(set, taskId, parts));
     await local.write({ ...prefetched, recorded: true });
     const restored = await restoreAndConfirm(ctx, { set, root, parts }, former, purpose, signal, () =>
-      restoreBase(ctx, set, backup, parts, former, signal),
+      restoreBase(ctx, set, backup, parts, former, signal, { background: isSlow }),
     );
     // A standby is refreshed often and already holds the chunks, so that is logged at debug level only.
     if (restored.fetchedBytes > 0) ctx.log.info(restored, RESTORED);
@@ -179,12 +191,12 @@ export async function prefetchData(
     if (former !== undefined) await local.discard(former);
   };
   const root = newest?.root;
-  await ctx.locks[purpose === 'soon' ? 'soon' : 'run'](
+  await ctx.locks[isBackground(purpose) ? 'run' : 'soon'](
     set,
     closing,
     (signal) => ctx.blobs.withRefetch(root, signal, () => retryWithImageParts(ctx, root, signal, () => work(signal))),
-    // A scrub is slow, so it gets no aim: a start cancels it instead of waiting.
-    purpose === 'scrub' ? undefined : root,
+    // Work at a low priority gets no aim: a start cancels it instead of waiting.
+    purpose === 'scrub' || isSlow ? undefined : root,
   );
 }
 
@@ -226,7 +238,7 @@ async function restoreBase(
   parts: readonly DataPart[],
   former: AsideData | undefined,
   signal: AbortSignal,
-  onProgress: (words: string) => void = () => {},
+  { onProgress, background = false }: { readonly onProgress?: (words: string) => void; readonly background?: boolean },
 ): Promise<{ readonly fetchedBytes: number; readonly [what: string]: unknown }> {
   const { peer, clock, trees } = ctx;
   // A repair may have added holders since the slot was assigned.
@@ -240,14 +252,14 @@ async function restoreBase(
     if (receivedBytes >= PARALLEL_RESTORE_BYTES) isLong.resolve();
     if (clock.mono() - reportedAt < PROGRESS_MS) return;
     reportedAt = clock.mono();
-    onProgress(`fetching its data, ${formatBytes(receivedBytes)} so far`);
+    onProgress?.(`fetching its data, ${formatBytes(receivedBytes)} so far`);
   };
   const over = new AbortController();
   const from = { root: base.root, holders: [...now, ...base.holders] };
   let fetchMs: number | undefined;
   const fetching = ctx.blobs.get(from, AbortSignal.any([signal, over.signal]), onBytes).then((bytes) => {
     fetchMs = Math.round(clock.mono() - begun);
-    if (base.sizeBytes >= LARGE_BYTES) onProgress(`restoring its data, ${formatBytes(base.sizeBytes)}`);
+    if (base.sizeBytes >= LARGE_BYTES) onProgress?.(`restoring its data, ${formatBytes(base.sizeBytes)}`);
     return bytes;
   });
   // The restore consumes `former`, so in that case it starts only after every missing chunk has arrived.
@@ -255,7 +267,12 @@ async function restoreBase(
   const isParallel = fetchMs === undefined;
   const beside = former?.stamp.root ? { root: former.stamp.root, parts: former.parts } : undefined;
   const { files, sizeBytes } = await trees
-    .restore(base.root, parts, signal, { set, former: beside, ...(isParallel ? { download: fetching } : {}) })
+    .restore(base.root, parts, signal, {
+      set,
+      former: beside,
+      background,
+      ...(isParallel ? { download: fetching } : {}),
+    })
     .catch(async (error: unknown) => {
       over.abort(error);
       await fetching.catch(() => {});
@@ -263,7 +280,7 @@ async function restoreBase(
       // The disk cannot hold both versions: discard the old one and retry. If files were already written, the retry
       // fails and the next start begins from scratch.
       await ctx.local.discard(former);
-      return await trees.restore(base.root, parts, signal, { set }).catch((again: unknown) => {
+      return await trees.restore(base.root, parts, signal, { set, background }).catch((again: unknown) => {
         throw toTaskOrgError(again).code === 'already_exists' ? error : again;
       });
     });

@@ -1,16 +1,29 @@
 import { couldGoOn } from '../../../core/master/what-if.ts';
 import { ownerOf } from '../../../core/state/state.ts';
-import { type DataSetId, newestBackup } from '../../../model/backups.ts';
+import { type DataSetId, type DataSize, newestBackup } from '../../../model/backups.ts';
 import type { BackupContext } from './context.ts';
 
-/** Whether this machine should keep the data set restored while its replica runs elsewhere. */
-export function isStandby({ peer, standbyBytes }: BackupContext, set: DataSetId): boolean {
+/** Up to this size, a standby is compared by content before each use. That would delay the failover of a larger one. */
+const LARGE_BYTES = 1024 ** 3;
+export const isLarge = (backup: Pick<DataSize, 'sizeBytes'> | undefined): boolean =>
+  (backup?.sizeBytes ?? 0) > LARGE_BYTES;
+
+/** Whether this machine holds the newest backup of a replica that runs elsewhere, and could run it. */
+export function couldTakeOver({ peer }: BackupContext, set: DataSetId): boolean {
   const state = peer.state();
-  const newest = newestBackup(state.dataSets.get(set));
   const owner = ownerOf(state, set);
   const held = owner?.slot.state;
-  if (newest === undefined || newest.sizeBytes > standbyBytes || !newest.holders.includes(peer.self)) return false;
+  if (newestBackup(state.dataSets.get(set))?.holders.includes(peer.self) !== true) return false;
   if (owner === undefined || held?.kind !== 'assigned' || held.node === peer.self) return false;
   if (owner.task.spec.replication !== undefined) return false;
   return couldGoOn({ state, facts: peer.facts() }, owner.task, owner.slot, peer.self);
+}
+
+export const isWithinLimit = ({ peer, standbyBytes }: BackupContext, set: DataSetId): boolean =>
+  standbyBytes > 0 && (newestBackup(peer.state().dataSets.get(set))?.sizeBytes ?? 0) <= standbyBytes;
+
+/** Whether a standby stays. It outlasts a short interruption, such as the failover of its slot to another machine. */
+export function keepsStandby(ctx: BackupContext, set: DataSetId): boolean {
+  if (!isWithinLimit(ctx, set) || ownerOf(ctx.peer.state(), set) === undefined) return false;
+  return ctx.clock.mono() < (ctx.reuse.candidates.get(set)?.until ?? 0) || couldTakeOver(ctx, set);
 }

@@ -1,8 +1,13 @@
-import { type DataSetId, type DataSetRecord, newestBackup } from '../../../model/backups.ts';
-import type { MonoMs } from '../../../model/ids.ts';
-import { prefetchData } from './restore.ts';
+import { availableParallelism } from 'node:os';
+import { standbyCheckMs } from '../../../core/backup/recovery-estimate.ts';
+import type { LocalStamp } from '../../../core/backup/start.ts';
+import { backupOf, type DataSetId, newestBackup } from '../../../model/backups.ts';
 import type { BackupContext } from './context.ts';
-import { isStandby } from './standby-policy.ts';
+import { isInUse, removeData } from './orphaned-data.ts';
+import { prefetchData } from './restore.ts';
+import type { Refresh } from './reused-data.ts';
+import { couldTakeOver, isLarge, isWithinLimit } from './standby-policy.ts';
+import { hasRoom } from './standby-space.ts';
 
 // Warm standbys. A machine that holds a slot's newest backup and could run the slot keeps that backup restored. After a
 // failover, only the changes since then remain to be restored.
@@ -14,42 +19,123 @@ const IDLE_FACTOR = 20;
 /** How often a standby is compared with its backup. The first is sooner, or frequent restarts would prevent it. */
 const SCRUB_MS = 3_600_000;
 const FIRST_SCRUB_MS = 300_000;
-/** The share of the free disk space that one standby may use. */
-const SHARE = 0.1;
+/** How long a standby stays after this machine last could have taken over. */
+const GRACE_MS = 60_000;
+/** A standby whose backup has grown by more than this factor counts as missing. */
+const NEW_FACTOR = 1.5;
 
+const newestOf = ({ peer }: BackupContext, set: DataSetId) => newestBackup(peer.state().dataSets.get(set));
+const isCloseTo = (refreshed: Refresh | undefined, sizeBytes: number): refreshed is Refresh =>
+  refreshed !== undefined && sizeBytes <= NEW_FACTOR * refreshed.sizeBytes;
+
+/** For each data set that this machine could take over: the time to make its standby usable, or null without one. */
+export const standbyTimes = (ctx: BackupContext): { set: DataSetId; ms: number | null }[] =>
+  [...ctx.reuse.candidates].map(([set, { refreshed }]) => {
+    const backup = newestOf(ctx, set);
+    if (backup === undefined || !isCloseTo(refreshed, backup.sizeBytes)) return { set, ms: null };
+    const isChecked = isLarge(backup) && ctx.clock.mono() < (ctx.reuse.checked.get(set)?.until ?? 0);
+    return { set, ms: Math.round(refreshed.ms + standbyCheckMs(backup, isChecked, availableParallelism())) };
+  });
+
+/** Returns a function that refreshes the standbys that are due. Work on a large one continues after it has returned. */
 export function createStandbys(ctx: BackupContext, signal: AbortSignal): () => Promise<void> {
-  const { peer, clock, blobs, log } = ctx;
-  const idleUntil = new Map<DataSetId, MonoMs>();
+  const { peer, clock, reuse, log } = ctx;
+  const idleUntil = new Map<DataSetId, number>();
   const scrubsAt = new Map<DataSetId, number>();
   /** Scrubs of all standbys together take a twentieth of the time at most. */
   let scrubsIdleUntil = 0;
 
-  async function refresh(set: DataSetRecord): Promise<void> {
-    const { id } = set;
-    const { freeBytes } = await blobs.usage(signal);
-    if ((newestBackup(set)?.sizeBytes ?? 0) > SHARE * freeBytes) return;
+  async function refresh(set: DataSetId, s: AbortSignal): Promise<void> {
+    const backup = newestOf(ctx, set);
     const begun = clock.mono();
-    const scrubAt = scrubsAt.get(id) ?? begun + FIRST_SCRUB_MS;
-    const isScrub = begun >= Math.max(scrubAt, scrubsIdleUntil);
-    scrubsAt.set(id, scrubAt);
+    const sizeBytes = backup?.sizeBytes ?? 0;
+    const isNew = !isCloseTo(reuse.candidates.get(set)?.refreshed, sizeBytes);
+    let refreshed: Refresh | undefined;
     try {
-      await prefetchData(ctx, id, signal, isScrub ? 'scrub' : 'run');
-      if (isScrub) scrubsAt.set(id, clock.mono() + SCRUB_MS);
+      await prefetchData(ctx, set, s, 'run');
+      // The time that its creation took says nothing about later refreshes.
+      refreshed = { sizeBytes, ms: isNew ? 0 : clock.mono() - begun };
     } catch (error) {
-      log.debug({ set: id, error: String(error) }, 'standby data is not available here now');
+      log.debug({ set, error: String(error) }, 'standby data is not available here now');
     }
+    const candidate = reuse.candidates.get(set);
+    if (candidate !== undefined) candidate.refreshed = refreshed;
     const now = clock.mono();
-    if (isScrub) scrubsIdleUntil = now + IDLE_FACTOR * (now - begun);
-    idleUntil.set(id, (now + Math.max(REFRESH_MS, IDLE_FACTOR * (now - begun))) as MonoMs);
+    idleUntil.set(set, now + Math.max(REFRESH_MS, IDLE_FACTOR * (refreshed?.ms ?? now - begun)));
+    if (!scrubsAt.has(set)) scrubsAt.set(set, begun + FIRST_SCRUB_MS);
+    if (refreshed === undefined) return;
+    // A large standby is quick to take over only once it has been compared.
+    const isUnchecked = isLarge(backup) && reuse.checked.get(set)?.root !== (await ctx.local.stamp(set))?.root;
+    if (isUnchecked) reuse.checked.delete(set);
+    const scrubAt = isUnchecked ? 0 : (scrubsAt.get(set) ?? 0);
+    if ((isUnchecked && isNew) || now >= Math.max(scrubAt, scrubsIdleUntil)) await scrub(set, s);
+  }
+
+  async function scrub(set: DataSetId, s: AbortSignal): Promise<void> {
+    const begun = clock.mono();
+    try {
+      await prefetchData(ctx, set, s, 'scrub');
+      scrubsAt.set(set, clock.mono() + SCRUB_MS);
+    } finally {
+      scrubsIdleUntil = clock.mono() + IDLE_FACTOR * (clock.mono() - begun);
+    }
+  }
+
+  const refreshLogged = (set: DataSetId, s: AbortSignal): Promise<void> =>
+    refresh(set, s).catch((error: unknown) => log.debug({ set, error: String(error) }, 'scrub of a standby postponed'));
+
+  /** The other maintenance, such as the repair of backups, must not wait for minutes. */
+  function refreshInBackground(set: DataSetId): void {
+    const cancel = new AbortController();
+    const done = refreshLogged(set, AbortSignal.any([signal, cancel.signal])).then(() => {
+      reuse.background = undefined;
+    });
+    reuse.background = { set, cancel, done };
   }
 
   return async () => {
     const { dataSets } = peer.state();
-    for (const bySet of [idleUntil, scrubsAt, ctx.reuse.valid])
-      for (const id of bySet.keys()) if (!dataSets.has(id)) bySet.delete(id);
-    for (const set of dataSets.values()) {
+    for (const [set, { until }] of reuse.candidates) if (clock.mono() >= until) reuse.candidates.delete(set);
+    for (const bySet of [idleUntil, scrubsAt, reuse.valid, reuse.checked])
+      for (const set of bySet.keys()) if (!dataSets.has(set)) bySet.delete(set);
+    const sets = [...dataSets.keys()].filter((set) => couldTakeOver(ctx, set));
+    for (const set of sets) {
+      const refreshed = reuse.candidates.get(set)?.refreshed;
+      reuse.candidates.set(set, { until: clock.mono() + GRACE_MS, refreshed });
+    }
+    if (reuse.background !== undefined && !reuse.candidates.has(reuse.background.set)) reuse.background.cancel.abort();
+    // The longest overdue first, because large ones are refreshed one at a time.
+    for (const set of sets.sort((a, b) => (idleUntil.get(a) ?? 0) - (idleUntil.get(b) ?? 0))) {
       signal.throwIfAborted();
-      if (clock.mono() >= (idleUntil.get(set.id) ?? 0) && isStandby(ctx, set.id)) await refresh(set);
+      const isDue = clock.mono() >= (idleUntil.get(set) ?? 0) && reuse.background?.set !== set;
+      if (!isDue || !isWithinLimit(ctx, set) || !couldTakeOver(ctx, set)) continue;
+      if (!isLarge(newestOf(ctx, set))) await refreshLogged(set, signal);
+      else if (reuse.background === undefined) refreshInBackground(set);
     }
   };
+}
+
+/** Deletes standbys while their disk is short of space. They contain nothing unique, so this needs no current records. */
+export async function freeStandbySpace(ctx: BackupContext, signal: AbortSignal): Promise<void> {
+  const { peer, local, reuse, clock, log } = ctx;
+  if (ctx.disk === undefined) return;
+  async function isInTheWay(stamp: LocalStamp | undefined): Promise<boolean> {
+    // A recent check means that a move or a failover is about to use the data.
+    if (stamp?.partial !== true || isInUse(ctx, stamp) || clock.mono() < (reuse.valid.get(stamp.set)?.until ?? 0))
+      return false;
+    const known = peer.state().dataSets.get(stamp.set);
+    const size = (stamp.root === null ? undefined : backupOf(known, stamp.root)) ?? newestBackup(known);
+    return size !== undefined && !(await hasRoom(ctx, stamp.parts, size, size));
+  }
+  for (const found of await local.stamps()) {
+    if (!(await isInTheWay(found))) continue;
+    const { set } = found;
+    if (reuse.background?.set === set) reuse.background.cancel.abort();
+    await ctx.locks.run(set, signal, async () => {
+      const stamp = await local.stamp(set);
+      if (stamp === undefined || !(await isInTheWay(stamp))) return;
+      log.warn({ set }, 'a standby is deleted to free disk space; a failover to this machine takes longer');
+      await removeData(ctx, stamp);
+    });
+  }
 }

@@ -1,0 +1,147 @@
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import type { BackupContext } from '../../../src/features/backup/service/context.ts';
+import { reconcileOrphanedData } from '../../../src/features/backup/service/orphaned-data.ts';
+import { prefetchData } from '../../../src/features/backup/service/restore.ts';
+import { createStandbys, freeStandbySpace, standbyTimes } from '../../../src/features/backup/service/standbys.ts';
+import { type MonoMs, nodeId } from '../../../src/model/ids.ts';
+import { DataCluster, SET } from '../../fixtures/data-cluster.ts';
+import { rot } from '../../fixtures/rot.ts';
+import { never, untilTimesAreOld } from '../../fixtures/trees.ts';
+
+// The task runs on `a`, and `b` keeps a standby, which a sparse file makes large.
+
+vi.mock('../../../src/adapters/worker/worker-link.ts', () => import('../../fixtures/worker-here.ts'));
+
+const GIB = 1024 ** 3;
+let cluster: DataCluster;
+let now: number;
+let freeBytes: number;
+let source: BackupContext;
+let ctx: BackupContext;
+let pass: () => Promise<void>;
+
+const at = (name: string, file: string): string => join(cluster.volume(name), file);
+const textsOn = (name: string): string[] => ['kept', 'log'].map((file) => fs.readFileSync(at(name, file), 'utf8'));
+async function append(): Promise<void> {
+  fs.appendFileSync(at('a', 'log'), 'line\n');
+  await cluster.scheduler(source).backUpNow(SET);
+}
+async function refresh(afterMs = 30_000): Promise<void> {
+  now += afterMs;
+  await pass();
+  await ctx.reuse.background?.done;
+}
+/** Returns the bytes that were compared for the start. */
+async function failOver(): Promise<number> {
+  const before = ctx.reuse.counts.checked_bytes;
+  cluster.records.close(cluster.slot);
+  cluster.records.assign(cluster.slot, nodeId('b'));
+  await cluster.restore(ctx);
+  expect(textsOn('b')).toEqual(textsOn('a'));
+  return ctx.reuse.counts.checked_bytes - before;
+}
+
+beforeEach(async () => {
+  cluster = new DataCluster(['a', 'b'], 1);
+  [now, freeBytes] = [0, 50 * GIB];
+  source = await cluster.ctx(cluster.machines.add('a'));
+  const b = await cluster.ctx(cluster.machines.add('b'));
+  const statfs = async () => ({ bsize: 1, blocks: 100 * GIB, bavail: freeBytes, files: 0, ffree: 0 });
+  ctx = {
+    ...b,
+    standbyBytes: 10 * GIB,
+    disk: { keepFreeBytes: 0, statfs },
+    peer: { ...b.peer, replicas: () => [] },
+    clock: { ...b.clock, mono: () => now as MonoMs },
+  };
+  pass = createStandbys(ctx, never);
+  fs.mkdirSync(cluster.volume('a'), { recursive: true });
+  for (const file of ['kept', 'sparse']) fs.writeFileSync(at('a', file), file);
+  fs.truncateSync(at('a', 'sparse'), 2 * GIB);
+  cluster.records.assign(cluster.slot, nodeId('a'));
+  await append();
+});
+afterEach(() => cluster.machines.end());
+
+describe('a large standby', () => {
+  beforeEach(() => refresh());
+
+  it('follows backups and takes over without touching or reading what has not changed', async () => {
+    const changedAt = (): number => fs.statSync(at('b', 'kept')).ctimeMs;
+    const [before, { checked_bytes }] = [changedAt(), ctx.reuse.counts];
+    await append();
+    await refresh();
+    expect(textsOn('b')).toEqual(textsOn('a'));
+    expect(standbyTimes(ctx)).toEqual([{ set: SET, ms: 0 }]);
+    await append();
+    await failOver();
+    expect([changedAt(), ctx.reuse.counts.checked_bytes]).toEqual([before, checked_bytes]);
+  });
+
+  it('is repaired before the start if it was altered, even before a refresh', async () => {
+    await untilTimesAreOld();
+    rot(at('b', 'kept'), 0);
+    await append();
+    await refresh();
+    await prefetchData(ctx, SET, never, 'failover');
+    expect(ctx.reuse.counts.repaired_files).toBe(1);
+    expect(await failOver()).toBe(0);
+  });
+
+  it('is compared by content for a move, and when its last scrub is a day old', async () => {
+    const { checked_bytes } = ctx.reuse.counts;
+    await prefetchData(ctx, SET, never, 'soon');
+    expect(ctx.reuse.counts.checked_bytes).toBeGreaterThan(checked_bytes);
+    now += 24 * 3_600_000;
+    expect(await failOver()).toBeGreaterThan(0);
+  });
+
+  it('is not used after an update that failed midway', async () => {
+    await append();
+    let stamp: unknown;
+    const update = async (): Promise<never> => {
+      stamp = await ctx.local.stamp(SET);
+      fs.writeFileSync(at('b', 'log'), 'half');
+      throw new Error('EIO');
+    };
+    const { trees } = ctx;
+    ctx = {
+      ...ctx,
+      trees: new Proxy(trees, { get: (_, name: 'update') => (name === 'update' ? update : trees[name]) }),
+    };
+    await failOver();
+    expect(stamp).toMatchObject({ partial: true, settled: false });
+  });
+
+  it('stays while its slot fails over', async () => {
+    await append();
+    cluster.records.close(cluster.slot);
+    await reconcileOrphanedData(ctx, never);
+    expect(fs.existsSync(at('b', 'kept'))).toBe(true);
+  });
+
+  it('is deleted before the disk fills, and returns only when there is room for it twice', async () => {
+    // 6 GiB of the disk are never spare.
+    for (const [freeGiB, isThere] of [
+      [7.1, true],
+      [6.9, false],
+      [9.9, false],
+      [10.1, true],
+    ] as const) {
+      freeBytes = freeGiB * GIB;
+      await freeStandbySpace(ctx, never);
+      await refresh();
+      expect([fs.existsSync(at('b', 'kept')), standbyTimes(ctx)[0]?.ms !== null]).toEqual([isThere, isThere]);
+    }
+  });
+});
+
+it('compares a small standby by content before each use, as damage by the disk changes no inode', async () => {
+  fs.rmSync(at('a', 'sparse'));
+  await append();
+  await refresh();
+  await refresh(300_000);
+  expect(await failOver()).toBeGreaterThan(0);
+});
