@@ -32,6 +32,8 @@ export class Copier {
   readonly #repairs = new Set<RunFile>();
   /** How far a machine has confirmed a run. */
   readonly #confirmed = new WeakMap<RunFile, { node: NodeId; end: number }>();
+  /** Runs of which another machine may have a part. */
+  readonly #offered = new WeakSet<RunFile>();
   readonly #failedAt = new Map<NodeId, number>();
   #awaySince = new Map<NodeId, number>();
   #isSending = false;
@@ -44,6 +46,15 @@ export class Copier {
     // A new `info` object also tells an answer that is on its way that the run has changed since.
     run.update({ isCopied: false, info: { ...run.info } });
     this.#changed.add(run);
+  }
+
+  /** Gives an empty run no second copy. False if it has output, or if a copy may exist that still needs its ending. */
+  skipEmpty(run: RunFile): boolean {
+    if (run.header.end > 0 || run.header.partner !== undefined || this.#offered.has(run)) return false;
+    run.update({ isCopied: true });
+    this.#changed.delete(run);
+    this.#repairs.delete(run);
+    return true;
   }
 
   /** Finds the runs that have no second copy. */
@@ -130,6 +141,7 @@ export class Copier {
   }
 
   async #nextPart(node: NodeId, run: RunFile, maxBytes: number): Promise<Part> {
+    this.#offered.add(run);
     const confirmed = this.#confirmed.get(run);
     const known = confirmed?.node === node ? confirmed.end : undefined;
     let { info, end } = run.header;

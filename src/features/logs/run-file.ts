@@ -123,13 +123,15 @@ export class RunFile {
     });
   }
 
-  /** A run that has ended is also synced, once. */
+  /** A run that has ended is also synced, once, unless it is empty and needs no copy. */
   flush(): Promise<void> {
     return this.#serially(async () => {
       if (this.#isRemoved || this.#flushed === this.#header) return;
       const [header, count] = [this.#header, this.#unwritten.length];
       const fresh = Buffer.concat(this.#unwritten);
-      const mustSync = header.info.ending !== undefined && (count > 0 || this.#flushed?.info.ending === undefined);
+      const isSkipped = header.end === 0 && header.isCopied && header.partner === undefined;
+      const hasNews = count > 0 || this.#flushed?.info.ending === undefined;
+      const mustSync = header.info.ending !== undefined && hasNews && !isSkipped;
       const write = (path: string, flags: number, start: number, at: number, batches: Buffer) =>
         withFile(path, flags | constants.O_WRONLY | constants.O_CREAT, async (file) => {
           await writeAt(file, HEADER_BYTES + at - start, batches);

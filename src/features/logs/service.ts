@@ -10,7 +10,7 @@ import { isThere } from '../../services/api/task-data.ts';
 import type { FeatureService } from '../../services/feature-service.ts';
 import { startRounds } from '../../services/rounds.ts';
 import type { FeatureContext } from '../context.ts';
-import { jobs } from '../jobs/core.ts';
+import { isStateful, jobs } from '../jobs/core.ts';
 import { createAnswerer } from './answers.ts';
 import { Copier } from './copier.ts';
 import { COPY, type Method } from './messages.ts';
@@ -86,8 +86,10 @@ export function createLogService(ctx: FeatureContext): LogService {
       return replica;
     },
     onReplicaEvent: (event) => recorder.onEvent(event),
-    beforeEnd: async ({ replicaId, hasSucceeded }, signal) => {
+    beforeEnd: async ({ replicaId, hasSucceeded, spec }, signal) => {
       const run = await recorder.ended(replicaId, hasSucceeded);
+      // `why` lists the runs of a task that can fail over within its attempt, so even empty ones are copied.
+      if (run && hasSucceeded && !isStateful(spec) && copier.skipEmpty(run)) return undefined;
       if (run) await Promise.all([store.flush(run), copier.copyNow(run, signal)]);
       return undefined;
     },

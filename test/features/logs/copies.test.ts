@@ -50,6 +50,22 @@ test('an end waits for a second machine, unless there is none; that copy is made
   expect(await bed.logs('b')).toBe('42');
 });
 
+test('only a run without output, of which no copy was begun, goes without one', async () => {
+  const bed = new LogBed(['a', 'b']);
+  const { copier } = bed.machine('a');
+  const begun = bed.capture(runInfo('a', 1));
+  bed.beforeRequest = async () => expect(copier.skipEmpty(begun.run)).toBe(false);
+  copier.onChanged(begun.run);
+  await copier.round();
+  const [empty, written] = [bed.capture(runInfo('a', 2)), bed.capture(runInfo('a', 3))];
+  written.write('42');
+  for (const { finish } of [begun, empty, written]) await finish();
+  expect([begun, empty, written].map(({ run }) => copier.skipEmpty(run))).toEqual([false, true, false]);
+  await bed.repair('a');
+  const copied = bed.machine('b').store.all();
+  expect(copied.map(({ info }) => info.ending && info.id)).toEqual([begun.run.info.id, written.run.info.id]);
+});
+
 test('a tail has no more lines than asked for, although the replica writes between the requests', async () => {
   const bed = new LogBed(['a', 'b']);
   const { second } = bed.capture(runInfo('a', 1));

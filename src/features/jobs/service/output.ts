@@ -50,11 +50,10 @@ export async function attemptOutput(
     throw new TaskOrgError('not_found', `no reachable machine keeps the output of attempt ${attempt} of job ${name}`, {
       hint: `task-org why ${name} shows how it ended`,
     });
-  if (!api.driver.clusterView().isAlive(run.node))
-    throw new TaskOrgError(
-      'unreachable',
-      `the output is on ${peerName(peer.state(), run.node)}, which does not answer`,
-    );
+  if (!api.driver.clusterView().isAlive(run.node)) {
+    const where = `the output is on ${peerName(peer.state(), run.node)}, which does not answer`;
+    throw new TaskOrgError('unreachable', run.state === 'succeeded' ? `the task wrote nothing, or ${where}` : where);
+  }
   return askMachine(api, run.node, METHOD_LOGS, { follow, tail, taskId: run.id }, signal);
 }
 
@@ -74,7 +73,8 @@ export async function* localOutput(
   }
   const frames = await readReleasedLog(dataDir, taskId, tail);
   if (frames) yield* frames;
-  else if (!isRunning()) yield note('no output is kept: the task never started, or its output made room for newer');
+  else if (!isRunning())
+    yield note('no output is kept: the task never started or wrote nothing, or its output made room for newer');
 }
 
 /** The last lines of the latest attempt that did not succeed, unless the job has succeeded since. */
