@@ -67,7 +67,7 @@ export function createReconcile(config: Partial<ReconcileConfig>, seed: string):
       desiredOnce = true;
     } else onEvent(ctx, event);
     settle(ctx);
-    if (ctx.factsDirty) ctx.effects.push({ type: 'facts', replicas: facts(ctx) });
+    if (ctx.factsDirty) ctx.effects.push({ type: 'facts' });
     ctx.factsDirty = false;
     const { effects } = ctx;
     ctx.effects = [];
@@ -229,7 +229,9 @@ function onDesired(ctx: ReconcileState, event: Extract<ReconcileEvent, { type: '
   for (const id of event.removed ?? []) {
     const c = ctx.replicas.get(id);
     // As in Docker, `down` and `rm` leave no container of a service. Those of other tasks stay a while for their logs.
-    if (c?.spec?.service !== undefined && c.endCommitted) clearKept(ctx, c);
+    // A job's output is saved before it ends, and each replica that stays adds to the cost of the next job.
+    const isProcessJob = c?.spec?.job !== undefined && c.runtime === 'process';
+    if (c?.endCommitted && (c.spec?.service !== undefined || isProcessJob)) clearKept(ctx, c);
   }
   ctx.evicting = [...ctx.replicas.values()].filter((c) => c.desired?.evicts);
   ctx.graces = event.graces;

@@ -173,8 +173,8 @@ export type ReconcileEffect =
       readonly needsBackup: boolean;
     }
   | { readonly type: 'incident'; readonly incident: Incident }
-  /** The facts of this machine's replicas changed (whole list). */
-  | { readonly type: 'facts'; readonly replicas: readonly ReplicaFact[] }
+  /** The facts of this machine's replicas changed. */
+  | { readonly type: 'facts' }
   /** The run of this generation ended for good: ask the master to commit slot.end; repeated until end-committed. */
   | {
       readonly type: 'end';

@@ -49,15 +49,19 @@ it('tells an interruption from a completion after a restart of the agent', () =>
   expect(found({})).toEqual([`end ${formatReplicaId(replica)} finished 0`]);
 });
 
-it('removes the container of a finished service with its task', () => {
-  const { spec, ...rest } = service('no');
-  const replica = { ...rest, spec: { ...spec, service: 'init' } };
-  const { machine, id } = running(replica);
-  machine.exited(replica, 0);
-  machine.run({ type: 'end-committed', replicaId: id });
-  expect(machine.desired([])).toEqual([]);
-  expect(machine.run({ type: 'desired', replicas: [], current: true, removed: [id] })).toEqual([`kill ${id}`]);
-});
+it.each([{ service: 'init' }, { job: 'sum', runtime: 'process' as const }])(
+  'removes the ended replica of %o with its task',
+  (fields) => {
+    const { spec, ...rest } = service('no');
+    const replica = { ...rest, spec: { ...spec, ...fields } };
+    const { machine, id } = running(replica);
+    machine.exited(replica, 0);
+    machine.run({ type: 'backed-up', replicaId: id, result: 'recorded', error: '' });
+    machine.run({ type: 'end-committed', replicaId: id });
+    expect(machine.desired([])).toEqual([]);
+    expect(machine.run({ type: 'desired', replicas: [], current: true, removed: [id] })).toEqual([`kill ${id}`]);
+  },
+);
 
 it("stops with an order's grace, and kills a stopping replica once when ordered to", () => {
   const { machine, id } = running(service('on-failure'));
