@@ -15,8 +15,8 @@ export interface EnforcerDependencies {
   readonly registry: Registry;
   /** Boot time, never ahead of the truth. */
   readonly nowMs: () => number;
-  /** Kills; true when nothing is left. */
-  readonly kill: (target: KillTarget) => Promise<boolean>;
+  /** Kills; true when nothing is left. `isRepeat`: the replica was proven dead before. */
+  readonly kill: (target: KillTarget, isRepeat: boolean) => Promise<boolean>;
   /** False when the target cannot be frozen. */
   readonly freeze: (target: KillTarget) => boolean;
   readonly thaw: (target: KillTarget) => void;
@@ -125,7 +125,9 @@ export class Enforcer {
         const replica = registry.get(copyId);
         // Forgotten, or registered anew under the same name: then this sweep is over.
         if (this.#stopped || replica === undefined || !replica.condemned) return;
-        const kills = Promise.all(replica.targets.map((target) => kill(target).catch(() => false)));
+        const kills = Promise.all(
+          replica.targets.map((target) => kill(target, replica.killedAtMs !== null).catch(() => false)),
+        );
         this.#sweeping.set(copyId, kills);
         const gone = await kills;
         const now = registry.get(copyId);
@@ -135,7 +137,9 @@ export class Enforcer {
           this.#log('info', { copyId, atMs }, 'a replica is dead');
           this.#deps.onKilled(copyId, atMs);
         }
-        await new Promise((resolve) => setTimeout(resolve, gone.every(Boolean) ? SWEEP_AGAIN_MS : RETRY_MS).unref());
+        // All dead replicas are due at the same moment, and so share one search for their cgroups.
+        const pauseMs = gone.every(Boolean) ? SWEEP_AGAIN_MS - (performance.now() % SWEEP_AGAIN_MS) : 0;
+        await new Promise((resolve) => setTimeout(resolve, Math.max(pauseMs, RETRY_MS)).unref());
       }
     } finally {
       this.#sweeping.delete(copyId);

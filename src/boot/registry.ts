@@ -81,6 +81,8 @@ export class Registry {
   #next: Promise<void> | undefined;
   /** Fence times as the guard's file has them. */
   #published = new Map<string, number>();
+  /** What this supervisor last wrote to the guard's file. */
+  #guardText: string | undefined;
   /** Called just before and just after `publishedFenceAtMs` changes. */
   onPublish: () => void = () => undefined;
   /** Called when the guard's file has gained its first line: the guard sleeps until it is told. */
@@ -191,9 +193,11 @@ export class Registry {
       ['guard', guard],
       ['registry.json', json],
     ] as const) {
+      if (name === 'guard' && watched.length === 0 && guard === this.#guardText) continue;
       await writeFile(join(this.#dir, `${name}.new`), content, { mode: 0o600 });
       await rename(join(this.#dir, `${name}.new`), join(this.#dir, name));
       if (name !== 'guard') continue;
+      this.#guardText = guard;
       if (this.#published.size === 0 && watched.length > 0) this.onWatch();
       this.onPublish();
       this.#published = new Map(watched.map((replica) => [replica.copyId, replica.killAtMs]));

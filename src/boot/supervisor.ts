@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type BootTime, openBootTime } from '../adapters/clock/boot-time.ts';
 import { fenceTarget } from '../adapters/process/fence-target.ts';
 import { thaw } from '../adapters/process/freeze-target.ts';
-import { killTarget } from '../adapters/process/kill-target.ts';
+import { killAgain, killTarget } from '../adapters/process/kill-target.ts';
 import { bootId } from '../adapters/process/proc-fs.ts';
 import {
   type AgentToBoot,
@@ -30,6 +30,8 @@ import { selfTestResults } from './self-test.ts';
 import type { ServiceManager } from './service-manager.ts';
 
 const ORPHAN_POLL_MS = 20;
+/** Nothing waits for the removal of a replica without a deadline, so it may go along with the next registration. */
+const LAZY_SAVE_MS = 250;
 
 const toWire = ({ copyId, exclusive, targets, deadlineMs, killedAtMs }: RegistryEntry): RegisteredReplica => ({
   copyId,
@@ -96,6 +98,7 @@ export class Supervisor {
   readonly #runDir: string;
   readonly #leaseDir: string;
   readonly #firstTest = Promise.withResolvers<SelfTestResult>();
+  #lazySave: NodeJS.Timeout | undefined;
   #latestTest: SelfTestResult | undefined;
   #finish: (code: number) => void = () => undefined;
   /** Resolves to the exit code when the agent has ended for good. */
@@ -132,7 +135,7 @@ export class Supervisor {
     this.#enforcer = new Enforcer({
       registry: this.#registry,
       nowMs: () => this.#time.nowMs(),
-      kill: (target) => killTarget(target),
+      kill: (target, isRepeat) => (isRepeat ? killAgain(target) : killTarget(target)),
       freeze: fenceTarget,
       thaw,
       onKilled: (replicaId, atMs) => this.#onKilled(replicaId, atMs),
@@ -207,6 +210,8 @@ export class Supervisor {
 
   /** Writes the registry down. Says why it could not. */
   async #save(): Promise<string | undefined> {
+    clearTimeout(this.#lazySave);
+    this.#lazySave = undefined;
     try {
       await this.#registry.save();
     } catch (error) {
@@ -263,10 +268,13 @@ export class Supervisor {
         void this.#save();
         return;
       }
-      case 'forget':
+      case 'forget': {
+        const wasWatched = registry.watched().some(({ copyId }) => message.copyIds.includes(copyId));
         for (const replicaId of message.copyIds) registry.forget(replicaId);
-        void this.#save();
+        if (wasWatched) void this.#save();
+        else this.#lazySave ??= setTimeout(() => void this.#save(), LAZY_SAVE_MS).unref();
         return;
+      }
       case 'pong':
         return;
       default:

@@ -1,7 +1,8 @@
 import { EventEmitter } from 'node:events';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { IpcSupervisorLink } from '../../src/adapters/boot-probe/ipc-boot-link.ts';
-import { killTarget } from '../../src/adapters/process/kill-target.ts';
+import { killAgain, killTarget } from '../../src/adapters/process/kill-target.ts';
+import * as sysfs from '../../src/adapters/host/sysfs.ts';
 import * as procFs from '../../src/adapters/process/proc-fs.ts';
 import { createSupervisors } from '../../src/agent/supervisors.ts';
 import { Enforcer } from '../../src/boot/enforcer.ts';
@@ -12,6 +13,7 @@ import type { NodeId } from '../../src/model/ids.ts';
 import { BootBed } from './boot-bed.ts';
 
 vi.mock('../../src/adapters/process/proc-fs.ts', { spy: true });
+vi.mock('../../src/adapters/host/sysfs.ts', { spy: true });
 
 let bed: BootBed;
 beforeEach(async () => {
@@ -29,6 +31,20 @@ it('kills a process group although the time was over before the first signal', a
   expect(procFs.readProcStat(victim.pid)).toBeUndefined();
 });
 
+it('searches once for all dead containers that are killed again, and anew for a proof of death', async () => {
+  vi.spyOn(performance, 'now').mockReturnValue(0);
+  const gone = (digit: string): KillTarget => ({ type: 'cgroup', paths: [`${bed.dataDir}/${digit.repeat(64)}`] });
+  const listings = async (kill: typeof killAgain, target: KillTarget): Promise<number> => {
+    vi.mocked(sysfs.subdirectories).mockReset().mockReturnValue([]);
+    await kill(target);
+    return vi.mocked(sysfs.subdirectories).mock.calls.length;
+  };
+  const ofOneSearch = await listings(killAgain, gone('a'));
+  expect(await listings(killAgain, gone('b'))).toBe(0);
+  expect(await listings(killTarget, gone('b'))).toBe(ofOneSearch);
+  vi.mocked(sysfs.subdirectories).mockReset();
+});
+
 it('signals every replica that is due before it lists processes or logs', async () => {
   const victims = [bed.victim(), bed.victim()];
   const registry = new Registry(bed.dataDir, 'boot');
@@ -39,7 +55,7 @@ it('signals every replica that is due before it lists processes or logs', async 
   const log = { debug: write, info: write, warn: write, error: write };
   vi.mocked(procFs.listProcesses).mockClear();
   const others = { freeze: () => false, thaw: () => {}, onKilled: () => {} };
-  const enforcer = new Enforcer({ registry, nowMs: () => 1, kill: killTarget, log, ...others });
+  const enforcer = new Enforcer({ registry, nowMs: () => 1, kill: (target) => killTarget(target), log, ...others });
   enforcer.look();
   enforcer.stop();
   expect(signals.mock.calls).toEqual(victims.map(({ pid }) => [-pid, 'SIGKILL']));

@@ -18,6 +18,8 @@ const LONGEST_PAUSE_MS = 16;
 /** A container's group below an unknown parent is looked for so deep and among so many directories at the most. */
 const SEARCH_DEPTH = 8;
 const SEARCH_DIRECTORIES = 20_000;
+/** How long one search serves repeated kills. */
+const SHARED_SEARCH_MS = 10;
 const CONTAINER_GROUP = /^(?:[a-z]+-)?([0-9a-f]{64})(?:\.scope)?$/;
 
 /**
@@ -25,10 +27,16 @@ const CONTAINER_GROUP = /^(?:[a-z]+-)?([0-9a-f]{64})(?:\.scope)?$/;
  * not be seen, when the time was over (call again). Never throws. A replica that is being created may appear right after: the
  * caller repeats until no start is pending.
  */
-export async function killTarget(target: KillTarget, timeoutMs = KILL_TIMEOUT_MS): Promise<boolean> {
+export const killTarget = (target: KillTarget, timeoutMs = KILL_TIMEOUT_MS): Promise<boolean> =>
+  kill(target, timeoutMs, searchContainers);
+
+/** For a target that was proven dead, in case a pending start has brought it back. It may use a search made just before the call. */
+export const killAgain = (target: KillTarget): Promise<boolean> => kill(target, KILL_TIMEOUT_MS, sharedSearch);
+
+async function kill(target: KillTarget, timeoutMs: number, search: () => Containers): Promise<boolean> {
   const deadline = performance.now() + timeoutMs;
   try {
-    if (target.type === 'cgroup') return await killCgroups(target.paths, deadline);
+    if (target.type === 'cgroup') return await killCgroups(target.paths, deadline, search);
     return await killGroup(target.pgid, target.startTicks, deadline);
   } catch {
     return false;
@@ -38,13 +46,13 @@ export async function killTarget(target: KillTarget, timeoutMs = KILL_TIMEOUT_MS
 /** Whether a process of the target lives now. Undefined when it cannot be told. */
 export function isAlive(target: KillTarget): boolean | undefined {
   if (target.type === 'process-group') return members(target.pgid, target.startTicks).length > 0;
-  const dirs = existing(target.paths);
+  const dirs = existing(target.paths, searchContainers);
   return dirs && dirs.flatMap(cgroupPids).length > 0;
 }
 
-async function killCgroups(paths: readonly string[], deadline: number): Promise<boolean> {
+async function killCgroups(paths: readonly string[], deadline: number, search: () => Containers): Promise<boolean> {
   for (let retries = 0; ; retries++) {
-    const dirs = existing(paths);
+    const dirs = existing(paths, search);
     if (dirs === undefined) return false;
     if (dirs.flatMap(cgroupPids).length === 0) return true;
     for (const dir of dirs) if (!writeText(join(dir, 'cgroup.kill'), '1')) await freezeAndKill(dir);
@@ -72,26 +80,46 @@ async function freezeAndKill(dir: string): Promise<void> {
  * The directories of `paths` that exist; where none does and they name a container, its group wherever it stands (the
  * engine's parent group may not have been known). Undefined: no cgroup can be seen here, so nothing is proven.
  */
-function existing(paths: readonly string[]): string[] | undefined {
+function existing(paths: readonly string[], search: () => Containers): string[] | undefined {
   const found = paths.filter((path) => existsSync(path));
   if (found.length > 0) return found;
-  const mounts = cgroupMounts().filter((m) => m.v2 || m.controllers.includes('freezer'));
-  if (mounts.length === 0 || paths.length === 0) return undefined;
-  const ids = new Set(paths.map((path) => CONTAINER_GROUP.exec(basename(path))?.[1]).filter((id) => id !== undefined));
-  if (ids.size === 0) return [];
+  const ids = new Set(paths.flatMap((path) => CONTAINER_GROUP.exec(basename(path))?.[1] ?? []));
+  if (ids.size === 0) return paths.length > 0 && searchRoots().length > 0 ? [] : undefined;
+  const { groups, isComplete } = search();
+  const dirs = groups.filter(({ id }) => ids.has(id)).map(({ dir }) => dir);
+  return dirs.length > 0 || isComplete ? dirs : undefined;
+}
+
+interface Containers {
+  readonly groups: readonly { readonly id: string; readonly dir: string }[];
+  readonly isComplete: boolean;
+}
+
+const searchRoots = (): string[] =>
+  cgroupMounts().flatMap((m) => (m.v2 || m.controllers.includes('freezer') ? [m.dir] : []));
+
+function searchContainers(): Containers {
   let left = SEARCH_DIRECTORIES;
-  const search = (dir: string, depth: number): string[] => {
+  const search = (dir: string, depth: number): Containers['groups'] => {
     if (depth > SEARCH_DEPTH || left <= 0) return [];
     const names = subdirectories(dir);
     left -= names.length;
     return names.flatMap((name) => {
       const id = CONTAINER_GROUP.exec(name)?.[1];
-      if (id !== undefined) return ids.has(id) ? [join(dir, name)] : [];
-      return search(join(dir, name), depth + 1);
+      return id === undefined ? search(join(dir, name), depth + 1) : [{ id, dir: join(dir, name) }];
     });
   };
-  const dirs = mounts.flatMap((m) => search(m.dir, 0));
-  return dirs.length === 0 && left <= 0 ? undefined : dirs;
+  const roots = searchRoots();
+  const groups = roots.flatMap((dir) => search(dir, 0));
+  return { groups, isComplete: roots.length > 0 && left > 0 };
+}
+
+let shared: { readonly found: Containers; readonly at: number } | undefined;
+
+function sharedSearch(): Containers {
+  if (shared === undefined || performance.now() - shared.at > SHARED_SEARCH_MS)
+    shared = { found: searchContainers(), at: performance.now() };
+  return shared.found;
 }
 
 async function killGroup(pgid: number, startTicks: number, deadline: number): Promise<boolean> {
