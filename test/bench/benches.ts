@@ -26,7 +26,7 @@ import { benchRestore } from './restore.ts';
 import type { BenchReport } from './report.ts';
 import type { BenchContext } from './rig.ts';
 import { benchCompose } from './compose.ts';
-import { benchJobs } from './jobs.ts';
+import { benchJobs, JOBS_PARTS } from './jobs.ts';
 import { benchLogs } from './logs.ts';
 import { benchOffsite, OFFSITE_PARTS } from './offsite.ts';
 import { benchNetwork } from './network.ts';
@@ -181,7 +181,15 @@ export const BENCHES: ReadonlyMap<
     },
   ],
   ['core', { about: 'speed of the state machine and of placement (needs no hosts)', run: benchCore, trials: 5 }],
-  ['jobs', { about: 'batch jobs and compile-and-run (against Nomad and xargs -P)', run: benchJobs, trials: 3 }],
+  [
+    'jobs',
+    {
+      about: 'batch jobs and compile-and-run (against Nomad and xargs -P)',
+      run: benchJobs,
+      trials: 3,
+      parts: JOBS_PARTS,
+    },
+  ],
   ['chain', { about: 'throughput and planning of a chain (against direct calls)', run: benchChain, trials: 3 }],
   ['strategy', { about: 'switch to a replacement after a power cut, and back', run: benchStrategy, trials: 3 }],
   ['telemetry', { about: 'CPU cost of telemetry (needs no hosts)', run: benchTelemetry, trials: 4 }],

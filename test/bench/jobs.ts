@@ -9,12 +9,19 @@ import { DEFAULT_SETTINGS, isFinished } from '../../src/features/jobs/model.ts';
 import type { JobDetail, JobPage, SchedulerView } from '../../src/features/jobs/schemas.ts';
 import { OurCluster } from './ours.ts';
 import { startNomad } from './reference/nomad.ts';
-import { type BenchReport, compare, limit, limitTotal, type Series } from './report.ts';
-import { type BenchContext, onHosts, repeatWarm } from './rig.ts';
+import { atLeast, type BenchReport, compare, limit, limitTotal, type Series } from './report.ts';
+import { type BenchContext, inTurn, onHosts, repeatWarm } from './rig.ts';
 import { benchCode } from './code.ts';
 
+export const JOBS_PARTS = ['rate', 'queue', 'nomad', 'code'];
+
+/** Per trial. The agents' code is still being compiled during the first hundreds. */
+const JOBS = 1000;
+const TARGET_PER_SECOND = 200;
+const CODE_TRIALS = 20;
 const TIMEOUT_MS = 600_000;
 const RATE = 'short process jobs';
+const COST = 'CPU per job';
 const START = 'submit to start';
 const IDLE = 'cores not allocated under a backlog of 1 s jobs';
 const MEMORY = 'largest agent with 10,000 queued';
@@ -26,43 +33,68 @@ async function perSecond(count: number, work: () => Promise<unknown>): Promise<n
   return count / ((performance.now() - start) / 1000);
 }
 
-async function measureOurs(
+const submitTo = (fleet: Fleet, name: string, fields: object) =>
+  fleet.request('POST', '/v1/jobs?id=bench', { name, command: '/bin/true', memory: '64m', ...fields });
+
+async function runOn(fleet: Fleet, name: string, fields: object = {}): Promise<JobDetail> {
+  await submitTo(fleet, name, fields);
+  const job = await until(`${name} has finished`, TIMEOUT_MS, async () => {
+    const now = await fleet.request<JobDetail>('GET', `/v1/jobs/${name}?waitMs=5000`);
+    return isFinished(now) && now;
+  });
+  if (job.state !== 'succeeded') throw new Error(`${job.name} ${job.state}: ${job.reason}`);
+  return job;
+}
+
+const cpuMsOf = (lab: HostLab, hosts: readonly number[]): number =>
+  hosts.reduce((sum, host) => sum + lab.cpuSeconds(host).daemons * 1000, 0);
+
+type Measurement = (
   context: BenchContext,
   lab: HostLab,
   hosts: readonly number[],
   fleet: Fleet,
   count: number,
-): Promise<Series[]> {
+) => Promise<Series[]>;
+
+const measureRate: Measurement = async (context, lab, hosts, fleet, count) => {
+  const costs: number[] = [];
+  const ours = async (round: number): Promise<number> => {
+    const before = cpuMsOf(lab, hosts);
+    const rate = await perSecond(count, () => runOn(fleet, `rate${round}`, { array: count }));
+    if (round >= 0) costs.push((cpuMsOf(lab, hosts) - before) / count);
+    return rate;
+  };
+  const xargs = `seq ${count} | xargs -n1 -P${hosts.length * availableParallelism()} /bin/true`;
+  const rates = await inTurn(context, [
+    { subject: 'task-org', trials: context.sides.has('ours') ? context.trials : 0, trial: ours },
+    {
+      subject: 'xargs -P',
+      trials: context.sides.has('reference') ? context.referenceTrials : 0,
+      trial: () => perSecond(count, () => lab.run(1, ['sh', '-c', xargs])),
+    },
+  ]);
+  return [
+    ...Array.from(rates, ([subject, samples]) => ({ subject, metric: RATE, unit: '1/s', samples })),
+    ...(costs.length > 0 ? [{ subject: 'task-org', metric: COST, unit: 'ms', samples: costs }] : []),
+  ];
+};
+
+const measureQueue: Measurement = async (context, lab, hosts, fleet, count) => {
   const series: Series[] = [];
   const add = (metric: string, unit: string, samples: readonly number[]) =>
     series.push({ subject: 'task-org', metric, unit, samples });
-  const submit = (name: string, fields: object) =>
-    fleet.request('POST', '/v1/jobs?id=bench', { name, command: '/bin/true', memory: '64m', ...fields });
   const scheduler = () => fleet.request<SchedulerView>('GET', '/v1/scheduler');
-  const run = async (name: string, fields: object = {}): Promise<JobDetail> => {
-    await submit(name, fields);
-    const job = await until(`${name} has finished`, TIMEOUT_MS, async () => {
-      const now = await fleet.request<JobDetail>('GET', `/v1/jobs/${name}?waitMs=5000`);
-      return isFinished(now) && now;
-    });
-    if (job.state !== 'succeeded') throw new Error(`${job.name} ${job.state}: ${job.reason}`);
-    return job;
-  };
-  add(
-    RATE,
-    '1/s',
-    await repeatWarm(context, RATE, context.trials, (n) => perSecond(count, () => run(`rate${n}`, { array: count }))),
-  );
   add(
     START,
     'ms',
     await repeatWarm(context, START, 5 * context.trials, (n) =>
-      run(`one${n}`).then((job) => Number(job.startedAt) - job.submittedAt),
+      runOn(fleet, `one${n}`).then((job) => Number(job.startedAt) - job.submittedAt),
     ),
   );
 
   const cores = (await scheduler()).machines.reduce((sum, { cpus }) => sum + Math.floor(cpus), 0);
-  await run('backlog', { array: Math.min(1000, cores * 4 * context.trials), command: 'sleep 1' });
+  await runOn(fleet, 'backlog', { array: Math.min(1000, cores * 4 * context.trials), command: 'sleep 1' });
   const { items } = await fleet.request<JobPage>('GET', '/v1/jobs?prefix=backlog');
   const placed = items.map((job) => Number(job.placedAt));
   const [from, to] = [Math.min(...placed), Math.max(...placed)];
@@ -70,7 +102,6 @@ async function measureOurs(
   add(IDLE, '%', [100 * (1 - heldMs / (cores * (to - from)))]);
 
   const agents = hosts.flatMap((host) => lab.pids(host)).filter((pid) => isAgentCommand(commandLine(pid)));
-  const cpuMs = () => hosts.reduce((sum, host) => sum + lab.cpuSeconds(host).daemons * 1000, 0);
   const finishedAfter = async (more: number): Promise<number> => {
     const target = (await scheduler()).finished + more;
     return await until(
@@ -81,47 +112,45 @@ async function measureOurs(
     );
   };
   for (const queued of [1000, 10_000]) {
-    await submit(`queue${queued}`, { array: queued - (await scheduler()).queued });
-    const [jobsBefore, cpuBefore] = [await finishedAfter(3 * cores), cpuMs()];
+    await submitTo(fleet, `queue${queued}`, { array: queued - (await scheduler()).queued });
+    const [jobsBefore, cpuBefore] = [await finishedAfter(3 * cores), cpuMsOf(lab, hosts)];
     const done = (await finishedAfter(count)) - jobsBefore;
-    add(costAt(queued), 'ms', [(cpuMs() - cpuBefore) / done]);
+    add(costAt(queued), 'ms', [(cpuMsOf(lab, hosts) - cpuBefore) / done]);
   }
   const rssMb = (pid: number) =>
     (Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) * 1024) / 1e6;
   add(MEMORY, 'MB', [Math.max(...agents.map(rssMb))]);
   return series;
-}
+};
 
-/** Batch jobs beside Nomad, with xargs -P as the upper bound. `--trials 1` also uses fewer jobs. */
+/** Batch jobs beside Nomad, with xargs -P as the upper bound. */
 export async function benchJobs(context: BenchContext): Promise<BenchReport> {
   const hosts = context.hosts ?? 3;
-  const count = context.trials === 1 ? 60 : 500;
+  const count = Math.ceil(JOBS * context.scale);
+  const parts = context.parts ?? JOBS_PARTS;
+  const hasOurs = context.sides.has('ours');
   const series: Series[] = [];
-  if (context.sides.has('ours'))
+  if (parts.some((part) => part !== 'code'))
     await onHosts(context, hosts, false, async (lab, all) => {
       const cluster = new OurCluster(lab, all);
       try {
-        await cluster.form();
-        if (context.trials > 1) await cluster.lastingMaster();
-        series.push(...(await measureOurs(context, lab, all, cluster.fleet, count)));
+        if (hasOurs) await cluster.form().then(() => cluster.lastingMaster());
+        if (parts.includes('rate') || parts.includes('nomad'))
+          series.push(...(await measureRate(context, lab, all, cluster.fleet, count)));
+        // At most half of the shorter queue, so that it does not run empty.
+        if (hasOurs && parts.includes('queue'))
+          series.push(...(await measureQueue(context, lab, all, cluster.fleet, Math.min(count, 500))));
       } finally {
         cluster.close();
       }
     });
-  if (context.sides.has('reference'))
+  if (context.sides.has('reference') && parts.includes('nomad'))
     await onHosts(context, hosts, false, async (lab, all) => {
-      const measure = async (subject: string, work: (round: number) => Promise<unknown>) =>
-        series.push({
-          subject,
-          metric: RATE,
-          unit: '1/s',
-          samples: await repeatWarm(context, subject, context.referenceTrials, (n) => perSecond(count, () => work(n))),
-        });
-      await measure('xargs -P', () =>
-        lab.run(1, ['sh', '-c', `seq ${count} | xargs -n1 -P${hosts * availableParallelism()} /bin/true`]),
-      );
       const runOnNomad = await startNomad(lab, all);
-      await measure('nomad', (n) => runOnNomad(`rate${n}`, count));
+      const samples = await repeatWarm(context, 'nomad', context.referenceTrials, (n) =>
+        perSecond(count, () => runOnNomad(`rate${n}`, count)),
+      );
+      series.push({ subject: 'nomad', metric: RATE, unit: '1/s', samples });
     });
   const find = (metric: string, subject = 'task-org') =>
     series.find((one) => one.subject === subject && one.metric === metric);
@@ -129,6 +158,7 @@ export async function benchJobs(context: BenchContext): Promise<BenchReport> {
   const atMost = (metric: string, allowed: number) =>
     find(metric) && limitTotal(metric, Math.max(...samplesOf(metric)), allowed);
   const comparisons = [
+    find(RATE) && atLeast('jobs per second: at least', samplesOf(RATE), TARGET_PER_SECOND),
     compare('jobs per second: nomad', find(RATE), find(RATE, 'nomad'), 'larger', 2),
     compare('jobs per second: xargs -P', find(RATE), find(RATE, 'xargs -P'), 'larger'),
     find(START) && limit(START, samplesOf(START), DEFAULT_SETTINGS.waitTimeMs + 100),
@@ -136,7 +166,10 @@ export async function benchJobs(context: BenchContext): Promise<BenchReport> {
     atMost(costAt(10_000), Math.max(...samplesOf(costAt(1000))) / 0.8),
     atMost(MEMORY, 300),
   ];
-  const code = context.sides.has('ours') ? await benchCode(context) : { setting: [], series: [], comparisons: [] };
+  const code =
+    hasOurs && parts.includes('code')
+      ? await benchCode({ trials: CODE_TRIALS })
+      : { setting: [], series: [], comparisons: [] };
   return {
     name: 'jobs',
     setting: [
