@@ -3,6 +3,7 @@ import { setPriority } from 'node:os';
 import type { MessagePort, Transferable } from 'node:worker_threads';
 import { toTaskOrgError } from '../../model/errors.ts';
 import { type FromWorker, packError, type ToWorker } from './messages.ts';
+import { releaseMemoryWhenIdle } from './release-memory.ts';
 
 /**
  * A worker's methods. Arguments and results are cloned, except for a `Moved` result. A method that returns an iterable is pulled
@@ -30,17 +31,22 @@ interface Running {
   items?: AsyncIterator<unknown> | Iterator<unknown>;
 }
 
-/** Serves calls until told to close, then runs `close`. `isAwaited`: the start of a task may wait for this worker. */
+/** Serves calls until told to close, then runs `close`. `isAwaited`: the start of a task may wait for this worker. `onCollected`: see release-memory.ts. */
 export function serve<D extends WorkerMethods<D>>(
   port: MessagePort,
   methods: D,
   close: () => void,
   isAwaited = false,
+  onCollected?: () => void,
 ): void {
   runAt(isAwaited ? NICENESS_AWAITED : NICENESS);
   const byName = methods as unknown as Record<string, (argument: unknown, signal: AbortSignal) => unknown>;
   const running = new Map<number, Running>();
-  const send = (message: FromWorker, buffers: readonly Transferable[] = []): void => port.postMessage(message, buffers);
+  const worked = releaseMemoryWhenIdle(() => running.size === 0, onCollected);
+  const send = (message: FromWorker, buffers: readonly Transferable[] = []): void => {
+    port.postMessage(message, buffers);
+    worked();
+  };
 
   const settle = async (id: number, work: () => unknown): Promise<void> => {
     try {

@@ -29,8 +29,12 @@ export class WorkerLink<D extends WorkerMethods<D>> {
   readonly #waiting = new Map<number, Waiter>();
   #lastId = 0;
   #closed = false;
+  #streams = 0;
+  readonly #idleTimer: NodeJS.Timeout | undefined;
 
-  constructor(start: WorkerStart, file: URL = dataWorkerFile()) {
+  /** With `idleMs`, for a worker without state, the thread ends after that long without work. */
+  constructor(start: WorkerStart, file: URL = dataWorkerFile(), idleMs?: number) {
+    if (idleMs !== undefined) this.#idleTimer = setTimeout(() => this.#endIfIdle(), idleMs).unref();
     this.#start = start;
     this.#file = file;
   }
@@ -55,6 +59,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
   ): AsyncGenerator<Item<D[K]>, void, undefined> {
     const id = ++this.#lastId;
     let ended = false;
+    this.#streams++;
     try {
       let answer = await this.#ask({ id, do: method, argument, stream: true }, signal, []);
       while (!answer.done) {
@@ -63,6 +68,8 @@ export class WorkerLink<D extends WorkerMethods<D>> {
       }
       ended = true;
     } finally {
+      this.#streams--;
+      this.#idleTimer?.refresh();
       if (!ended) this.#worker?.postMessage({ id, do: 'stop' } satisfies ToWorker);
     }
   }
@@ -70,6 +77,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
   /** Stops the thread after its current work. Pending calls fail with `aborted`. */
   async close(): Promise<void> {
     this.#closed = true;
+    clearTimeout(this.#idleTimer);
     const worker = this.#worker;
     if (worker === undefined) return;
     this.#failAll(new TaskOrgError('aborted', 'the data worker is being stopped'));
@@ -78,6 +86,12 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     const ended = new Promise((resolve) => worker.once('exit', resolve));
     worker.postMessage({ id: 0, do: 'close' } satisfies ToWorker);
     await ended;
+  }
+
+  #endIfIdle(): void {
+    if (this.#waiting.size + this.#streams > 0) return;
+    this.#worker?.postMessage({ id: 0, do: 'close' } satisfies ToWorker);
+    this.#worker = undefined;
   }
 
   #ask(
@@ -109,6 +123,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
     waiter?.settled();
     this.#waiting.delete(id);
     if (this.#waiting.size === 0) this.#worker?.unref();
+    this.#idleTimer?.refresh();
     return waiter;
   }
 
@@ -124,6 +139,7 @@ export class WorkerLink<D extends WorkerMethods<D>> {
       cause = error;
     });
     worker.on('exit', () => {
+      if (this.#worker !== worker) return;
       this.#worker = undefined;
       const why = cause instanceof Error ? `: ${cause.message}` : '';
       this.#failAll(new TaskOrgError('internal', `the data worker stopped${why}`, { cause, retryable: true }));

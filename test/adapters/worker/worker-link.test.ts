@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { WorkerLink } from '../../../src/adapters/worker/worker-link.ts';
 import type { SampleWorkerMethods } from './sample-methods.ts';
 
@@ -41,6 +41,16 @@ describe('worker link', () => {
     expect(all).toEqual([1, 2, 3, 4, 5]);
     for await (const n of link.stream('count', 1e9, signal)) if (n === 3) break;
     expect(await link.call('closedStreams', undefined, signal)).toBe(2);
+  });
+
+  it('ends an idle thread, but not in the middle of a stream', async () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+    onTestFinished(() => void vi.useRealTimers());
+    link = new WorkerLink({ role: 'sample', options: null }, new URL('./sample-methods.ts', import.meta.url), 1_000);
+    for await (const _ of link.stream('count', 2, signal)) vi.advanceTimersByTime(1_000);
+    expect(await link.call('closedStreams', undefined, signal)).toBe(1);
+    vi.advanceTimersByTime(1_000);
+    expect(await link.call('closedStreams', undefined, signal)).toBe(0);
   });
 
   it('stops waiting when told to, and tells the worker', async () => {
