@@ -155,8 +155,21 @@ export interface CaptureRequest {
   readonly previous: ChunkId | null;
   /** Captures only these entries of a part, named as in TreeFile without the part. List their directories too. Needs `previous: null`. */
   readonly paths?: readonly string[] | undefined;
+  /**
+   * `use` examines only what changed since `previous`, where events prove that the rest has not. `keep` examines everything, and
+   * goes on collecting events. Only for data that its writer cannot reach by another name.
+   */
+  readonly tracking?: 'use' | 'keep' | undefined;
+  /** Asks for `Capture.changes`. */
+  readonly listsChanges?: boolean | undefined;
   /** Undefined for data that nothing writes. After `maxMs` the replica is resumed by force and the capture fails with `busy`. */
   readonly freeze?: { pause(): Promise<void>; resume(): Promise<void>; readonly maxMs: number };
+}
+
+/** The chunks of a snapshot that the earlier snapshot `since` may lack. */
+export interface ChunkChanges {
+  readonly since: ChunkId;
+  readonly chunks: readonly ChunkId[];
 }
 
 export interface Capture {
@@ -170,6 +183,10 @@ export interface Capture {
   /** Stored size of the chunks that were new to this store. */
   readonly newBytes: number;
   readonly newChunks: number;
+  /** Absent unless requested, and if there are very many. */
+  readonly changes?: ChunkChanges | undefined;
+  /** Only the tracked changes were examined. */
+  readonly isTracked?: boolean;
   /** The longest pause; 0 when nothing was written meanwhile, so that none was needed. */
   readonly pauseMs: number;
   /** The snapshot is complete, but the files could not be flushed: after a restart of the machine they may be older than it. */

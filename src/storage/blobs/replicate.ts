@@ -1,16 +1,27 @@
 import { holdersFor, storeCandidates } from '../../core/backup/holders.ts';
 import { peerName } from '../../core/state/peer-name.ts';
+import type { ChunkId } from '../../model/backups.ts';
 import { TaskOrgError, toTaskOrgError } from '../../model/errors.ts';
 import type { MonoMs, NodeId } from '../../model/ids.ts';
 import type { Clock } from '../../ports/clock.ts';
-import { PIN_MS } from '../transfer/chunk-exchange.ts';
-import type { BlobDeps, BlobService } from './types.ts';
+import { type Content, PIN_MS } from '../transfer/chunk-exchange.ts';
+import type { BlobDeps, BlobService, Placement } from './types.ts';
 
 /**
  * Once a previous holder has the new version, new holders get only this long. They may need all of the data, and waiting for them would
  * keep every newer version on one machine. Their transfer continues, and the next version or a repair records them.
  */
 const NEW_HOLDER_WAIT_MS = 1_000;
+
+/** A holder is asked about every chunk at least this often. Less than PIN_MS / 2, at which `renewPins` asks all holders again. */
+export const ONLY_CHANGES_MS = 4 * 60_000;
+
+/** A machine has confirmed and pinned every chunk of `root`, none earlier than `since`, and has not restarted since. */
+interface Confirmed {
+  readonly root: ChunkId;
+  readonly since: MonoMs;
+  readonly incarnation: number | undefined;
+}
 
 type Replication = Pick<BlobService, 'keepCopies' | 'addHolders'>;
 
@@ -22,6 +33,33 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
   async function asInitialTransfer(key: string, to: NodeId, transfer: () => Promise<unknown>): Promise<void> {
     initialTransfers.add(`${key} ${to}`);
     await transfer().finally(() => initialTransfers.delete(`${key} ${to}`));
+  }
+
+  /** By key and machine. */
+  const confirmed = new Map<string, Confirmed>();
+
+  /** Returns the time from which the machine's pins of the content run. */
+  async function pushVersion(
+    content: Content,
+    { key, changes }: Pick<Placement, 'key' | 'changes'>,
+    to: NodeId,
+    signal: AbortSignal,
+  ): Promise<MonoMs> {
+    const now = clock.mono();
+    for (const [other, { since }] of confirmed) if (now - since > ONLY_CHANGES_MS) confirmed.delete(other);
+    const last = confirmed.get(`${key} ${to}`);
+    confirmed.delete(`${key} ${to}`);
+    const incarnation = peer.members().get(to)?.incarnation;
+    const hasRest =
+      changes !== undefined &&
+      last?.root === changes.since &&
+      last.incarnation === incarnation &&
+      (await exchange.missingAt(to, [last.root], signal)).length === 0;
+    await exchange.push(hasRest ? changes.chunks : content, to, signal);
+    const since = hasRest ? last.since : now;
+    if (changes !== undefined && typeof content === 'string')
+      confirmed.set(`${key} ${to}`, { root: content, since, incarnation });
+    return since;
   }
 
   /** While one holder was slow, the pins of the others may have run out. Repeats `renew` until all have confirmed recently. */
@@ -39,10 +77,13 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
     const holders = new Set<NodeId>();
     const tried = new Set<NodeId>([peer.self]);
     let failure: TaskOrgError | undefined;
+    let pinnedAt = clock.mono();
+    let { changes } = placement;
     const push = async (to: NodeId): Promise<void> => {
       const bounded = attempts ? AbortSignal.any([signal, AbortSignal.timeout(attempts.timeoutMs)]) : signal;
       try {
-        await exchange.push(content, to, bounded);
+        const since = await pushVersion(content, { key, changes }, to, bounded);
+        pinnedAt = Math.min(pinnedAt, since) as MonoMs;
         holders.add(to);
       } catch (error) {
         failure = notStored(peerName(peer.state(), to), error);
@@ -50,7 +91,6 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
         if (!signal.aborted) log.warn({ key, to, error: String(error) }, 'a machine did not store its copy');
       }
     };
-    const begun = clock.mono();
     for (let pending = 0; holders.size + pending < copies && !signal.aborted; ) {
       const next = holdersFor(key, candidates, copies - holders.size - pending, tried, previous);
       if (next.length === 0 || (attempts && tried.size > attempts.max)) break;
@@ -65,7 +105,8 @@ export function createReplication({ peer, exchange, clock, log }: BlobDeps, get:
       pending += added.filter(isPending).length;
     }
     signal.throwIfAborted();
-    await renewPins(begun, async () => {
+    await renewPins(pinnedAt, async () => {
+      changes = undefined;
       // The fetch renews the pins of this machine, which is a holder too.
       await Promise.all([exchange.fetch(content, [...holders], signal), ...[...holders].map(push)]);
       signal.throwIfAborted();

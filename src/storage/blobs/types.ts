@@ -3,7 +3,7 @@ import type { ChunkId } from '../../model/backups.ts';
 import type { NodeId } from '../../model/ids.ts';
 import type { ChunkStore, StoredBytes } from '../../ports/chunk-store.ts';
 import type { Clock } from '../../ports/clock.ts';
-import type { Capture, CaptureRequest, DataPart, DataTrees } from '../../ports/data-trees.ts';
+import type { Capture, CaptureRequest, ChunkChanges, DataPart, DataTrees } from '../../ports/data-trees.ts';
 import type { Log } from '../../ports/log.ts';
 import type { ChunkExchange, Content } from '../transfer/chunk-exchange.ts';
 
@@ -67,6 +67,8 @@ export interface Placement {
   readonly copies: number;
   /** The holders of the previous version. They are preferred, because they need only the difference. */
   readonly previous?: readonly NodeId[] | undefined;
+  /** For frequent versions of a large snapshot: a machine that has just confirmed `since` is asked only about these chunks. */
+  readonly changes?: ChunkChanges | undefined;
   /** Limits how many machines are tried, and for how long each. */
   readonly attempts?: { readonly max: number; readonly timeoutMs: number };
 }

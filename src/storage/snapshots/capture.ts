@@ -1,42 +1,17 @@
 import type { ChunkId } from '../../model/backups.ts';
-import { TaskOrgError } from '../../model/errors.ts';
-import { bytesOfName } from '../../model/file-names.ts';
 import type { ChunkFiles } from '../../ports/chunks.ts';
-import type { Capture, DataPart } from '../../ports/data-trees.ts';
-import { Contents, type ContentChunker, PACKED_BYTES } from './contents.ts';
-import { changesIn, flushChanges } from './flush-changes.ts';
-import { withHighPriority } from './priority.ts';
-import { IndexWriter, type PartTree } from './index-writer.ts';
-import { loadScanCache, type ScanCache, type Mounts, emptyScanCache, saveScanCache } from './scan-cache.ts';
+import type { Capture } from '../../ports/data-trees.ts';
+import { type CaptureContext, type CaptureJob, CaptureRun, type CaptureStart } from './capture-run.ts';
+import type { ChangeTracker } from './change-tracker.ts';
+import { Contents, type ContentChunker } from './contents.ts';
 import { mountIdentity } from './mount-identity.ts';
-import { PausedReader } from './paused-reader.ts';
-import { readerOf } from './read-at.ts';
+import { withHighPriority } from './priority.ts';
 import { loadRestoreCache } from './restore-cache.ts';
-import {
-  close,
-  type FileStat,
-  flushFilesystem,
-  openFile,
-  statAt,
-  textOf,
-  writeDirtyPages,
-  xattrsOf,
-} from './system-calls.ts';
-import {
-  changedSince,
-  checkLayerSize,
-  isKeptXattr,
-  isSettled,
-  type Scan,
-  scanTree,
-  newScan,
-  newNode,
-  UNSCANNED,
-  sameStat,
-  OpenPath,
-  type Piece,
-  type TreeNode,
-} from './tree.ts';
+import { emptyScanCache, loadScanCache, type Mounts } from './scan-cache.ts';
+import { loadSegmentedCache, needsRewrite, openSegmentedCache } from './segmented-cache.ts';
+import { NeedsFullScan } from './tree.ts';
+
+export type { CaptureJob };
 
 // Captures one snapshot on a worker thread:
 // 1. Scan and read what changed, repeating while much changes. A scan that finds no change proves one instant, and needs no
@@ -48,47 +23,14 @@ import {
 // So a pause grows with the amount of change, not with the size of the data. Files with scattered writes are compared in full in
 // the second pause if that is quick, and the last pause checks everything.
 
-/** Reading before the pause stops after a round shorter than this, because the pause can read the new changes just as fast. */
-const SHORT_ROUND_MS = 100;
-/** It also stops after a round longer than this share of the previous one: reading then only keeps up with the writes. */
-const STEADY_SHARE = 0.5;
-const MAX_ROUNDS = 5;
-const MAX_PAUSES = 4;
 /** Once per capture, a pause is abandoned after this time and retried, because the cause is usually a brief load spike. */
 export const SHORT_PAUSE_MS = 350;
-/** Up to this many files, a pause checks all of them, at about 4 us each. */
-const FEW_FILES = 10_000;
-/** The first pause compares this much of large files (about 50 ms). Beyond it, only recently written pieces are compared. */
-const COMPARED_BYTES = 256 * 1024 * 1024;
-/** If the first pause missed changes, later ones compare this much (150 ms per GB on an idle machine). */
-const COMPARED_AGAIN_BYTES = 1536 * 1024 * 1024;
-/** Above this many files, one flush of the file system is cheaper than one per file. */
-const MANY_FILES = 64;
-
-export interface CaptureJob {
-  readonly parts: readonly DataPart[];
-  readonly previous: ChunkId | null;
-  readonly paths?: readonly string[] | undefined;
-  readonly cachePath: string;
-  readonly stagingDir: string;
-  readonly canPause: boolean;
-  /** The disk may refuse writes, so no cache is saved and a failed flush does not stop the reading. Needs data without a writer. */
-  readonly isStreamed?: true;
-  /** Limit on the disk usage of a container's writable layer. */
-  readonly layerBytes: number;
-}
 
 /** What the capture asks the main thread to do before its next step. */
 export type Stage =
   | { readonly ask: 'pause' }
   | { readonly ask: 'resume' }
   | { readonly ask: 'nothing'; readonly captured: Omit<Capture, 'pauseMs'> };
-
-interface OpenPart extends PartTree {
-  readonly path: string;
-}
-
-type ReadFiles = (todo: readonly TreeNode[], open: OpenPath, part: OpenPart) => void;
 
 /**
  * The caller pauses or resumes the replica as each stage asks, before it requests the next stage. `guard` is called between small
@@ -100,14 +42,39 @@ export function* captureTrees(
   chunker: ContentChunker,
   guard: () => void,
   clock: () => number = () => performance.now(),
+  tracker?: ChangeTracker,
 ): Generator<Stage, void, undefined> {
   const mounts: Mounts = new Map(job.parts.map(({ name, path }) => [name, mountIdentity(path)]));
+  const { cachePath, previous } = job;
+  const ctx = { job, mounts, chunks, chunker, clock, tracker, guard: tracker?.draining(guard) ?? guard };
+  // The chunks of `previous` are kept while it is the set's last snapshot, so a tracked capture does not look for them.
+  const tracked =
+    tracker?.begin(job.parts, mounts, previous, ctx.guard) && job.tracking === 'use' && previous !== null
+      ? openSegmentedCache(cachePath, previous, () => true)
+      : undefined;
+  if (tracked !== undefined && !needsRewrite(tracked))
+    try {
+      return yield* captureFrom(ctx, { cache: tracked, tracked, isStale: false });
+    } catch (error) {
+      if (!(error instanceof NeedsFullScan)) throw error;
+      yield { ask: 'resume' };
+    }
+  tracker?.beforeFullScan(guard);
+  const hasChunk = (id: ChunkId): boolean => chunks.has(id);
   const loaded =
-    job.previous === null ? undefined : loadScanCache(job.cachePath, job.previous, mounts, (id) => chunks.has(id));
+    previous === null
+      ? undefined
+      : (loadScanCache(cachePath, previous, mounts, hasChunk) ??
+        loadSegmentedCache(cachePath, previous, mounts, hasChunk));
   const cache = loaded ?? loadRestoreCache(job, chunks, guard) ?? emptyScanCache();
-  const deadline = new Deadline(guard, clock);
-  const contents = new Contents(chunks, chunker, cache.tagKey, deadline.guard);
-  const run = new CaptureRun(job, cache, contents, deadline.guard, loaded === undefined);
+  yield* captureFrom(ctx, { cache, isStale: loaded === undefined });
+}
+
+function* captureFrom(ctx: CaptureContext, start: CaptureStart): Generator<Stage, void, undefined> {
+  const { chunks, chunker, guard } = ctx;
+  const deadline = new Deadline(guard, ctx.clock);
+  const contents = new Contents(chunks, chunker, start.cache.tagKey, deadline.guard);
+  const run = new CaptureRun({ ...ctx, guard: deadline.guard }, start, contents);
   try {
     let limitMs = SHORT_PAUSE_MS;
     for (let pauses = 1; !run.readRunning(); ) {
@@ -120,7 +87,7 @@ export function* captureTrees(
       else if (run.wasUnchanged()) break;
       else pauses++;
     }
-    yield { ask: 'nothing', captured: run.finish(cache, mounts, chunks) };
+    yield { ask: 'nothing', captured: run.finish() };
   } finally {
     chunks.abandon();
     run.close();
@@ -157,209 +124,3 @@ class Deadline {
 }
 
 const TOO_LONG = new Error('the pause takes too long');
-
-class CaptureRun {
-  readonly #job: CaptureJob;
-  readonly #contents: Contents;
-  readonly #guard: () => void;
-  readonly #paused: PausedReader;
-  readonly #parts: readonly OpenPart[];
-  readonly #small = Buffer.allocUnsafeSlow(PACKED_BYTES);
-  /** Entries that changed recently, which the pause checks. */
-  readonly #suspects = new Set<TreeNode>();
-  /** Entries that the pause checked; the others are checked after it. Undefined if it checked all. */
-  #seen: ReadonlySet<TreeNode> | undefined;
-  readonly #paths: ReadonlySet<string> | undefined;
-  #files = 0;
-  #readMs = 0;
-  #isFirst: boolean;
-  /** Something was scanned again, so the cache is worth saving even if the snapshot is the same. */
-  #isCacheStale: boolean;
-
-  constructor(job: CaptureJob, cache: ScanCache, contents: Contents, guard: () => void, isCacheStale: boolean) {
-    this.#isCacheStale = isCacheStale;
-    this.#job = job;
-    this.#paths = job.paths && new Set(job.paths.map((path) => textOf(bytesOfName(path))));
-    this.#contents = contents;
-    this.#guard = guard;
-    this.#paused = new PausedReader(contents, guard, job.stagingDir, cache.tagKey);
-    this.#isFirst = cache.root === null;
-    this.#parts = job.parts.map(({ name, path }) => ({
-      name,
-      path,
-      root: cache.parts.find((p) => p.name === name)?.root ?? newNode('', undefined, UNSCANNED),
-    }));
-  }
-
-  /** Reads while the replica runs. Returns true if the recorded tree is already consistent, so that no pause is needed. */
-  readRunning(): boolean {
-    this.#paused.forget();
-    this.#seen = undefined;
-    const read: ReadFiles = (todo, open, part) => {
-      const began = performance.now();
-      this.#readRunning(todo, open, part);
-      this.#readMs += performance.now() - began;
-    };
-    for (let round = 0, before = Number.POSITIVE_INFINITY; round < MAX_ROUNDS; round++, before = this.#readMs) {
-      this.#readMs = 0;
-      const { changed, unsure, seen, files } = this.#scan(read);
-      this.#files = files;
-      // Without a writer, an entry with a very recent time cannot have been written again within the same tick.
-      if (changed === 0 && (unsure === 0 || !this.#job.canPause)) return true;
-      // In a first snapshot everything is new, which says nothing about what is being written now.
-      if (this.#isFirst) this.#contents.fresh.clear();
-      else for (const node of seen) this.#suspects.add(node);
-      this.#isFirst = false;
-      // A second scan may avoid the pause, but takes too long with many files.
-      const isShort = this.#readMs < SHORT_ROUND_MS && (round > 0 || files > FEW_FILES);
-      const isEnough = isShort || this.#readMs > STEADY_SHARE * before;
-      if (isEnough && this.#job.canPause) break;
-    }
-    if (this.#job.canPause) return false;
-    throw new TaskOrgError('busy', 'the data changes although nothing should write it', {
-      retryable: true,
-      hint: 'find out which process outside the task writes there',
-    });
-  }
-
-  /** `pauses` counts this one too. */
-  readPaused(pauses: number): void {
-    const everything = pauses === MAX_PAUSES;
-    const only = everything || this.#files <= FEW_FILES ? undefined : this.#suspects;
-    let left = everything ? Number.POSITIVE_INFINITY : pauses === 1 ? COMPARED_BYTES : COMPARED_AGAIN_BYTES;
-    const isDeferred = (piece: Piece, at: number): boolean => {
-      // A restored piece has no tag yet. Its first comparison loads its chunk, which is slow.
-      const isSlow = pauses === 1 && piece.tag === undefined && piece.chunk !== null;
-      // The first piece is always compared, because a file's header is where a write in progress shows.
-      if ((left <= 0 || isSlow) && at > 0 && !this.#contents.fresh.has(piece)) return true;
-      left -= piece.length;
-      return false;
-    };
-    const { seen } = this.#scan((todo, open) => this.#paused.read(todo, open, isDeferred), only);
-    if (only !== undefined) this.#seen = seen;
-  }
-
-  /** True if everything that the pause skipped is unchanged now, and so was unchanged during the pause. */
-  wasUnchanged(): boolean {
-    let unchanged = this.#paused.wasUnchanged();
-    const seen = this.#seen;
-    if (seen === undefined) return unchanged;
-    for (const part of this.#parts) {
-      const open = new OpenPath(part.root, part.path);
-      try {
-        for (const node of changedSince(part.root, open, this.#guard, seen)) {
-          unchanged = false;
-          this.#suspects.add(node);
-        }
-      } finally {
-        open.close();
-      }
-    }
-    return unchanged;
-  }
-
-  #scan(read: ReadFiles, only?: ReadonlySet<TreeNode>): Scan {
-    const all = newScan(only);
-    for (const part of this.#parts) {
-      const open = new OpenPath(part.root, part.path);
-      const scan = { ...newScan(only), seen: all.seen, paths: this.#paths };
-      try {
-        scanTree(part.root, open, this.#guard, scan);
-        if (part.name === 'layer') checkLayerSize(part.root, this.#job.layerBytes);
-        all.changed += scan.changed;
-        all.unsure += scan.unsure;
-        all.files += scan.files;
-        read(scan.todo, open, part);
-      } finally {
-        // Also for an abandoned pause: the tree is already updated, so the next scan would not notice the change.
-        if (scan.changed + scan.unsure > 0) this.#isCacheStale = true;
-        open.close();
-      }
-    }
-    return all;
-  }
-
-  #readRunning(todo: readonly TreeNode[], open: OpenPath, part: OpenPart): void {
-    const many = todo.length > MANY_FILES;
-    let settledAt = Date.now();
-    if (many && !this.#job.isStreamed) flushFilesystem(open.fd(part.root) as number);
-    const linked = new Map<number, TreeNode>();
-    for (const node of todo) {
-      this.#guard();
-      // A hard-linked file is read once.
-      const twin = linked.get(node.stat.inode);
-      if (twin?.known && sameStat(twin.stat, node.stat)) {
-        node.content = twin.content;
-        node.xattrs = twin.xattrs;
-        node.known = true;
-        continue;
-      }
-      // The file may have changed since its other name was read. Comparing with that content avoids storing equal data twice.
-      node.content ??= twin?.content;
-      if (node.stat.links > 1) linked.set(node.stat.inode, node);
-      this.#withFile(node, open, (fd, directory) => {
-        if (!many) {
-          settledAt = Date.now();
-          writeDirtyPages(fd);
-        }
-        const stat = statAt(fd, '') as FileStat;
-        if (stat.inode !== node.stat.inode || stat.kind !== 'file') return;
-        node.stat = stat;
-        node.xattrs = xattrsOf(directory, node.name, isKeptXattr);
-        node.content = this.#contentNow(fd, node);
-        // If it is not known, the next scan reads it again.
-        node.known = isSettled(stat, settledAt) && lengthOf(node) === stat.size;
-      });
-    }
-  }
-
-  #contentNow(fd: number, node: TreeNode): TreeNode['content'] {
-    const { size } = node.stat;
-    const read = readerOf(fd);
-    if (size <= PACKED_BYTES)
-      return this.#contents.pack(this.#small.subarray(0, read(this.#small.subarray(0, size), 0)), node.content);
-    const before = this.#contents.isFragmented(node.content, size) ? undefined : node.content;
-    return this.#contents.storeStretches(this.#contents.compare(fd, node.stat, before), read);
-  }
-
-  #withFile(node: TreeNode, open: OpenPath, use: (fd: number, directory: number) => void): boolean {
-    const directory = node.parent === undefined ? undefined : open.fd(node.parent);
-    const fd = directory === undefined ? undefined : openFile(directory, node.name);
-    if (fd === undefined || directory === undefined) return false;
-    try {
-      use(fd, directory);
-      return true;
-    } finally {
-      close(fd);
-    }
-  }
-
-  finish(cache: ScanCache, mounts: Mounts, chunks: ChunkFiles): Omit<Capture, 'pauseMs'> {
-    const contents = this.#contents;
-    this.#paused.store();
-    contents.settle();
-    const index = new IndexWriter((bytes) => contents.store(bytes), cache.leaves);
-    const changes = this.#parts.map(changesIn);
-    const written = index.write(this.#parts);
-    chunks.flush();
-    const flushError = written.root === this.#job.previous ? undefined : flushChanges(changes);
-    if (this.#isCacheStale && !this.#job.isStreamed)
-      saveScanCache(
-        this.#job.cachePath,
-        {
-          root: written.root,
-          parts: this.#parts,
-          leaves: index.leaves,
-          tagKey: cache.tagKey,
-        },
-        mounts,
-      );
-    return { ...written, newBytes: contents.newBytes, newChunks: contents.newChunks, flushError };
-  }
-
-  close(): void {
-    this.#paused.close();
-  }
-}
-
-const lengthOf = (node: TreeNode): number => node.content?.pieces.reduce((sum, piece) => sum + piece.length, 0) ?? 0;

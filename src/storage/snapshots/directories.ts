@@ -12,6 +12,13 @@ export class Directories {
 
   /** Valid until the next call. */
   fd(path: string): number {
+    const fd = this.existing(path);
+    if (fd === undefined) throw new TaskOrgError('internal', 'a directory vanished while data was restored');
+    return fd;
+  }
+
+  /** Like `fd`, but undefined if the directory is gone. */
+  existing(path: string): number | undefined {
     for (let top = this.#open.at(-1); top !== undefined; top = this.#open.at(-1)) {
       if (top.path === path) return top.fd;
       if (top.path === '' || path.startsWith(`${top.path}/`)) break;
@@ -21,7 +28,7 @@ export class Directories {
     let { path: at, fd } = this.#open.at(-1) as { path: string; fd: number };
     for (const name of path.slice(at === '' ? 0 : at.length + 1).split('/')) {
       const next = openDirectory(fd, name);
-      if (next === undefined) throw new TaskOrgError('internal', 'a directory vanished while data was restored');
+      if (next === undefined) return undefined;
       at = at === '' ? name : `${at}/${name}`;
       fd = next;
       this.#open.push({ path: at, fd });

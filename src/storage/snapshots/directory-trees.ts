@@ -25,7 +25,7 @@ import { addTerms } from './fingerprint-terms.ts';
 import { endDownload, type DownloadFlag, type Flag, newDownloadFlag, newFlag, raise } from './flag.ts';
 import type { RestoredTree, RestoreJob } from './restore.ts';
 import { Pause } from './pause.ts';
-import { newThread, type Thread, Threads } from './threads.ts';
+import { IDLE_MS, newThread, type Thread, Threads } from './threads.ts';
 
 export interface DirectoryTreesOptions {
   /** Holds the scan caches and the staging file. Best on the same file system as the data. */
@@ -71,7 +71,7 @@ class DirectoryTrees implements DataTrees {
     this.#downloadRestores = new Threads(options.chunks, options.restorers);
     this.#standbys = new Threads(options.chunks, BACKGROUND_JOBS + FINGERPRINT_THREADS);
     this.#comparisons = new Threads(options.chunks, 2);
-    this.#reader = newThread(options.chunks);
+    this.#reader = newThread(options.chunks, IDLE_MS);
   }
 
   capture(request: CaptureRequest, signal: AbortSignal): Promise<Capture> {
@@ -80,6 +80,8 @@ class DirectoryTrees implements DataTrees {
       parts: request.parts,
       previous: request.previous,
       paths: request.paths,
+      tracking: request.tracking,
+      listsChanges: request.listsChanges,
       cachePath: this.#cachePath(request.set),
       stagingDir: dir,
       canPause: request.freeze !== undefined,

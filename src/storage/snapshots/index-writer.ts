@@ -15,7 +15,7 @@ import {
   type RowKind,
 } from './snapshot-format.ts';
 import { printable } from '../../model/file-names.ts';
-import type { FileContent, Piece, TreeNode } from './tree.ts';
+import { entriesBelow, type FileContent, type PathNode, type Piece, type TreeNode } from './tree.ts';
 
 /** Leaf weights, roughly in bytes. From the first, a name's hash may end the leaf; at the second, it always ends. */
 const LEAF_MAY_END = 8 * 1024;
@@ -35,7 +35,24 @@ const bytesOf = (text: string): Uint8Array => (text === '' ? EMPTY : Uint8Array.
 export interface PartTree {
   readonly name: string;
   readonly root: TreeNode;
+  /** For a tree that is only partly in memory: its entries, and between them the unchanged segments of the last index. */
+  walk?(isBetweenSegments: () => boolean): Iterable<PathNode | Segment>;
 }
+
+type LeafAndRows = readonly [leaf: ChunkId, rows: number];
+
+interface OpenSegment {
+  /** The path of its first entry. */
+  readonly first: string;
+  readonly leaves: LeafAndRows[];
+  files: number;
+  sizeBytes: number;
+  leftOut: number;
+  readonly nodes: TreeNode[];
+}
+
+/** One leaf, or several if a file's rows span them. It has no `nodes` if it was taken from the last index. */
+export type Segment = Readonly<Omit<OpenSegment, 'nodes'> & Partial<Pick<OpenSegment, 'nodes'>>>;
 
 /** The row count of each leaf. A leaf whose rows are all present and unchanged is reused without encoding it again. */
 export type LeafRows = Map<ChunkId, number>;
@@ -44,6 +61,8 @@ export class IndexWriter {
   readonly #store: (bytes: Uint8Array) => ChunkId;
   readonly #before: LeafRows;
   readonly leaves: LeafRows = new Map();
+  /** By part. */
+  readonly segments = new Map<string, readonly Segment[]>();
   #files = 0;
   #sizeBytes = 0;
 
@@ -54,12 +73,16 @@ export class IndexWriter {
 
   write(parts: readonly PartTree[]): Pick<Capture, 'root' | 'files' | 'sizeBytes' | 'leftOut' | 'memory'> {
     let memory: DataSize | undefined;
-    const written: Root['parts'] = parts.map(({ name, root }) => {
-      const [files, sizeBytes] = [this.#files, this.#sizeBytes];
-      const { leaves, leftOut } = this.#leavesOf(root);
-      if (name === 'memory' && this.#files > files)
-        memory = { files: this.#files - files, sizeBytes: this.#sizeBytes - sizeBytes };
-      let below = leaves;
+    const written: Root['parts'] = parts.map((part) => {
+      const { name } = part;
+      const segments = this.#segmentsOf(part);
+      this.segments.set(name, segments);
+      const total = (field: 'files' | 'sizeBytes' | 'leftOut') => segments.reduce((sum, one) => sum + one[field], 0);
+      const [files, sizeBytes, leftOut] = [total('files'), total('sizeBytes'), total('leftOut')];
+      this.#files += files;
+      this.#sizeBytes += sizeBytes;
+      if (name === 'memory' && files > 0) memory = { files, sizeBytes };
+      let below = segments.flatMap(({ leaves }) => leaves.map(([id]) => id));
       let level = 0;
       for (; below.length > BELOW_ROOT; level++) below = this.#branches(below);
       if (level > MAX_LEVELS) throw new TaskOrgError('too_large', `part ${name} has too many files for one snapshot`);
@@ -83,31 +106,36 @@ export class IndexWriter {
     return made;
   }
 
-  #leavesOf(root: TreeNode): { readonly leaves: ChunkId[]; readonly leftOut: number } {
-    const leaves: ChunkId[] = [];
+  #segmentsOf(part: PartTree): Segment[] {
+    const segments: Segment[] = [];
     const open = new OpenLeaf(this.#store, this.#before, this.leaves);
     const firstNames = new Map<number, string>();
-    let leftOut = 0;
-    const waiting: { readonly node: TreeNode; readonly path: string }[] = [{ node: root, path: '' }];
-    for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
+    let segment: OpenSegment | undefined;
+    for (const next of part.walk?.(() => segment === undefined) ?? entriesBelow(part.root)) {
+      if (!('node' in next)) {
+        segments.push(next);
+        continue;
+      }
       const { node, path } = next;
-      leftOut += node.leftOut;
-      if (node.stat.kind !== 'directory') this.#files++;
+      if (segment === undefined) {
+        segment = { first: path, leaves: [], files: 0, sizeBytes: 0, leftOut: 0, nodes: [] };
+        segments.push(segment);
+      }
+      segment.nodes.push(node);
+      segment.leftOut += node.leftOut;
+      if (node.stat.kind !== 'directory') segment.files++;
       const isShared = node.stat.kind === 'file' && node.stat.links > 1;
       const first = isShared ? firstNames.get(node.stat.inode) : undefined;
       if (isShared && first === undefined) firstNames.set(node.stat.inode, path);
-      if (node.stat.kind === 'file' && first === undefined) this.#sizeBytes += node.stat.size;
+      if (node.stat.kind === 'file' && first === undefined) segment.sizeBytes += node.stat.size;
       // A file with more than MAX_PIECES pieces continues in `more` rows.
       const pieces = first === undefined ? (node.content?.pieces.length ?? 0) : 0;
       for (let from = 0; from === 0 || from < pieces; from += MAX_PIECES)
-        if (open.add({ node, path, first, from })) leaves.push(open.end());
-      for (let i = node.children.length - 1; i >= 0; i--) {
-        const child = node.children[i] as TreeNode;
-        waiting.push({ node: child, path: path === '' ? child.name : `${path}/${child.name}` });
-      }
+        if (open.add({ node, path, first, from })) segment.leaves.push(open.end());
+      if (open.isEmpty) segment = undefined;
     }
-    if (!open.isEmpty) leaves.push(open.end());
-    return { leaves, leftOut };
+    segment?.leaves.push(open.end());
+    return segments;
   }
 }
 
@@ -148,7 +176,7 @@ class OpenLeaf {
     return this.#weight >= LEAF_ENDS || (this.#weight >= LEAF_MAY_END && nameHash(node.name) % LEAF_ODDS === 0);
   }
 
-  end(): ChunkId {
+  end(): LeafAndRows {
     const pending = this.#pending;
     this.#pending = [];
     this.#weight = 0;
@@ -158,12 +186,12 @@ class OpenLeaf {
       node.leaf === leaf && (node.content?.pieces.length ?? 0) <= MAX_PIECES;
     if (leaf !== undefined && this.#before.get(leaf) === pending.length && pending.every(isInLeaf)) {
       this.#leaves.set(leaf, pending.length);
-      return leaf;
+      return [leaf, pending.length];
     }
     const id = this.#encode(pending);
     for (const { node } of pending) node.leaf = id;
     this.#leaves.set(id, pending.length);
-    return id;
+    return [id, pending.length];
   }
 
   #encode(pending: readonly PendingRow[]): ChunkId {

@@ -7,7 +7,7 @@ import type { LeafRows, PartTree } from './index-writer.ts';
 import type { FileKind, FileStat, Xattr } from './system-calls.ts';
 import { invalidateWastefulPacks } from './packs.ts';
 import { PIECE, PIECE_SLOTS } from './snapshot-format.ts';
-import { newNode, type Piece, type TreeNode } from './tree.ts';
+import { markAllUnknown, newNode, type Piece, type TreeNode, UNSCANNED } from './tree.ts';
 
 // Records each file's times and content as of a data set's last snapshot on this machine. It only saves time: if it is missing,
 // damaged, of another version or for another snapshot, every file is read.
@@ -41,18 +41,21 @@ export const emptyScanCache = (): ScanCache => ({
 /** By part: its `mountIdentity` when the capture began. */
 export type Mounts = ReadonlyMap<string, string | undefined>;
 
-/** Stored in columns, so that a hundred thousand files load in tens of milliseconds. */
-interface Columns {
+interface Columns extends NodeColumns {
   readonly version: number;
   readonly mounts?: Mounts;
   readonly root: ChunkId;
   readonly tagKey: Uint8Array;
   readonly partNames: readonly string[];
+  readonly parents: Int32Array;
+}
+
+/** Stored in columns, so that a hundred thousand files load in tens of milliseconds. */
+export interface NodeColumns {
   readonly leaves: readonly (readonly [ChunkId, number])[];
   readonly chunks: readonly ChunkId[];
   /** Joined by NUL. */
   readonly names: string;
-  readonly parents: Int32Array;
   readonly kinds: Uint8Array;
   readonly known: Uint8Array;
   readonly leaf: Int32Array;
@@ -84,7 +87,19 @@ export function saveScanCache(path: string, cache: ScanCache & { readonly root: 
         waiting.push({ node: next.node.children[i] as TreeNode, parent: index });
     }
   }
-  writeCacheFile(path, { ...columnsOf(cache, nodes, Int32Array.from(parents)), mounts });
+  const { leaves, chunks, names, ...rest } = nodeColumnsOf(nodes, cache.leaves);
+  writeCacheFile(path, {
+    version: VERSION,
+    root: cache.root,
+    tagKey: cache.tagKey,
+    partNames: cache.parts.map((p) => p.name),
+    leaves,
+    chunks,
+    names,
+    parents: Int32Array.from(parents),
+    ...rest,
+    mounts,
+  } satisfies Columns);
 }
 
 export function writeCacheFile(path: string, value: unknown): void {
@@ -106,13 +121,9 @@ export function readCacheFile(path: string): unknown {
   }
 }
 
-function columnsOf(
-  cache: ScanCache & { readonly root: ChunkId },
-  nodes: readonly TreeNode[],
-  parents: Int32Array,
-): Columns {
+export function nodeColumnsOf(nodes: readonly TreeNode[], leaves: LeafRows): NodeColumns {
   const chunkIndex = new Map<ChunkId, number>();
-  const leafIndex = new Map([...cache.leaves.keys()].map((id, i) => [id, i]));
+  const leafIndex = new Map([...leaves.keys()].map((id, i) => [id, i]));
   const indexOf = (id: ChunkId): number => {
     const index = chunkIndex.get(id) ?? chunkIndex.size;
     chunkIndex.set(id, index);
@@ -137,14 +148,9 @@ function columnsOf(
       rare.set(i, { target: node.target, xattrs: node.xattrs, leftOut: node.leftOut });
   }
   return {
-    version: VERSION,
-    root: cache.root,
-    tagKey: cache.tagKey,
-    partNames: cache.parts.map((p) => p.name),
-    leaves: [...cache.leaves],
+    leaves: [...leaves],
     chunks: [...chunkIndex.keys()],
     names: nodes.map((n) => n.name).join('\0'),
-    parents,
     kinds: Uint8Array.from(nodes, (n) => KINDS.indexOf(n.stat.kind)),
     known: Uint8Array.from(nodes, (n) => Number(n.known)),
     leaf: Int32Array.from(nodes, (n) => (n.leaf === undefined ? -1 : (leafIndex.get(n.leaf) ?? -1))),
@@ -172,37 +178,49 @@ export function loadScanCache(
 }
 
 function partsOf(columns: Columns, mounts: Mounts, hasChunk: (id: ChunkId) => boolean): PartTree[] {
-  const isSameMount = columns.partNames.map(
-    (name) => mounts.has(name) && columns.mounts?.get(name) === mounts.get(name),
-  );
-  const names = columns.names.split('\0');
+  const roots: TreeNode[] = [];
+  fillNodes(columns, hasChunk, (name, i, earlier) => {
+    const parent = earlier[columns.parents[i] as number];
+    const node = newNode(name, parent, UNSCANNED);
+    (parent?.children ?? roots).push(node);
+    return node;
+  });
+  return columns.partNames.map((name, i) => {
+    const root = roots[i] as TreeNode;
+    if (!mounts.has(name) || columns.mounts?.get(name) !== mounts.get(name)) markAllUnknown(root);
+    return { name, root };
+  });
+}
+
+/** Gives each node its stored fields. `nodeAt` puts it into the tree. */
+export function fillNodes(
+  columns: NodeColumns,
+  hasChunk: (id: ChunkId) => boolean,
+  nodeAt: (name: string, index: number, earlier: readonly TreeNode[]) => TreeNode,
+): TreeNode[] {
   const leaves = columns.leaves.map(([id]) => (hasChunk(id) ? id : undefined));
   const chunks = columns.chunks.map((id) => (hasChunk(id) ? id : undefined));
   const nodes: TreeNode[] = [];
-  const roots: TreeNode[] = [];
   let piece = 0;
-  for (const [i, name] of names.entries()) {
-    const parent = nodes[columns.parents[i] as number];
-    const node = newNode(name, parent, statOf(columns, i));
+  for (const [i, name] of columns.names.split('\0').entries()) {
+    const node = nodeAt(name, i, nodes);
     const rare = columns.rare.get(i);
     const count = columns.pieceCounts[i] as number;
     const pieces = count < 0 ? undefined : piecesOf(columns, piece, count, chunks);
     piece += Math.max(count, 0);
-    const part = parent === undefined ? roots.length : roots.length - 1;
-    node.known = isSameMount[part] === true && columns.known[i] === 1 && (count < 0 || pieces !== undefined);
+    node.stat = statOf(columns, i);
+    node.known = columns.known[i] === 1 && (count < 0 || pieces !== undefined);
     node.leaf = leaves[columns.leaf[i] as number];
     if (pieces !== undefined) node.content = { pieces, digest: columns.digests.get(i) };
     node.target = rare?.target;
     node.xattrs = rare?.xattrs ?? [];
     node.leftOut = rare?.leftOut ?? 0;
     nodes.push(node);
-    if (parent === undefined) roots.push(node);
-    else parent.children.push(node);
   }
-  return columns.partNames.map((name, i) => ({ name, root: roots[i] as TreeNode }));
+  return nodes;
 }
 
-function statOf(columns: Columns, index: number): FileStat {
+function statOf(columns: NodeColumns, index: number): FileStat {
   const at = FIELDS.length * index;
   const s = columns.stats;
   return {
@@ -224,7 +242,7 @@ function statOf(columns: Columns, index: number): FileStat {
 
 /** Undefined if one of the chunks is missing. */
 function piecesOf(
-  columns: Columns,
+  columns: NodeColumns,
   first: number,
   count: number,
   chunks: readonly (ChunkId | undefined)[],

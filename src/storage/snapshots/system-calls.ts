@@ -102,6 +102,13 @@ const PROTOTYPES = [
   'intptr_t llistxattr(uintptr_t, uintptr_t, size_t)',
   'intptr_t lgetxattr(uintptr_t, uintptr_t, uintptr_t, size_t)',
   'int lsetxattr(uintptr_t, uintptr_t, uintptr_t, size_t, int)',
+  'int fanotify_init(uint, uint)',
+  'int fanotify_mark(int, uint, uint64_t, int, uintptr_t)',
+  'intptr_t read(int, uintptr_t, size_t)',
+  'int name_to_handle_at(int, uintptr_t, uintptr_t, uintptr_t, int)',
+  'int open_by_handle_at(int, uintptr_t, int)',
+  'int fcntl(int, int, int)',
+  'int malloc_trim(size_t)',
 ] as const;
 type NameOf<Prototype> = Prototype extends `${string} ${infer Name}(${string}` ? Name : never;
 type Libc = Readonly<Record<NameOf<(typeof PROTOTYPES)[number]>, Call>>;
@@ -126,9 +133,10 @@ function load(): { readonly libc: Libc; address(b: Uint8Array): number; errno():
 }
 
 const { libc, address, errno } = load();
+export { libc };
 
 /** Off-heap memory with a fixed address. It can be reused, because calls are synchronous and each thread has its own. */
-function area(bytes: number): { readonly buffer: Buffer; readonly at: number } {
+export function area(bytes: number): { readonly buffer: Buffer; readonly at: number } {
   const buffer = Buffer.allocUnsafeSlow(bytes);
   return { buffer, at: address(buffer) };
 }
@@ -152,8 +160,8 @@ export class SystemError extends Error {
   }
 }
 
-const failure = (name: string): SystemError => new SystemError(getSystemErrorName(-errno()), name);
-const check = (value: number, name: string): number => {
+export const failure = (name: string): SystemError => new SystemError(getSystemErrorName(-errno()), name);
+export const check = (value: number, name: string): number => {
   if (value < 0) throw failure(name);
   return value;
 };
@@ -315,6 +323,15 @@ export const dropCache = (fd: number): number => libc.posix_fadvise(fd, 0, 0, PO
 /** Makes everything on the directory's file system durable, including names. */
 export function flushFilesystem(directory: number): void {
   check(libc.syncfs(directory), 'syncfs');
+}
+
+/** Returns the process's freed memory to the system. */
+export function trimHeap(): void {
+  try {
+    libc.malloc_trim(0);
+  } catch {
+    // musl has no such function, and keeps little.
+  }
 }
 
 export interface Xattr {

@@ -5,12 +5,13 @@ import type { TreeWorkerMethods } from './tree-worker.ts';
 
 export type Thread = WorkerLink<TreeWorkerMethods>;
 
-export const newThread = (chunks: ChunkFilesOptions): Thread => new WorkerLink({ role: 'trees', options: chunks });
+export const newThread = (chunks: ChunkFilesOptions, idleMs?: number): Thread =>
+  new WorkerLink({ role: 'trees', options: chunks }, undefined, idleMs);
 
 /** Limit on jobs that wait for a thread. */
 const WAITING = 4096;
 /** An idle thread is stopped after this time. It holds about 10 MB, and takes about 50 ms to start again. */
-const IDLE_MS = 60_000;
+export const IDLE_MS = 60_000;
 
 interface Waiter {
   readonly resolve: (thread: Thread) => void;

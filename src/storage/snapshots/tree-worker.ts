@@ -7,6 +7,7 @@ import { type ChunkFilesOptions, openChunkFiles } from '../chunks/chunk-files.ts
 import { Chunker } from '../chunks/chunker.ts';
 import { Moved, serve } from '../../adapters/worker/serve.ts';
 import { type CaptureJob, captureTrees, type Stage } from './capture.ts';
+import { ChangeTrackers } from './change-tracker.ts';
 import { changesOf, differenceOnDisk } from './comparing.ts';
 import { type DownloadFlag, type Flag, guardOf, pacedGuardOf } from './flag.ts';
 import { fingerprint } from './fingerprint.ts';
@@ -18,6 +19,7 @@ import { fill, finish, type RestoredTree, type RestoreJob, prepare } from './res
 import { BlockingLoader } from './blocking-loader.ts';
 import { recordRestored } from './restore-cache.ts';
 import { chunksOf, list, partsOf, read, walk } from './reading.ts';
+import { trimHeap } from './system-calls.ts';
 import { applyUpdate, planUpdate, type UpdateJob, type UpdatePlan } from './update.ts';
 
 /** Even a background update of up to this size gets a high priority: it cannot be cancelled, so a failover may wait for it. */
@@ -28,7 +30,7 @@ const prioritized = <T>(isBackground: boolean | undefined, work: () => T): T =>
 
 export function serveTrees(port: MessagePort, options: unknown): void {
   const methods = new TreeWorkerMethods(options as ChunkFilesOptions);
-  serve(port, methods, () => methods.close());
+  serve(port, methods, () => methods.close(), false, trimHeap);
 }
 
 /** The worker's side of `DataTrees`. */
@@ -37,6 +39,7 @@ export class TreeWorkerMethods {
   /** For restores, which may begin before all chunks have arrived. */
   readonly #loader: BlockingLoader;
   readonly #chunker: Chunker;
+  readonly #trackers = new ChangeTrackers();
 
   constructor(options: ChunkFilesOptions) {
     this.#chunks = openChunkFiles(options);
@@ -45,7 +48,8 @@ export class TreeWorkerMethods {
   }
 
   capture({ job, flag }: { readonly job: CaptureJob; readonly flag: Flag }): Generator<Stage, void, undefined> {
-    return captureTrees(job, this.#chunks, this.#chunker, guardOf(flag));
+    const tracker = this.#trackers.for(job.cachePath, job.tracking !== undefined);
+    return captureTrees(job, this.#chunks, this.#chunker, guardOf(flag), undefined, tracker);
   }
 
   /** Returns as soon as the thread has started. */
@@ -135,6 +139,7 @@ export class TreeWorkerMethods {
   }
 
   close(): void {
+    this.#trackers.close();
     this.#chunks.close();
   }
 }

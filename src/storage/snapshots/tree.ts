@@ -98,6 +98,52 @@ export const pathOf = (node: TreeNode): string => {
   return names.reverse().join('/');
 };
 
+export const childPath = (directory: string, name: string): string =>
+  directory === '' ? name : `${directory}/${name}`;
+
+export interface PathNode {
+  readonly node: TreeNode;
+  readonly path: string;
+}
+
+/** In tree order, beginning with the root. */
+export function* entriesBelow(root: TreeNode): Generator<PathNode, void, undefined> {
+  const waiting: PathNode[] = [{ node: root, path: '' }];
+  for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
+    yield next;
+    const { children } = next.node;
+    for (let i = children.length - 1; i >= 0; i--) {
+      const node = children[i] as TreeNode;
+      waiting.push({ node, path: childPath(next.path, node.name) });
+    }
+  }
+}
+
+/** The index at which the name is or belongs. */
+function placeOf({ children }: TreeNode, name: string): number {
+  let [low, high] = [0, children.length];
+  if ((children.at(-1)?.name ?? '') < name) return high;
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if ((children[middle] as TreeNode).name < name) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+export function childNamed(directory: TreeNode, name: string): TreeNode | undefined {
+  const child = directory.children[placeOf(directory, name)];
+  return child?.name === name ? child : undefined;
+}
+
+export function addChild(directory: TreeNode, child: TreeNode): TreeNode {
+  directory.children.splice(placeOf(directory, child.name), 0, child);
+  return child;
+}
+
+/** Ends a capture that examines only tracked changes. A capture that scans everything takes its place. */
+export class NeedsFullScan extends Error {}
+
 /** Marks a directory in a container's layer that hides the image's directory of the same name. */
 const OPAQUE = 'trusted.overlay.opaque';
 
@@ -188,8 +234,8 @@ export function scanTree(root: TreeNode, open: OpenPath, guard: () => void, into
   }
 }
 
-/** The file system was mounted again under another device number: every entry is examined again. */
-function markAllUnknown(root: TreeNode): void {
+/** The file system was mounted again: every entry is examined again. */
+export function markAllUnknown(root: TreeNode): void {
   const waiting = [root];
   for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
     node.known = false;
@@ -258,7 +304,7 @@ function recordRemoval(node: TreeNode, into: Scan): [] {
 const isExcluded = (directory: TreeNode, stat: FileStat): boolean =>
   stat.kind === 'special' || (stat.kind === 'directory' && stat.device !== directory.stat.device);
 
-function recordChange(node: TreeNode, stat: FileStat, fd: number, name: string, into: Scan): void {
+export function recordChange(node: TreeNode, stat: FileStat, fd: number, name: string, into: Scan): void {
   const now = Date.now();
   if (sameStat(stat, node.stat) && (stat.kind !== 'file' || node.content !== undefined)) into.unsure++;
   else into.changed++;
@@ -313,7 +359,7 @@ function list(node: TreeNode, fd: number, paths: Scan['paths']): boolean {
   const children: TreeNode[] = [];
   node.leftOut = 0;
   for (const name of namesIn(fd).sort()) {
-    if (paths?.has(path === '' ? name : `${path}/${name}`) === false) continue;
+    if (paths?.has(childPath(path, name)) === false) continue;
     if (name.length > remainingBytes)
       throw new TaskOrgError('too_large', `a path in the data is longer than ${PATH_BYTES} bytes`);
     const old = before.get(name);

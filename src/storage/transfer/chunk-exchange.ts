@@ -49,6 +49,8 @@ export interface ChunkExchange {
    * whatever it held earlier, because it may have collected those that no record names. `source` replaces the local store.
    */
   push(content: Content, to: NodeId, signal: AbortSignal, source?: RawChunks): Promise<number>;
+  /** Those of the chunks that the peer lacks. It keeps the others for `PIN_MS`. */
+  missingAt(to: NodeId, ids: readonly ChunkId[], signal: AbortSignal): Promise<readonly ChunkId[]>;
   /**
    * Fetches the chunks that are missing here from all of `from` in parallel. Returns the bytes fetched, and reports them to `onBytes`
    * as they arrive. Throws not_found with the number of chunks that no peer has.
@@ -75,11 +77,13 @@ export function createChunkExchange(deps: {
   const levelsOf = (content: Content, signal: AbortSignal): Ids =>
     typeof content === 'string' ? trees.chunksOf(content, signal) : [content];
 
+  const missingAt: ChunkExchange['missingAt'] = async (to, ids, signal) =>
+    idsIn(await transport.request(to, METHOD_MISSING, encode(ids), { timeoutMs: ASK_TIMEOUT_MS, signal }));
+
   async function push(content: Content, to: NodeId, signal: AbortSignal, source?: RawChunks): Promise<number> {
     const batches = () => rebatched(levelsOf(content, signal), LIMITS.chunkIdsPerCall);
     return await transferAll(batches, async (ids) => {
-      const answer = await transport.request(to, METHOD_MISSING, encode(ids), { timeoutMs: ASK_TIMEOUT_MS, signal });
-      const missing = idsIn(answer);
+      const missing = await missingAt(to, ids, signal);
       const isDirect = source === undefined && missing.length >= MIN_DIRECT_CHUNKS;
       const { bytes, left } = isDirect ? await requestFetch(missing, to, signal) : { bytes: 0, left: missing };
       return bytes + (left.length > 0 ? await put(left, to, signal, source) : 0);
@@ -284,6 +288,7 @@ export function createChunkExchange(deps: {
 
   return {
     push,
+    missingAt,
     fetch,
     onRequest: (method, payload, signal) =>
       method === METHOD_MISSING

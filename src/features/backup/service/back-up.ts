@@ -57,11 +57,12 @@ export async function backUp(
           takeSnapshot(ctx, currentStamp(), { ...writer, members }, sequence, s),
         ));
     takenAt = clock.mono();
-    const { root } = snapshot.taken;
+    const { root, changes } = snapshot.taken;
     const before = newest();
     return {
       ...snapshot,
-      holders: before?.root === root ? before.holders : await ctx.blobs.keepCopies(root, placement(), s),
+      holders:
+        before?.root === root ? before.holders : await ctx.blobs.keepCopies(root, { ...placement(), changes }, s),
     };
   }
 
@@ -97,7 +98,7 @@ export async function backUp(
     recordMs: clock.mono() - replicatedAt,
   };
   const { sizeBytes, newBytes } = backup;
-  log.debug({ set, sequence, sizeBytes, newBytes, ...took }, 'backup recorded');
+  log.debug({ set, sequence, sizeBytes, newBytes, isTracked: taken.isTracked, ...took }, 'backup recorded');
   await markRecorded();
   return backup;
 }

@@ -15,6 +15,7 @@ import { isEvacuated } from './evacuation.ts';
 import { handOver } from './hand-over.ts';
 import { NOTHING_TO_BACK_UP, partsOf, withImageParts } from './image-parts.ts';
 import { createImageVolumeReporter } from './image-volume-reporter.ts';
+import { shortcutsFor } from './large-data.ts';
 import { hasAllVolumes, restoreData } from './restore.ts';
 import type { RestoreReporter } from './restore-reporter.ts';
 import { noteStopped } from './reused-data.ts';
@@ -168,7 +169,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     const due = [...entries.values()].filter((e) => isIdle(e) && e.dueAt <= now);
     for (const entry of due.sort((a, b) => a.dueAt - b.dueAt)) {
       if (inProgress.size >= MAX_CONCURRENT) break;
-      begin(entry).catch((error: unknown) => {
+      begin(entry, true).catch((error: unknown) => {
         if (!closing.signal.aborted && entries.get(entry.of.set) === entry)
           log.warn({ set: entry.of.set, error: String(error) }, 'backup failed; retrying at the next interval');
       });
@@ -176,7 +177,11 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     arm();
   }
 
-  function begin(entry: Entry, memory = entry.of.policy.what?.includes('memory')): Promise<BackupRecord> {
+  function begin(
+    entry: Entry,
+    isDue: boolean,
+    memory = entry.of.policy.what?.includes('memory'),
+  ): Promise<BackupRecord> {
     const cancel = new AbortController();
     const signal = AbortSignal.any([cancel.signal, closing.signal, AbortSignal.timeout(LIMITS.dataWorkMs)]);
     const done = ctx.locks
@@ -189,7 +194,14 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
         const onMemoryMissing = (why: string): void => {
           error = `its memory is not in the backup: ${why}`;
         };
-        const writer = { ...of, rescan, generation: of.replica.generation, ...(memory ? { onMemoryMissing } : {}) };
+        const shortcuts = shortcutsFor(of, entry.capture?.backup, isDue && !rescan && entry.status.error === '');
+        const writer = {
+          ...of,
+          ...shortcuts,
+          rescan,
+          generation: of.replica.generation,
+          ...(memory ? { onMemoryMissing } : {}),
+        };
         const stamp = await stampOf(of, s);
         const backup = await backUp(dataOf(ctx, of.set), stamp, writer, s);
         if (stamp.parts.length === 0) {
@@ -286,7 +298,7 @@ export function createBackupScheduler(ctx: BackupContext, reporter?: RestoreRepo
     while (inProgress.has(set)) await inProgress.get(set)?.done.catch(() => {});
     const entry = entries.get(set) ?? requested;
     log.debug({ set, generation: formatGeneration(entry.of.replica.generation) }, 'a backup was asked for');
-    const backup = await begin(entry, memory || undefined).catch((cause: unknown) => {
+    const backup = await begin(entry, false, memory || undefined).catch((cause: unknown) => {
       if (entries.get(set) === entry && !closing.signal.aborted) throw cause;
       const why = closing.signal.aborted ? 'the peer is shutting down' : 'the task stopped or moved';
       throw new TaskOrgError('busy', `interrupted because ${why}`, { retryable: true, cause });

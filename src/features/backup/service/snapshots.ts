@@ -4,7 +4,7 @@ import type { ReplicaId } from '../../../core/reconcile/types.ts';
 import { firstCharacters, runInReplica } from '../../../driver/probe.ts';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { BackupPolicy } from '../../../model/task-spec.ts';
-import type { Capture, DataPart, DataTrees } from '../../../ports/data-trees.ts';
+import type { Capture, CaptureRequest, DataPart, DataTrees } from '../../../ports/data-trees.ts';
 import type { LocalData } from '../../../ports/local-data.ts';
 import type { Runtime } from '../../../ports/runtime.ts';
 import { captureWithMemory, type MemoryCapture } from './memory.ts';
@@ -25,6 +25,8 @@ export interface Writer {
   readonly policy: BackupPolicy;
   /** Read everything, without the scan cache. */
   readonly rescan?: boolean;
+  readonly tracking?: CaptureRequest['tracking'];
+  readonly listsChanges?: boolean;
   /** Members of its group, which write to the same volumes. */
   readonly members?: readonly Pausable[];
   /** If set, the replica's memory is captured too. Called with the reason if that fails. */
@@ -52,7 +54,7 @@ export async function takeSnapshot(
     };
     await runHook(writer, 'before', policy.before, signal);
     try {
-      const request = { set, parts, previous, freeze };
+      const request = { set, parts, previous, freeze, tracking: writer.tracking, listsChanges: writer.listsChanges };
       const onMemoryMissing = writer.members?.length ? undefined : writer.onMemoryMissing;
       if (onMemoryMissing === undefined) writer.onMemoryMissing?.('other tasks share its volumes');
       taken = await (onMemoryMissing === undefined

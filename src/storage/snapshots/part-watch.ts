@@ -1,0 +1,195 @@
+import { readFileSync, readlinkSync, statfsSync } from 'node:fs';
+import { Directories } from './directories.ts';
+import {
+  FAN,
+  type FileEvent,
+  type Handle,
+  handleOf,
+  markDirectory,
+  mayHaveWriter,
+  openEventQueue,
+  readEvents,
+  statOfHandle,
+} from './fanotify.ts';
+import { splitPath } from './index-reader.ts';
+import { close } from './system-calls.ts';
+import { childPath, entriesBelow, type TreeNode } from './tree.ts';
+
+// Knows which entries of one part may have changed since the last capture. README.md has the argument.
+
+/** Limit on the entries that every capture and every pause examines, and on the unaccounted files. */
+const MAX_WATCHED = 10_000;
+/** A mark keeps its directory in the kernel's memory, about 1 kB. */
+const MAX_DIRECTORIES = 65_536;
+/** ext4, XFS, btrfs and F2FS. On others, changes may come from elsewhere than this kernel's system calls. */
+const LOCAL_FILE_SYSTEMS = [0xef53, 0x58465342, 0x9123683e, 0xf2f52010];
+
+export class PartWatch {
+  readonly #path: string;
+  readonly #queue = openEventQueue();
+  /** The paths of the marked directories. */
+  #marked = new Map<Handle, string>();
+  /** Entries other than directories that may have changed or may be open for writing. True: used since the last capture began. */
+  readonly files = new Map<string, boolean>();
+  /** Those of `files` that had no writer when this capture began. It is the last to examine them. */
+  readonly #closed = new Set<string>();
+  /** Directories whose names or metadata may have changed. True as in `files`. */
+  readonly directories = new Map<string, boolean>();
+  /** Files that were opened or changed, and have not been found under one of the names in `files` yet. */
+  readonly unaccounted = new Set<Handle>();
+  /** The events do not cover everything, but a full scan makes up for it. */
+  needsFullScan = true;
+  /** Events were lost, so it is not known which files are open. */
+  isLost = false;
+
+  constructor(path: string) {
+    this.#path = path;
+  }
+
+  /** Reads all events that were queued before the call. */
+  drain(): void {
+    for (let count = 0; !this.isLost; ) {
+      const events = readEvents(this.#queue);
+      if (events.length === 0) return;
+      for (const event of events) this.#note(event);
+      count += events.length;
+      const size = Math.max(this.files.size + this.directories.size, this.unaccounted.size);
+      // The second limit ends the loop if events come as fast as they are read.
+      this.isLost ||= size > MAX_WATCHED || count > 10 * MAX_WATCHED;
+    }
+  }
+
+  #note({ mask, pid, directory, name, file }: FileEvent): void {
+    if (mask & FAN.overflow) this.isLost = true;
+    // A directory cannot be opened for writing, and this process maps no files.
+    if (mask === (FAN.open | FAN.onDirectory) || (mask === FAN.open && pid === process.pid)) return;
+    const parent = directory === undefined ? undefined : this.#marked.get(directory);
+    if (parent === undefined || (mask & FAN.onDirectory && name !== '.')) {
+      this.needsFullScan = true;
+      return;
+    }
+    if (name === '.' || mask & FAN.names) this.directories.set(parent, true);
+    if (name === '.') return;
+    this.#use(childPath(parent, name));
+    if (file !== undefined) this.unaccounted.add(file);
+  }
+
+  #use(path: string): void {
+    this.files.set(path, true);
+    this.#closed.delete(path);
+  }
+
+  /** Call first in every capture. */
+  begin(guard: () => void): void {
+    this.#closed.clear();
+    this.drain();
+    this.#withDirectories((at) => {
+      if (this.#marked.get(handleOf(at.fd(''))) !== '' || !isWatchable(at.fd(''))) this.isLost = true;
+      if (this.isLost) return;
+      for (const path of this.directories.keys()) this.directories.set(path, false);
+      for (const [path, isUsed] of this.files) {
+        guard();
+        // A file in use is not tested, so that the test hardly ever meets an open.
+        if (isUsed) this.files.set(path, false);
+        else if (this.files.get(path) === false && !this.#mayHaveWriter(at, path)) this.#closed.add(path);
+      }
+    });
+  }
+
+  #mayHaveWriter(at: Directories, path: string): boolean {
+    const [directory, name] = splitPath(path);
+    try {
+      return mayHaveWriter(at.fd(directory), name);
+    } catch {
+      return true; // Its directory is gone, which `afterFullScan` handles.
+    }
+  }
+
+  beforeFullScan(): void {
+    this.drain();
+    this.needsFullScan = false;
+    this.unaccounted.clear();
+  }
+
+  /** Marks the new directories and finds their open files. Call it before the index is written, which marks entries as unchanged. */
+  afterFullScan(root: TreeNode, guard: () => void): void {
+    const before = this.#marked;
+    const now = new Map<Handle, string>();
+    this.#withDirectories((at) => {
+      // Fails without the privilege.
+      statOfHandle(at.fd(''), handleOf(at.fd('')));
+      for (const { node, path } of entriesBelow(root)) {
+        if (node.stat.kind !== 'directory') continue;
+        guard();
+        const fd = at.existing(path);
+        const handle = fd === undefined ? undefined : handleOf(fd);
+        const isNew = handle === undefined || before.get(handle) !== path;
+        // Whatever happened there before the mark has no event.
+        this.needsFullScan ||= isNew;
+        if (fd === undefined || handle === undefined) continue;
+        for (const marked of [before, now]) marked.set(handle, path);
+        if (isNew) markDirectory(this.#queue, fd);
+        for (const child of node.children) {
+          if (child.stat.kind === 'directory') continue;
+          if (isNew) guard();
+          if (child.leaf === undefined || (isNew && mayHaveWriter(fd, child.name)))
+            this.#use(childPath(path, child.name));
+        }
+      }
+    });
+    this.#marked = now;
+    const paths = new Set(now.values());
+    for (const path of this.files.keys()) if (!paths.has(splitPath(path)[0])) this.files.delete(path);
+  }
+
+  /** Call when a capture has succeeded. */
+  end(): void {
+    for (const path of this.#closed) this.files.delete(path);
+    for (const [path, isUsed] of this.directories) if (!isUsed) this.directories.delete(path);
+  }
+
+  #withDirectories(use: (at: Directories) => void): void {
+    const at = new Directories(this.#path);
+    try {
+      use(at);
+    } finally {
+      at.close();
+    }
+  }
+
+  close(): void {
+    close(this.#queue);
+  }
+}
+
+/** Whether a scanned part changes little enough, and only in ways that cause events in its directories. */
+export function canWatch(root: TreeNode, directory: number): boolean {
+  let [changed, directories] = [0, 0];
+  const waiting = [root];
+  for (let node = waiting.pop(); node !== undefined; node = waiting.pop()) {
+    const { kind, links, mode } = node.stat;
+    // Another name may be outside the part.
+    if (kind !== 'directory' && links > 1) return false;
+    // The work directory of an overlay. Before Linux 6.5, writes through an overlay cause no events in its upper directory.
+    if (kind === 'directory' && node.name === 'work' && mode === 0) return false;
+    if (node.leaf === undefined && ++changed > MAX_WATCHED) return false;
+    if (kind === 'directory' && ++directories > MAX_DIRECTORIES) return false;
+    for (const child of node.children) waiting.push(child);
+  }
+  return isWatchable(directory);
+}
+
+/** True for a directory on a local file system with nothing mounted inside it. */
+function isWatchable(directory: number): boolean {
+  const self = `/proc/self/fd/${directory}`;
+  const path = readlinkSync(self, 'latin1').replace(
+    /[ \t\n\\]/g,
+    (c) => `\\${c.charCodeAt(0).toString(8).padStart(3, '0')}`,
+  );
+  const MOUNT_POINT = 4;
+  const mounts = readFileSync('/proc/self/mountinfo', 'latin1').split('\n');
+  return (
+    LOCAL_FILE_SYSTEMS.includes(statfsSync(self).type >>> 0) &&
+    !mounts.some((line) => line.split(' ')[MOUNT_POINT]?.startsWith(`${path}/`))
+  );
+}

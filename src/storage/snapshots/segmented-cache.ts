@@ -1,0 +1,241 @@
+import { hash } from 'node:crypto';
+import { closeSync, fdatasyncSync, mkdirSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { deserialize, serialize } from 'node:v8';
+import type { ChunkId } from '../../model/backups.ts';
+import { compareNames } from './comparing.ts';
+import type { IndexWriter, LeafRows, PartTree, Segment } from './index-writer.ts';
+import { invalidateWastefulPacks } from './packs.ts';
+import { readerOf } from './read-at.ts';
+import {
+  fillNodes,
+  type Mounts,
+  type NodeColumns,
+  nodeColumnsOf,
+  readCacheFile,
+  type ScanCache,
+  writeCacheFile,
+} from './scan-cache.ts';
+import {
+  addChild,
+  childNamed,
+  entriesBelow,
+  markAllUnknown,
+  NeedsFullScan,
+  newNode,
+  type PathNode,
+  pathOf,
+  type TreeNode,
+  UNSCANNED,
+} from './tree.ts';
+
+// The scan cache of a data set whose changes are tracked. Its nodes are stored by segment of the index, in a second file, so that
+// a capture loads and appends only the segments with changes. The cache file itself lists the segments.
+
+const VERSION = 3;
+/** A full scan writes the second file anew. It is due when obsolete segments take this much more space than the current ones. */
+const MAX_OBSOLETE_BYTES = 64 * 1024 * 1024;
+
+interface StoredSegment extends Segment {
+  readonly at: number;
+  readonly length: number;
+  readonly digest: string;
+}
+
+interface Table {
+  readonly version: typeof VERSION;
+  readonly root: ChunkId;
+  readonly tagKey: Uint8Array;
+  readonly mounts: Mounts;
+  /** The size of the second file. */
+  readonly end: number;
+  readonly parts: ReadonlyMap<string, readonly StoredSegment[]>;
+}
+
+/** In tree order. The first node's parents are those of the segment's `first` path. */
+type StoredNodes = NodeColumns & { readonly depths: Uint16Array };
+
+export interface SegmentedCache extends ScanCache {
+  readonly parts: readonly PartialTree[];
+  readonly table: Table;
+}
+
+const segmentsPath = (path: string): string => `${path}.segments`;
+const digestOf = (bytes: Uint8Array): string => hash('sha256', bytes, 'base64');
+export const removeSegments = (path: string): void => rmSync(segmentsPath(path), { force: true });
+
+/** Loads no nodes yet. Undefined if there is no such cache for `root`. */
+export function openSegmentedCache(
+  path: string,
+  root: ChunkId,
+  hasChunk: (id: ChunkId) => boolean,
+): SegmentedCache | undefined {
+  const table = readCacheFile(path) as Table | undefined;
+  if (table?.version !== VERSION || table.root !== root) return undefined;
+  const leaves: LeafRows = new Map();
+  const parts = [...table.parts].map(([name, segments]) => new PartialTree(name, segments, path, leaves, hasChunk));
+  return { root, tagKey: table.tagKey, parts, leaves, table };
+}
+
+export function needsRewrite({ table }: SegmentedCache): boolean {
+  const usedBytes = [...table.parts.values()].flat().reduce((sum, { length }) => sum + length, 0);
+  return table.end > 2 * usedBytes + MAX_OBSOLETE_BYTES;
+}
+
+/** Like `loadScanCache`. */
+export function loadSegmentedCache(
+  path: string,
+  root: ChunkId,
+  mounts: Mounts,
+  hasChunk: (id: ChunkId) => boolean,
+): ScanCache | undefined {
+  const cache = openSegmentedCache(path, root, hasChunk);
+  if (cache === undefined) return undefined;
+  try {
+    for (const part of cache.parts) {
+      part.loadAll();
+      if (!mounts.has(part.name) || cache.table.mounts.get(part.name) !== mounts.get(part.name))
+        markAllUnknown(part.root);
+    }
+  } catch (error) {
+    if (error instanceof NeedsFullScan) return undefined;
+    throw error;
+  }
+  invalidateWastefulPacks(cache.parts);
+  return cache;
+}
+
+/** Appends to the segments of `opened`, or replaces all. */
+export function saveSegmentedCache(
+  path: string,
+  cache: Pick<Table, 'root' | 'tagKey' | 'mounts'>,
+  segments: IndexWriter['segments'],
+  opened: SegmentedCache | undefined,
+): void {
+  mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
+  const file = opened === undefined ? `${segmentsPath(path)}.new` : segmentsPath(path);
+  const fd = openSync(file, opened === undefined ? 'w' : 'a', 0o600);
+  let end = opened?.table.end ?? 0;
+  const parts = new Map<string, StoredSegment[]>();
+  try {
+    const store = ({ nodes, ...segment }: Segment): StoredSegment => {
+      if (nodes === undefined) return segment as StoredSegment;
+      const stored: StoredNodes = {
+        ...nodeColumnsOf(nodes, new Map(segment.leaves)),
+        depths: Uint16Array.from(nodes, depthOf),
+      };
+      const bytes = serialize(stored);
+      writeFileSync(fd, bytes);
+      end += bytes.length;
+      return { ...segment, at: end - bytes.length, length: bytes.length, digest: digestOf(bytes) };
+    };
+    for (const [name, ofPart] of segments) parts.set(name, ofPart.map(store));
+    // Otherwise a power cut could keep the new table without its segments, and the next capture would store everything again.
+    fdatasyncSync(fd);
+  } finally {
+    closeSync(fd);
+  }
+  if (opened === undefined) renameSync(file, segmentsPath(path));
+  writeCacheFile(path, { ...cache, version: VERSION, end, parts } satisfies Table);
+}
+
+function depthOf(node: TreeNode): number {
+  let depth = 0;
+  for (let at = node.parent; at !== undefined; at = at.parent) depth++;
+  return depth;
+}
+
+/** Stands for a directory above loaded nodes until its own segment is loaded. It has a leaf, so it counts as unchanged. */
+const placeholder = (name: string, parent: TreeNode | undefined): TreeNode =>
+  Object.assign(newNode(name, parent, UNSCANNED), { leaf: '' as ChunkId });
+
+/** A part's tree, of which only the segments in use are in memory. Throws NeedsFullScan if one is missing or damaged. */
+export class PartialTree implements PartTree {
+  readonly name: string;
+  readonly root = placeholder('', undefined);
+  readonly #segments: readonly StoredSegment[];
+  readonly #path: string;
+  /** Receives the leaves of the loaded segments. */
+  readonly #leaves: LeafRows;
+  readonly #hasChunk: (id: ChunkId) => boolean;
+  readonly #loaded = new Set<StoredSegment>();
+
+  constructor(
+    name: string,
+    segments: readonly StoredSegment[],
+    path: string,
+    leaves: LeafRows,
+    hasChunk: (id: ChunkId) => boolean,
+  ) {
+    this.name = name;
+    this.#segments = segments;
+    this.#path = path;
+    this.#leaves = leaves;
+    this.#hasChunk = hasChunk;
+  }
+
+  /** Loads the segment where the path is or would be. Call it before an entry is added there. */
+  find(path: string): TreeNode | undefined {
+    const segment = this.#segmentOf(path);
+    if (!this.#loaded.has(segment)) this.#load(segment);
+    let node: TreeNode | undefined = this.root;
+    if (path !== '') for (const name of path.split('/')) node = node && childNamed(node, name);
+    return node;
+  }
+
+  loadAll(): void {
+    for (const segment of this.#segments) this.#load(segment);
+  }
+
+  /**
+   * The loaded entries and the other segments, in order. If a change has moved the end of a leaf, the next segments are loaded
+   * too, so that the index is the one that a full scan would write.
+   */
+  *walk(isBetweenSegments: () => boolean): Generator<PathNode | Segment> {
+    const loaded = Map.groupBy(entriesBelow(this.root), ({ path }) => this.#segmentOf(path));
+    for (const segment of this.#segments)
+      if (this.#loaded.has(segment)) yield* loaded.get(segment) ?? [];
+      else if (isBetweenSegments()) yield segment;
+      else yield* this.#load(segment).map((node) => ({ node, path: pathOf(node) }));
+  }
+
+  #segmentOf(path: string): StoredSegment {
+    let [low, high] = [0, this.#segments.length - 1];
+    while (low < high) {
+      const middle = (low + high + 1) >> 1;
+      if (compareNames((this.#segments[middle] as StoredSegment).first, path) <= 0) low = middle;
+      else high = middle - 1;
+    }
+    return this.#segments[low] as StoredSegment;
+  }
+
+  #load(segment: StoredSegment): TreeNode[] {
+    const stored = deserialize(this.#read(segment)) as StoredNodes;
+    const childOf = (parent: TreeNode, name: string): TreeNode =>
+      childNamed(parent, name) ?? addChild(parent, placeholder(name, parent));
+    const above = [this.root];
+    for (const name of segment.first.split('/').slice(0, -1)) above.push(childOf(above.at(-1) as TreeNode, name));
+    this.#loaded.add(segment);
+    for (const [leaf, rows] of segment.leaves) this.#leaves.set(leaf, rows);
+    return fillNodes(stored, this.#hasChunk, (name, i) => {
+      const depth = stored.depths[i] as number;
+      above[depth] = depth === 0 ? this.root : childOf(above[depth - 1] as TreeNode, name);
+      return above[depth];
+    });
+  }
+
+  #read({ at, length, digest }: StoredSegment): Buffer {
+    const bytes = Buffer.allocUnsafeSlow(length);
+    let fd: number | undefined;
+    try {
+      fd = openSync(segmentsPath(this.#path), 'r');
+      readerOf(fd)(bytes, at);
+    } catch {
+      throw new NeedsFullScan();
+    } finally {
+      if (fd !== undefined) closeSync(fd);
+    }
+    if (digestOf(bytes) !== digest) throw new NeedsFullScan();
+    return bytes;
+  }
+}

@@ -1,0 +1,176 @@
+import { spawn } from 'node:child_process';
+import { hash } from 'node:crypto';
+import { lstatSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import type { ChunkId } from '../../../src/model/backups.ts';
+import { LIMITS } from '../../../src/model/limits.ts';
+import type { TreeEntry } from '../../../src/ports/data-trees.ts';
+import { openChunkFiles } from '../../../src/storage/chunks/chunk-files.ts';
+import { Chunker } from '../../../src/storage/chunks/chunker.ts';
+import { captureTrees } from '../../../src/storage/snapshots/capture.ts';
+import { ChangeTrackers, FULL_SCAN_EVERY_MS } from '../../../src/storage/snapshots/change-tracker.ts';
+import { walk } from '../../../src/storage/snapshots/reading.ts';
+import { libc } from '../../../src/storage/snapshots/system-calls.ts';
+import { lacks } from '../../fixtures/prerequisites.ts';
+import { chunksIn } from '../../fixtures/trees.ts';
+
+const SEEDS = Number(process.env.TASKORG_TEST_SEEDS ?? 1);
+const WRITER = join(import.meta.dirname, '../../fixtures/volume-writer.py');
+
+const line = (path: string, mode: number, modifiedAt: number, content: Uint8Array): string =>
+  `${path.replaceAll(/-+/g, '-')} ${mode.toString(8)} ${modifiedAt} ${content.length} ${hash('md5', content)}`;
+
+function onDisk(dir: string): string[] {
+  const lines = ['', ...readdirSync(dir, { recursive: true, encoding: 'utf8' })].flatMap((name) => {
+    const stat = lstatSync(join(dir, name), { bigint: true });
+    const content = stat.isFile() ? readFileSync(join(dir, name)) : Buffer.alloc(0);
+    const modifiedAt = Number(stat.mtimeNs / 1_000_000n);
+    return stat.isSocket() ? [] : [line(join('work', name), Number(stat.mode) & 0o7777, modifiedAt, content)];
+  });
+  return lines.sort();
+}
+
+/** A volume, a process that writes to it, and captures that are compared with it. */
+async function trackedVolume(files: number, seed = 0) {
+  const dir = mkdtempSync(join(tmpdir(), 'tracking-'));
+  const path = join(dir, 'volume');
+  mkdirSync(path);
+  const chunks = openChunkFiles({ ...chunksIn(dir), isCache: true });
+  const chunker = new Chunker(new Uint8Array(32));
+  const trackers = new ChangeTrackers();
+  const writer = spawn('python3', [WRITER], { cwd: path, stdio: ['pipe', 'pipe', 'inherit'] });
+  const answers = createInterface(writer.stdout)[Symbol.asyncIterator]();
+  onTestFinished(() => {
+    writer.kill();
+    trackers.close();
+    chunks.close();
+    rmSync(dir, { recursive: true });
+  });
+  let previous: ChunkId | null = null;
+
+  async function run(python: string): Promise<void> {
+    writer.stdin.write(`${python}\n`);
+    expect((await answers.next()).done).toBe(false);
+  }
+
+  function inSnapshot(root: ChunkId): string[] {
+    const found: { entry: TreeEntry; pieces: Buffer[] }[] = [];
+    for (const item of walk(chunks, root, ''))
+      if (item instanceof Uint8Array) found.at(-1)?.pieces.push(Buffer.from(item));
+      else found.push({ entry: item, pieces: [] });
+    return found
+      .map(({ entry, pieces }) => line(entry.path, entry.mode, entry.modifiedAt, Buffer.concat(pieces)))
+      .sort();
+  }
+
+  /** `meanwhile` runs just before and just after the first pause. */
+  async function capture({ meanwhile = '', tracking = 'use' as 'use' | 'keep' } = {}) {
+    const job = {
+      ...{ parts: [{ name: 'work', path }], previous, tracking, canPause: true },
+      ...{ cachePath: join(dir, 'known'), stagingDir: dir, layerBytes: LIMITS.layerBytes },
+    };
+    // At time 0, no file is old enough to be known without a pause.
+    const now = vi.spyOn(Date, 'now').mockReturnValue(meanwhile === '' ? Date.now() : 0);
+    let expected: string[] | undefined;
+    let steps = meanwhile === '' ? 0 : 2;
+    try {
+      for (const stage of captureTrees(job, chunks, chunker, () => {}, undefined, trackers.for('set', true))) {
+        if (stage.ask === 'nothing') {
+          previous = stage.captured.root;
+          // Without a pause, or after one that was repeated, the snapshot is of the present.
+          const found = inSnapshot(previous);
+          if (found.join() !== expected?.join()) expect(found).toEqual(onDisk(path));
+          return stage.captured;
+        }
+        if (steps === 0 || (steps === 2) !== (stage.ask === 'pause')) continue;
+        await run(meanwhile);
+        if (--steps === 1) expected = onDisk(path);
+      }
+    } finally {
+      now.mockRestore();
+    }
+    throw new Error('no snapshot');
+  }
+
+  const isTracked = async (): Promise<boolean> => (await capture()).isTracked === true;
+  /** Until only files with a writer are still examined. */
+  async function settle(): Promise<void> {
+    for (let tracked = 0, captures = 0; tracked < 2; tracked += Number(await isTracked()))
+      expect(++captures).toBeLessThan(8);
+  }
+
+  await run(`random.seed(${seed}); fill(${files})`);
+  return { dir, run, capture, isTracked, settle, restart: () => trackers.close() };
+}
+
+describe.skipIf(lacks('root', 'fanotify', 'program:python3'))('tracked captures', () => {
+  it.each(Array.from({ length: SEEDS }, (_, i) => i + 1))(
+    'equal the directory after random changes: seed %i',
+    async (seed) => {
+      const { run, capture } = await trackedVolume(250, seed);
+      await run('map_file(any_file())');
+      let tracked = 0;
+      for (let round = 0; round < 20; round++) {
+        await run('change(random.choice([0, 1, 5]))');
+        tracked += Number((await capture({ meanwhile: round % 3 === 2 ? 'change(2)' : '' })).isTracked === true);
+      }
+      expect(tracked).toBeGreaterThan(0);
+    },
+  );
+
+  it('have the stores through mappings from before and after tracking began, and under a removed hard link', async () => {
+    const { run, isTracked, settle } = await trackedVolume(5);
+    await run('write("early"); write("late"); map_file("early")');
+    await settle();
+    await run('map_file("late"); os.rename("late", "c/renamed")');
+    await settle();
+    await run('write("linked")');
+    await settle();
+    await run('os.link("linked", "gone"); map_file("gone"); os.unlink("gone")');
+    expect(await isTracked()).toBe(false);
+    await settle();
+    await run('for mapping in mappings: store(mapping)');
+    expect(await isTracked()).toBe(true);
+  });
+
+  it('examine only what changed, and write the index that a full scan writes', async () => {
+    const { run, capture, settle } = await trackedVolume(400);
+    await capture();
+    // A file that was too recent to be known at the first scans is examined a few more times.
+    await settle();
+    await run('write("a/new"); remove_run()');
+    const statx = vi.spyOn(libc, 'statx');
+    onTestFinished(() => statx.mockRestore());
+    const { root, isTracked } = await capture();
+    expect([isTracked, statx.mock.calls.length < 300]).toEqual([true, true]);
+    expect(await capture({ tracking: 'keep' })).toMatchObject({ root, newChunks: 0 });
+  });
+
+  it('give way to a full scan in any doubt', async () => {
+    const { dir, run, isTracked, settle, restart } = await trackedVolume(5);
+    const doubts: Record<string, () => unknown> = {
+      'a new directory': () => run('os.mkdir("d"); write("d/f"); map_file("d/f")'),
+      'a renamed directory': () => run('os.rename("d", "e")'),
+      'a socket': () => run('socket.socket(socket.AF_UNIX).bind("a/socket")'),
+      'lost events': () => run('for i in range(17000): os.close(os.open(f".", os.O_TMPFILE | os.O_RDWR))'),
+      'a damaged cache': () => writeFileSync(join(dir, 'known.segments'), ''),
+      'a restart': restart,
+      'the time': () => {
+        const now = performance.now.bind(performance);
+        const later = vi.spyOn(performance, 'now').mockImplementation(() => now() + FULL_SCAN_EVERY_MS);
+        onTestFinished(() => later.mockRestore());
+      },
+      'a hard link': () => run('os.link("e/f", "second")'),
+    };
+    for (const [doubt, cause] of Object.entries(doubts)) {
+      await settle();
+      await cause();
+      await run('store(mappings[0])');
+      expect(await isTracked(), doubt).toBe(false);
+    }
+    expect([await isTracked(), await isTracked()], 'while the link exists').toEqual([false, false]);
+  });
+});
