@@ -8,6 +8,7 @@ import type { Counters, TransportLog } from './counters.ts';
 import { deadline } from './deadline.ts';
 import type { FrameError } from './frame-reader.ts';
 import { FramedStream, type FramedStreamLimits } from './framed-stream.ts';
+import { retransmitSteadily } from './steady-retransmission.ts';
 
 // One framed stream per pair of peers, whatever connections there are. The peer with the lower PeerId is the chair of the
 // pair: it alone opens the framed stream and closes surplus connections (both dialled at once, or one is a dead remainder
@@ -207,6 +208,7 @@ export class PeerLinks {
     connection: Connection,
     onHello: (addresses: readonly string[]) => void,
   ): FramedStream {
+    let carriesLeases = false;
     const rpc: FramedStream = new FramedStream(
       stream,
       this.#limits,
@@ -216,7 +218,14 @@ export class PeerLinks {
           const hasBudget = this.#conduct.spend(pair.peer, 'bytes', bytes);
           return this.#conduct.spend(pair.peer, lane) && hasBudget;
         },
-        onMessage: (channel, payload) => this.#hooks.onMessage(pair.peer, channel, payload),
+        onMessage: (channel, payload) => {
+          this.#hooks.onMessage(pair.peer, channel, payload);
+          // Only now, so that a peer without leases does not load native code.
+          if (channel !== 'lease' || carriesLeases) return;
+          carriesLeases = true;
+          if (!retransmitSteadily(connection))
+            this.#log.debug({ peer: pair.peer }, 'TCP keeps its exponential backoff');
+        },
         onRequest: (method, payload, signal) => this.#hooks.onRequest(pair.peer, method, payload, signal),
         onClosed: (reason) => this.#onClosed(pair, rpc, connection, reason),
       },
