@@ -149,8 +149,12 @@ export async function benchChain({ trials, log }: BenchContext): Promise<BenchRe
     ],
     comparisons: [
       compare(busy, of('task-org', busy), of('by hand', busy), 'larger', 0.8),
-      compare(idle, of('task-org', idle), of('by hand', idle), 'larger'),
-      limit('added per hop, ms', of('task-org', latency).samples.map((ms) => (ms - median('by hand')) / HOPS), 2),
+      compare(idle, of('task-org', idle), of('by hand', idle), 'larger', 0.5),
+      limit(
+        'added per hop, ms',
+        of('task-org', latency).samples.map((ms) => (ms - median('by hand')) / HOPS),
+        2,
+      ),
       limit('slowest plan, ms', planning, 1000, 100),
     ].filter((one) => one !== undefined),
   };

@@ -56,8 +56,10 @@ export function createChainService(
     },
     onRequest: (method, payload) =>
       method.startsWith(METHOD_PREFIX) ? load().then((loaded) => loaded.answer(method, payload)) : undefined,
-    onStream: (from, method, _payload, stream) =>
-      method === METHODS.packets ? load().then(({ dataPlane }) => dataPlane.streams.serve(from, stream)) : undefined,
+    onStream: (from, method, payload, stream, signal) =>
+      method === METHODS.packets
+        ? load().then(({ dataPlane }) => dataPlane.streams.serve(from, payload, stream, signal))
+        : undefined,
     problems: () => runtime?.listeners.problems ?? [],
     start: () => {
       ctx.notices.subscribe((notice) => {

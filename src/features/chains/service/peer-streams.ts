@@ -1,21 +1,40 @@
-import { pipe } from 'it-pipe';
+import { once } from 'node:events';
+import { finished } from 'node:stream/promises';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { TLSSocket } from 'node:tls';
 import { TaskOrgError } from '../../../model/errors.ts';
 import type { NodeId } from '../../../model/ids.ts';
 import { checker } from '../../../model/record-schemas.ts';
+import type { Log } from '../../../ports/log.ts';
 import type { ByteStream, Transport } from '../../../ports/transport.ts';
-import { encodeFrame, readFrames } from '../frames.ts';
+import type { DirectListen } from '../../../storage/transfer/direct-server.ts';
+import { encodeFrame, type Frame, frameParts, frameReader, readFrames } from '../frames.ts';
 import { Message } from '../model/messages.ts';
 import { connect, METHODS, preciseNow } from './cluster.ts';
+import { connectDirect, DirectListener, Offer } from './direct-link.ts';
 
 // One outgoing stream per peer carries the messages of all chains. Nothing is acknowledged: a broken stream is reported, and the
-// packets' entries send them again.
+// packets' entries send them again. Where it can, a stream continues on a direct connection (see the README).
 
 const MAX_QUEUED_BYTES = 128 * 1024 * 1024;
 /** What a message counts for besides its body. */
 const MESSAGE_BYTES = 2048;
 const BATCH_BYTES = 60_000;
 const IDLE_MS = 60_000;
+const DIRECT_RETRY_MS = 60_000;
+/** As a stream's payload, it asks for an offer. Earlier releases send an empty payload, and ignore this one. */
+const WANTS_OFFER = Uint8Array.of(1);
+/** The header of a stream's last frame if the rest follows on the direct connection. */
+const SWITCH = 'direct';
+const NO_BODY = new Uint8Array(0);
 const checkMessage = checker(Message);
+const checkOffer = checker(Offer);
+
+interface Dependencies {
+  readonly transport: Transport;
+  readonly log: Log;
+  readonly listen: DirectListen | undefined;
+}
 
 export interface StreamEvents {
   onMessage(from: NodeId, message: Message, body: Uint8Array): void;
@@ -30,6 +49,7 @@ interface Outgoing {
   queuedBytes: number;
   isUsed: boolean;
   wake: (() => void) | undefined;
+  direct?: TLSSocket;
 }
 
 /** Sets the `sent` time of the handler that has just finished. */
@@ -41,11 +61,17 @@ function stamped(message: Message): Message {
 
 export class PeerStreams {
   readonly #transport: Transport;
+  readonly #log: Log;
+  readonly #listener: DirectListener;
   readonly #events: StreamEvents;
   readonly #outgoing = new Map<NodeId, Outgoing>();
+  /** Peers whose last direct connection went silent. */
+  readonly #silent = new Set<NodeId>();
 
-  constructor(transport: Transport, events: StreamEvents) {
+  constructor({ transport, log, listen }: Dependencies, events: StreamEvents) {
     this.#transport = transport;
+    this.#log = log;
+    this.#listener = new DirectListener(listen);
     this.#events = events;
   }
 
@@ -66,15 +92,21 @@ export class PeerStreams {
     return true;
   }
 
-  async serve(from: NodeId, stream: ByteStream): Promise<void> {
-    try {
-      for await (const { header, body } of readFrames(stream.source)) {
-        if (!checkMessage(header).ok) {
-          this.#transport.blame(from);
-          throw new TaskOrgError('invalid_input', 'malformed chain message');
-        }
-        this.#events.onMessage(from, header as Message, body);
+  /** `signal` must abort when the stream ends or breaks. */
+  async serve(from: NodeId, payload: Uint8Array, stream: ByteStream, signal: AbortSignal): Promise<void> {
+    const deliver = ({ header, body }: Frame): void => {
+      if (!checkMessage(header).ok) {
+        this.#transport.blame(from);
+        throw new TaskOrgError('invalid_input', 'malformed chain message');
       }
+      this.#events.onMessage(from, header as Message, body);
+    };
+    try {
+      const direct = payload[0] === WANTS_OFFER[0] ? await this.#listener.offer(signal) : undefined;
+      if (direct) await stream.write(encodeFrame(direct.offer, NO_BODY));
+      for await (const frame of readFrames(stream.source))
+        if (direct && frame.header === SWITCH) await receive(await direct.socket, deliver);
+        else deliver(frame);
     } catch (error) {
       this.#events.onBroken(from, new Set([this.#transport.self]));
       throw error;
@@ -84,6 +116,7 @@ export class PeerStreams {
   /** Without a peer: all streams. */
   close(peer?: NodeId): void {
     for (const [to, out] of this.#outgoing) if (to === (peer ?? to)) out.abort.abort();
+    if (peer === undefined) void this.#listener.close();
   }
 
   #open(to: NodeId): Outgoing {
@@ -109,29 +142,88 @@ export class PeerStreams {
 
   async #run(to: NodeId, out: Outgoing): Promise<void> {
     await connect(this.#transport, to);
-    const stream = await this.#transport.openStream(to, METHODS.packets, new Uint8Array(0), out.abort.signal);
-    const write = pipe(this.#batches(to, out), async (batches) => {
-      for await (const batch of batches) await stream.write(batch);
-      await stream.end();
-    });
-    // The other end never writes: reading only notices a broken stream early.
-    await Promise.all([write, stream.source[Symbol.asyncIterator]().next()]);
+    const stream = await this.#transport.openStream(to, METHODS.packets, WANTS_OFFER, out.abort.signal);
+    const ended = new AbortController();
+    // Reading also notices a broken stream early.
+    const read = async (): Promise<void> => {
+      let isFirst = true;
+      for await (const { header } of readFrames(stream.source)) {
+        if (!isFirst || !checkOffer(header).ok) throw new TaskOrgError('invalid_input', 'malformed offer');
+        isFirst = false;
+        this.#connectDirect(to, out, header as Offer, ended.signal).catch(() => {});
+      }
+    };
+    await Promise.all([this.#write(to, out, stream), read()]).finally(() => ended.abort());
   }
 
-  async *#batches(to: NodeId, out: Outgoing): AsyncGenerator<Uint8Array> {
-    while (this.#outgoing.get(to) === out) {
-      const frames: Uint8Array[] = [];
-      for (let bytes = 0; bytes < BATCH_BYTES && out.queue.length > 0; ) {
-        const { message, body } = out.queue.shift() as Outgoing['queue'][number];
-        out.queuedBytes -= body.length + MESSAGE_BYTES;
-        bytes += body.length + MESSAGE_BYTES;
-        frames.push(encodeFrame(stamped(message), body));
+  /** Tries until it succeeds or `signal` aborts. */
+  async #connectDirect(to: NodeId, out: Outgoing, offer: Offer, signal: AbortSignal): Promise<void> {
+    const onSilent = (): void => {
+      this.#silent.add(to);
+      out.abort.abort();
+    };
+    const host = offer.host ?? this.#transport.hostOf(to);
+    if (host === undefined) return;
+    if (this.#silent.delete(to)) await delay(DIRECT_RETRY_MS, undefined, { signal });
+    for (let failures = 0; out.direct === undefined; failures++)
+      try {
+        out.direct = await connectDirect(host, offer, signal, onSilent);
+      } catch (error) {
+        signal.throwIfAborted();
+        const fields = { peer: to, port: offer.port, error: String(error) };
+        if (failures === 0) this.#log.info(fields, 'no direct connection: packets take more CPU time');
+        await delay(DIRECT_RETRY_MS, undefined, { signal });
       }
-      if (frames.length > 0) yield frames.length === 1 ? (frames[0] as Uint8Array) : Buffer.concat(frames);
-      else
+  }
+
+  async #write(to: NodeId, out: Outgoing, stream: ByteStream): Promise<void> {
+    const { signal } = out.abort;
+    let socket: TLSSocket | undefined;
+    while (this.#outgoing.get(to) === out) {
+      if (out.queue.length === 0)
         await new Promise<void>((resolve) => {
           out.wake = resolve;
         });
+      else if (socket) {
+        socket.cork();
+        for (const part of takeBatch(out)) socket.write(part);
+        socket.uncork();
+        if (socket.writableNeedDrain) await once(socket, 'drain', { signal });
+      } else if (out.direct) {
+        socket = out.direct;
+        // Only we end it, and only after the stream is forgotten.
+        finished(socket)
+          .catch(() => {})
+          .then(() => this.#outgoing.get(to) === out && out.abort.abort());
+        await stream.write(encodeFrame(SWITCH, NO_BODY));
+      } else await stream.write(Buffer.concat(takeBatch(out)));
     }
+    socket?.end();
+    await stream.end();
   }
+}
+
+function takeBatch(out: Outgoing): Uint8Array[] {
+  const parts: Uint8Array[] = [];
+  for (let bytes = 0; bytes < BATCH_BYTES && out.queue.length > 0; ) {
+    const { message, body } = out.queue.shift() as Outgoing['queue'][number];
+    out.queuedBytes -= body.length + MESSAGE_BYTES;
+    bytes += body.length + MESSAGE_BYTES;
+    parts.push(...frameParts(stamped(message), body));
+  }
+  return parts;
+}
+
+/** Resolves when the sender has ended the connection. */
+async function receive(socket: TLSSocket, deliver: (frame: Frame) => void): Promise<void> {
+  const reader = frameReader(deliver);
+  socket.on('data', (bytes: Buffer) => {
+    try {
+      reader.push(bytes);
+    } catch (error) {
+      socket.destroy(error as Error);
+    }
+  });
+  await finished(socket, { writable: false });
+  if (reader.pendingBytes > 0) throw new TaskOrgError('unreachable', 'the direct connection ended within a frame');
 }

@@ -1,4 +1,3 @@
-import { Agent } from 'node:http';
 import { formatReplicaId } from '../../../core/reconcile/replica-id.ts';
 import type { ReplicaFact } from '../../../model/facts.ts';
 import type { FeatureContext } from '../../context.ts';
@@ -7,7 +6,7 @@ import { isReady } from '../core/status.ts';
 import type { ChainSpec, Stage } from '../model.ts';
 import type { Failure, Packet, Work } from '../model/messages.ts';
 import { preciseNow } from './cluster.ts';
-import { callHandler, type HandlerAnswer } from './handler-call.ts';
+import { type HandlerAnswer, HandlerClient } from './handler-call.ts';
 import { taskNamed } from '../../../core/state/task-named.ts';
 
 // The queue in front of one stage's replicas on this machine.
@@ -16,8 +15,6 @@ const POLL_MS = 25;
 /** A replica that broke a connection may be about to exit, and the next packet would get the blame. */
 const PAUSE_MS = 100;
 const MAX_QUEUED_BYTES = 256 * 1024 * 1024;
-/** Shorter than the keep-alive time of common servers, so that they do not close a connection just as it is used. */
-const KEEP_ALIVE_MS = 1000;
 /** In drop mode, abandoning a stale packet would only queue the next one inside the handler. */
 const MIN_DROP_CALL_MS = 30_000;
 
@@ -36,7 +33,7 @@ export interface StageEvents {
 
 interface Replica {
   fact: ReplicaFact;
-  endpoint: Promise<{ host: string; port: number }> | undefined;
+  client: Promise<HandlerClient | undefined> | undefined;
   readonly calls: Set<{ isShared: boolean; readonly isolate: boolean }>;
   pausedUntil: number;
 }
@@ -45,7 +42,6 @@ export class StageQueue {
   readonly #ctx: FeatureContext;
   readonly #stage: Stage;
   readonly #events: StageEvents;
-  readonly #agent = new Agent({ keepAlive: true, timeout: KEEP_ALIVE_MS });
   readonly #jobs: Job[] = [];
   #replicas = new Map<string, Replica>();
   #ready: readonly Replica[] = [];
@@ -94,7 +90,7 @@ export class StageQueue {
     this.#replicas = new Map(
       facts.map((fact) => {
         const key = `${fact.slot} ${fact.handle} ${fact.restarts}`;
-        const replica = this.#replicas.get(key) ?? { fact, endpoint: undefined, calls: new Set(), pausedUntil: 0 };
+        const replica = this.#replicas.get(key) ?? { fact, client: undefined, calls: new Set(), pausedUntil: 0 };
         replica.fact = fact;
         return [key, replica];
       }),
@@ -151,20 +147,21 @@ export class StageQueue {
     const call = { isShared: false, isolate: work.isolate };
     replica.calls.add(call);
     if (replica.calls.size > 1) for (const one of replica.calls) one.isShared = true;
-    replica.endpoint ??= this.#endpointOf(replica.fact);
-    const endpoint = await replica.endpoint.catch(() => undefined);
+    replica.client ??= this.#endpointOf(replica.fact).then(
+      (endpoint) => new HandlerClient(endpoint),
+      () => undefined,
+    );
+    const client = await replica.client;
     // Half, so that the packets behind one that hangs still have time.
     const timeoutMs = spec.delivery === 'retry' ? spec.timeoutMs / 2 : Math.max(spec.timeoutMs, MIN_DROP_CALL_MS);
     const headers = { 'x-chain-sequence': work.sequence, 'x-chain-session': work.session };
-    const request = { path: this.#stage.path, agent: this.#agent, headers, packet, maxBytes: spec.maxPacketBytes };
+    const request = { path: this.#stage.path, headers, packet, maxBytes: spec.maxPacketBytes, timeoutMs };
     const startedAt = preciseNow();
-    const answer: HandlerAnswer = endpoint
-      ? await callHandler({ ...endpoint, ...request, timeoutMs })
-      : { kind: 'refused' };
+    const answer: HandlerAnswer = client ? await client.call(request) : { kind: 'refused' };
     replica.calls.delete(call);
     if (answer.kind === 'refused' || answer.kind === 'broken') {
       replica.pausedUntil = preciseNow() + PAUSE_MS;
-      replica.endpoint = undefined;
+      replica.client = undefined;
     }
     if (answer.kind === 'answer') this.#events.onAnswer(job, this.#stage, startedAt, answer);
     else if (answer.kind === 'refused') {

@@ -1,0 +1,129 @@
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
+import { pipeline } from 'node:stream';
+import { afterEach, expect, onTestFinished, test, vi } from 'vitest';
+import { readFrames } from '../../../src/features/chains/frames.ts';
+import { connectDirect, DirectListener } from '../../../src/features/chains/service/direct-link.ts';
+import { PeerStreams } from '../../../src/features/chains/service/peer-streams.ts';
+import { nodeId } from '../../../src/model/ids.ts';
+import { SILENT_LOG } from '../../../src/ports/log.ts';
+import { Recorder } from '../../contract/transport-recorder.ts';
+import { createMemoryTransport, MemoryNetwork } from '../../fakes/transport.ts';
+import { freePort } from '../../fixtures/free-port.ts';
+
+const [A, B] = [nodeId('peer-a'), nodeId('peer-b')];
+const SECRET = 'the content of a packet';
+const never = new AbortController().signal;
+const until = (condition: () => boolean) => vi.waitUntil(condition, { timeout: 30_000, interval: 2 });
+
+afterEach(() => void vi.useRealTimers());
+
+/** A sends to B. B listens on 127.0.0.1, and its offers name a relay on 127.0.0.2. */
+async function pair({ isOpen = true } = {}) {
+  const network = new MemoryNetwork();
+  const port = await freePort();
+  const seen = { ids: [] as number[], broken: [] as string[], relayed: '', isCut: false, logged: 0 };
+  const relay = createServer((near) => {
+    const far = connect(port, '127.0.0.1');
+    near.on('data', (bytes) => {
+      seen.relayed += bytes.toString('latin1');
+    });
+    pipeline(near, far, () => near.destroy());
+    far.on('data', (bytes) => seen.isCut || near.write(bytes));
+  });
+  if (isOpen) await once(relay.listen(port, '127.0.0.2'), 'listening');
+  onTestFinished(() => void relay.close());
+  const start = async (self: typeof A) => {
+    const transport = createMemoryTransport({ self, network });
+    const log = { ...SILENT_LOG, info: () => void seen.logged++ };
+    const streams = new PeerStreams(
+      { transport, log, listen: { host: '127.0.0.1', port } },
+      {
+        onMessage: (_from, message, body) =>
+          message.kind === 'result' && `${body}` === SECRET.repeat(1000) && seen.ids.push(message.id),
+        onBroken: (peer) => seen.broken.push(peer),
+      },
+    );
+    const recorder = new Recorder();
+    recorder.stream = (from, _method, payload, stream, signal) => {
+      const write = (offer: Uint8Array) =>
+        stream.write(
+          Buffer.from(`${Buffer.from(offer).toString('latin1').replace('127.0.0.1', '127.0.0.2')}`, 'latin1'),
+        );
+      return streams.serve(from, payload, { ...stream, write }, signal);
+    };
+    await transport.start(recorder, never);
+    transport.setPeers([A, B].map((id) => ({ id, addresses: [] })));
+    onTestFinished(() => {
+      streams.close();
+      return transport.stop();
+    });
+    return { transport, streams, recorder };
+  };
+  const [a, b] = [await start(A), await start(B)];
+  let sent = 0;
+  const send = () =>
+    a.streams.send(B, { kind: 'result', id: sent++, type: '', spans: [] }, Buffer.from(SECRET.repeat(1000)));
+  /** Every message must arrive, in order. */
+  const sendUntil = async (condition: () => boolean): Promise<void> => {
+    await until(() => send() && condition());
+    await until(() => seen.ids.length === sent);
+    expect(seen.ids).toEqual([...seen.ids.keys()]);
+  };
+  return { a, b, seen, send, sendUntil, isDirect: () => seen.relayed.length > 100_000 };
+}
+
+test('continues in order on an encrypted direct connection, which ends when the member is removed', async () => {
+  const { b, seen, sendUntil, isDirect } = await pair();
+  await sendUntil(isDirect);
+  expect(seen.relayed).not.toContain(SECRET);
+  expect(seen.broken).toEqual([]);
+  b.transport.setPeers([]);
+  await until(() => seen.broken.includes(A) && seen.broken.includes(B));
+});
+
+test('stays on the stream if the port is closed', async () => {
+  const { seen, sendUntil } = await pair({ isOpen: false });
+  await sendUntil(() => seen.logged > 0);
+  expect(seen.broken).toEqual([]);
+});
+
+test('reports a direct connection that goes silent, and returns to the stream', async () => {
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
+  const { seen, send, sendUntil, isDirect } = await pair();
+  await sendUntil(isDirect);
+  seen.isCut = true;
+  vi.advanceTimersByTime(10_000);
+  expect(seen.broken).toContain(B);
+  const count = seen.ids.length;
+  send();
+  await until(() => seen.ids.length > count);
+});
+
+test('sends to an earlier release, which makes no offer', async () => {
+  const { b, send } = await pair();
+  const headers: unknown[] = [];
+  b.recorder.stream = async (_from, _method, _payload, stream) => {
+    for await (const { header } of readFrames(stream.source)) headers.push(header);
+  };
+  send();
+  await until(() => headers.length > 0);
+  expect(headers).toEqual([{ kind: 'result', id: 0, type: '', spans: [] }]);
+});
+
+test('an offer admits one connection with its key, until it is withdrawn', async () => {
+  const listener = new DirectListener({ host: '127.0.0.1', port: 0 });
+  const [first, second] = [new AbortController(), new AbortController()];
+  onTestFinished(() => listener.close());
+  const [made, withdrawn] = [await listener.offer(first.signal), await listener.offer(second.signal)];
+  if (!made || !withdrawn) throw new Error('no offer');
+  second.abort();
+  const dial = (offer: typeof made.offer) => connectDirect('127.0.0.1', offer, never, () => {});
+  await expect(dial(withdrawn.offer)).rejects.toThrow();
+  await expect(dial({ ...made.offer, key: withdrawn.offer.key })).rejects.toThrow();
+  const socket = await dial(made.offer);
+  await made.socket;
+  await expect(dial(made.offer)).rejects.toThrow();
+  first.abort();
+  await new Promise((resolve) => socket.once('close', resolve));
+});
