@@ -1,6 +1,7 @@
 import { deleteTableScript, type Ruleset, updateScript } from '../core/ruleset.ts';
+import { countedPackets, perGeneration } from './netlink.ts';
 import { attempt, run } from './programs.ts';
-import { parseProbeCounts, type ProbeCounts } from '../core/forwarding.ts';
+import { PROBE_COUNTERS, parseProbeCounts, type ProbeCounts } from '../core/forwarding.ts';
 
 /** The cluster's nftables table. Calls must not overlap. */
 export class NftTable {
@@ -21,14 +22,16 @@ export class NftTable {
   }
 
   /** False if the table was flushed or deleted. Rejects if nft cannot tell. May overlap with other calls. */
-  async isPresent(): Promise<boolean> {
+  readonly isPresent = perGeneration(async () => {
     const { stdout, error } = await attempt('nft', ['list', 'chain', 'ip', this.#name, 'forward']);
     if (error !== undefined && !/No such file|does not exist/.test(error)) throw new Error(error);
     return stdout.includes('@sources');
-  }
+  });
 
   /** Undefined without the table. May overlap with other calls. */
   async probeCounts(): Promise<ProbeCounts | undefined> {
+    const [arrived, forwarded] = PROBE_COUNTERS.map((counter) => countedPackets(this.#name, counter));
+    if (arrived !== undefined && forwarded !== undefined) return { arrived, forwarded };
     return parseProbeCounts((await attempt('nft', ['list', 'counters', 'table', 'ip', this.#name])).stdout);
   }
 
