@@ -20,6 +20,8 @@ const CLIENTS = 16;
 const WINDOW_MS = 1500;
 /** Short windows in turn, so that other load on the machine meets both sides. */
 const WINDOWS_PER_TRIAL = 3;
+/** Until V8 has optimised the code of seven programs. */
+const WARM_UP_WINDOWS = 5;
 const WORK_MS = 10;
 const agent = new Agent({ keepAlive: true, timeout: 1000 });
 
@@ -75,10 +77,11 @@ async function wireByHand(env: object, children: ChildProcess[]): Promise<number
 }
 
 /** Handler N runs on node N+1, and packets enter at node 1, so that every hop crosses machines. */
-function document(name: string, port: number, env: Record<string, string>): ChainDocument {
+function document(name: string, port: number, env: Record<string, string>, concurrency: number): ChainDocument {
   const handler = (i: number) => ({
     command: [process.execPath, HANDLER],
     env,
+    concurrency,
     node: `node${i + 2}`,
     after: i > 0 ? [`h${i - 1}`] : [],
   });
@@ -110,22 +113,30 @@ export async function benchChain({ trials, log }: BenchContext): Promise<BenchRe
     return series.find((one) => one.subject === subject && one.metric === metric) as (typeof series)[number];
   };
   const [busy, idle, latency] = [`throughput, ${WORK_MS} ms of work`, 'throughput, no work', 'round trip, no work'];
+  // By hand, a handler gets all clients' packets at once. In a chain it gets one at a time by default.
+  const concurrent = `${idle}, concurrency ${CLIENTS}`;
   try {
     // Other addresses for the other peers, so that the chain's port on 127.0.0.1 is that of node 1.
     for (let node = 2; node <= HOPS; node++) cluster.extras.set(node, { host: `127.0.0.${node}` });
     await cluster.fleet.form({ peers: HOPS, joining: 0, witnesses: 0, runtime: 'process', seed: 'bench' });
     await until('records version 8', 30_000, async () => (await cluster.cluster(1)).version.current >= 8);
     const { chains } = new TaskOrgClient({ dataDir: cluster.dataDir(1) });
-    for (const [name, env] of Object.entries({ idle: {}, busy: { ROUNDS: String(roundsOfWork()) } })) {
+    const cases = [
+      { name: 'idle', metric: idle, env: {}, concurrency: 1 },
+      { name: 'concurrent', metric: concurrent, env: {}, concurrency: CLIENTS },
+      { name: 'busy', metric: busy, env: { ROUNDS: String(roundsOfWork()) }, concurrency: 1 },
+    ];
+    for (const { name, metric, env, concurrency } of cases) {
       const ports = { 'task-org': await freePort(), 'by hand': await wireByHand(env, children) };
-      await chains.apply(document(name, ports['task-org'], env));
+      await chains.apply(document(name, ports['task-org'], env, concurrency));
       await chains.start(name);
       await chains.send(name, { body: PACKET });
-      for (const port of Object.values(ports)) await load(port, CLIENTS);
+      for (let window = 0; window < (name === 'busy' ? 1 : WARM_UP_WINDOWS); window++)
+        for (const port of Object.values(ports)) await load(port, CLIENTS);
       for (let trial = 0; trial < trials * WINDOWS_PER_TRIAL; trial++)
         for (const [subject, port] of Object.entries(ports)) {
           const { perSecond } = await load(port, CLIENTS);
-          of(subject, name === 'busy' ? busy : idle).samples.push(perSecond);
+          of(subject, metric).samples.push(perSecond);
           if (name === 'idle') of(subject, latency, 'ms').samples.push((await load(port, 1)).medianMs);
           log(`${subject}, ${name}: ${Math.round(perSecond)} packets/s`);
         }
@@ -150,6 +161,7 @@ export async function benchChain({ trials, log }: BenchContext): Promise<BenchRe
     comparisons: [
       compare(busy, of('task-org', busy), of('by hand', busy), 'larger', 0.8),
       compare(idle, of('task-org', idle), of('by hand', idle), 'larger', 0.5),
+      compare(concurrent, of('task-org', concurrent), of('by hand', concurrent), 'larger', 0.5),
       limit(
         'added per hop, ms',
         of('task-org', latency).samples.map((ms) => (ms - median('by hand')) / HOPS),
