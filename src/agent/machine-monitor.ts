@@ -30,9 +30,14 @@ async function withTimeout<T>(signal: AbortSignal, work: (signal: AbortSignal) =
   const timeout = new AbortController();
   const timer = setTimeout(() => timeout.abort(new Error(`no result within ${RUN_TIMEOUT_MS} ms`)), RUN_TIMEOUT_MS);
   timer.unref();
+  // Several times cheaper than `AbortSignal.any`.
+  const forward = (): void => timeout.abort(signal.reason);
+  if (signal.aborted) forward();
+  signal.addEventListener('abort', forward);
   try {
-    return await work(AbortSignal.any([signal, timeout.signal]));
+    return await work(timeout.signal);
   } finally {
+    signal.removeEventListener('abort', forward);
     clearTimeout(timer);
   }
 }

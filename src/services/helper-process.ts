@@ -15,6 +15,7 @@ export interface AgentConnection<Status> {
 export async function serveAgent<Request, Status>(
   socketPath: string,
   onRequest: (request: Request) => void,
+  onDisconnect: () => void = () => {},
 ): Promise<AgentConnection<Status>> {
   let agent: Socket | undefined;
   const onLine = (line: string): void => {
@@ -30,7 +31,7 @@ export async function serveAgent<Request, Status>(
   rmSync(socketPath, { force: true });
   const server = createServer((socket) => {
     agent?.destroy();
-    agent = socket.on('error', () => {});
+    agent = socket.on('error', () => {}).on('close', onDisconnect);
     createInterface({ input: socket })
       .on('line', onLine)
       .on('error', () => {});

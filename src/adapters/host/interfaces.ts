@@ -1,8 +1,10 @@
-import { readdir, readFile } from 'node:fs/promises';
+import { readdirSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
 import { syncBuiltinESMExports } from 'node:module';
 import os, { type NetworkInterfaceInfo } from 'node:os';
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
+import { readText } from './sysfs.ts';
 
 export type Interfaces = NodeJS.Dict<NetworkInterfaceInfo[]>;
 
@@ -59,13 +61,12 @@ export function lastKnown(
 
 /** Addresses (proc(5): fib_trie, if_inet6) and what is plugged in: files that the kernel fills without that lock. */
 export async function networksNow(root: string): Promise<string> {
-  const names = (await readdir(join(root, 'sys/class/net'))).filter((name) => !OF_CONTAINERS.test(name));
-  const [v4, v6, ...states] = await Promise.all([
-    readFile(join(root, 'proc/net/fib_trie'), 'latin1'),
-    // Without IPv6 there is no such file.
-    readFile(join(root, 'proc/net/if_inet6'), 'latin1').catch(() => ''),
-    ...names.map((name) => readFile(join(root, 'sys/class/net', name, 'operstate'), 'latin1').catch(() => '')),
-  ]);
+  // Only this one can be large. Reading the others in the thread pool would wake the agent five times for each.
+  const v4 = await readFile(join(root, 'proc/net/fib_trie'), 'latin1');
+  const names = readdirSync(join(root, 'sys/class/net')).filter((name) => !OF_CONTAINERS.test(name));
+  const states = names.map((name) => readText(join(root, 'sys/class/net', name, 'operstate')));
+  // Without IPv6 there is no such file.
+  const v6 = readText(join(root, 'proc/net/if_inet6')) ?? '';
   const addresses = v6.split('\n').filter((line) => !OF_CONTAINERS.test(line.split(/\s+/)[5] ?? ''));
   return JSON.stringify([v4, addresses, names, states]);
 }

@@ -9,6 +9,8 @@ import type { SidecarRequest, SidecarStatus } from './model.ts';
 // The sidecar's program: `sidecar.js SOCKET`. See README.md.
 
 const CHECK_MS = 200;
+/** While the agent is connected and every port is bound. */
+const IDLE_CHECK_MS = 2000;
 /** Containers run on while the whole peer is restarted, and still need their DNS server. */
 const LINGER_MS = 60_000;
 /** Set by `task-org service install`. A service that stops is usually being restarted. */
@@ -19,6 +21,7 @@ let request: SidecarRequest | undefined;
 let status: SidecarStatus | undefined;
 let resolver: Resolver;
 let queue = Promise.resolve();
+let timer: NodeJS.Timeout | undefined;
 let supervisedAt = performance.now();
 const syncDns = createListenerSet(endpointKey, ({ listen }) => listenDns(listen, resolver));
 const syncProxy = createListenerSet(endpointKey, listenOnRoute);
@@ -31,6 +34,7 @@ function reconcile(): void {
     const next = { id, pid: process.pid, dns, proxy: (await syncProxy(config.proxy)).map(statusOf) };
     if (JSON.stringify(next) !== JSON.stringify(status)) agent.send(next);
     status = next;
+    scheduleCheck();
   });
 }
 
@@ -58,8 +62,19 @@ function isOrphaned(): boolean {
   return now - supervisedAt > (IS_SERVICE || request.config.dns.zone.clients.length > 0 ? LINGER_MS : 0);
 }
 
-const agent = await serveAgent<SidecarRequest, SidecarStatus>(process.argv[2] ?? '', onRequest);
-setInterval(() => {
+const hasUnboundPort = (): boolean =>
+  status !== undefined && [...status.dns, ...status.proxy].some(({ error }) => error);
+
+function check(): void {
   if (isOrphaned() || agent.isReplaced()) process.exit(0);
-  if (status && [...status.dns, ...status.proxy].some(({ error }) => error)) reconcile();
-}, CHECK_MS);
+  if (hasUnboundPort()) reconcile();
+  scheduleCheck();
+}
+
+function scheduleCheck(): void {
+  clearTimeout(timer);
+  timer = setTimeout(check, agent.isConnected() && !hasUnboundPort() ? IDLE_CHECK_MS : CHECK_MS);
+}
+
+const agent = await serveAgent<SidecarRequest, SidecarStatus>(process.argv[2] ?? '', onRequest, scheduleCheck);
+scheduleCheck();

@@ -14,7 +14,9 @@ import { SidecarLink } from './link.ts';
 import type { SidecarConfig, SidecarStatus } from './model.ts';
 import { PortCheck } from './port-check.ts';
 
-const POLL_MS = 50;
+const UPDATE_GAP_MS = 50;
+/** For the changes that come without a notice: a machine's addresses and faults, and the end of an election's grace. */
+const POLL_MS = 1000;
 /** How long an adopted sidecar keeps its old configuration while a restarted agent learns the cluster again. */
 const CATCH_UP_MS = 5000;
 const DEFAULT_DNS_PORT = 7453;
@@ -39,6 +41,8 @@ export class SidecarService implements FeatureService {
   #problems: readonly string[] = [];
   #status: SidecarStatus | undefined;
   #poll: NodeJS.Timeout | undefined;
+  #nextUpdate: NodeJS.Timeout | undefined;
+  #updatedAt = 0;
   #report: NodeJS.Timeout | undefined;
 
   constructor(ctx: FeatureContext, openChain: ChainEntry, closedInNetwork: () => Promise<readonly ClosedPort[]>) {
@@ -49,7 +53,9 @@ export class SidecarService implements FeatureService {
     const port = dns.port || (listen.includes('/ip4/0.0.0.0/tcp/7420') ? DEFAULT_DNS_PORT : 0);
     this.#loopback = { host: '127.0.0.1', port };
     this.#isWanted = port !== 0 || dns.listen.length > 0;
-    this.#watch = new ClusterWatch(ctx.driver.peer, ctx.clock, openChain);
+    this.#watch = new ClusterWatch(ctx.driver.peer, ctx.clock, (chain) =>
+      openChain(chain).finally(() => this.#updateSoon()),
+    );
     this.#portCheck = new PortCheck(ctx, async () => [...(await closedInNetwork()), ...(await this.#closedPorts())]);
     this.#link = new SidecarLink(join(ctx.dataDir, 'net.sock'), ctx.log, (status) => {
       this.#status = status;
@@ -60,6 +66,7 @@ export class SidecarService implements FeatureService {
   readonly preStart: NonNullable<FeatureService['preStart']> = async (replica) => {
     // A container can send its first query before its address is in the facts.
     if (replica.network) this.#watch.addClient(replica.network.address, replica);
+    this.#updateSoon();
     return vipOf(this.#ctx.driver.peer.state(), replica.taskId) === undefined ? withFreePorts(replica) : replica;
   };
 
@@ -82,12 +89,28 @@ export class SidecarService implements FeatureService {
       this.#catchUpUntil = this.#ctx.clock.mono() + CATCH_UP_MS;
     }
     this.#poll = setInterval(() => this.#update(), POLL_MS).unref();
+    this.#ctx.notices.subscribe(() => this.#updateSoon());
+    this.#updateSoon();
   }
 
   stop(): void {
     clearInterval(this.#poll);
+    this.#poll = undefined;
+    clearTimeout(this.#nextUpdate);
     clearTimeout(this.#report);
     this.#link.close();
+  }
+
+  #updateSoon(): void {
+    if (this.#poll === undefined) return;
+    this.#nextUpdate ??= setTimeout(
+      () => {
+        this.#nextUpdate = undefined;
+        this.#updatedAt = performance.now();
+        this.#update();
+      },
+      Math.max(0, this.#updatedAt + UPDATE_GAP_MS - performance.now()),
+    ).unref();
   }
 
   #update(): void {
